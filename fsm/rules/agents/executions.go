@@ -245,7 +245,7 @@ func storedOutput(r state.Reader, rollout string) (size int) {
 	for _, e := range state.List[model.ExecutionRow](r, model.ObjectsOf(rollout)) {
 		if !seen[e.Output] {
 			seen[e.Output] = true
-			size = size + e.OutputSize
+			size += e.OutputSize
 		}
 	}
 

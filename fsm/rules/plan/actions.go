@@ -13,7 +13,8 @@ func ApplyResource(r state.Reader, ctx *model.ContextRow, res model.Resource) Dr
 	return planTasks(r, ctx, "", func(p *planner) { p.reapply(res) })
 }
 
-// ApplyResources plans to apply those of the given resources that applications of a host declare.
+// ApplyResources plans to apply the specified resources of a host again, followed by the handlers that react to them.
+// Resources that no application of the host declares are ignored.
 func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) Draft {
 	p := &planner{r: r, host: h, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 	for _, ctx := range ContextsByPosition(r, h.ID) {
@@ -91,7 +92,8 @@ func RunHandler(r state.Reader, ctx *model.ContextRow, h *model.Handler) Draft {
 	return planTasks(r, ctx, "Run handler "+h.Name, func(p *planner) { p.handler(h) })
 }
 
-// planTasks returns a draft with the tasks that add creates. The default description is that of the first task.
+// planTasks returns a draft with the tasks that add creates. If description is empty, the draft is named after its
+// first task.
 func planTasks(r state.Reader, ctx *model.ContextRow, description string, add func(p *planner)) Draft {
 	p := newPlanner(r, ctx)
 	if p == nil {
@@ -108,9 +110,10 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 	return p.draft
 }
 
-// Retry plans the unsuccessful tasks of a change again; skipInterrupted leaves out the interrupted one. Files are
-// rendered again. A service is restarted if its files were written before the change failed. A resource that is
-// declared again is not released, and one that is no longer declared is not applied.
+// Retry plans the unsuccessful tasks of a change again, except the interrupted one if skipInterrupted is set.
+//
+// The desired state may have changed in the meantime. So files are rendered again, a resource that is declared again is
+// not released, and one that is no longer declared is not applied.
 func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
 	d := Draft{
 		Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")",
@@ -118,60 +121,91 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 		Retries:     old.ID,
 	}
 
-	now := map[int]int{} // new orderNum by old
+	filter := newRetryFilter(r, h.ID, old, skipInterrupted)
+	renumbered := map[int]int{} // new orderNum by old
 	renderers := map[string]*Renderer{}
-	_, declared := declarations(r, h.ID, "")
-	obsolete := listObsolete(old, declared)
-	kept := keptByFailed(r, h.ID, "")
-	for i := range old.Tasks {
-		t := old.Tasks[i]
-		if t.Collection == collectionApplications {
+	for i, t := range old.Tasks {
+		if t.Collection == collectionApplications { // the task reports a failed expansion
 			err := expansionError(r, h.ID, t.AppID)
-			if err == nil { // the write that corrected it has planned the application
+			if err == nil { // the request that fixed the expansion has planned the application
 				continue
 			}
 
 			t.Fail = err.Error()
 		}
 
-		if obsolete[keyOfTask(&t)] || (len(obsolete) > 0 && t.Dropped) { // the edit that replaced its successor releases it
+		if filter.skips(&t) {
 			continue
 		}
 
-		if t.Status == model.TaskOK || (skipInterrupted && t.Interrupted) {
-			continue
-		}
-
-		key := sharedKey(t.Collection, t.Resource)
-		if _, ok := declared[key]; (ok || kept[key]) && t.Verb == VerbRelease {
-			continue
-		}
-
-		again := resetTask(t, len(d.Tasks))
-		now[i] = again.OrderNum
-		content, secrets, hasContent := replan(r, h, &again, renderers)
+		retry := resetTask(t, len(d.Tasks))
+		renumbered[i] = retry.OrderNum
+		content, secrets, hasContent := replan(r, h, &retry, renderers)
 		d.Secrets = model.AddOwners(d.Secrets, secrets)
-		written := false
-		again.Restart = nil
-		for _, from := range t.Restart {
-			if n, ok := now[from]; ok {
-				again.Restart = append(again.Restart, n)
-			} else if from < len(old.Tasks) {
-				written = written || old.Tasks[from].Changed
-			}
-		}
 
-		d.Tasks = append(d.Tasks, again)
+		var filesChanged bool
+		retry.Restart, filesChanged = renumberRestarts(t.Restart, renumbered, old)
+		d.Tasks = append(d.Tasks, retry)
 		if hasContent {
-			d.Contents[again.OrderNum] = content
+			d.Contents[retry.OrderNum] = content
 		}
 
-		if written && t.Verb != VerbRelease { // the agent knows whether a released service keeps running
-			d.Tasks = append(d.Tasks, restartOf(again, len(d.Tasks)))
+		// Files that the first attempt wrote will not change again, so their service needs an explicit restart. For a
+		// released service, the agent decides whether it keeps running.
+		if filesChanged && t.Verb != VerbRelease {
+			d.Tasks = append(d.Tasks, restartOf(retry, len(d.Tasks)))
 		}
 	}
 
 	return d
+}
+
+// retryFilter decides which tasks of a change a retry omits.
+type retryFilter struct {
+	declared        map[resourceKey]int  // resources that the host's applications declare now
+	obsolete        map[resourceKey]bool // see listObsolete
+	retained        map[resourceKey]bool // resources of applications that cannot be expanded
+	skipInterrupted bool
+}
+
+func newRetryFilter(r state.Reader, hostID string, old *model.Change, skipInterrupted bool) retryFilter {
+	_, declared := declarations(r, hostID, "")
+	return retryFilter{
+		declared:        declared,
+		obsolete:        listObsolete(old, declared),
+		retained:        keptByFailed(r, hostID, ""),
+		skipInterrupted: skipInterrupted,
+	}
+}
+
+// skips reports whether the retry omits a task.
+func (f retryFilter) skips(t *model.Task) bool {
+	// An obsolete resource may have been the successor of a dropped one. The later edit releases the dropped one.
+	if f.obsolete[keyOfTask(t)] || (len(f.obsolete) > 0 && t.Dropped) {
+		return true
+	}
+
+	if t.Status == model.TaskOK || (f.skipInterrupted && t.Interrupted) {
+		return true
+	}
+
+	key := sharedKey(t.Collection, t.Resource)
+	_, declared := f.declared[key]
+	return t.Verb == VerbRelease && (declared || f.retained[key])
+}
+
+// renumberRestarts translates the Restart list of a task from the numbers in change old to the numbers in its retry.
+// changed reports whether a listed task that is not retried has changed the machine.
+func renumberRestarts(restart []int, renumbered map[int]int, old *model.Change) (nums []int, changed bool) {
+	for _, from := range restart {
+		if n, ok := renumbered[from]; ok {
+			nums = append(nums, n)
+		} else if from < len(old.Tasks) && old.Tasks[from].Changed {
+			changed = true
+		}
+	}
+
+	return nums, changed
 }
 
 // listObsolete returns the resources that a change has failed to apply, and that a later edit has dropped.
@@ -203,7 +237,8 @@ func resetTask(t model.Task, num int) model.Task {
 	return t
 }
 
-// restartOf returns the restart of the service that t applies. Without a stated state, a stopped service stays stopped.
+// restartOf returns a task that restarts the service that t applies. If t does not say whether the service should run,
+// a stopped service stays stopped.
 func restartOf(t model.Task, num int) model.Task {
 	action := "restart"
 	if string(t.Want) == "{}" {
@@ -223,9 +258,11 @@ func restartOf(t model.Task, num int) model.Task {
 	}
 }
 
-// replan updates a task to what its application declares now: the content of a file, and the error if planning failed.
-// A task whose resource is no longer declared stays as it was. renderers keeps one for each context, so that its
-// settings are resolved once.
+// replan updates a task that is being retried to what its application declares now. It returns the newly rendered
+// content of a file, the owners of the secrets that were read, and whether there is any content. A task whose resource
+// is no longer declared is left unchanged.
+//
+// renderers caches one Renderer for each context, so that its settings are resolved only once.
 func replan(
 	r state.Reader, h *model.HostRow, t *model.Task, renderers map[string]*Renderer,
 ) ([]byte, []model.Owner, bool) {

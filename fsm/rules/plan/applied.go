@@ -60,7 +60,7 @@ func inOrderOfRun(tasks map[resourceKey]*model.Task) []*model.Task {
 	})
 }
 
-// Unapplied is a resource whose description the machine has not got.
+// Unapplied is a resource whose desired state has not been applied to the machine.
 type Unapplied struct {
 	Origin model.Origin
 	Title  string        // "/etc/motd", "service nginx"
@@ -80,15 +80,19 @@ func (u Unapplied) Sentence() string {
 	return u.Title + ": not applied: " + u.Why
 }
 
-// NotApplied compares the description of a host with what its machine has got. It renders all files of the host. A
-// resource that several applications declare is applied if it is as one of them says. Contradictions between them come
-// first in the result.
+// NotApplied compares the desired state of a host with the record a of what was applied to its machine, and returns the
+// differences. It renders every file of the host, so it is expensive.
+//
+// Problems of whole applications, including conflicts between them, come first. They are followed by new and changed
+// resources, and then by resources that still have to be removed. A resource that several applications declare is
+// considered applied if it matches any of them.
 func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
-	applied := lastTasks(r, a)
-	declared := map[resourceKey]bool{}
-	matches := map[resourceKey]bool{}
-	var keys []resourceKey
-	first := map[resourceKey]Unapplied{}
+	c := comparison{
+		applied:  lastTasks(r, a),
+		declared: map[resourceKey]bool{},
+		matches:  map[resourceKey]bool{},
+	}
+
 	var out []Unapplied
 	for _, ctx := range ContextsByPosition(r, a.HostID) {
 		p := newPlanner(r, ctx)
@@ -96,21 +100,16 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 			continue
 		}
 
-		whole := Unapplied{
-			Origin: model.Origin{Application: p.app.Name, Type: collectionApplications, Name: p.app.Name},
-			Title:  "application " + p.app.Name,
-		}
-
-		whole.Why = heldFacts(r, ctx)
-		if whole.Why != "" {
-			out = append(out, whole)
+		if why := heldFacts(r, ctx); why != "" {
+			out = append(out, unappliedApplication(p.app.Name, why))
 		}
 
 		if p.failed != nil {
-			whole.Why = p.failed.Error()
-			out = append(out, whole)
-			for key, t := range applied {
-				declared[key] = declared[key] || p.owns(t)
+			out = append(out, unappliedApplication(p.app.Name, p.failed.Error()))
+
+			// The application declares nothing for now, but its resources must not be reported as removed.
+			for key, t := range c.applied {
+				c.declared[key] = c.declared[key] || p.owns(t)
 			}
 
 			continue
@@ -118,38 +117,69 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 
 		d := p.applyExcept(nil)
 		out = addConflicts(out, r, ctx, d)
-		for i := range d.Tasks {
-			t := &d.Tasks[i]
-			key := keyOfTask(t)
-			why := whyNotApplied(applied[key], t)
-			if why == "" || (applied[key] == nil && d.awaitsUpload(t)) {
-				matches[key] = true
-			} else if !declared[key] {
-				u := Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why}
-				if t.Secret {
-					u.Secret = d.Secrets
-				}
+		c.addDraft(&d)
+	}
 
-				keys = append(keys, key)
-				first[key] = u
+	return append(out, c.differences()...)
+}
+
+func unappliedApplication(name, why string) Unapplied {
+	return Unapplied{
+		Origin: model.Origin{Application: name, Type: collectionApplications, Name: name},
+		Title:  "application " + name,
+		Why:    why,
+	}
+}
+
+// comparison collects the differences between the applications of a host and what was applied to its machine.
+type comparison struct {
+	applied    map[resourceKey]*model.Task // the last task that applied each resource
+	declared   map[resourceKey]bool        // resources that some application declares
+	matches    map[resourceKey]bool        // resources that were applied as some application declares them
+	mismatches []mismatch                  // resources that differ from their first declaration
+}
+
+type mismatch struct {
+	key resourceKey
+	Unapplied
+}
+
+// addDraft compares the draft that applies one whole application.
+func (c *comparison) addDraft(d *Draft) {
+	for i := range d.Tasks {
+		t := &d.Tasks[i]
+		key := keyOfTask(t)
+		why := whyNotApplied(c.applied[key], t)
+		if why == "" || (c.applied[key] == nil && d.awaitsUpload(t)) {
+			c.matches[key] = true
+		} else if !c.declared[key] {
+			u := Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why}
+			if t.Secret {
+				u.Secret = d.Secrets
 			}
 
-			declared[key] = true
+			c.mismatches = append(c.mismatches, mismatch{key, u})
+		}
+
+		c.declared[key] = true
+	}
+}
+
+// differences returns the resources that match no declaration, followed by the applied resources that are no longer
+// declared. Call it once, after all drafts were added.
+func (c *comparison) differences() (out []Unapplied) {
+	for _, m := range c.mismatches {
+		if !c.matches[m.key] {
+			out = append(out, m.Unapplied)
 		}
 	}
 
-	for _, key := range keys {
-		if !matches[key] {
-			out = append(out, first[key])
-		}
-	}
-
-	maps.DeleteFunc(applied, func(key resourceKey, _ *model.Task) bool { return declared[key] })
-	for _, t := range inOrderOfRun(applied) {
+	maps.DeleteFunc(c.applied, func(key resourceKey, _ *model.Task) bool { return c.declared[key] })
+	for _, t := range inOrderOfRun(c.applied) {
 		out = append(out, Unapplied{
 			Origin: t.Origin,
 			Title:  title(t.Collection, t.Resource),
-			Why:    "it was removed from the description",
+			Why:    "it was removed from the desired state",
 		})
 	}
 
@@ -174,13 +204,15 @@ func addConflicts(all []Unapplied, r state.Reader, ctx *model.ContextRow, d Draf
 	return all
 }
 
-// awaitsUpload reports whether a task is that of a file without a content yet, which hosts get with its first upload.
+// awaitsUpload reports whether a task applies a file whose content was never uploaded. Hosts receive such a file with
+// its first upload.
 func (d *Draft) awaitsUpload(t *model.Task) bool {
 	return t.Collection == model.TypeFiles && t.Content == "" && t.Fail == "" && d.templates[doneKey(t)] == ""
 }
 
-// whyNotApplied says how a planned task differs from the one that was applied, which may be nil. It returns "" if they
-// do the same.
+// whyNotApplied returns a short explanation of how a newly planned task differs from the task that was last applied to
+// the same resource, which is nil if there was none. It returns "" if both have the same effect. The explanation names
+// attributes but never their values, which may be secret.
 func whyNotApplied(was, is *model.Task) string {
 	switch {
 	case is.Fail != "":
@@ -196,6 +228,7 @@ func whyNotApplied(was, is *model.Task) string {
 		changed["content"] = true
 	}
 
+	// After a one-time action such as a package update, Watch has the state that the agent expects from then on.
 	want := was.Want
 	if len(was.Watch) > 0 {
 		want = was.Watch
@@ -227,45 +260,26 @@ func sameContent(a, b *model.Task) bool {
 	return a.Content == b.Content || (a.Inputs != "" && a.Inputs == b.Inputs)
 }
 
-// removeLeftovers plans the removal of the resources that no application declares and no open change removes. It
-// returns the tasks that restart services, by the id of their application.
+// removeLeftovers plans to release the leftovers of a host: resources that were applied to its machine but are no
+// longer declared. It returns, by application ID, the numbers of the new tasks that should restart the application's
+// services. It changes the planner's current application.
 func (p *planner) removeLeftovers() map[string][]int {
 	a, ok := state.Get[model.AppliedRow](p.r, p.host.ID)
-	if _, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID); !ok || (!behind && !a.Compare) {
+	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
+	if !ok || (!behind && !a.Compare) { // the machine is known to be up to date
 		return nil
-	}
-
-	left := lastTasks(p.r, a)
-	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
-		for _, t := range lookup.WithTasks(p.r, c).Tasks {
-			if t.Monitor != nil && !*t.Monitor {
-				delete(left, keyOfTask(&t))
-			}
-		}
-	}
-
-	for _, ctx := range ContextsByPosition(p.r, p.host.ID) {
-		if p.setContext(ctx) {
-			for _, res := range p.app.Document.Resources() {
-				delete(left, resourceKey{res.Ref().Type, res.Ref().Key})
-			}
-
-			if p.failed != nil {
-				maps.DeleteFunc(left, func(_ resourceKey, t *model.Task) bool { return p.owns(t) })
-			}
-		}
 	}
 
 	byApp := map[string][]model.Resource{}
 	ids := map[string]string{}
-	for _, t := range inOrderOfRun(left) {
+	for _, t := range inOrderOfRun(p.findLeftovers(a)) {
 		byApp[t.Origin.Application] = append(byApp[t.Origin.Application], leftoverOf(t))
 		ids[t.Origin.Application] = t.AppID
 	}
 
 	files := map[string][]int{}
 	for _, name := range slices.Sorted(maps.Keys(byApp)) {
-		// The application may be deleted.
+		// The application may have been deleted, so plan with an empty stand-in.
 		p.ctx = &model.ContextRow{}
 		p.app = &model.ApplicationRow{}
 		p.failed = nil
@@ -279,6 +293,35 @@ func (p *planner) removeLeftovers() map[string][]int {
 	return files
 }
 
+// findLeftovers returns the last task of each applied resource that no application declares and no open change
+// releases.
+func (p *planner) findLeftovers(a *model.AppliedRow) map[resourceKey]*model.Task {
+	left := lastTasks(p.r, a)
+	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
+		for _, t := range lookup.WithTasks(p.r, c).Tasks {
+			if t.Monitor != nil && !*t.Monitor {
+				delete(left, keyOfTask(&t))
+			}
+		}
+	}
+
+	for _, ctx := range ContextsByPosition(p.r, p.host.ID) {
+		if !p.setContext(ctx) {
+			continue
+		}
+
+		for _, res := range p.app.Document.Resources() {
+			delete(left, resourceKey{res.Ref().Type, res.Ref().Key})
+		}
+
+		if p.failed != nil { // a failed expansion must not release anything
+			maps.DeleteFunc(left, func(_ resourceKey, t *model.Task) bool { return p.owns(t) })
+		}
+	}
+
+	return left
+}
+
 // SecretsNotApplied replaces the names of resources if some depend on secrets: which of them differ, or fail, would
 // tell the author of a template about the secrets.
 const SecretsNotApplied = "not applied: files that read secrets, and possibly more"
@@ -286,7 +329,9 @@ const SecretsNotApplied = "not applied: files that read secrets, and possibly mo
 // maxNamed is how many resources a summary names.
 const maxNamed = 3
 
-// Summarize returns one short text about resources that are not applied, which all who may read the host may see.
+// Summarize condenses the result of NotApplied to one line that is safe to show to anyone who may read the host. It
+// names the first few resources, or none at all if any of them depends on a secret. If the list starts with a conflict
+// between applications, so does the summary.
 func Summarize(all []Unapplied) string {
 	if len(all) > 0 && all[0].Conflict {
 		text := all[0].Why

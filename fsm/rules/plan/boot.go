@@ -30,7 +30,7 @@ type Boot struct {
 	machineID string // replaces the id of the machine, which differs between two dry runs
 }
 
-// URL returns an address of the machine's job, such as that of "report".
+// URL returns the address of an endpoint, such as "report", of the machine's provisioning job.
 func (b Boot) URL(path string) string {
 	return b.Node + "/api/boot/" + cmp.Or(b.Link, lookup.MaskText) + "/" + path
 }
@@ -52,7 +52,8 @@ func textOf(value json.RawMessage) (text string) {
 	return text
 }
 
-// SoftwareOf returns the packages of a host's applications, and their services that are not disabled.
+// SoftwareOf returns the sorted names of the packages that a host's applications install and of the services that they
+// do not stop or disable. Templates of installers receive them as _applications.
 func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []string) {
 	packages = []string{}
 	services = []string{}
@@ -63,7 +64,7 @@ func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []strin
 		}
 
 		for _, p := range app.Document.Packages {
-			// Only the agent knows names and options.
+			// Packages with alternative names or installation options are left to the agent.
 			if !p.Absent() && len(p.Names) == 0 && p.Recommends == nil && p.Repository == "" {
 				packages = append(packages, p.Name)
 			}
@@ -97,7 +98,8 @@ type level struct {
 	vars variables
 }
 
-// newMachineData resolves the settings, and renders those of the distribution. Error: Invalid.
+// newMachineData resolves the settings of a host's platform and distribution, and renders the distribution's settings
+// that are templates. It returns an Invalid error if one cannot be rendered.
 func newMachineData(
 	ctx context.Context, r state.Reader, host *model.HostRow, see See, boot Boot,
 ) (*machineData, error) {
@@ -140,7 +142,9 @@ func (m *machineData) inheritHardware() {
 	}
 }
 
-// with returns settings together with the variables that describe the machine and its job.
+// with returns the variables for a template of a platform or distribution. They consist of the default hardware,
+// overridden by settings, and the built-in variables (starting with "_") that describe the machine and its provisioning
+// job. token is the enrollment token. If it is empty, a mask takes its place.
 func (m *machineData) with(settings variables, token string) variables {
 	urls := map[string]string{}
 	if m.distribution.Renderer != nil {
@@ -253,8 +257,9 @@ func (m *machineData) rank(key string) int {
 	return 0
 }
 
-// renderSettings renders the values of the distribution. They cannot read secrets, since they appear in command lines
-// and errors.
+// renderSettings replaces each distribution setting that is a template, such as kernel arguments with a URL, by its
+// rendering. The templates cannot read secrets, because the results appear in command lines and errors. It returns an
+// Invalid error that names the first setting that fails.
 func (m *machineData) renderSettings(ctx context.Context) error {
 	d := m.distribution
 	d.derived = map[string][]model.Source{}
@@ -345,7 +350,11 @@ func (m *machineData) prepare(re *Renderer, vars variables) {
 	re.data, re.err = dataOf(m.r, m.host, vars)
 }
 
-// newMachineRenderer returns the Renderer for files of a host's platform context or distribution context.
+// newMachineRenderer returns the Renderer for the files of a host's platform or distribution, depending on which of the
+// two contexts owner is. Templates receive that context's settings, the built-in variables, the driver's variables from
+// boot, and the distribution's settings as _distribution.
+//
+// It returns a NotFound error if the host has no such context, and an Invalid error if a setting cannot be rendered.
 func newMachineRenderer(
 	ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot,
 ) (*Renderer, error) {
@@ -381,7 +390,7 @@ func newMachineRenderer(
 	}
 
 	var replaced variables
-	_ = json.Unmarshal(model.ToJSON(boot.Vars[distributionVariable]), &replaced) // what is no object replaces nothing
+	_ = json.Unmarshal(model.ToJSON(boot.Vars[distributionVariable]), &replaced) // other types are ignored
 	for key, value := range replaced {
 		for _, name := range model.Spellings(key) {
 			m.distribution.vars[name] = value

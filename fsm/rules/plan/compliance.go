@@ -11,9 +11,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// ComplianceStates returns the expected and the current state of a compliance error for the API. Agents report only the
-// differences; the rest is filled in from the description, because the published client prints nothing of a file
-// without "present". The current state of a resource that cannot be checked is only the "error".
+// ComplianceStates returns the expected and current state of a drifted resource for the API. Agents report only the
+// attributes that differ. The others are filled in from the desired state, because the ComodIT client prints nothing
+// for a file without "present". If the resource could not be checked, the current state contains only "error".
 func ComplianceStates(r state.Reader, c *model.ComplianceRow) (expected, current json.RawMessage) {
 	want := described(r, c)
 	var differs, found map[string]json.RawMessage
@@ -75,8 +75,9 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 	return model.ToJSON(all)
 }
 
-// described returns the declared state of a resource with the names of contract section 3.6; nil if it is no longer
-// declared.
+// described returns the desired state of the resource of a compliance error, in the API's format (contract section
+// 3.6). It returns nil if the resource is no longer declared. Nothing is rendered, so attributes that are templates are
+// omitted.
 func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
 	if !ok {

@@ -48,15 +48,15 @@ func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
 	})
 }
 
-// conflicts returns warnings about the resources of the draft that another application of the host describes
-// differently. Its reads are untracked: a warning is not worth repeating a write.
-func (p *planner) conflicts() (warnings []string) {
+// conflicts returns warnings about resources in the draft that another application on the host declares differently, so
+// that each would undo the other. Its reads are untracked, because a warning is not worth retrying a transaction.
+func (p *planner) conflicts() []string {
 	r := p.r
 	if tx, ok := r.(*state.Tx); ok {
 		r = tx.Untracked()
 	}
 
-	compared := 0
+	var found conflictList
 	for _, ctx := range ContextsByPosition(r, p.host.ID) {
 		other := newPlanner(r, ctx)
 		if ctx.ID == p.ctx.ID || other == nil {
@@ -65,35 +65,52 @@ func (p *planner) conflicts() (warnings []string) {
 
 		index := indexOf(r, other.app)
 		own := indexOf(r, p.app).footprint
-		if overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own)); overlap != "" &&
-			len(warnings) < maxConflicts {
-			names := min(p.app.Name, other.app.Name) + " and " + max(p.app.Name, other.app.Name)
-			warnings = append(warnings, model.PlainText("in the applications "+names+", "+overlap))
+		overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own))
+		if overlap != "" && len(found.warnings) < maxConflicts {
+			warning := "in the applications " + sortedNames(p.app, other.app) + ", " + overlap
+			found.warnings = append(found.warnings, model.PlainText(warning))
 		}
 
-		for i := range p.draft.Tasks {
-			t := &p.draft.Tasks[i]
-			if t.Verb != VerbApply || t.Origin.Application != p.app.Name || len(warnings) == maxConflicts {
-				continue
-			}
-
-			what := p.editConflict(t, index)
-			if res := index.byKey[sharedKey(t.Collection, t.Resource)]; res != nil && compared < maxShared {
-				compared++
-				if other.contradicts(res, t, p.draft.templates[doneKey(t)]) {
-					what = title(t.Collection, t.Resource)
-				}
-			}
-
-			if what != "" {
-				const format = "applications %s and %s describe %.200s differently, so each undoes the other: describe it in one of them"
-				warnings = slices.Compact(append(warnings,
-					model.PlainText(fmt.Sprintf(format, min(p.app.Name, other.app.Name), max(p.app.Name, other.app.Name), what))))
-			}
-		}
+		found.compareTasks(p, other, index)
 	}
 
-	return warnings
+	return found.warnings
+}
+
+// conflictList collects the warnings of planner.conflicts.
+type conflictList struct {
+	warnings []string
+	compared int // shared resources that were rendered for comparison, up to maxShared
+}
+
+// compareTasks adds a warning for each task in p's draft that contradicts the application of other, whose resources are
+// in index.
+func (l *conflictList) compareTasks(p, other *planner, index resourceIndex) {
+	const format = "applications %s describe %.200s differently, so each undoes the other: describe it in one of them"
+	for i := range p.draft.Tasks {
+		t := &p.draft.Tasks[i]
+		if t.Verb != VerbApply || t.Origin.Application != p.app.Name || len(l.warnings) == maxConflicts {
+			continue
+		}
+
+		subject := p.editConflict(t, index)
+		if res := index.byKey[sharedKey(t.Collection, t.Resource)]; res != nil && l.compared < maxShared {
+			l.compared++
+			if other.contradicts(res, t, p.draft.templates[doneKey(t)]) {
+				subject = title(t.Collection, t.Resource)
+			}
+		}
+
+		if subject != "" {
+			warning := model.PlainText(fmt.Sprintf(format, sortedNames(p.app, other.app), subject))
+			l.warnings = slices.Compact(append(l.warnings, warning))
+		}
+	}
+}
+
+// sortedNames returns "A and B" in alphabetical order, so that both applications produce the same warning.
+func sortedNames(a, b *model.ApplicationRow) string {
+	return min(a.Name, b.Name) + " and " + max(a.Name, b.Name)
 }
 
 // editConflict returns the path of a file that a task edits and another application writes as a whole, or the other way

@@ -19,8 +19,8 @@ import (
 // maxDriftValue is the length in characters of a value in the text of a difference.
 const maxDriftValue = 120
 
-// Differences describes how a resource differs from its description, as its agent reported: "mode 0600 instead of
-// 0644".
+// Differences returns a phrase, such as "mode 0600 instead of 0644", for each attribute in which a drifted resource
+// differs from its desired state.
 func Differences(c *model.ComplianceRow) []string {
 	var want, found map[string]any
 	if json.Unmarshal(c.Expected, &want) != nil || json.Unmarshal(c.Observed, &found) != nil {
@@ -49,8 +49,8 @@ func Differences(c *model.ComplianceRow) []string {
 	return out
 }
 
-// Ineffective returns why an entry that is reported as not present does not work as described. It returns "" if it is
-// simply missing.
+// Ineffective returns the agent's explanation of why a resource that it reports as not present has no effect. It
+// returns "" if the resource is present or simply missing.
 func Ineffective(c *model.ComplianceRow) string {
 	found := struct {
 		Present bool
@@ -88,6 +88,9 @@ func title(kind, key string) string {
 	return collection.Noun(kind) + " " + key
 }
 
+// inWords describes for users how the value found for one attribute differs from the wanted value. Well-known
+// attributes have their own phrases, and the others read "mode 0600 instead of 0644". Contents, password hashes and
+// masked values are never shown.
 func inWords(key string, want, found any) string {
 	words := map[string][2]string{ // by the found value: false, true
 		"present":   {"missing", "it exists, but should not"},
@@ -173,7 +176,8 @@ func linesOf(text any) (lines []any) {
 // ContentDiffers is the text in Differences for the content of a file.
 const ContentDiffers = "content differs"
 
-// driftValue returns a value as a short text, without the password in an address.
+// driftValue formats a decoded JSON value for a drift message. It hides credentials in URLs, truncates the result to
+// maxDriftValue characters, and returns "none" for an empty value.
 func driftValue(v any) string {
 	text := fmt.Sprint(v)
 	if n, ok := v.(float64); ok { // without an exponent

@@ -67,7 +67,8 @@ func MachineFileDigests(r state.Reader, h *model.HostRow) (out []string) {
 	return out
 }
 
-// Machine describes the files that are rendered for a new machine: those of its platform and distribution.
+// Machine returns a dry-run task for each file of the host's platform and distribution that would be rendered to create
+// its machine. Each task has the file's content as a diff, with secrets masked, or the rendering error.
 func (o *HostPlan) Machine() (out []model.PlanTask) {
 	for _, f := range machineFiles(o.After, o.Host, o.masked) {
 		name := f.file.Name
@@ -137,8 +138,7 @@ type HostPlan struct {
 // masked is the See of the files in a plan.
 func (o *HostPlan) masked(of model.Owner, secret bool) bool { return !secret && o.See(of, false) }
 
-// Change describes a change with the diffs of its files. If a file could not be rendered, and that may depend on
-// secrets that the caller may not see, it describes the file with masks instead.
+// Change converts a planned change to its dry-run document, with a diff for each file.
 func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 	out := model.PlanChange{
 		OrderNum:    c.OrderNum,
@@ -153,47 +153,55 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 	}
 
 	for i := range c.Tasks {
-		t := &c.Tasks[i]
-		doc := model.PlanTask{
-			OrderNum:    t.OrderNum,
-			Description: t.Description,
-			Application: t.Origin.Application,
-			Collection:  t.Collection,
-			Resource:    t.Resource,
-			Action:      cmp.Or(t.Action, t.Verb),
-		}
-
-		if !t.Secret || o.See.Secrets(c.Secrets) {
-			doc.Error = t.Fail
-		}
-
-		if t.Collection == model.TypeFiles && t.Verb == VerbApply && doc.Error == "" {
-			doc.Diff, doc.Note = o.diff(t)
-			doc.File = t.Origin.Name
-			if bytes.Contains(t.Want, []byte(`"keepContent":true`)) {
-				doc.Note = cmp.Or(doc.Note, "the content is written only if the file is missing")
-			}
-		} else if t.Place != "" && doc.Error == "" {
-			doc.Diff, doc.Note = o.diff(t)
-		}
-
-		if t.Verb == patch.VerbUpgrade {
-			upgrades, _ := patch.ParseUpgrades(t.Args) // they are from a valid document
-			doc.Diff = patch.Format(upgrades)
-		}
-
-		doc.Drift = o.drift(t)
-		if doc.Error != "" && o.NewMachine {
-			doc.Note = o.unknownProperties()
-		}
-
-		out.Tasks = append(out.Tasks, doc)
+		out.Tasks = append(out.Tasks, o.describeTask(c, &c.Tasks[i]))
 	}
 
 	return out
 }
 
-// diff returns the difference between a file before the write and after the task.
+// describeTask converts task t of change c to its dry-run document, with a diff of what it would change and any drift
+// that it would overwrite.
+func (o *HostPlan) describeTask(c *model.Change, t *model.Task) model.PlanTask {
+	doc := model.PlanTask{
+		OrderNum:    t.OrderNum,
+		Description: t.Description,
+		Application: t.Origin.Application,
+		Collection:  t.Collection,
+		Resource:    t.Resource,
+		Action:      cmp.Or(t.Action, t.Verb),
+	}
+
+	// A rendering error may depend on the value of a secret. A caller who may not see it gets the result of rendering with
+	// masks instead.
+	if !t.Secret || o.See.Secrets(c.Secrets) {
+		doc.Error = t.Fail
+	}
+
+	if t.Collection == model.TypeFiles && t.Verb == VerbApply && doc.Error == "" {
+		doc.Diff, doc.Note = o.diff(t)
+		doc.File = t.Origin.Name
+		if bytes.Contains(t.Want, []byte(`"keepContent":true`)) {
+			doc.Note = cmp.Or(doc.Note, "the content is written only if the file is missing")
+		}
+	} else if t.Place != "" && doc.Error == "" { // only entries of the "resources" list have a place
+		doc.Diff, doc.Note = o.diff(t)
+	}
+
+	if t.Verb == patch.VerbUpgrade {
+		upgrades, _ := patch.ParseUpgrades(t.Args) // they are from a valid document
+		doc.Diff = patch.Format(upgrades)
+	}
+
+	doc.Drift = o.drift(t)
+	if doc.Error != "" && o.NewMachine {
+		doc.Note = o.unknownProperties()
+	}
+
+	return doc
+}
+
+// diff renders the file or entry of a task in the states before and after the request, with secrets masked, and returns
+// a unified diff. If there is no diff to show, note may say why.
 func (o *HostPlan) diff(t *model.Task) (diff, note string) {
 	var old []byte
 	var had bool
@@ -215,14 +223,17 @@ func (o *HostPlan) diff(t *model.Task) (diff, note string) {
 	}
 
 	diff, note = o.differ(name, old, is, had, has)
-	if diff == "" && had && has && !t.Secret && bytes.Equal(old, is) {
-		note = "" // the description is unchanged
+	unchanged := had && has && bytes.Equal(old, is)
+	if diff == "" && unchanged && !t.Secret {
+		note = "" // no mask can be hiding a difference
 	}
 
 	return diff, note
 }
 
-// differ returns the diff between two contents. had and has report whether the file exists before and after.
+// differ returns the unified diff between two versions of a file, and subtracts its size from o.Budget. had and has say
+// whether the file exists before and after. If the file is binary or unchanged, or the diff is too long, it returns a
+// note instead.
 func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, note string) {
 	if !isText(was) || !isText(is) {
 		return "", "binary file"
@@ -253,8 +264,9 @@ func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, not
 	return diff, ""
 }
 
-// text renders the file or the attributes of a task as r describes it, with masked secrets; false if r has no such
-// file.
+// text renders the file, or the entry's attributes, of a task as they are declared in state r, with secrets masked. The
+// boolean is false if r does not declare the resource or declares the file absent. when names the state in the cache of
+// renderers.
 func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, bool, error) {
 	ctx, app := o.context(r, t.Origin.Application)
 	if ctx == nil {

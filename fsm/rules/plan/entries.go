@@ -39,14 +39,15 @@ func attributeError(attribute string, err error) error {
 	var fault *freemarker.Error
 	if errors.As(err, &fault) && (fault.Phase == freemarker.ParsePhase || fault.Kind == freemarker.Missing) {
 		return fmt.Errorf(
-			`attribute %q: %w (if the text is no template, as with a shell's ${NAME}, add "verbatim": true to the resource)`,
+			`attribute %q: %w (if the text is not a template, as with a shell's ${NAME}, add "verbatim": true to the resource)`,
 			attribute, err)
 	}
 
 	return fmt.Errorf("attribute %q: %w", attribute, err)
 }
 
-// checkEntryTemplates returns Invalid if a string in the attributes of an application's entries is no valid template.
+// checkEntryTemplates returns an Invalid error if an attribute of one of the application's entries contains an invalid
+// template.
 func checkEntryTemplates(r state.Reader, app *model.ApplicationRow) error {
 	for i := range app.Document.Entries {
 		e := &app.Document.Entries[i]
@@ -77,8 +78,9 @@ func entryUses(r state.Reader, entries ...model.Entry) freemarker.Uses {
 	return all
 }
 
-// entry renders the attributes of an entry in want. It returns what is secret of them and the owners of these secrets,
-// up to an error.
+// entry renders, in place, the templates in want, which holds the attributes of an entry (an item of an application's
+// "resources" list). It returns the attributes and strings that the agent must mask in its output, and the owners of
+// the secrets that were read. After an error, those results cover what was rendered so far.
 func (re *Renderer) entry(
 	e *model.Entry, want map[string]any,
 ) (secrets collection.Secrets, owners []model.Owner, err error) {
@@ -123,8 +125,9 @@ func (re *Renderer) entry(
 	return secrets, owners, nil
 }
 
-// attribute renders the templates in an attribute; in format 2 their values keep their types. note gets each result,
-// and returns its error.
+// attribute renders the templates in the value of one attribute. In format 1 the results are strings, and in format 2
+// they keep their JSON types. note is called with each template, its result, the settings that it read and its error,
+// and returns the error to report.
 func (re *Renderer) attribute(
 	d collection.Definition,
 	name string,
@@ -213,8 +216,9 @@ func checkRendered(t *model.Task, want map[string]any) error {
 	return nil
 }
 
-// writesInput reports whether the draft writes the file that the entry of a task is made from. Of an entry with secrets
-// it uses the attributes as they are described, since the response must not depend on a secret.
+// writesInput reports whether the draft writes the input file of the task's entry, in which case the entry must be
+// applied again. For an entry with secrets it looks at the unrendered attributes, because the plan must not depend on a
+// secret.
 func (p *planner) writesInput(t *model.Task) bool {
 	if t.Secret && t.Place != "" {
 		return p.writesInputOf(p.app.Document.Entry(t.Collection + "/" + t.Origin.Name))
@@ -308,8 +312,8 @@ func EntryID(r state.Reader, hostID, kind, nameOrID string) (string, bool) {
 	return "", false
 }
 
-// MaskState masks the present and former secrets of a host in an observed state. The agent masks only those of the
-// resource itself, but it may find others, for example in a line of a file or in a user's full name.
+// MaskState masks the current and former secrets of a host in the observed state of a resource. The agent masks only
+// the resource's own secrets, but it may find others, for example in a line of a file or in a user's full name.
 func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.RawMessage {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	found, err := collection.ParseObject(observed)

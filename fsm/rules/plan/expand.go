@@ -60,6 +60,9 @@ func compile(r state.Reader, app *model.ApplicationRow) *compiled {
 	return c.(*compiled)
 }
 
+// newCompiled parses the templates in the fields and parameter defaults of a format 2 application, and compiles its
+// parameter schemas. It also records which variables and facts the templates read, so that hosts that agree on those
+// can share one cached expansion. Parse errors are stored with their templates, and reported on use.
 func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 	state.Admit(r, app.OrgID)
 	c := &compiled{
@@ -109,6 +112,7 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		c.uses.Names[key] = true
 	}
 
+	// The facts that matter can be found by searching the text only if every access has the form _facts.NAME.
 	c.text = strings.Join(readFacts, "\n")
 	c.namesFacts = !c.uses.Any && strings.Count(c.text, FactsVariable) == len(namedFact.FindAllString(c.text, -1)) &&
 		!strings.Contains(c.text, `\`)
@@ -178,8 +182,8 @@ func withDependents(r state.Reader, app *model.ApplicationRow, keys []string) []
 	return keys
 }
 
-// CheckApplication returns Invalid if a template in the document of an application has a mistake. Inline contents
-// count, stored ones do not.
+// CheckApplication returns an Invalid error for the first invalid template in an application's document. It checks the
+// inline contents of files, but not uploaded contents.
 func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 	doc := &app.Document
 	if err := checkEntryTemplates(r, app); err != nil || !doc.IsTemplate() {
@@ -193,25 +197,38 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 		}
 	}
 
-	for i, p := range doc.Parameters {
+	if err := c.checkDefaults(doc.Parameters); err != nil {
+		return err
+	}
+
+	for i := range doc.Files {
+		f := &doc.Files[i]
+		if f.Content == nil {
+			continue
+		}
+
+		if err := CheckTemplate(r, app.OrgID, f, []byte(*f.Content)); err != nil {
+			return model.Errorf(model.Invalid, "files[%d].content: %v", i, err)
+		}
+	}
+
+	return nil
+}
+
+// checkDefaults returns an Invalid error if a parameter's default is an invalid template, or reads itself or a later
+// parameter. Defaults are evaluated in order.
+func (c *compiled) checkDefaults(parameters []model.Parameter) error {
+	for i, p := range parameters {
 		for _, text := range model.TemplatesIn(p.Value) {
 			if _, err := c.template(text); err != nil {
 				return model.Errorf(model.Invalid, "parameters[%d].value: %v", i, err)
 			}
 		}
 
-		for _, later := range doc.Parameters[i:] {
+		for _, later := range parameters[i:] {
 			if c.defaults[p.Key].Names[later.Key] {
 				return model.Errorf(model.Invalid,
 					"parameters[%d].value: it reads %q, but may read only earlier parameters: change their order", i, later.Key)
-			}
-		}
-	}
-
-	for i := range doc.Files {
-		if f := &doc.Files[i]; f.Content != nil {
-			if err := CheckTemplate(r, app.OrgID, f, []byte(*f.Content)); err != nil {
-				return model.Errorf(model.Invalid, "files[%d].content: %v", i, err)
 			}
 		}
 	}
@@ -269,7 +286,11 @@ func Installed(r state.Reader, orgID, hostID, appName string) (*model.ContextRow
 	return ctx, app, err
 }
 
-// expandFor expands an application with the settings of a chain. Secrets, and what see hides, are masks.
+// expandFor expands a format 2 application for a host: it evaluates the templates in its fields with the settings of
+// chain, which yields a plain list of resources. Secrets, and settings that see hides, are replaced by masks, so the
+// result can be cached and shown. The result is shared and must not be modified.
+//
+// On failure it returns the application without resources and an Invalid error.
 func expandFor(
 	r state.Reader, host *model.HostRow, app *model.ApplicationRow, chain Chain, see See,
 ) (*model.ApplicationRow, error) {
@@ -286,7 +307,7 @@ func expandFor(
 	if !ok {
 		re.load(host, vars)
 		x.app, x.err = c.expand(re, app, vars, facts)
-		if !errors.Is(x.err, context.DeadlineExceeded) {
+		if !errors.Is(x.err, context.DeadlineExceeded) { // a timeout may not happen again
 			c.store(key, x)
 		}
 	}
@@ -315,8 +336,8 @@ func (c *compiled) key(r state.Reader, host *model.HostRow, app *model.Applicati
 
 	// Hosts differ in some fact, so only those count that the templates name.
 	for _, name := range slices.Sorted(maps.Keys(facts)) {
-		if !c.namesFacts || strings.Contains(c.text, FactsVariable+"."+name) ||
-			(len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion")) {
+		decidesCompatibility := len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion")
+		if !c.namesFacts || decidesCompatibility || strings.Contains(c.text, FactsVariable+"."+name) {
 			b = fmt.Appendf(b, "fact %q=%s\n", name, facts[name])
 		}
 	}
@@ -346,7 +367,9 @@ func (c *compiled) store(key string, x expansion) {
 	c.results[key] = x
 }
 
-// expand checks the host and the values of the parameters, and expands the application.
+// expand evaluates the templates in an application's fields with the data of re, without using the cache. It first
+// checks that the application supports the host's operating system and that the parameter values match their schemas.
+// All templates share one time limit.
 func (c *compiled) expand(
 	re *Renderer, app *model.ApplicationRow, vars, facts variables,
 ) (*model.ApplicationRow, error) {
@@ -358,34 +381,24 @@ func (c *compiled) expand(
 		return nil, re.err
 	}
 
-	var checker jsonschema.Checker
-	for _, p := range app.Document.Parameters {
-		s := c.schemas[p.Key]
-		value := vars[p.Key]
-		if s != nil {
-			if err := checker.CheckMasked(s, value, c.maskOf(p.Key, vars)); err != nil {
-				return nil, &model.ExpansionError{
-					Part: "parameter " + p.Key,
-					Err:  fmt.Errorf("the value does not match the schema: %w", err),
-				}
-			}
-		}
+	if err := c.checkValues(app.Document.Parameters, vars); err != nil {
+		return nil, err
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), freemarker.MaxTime)
 	defer cancel()
 	return app.Expand(func(text string, item json.RawMessage) (json.RawMessage, error) {
 		t, err := c.template(text)
-		if err == nil {
-			err = ctx.Err()
-		}
-
 		if err != nil {
 			return nil, err
 		}
 
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+
 		data := re.data
-		if item != nil {
+		if item != nil { // the resource is repeated for each item of a list
 			value, err := freemarker.DecodeJSON(item)
 			if err != nil {
 				return nil, err
@@ -397,6 +410,26 @@ func (c *compiled) expand(
 		value, _, err := t.Evaluate(ctx, data)
 		return value, err
 	})
+}
+
+// checkValues returns an error for the first parameter whose value does not match its schema.
+func (c *compiled) checkValues(parameters []model.Parameter, vars variables) error {
+	var checker jsonschema.Checker
+	for _, p := range parameters {
+		schema := c.schemas[p.Key]
+		if schema == nil {
+			continue
+		}
+
+		if err := checker.CheckMasked(schema, vars[p.Key], c.maskOf(p.Key, vars)); err != nil {
+			return &model.ExpansionError{
+				Part: "parameter " + p.Key,
+				Err:  fmt.Errorf("the value does not match the schema: %w", err),
+			}
+		}
+	}
+
+	return nil
 }
 
 // maskOf returns what stands for secrets in the value of a parameter. Only a default that reads one has it inside a

@@ -82,7 +82,7 @@ func (w adapting) sent(want string) {
 	w.Finish(w.HostID)
 }
 
-// fails checks that the only open change does nothing but fail with a text, and ends it.
+// fails checks that the only open change does nothing but fail with the expected message, and ends it.
 func (w adapting) fails(text string) {
 	w.T.Helper()
 	open := w.Open(w.HostID)

@@ -9,9 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Explain explains the value of a key at an owner: it lists all settings that may apply, nearest first, and where a
-// link leads. What see hides is left out, or masked if it is secret. Error: NotFound (the owner, or a key without
-// setting and default).
+// Explain explains where the value of a setting comes from. It lists every setting that could apply at the owner o,
+// nearest first, and the path that a link follows. Values that see hides are omitted, or masked if they are secret. It
+// returns a NotFound error if the owner does not exist, or if the key has neither a setting nor a default.
 func Explain(r state.Reader, o model.Owner, key string, see See) (model.Explanation, error) {
 	return Explainer(r, o, see)(key)
 }
@@ -22,6 +22,7 @@ func Explainer(r state.Reader, o model.Owner, see See) func(key string) (model.E
 	return func(key string) (model.Explanation, error) { return explain(r, o, key, see, computed) }
 }
 
+// explain implements Explain. computed evaluates a parameter default that is a template.
 func explain(
 	r state.Reader,
 	o model.Owner,
@@ -35,50 +36,20 @@ func explain(
 
 	c := ChainOf(r, o)
 	e, ok := resolveKey(r, c, key, nil)
-	out := model.Explanation{Key: key, Schema: e.Schema, Candidates: []model.Candidate{}, Way: []string{}}
+	out := model.Explanation{Key: key, Schema: e.Schema, Way: []string{}}
 	if ok {
 		out.From = e.From
 	}
 
 	chosen := ActiveSetting(r, c, key)
-	secrecy := newMarks(r, o.OrgID).of(c, key, nil)
-	var owners []model.Owner // of the candidates
-	for _, owner := range c.Owners {
-		row, has := state.Get[model.SettingRow](r, model.SettingKey(owner.ID, key))
-		if !has {
-			continue
-		}
-
-		secrecy = secrecy.Or(model.ParseSecrecy(row.Schema))
-		out.Candidates = append(out.Candidates, candidate(r, c, row, row.Key() == chosen.Key(), see))
-		owners = append(owners, owner)
-	}
-
+	var secrecy *model.Secrecy
+	out.Candidates, secrecy = listCandidates(r, o.OrgID, c, key, chosen, see)
 	out.Secret = secrecy != nil
-	if c.Templated != nil {
-		if p := model.ParameterFor(c.Templated, key); p != nil && len(p.Value) > 0 {
-			d := model.Candidate{
-				From:   parameterPath(r, c.Templated, p),
-				Kind:   "default",
-				Value:  p.Value,
-				Final:  schemaIsFinal(p.Schema),
-				Counts: chosen == nil,
-			}
-
-			if chosen != nil {
-				d.Why = "there is a setting"
-			}
-
-			out.Candidates = append(out.Candidates, d)
-			owners = append(owners, lookup.OwnerOfOrganizationID(o.OrgID))
-		}
-	}
-
 	if len(out.Candidates) == 0 {
 		return out, model.Errorf(model.NotFound, "setting %q is neither set nor declared here", key)
 	}
 
-	if c.isComputed(r, key) { // the candidate shows the template
+	if c.isComputed(r, key) { // the candidate shows the template, and the value shows its result
 		var err error
 		if e.Value, err = computed(key); err != nil {
 			out.Problem = err.Error()
@@ -90,12 +61,6 @@ func explain(
 	}
 
 	out.Way = linkPath(r, chosen)
-	for i, owner := range owners {
-		if secrecy != nil && !see(owner, true) {
-			out.Candidates[i].Value = secrecy.Mask(out.Candidates[i].Value)
-		}
-	}
-
 	source := c.sourceOf(e, secrecy)
 	out.Hidden = chosen != nil && chosen.Kind() != model.SettingProperty && !see(chosen.Owner, false)
 	if !out.Hidden {
@@ -105,7 +70,68 @@ func explain(
 	return out, nil
 }
 
-// candidate describes a setting that may apply.
+// listCandidates returns every setting of a key in a chain, nearest first, followed by the parameter's default. chosen
+// is the setting that applies, or nil. The second result says which parts of the key's values are secret. A part that
+// is secret at one level is masked at every level whose secrets the caller may not see.
+func listCandidates(
+	r state.Reader, orgID string, c Chain, key string, chosen *model.SettingRow, see See,
+) ([]model.Candidate, *model.Secrecy) {
+	secrecy := newMarks(r, orgID).of(c, key, nil)
+	candidates := []model.Candidate{}
+	var owners []model.Owner // parallel to candidates
+	for _, owner := range c.Owners {
+		row, ok := state.Get[model.SettingRow](r, model.SettingKey(owner.ID, key))
+		if !ok {
+			continue
+		}
+
+		secrecy = secrecy.Or(model.ParseSecrecy(row.Schema))
+		candidates = append(candidates, candidate(r, c, row, row.Key() == chosen.Key(), see))
+		owners = append(owners, owner)
+	}
+
+	if d, ok := defaultCandidate(r, c, key, chosen != nil); ok {
+		candidates = append(candidates, d)
+		owners = append(owners, lookup.OwnerOfOrganizationID(orgID))
+	}
+
+	for i, owner := range owners {
+		if secrecy != nil && !see(owner, true) {
+			candidates[i].Value = secrecy.Mask(candidates[i].Value)
+		}
+	}
+
+	return candidates, secrecy
+}
+
+// defaultCandidate describes the default of the parameter for a key. It returns false if there is no default.
+func defaultCandidate(r state.Reader, c Chain, key string, overridden bool) (model.Candidate, bool) {
+	if c.Templated == nil {
+		return model.Candidate{}, false
+	}
+
+	p := model.ParameterFor(c.Templated, key)
+	if p == nil || len(p.Value) == 0 {
+		return model.Candidate{}, false
+	}
+
+	d := model.Candidate{
+		From:   parameterPath(r, c.Templated, p),
+		Kind:   "default",
+		Value:  p.Value,
+		Final:  schemaIsFinal(p.Schema),
+		Counts: !overridden,
+	}
+
+	if overridden {
+		d.Why = "there is a setting"
+	}
+
+	return d, true
+}
+
+// candidate describes one setting in a chain for an explanation. counts says whether it is the setting that applies. If
+// it is not, the result says why. The value is omitted if the caller may not see the owner's settings.
 func candidate(r state.Reader, c Chain, row *model.SettingRow, counts bool, see See) model.Candidate {
 	d := model.Candidate{
 		From:     lookup.OwnerPath(r, row.Owner) + "/settings/" + row.Name,
@@ -134,7 +160,8 @@ func candidate(r state.Reader, c Chain, row *model.SettingRow, counts bool, see 
 	return d
 }
 
-// linkPath returns the paths through which a link leads. The last one has the value.
+// linkPath follows a setting that is a link, and returns the path of each setting that it leads through. If the link
+// cannot be resolved, the last element usually says why. The result is empty, but not nil, if row is not a link.
 func linkPath(r state.Reader, row *model.SettingRow) []string {
 	way := []string{}
 	seen := map[string]bool{}

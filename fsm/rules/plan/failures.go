@@ -33,48 +33,13 @@ func Subject(t *model.Task) (thing, part string) {
 	return t.Collection + "\x00" + t.Resource, part
 }
 
-// Failures returns the unresolved failures of a host's machine by subject. A failure is resolved by a later task that
-// did the same, by one that applied the resource, or by a retry of the change. It does not count any more if it
-// concerns the execution of a file that no application declares, an expansion that now succeeds, or an earlier machine
-// of the host.
+// Failures returns the unresolved task failures of a machine, keyed by the two results of Subject.
+//
+// A failure is resolved by a later successful task that does the same thing or applies the resource, and by a retry of
+// its change. It also stops counting if it concerns running a file that is no longer declared, or an expansion that now
+// succeeds.
 func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
-	left := map[[2]string]failure{}
-	first := -1
-	for _, c := range state.List[model.Change](r, model.FailedChangesOf(i.HostID)) {
-		if c.Created.Before(i.Created) {
-			continue
-		}
-
-		c = lookup.WithTasks(r, c)
-		began := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskOK || t.Attempted() })
-		for k := range c.Tasks {
-			t := &c.Tasks[k]
-			what, part := Subject(t)
-			if t.Status != model.TaskError || t.Resolved || left[[2]string{what, part}].Num > c.OrderNum {
-				continue
-			}
-
-			f := failure{Num: c.OrderNum, Change: c.ID, handles: t.Handles}
-			if t.Collection == collectionExecutables {
-				f.exec = t.Resource
-			}
-
-			if t.Collection == collectionApplications {
-				f.appID = t.AppID
-			}
-
-			if part != "" && began {
-				why := fmt.Sprintf("its %s in change %d did not succeed", strings.TrimPrefix(part, ifRunning), c.OrderNum)
-				f.Action = &Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why, Secret: c.Secrets}
-			}
-
-			left[[2]string{what, part}] = f
-			if first < 0 || c.OrderNum < first {
-				first = c.OrderNum
-			}
-		}
-	}
-
+	left, oldest := recordedFailures(r, i)
 	if len(left) == 0 {
 		return nil
 	}
@@ -83,14 +48,68 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
 		return f.appID != "" && expansionError(r, i.HostID, f.appID) == nil
 	})
+
 	counter, ok := state.Get[model.ChangeCounter](r, i.HostID)
-	for n := first + 1; ok && n < counter.Next && len(left) > 0; n++ { // failures are usually resolved soon
+	if !ok {
+		return left
+	}
+
+	// Failures are usually resolved soon, so going forward from the oldest reads few changes.
+	for n := oldest + 1; n < counter.Next && len(left) > 0; n++ {
 		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(i.HostID, n)); ok && c.Done {
 			resolveFailures(left, lookup.WithTasks(r, c))
 		}
 	}
 
 	return left
+}
+
+// recordedFailures returns the latest failure of each subject in a machine's failed changes, without looking at what
+// happened afterwards. oldest is the number of a change at or before all of these failures, or -1 if there are none.
+func recordedFailures(r state.Reader, i *model.InstanceRow) (failures map[[2]string]failure, oldest int) {
+	failures = map[[2]string]failure{}
+	oldest = -1
+	for _, c := range state.List[model.Change](r, model.FailedChangesOf(i.HostID)) {
+		if c.Created.Before(i.Created) { // it ran on an earlier machine of the host
+			continue
+		}
+
+		c = lookup.WithTasks(r, c)
+		started := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskOK || t.Attempted() })
+		for k := range c.Tasks {
+			t := &c.Tasks[k]
+			resource, action := Subject(t)
+			key := [2]string{resource, action}
+			if t.Status != model.TaskError || t.Resolved || failures[key].Num > c.OrderNum {
+				continue
+			}
+
+			failures[key] = newFailure(c, t, action, started)
+			if oldest < 0 || c.OrderNum < oldest {
+				oldest = c.OrderNum
+			}
+		}
+	}
+
+	return failures, oldest
+}
+
+// newFailure describes the failed task t of change c. started says whether the agent ran any task of the change.
+func newFailure(c *model.Change, t *model.Task, action string, started bool) failure {
+	f := failure{Num: c.OrderNum, Change: c.ID, handles: t.Handles}
+	switch t.Collection {
+	case collectionExecutables:
+		f.exec = t.Resource
+	case collectionApplications:
+		f.appID = t.AppID
+	}
+
+	if action != "" && started {
+		why := fmt.Sprintf("its %s in change %d did not succeed", strings.TrimPrefix(action, ifRunning), c.OrderNum)
+		f.Action = &Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why, Secret: c.Secrets}
+	}
+
+	return f
 }
 
 // resolveFailures removes the failures that a later change has resolved.

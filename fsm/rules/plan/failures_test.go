@@ -58,7 +58,7 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		return act(func(tx *state.Tx, w failedHost) error { return orchestrate.DeleteChange(tx, w.Org, w.h, num) })
 	}
 
-	// Of the installation, change 0, the packages and all behind them failed, the script among it.
+	// In the installation, change 0, the packages and all later tasks failed, including the script.
 	for name, c := range map[string]struct {
 		then []func(failedHost)
 		want model.HostState
@@ -84,10 +84,10 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		"the change deleted":            {[]func(failedHost){remove(0)}, model.HostReady},
 		"what made a part good deleted": {[]func(failedHost){upload, good, remove(1)}, model.HostError},
 		"what made all good deleted":    {[]func(failedHost){retry(0, false), good, remove(1)}, model.HostReady},
-		"made good and failed since": {[]func(failedHost){retry(0, false), good, upload, func(w failedHost) {
+		"fixed and failed again": {[]func(failedHost){retry(0, false), good, upload, func(w failedHost) {
 			partly(w.World, w.h, 0)
 		}}, model.HostError},
-		"made good, failed, and made good": {[]func(failedHost){retry(0, false), good, upload, func(w failedHost) {
+		"fixed, failed, and fixed": {[]func(failedHost){retry(0, false), good, upload, func(w failedHost) {
 			partly(w.World, w.h, 0)
 		}, rebuild, good}, model.HostReady},
 		"a restart that comes after its update": {[]func(failedHost){retry(0, false), good, run, func(w failedHost) {

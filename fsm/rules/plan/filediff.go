@@ -27,8 +27,12 @@ type version struct {
 	exists  bool
 }
 
-// VersionsOf returns a file of an application on a host, as described and as last applied. Errors: NotFound, Invalid
-// (the template's error, if the file was never applied), Forbidden (it reads settings that see hides).
+// VersionsOf returns the desired and the last applied content of an application's file on a host, for comparison with
+// the file on the machine. It also works out which parts of the file a diff must mask.
+//
+// It returns a NotFound error if the file does not exist, and a Forbidden error if it reads settings that see hides. It
+// returns an Invalid error if the application cannot be expanded, or if the file cannot be rendered and was never
+// applied.
 func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*FileVersions, error) {
 	ctx, app, err := Installed(r, orgID, hostID, appName)
 	if err != nil {
@@ -51,7 +55,7 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 			"file %q reads settings that you may not see: ask a member of the organization's group users", file)
 	}
 
-	v := &FileVersions{Path: f.Path, described: version{"as described", content, err == nil}}
+	v := &FileVersions{Path: f.Path, described: version{"as described", content, err == nil}} // words:allow
 	last, applied := appliedTo(r, hostID)[resourceKey{model.TypeFiles, f.Path}]
 	if err != nil && !applied {
 		return nil, model.Errorf(model.Invalid, "file %q: %v", file, err)
@@ -64,6 +68,8 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 
 	v.mask.forms = formsOf(knownSecrets(r, host))
 	if len(SecretOwners(sources)) > 0 || (applied && last.Secret) {
+		// A template can transform a secret, so its value is not enough to find it. Render again with masks to see which
+		// lines change.
 		public, _, err := newRenderer(r, host, lookup.OwnerOf(ctx),
 			func(_ model.Owner, secret bool) bool { return !secret }).file(app, f)
 		if err != nil { // the template cannot compute with masks, so no line is known to be public
@@ -76,9 +82,12 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 	return v, nil
 }
 
-// Diff returns a unified diff with masked secrets, and the number of lines that differ. note says why there is none. If
-// the machine's file has drifted, the diff leads from what was applied to what was found. Otherwise, and with repair,
-// it leads from what was found to the description. missing says that the machine has no such file.
+// Diff compares found, the file's content on the machine, with the stored versions. missing says that the machine has
+// no such file. It returns a unified diff with secrets masked and the number of differing lines, or a note that says
+// why there is no diff.
+//
+// If the file has drifted, the diff shows the drift: it leads from the applied content to found. Otherwise, or if
+// repair is set, it shows what applying the file would do: it leads from found to the desired content.
 func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, lines int, note string) {
 	from := version{"on the machine", found, !missing}
 	to := v.described
@@ -152,7 +161,10 @@ type lineMask struct {
 // maxSecretLines is the number of lines with secrets up to which their places are determined.
 const maxSecretLines = 200
 
-// locateSecrets finds the places of secrets by comparing a rendering with one that got masks instead of secrets.
+// locateSecrets works out where a file has secrets by comparing its real rendering, clear, with a rendering in which
+// secrets were replaced by masks. Lines that appear in both are public. For each other line, it records the text that
+// leads up to the secret, such as "password", so that whatever follows that text on the machine can be masked. If a
+// secret cannot be located, every line that is not public will be masked.
 func (m *lineMask) locateSecrets(clear, masked string) {
 	m.public = map[string]bool{}
 	secret := map[string]bool{}
@@ -198,7 +210,9 @@ func commonPrefix(a, b string) (n int) {
 
 func isWordRune(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
 
-// apply returns a line with masks.
+// apply returns a line with its secrets masked, keeping the line ending. It masks known secret values, and everything
+// after a string that normally precedes a secret. A line that is not known to be public is masked completely if the
+// positions of secrets are unknown, or if m.known is set and lacks it.
 func (m *lineMask) apply(line string) string {
 	text := strings.TrimSuffix(line, "\n")
 	end := line[len(text):]

@@ -27,7 +27,9 @@ func (p *planner) handler(h *model.Handler) {
 	}
 }
 
-// action adds one action of a handler. edit may change the task of any action but update before it is added.
+// action adds the tasks for one action of handler h, such as updating a file, running a command or restarting a
+// service. Actions other than "update" skip a service that should be stopped, and pass their task to edit before it is
+// added. The tasks inherit the handler's risky setting.
 func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Task)) {
 	act := func(t model.Task) {
 		edit(&t)
@@ -125,7 +127,8 @@ func (p *planner) act(t model.Task) {
 	}
 }
 
-// removeTask removes a task and renumbers the later ones.
+// removeTask removes the task with the number num from the draft, and renumbers the later tasks and every reference to
+// them. Nothing may refer to the removed task.
 func (p *planner) removeTask(num int) {
 	shift := func(n int) int {
 		if n > num {

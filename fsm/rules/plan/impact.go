@@ -13,10 +13,12 @@ import (
 // Visibility reports whether a caller may read an owner, and how its settings are shown.
 type Visibility func(model.Owner) (lookup.Show, bool)
 
-// Impact returns what a change of a setting would affect, directly or through links: handlers on hosts with a machine,
-// files of applications that no handler writes, and files of platforms and distributions on all hosts, since they are
-// rendered on request. The templates are analysed, not rendered. Hidden objects are left out, with a note. Error:
-// NotFound (the setting).
+// Impact predicts what changing a setting would affect, directly or through links: the handlers that would run on hosts
+// with a machine, the resources that read the setting but that no handler updates, and the files of platforms and
+// distributions.
+//
+// Templates are analyzed rather than rendered, so the result may list a file that would not change. Objects that see
+// hides are omitted, and NoAccessToAllResources is set. It returns a NotFound error if the setting does not exist.
 func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.SettingImpact, error) {
 	if _, err := lookup.GetSetting(r, o, key, lookup.Show{}); err != nil {
 		return model.SettingImpact{}, err
@@ -92,7 +94,8 @@ func hostsFor(r state.Reader, o model.Owner, linked bool) []*model.HostRow {
 	return out
 }
 
-// hasTargetValue reports whether a setting is the changed one, or links to it.
+// hasTargetValue reports whether row is the changed setting, or leads to it through links within the organization. row
+// may be nil.
 func (x *impact) hasTargetValue(row *model.SettingRow) bool {
 	for seen := map[string]bool{}; row != nil && !seen[row.Key()] && len(seen) <= MaxLinks; {
 		if row.Key() == x.target {
@@ -192,7 +195,8 @@ func (x *impact) host(h *model.HostRow) {
 	}
 }
 
-// context adds the handlers of an application on a host that would run, and the files that none of them writes.
+// context adds the impact on one application of a host: the handlers that would run, and the resources that may read
+// the setting but that none of those handlers updates.
 func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 	app, ok := state.Get[model.ApplicationRow](x.r, ctx.AppID)
 	o := lookup.OwnerOf(ctx)
@@ -203,10 +207,10 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 
 	keys = withDependents(x.r, app, keys)
 	run := make([]bool, len(app.Document.Handlers))
-	written := map[string]bool{}
-	for i, hd := range app.Document.Handlers {
-		run[i] = slices.ContainsFunc(keys, hd.Triggers)
-		for _, do := range hd.Do {
+	written := map[string]bool{} // addresses of resources that are already accounted for
+	for i, handler := range app.Document.Handlers {
+		run[i] = slices.ContainsFunc(keys, handler.Triggers)
+		for _, do := range handler.Do {
 			if run[i] && do.Action == "update" {
 				written[do.Resource] = true
 			}
@@ -222,6 +226,13 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 	}
 
 	x.files(h, o, app, keys, written)
+	x.entries(h, o, app, keys, written)
+}
+
+// entries adds the entries of an application that may read one of the keys, unless they are in written.
+func (x *impact) entries(
+	h *model.HostRow, o model.Owner, app *model.ApplicationRow, keys []string, written map[string]bool,
+) {
 	for _, e := range app.Document.Entries {
 		name := e.Collection + "/" + e.Name
 		uses, ok := x.uses[app.ID+"#"+name]
@@ -263,6 +274,9 @@ func (x *impact) declarations(
 	}
 }
 
+// handlers records that handlers of an application would run on host h. run has one element for each handler. The
+// result has one item for each application, with its hosts and the handlers that run on any of them. A host that the
+// caller may not see is not named.
 func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []bool) {
 	_, seen := x.see(lookup.OwnerOf(h))
 	if !seen {

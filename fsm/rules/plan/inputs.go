@@ -8,9 +8,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// InputsDigest returns a digest of all that a task may be rendered from: its application, its template, and the values
-// that these name. It renders nothing, so it does not depend on the time, or on what a template does with a secret. It
-// is "" if the host lacks the application.
+// InputsDigest returns a digest of everything that a task may be rendered from: its application, its template, and the
+// settings, facts and host attributes that those mention. It renders nothing, so the digest does not depend on the time
+// or on what a template does with a secret. It returns "" if the application is not installed on the host.
 func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
 	ctx, installed := state.Find[model.ContextRow](r, model.ContextOf(h.ID, t.AppID))
 	app, exists := state.Get[model.ApplicationRow](r, t.AppID)
@@ -20,6 +20,7 @@ func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
 
 	type key struct{ app *model.ApplicationRow }
 	text := state.Cached(r, key{app}, func() []byte {
+		// Omit the fields that do not affect rendering.
 		doc := app.Document
 		doc.UUID = ""
 		doc.Version = 0

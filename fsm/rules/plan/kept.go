@@ -9,10 +9,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Kept is what a context keeps from before a write. The write must store it before it plans anything else for the host.
+// Kept is state from before a request that an application on a host must retain. The request must store it before it
+// plans anything else for the host.
 type Kept struct {
-	Expansion *model.ApplicationRow // the last one, if the write makes it fail
-	Held      *model.HeldFacts      // if a machine made the write, and it would release a resource or make the expansion fail
+	// Expansion is the last successful expansion, if the request makes the expansion fail.
+	Expansion *model.ApplicationRow
+	// Held has the earlier values, if new ones that a machine reported would release a resource or make the expansion
+	// fail.
+	Held *model.HeldFacts
 }
 
 // keptExpansion returns the Kept of a write after which an application may not expand any more.

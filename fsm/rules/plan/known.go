@@ -13,56 +13,77 @@ import (
 // maxParsed is how many templates OtherKeys parses.
 const maxParsed = 500
 
-// OtherKeys returns the keys of settings that an organization's templates, parameters, handlers and settings name,
-// except a setting of the owner itself. all is false if there may be more, since a template computes names or there are
-// too many. Settings that see hides are omitted.
+// OtherKeys returns the sorted setting keys that an organization already uses in its parameters, templates, handlers,
+// settings and links. The setting key at the owner o does not count as a use, and neither do settings that see hides.
+//
+// all is false if the list may be incomplete, because a template computes names or there are too many templates to
+// parse.
 func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []string, all bool) {
-	org := lookup.OwnerOfOrganizationID(o.OrgID)
-	found := map[string]bool{}
+	used, ok := keysInTemplates(r, lookup.OwnerOfOrganizationID(o.OrgID))
+	if !ok {
+		return nil, false
+	}
+
+	addSettingKeys(used.Names, r, o, key, see)
+	return slices.Sorted(maps.Keys(used.Names)), !used.Any
+}
+
+// keysInTemplates returns the keys that an organization's applications, platforms and distributions mention in
+// parameters, handlers and templates. It returns false if they have more than maxParsed text files.
+func keysInTemplates(r state.Reader, org model.Owner) (freemarker.Uses, bool) {
+	used := freemarker.Uses{Names: map[string]bool{}}
 	parsed := 0
-	all = true
 	for _, k := range lookup.TemplatedFor(r, org) {
-		for _, p := range *k.ParameterList() {
-			found[p.Key] = true
-		}
-
-		if app, ok := k.(*model.ApplicationRow); ok {
-			uses := entryUses(r, app.Document.Entries...)
-			if app.Document.IsTemplate() {
-				uses = addUses(uses, compile(r, app).uses)
-			}
-
-			maps.Copy(found, uses.Names)
-			all = all && !uses.Any
-			for _, h := range app.Document.Handlers {
-				for _, on := range h.On {
-					found[on] = true
-				}
-			}
-		}
-
+		used = addDocumentKeys(used, r, k)
 		for _, f := range model.TemplatesOf(k) {
 			content := storedContent(r, k, f.Name)
 			if !isText(content) {
 				continue
 			}
 
-			var uses freemarker.Uses
 			parsed++
 			if parsed > maxParsed {
-				return nil, false
+				return used, false
 			}
 
 			if t, err := parseTemplate(f, content); err == nil {
-				uses = t.Uses()
+				used = addUses(used, t.Uses())
 			}
-
-			maps.Copy(found, uses.Names)
-			all = all && !uses.Any
 		}
 	}
 
-	owners := []model.Owner{org, o}
+	return used, true
+}
+
+// addDocumentKeys adds the keys that the document of k mentions, apart from the contents of its files, to used.
+func addDocumentKeys(used freemarker.Uses, r state.Reader, k model.TemplatedRow) freemarker.Uses {
+	for _, p := range *k.ParameterList() {
+		used.Names[p.Key] = true
+	}
+
+	app, ok := k.(*model.ApplicationRow)
+	if !ok {
+		return used
+	}
+
+	used = addUses(used, entryUses(r, app.Document.Entries...))
+	if app.Document.IsTemplate() {
+		used = addUses(used, compile(r, app).uses)
+	}
+
+	for _, h := range app.Document.Handlers {
+		for _, on := range h.On {
+			used.Names[on] = true
+		}
+	}
+
+	return used
+}
+
+// addSettingKeys adds to found the keys of the visible settings of o, its organization and all environments, and the
+// keys that visible links point to. It skips the setting exceptKey of o itself.
+func addSettingKeys(found map[string]bool, r state.Reader, o model.Owner, exceptKey string, see See) {
+	owners := []model.Owner{lookup.OwnerOfOrganizationID(o.OrgID), o}
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
 		owners = append(owners, lookup.OwnerOf(e))
 	}
@@ -73,7 +94,7 @@ func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []strin
 		}
 
 		for _, s := range state.List[model.SettingRow](r, model.SettingsOf(owner.ID)) {
-			if s.Name != key || owner.ID != o.ID {
+			if s.Name != exceptKey || owner.ID != o.ID {
 				found[s.Name] = true
 			}
 		}
@@ -84,6 +105,4 @@ func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []strin
 			found[to.Key] = true
 		}
 	}
-
-	return slices.Sorted(maps.Keys(found)), all
 }

@@ -134,7 +134,9 @@ func ends(secrets []string) []string {
 // span is a part of a string.
 type span struct{ from, to int }
 
-// maskForms replaces each stretch of a string that forms cover by one mask.
+// maskForms replaces every occurrence of the strings in forms (see formsOf) with a mask. A very short form is only
+// masked where it is a whole word. All matches are collected before any is replaced, and overlapping or adjacent
+// matches become one mask, so that masking one secret cannot leave part of another visible.
 func maskForms(text string, forms []string) string {
 	var found []span
 	for _, f := range forms {

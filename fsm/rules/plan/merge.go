@@ -10,6 +10,8 @@ import (
 
 // MergeTasks returns one list with the result of several lists of tasks for one application, the oldest first. A
 // resource gets only its last state, and an action runs once, after the resources.
+//
+//nolint:gocognit // The steps share their bookkeeping of restarts and entry order.
 func MergeTasks(lists ...[]model.Task) []model.Task {
 	var out []model.Task
 	restarts := map[string][]resourceKey{} // the files for which a task restarts its service, by doneKey
@@ -90,8 +92,8 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	return out
 }
 
-// mergeEntryOrder adds the entries that a list applies to those of earlier lists. An entry keeps its position, unless
-// the list has it before another one that it would then follow.
+// mergeEntryOrder adds the entries that a list applies to the order from earlier lists. An entry keeps its position,
+// unless that contradicts the order in the new list.
 func mergeEntryOrder(order []resourceKey, list []model.Task) []resourceKey {
 	next := len(order) // position of the entry that follows in the list
 	for _, t := range slices.Backward(list) {
@@ -160,9 +162,8 @@ func JoinTasks(lists ...[]model.Task) (out []model.Task) {
 	var names []string
 	byApp := map[string][][]model.Task{}
 	for _, list := range lists {
-		for from, to := 0, 0; from < len(list); from = to {
-			var name string
-			name, to = partAt(list, from)
+		for from := 0; from < len(list); {
+			name, to := partAt(list, from)
 			if byApp[name] == nil {
 				names = append(names, name)
 			}
@@ -171,6 +172,7 @@ func JoinTasks(lists ...[]model.Task) (out []model.Task) {
 				return len(l) == 1 && l[0].Collection == collectionApplications
 			})
 			byApp[name] = append(earlier, movedTasks(list[from:to], 0, -from))
+			from = to
 		}
 	}
 

@@ -10,12 +10,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// owed is what earlier changes of an application have left undone on a machine. The zero value is nothing.
+// owed is the work that earlier changes of an application left unfinished on a machine, and that the next change must
+// catch up on. The zero value is empty.
 type owed struct {
-	keys      map[resourceKey]bool // of tasks that failed, were skipped or undone, or still may be
-	leftovers []model.Resource     // that the application no longer declares, but the machine may have
-	// applied is set if the change that left something undone was canceled or deleted. Then all that differs from it is
-	// owed, so that no resource is released without its successor.
+	// keys has the resources whose tasks failed, were skipped or undone, or have not run yet.
+	keys map[resourceKey]bool
+	// leftovers are resources that the application no longer declares but that the machine may still have.
+	leftovers []model.Resource
+	// applied has the last applied task of each resource. It is only set if the unfinished change was canceled or deleted,
+	// so that its tasks are not in keys. Everything that differs from applied must then run, so that no resource is
+	// released without its successor.
 	applied map[resourceKey]*model.Task
 }
 
@@ -26,73 +30,93 @@ func (o *owed) mayInclude(ref model.ResourceRef) bool {
 	return o.applied != nil || o.keys[resourceKey{ref.Type, ref.Key}]
 }
 
-// includes reports whether a task must run although its description is unchanged. The result does not depend on
-// secrets.
+// includes reports whether a task must run even though the edit did not change it. The result does not depend on the
+// values of secrets.
 func (o *owed) includes(t *model.Task) bool {
 	key := keyOfTask(t)
 	return o.keys[key] || (o.applied != nil && (t.Secret || len(t.Restart) > 0 || whyNotApplied(o.applied[key], t) != ""))
 }
 
-// listOwed returns what the machine lacks of the current application. was is the document from which the change is
-// planned. last says that no later change can make up for one that is still open. A host whose changes succeed costs
-// two reads.
-func (p *planner) listOwed(was *model.Application, last bool) *owed {
-	o := &owed{}
+// listOwed returns the unfinished work of the current application. previous is the application's document before the
+// edit, or the current document if it was not edited. last means that no later change could make up for an open change
+// that fails, as when the application is uninstalled.
+//
+// In the common case of a host whose changes all succeed, it needs only two reads.
+func (p *planner) listOwed(previous *model.Application, last bool) *owed {
+	current := &p.app.Document
 	failed := p.failedTasks()
 	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
 	behind = behind || p.lost
-	drops := was != &p.app.Document && len(declaredKeys(was, &p.app.Document)) > len(declaredKeys(&p.app.Document))
-	if !behind && len(failed) == 0 && !last && !drops {
-		return o
+	dropsResources := previous != current && len(declaredKeys(previous, current)) > len(declaredKeys(current))
+	mustCatchUp := behind || len(failed) > 0 || last
+	if !mustCatchUp && !dropsResources {
+		return &owed{}
 	}
 
-	var open []*model.Task
-	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
-		if !c.Held || behind || len(failed) > 0 || last { // a rollout may still withdraw it
-			open = append(open, p.ownTasks(lookup.WithTasks(p.r, c))...)
-		}
+	unfinished := slices.Concat(failed, p.openTasks(mustCatchUp))
+	if !behind && len(unfinished) == 0 {
+		return &owed{}
 	}
 
-	if !behind && len(failed)+len(open) == 0 {
-		return o
-	}
-
-	o.keys = map[resourceKey]bool{}
-	for _, t := range slices.Concat(failed, open) {
+	o := &owed{keys: map[resourceKey]bool{}}
+	for _, t := range unfinished {
 		o.keys[keyOfTask(t)] = true
 	}
 
-	applied := appliedTo(p.r, p.host.ID)
-	known := declaredKeys(was, &p.app.Document)
-	left := map[resourceKey]*model.Task{}
-	for _, t := range slices.Concat(failed, open, slices.Collect(maps.Values(applied))) {
-		key := keyOfTask(t)
-		if !p.owns(t) {
-			continue
-		}
+	undeclared := p.compareWithApplied(o, unfinished, declaredKeys(previous, current))
 
-		if !known[key] {
-			left[key] = t
-		}
-
-		if !o.keys[key] && (!known[key] || t.Fail != "") {
-			o.applied = applied
-		}
-	}
-
-	if len(failed) == 0 && o.applied == nil && !last && !p.lost { // the open changes may well succeed
-		if drops { // but one of them may have the successor
+	// If nothing has gone wrong, the open changes will probably succeed. Their tasks are repeated only if the edit drops a
+	// resource, because one of them may apply its successor.
+	if len(failed) == 0 && o.applied == nil && !last && !p.lost {
+		if dropsResources {
 			return o
 		}
 
 		return &owed{}
 	}
 
-	for _, t := range inOrderOfRun(left) {
+	for _, t := range inOrderOfRun(undeclared) {
 		o.leftovers = append(o.leftovers, leftoverOf(t))
 	}
 
 	return o
+}
+
+// openTasks returns the current application's tasks in the host's open changes. Changes that a rollout holds back, and
+// may still withdraw, are only included if includeHeld is set.
+func (p *planner) openTasks(includeHeld bool) (tasks []*model.Task) {
+	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
+		if !c.Held || includeHeld {
+			tasks = append(tasks, p.ownTasks(lookup.WithTasks(p.r, c))...)
+		}
+	}
+
+	return tasks
+}
+
+// compareWithApplied returns the unfinished or applied tasks of the current application whose resources are not in
+// declared. It sets o.applied if the machine has an undeclared or failed resource that o.keys does not account for.
+func (p *planner) compareWithApplied(
+	o *owed, unfinished []*model.Task, declared map[resourceKey]bool,
+) map[resourceKey]*model.Task {
+	applied := appliedTo(p.r, p.host.ID)
+	undeclared := map[resourceKey]*model.Task{}
+	for _, t := range slices.Concat(unfinished, slices.Collect(maps.Values(applied))) {
+		if !p.owns(t) {
+			continue
+		}
+
+		key := keyOfTask(t)
+		if !declared[key] {
+			undeclared[key] = t
+		}
+
+		if !o.keys[key] && (!declared[key] || t.Fail != "") {
+			o.applied = applied
+		}
+	}
+
+	return undeclared
 }
 
 func declaredKeys(docs ...*model.Application) map[resourceKey]bool {
@@ -127,8 +151,9 @@ func (p *planner) ownTasks(c *model.Change) (out []*model.Task) {
 	return out
 }
 
-// failedTasks returns the own tasks whose failure is unresolved, except those of canceled changes. If a secret decided
-// where a change failed, all its tasks count.
+// failedTasks returns the current application's tasks whose failure is still unresolved. Canceled changes are ignored.
+// If a change failed to render something that reads a secret, all of the application's tasks in it are returned, so
+// that the next plan does not reveal where it failed.
 func (p *planner) failedTasks() (out []*model.Task) {
 	changes := state.List[model.Change](p.r, model.FailedChangesOf(p.host.ID))
 	if len(changes) == 0 {

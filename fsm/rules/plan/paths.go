@@ -8,8 +8,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// PathOrigins returns who has chosen the values of model.PathKeys for a host, by key. Of several spellings the least
-// trusted counts.
+// PathOrigins reports, for each of model.PathKeys that is set for a host's distribution, who chose its value. Drivers
+// use this to decide whether to trust the path. If a key is set under several spellings, the least trusted origin is
+// returned. The result is nil if the host has no distribution.
 func PathOrigins(r state.Reader, host *model.HostRow) map[string]model.PathOrigin {
 	attachment, _, err := lookup.DistributionOf(r, host.OrgID, host.ID)
 	if err != nil {

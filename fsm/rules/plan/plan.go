@@ -68,7 +68,7 @@ type planner struct {
 	ctx   *model.ContextRow
 	app   *model.ApplicationRow // as the host has it
 	draft Draft
-	files []int          // orderNums of the context's tasks that restart its services: those of files and of some entries
+	files []int          // orderNums of the current application's tasks that restart its services
 	done  map[string]int // orderNum of the draft's tasks by doneKey
 	data  *Renderer
 
@@ -172,8 +172,9 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 	return p.draft
 }
 
-// Rebuild plans to apply all resources of all applications of a host, in the order of their installation. It also
-// removes the resources whose removal never reached the machine.
+// Rebuild plans to apply every resource of every application of a host, in order of installation. It also releases
+// resources that are no longer declared but whose removal never reached the machine. An application that cannot be
+// expanded becomes a failing task at the end. The draft is empty if the host does not exist.
 func Rebuild(r state.Reader, hostID string) Draft {
 	host, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
@@ -257,16 +258,17 @@ func doneKey(t *model.Task) string {
 	return t.Collection + "\x00" + t.Resource + "\x00" + t.Verb + "\x00" + t.Action
 }
 
-// want adds a task that applies and then watches a resource, unless the draft has it already.
-func (p *planner) want(t model.Task, want map[string]any) int {
-	if n, ok := p.done[doneKey(&t)]; ok {
-		return n
+// want adds a task that brings a resource into the state want and then watches it, unless the draft already has that
+// task.
+func (p *planner) want(t model.Task, want map[string]any) {
+	if _, ok := p.done[doneKey(&t)]; ok {
+		return
 	}
 
 	watch := true
 	t.Monitor = &watch
 	t.Want = model.ToJSON(want)
-	return p.add(t)
+	p.add(t)
 }
 
 // applyAll adds all resources of the application.
@@ -281,8 +283,9 @@ func (p *planner) applyAll() {
 // aptSettings is the directory of apt's keys, logins and preferences.
 const aptSettings = "/etc/apt/"
 
-// inOrder sorts resources for application. Files that repositories need come before these: the keys that they name, and
-// apt's settings. Other files follow the packages, which may create their directories and owners.
+// inOrder returns an application's resources in the order in which they are applied. This is the order of
+// doc.Resources, except that the files which repositories need (their signing keys, and everything in /etc/apt/) move
+// ahead of the repositories. Other files stay behind the packages, which may create their directories and owners.
 func inOrder(doc *model.Application) []model.Resource {
 	all := doc.Resources()
 	if len(doc.Repositories) == 0 {
@@ -310,8 +313,11 @@ func inOrder(doc *model.Application) []model.Resource {
 	return slices.Insert(rest, first, early...)
 }
 
-// apply adds the task that applies and then watches a resource, unless the draft has it already. An error, for instance
-// of a template, becomes the task's.
+// apply adds a task that applies a resource and makes the agent watch it, unless the draft already has that task.
+// Templates are rendered for the host. An error is stored in the task, which then fails on the machine, so the rest of
+// the plan is unaffected.
+//
+// If a change of the resource should restart the application's services, its task is added to p.files.
 func (p *planner) apply(r model.Resource) {
 	r, owners, err := p.withSecrets(r)
 	if err == nil {
@@ -385,7 +391,8 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 	return r, nil
 }
 
-// content renders a file for the host into its task.
+// content renders a file for the host. It stores the digest in t and the content in the draft, under the number that t
+// will get when it is added next. An empty result is put in want instead. It returns the template's error.
 func (p *planner) content(f *model.File, t *model.Task, want map[string]any) error {
 	if f.Ensure == model.Absent || f.KeepContent { // it needs no upload
 		p.draft.noteTemplate(t, "none")
@@ -400,7 +407,7 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 		p.draft.noteTemplate(t, digest+start+end)
 	}
 
-	// It is stored as the host needs it.
+	// A verbatim file is already stored in its final form, so it does not even have to be read.
 	if digest := p.app.Files[f.Name].Content; f.Verbatim() && digest != state.Digest(nil) {
 		t.Content = digest
 		return nil
@@ -441,5 +448,5 @@ func ServiceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
 // mayRun returns false for a service that should be stopped.
 func mayRun(s *model.Service) bool { return s.Runs() == nil || *s.Runs() }
 
-// isText reports whether a content is text, and so a template. Other contents are not rendered.
+// isText reports whether content is UTF-8 text without NUL bytes. Only text is rendered as a template.
 func isText(content []byte) bool { return utf8.Valid(content) && !slices.Contains(content, 0) }

@@ -429,9 +429,9 @@ func TestRetry(t *testing.T) {
 	}
 
 	w.Content(appID, "b", "now there")
-	if got, want := w.Steps(
-		h), "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off"; got != want {
-		t.Errorf("after the upload: %s, want %s", got, want)
+	const afterUpload = "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off"
+	if got := w.Steps(h); got != afterUpload {
+		t.Errorf("after the upload: %s, want %s", got, afterUpload)
 	}
 
 	w.Finish(h)

@@ -58,7 +58,7 @@ func TestHandlerPlans(t *testing.T) {
 		},
 		"a handler on another key": {[]string{do(`"z"`, "update file://a")}, "", ""},
 		"a handler without steps":  {[]string{do(both)}, "", ""},
-		"install and uninstall are no keys": {
+		"install and uninstall are not keys": {
 			[]string{do(`"_install","_uninstall"`, "execute file://run")}, "", "",
 		},
 	} {

@@ -11,9 +11,12 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Preview renders a template for a host, with the settings of an application on it, of its "platform" or
-// "distribution", or else its own. What see hides is masked. It stops when ctx ends. Errors: NotFound; Invalid, the
-// template's error with line and column, without values.
+// Preview renders the template text for a host without storing anything. It uses the settings of the installed
+// application app, or of the host's "platform" or "distribution" if of names one, or else the host's own settings.
+// Values that see hides are masked. Rendering stops when ctx is done.
+//
+// It returns a NotFound error for an unknown host or application, and an Invalid error for bad arguments or a failing
+// template. Template errors have a line and column but no values.
 func Preview(
 	ctx context.Context,
 	r state.Reader,
@@ -42,7 +45,7 @@ func Preview(
 		i := slices.IndexFunc(owners, func(o model.Owner) bool { return string(o.Level) == of+"context" })
 		if i < 0 || app != "" {
 			return nil, model.Errorf(model.Invalid,
-				"context %q: give platform or distribution, if the host has one, and no application", of)
+				"context %q: specify platform or distribution, if the host has one, and no application", of)
 		}
 
 		owner = owners[i]

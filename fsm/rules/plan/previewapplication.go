@@ -16,9 +16,12 @@ import (
 // maxPreviewBytes is how many bytes of contents PreviewApplication renders.
 const maxPreviewBytes = 4 << 20
 
-// PreviewApplication returns an application as a host would get it, installed or not: expanded, with the values of its
-// parameters, and with rendered contents and attributes. draft, if not nil, replaces the stored document; its files
-// without a content have the stored one. Secrets, and what see hides, are masks. Errors: NotFound, Invalid, TooLarge.
+// PreviewApplication returns an application as a host would receive it, whether or not it is installed there: expanded,
+// with the values of its parameters, and with rendered contents and attributes. Secrets, and settings that see hides,
+// are masked.
+//
+// If draft is not nil, it replaces the stored document, and its files without inline content use the stored content.
+// Errors: NotFound, Invalid, TooLarge.
 func PreviewApplication(
 	r state.Reader, host *model.HostRow, name string, draft *model.Application, see See,
 ) (model.Application, error) {
@@ -46,21 +49,8 @@ func PreviewApplication(
 		return !secret && see(o, false)
 	})
 	re.load(host, vars)
-	doc := expanded.Document
-	doc.Files = slices.Clone(doc.Files)
-	doc.Entries = slices.Clone(doc.Entries)
-	doc.Parameters = slices.Clone(doc.Parameters)
-	doc.Users = slices.Clone(doc.Users)
-	for i, u := range doc.Users {
-		if u.Password != "" {
-			doc.Users[i].Password = model.MaskText
-		}
-	}
 
-	for i := range doc.Parameters {
-		doc.Parameters[i].Value = vars[doc.Parameters[i].Key]
-	}
-
+	doc := previewDocument(expanded.Document, vars)
 	size := 0
 	for i := range doc.Files {
 		f := &doc.Files[i]
@@ -88,7 +78,29 @@ func PreviewApplication(
 	return doc, nil
 }
 
-// draftRow returns the stored application with a name, or a row for a draft that no store has.
+// previewDocument returns a copy of a shared document whose files and entries may be modified. Passwords are masked,
+// and parameters have their values from vars.
+func previewDocument(doc model.Application, vars variables) model.Application {
+	doc.Files = slices.Clone(doc.Files)
+	doc.Entries = slices.Clone(doc.Entries)
+	doc.Parameters = slices.Clone(doc.Parameters)
+	doc.Users = slices.Clone(doc.Users)
+	for i, u := range doc.Users {
+		if u.Password != "" {
+			doc.Users[i].Password = model.MaskText
+		}
+	}
+
+	for i := range doc.Parameters {
+		doc.Parameters[i].Value = vars[doc.Parameters[i].Key]
+	}
+
+	return doc
+}
+
+// draftRow returns the application to preview. If draft is nil, that is the stored application called name. Otherwise
+// it is a validated, temporary row for the draft, which takes over the ID and uploaded files of the stored application,
+// if there is one.
 func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*model.ApplicationRow, error) {
 	if draft == nil {
 		return lookup.ByName[model.ApplicationRow](r, orgID, name)

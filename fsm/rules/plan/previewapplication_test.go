@@ -22,7 +22,7 @@ func TestMaskInDraftStandsForAnEmptyDefaultButRevealsNoOther(t *testing.T) {
 	w.ExpectJSON(doc, `"content":"[] [********]"`)
 }
 
-// A user with rights on one host may preview its applications.
+// A user with access to one host may preview its applications.
 func TestPreviewMasksThePasswordOfAUser(t *testing.T) {
 	w := newAdapting(t, `{"format": 2, "name": "x", "users": [{"name": "a", "password": "hush"}, {"name": "b"}]}`)
 	h, _ := state.Get[model.HostRow](w.DB.Local(), w.HostID)

@@ -82,7 +82,7 @@ func newLedger(t *testing.T, rnd *rand.Rand) *ledger {
 
 func isFinal(s model.Setting) bool { return string(s.Schema) == `{"final":true}` }
 
-// want resolves a value by the rules of the contract. An empty text is no value.
+// want resolves a value by the rules of the contract. An empty string means that the key is unset.
 func (l *ledger) want(at int, key string, seen map[string]bool) string {
 	var found *model.Setting
 	var from place

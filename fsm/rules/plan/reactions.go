@@ -29,30 +29,26 @@ type Reactions struct {
 	notifies map[string][]string // by address; a handler may be left without actions
 }
 
-// ReactionsOf returns the reactions of an expanded application. Only format 2 has any.
+// ReactionsOf returns the actions that an expanded application's handlers run when its resources change on the machine,
+// and which resources trigger each action. Only format 2 applications have reactions.
 func ReactionsOf(doc *model.Application) Reactions {
 	out := Reactions{doc: doc, notifies: map[string][]string{}}
-	at := map[string]int{}
+	if doc.Format != model.Format2 {
+		return out
+	}
+
 	for i := range doc.Handlers {
 		h := &doc.Handlers[i]
-		if doc.Format != model.Format2 || !h.FollowsResources() {
+		if !h.FollowsResources() {
 			continue
 		}
 
 		var keys []string
 		for _, do := range h.Do {
-			x, ok := reactionOf(doc, h, do)
-			if !ok {
-				continue
+			if reaction, ok := reactionOf(doc, h, do); ok {
+				keys = append(keys, reaction.Handles)
+				out.All = append(out.All, reaction)
 			}
-
-			keys = append(keys, x.Handles)
-			if n, twice := at[x.Handles]; twice && out.All[n].Risky != nil {
-				x = out.All[n]
-			}
-
-			at[x.Handles] = len(out.All)
-			out.All = append(out.All, x)
 		}
 
 		for _, on := range h.On {
@@ -62,17 +58,30 @@ func ReactionsOf(doc *model.Application) Reactions {
 		}
 	}
 
-	all := out.All[:0]
+	out.All = compactReactions(out.All)
+	return out
+}
 
-	// A repeated action takes its last position, so that it follows all that precedes it in a handler.
-	for n, x := range out.All {
-		if at[x.Handles] == n {
-			all = append(all, x)
+// compactReactions removes repeated actions in place. An action keeps its last position, so that it still follows
+// everything that precedes it in any handler. If some occurrences are risky, the first of those is the one kept.
+func compactReactions(all []Reaction) []Reaction {
+	last := map[string]int{}
+	for i, reaction := range all {
+		if earlier, ok := last[reaction.Handles]; ok && all[earlier].Risky != nil {
+			all[i] = all[earlier]
+		}
+
+		last[reaction.Handles] = i
+	}
+
+	unique := all[:0]
+	for i, reaction := range all {
+		if last[reaction.Handles] == i {
+			unique = append(unique, reaction)
 		}
 	}
 
-	out.All = all
-	return out
+	return unique
 }
 
 // reactionOf returns false for a file of a tree that was not uploaded.
@@ -142,7 +151,7 @@ type reacting struct {
 	reapplied map[resourceKey]bool
 }
 
-// reactions returns those of the current application.
+// reactions returns the reactions of the current application, and registers the application for addReactions.
 func (p *planner) reactions() reacting {
 	if p.app == nil || p.app.Document.Format != model.Format2 { // a host may have no application
 		return reacting{}
@@ -162,7 +171,8 @@ func (p *planner) notify(t *model.Task, ref model.ResourceRef) {
 	own := p.reactions()
 	keys := own.Notified(ref)
 
-	// Its address has its name, which an edit has removed from the handler.
+	// The edit that dropped a package also had to remove it from the handlers, so consult the handlers from before the
+	// edit.
 	if t.Verb == VerbRelease && ref.Type == model.TypePackages {
 		keys = append(keys, slices.DeleteFunc(p.former.Notified(ref), func(key string) bool {
 			return !slices.ContainsFunc(own.All, func(x Reaction) bool { return x.Handles == key })
@@ -199,8 +209,9 @@ func (p *planner) addReactions() {
 	p.app = app
 }
 
-// addRestarts makes the running services of the current application follow its reapplied files, as they do after a
-// correction. A service that is reapplied itself has a task that does this.
+// addRestarts adds a conditional restart for each service of the current application after a user has reapplied some of
+// its files. The agent restarts a service only if it is running and one of the files changed, as it does when it
+// corrects drift. A service that is itself reapplied is skipped, because its own task restarts it.
 func (p *planner) addRestarts() {
 	own := p.reactions()
 	if len(own.reapplied) == 0 {
@@ -234,7 +245,9 @@ func (p *planner) addRestarts() {
 	}
 }
 
-// addReactionsOf is addReactions for some reactions of the current application.
+// addReactionsOf adds the current application's reactions for which wanted returns true and that may be due: because a
+// task in the draft notifies them, a failed change left them due, or their target is being reapplied. Only the machine
+// knows whether a resource really changes, so the tasks are conditional. Nothing is added to an empty draft.
 func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 	own := p.reactions()
 	if len(own.All) == 0 || len(p.draft.Tasks) == 0 {

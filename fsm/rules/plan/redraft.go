@@ -37,10 +37,12 @@ type edit struct {
 	keys        []string // variables whose values may differ
 	force       bool     // apply all that reads them
 	all         bool     // apply everything
-	byMachine   bool     // no person wrote it: nothing owed is added, and it tells nobody about secrets
+	byMachine   bool     // a machine's report caused it, so no user can learn about secrets from the plan
 }
 
-// draft plans the differences, then the handlers of the changed keys.
+// draft plans the change that takes an application on a host from its old state to its new one. It plans both states in
+// full, keeps the tasks that differ or that earlier changes left unfinished, and appends the handlers of the changed
+// keys. If the new state cannot be expanded, the draft has a single failing task.
 func (e edit) draft() Draft {
 	p := e.is
 	if p.failed != nil {
@@ -71,7 +73,7 @@ func (e edit) draft() Draft {
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
 		return !hasHandler(p.app, key) || !e.changes(key)
 	})
-	if e.was.failed != nil && !p.reachedMachine() {
+	if e.was.failed != nil && !p.reachedMachine() { // this change is in effect the installation
 		handled = []string{"_install"}
 	}
 
@@ -115,9 +117,10 @@ func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool 
 	return same
 }
 
-// markForced makes the earlier tasks of resources differ that must be applied whatever they render as. These include
-// the ones that read secrets and a changed key or list: whether they differ would tell the writer something about the
-// secrets.
+// markForced marks tasks in the old plan, before, so that difference keeps their counterparts even if they render the
+// same. This applies to resources that read one of the changed keys or whose "each" list changed, if the edit is forced
+// or the resource reads a secret. Whether such a resource renders differently would tell the user something about the
+// secret.
 func (e edit) markForced(before, is *Draft, keys []string) {
 	if e.byMachine || (!e.force && len(before.Secrets)+len(is.Secrets) == 0) {
 		return
@@ -143,7 +146,7 @@ func (e edit) markForced(before, is *Draft, keys []string) {
 
 	for i := range before.Tasks {
 		if t := &before.Tasks[i]; t.Verb == VerbApply && forced[keyOfTask(t)] {
-			t.Fail = "forced"
+			t.Fail = "forced" // never shown: it only makes the two tasks unequal
 		}
 	}
 }
@@ -291,9 +294,36 @@ func (d *Draft) FirstRelease() (name string) {
 	return name
 }
 
-// keptByFailed returns the resources that a machine has or will get from those applications of its host, but one, that
-// cannot be expanded now.
+// keptByFailed returns the resources that must stay on a machine because they belong to applications that cannot be
+// expanded at the moment. Such an application declares nothing, so its resources are reconstructed from what was
+// applied, what is queued, and its last successful expansion. The context with the ID exceptContext is ignored.
 func keptByFailed(r state.Reader, hostID, exceptContext string) map[resourceKey]bool {
+	failed := failedApplications(r, hostID, exceptContext)
+	if len(failed) == 0 {
+		return nil
+	}
+
+	kept := map[resourceKey]bool{}
+	for _, t := range appliedAndOpenTasks(r, hostID) {
+		if failed[t.AppID] && t.Monitor != nil {
+			kept[sharedKey(t.Collection, t.Resource)] = *t.Monitor // false for a release
+		}
+	}
+
+	// The tasks miss a shared resource that another application has applied.
+	for _, ctx := range ContextsByPosition(r, hostID) {
+		if app, ok := ApplicationOn(r, ctx); ok && failed[ctx.AppID] {
+			for _, res := range app.Document.Resources() {
+				kept[sharedKey(res.Ref().Type, res.Ref().Key)] = true
+			}
+		}
+	}
+
+	return kept
+}
+
+// failedApplications returns the IDs of a host's applications that cannot be expanded, ignoring one context.
+func failedApplications(r state.Reader, hostID, exceptContext string) map[string]bool {
 	failed := map[string]bool{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
 		if ctx.ID == exceptContext {
@@ -305,40 +335,22 @@ func keptByFailed(r state.Reader, hostID, exceptContext string) map[resourceKey]
 		}
 	}
 
-	if len(failed) == 0 {
-		return nil
-	}
+	return failed
+}
 
-	var tasks []model.Task
+// appliedAndOpenTasks returns the tasks that were applied to a host's machine, followed by the queued ones in order.
+func appliedAndOpenTasks(r state.Reader, hostID string) (tasks []model.Task) {
 	if a, ok := state.Get[model.AppliedRow](r, hostID); ok {
 		tasks = lookup.WithTasks(r, &model.Change{OrgID: a.OrgID, Catalogs: a.Catalogs}).Tasks
 	}
 
-	open := slices.SortedFunc(slices.Values(state.List[model.Change](r, model.OpenChangesOf(hostID))),
-		func(a, b *model.Change) int {
-			return a.OrderNum - b.OrderNum
-		})
-
-	for _, c := range open {
+	open := state.List[model.Change](r, model.OpenChangesOf(hostID))
+	byNumber := func(a, b *model.Change) int { return a.OrderNum - b.OrderNum }
+	for _, c := range slices.SortedFunc(slices.Values(open), byNumber) {
 		tasks = slices.Concat(tasks, lookup.WithTasks(r, c).Tasks)
 	}
 
-	kept := map[resourceKey]bool{}
-	for _, t := range tasks {
-		if failed[t.AppID] && t.Monitor != nil {
-			kept[sharedKey(t.Collection, t.Resource)] = *t.Monitor
-		}
-	}
-
-	for _, ctx := range ContextsByPosition(r, hostID) { // it may share a resource that another application has applied
-		if app, ok := ApplicationOn(r, ctx); ok && failed[ctx.AppID] {
-			for _, res := range app.Document.Resources() {
-				kept[sharedKey(res.Ref().Type, res.Ref().Key)] = true
-			}
-		}
-	}
-
-	return kept
+	return tasks
 }
 
 // expansionError returns why an application of a host cannot be expanded; nil if it can, or is not installed.

@@ -10,9 +10,10 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Uninstall plans to remove an application from a host: _uninstall handlers first, unless handlers is false. The agent
-// then puts back what it found; with purge it also removes what was there before. What another application declares is
-// applied as that one describes it.
+// Uninstall plans to remove an application from a host. If handlers is true, its _uninstall handlers run first. Its
+// resources are then released: the agent restores what it found before it managed them, or with purge removes them even
+// if they existed before. A resource that another application also declares is applied according to that application
+// instead.
 func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draft {
 	p := newPlanner(r, ctx)
 	if p == nil {
@@ -58,8 +59,9 @@ type declaration struct {
 	model.Resource
 }
 
-// declarations returns the resources of a host's applications but one, in the order in which they are applied, and
-// their positions there. Of several applications with one resource the first counts, as in Rebuild.
+// declarations returns the resources of a host's applications in the order in which they are applied, and a map from
+// each resource to its index. The context with the ID exceptContext is skipped. If several applications declare a
+// resource, the first takes precedence, as in Rebuild.
 func declarations(r state.Reader, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
 	at = map[resourceKey]int{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
@@ -88,7 +90,7 @@ func declarations(r state.Reader, hostID, exceptContext string) (all []declarati
 type reason int
 
 const (
-	edited reason = iota // also that of all leftovers
+	edited reason = iota // also used for leftovers
 	uninstalled
 	purged
 )
@@ -107,8 +109,10 @@ type removal struct {
 	reacted bool // the draft has the actions that follow the releases, or gets them at its end
 }
 
-// beginRemoval stops services, and releases what their restarts depend on. resources are in the order of
-// Application.Resources.
+// beginRemoval plans the first half of releasing resources of the current application, which must be in the order of
+// Application.Resources. It stops services, hands shared resources over to the other applications that declare them,
+// and releases files, packages and the like in reverse order. Accounts and everything after them in releasedLast are
+// left for finish, because other resources may still use them.
 func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal {
 	m := &removal{
 		p:       p,
@@ -122,69 +126,21 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 		return m
 	}
 
-	var at map[resourceKey]int
-	m.others, at = declarations(p.r, p.host.ID, p.ctx.ID)
-	var own []model.ResourceRef
-	restarts := map[model.ResourceRef]bool{}
-	early := map[model.ResourceRef]bool{} // entries that were applied after the services
-	kept := keptByFailed(p.r, p.host.ID, p.ctx.ID)
-	for _, r := range slices.Backward(resources) {
-		ref := r.Ref()
-		if kept[sharedKey(ref.Type, ref.Key)] {
-			continue
-		}
+	own, restarts, afterServices := m.classify(resources, why)
 
-		restarts[ref] = p.reactions().Restarts(r)
-		early[ref] = placeOf(r) == model.AfterServices
-		if why != edited { // a service that stays is not reloaded
-			restarts[ref] = RestartsServices(r)
-		}
-
-		if _, left := r.(leftover); !left || p.failed != nil {
-			m.reasons[ref] = why
-		}
-
-		if i, ok := at[sharedKey(ref.Type, ref.Key)]; !ok {
-			own = append(own, ref)
-			m.risky[ref] = p.riskyRelease(r)
-		} else if m.shared[i] = true; m.others[i].Ref().Key != ref.Key {
-			p.forget(ref)
-		}
-	}
-
-	for len(own) > 0 && early[own[0]] { // they may need the services
+	// Entries that were applied after the services may need them running, so they go first.
+	for len(own) > 0 && afterServices[own[0]] {
 		p.add(m.task(own[0]))
 		own = own[1:]
 	}
 
-	for _, ref := range own {
-		if ref.Type == model.TypeServices {
-			t := m.task(ref)
-			t.Action = actionStop
-			t.Description = "Stop service " + ref.Key
-			if !t.Purge {
-				t.Description += " unless it ran before"
-			}
-
-			p.add(t)
-		}
-	}
-
+	m.stopServices(own)
 	m.handOver(false)
-	last := releasedLast()
-	nested := []string{model.TypeDirectories, collectionMounts}
-	slices.SortStableFunc(own, func(a, b model.ResourceRef) int {
-		if slices.Contains(nested, a.Type) && slices.Contains(nested, b.Type) {
-			// Each before its parent, a mount before its directory.
-			return cmp.Or(cmp.Compare(b.Key, a.Key), cmp.Compare(b.Type, a.Type))
-		}
+	sortForRelease(own)
 
-		return slices.Index(last, a.Type) - slices.Index(last, b.Type)
-	})
-
-	waits := []string{model.TypeUsers, model.TypeGroups, model.TypeServices}
-	m.reacted = why == edited
-	for len(own) > 0 && !slices.Contains(waits, own[0].Type) {
+	secondHalf := []string{model.TypeUsers, model.TypeGroups, model.TypeServices}
+	m.reacted = why == edited // an edit adds its reactions at the end of the draft
+	for len(own) > 0 && !slices.Contains(secondHalf, own[0].Type) {
 		if own[0].Type == model.TypePackages {
 			m.react()
 		}
@@ -200,6 +156,85 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 	m.react()
 	m.later = own
 	return m
+}
+
+// classify decides what happens to each resource. It returns the resources to release, in reverse order, and marks in
+// m.shared the ones that another application takes over. Resources of an application that cannot be expanded are left
+// alone.
+//
+// restarts has the resources whose release restarts services, and afterServices has the entries that were applied after
+// the services.
+func (m *removal) classify(
+	resources []model.Resource, why reason,
+) (own []model.ResourceRef, restarts, afterServices map[model.ResourceRef]bool) {
+	p := m.p
+	var positions map[resourceKey]int
+	m.others, positions = declarations(p.r, p.host.ID, p.ctx.ID)
+	restarts = map[model.ResourceRef]bool{}
+	afterServices = map[model.ResourceRef]bool{}
+	kept := keptByFailed(p.r, p.host.ID, p.ctx.ID)
+	for _, r := range slices.Backward(resources) {
+		ref := r.Ref()
+		if kept[sharedKey(ref.Type, ref.Key)] {
+			continue
+		}
+
+		restarts[ref] = p.reactions().Restarts(r)
+		afterServices[ref] = placeOf(r) == model.AfterServices
+		if why != edited { // no handler will reload a service that outlives its application
+			restarts[ref] = RestartsServices(r)
+		}
+
+		if _, isLeftover := r.(leftover); !isLeftover || p.failed != nil {
+			m.reasons[ref] = why
+		}
+
+		i, shared := positions[sharedKey(ref.Type, ref.Key)]
+		if !shared {
+			own = append(own, ref)
+			m.risky[ref] = p.riskyRelease(r)
+			continue
+		}
+
+		m.shared[i] = true
+		if m.others[i].Ref().Key != ref.Key { // such as nginx and nginx.service
+			p.forget(ref)
+		}
+	}
+
+	return own, restarts, afterServices
+}
+
+// stopServices adds a task to stop each service among refs.
+func (m *removal) stopServices(refs []model.ResourceRef) {
+	for _, ref := range refs {
+		if ref.Type != model.TypeServices {
+			continue
+		}
+
+		t := m.task(ref)
+		t.Action = actionStop
+		t.Description = "Stop service " + ref.Key
+		if !t.Purge {
+			t.Description += " unless it ran before"
+		}
+
+		m.p.add(t)
+	}
+}
+
+// sortForRelease moves the resource types of releasedLast to the end, and otherwise keeps the order.
+func sortForRelease(refs []model.ResourceRef) {
+	last := releasedLast()
+	nested := []string{model.TypeDirectories, collectionMounts}
+	slices.SortStableFunc(refs, func(a, b model.ResourceRef) int {
+		if slices.Contains(nested, a.Type) && slices.Contains(nested, b.Type) {
+			// A path goes before its parent, and a mount before its directory.
+			return cmp.Or(cmp.Compare(b.Key, a.Key), cmp.Compare(b.Type, a.Type))
+		}
+
+		return slices.Index(last, a.Type) - slices.Index(last, b.Type)
+	})
 }
 
 // react adds the commands that follow the resources which an uninstallation has released so far, while they have their
@@ -232,44 +267,59 @@ func (m *removal) finish() {
 	}
 }
 
-// handOver applies shared resources as the remaining applications describe them: either the services, or all others.
+// handOver applies shared resources according to the other applications that still declare them. It is called twice:
+// with services false for everything but services, and later with services true. The second call also applies the
+// unshared services of an application that took over files, so that they restart if those files changed.
 func (m *removal) handOver(services bool) {
 	p := m.p
 	defer func(ctx *model.ContextRow, app *model.ApplicationRow) {
 		p.setContext(ctx)
-		p.app = app // it may be the last expansion
+		p.app = app // it may be the last successful expansion, which setContext does not restore
 	}(p.ctx, p.app)
+
 	for i, d := range m.others {
-		written := m.written[d.ctx.ID]
-		if (d.Ref().Type == model.TypeServices) != services || (!m.shared[i] && (!services || len(written) == 0)) {
+		if isService := d.Ref().Type == model.TypeServices; isService != services {
 			continue
 		}
 
-		if p.ctx != d.ctx {
-			p.setContext(d.ctx)
+		mayRestart := services && len(m.written[d.ctx.ID]) > 0
+		if m.shared[i] || mayRestart {
+			m.applyOther(d, m.shared[i])
 		}
+	}
+}
 
+// applyOther switches the planner to another application and applies one of its resources, unless the draft already
+// does. shared says whether that application takes the resource over from the one being removed.
+func (m *removal) applyOther(d declaration, shared bool) {
+	p := m.p
+	if p.ctx != d.ctx {
+		p.setContext(d.ctx)
+	}
+
+	// Choose the tasks that restart the resource, if it is a service.
+	switch {
+	case d.Ref().Type != model.TypeServices:
 		p.files = nil
-		if services && m.shared[i] {
-			p.files = m.files
-		} else if services {
-			p.files = written
-		}
+	case shared:
+		p.files = m.files
+	default:
+		p.files = m.written[d.ctx.ID]
+	}
 
-		num := len(p.draft.Tasks)
-		p.apply(d.Resource)
-		if num == len(p.draft.Tasks) {
-			continue
-		}
+	num := len(p.draft.Tasks)
+	p.apply(d.Resource)
+	if num == len(p.draft.Tasks) {
+		return
+	}
 
-		if m.shared[i] {
-			p.draft.Tasks[num].Description = "Keep " + noun(d.Ref()) + " as application " + p.app.Name + " describes it"
-		}
+	if shared {
+		p.draft.Tasks[num].Description = "Keep " + noun(d.Ref()) + " as application " + p.app.Name + " describes it"
+	}
 
-		if RestartsServices(d.Resource) {
-			m.files = append(m.files, num)
-			m.written[d.ctx.ID] = append(written, num)
-		}
+	if RestartsServices(d.Resource) {
+		m.files = append(m.files, num)
+		m.written[d.ctx.ID] = append(m.written[d.ctx.ID], num)
 	}
 }
 
@@ -315,7 +365,8 @@ func (m *removal) finishEdit() {
 	}
 }
 
-// dropped returns those of earlier resources that the application no longer declares.
+// dropped returns the earlier resources that the application no longer declares. For a resource that is now spelled
+// differently, it adds a task to stop watching the old spelling instead.
 func (p *planner) dropped(was []model.Resource) (out []model.Resource) {
 	if len(was) == 0 {
 		return nil

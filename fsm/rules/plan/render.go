@@ -47,7 +47,9 @@ func resolveVariables(r state.Reader, owner model.Owner, see See) (*Renderer, va
 	return resolveChain(r, owner.OrgID, listedChain(r, owner), see)
 }
 
-// resolveChain is resolveVariables for a chain. Defaults that are templates are left to Renderer.load.
+// resolveChain resolves all settings of a chain into template variables, with masks for the values that see hides. A
+// nil see masks nothing. It also returns a Renderer that has no data yet. Parameter defaults that are templates are not
+// among the variables: Renderer.load evaluates them.
 func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer, variables) {
 	state.Admit(r, orgID)
 	out := &Renderer{r: r, chain: chain, marks: newMarks(r, orgID), sources: map[string]model.Source{}, see: see}
@@ -136,7 +138,9 @@ func (re *Renderer) render(ctx context.Context, t *freemarker.Template) (string,
 // HostVariable is the template variable that describes the host.
 const HostVariable = "_host"
 
-// dataOf returns the data of a host's templates: the settings and _host. Errors are *freemarker.Error.
+// dataOf converts variables to the data model of the template engine, and adds the built-in _host object. It reserves
+// the key _host in vars. It returns a *freemarker.Error if a value is invalid or the values together need too much
+// memory.
 func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage) (*freemarker.Value, error) {
 	about := freemarker.NewObject()
 	about.Set("description", freemarker.Text(host.Description))
@@ -243,8 +247,8 @@ func parseTemplate(f *model.File, content []byte) (*freemarker.Template, error) 
 	return freemarker.Parse(f.Name, string(content), freemarker.Options{Start: start, End: end})
 }
 
-// CheckTemplate returns Invalid, with line and column, for a content of an organization that is no valid template, or
-// that would not be rendered because of its encoding.
+// CheckTemplate returns an Invalid error, with line and column, if the content of a file is not a valid template, or
+// looks like a template but would not be rendered because of its encoding.
 func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) error {
 	if f.Verbatim() {
 		return nil
@@ -262,8 +266,10 @@ func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) 
 	return nil
 }
 
-// checkEncoding returns Invalid for a text with template syntax that is not UTF-8. A content with a zero byte is
-// binary, except for UTF-16.
+// checkEncoding is called for content that is not UTF-8 text, and would therefore be copied to hosts without rendering.
+// If the content has template syntax, that is almost certainly a mistake, so it returns an Invalid error with the
+// position of the first bad byte. Content with a NUL byte is accepted as binary, unless it starts with a UTF-16 byte
+// order mark.
 func checkEncoding(f *model.File, content []byte) error {
 	text := content
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
@@ -343,8 +349,12 @@ func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See,
 	return content, err
 }
 
-// RenderFor renders a file of an application, platform or distribution with the settings of a context. It also returns
-// the sources of the settings that it read, up to an error.
+// RenderFor renders a file of the application, platform or distribution k for a host, with the settings of the context
+// owner. Values that see hides are masked. If a platform has no content for the file, the driver's template from
+// boot.Files is used.
+//
+// It also returns the sources of the settings that were read, even after an error, so that the caller can decide who
+// may see the result. Errors: NotFound, Invalid.
 func RenderFor(
 	r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot,
 ) ([]byte, []model.Source, error) {
@@ -371,7 +381,7 @@ func RenderFor(
 
 	re, err := rendererFor(context.Background(), r, host, owner, see, boot)
 	if err != nil {
-		// It may depend on all these.
+		// It is unknown which settings caused the error, so return every source that it could depend on.
 		return nil, append(machineSources(r, host), model.Source{Owner: lookup.OwnerOfOrganizationID(host.OrgID)}), err
 	}
 

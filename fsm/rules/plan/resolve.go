@@ -44,7 +44,11 @@ func listedChain(r state.Reader, o model.Owner) Chain {
 	return c
 }
 
-// ChainOf returns the chain of an owner.
+// ChainOf returns the owners whose settings apply at o, nearest first. For an application on a host these are its
+// context, the host, its host groups and roles, the environment and the organization.
+//
+// A platform or distribution context skips host groups and roles, and ends with the platform or distribution itself. A
+// platform or distribution on its own inherits nothing. If an owner was deleted, the chain ends there.
 func ChainOf(r state.Reader, o model.Owner) Chain {
 	c := Chain{Templated: lookup.TemplatedOfOwner(r, o)}
 	at := o
@@ -182,8 +186,12 @@ func (c Chain) keys(r state.Reader) []string {
 // rendering on every node.
 const MaxLinks = 32
 
-// resolveKey returns the effective value of a key. seen lists the followed links: a cycle ends with the default of the
-// link that closes it, and a long chain with that of the last link.
+// resolveKey returns the effective value of a key in a chain, and whether it has one. The value comes from the setting
+// that applies, which may link to another setting or read a property of the machine, or else from the parameter's
+// default.
+//
+// seen lists the links that were followed so far, and is nil in the outermost call. A link that closes a cycle, exceeds
+// MaxLinks or has no target yields its own default.
 func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, bool) {
 	var param *model.Parameter
 	if c.Templated != nil {
@@ -202,39 +210,13 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 		}
 
 		e.Value = asTyped(param.Value, param.Schema)
-		e.From = "organizations/" + lookup.OrganizationName(r, c.Templated.Base().OrgID) + "/" + c.Templated.Table() + "s/" +
-			c.Templated.Base().Name + "/parameters/" + param.Name
+		e.From = parameterPath(r, c.Templated, param)
 		return e, true
 	}
 
-	if len(row.Schema) > 0 {
-		e.Schema = row.Schema
-	}
+	e.readSetting(r, c.host, row, seen)
 
-	e.From = lookup.OwnerPath(r, row.Owner)
-	e.Value = row.Value
-	e.Owner = row.Owner
-	e.Listed = row.Hosts != ""
-	switch row.Kind() {
-	case model.SettingLink:
-		at, ok := followLink(r, row, seen)
-		e.property = at.property
-		if ok {
-			e.Value = at.Value
-			e.Owner = at.Owner
-			e.Listed = at.Listed
-		}
-	case model.SettingProperty:
-		e.Value = nil
-		e.Owner = model.Owner{Level: model.LevelHost, OrgID: row.Owner.OrgID, ID: c.host}
-		e.property = c.host + "/" + row.Property
-		if inst, ok := state.Get[model.InstanceRow](r, c.host); ok {
-			if v, ok := inst.Property(row.Property); ok {
-				e.Value, _ = json.Marshal(v)
-			}
-		}
-	}
-
+	// An application keeps the earlier value of a property if the new one would release a resource.
 	if value, held := c.heldValue(r, e); held && len(seen) == 0 {
 		e.Value = json.RawMessage(value)
 	}
@@ -245,6 +227,38 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 
 	e.Value = asTyped(e.Value, row.Schema)
 	return e, len(e.Value) > 0
+}
+
+// readSetting fills in the value and origin of e from a setting. A link is followed, and keeps its own default if that
+// fails. A property is read from the host's machine, and leaves the value empty if it is unknown.
+func (e *Effective) readSetting(r state.Reader, hostID string, row *model.SettingRow, seen []string) {
+	if len(row.Schema) > 0 {
+		e.Schema = row.Schema
+	}
+
+	e.From = lookup.OwnerPath(r, row.Owner)
+	e.Value = row.Value
+	e.Owner = row.Owner
+	e.Listed = row.Hosts != ""
+	switch row.Kind() {
+	case model.SettingLink:
+		target, ok := followLink(r, row, seen)
+		e.property = target.property
+		if ok {
+			e.Value = target.Value
+			e.Owner = target.Owner
+			e.Listed = target.Listed
+		}
+	case model.SettingProperty:
+		e.Value = nil
+		e.Owner = model.Owner{Level: model.LevelHost, OrgID: row.Owner.OrgID, ID: hostID}
+		e.property = hostID + "/" + row.Property
+		if inst, ok := state.Get[model.InstanceRow](r, hostID); ok {
+			if v, ok := inst.Property(row.Property); ok {
+				e.Value, _ = json.Marshal(v)
+			}
+		}
+	}
 }
 
 // asTyped returns a number or boolean as the text that was written, if the schema wants text: the number 3.10 would be
@@ -317,7 +331,8 @@ func linkTarget(r state.Reader, row *model.SettingRow) (Chain, string, bool) {
 	return ChainOf(r, o), t.Key, true
 }
 
-// OwnerAt returns the owner that a link names.
+// OwnerAt looks up the owner of the setting that a link points to, by following the names in t from the organization
+// down. It returns false if one of them does not exist, or if t names an application without a host.
 func OwnerAt(r state.Reader, t model.LinkTarget) (model.Owner, bool) {
 	none := model.Owner{}
 	org, err := lookup.OrganizationByName(r, t.Organization)
@@ -370,7 +385,8 @@ func OwnerAt(r state.Reader, t model.LinkTarget) (model.Owner, bool) {
 	return lookup.OwnerOf(ctx), true
 }
 
-// ownerInOrganization returns the owner that a link without an environment names.
+// ownerInOrganization is OwnerAt for a link that names no environment. The owner is then a platform, a distribution, a
+// host group, or the organization itself.
 func ownerInOrganization(r state.Reader, org *model.OrganizationRow, t model.LinkTarget) (model.Owner, bool) {
 	none := model.Owner{}
 	switch {
@@ -432,7 +448,7 @@ func schemaIsFinal(raw json.RawMessage) bool {
 	return err == nil && s.Final
 }
 
-// IsFinal reports whether a setting cannot be overridden, by its own schema or that of its parameter.
+// IsFinal reports whether a setting cannot be overridden. Its own schema decides, or else the schema of its parameter.
 func IsFinal(row *model.SettingRow, of model.TemplatedRow) bool {
 	if len(row.Schema) > 0 {
 		return schemaIsFinal(row.Schema)

@@ -12,8 +12,9 @@ import (
 // agentSettings is the directory of the agent's configuration.
 const agentSettings = "/etc/muster-agent/"
 
-// inheritRisky merges marks, the most specific first. The first that is stated decides whether the change is risky; if
-// it is not, the result is nil.
+// inheritRisky merges "risky" settings, which are passed most specific first and may be nil. The first that is not nil
+// decides whether the change is risky. If it is not, the result is nil. Otherwise each field comes from the first
+// setting that has it.
 func inheritRisky(marks ...*model.Risky) *model.Risky {
 	if first := cmp.Or(marks...); first == nil || first.Off {
 		return nil
@@ -73,8 +74,8 @@ func (p *planner) riskyRelease(r model.Resource) *model.Risky {
 	return mark
 }
 
-// dropChecks removes the checks of an application that is being uninstalled, except for those of its _uninstall
-// handlers.
+// dropChecks removes the health checks from the tasks of an application that is being uninstalled, because they test
+// what is being removed. Checks that its _uninstall handlers declare are kept.
 func (p *planner) dropChecks() {
 	for _, t := range p.draft.Tasks {
 		if t.Risky == nil || t.Origin.Application != p.app.Name {
@@ -110,7 +111,9 @@ func (p *planner) markAction(mark *model.Risky, do model.Action) {
 	}
 }
 
-// describeRisk says for a dry run how a change is guarded, or that it should be. It returns "" for other changes.
+// describeRisk returns a note about the risk of a change for a dry run. If tasks are marked as risky, the note says
+// under which conditions the agent undoes the change. If none is marked but one touches the configuration of the
+// network, SSH or the agent, the note recommends marking it. Otherwise the result is "".
 func describeRisk(tasks []model.Task) string {
 	timeout := 0
 	checks := ""

@@ -17,11 +17,24 @@ type RoleSecret struct {
 	What  string // for errors, without the value
 }
 
-// RoleSecrets returns the secrets that the settings and applications of a role contain or may read. It leaves out the
-// settings of single hosts, which a machine cannot get by joining a role.
+// RoleSecrets returns the secrets that a machine could obtain by joining a role: secrets in the role's applications and
+// settings, and secret settings of the organization or any environment that those applications may read. Settings of
+// individual hosts are omitted, because joining a role does not expose them.
 func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 	org := lookup.OwnerOfOrganizationID(role.OrgID)
-	marked := newMarks(r, role.OrgID)
+	var apps []*model.ApplicationRow
+	for _, id := range role.AppIDs {
+		app, ok := state.Get[model.ApplicationRow](r, id)
+		if !ok {
+			continue
+		}
+
+		apps = append(apps, app)
+		if containsSecret(app) {
+			all = append(all, RoleSecret{org, fmt.Sprintf("a secret of the application %q", app.Name)})
+		}
+	}
+
 	owners := []model.Owner{lookup.OwnerOf(role)}
 	if len(role.AppIDs) > 0 {
 		owners = append(owners, org)
@@ -30,35 +43,40 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 		}
 	}
 
-	var apps []*model.ApplicationRow
-	for _, id := range role.AppIDs {
-		if app, ok := state.Get[model.ApplicationRow](r, id); ok {
-			apps = append(apps, app)
-			if containsSecret(app) {
-				all = append(all, RoleSecret{org, fmt.Sprintf("a secret of the application %q", app.Name)})
-			}
+	marked := newMarks(r, role.OrgID)
+	for _, o := range owners {
+		all = append(all, exposedSettings(r, marked, org, o, apps)...)
+	}
+
+	return all
+}
+
+// exposedSettings returns the secret settings of o that a member of a role with the applications apps could obtain. If
+// o is the role itself, that is all of them, and the targets of its links too. Otherwise it is the ones that the
+// applications may read.
+func exposedSettings(
+	r state.Reader, marked marks, org, o model.Owner, apps []*model.ApplicationRow,
+) (all []RoleSecret) {
+	chain := Chain{Owners: []model.Owner{o}}
+	valueOwners := map[string]model.Owner{} // by key
+	for _, s := range lookup.SettingRows(r, o.ID) {
+		if marked.of(chain, s.Name, nil) != nil {
+			e, _ := resolveKey(r, chain, s.Name, nil)
+			valueOwners[s.Name] = cmp.Or(e.Owner, org) // a link to a parameter's default has no owner
 		}
 	}
 
-	for _, o := range owners {
-		secret := map[string]model.Owner{}
-		for _, s := range lookup.SettingRows(r, o.ID) {
-			if c := (Chain{Owners: []model.Owner{o}}); marked.of(c, s.Name, nil) != nil {
-				e, _ := resolveKey(r, c, s.Name, nil)
-				secret[s.Name] = cmp.Or(e.Owner, org) // without an owner, a link leads to a default
-			}
+	isRole := o.Level == model.LevelRole
+	for _, key := range slices.Sorted(maps.Keys(valueOwners)) {
+		readsKey := func(app *model.ApplicationRow) bool { return readsAny(r, app, []string{key}) }
+		if !isRole && !slices.ContainsFunc(apps, readsKey) {
+			continue
 		}
 
-		for _, key := range slices.Sorted(maps.Keys(secret)) {
-			if o.Level == model.LevelRole || slices.ContainsFunc(apps, func(app *model.ApplicationRow) bool {
-				return readsAny(r, app, []string{key})
-			}) {
-				what := fmt.Sprintf("the secret setting %q", key)
-				all = append(all, RoleSecret{o, what})
-				if o.Level == model.LevelRole && secret[key] != o { // a link
-					all = append(all, RoleSecret{secret[key], what})
-				}
-			}
+		what := fmt.Sprintf("the secret setting %q", key)
+		all = append(all, RoleSecret{o, what})
+		if isRole && valueOwners[key] != o {
+			all = append(all, RoleSecret{valueOwners[key], what})
 		}
 	}
 

@@ -58,8 +58,9 @@ func DeferredScope(base *state.View, after state.Reader, p *model.DeferredPlan) 
 	return NewScope(before, after, p), nil
 }
 
-// placesOf returns the keys of an owner and all settings that link to them, directly or indirectly, in any of the
-// states.
+// placesOf returns the specified settings of an owner, followed by every setting that may link to one of them, directly
+// or indirectly, in any of the states. Links are matched by their target key alone, so the result can include links
+// that lead to another owner.
 func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 	var out []place
 	for _, k := range keys {
@@ -162,8 +163,8 @@ func (s *Scope) Size() (n int) {
 	return n
 }
 
-// hostsBelow returns the ids of the hosts that an owner's settings may affect; false for an organization, whose
-// settings affect all. An owner within a host has one id, which need not be that of the host.
+// hostsBelow returns the IDs of the hosts that an owner's settings may affect. It returns false for an organization,
+// whose settings affect all hosts. For a context it returns the context's own ID, which is only good for counting.
 func hostsBelow(r state.Reader, o model.Owner) ([]string, bool) {
 	switch o.Level {
 	case model.LevelOrganization:
@@ -208,9 +209,9 @@ func sortContexts(cs []*model.ContextRow) []*model.ContextRow {
 	})
 }
 
-// contextsFor returns the contexts of an application that may be within an owner. It reads those of the owner's hosts
-// if they are fewer than those of the application, so that a write to a small environment does not read a large
-// organization.
+// contextsFor returns candidates for the installations of an application that inherit settings from o. The caller must
+// still filter them with within. It goes through either the owner's hosts or the application's installations, whichever
+// are fewer, so that changing a small environment does not read a large organization.
 func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRow) {
 	hosts := []string{o.ID}
 	switch o.Level {
@@ -270,8 +271,9 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 // conflict.
 const manyKeys = 8
 
-// keys returns the keys that a context may use and whose values may change; with differ, only those whose values do
-// change.
+// keys returns the sorted keys that the request may change for a context and that its application may use. If differ is
+// true, it returns only the keys whose effective value really changes, or that the request forces. A value that is
+// overridden closer to the host does not change.
 func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 	app, ok := state.Get[model.ApplicationRow](s.after, ctx.AppID)
 	if !ok {
@@ -336,9 +338,11 @@ func (s *Scope) Concerns(hostID string, differ bool) bool {
 		})
 }
 
-// Draft plans the effect of the write for a context; the draft is empty if nothing changes. The plan is made from r,
-// which may include later writes. Contexts and machines that are newer than the write are not affected: they get the
-// current state when they are installed.
+// Draft plans the effect of the request on one application of a host. The draft has no tasks if nothing changes, or if
+// the request only saves values without sending them.
+//
+// The new state is read from r, which may include later requests. Installations and machines that are newer than the
+// request are skipped, because they received the current state when they were created.
 func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	_, had := state.Get[model.ContextRow](s.before, ctx.ID)
 	if _, machine := state.Get[model.InstanceRow](s.before, ctx.HostID); !had || !machine {
@@ -370,57 +374,79 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	return d
 }
 
-// difference returns the tasks of is that differ from before or are owed, with the services that restart because of
-// changed files. It adds the removal of resources that the application no longer declares. A file that reads secrets
-// differs with its template: whether its content does would tell the author of the template something about them.
-func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) Draft {
+// difference adds to the planner's draft what is needed to get from the full plan before to the full plan after, and
+// returns the draft. oldDoc is the application's previous document, and o is its unfinished work.
+//
+// The draft gets the tasks that differ or are unfinished, the services that must restart because of them, and the
+// release of resources that are no longer declared.
+func (p *planner) difference(oldDoc *model.Application, o *owed, before, after Draft) Draft {
 	previous := map[string]*model.Task{}
 	for i := range before.Tasks {
 		previous[doneKey(&before.Tasks[i])] = &before.Tasks[i]
 	}
 
 	out := &p.draft
-	out.Description = is.Description
-	out.Secrets = is.Secrets
-	removal := p.beginEdit(doc.Resources(), o)
-	now := map[int]int{}
-	for i, t := range is.Tasks {
+	out.Description = after.Description
+	out.Secrets = after.Secrets
+	removal := p.beginEdit(oldDoc.Resources(), o)
+	renumbered := map[int]int{} // number in out, by number in after
+	for i, t := range after.Tasks {
 		key := doneKey(&t)
-		old, ok := previous[key]
-		isOwed := o.includes(&t)
-		t.Restart = slices.Clone(t.Restart)
-		t.Restart = slices.DeleteFunc(t.Restart, func(from int) bool {
-			_, differs := now[from]
-			return !differs
-		})
+		unfinished := o.includes(&t)
+		same := isSameTask(previous[key], &t, before.templates[key], after.templates[key])
 
-		same := ok && bytes.Equal(old.Want, t.Want) && sameContent(old, &t) && old.Fail == t.Fail &&
-			(before.templates[key] == "") == (is.templates[key] == "")
-		same = same && ((!t.Secret && !old.Secret) || before.templates[key] == is.templates[key])
-		for j, from := range t.Restart {
-			t.Restart[j] = now[from]
-		}
-
+		// A service restarts only for tasks that made it into the draft, and for released files.
+		t.Restart = keepRenumbered(t.Restart, renumbered)
 		if t.Collection == model.TypeServices && mayRun(ServiceOn(p.ctx, p.app.Document.Service(t.Origin.Name))) {
 			t.Restart = append(t.Restart, removal.files...)
 		}
 
-		if same && !isOwed && len(t.Restart) == 0 && !p.writesInput(&t) {
+		if same && !unfinished && len(t.Restart) == 0 && !p.writesInput(&t) {
 			continue
 		}
 
-		now[i] = p.add(t)
-		if c, ok := is.Contents[i]; ok {
-			out.Contents[now[i]] = c
+		renumbered[i] = p.add(t)
+		if content, ok := after.Contents[i]; ok {
+			out.Contents[renumbered[i]] = content
 		}
 	}
 
 	removal.finishEdit()
 	if len(out.Tasks) > 0 {
-		out.templates = is.templates
+		out.templates = after.templates
 		out.Keys = editedResources(out.Tasks, previous)
 		out.Warnings = p.conflicts()
 	}
 
 	return p.draft
+}
+
+// isSameTask reports whether an edit leaves a task unchanged. old is nil for a new resource. The templates identify
+// what each task was rendered from, and are empty if nothing was uploaded.
+func isSameTask(old, t *model.Task, oldTemplate, template string) bool {
+	if old == nil || !bytes.Equal(old.Want, t.Want) || !sameContent(old, t) || old.Fail != t.Fail {
+		return false
+	}
+
+	// With secrets, any edit of the template is a change. Whether it renders the same would tell its author something
+	// about them.
+	if t.Secret || old.Secret {
+		return oldTemplate == template
+	}
+
+	return (oldTemplate == "") == (template == "")
+}
+
+// keepRenumbered returns the new numbers of the tasks in nums that have one. It does not modify nums.
+func keepRenumbered(nums []int, renumbered map[int]int) []int {
+	nums = slices.DeleteFunc(slices.Clone(nums), func(num int) bool {
+		_, ok := renumbered[num]
+		return !ok
+	})
+
+	for i, num := range nums {
+		nums[i] = renumbered[num]
+	}
+
+	return nums
 }

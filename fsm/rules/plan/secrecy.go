@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// See reports whether somebody may see the values of an owner's settings; with secret, also the secret ones. All that
-// shows values, or strings that may contain some, asks it.
+// See reports whether a caller may see the values of an owner's settings. If secret is true, it asks about the secret
+// settings. Everything that shows values, or strings that may contain them, must consult a See.
 type See func(o model.Owner, secret bool) bool
 
 // SeeAll is the See of the server itself: files for machines contain all values.
@@ -74,8 +74,8 @@ func newMarks(r state.Reader, orgID string) marks {
 	})}
 }
 
-// of returns what is secret of the value of a key: according to the setting that applies, to any parameter of the
-// organization with the key, and to those of the settings that a link leads to.
+// of returns which parts of a key's value are secret, or nil if none is. It combines the setting that applies, every
+// parameter in the organization with that key, and the same for each setting that a link leads to.
 func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
 	out := m.parameters()[key]
 	row := ActiveSetting(m.r, c, key)
@@ -120,8 +120,9 @@ func HostSecrets(r state.Reader, hostID string) []model.Owner {
 	return out
 }
 
-// HasSecrets reports whether the machine of a host gets secrets, or will: its rendered files have read one, a resource
-// has a secret attribute, or a secret is set for it below its environment.
+// HasSecrets reports whether a host's machine has received secrets or will receive some. That is the case if
+// HostSecrets finds any, if one of its resources has a secret attribute, or if a secret is set for it at a level below
+// the environment.
 func HasSecrets(r state.Reader, h *model.HostRow) bool {
 	if len(HostSecrets(r, h.ID)) > 0 {
 		return true

@@ -89,12 +89,12 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 	return slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return h.Triggers(key) })
 }
 
-// settingsDraft plans what changed settings mean for a context: first the resources whose rendering changes, then the
-// handlers. A file that reads secrets is written if it may read a changed key: whether its content differs would tell
-// the writer something about them.
+// settingsDraft plans the effect of changed settings on one application of a host: first the resources that now render
+// differently, then the handlers of the changed keys. The draft has no tasks if the settings change nothing there.
+// Format 2 applications are planned by templateDraft, because their settings can also add and remove resources.
 func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	keys := s.keys(ctx, true)
-	if len(keys) == 0 { // the write may still have removed the reason to keep an earlier value
+	if len(keys) == 0 { // the request may still have removed the reason to keep an earlier value
 		return Draft{Compare: len(s.keys(ctx, false)) > 0 && heldFacts(r, ctx) != ""}
 	}
 
@@ -109,7 +109,6 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	}
 
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
-	named := slices.Clone(handled)
 	var candidates []model.Resource
 	o := p.listOwed(&p.app.Document, false)
 	if slices.Contains(s.Write.Readers, ctx.AppID) || !o.empty() {
@@ -118,35 +117,12 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 
 	removal := p.beginEdit(nil, o)
 	p.files = slices.Clone(removal.files)
+	effective := slices.Clone(handled) // the keys that cause a task
 	for _, res := range candidates {
-		if p.applyIfOwed(res, o) {
-			uses := p.uses(res)
-			named = append(named, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })...)
-			continue
-		}
-
-		if p.writesInputOf(res) {
-			p.apply(res)
-			continue
-		}
-
-		uses := p.uses(res)
-		if !slices.ContainsFunc(keys, uses.Reads) {
-			continue
-		}
-
-		if is := p.plan(res); !s.Write.Force && !is.Secret && old.plansSame(res, &is) {
-			p.dropLastTask()
-
-			// The state before a deferred plan includes later writes, so the machine may have yet another content.
-			p.draft.Compare = s.Write.Sequence > 0
-			continue
-		}
-
-		named = append(named, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })...)
+		effective = append(effective, s.applyIfAffected(old, p, res, keys, o)...)
 	}
 
-	if len(named) == 0 { // the settings change nothing here, so what is owed waits for an edit that does
+	if len(effective) == 0 { // unfinished work waits for an edit that changes something here
 		return Draft{Compare: p.draft.Compare}
 	}
 
@@ -159,9 +135,9 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 		what = "Update resources"
 	}
 
-	slices.Sort(named)
+	slices.Sort(effective)
 	p.draft.Description = what + " of application " + p.app.Name + ": " +
-		strings.Join(slices.Compact(named), ", ") + " changed"
+		strings.Join(slices.Compact(effective), ", ") + " changed"
 	p.draft.Warnings = p.conflicts()
 	p.draft.Keys = keys
 	if len(keys) > maxEdited {
@@ -169,6 +145,42 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	}
 
 	return p.draft
+}
+
+// applyIfAffected adds the task for a resource to p's draft if it is unfinished, if the draft writes its input file, or
+// if the changed keys make it render differently than with the planner old. It returns the keys that the change should
+// name as the cause.
+func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []string, o *owed) []string {
+	if p.applyIfOwed(res, o) {
+		return keysReadBy(p.uses(res), keys)
+	}
+
+	if p.writesInputOf(res) {
+		p.apply(res)
+		return nil
+	}
+
+	uses := p.uses(res)
+	if !slices.ContainsFunc(keys, uses.Reads) {
+		return nil
+	}
+
+	// A resource that reads secrets is always applied. Whether it renders the same would tell the user something about
+	// them.
+	if t := p.plan(res); !s.Write.Force && !t.Secret && old.plansSame(res, &t) {
+		p.dropLastTask()
+
+		// The state before a deferred plan includes later requests, so the machine may have yet another version.
+		p.draft.Compare = s.Write.Sequence > 0
+		return nil
+	}
+
+	return keysReadBy(uses, keys)
+}
+
+// keysReadBy returns the subset of keys that a template may read.
+func keysReadBy(uses freemarker.Uses, keys []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })
 }
 
 // applyIfOwed adds the task of a resource that an earlier change left undone, and reports whether it did.
@@ -229,8 +241,9 @@ func (p *planner) dropLastTask() {
 	p.files = slices.DeleteFunc(p.files, func(num int) bool { return num == last })
 }
 
-// inputs returns model.Task.Inputs. Without it, a file with a line like "generated at ${.now}" would never count as
-// applied.
+// inputs returns the value of model.Task.Inputs for a file that was just rendered: a digest of its template and the
+// values that it may read, or "" if it does not read the clock. A file with a line like "generated at ${.now}" renders
+// differently every time, so it is compared by its inputs instead of its content.
 func (p *planner) inputs(f *model.File) string {
 	if !p.data.timed {
 		return ""
@@ -272,8 +285,8 @@ func editedResources(tasks []model.Task, was map[string]*model.Task) (keys []str
 		t := &tasks[i]
 		old := was[doneKey(t)]
 		key := model.KeyResource + t.Collection + "/" + t.Resource
-		if t.Verb == verbAct || slices.Contains(keys, key) ||
-			(old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t)) {
+		unchanged := old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t)
+		if t.Verb == verbAct || unchanged || slices.Contains(keys, key) {
 			continue
 		}
 

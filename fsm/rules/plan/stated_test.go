@@ -28,7 +28,7 @@ func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 		`{"name":"a","services":[{"name":"ssh"},{"name":"null","enabled":null},{"name":"off","enabled":false}]}`)
 	h := w.Host("h1")
 
-	// The published client sends null for each service that does not state it.
+	// The published client sends null for each service that does not specify it.
 	w.Do(func(tx *state.Tx) error {
 		doc, err := model.Decode[model.ApplicationContext](
 			[]byte(`{"application":"a","services":[{"name":"ssh","enabled":null},{"name":"off","enabled":null}]}`))
@@ -54,12 +54,12 @@ func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 
 	update(`{"services":[{"name":"ssh","enabled":true},{"name":"null"},{"name":"off"}]}`)
 	if got := wants(w, h); len(got) != 2 || got[0] != `{"enabled":true,"running":true}` || got[1] != "{}" {
-		t.Errorf("ssh is stated, off no longer: %s", got)
+		t.Errorf("ssh is specified, off no longer: %s", got)
 	}
 
 	update(`{"services":[{"name":"ssh"},{"name":"null"}]}`)
 	if got := w.Steps(h); got != "release services off stop, apply services ssh, release services off" {
-		t.Errorf("ssh is no longer stated, off was removed: %s", got)
+		t.Errorf("ssh is no longer specified, off was removed: %s", got)
 	}
 
 	w.Finish(h)

@@ -110,6 +110,9 @@ func writersOf(name string, files map[string][]string) (collections []string) {
 	return collections
 }
 
+// indexApplies indexes the tasks that apply resources by their type and by the paths and shared files that they occupy,
+// so that needing can find the applies that a released resource is in the way of. files is the result of
+// filesOfCollections.
 func indexApplies(tasks []model.Task, files map[string][]string) applies {
 	a := applies{extent{}, extents{}, extents{}, extents{}, extents{}, extents{}, extents{}}
 	for i := range tasks {
@@ -149,8 +152,12 @@ func indexApplies(tasks []model.Task, files map[string][]string) applies {
 	return a
 }
 
-// needing returns the tasks that cannot run while the resource of a release is there. If one takes its path, it is the
-// last of them. Otherwise any later task may be the successor.
+// needing returns the range of applies that the resource released by t is in the way of, because they use the same
+// path, a path above or below it, or the same shared file. The release must run before the first task of the range. The
+// last task is its successor, which must succeed for the release to be final.
+//
+// If an apply takes over the path, the first such apply is the successor. If they only share a file, any later apply
+// could be, so the range extends to the last one.
 func (a applies) needing(t *model.Task, files map[string][]string) extent {
 	sharing := a.shares[shareOf(t)].with(a.inFilesOf[t.Collection])
 	name := pathOf(t)
@@ -183,9 +190,12 @@ func (a applies) needing(t *model.Task, files map[string][]string) extent {
 	return sharing.until(a.all)
 }
 
-// placeReleases orders the tasks of an edit so that a resource stays until its successor works. Releases follow the
-// applies, and precede the actions. One that is in the way of an apply comes just before it, and names the successor
-// after whose failure the agent puts it back. Contents are renumbered, and may be nil.
+// placeReleases reorders the tasks of an edit so that a dropped resource stays on the machine until its replacement
+// works. Releases normally move behind the applies and before the actions. A release that is in the way of an apply
+// goes just before it instead, and names a successor task. If that task does not succeed, the agent restores the
+// resource.
+//
+// It returns the renumbered tasks and contents. contents may be nil.
 func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, map[int][]byte) {
 	if !slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Verb == VerbRelease }) {
 		return tasks, contents
@@ -196,6 +206,7 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 		end = len(tasks)
 	}
 
+	// Task i has the sort position 2i+1, which leaves 2i for releases that must run just before it.
 	needs := listNeeds(tasks)
 	order := make([]int, len(tasks))
 	position := make([]int, len(tasks))
@@ -240,43 +251,62 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 	return out, moved
 }
 
-// listNeeds returns for each release the applies that need it to have run.
+// listNeeds returns, for each task that releases a resource, the range of applies that it must run before (see
+// needing). The range is empty for other tasks, and for releases that can wait until the end.
 func listNeeds(tasks []model.Task) []extent {
 	files := filesOfCollections()
 	a := indexApplies(tasks, files)
-	needs := make([]extent, len(tasks))
-	restarts := make([]extent, len(tasks))
-	starting := a.collections[model.TypeServices] // they may need the port of a service that stops
-	for i, t := range tasks {
-		if t.Verb == VerbRelease && t.Collection == model.TypePackages {
-			starting = starting.with(a.collections[model.TypePackages])
-		}
+	restarts := restartedBy(tasks)
 
-		for _, from := range t.Restart {
-			if t.Verb == VerbApply {
-				restarts[from] = restarts[from].with(extent{i, i, true})
-			}
-		}
+	// A new service may need the port of one that stops. If packages are replaced, installing one may start it.
+	starting := a.collections[model.TypeServices]
+	releasesPackage := func(t model.Task) bool { return t.Verb == VerbRelease && t.Collection == model.TypePackages }
+	if slices.ContainsFunc(tasks, releasesPackage) {
+		starting = starting.with(a.collections[model.TypePackages])
 	}
 
-	var stop extent // entries that were applied after the services are released before these stop
+	needs := make([]extent, len(tasks))
+	var stop extent // the needs of a later task that stops a service
 	for i := range slices.Backward(tasks) {
 		t := &tasks[i]
-		switch same := a.collections[t.Collection]; {
-		case t.Verb != VerbRelease:
+		if t.Verb != VerbRelease {
+			continue
+		}
+
+		sameType := a.collections[t.Collection]
+		switch {
 		case t.Action == actionStop:
 			needs[i] = starting
 			stop = starting
 		case stop.found && model.IsEntryType(t.Collection):
-			needs[i] = stop.with(a.needing(t, files)).until(same)
+			// An entry that was applied after the services must still be released before they stop.
+			needs[i] = stop.with(a.needing(t, files)).until(sameType)
 		default:
+			// Release a file before the service that restarts for it, unless the service may still be running from a replaced
+			// archive or checkout.
 			needs[i] = a.needing(t, files)
-			runsFromIt := same.found && (t.Collection == "archives" || t.Collection == "git")
+			runsFromIt := sameType.found && (t.Collection == "archives" || t.Collection == "git")
 			if !needs[i].found && restarts[i].found && !runsFromIt {
-				needs[i] = restarts[i].until(same)
+				needs[i] = restarts[i].until(sameType)
 			}
 		}
 	}
 
 	return needs
+}
+
+// restartedBy returns, for each task, the range of applies that restart a service if that task changes something.
+func restartedBy(tasks []model.Task) []extent {
+	restarts := make([]extent, len(tasks))
+	for i, t := range tasks {
+		if t.Verb != VerbApply {
+			continue
+		}
+
+		for _, from := range t.Restart {
+			restarts[from] = restarts[from].with(extent{i, i, true})
+		}
+	}
+
+	return restarts
 }

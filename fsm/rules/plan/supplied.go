@@ -42,15 +42,18 @@ func (c Chain) assumeGenerated(r state.Reader, host *model.HostRow) {
 	}
 }
 
-// checkEmptyLists returns Invalid if an empty list of hosts decides what an application declares, and the machine has a
-// resource that the expansion lacks or makes absent. As a failed expansion, this holds for every way to plan, and ends
-// when the list has a host again.
+// checkEmptyLists keeps a list of hosts that Muster maintains from removing resources by becoming empty. It returns an
+// Invalid error if a field of the application reads such an empty list, and the machine has or will get a resource of
+// the application that the expansion lacks or declares absent.
+//
+// The error makes the expansion fail, which stops every kind of plan until the list has a host again.
 func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.ApplicationRow, chain Chain) error {
 	key := decidingEmptyList(r, app, chain)
 	if key == "" {
 		return nil
 	}
 
+	// Work out what the machine has once its open changes have run.
 	had := map[resourceKey]*model.Task{}
 	maps.Copy(had, appliedTo(r, host.ID))
 	changes := slices.Concat(state.List[model.Change](r, model.FailedChangesOf(host.ID)),

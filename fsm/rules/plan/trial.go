@@ -58,7 +58,7 @@ func (t Trial) Render(text string, replaced map[string]json.RawMessage) (string,
 	return out, err
 }
 
-// IsText reports whether a content is rendered and compared by lines.
+// IsText reports whether content is text, which is rendered as a template and compared line by line.
 func IsText(content []byte) bool { return isText(content) }
 
 // ChangesSecret reports whether a line that found adds to the described file, repeats or lacks may contain a secret.

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -40,8 +39,8 @@ func (c Chain) isComputed(r state.Reader, key string) bool {
 	return ok && ActiveSetting(r, c, key) == nil
 }
 
-// FactsDigest returns the digest of the facts with which the application of a context is expanded; with another id,
-// that of the host.
+// FactsDigest returns the digest of the facts that a context's application is expanded with. These are the host's
+// facts, unless the context keeps earlier ones. It returns "" if the host has no facts.
 func FactsDigest(r state.Reader, hostID, contextID string) string {
 	if row, ok := state.Get[model.FactsRow](r, hostID); ok {
 		if held, ok := row.Held[contextID]; ok {
@@ -58,7 +57,8 @@ func FactsDigest(r state.Reader, hostID, contextID string) string {
 	return ""
 }
 
-// DecodeFacts returns the facts in a content, without those that change with each boot.
+// DecodeFacts returns the facts that are stored under a digest, without the boot time and uptime. The result is not
+// nil.
 func DecodeFacts(r state.Reader, orgID, digest string) map[string]json.RawMessage {
 	facts := variables{}
 	if digest != "" {
@@ -84,7 +84,9 @@ func (re *Renderer) facts(host *model.HostRow) variables {
 	return DecodeFacts(re.r, host.OrgID, FactsDigest(re.r, host.ID, contextID))
 }
 
-// load sets the data of the renderings. For format 2 it adds the facts and the computed defaults, also to vars.
+// load sets the data that templates are rendered with to vars. For a format 2 application, it first adds the host's
+// facts, and then evaluates the parameter defaults that are templates, in order, so that each can read the earlier
+// ones. Both are also added to vars. An error is stored in re.err, and fails every later rendering.
 func (re *Renderer) load(host *model.HostRow, vars variables) {
 	app := re.chain.templateOf()
 	if app != nil {
@@ -166,8 +168,9 @@ type itemList struct {
 	err   error
 }
 
-// scope returns the data for the resource that is being rendered: with its item, if it has one. After an error it
-// returns the sources that the error may depend on.
+// scope returns the template data for the resource that is being rendered. If the resource is one of several that an
+// "each" list produces, the data includes its item. The sources are the settings that the item, or the error, may
+// depend on.
 func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 	b := re.bound
 	if re.err != nil { // that depends on all settings
@@ -180,16 +183,19 @@ func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 	}
 
 	list, ok := re.items[b.Each]
-	if !ok { // Expand has seen masks in the items
+	if !ok { // the expansion saw only masks for secrets, so evaluate the list again with the real values
 		re.bound = model.Binding{}
 		list.items, list.err = model.Items(json.RawMessage(b.Each), re.evaluator(&list.read))
 		re.bound = b
 		re.items[b.Each] = list
 	}
 
-	if list.err != nil || b.Index >= len(list.items) || len(list.items) != b.Count {
-		return nil, list.read, fmt.Errorf("each: %w",
-			cmp.Or(list.err, errors.New("the number of its items depends on a secret")))
+	if list.err != nil {
+		return nil, list.read, fmt.Errorf("each: %w", list.err)
+	}
+
+	if b.Index >= len(list.items) || len(list.items) != b.Count {
+		return nil, list.read, errors.New("each: the number of its items depends on a secret")
 	}
 
 	item, err := freemarker.DecodeJSON(list.items[b.Index].Value)
@@ -206,8 +212,9 @@ func (p *planner) renderer() *Renderer {
 	return p.data
 }
 
-// withSecrets returns a user with its password, or a repository with its location, evaluated with the values of
-// secrets. It also returns the owners of those that it read.
+// withSecrets evaluates the field of a resource that expansion left as a template because it may read secrets: a user's
+// password or a repository's location. It returns a copy of the resource with the real value, and the owners of the
+// secrets that were read. Other resources are returned unchanged.
 func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, error) {
 	b := model.BindingOf(r)
 	if b.Secret == "" {

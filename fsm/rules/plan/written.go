@@ -13,17 +13,11 @@ const (
 	maxEarlierChange = 50      // changes in which earlier contents are looked for
 )
 
-// WrittenDiffs returns, by task, how the files of a change differ from those that earlier changes wrote. It leaves out
-// files that read secrets, and those whose earlier content is unknown.
+// WrittenDiffs returns a unified diff for each file that a change writes, by task number. Each file is compared with
+// the version from the most recent earlier change that wrote it. Files that read secrets, are too large, or have no
+// version in the recent changes are omitted.
 func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
-	writes := func(t model.Task) bool { return t.Collection == model.TypeFiles && t.Verb == VerbApply && t.Fail == "" }
-	files := map[string]model.Task{} // by path
-	for _, t := range lookup.WithTasks(r, c).Tasks {
-		if writes(t) && !t.Secret && (t.Changed || t.Status != model.TaskOK) && len(files) < maxWrittenFiles {
-			files[t.Resource] = t
-		}
-	}
-
+	files := filesToDiff(r, c)
 	diffs := map[int]string{}
 	budget := maxWrittenBytes
 	o := HostPlan{Budget: &budget}
@@ -35,18 +29,36 @@ func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
 
 		for _, old := range lookup.WithTasks(r, earlier).Tasks {
 			t, wanted := files[old.Resource]
-			if !wanted || !writes(old) || old.Status == model.TaskError {
+			if !wanted || !writesFile(&old) || old.Status == model.TaskError {
 				continue
 			}
 
 			delete(files, old.Resource)
 			previous, _ := state.Content(r, c.OrgID, old.Content)
-			is, _ := state.Content(r, c.OrgID, t.Content)
-			if !old.Secret && len(previous)+len(is) <= maxWrittenBytes {
-				diffs[t.OrderNum], _ = o.differ(t.Resource, previous, is, true, true)
+			current, _ := state.Content(r, c.OrgID, t.Content)
+			if !old.Secret && len(previous)+len(current) <= maxWrittenBytes {
+				diffs[t.OrderNum], _ = o.differ(t.Resource, previous, current, true, true)
 			}
 		}
 	}
 
 	return diffs
+}
+
+// filesToDiff returns, by path, up to maxWrittenFiles tasks of a change that write a file without secrets. It skips
+// files that the agent found to be correct already.
+func filesToDiff(r state.Reader, c *model.Change) map[string]model.Task {
+	files := map[string]model.Task{}
+	for _, t := range lookup.WithTasks(r, c).Tasks {
+		mayDiffer := t.Changed || t.Status != model.TaskOK
+		if writesFile(&t) && !t.Secret && mayDiffer && len(files) < maxWrittenFiles {
+			files[t.Resource] = t
+		}
+	}
+
+	return files
+}
+
+func writesFile(t *model.Task) bool {
+	return t.Collection == model.TypeFiles && t.Verb == VerbApply && t.Fail == ""
 }

@@ -20,11 +20,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// World is what actions need to know besides the state.
+// World provides what actions need besides the state: drivers, agent binaries, permissions and selectors.
 type World struct {
 	Driver      func(class string) (machines.DriverInfo, bool)
 	AgentBinary orchestrate.FindAgentBinary // nil: agents cannot be upgraded
-	// May reports whether an actor has a right at a host. If it is nil, no command and no check runs.
+	// May reports whether an actor has a permission on a host. If it is nil, commands and health checks do not run.
 	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
 	// Select returns the hosts of a selector that an actor may read, by name. If it is nil, no orchestration with a query
 	// runs.
@@ -58,12 +58,16 @@ type target struct {
 	result any  // see Do
 }
 
-// Do carries an action out on one host, at once. Unlike a rollout it skips nothing: what is impossible is an error. It
-// returns the *model.Change, *model.WaiverRow or *model.QuestionRow of the action, or nil. The Change is nil if there
-// was nothing to do.
+// Do runs an action on one host immediately, without a rollout. Unlike a rollout, it does not skip a host where the
+// action is impossible, but returns an error.
+//
+// Depending on the action, the result is a *model.Change, *model.WaiverRow, *model.QuestionRow or nil. The
+// *model.Change is nil if there was nothing to do.
 func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, error) {
 	def, err := ActionNamed(a.Action)
-	if err == nil && (a.Action == "patch" || a.Action == "reboot") { // their body may have any argument
+
+	// Their request body can contain any argument, so validate it.
+	if err == nil && (a.Action == "patch" || a.Action == "reboot") {
 		_, err = describe(&a)
 	}
 
@@ -80,75 +84,96 @@ func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, erro
 	return t.result, err
 }
 
-// carryOut does the action of a rollout on a host, and returns the action that undoes it. After an error nothing is
-// written. If the host gets the edit of another rollout with it, ro gets the limits of that one.
+// carryOut runs the action of a rollout on one host, and returns the action that would undo it, or nil. If the host has
+// nothing to do, the error is a skip. After any error, nothing has been written.
+//
+// Files are rendered from the newest desired state, so the host may also receive the edit of another rollout. In that
+// case ro is updated to inherit that rollout's waves.
 func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*model.HostAction, error) {
 	h, err := lookup.ByID[model.HostRow](tx, ro.OrgID, hostID)
 	if err != nil {
 		return nil, skip("the host was deleted")
 	}
 
-	if ro.Orchestration != nil {
+	if ro.Orchestration != nil { // only in dry runs: a real run starts its operations one at a time
 		_, err := w.tryOperations(tx, ro, hostID)
 		return nil, err
 	}
 
 	t := &target{HostAction: *ro.Action, tx: tx, world: w, host: h, planned: ro.Created}
 	if t.Action == actionRevert {
-		old, ok := state.Get[model.RolloutHostRow](tx, model.RolloutHostKey(model.RolloutKey(ro.OrgID, ro.Replaces), hostID))
-		if !ok || old.Undo == nil {
-			return nil, skip("there is nothing to revert")
-		}
-
-		t.HostAction = *old.Undo
-		if of, ok := state.Get[model.RolloutRow](tx, old.Rollout); ok && !t.stillHas(of.Action) {
-			return nil, skip("it was edited again")
+		if err := t.loadUndo(model.RolloutKey(ro.OrgID, ro.Replaces)); err != nil {
+			return nil, err
 		}
 	}
 
 	def := actionsByName()[t.Action]
-	if (def.needsAgent() || t.Action == "install") && instances.IsAgentless(tx, h) {
-		return nil, skip(model.NoAgent)
+	if why := t.skipReason(def); why != "" {
+		return nil, skip(why)
 	}
 
-	if def.machine && !hasMachine(tx, hostID) {
-		return nil, errNoMachine
-	}
-
-	if t.Application != "" && t.Action != "install" && !t.has(t.Application) {
-		return nil, skip("the application is not installed")
-	}
-
-	if def.skip != nil {
-		if why := def.skip(t); why != "" {
-			return nil, skip(why)
-		}
-	}
-
-	limited := *ro
-	err = tx.Atomic(func() error {
-		switch err := def.run(t); {
-		case def.absent != "" && model.CodeOf(err) == model.NotFound:
-			return skip(def.absent)
-		case err != nil || def.executes():
-			return err
-		}
-
-		if err := orchestrate.CatchUp(tx, hostID); err != nil { // a large change was left to a deferred plan
-			return err
-		}
-
-		return orchestrate.InheritWaves(tx, &limited)
-	})
-	if err != nil {
+	updated := *ro // so that ro is unchanged after an error
+	if err := tx.Atomic(func() error { return t.runInRollout(def, &updated) }); err != nil {
 		return nil, err
 	}
 
-	*ro = limited
+	*ro = updated
 	return t.undo, nil
 }
 
-// stillHas reports whether the host has what an action wrote, so that undoing it overwrites no later edit.
+// loadUndo replaces the target's action with the undo that was recorded for its host in the rollout being reverted. It
+// returns a skip if there is none, or if the undo would overwrite a later edit.
+func (t *target) loadUndo(rolloutKey string) error {
+	row, ok := state.Get[model.RolloutHostRow](t.tx, model.RolloutHostKey(rolloutKey, t.host.ID))
+	if !ok || row.Undo == nil {
+		return skip("there is nothing to revert")
+	}
+
+	t.HostAction = *row.Undo
+	if reverted, ok := state.Get[model.RolloutRow](t.tx, row.Rollout); ok && !t.stillHas(reverted.Action) {
+		return skip("it was edited again")
+	}
+
+	return nil
+}
+
+// skipReason returns why the action def does not apply to the target's host, or "" if it does.
+func (t *target) skipReason(def Action) string {
+	switch {
+	case (def.needsAgent() || t.Action == "install") && instances.IsAgentless(t.tx, t.host):
+		return model.NoAgent
+	case def.machine && !hasMachine(t.tx, t.host.ID):
+		return string(errNoMachine)
+	case t.Application != "" && t.Action != "install" && !t.has(t.Application):
+		return "the application is not installed"
+	case def.skip != nil:
+		return def.skip(t)
+	}
+
+	return ""
+}
+
+// runInRollout runs the action def, and makes ro inherit the waves of other edits that the resulting changes deliver.
+func (t *target) runInRollout(def Action, ro *model.RolloutRow) error {
+	err := def.run(t)
+	if def.absent != "" && model.CodeOf(err) == model.NotFound {
+		return skip(def.absent)
+	}
+
+	if err != nil || def.executes() {
+		return err
+	}
+
+	// A large change is left to a deferred plan, but the host needs it now to take its turn.
+	if err := orchestrate.CatchUp(t.tx, t.host.ID); err != nil {
+		return err
+	}
+
+	return orchestrate.InheritWaves(t.tx, ro)
+}
+
+// stillHas reports whether the host is still in the state that action a leaves it in. If it is not, someone has edited
+// it in the meantime, and undoing a would overwrite that edit.
 func (t *target) stillHas(a *model.HostAction) bool {
 	if a.Application != "" && !t.has(a.Application) {
 		return a.Action == "remove"
@@ -239,8 +264,9 @@ func (t *target) configure() error {
 	return err
 }
 
-// set writes or deletes a setting of the host, or of its application. An undo has the whole earlier setting instead of
-// a value.
+// set implements the actions "set" and "unset" for a setting of the host or of one of its applications, and records the
+// undo. An undo has the whole earlier setting in Settings instead of a Value, so that links and schemas are restored
+// too.
 func (t *target) set() error {
 	owner := t.owner()
 	trigger := orchestrate.Trigger{Handlers: true}
@@ -308,7 +334,8 @@ func onHost(f func(tx *state.Tx, orgID, hostID string) error) func(t *target) er
 	return func(t *target) error { return f(t.tx, t.host.OrgID, t.host.ID) }
 }
 
-// queued records the change of an action. Without one, a selected host is skipped.
+// queued stores the change that an action has queued as its result, and passes err through. If there is no change, a
+// host in a selection is skipped.
 func (t *target) queued(c *model.Change, err error) error {
 	t.result = c
 	if err == nil && c == nil && !t.alone {
@@ -398,7 +425,7 @@ func (t *target) upgrade() error {
 
 	trial, err := time.ParseDuration(cmp.Or(t.For, "2m"))
 	if err != nil || trial < time.Second || trial > time.Hour {
-		return model.Errorf(model.Invalid, "the trial of the new agent is %.40q: give a time from 1s to 1h", t.For)
+		return model.Errorf(model.Invalid, "the trial of the new agent is %.40q: specify a time from 1s to 1h", t.For)
 	}
 
 	return t.queued(orchestrate.UpgradeAgent(t.tx, t.host.OrgID, t.host.ID, trial, t.world.AgentBinary))

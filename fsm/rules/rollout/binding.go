@@ -11,14 +11,18 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// fixedWork is the digest of a turn whose work is fixed already.
+// fixedWork stands in for the digest of a host whose work was determined earlier and cannot change.
 const fixedWork = "-"
 
-// differsFromPlan begins the reason of a rollout that has stopped for its plan.
+// differsFromPlan is the prefix of the reason of a rollout that stopped because a host no longer matches the reviewed
+// plan.
 const differsFromPlan = "the next host would get something other than the plan has shown: "
 
-// Digests returns the digests of all hosts that a dry run affects, at once or in a later turn. own is the rollout that
-// the write begins or controls, or nil. The digests of its hosts are those that Bind needs.
+// Digests returns, for every host that the dry run tx affects now or in a later turn, a digest of what the host would
+// receive. Comparing them shows whether a request still does what a reviewed plan showed.
+//
+// own is the rollout that the request starts or controls, or nil. The digests of its hosts are in the form that Bind
+// expects, unless other rollouts of the request affect the same host.
 func (w World) Digests(ctx context.Context, tx *state.Tx, own *model.RolloutRow) (orchestrate.Digests, error) {
 	out, err := orchestrate.DigestHosts(ctx, tx)
 	if err != nil {
@@ -53,7 +57,8 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, own *model.RolloutRow)
 	return out, nil
 }
 
-// Terms returns what the runs of a dry run take from their definitions, apart from what their hosts get.
+// Terms returns the parts of a plan that do not belong to any host: the waves of the orchestration runs, and the steps
+// of the pipeline runs, that the dry run tx creates.
 func Terms(tx *state.Tx) (terms []string) {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
 		if run := ro.Orchestration; run != nil {
@@ -71,24 +76,18 @@ func Terms(tx *state.Tx) (terms []string) {
 	return terms
 }
 
-// turnDigests returns the digests of the hosts to which a dry run gives a turn in a rollout: those that it selects,
-// resumes or retries.
+// turnDigests returns a digest for each host that will take a turn in rollout ro because of the transaction, which may
+// start the rollout, resume it, or retry its failed hosts. Hosts that would be skipped are omitted.
 func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutRow) (orchestrate.Digests, error) {
 	view := tx.Before()
 	out := orchestrate.Digests{}
 	old, exists := state.Get[model.RolloutRow](view, ro.Key())
-	if (!exists && ro.Selected == "") ||
-		(exists && !resumes(old, ro) && (ro.Halt == model.RolloutPaused || ro.Outcome != "")) {
+	if !exists && ro.Selected == "" { // a new edit, whose changes are already in the transaction
 		return out, nil
 	}
 
 	if exists && !resumes(old, ro) {
-		s := load(tx.Untracked(), ro)
-		for _, row := range s.where(s.retries) {
-			out[row.HostID] = fixedWork
-		}
-
-		return out, nil
+		return retryDigests(tx.Untracked(), ro), nil
 	}
 
 	ids, err := awaitingTurn(tx.Untracked(), ro)
@@ -101,7 +100,7 @@ func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutR
 			return nil, err
 		}
 
-		if exists && ro.Plan == "" {
+		if exists && ro.Plan == "" { // the rollout is not bound to a plan
 			out[id] = fixedWork
 		} else if digest := w.turnDigest(view, *ro, id); digest != "" {
 			out[id] = digest
@@ -109,6 +108,22 @@ func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutR
 	}
 
 	return out, nil
+}
+
+// retryDigests returns fixedWork for each host that a rollout is about to retry. There are none if the rollout is
+// paused or has an outcome.
+func retryDigests(r state.Reader, ro *model.RolloutRow) orchestrate.Digests {
+	out := orchestrate.Digests{}
+	if ro.Halt == model.RolloutPaused || ro.Outcome != "" {
+		return out
+	}
+
+	s := load(r, ro)
+	for _, row := range s.where(s.retries) {
+		out[row.HostID] = fixedWork
+	}
+
+	return out
 }
 
 // resumes reports whether a rollout is resumed between two of its states.
@@ -172,9 +187,12 @@ func commandsDigest(r state.Reader, run *model.OrchestrationRun, hostID string) 
 	return state.Digest(model.ToJSON(commands))[:32]
 }
 
-// Bind stores the result of Digests with the action that a transaction begins, or with a bound action that it resumes.
-// Each host is compared with it in its turn. Other rollouts need none: the changes of an edit are fixed when it is
-// planned, and a command is in its row.
+// Bind ties the rollout with the specified key to a reviewed plan, by storing the digests of its hosts (see Digests).
+// Before each host's turn, the digest is computed again and compared.
+//
+// It only applies to an action that the transaction starts, or to an already bound action that it resumes. Other
+// rollouts need no binding: the changes of an edit are fixed when it is planned, and a command is stored in its
+// rollout.
 func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	ro, ok := state.Edit[model.RolloutRow](tx, key)
 	if !ok || ro.Action == nil || actionOf(ro).executes() {
@@ -213,11 +231,16 @@ func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 	return nil
 }
 
-// differs reports whether the turn of a host would now do something other than its plan has shown.
+// differs reports whether a host's turn would now do something other than the rollout's plan showed. A host that would
+// now be skipped does not differ.
 func (w World) differs(view *state.View, ro *model.RolloutRow, row *model.RolloutHostRow) (bool, error) {
-	// With changes before its turn, the host links to one that has had its own. Then the rollout itself causes the
+	if ro.Plan == "" || row.State != model.RolloutPending || row.Follows {
+		return false, nil
+	}
+
+	// A host with changes before its turn links to a host that already had its turn, so the rollout itself causes any
 	// difference.
-	if ro.Plan == "" || row.State != model.RolloutPending || row.Follows || len(row.Changes) > 0 || moved(view, row) {
+	if len(row.Changes) > 0 || moved(view, row) {
 		return false, nil
 	}
 
@@ -226,19 +249,19 @@ func (w World) differs(view *state.View, ro *model.RolloutRow, row *model.Rollou
 		return false, fmt.Errorf("read the plan: %w", err)
 	}
 
-	now := w.turnDigest(view, *ro, row.HostID)
-	return now != "" && now != (*planned)[row.HostID], nil
+	current := w.turnDigest(view, *ro, row.HostID)
+	return current != "" && current != (*planned)[row.HostID], nil
 }
 
 // stopsForPlan stops a rollout if a host differs from its plan, and reports whether the host must not begin.
 func (w World) stopsForPlan(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) (bool, error) {
-	// For an earlier host of this commit.
+	// An earlier host in the same commit may have stopped the rollout.
 	if ro.Plan != "" && ro.Halt == model.RolloutStopped && row.State == model.RolloutPending {
 		return true, nil
 	}
 
 	differs, err := w.differs(tx.Before(), ro, row)
-	if differs { // it names no host, since not all who see the rollout may see that
+	if differs { // the reason does not name the host, which some readers of the rollout may not see
 		ro.Reason = differsFromPlan + acceptHint(ro)
 		ro.Halt = model.RolloutStopped
 	}
@@ -256,7 +279,11 @@ func (w World) CheckPlan(ctx context.Context, view *state.View, ro *model.Rollou
 	var hosts []*model.HostRow
 	for _, row := range load(view, ro).rows {
 		differs, err := w.differs(view, ro, row)
-		if err = cmp.Or(err, ctx.Err()); err != nil {
+		if err != nil {
+			return err
+		}
+
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 
@@ -277,8 +304,8 @@ func (w World) CheckPlan(ctx context.Context, view *state.View, ro *model.Rollou
 	}
 }
 
-// PreviewRest carries an action out in a dry run, like Start, on the hosts that await their turn and for which may
-// returns true.
+// PreviewRest runs a rollout's action in the dry run tx on the hosts that have not had their turn and for which may
+// returns true. It returns the same kind of plan as Start.
 func (w World) PreviewRest(tx *state.Tx, ro model.RolloutRow, may func(*model.HostRow) bool) (model.Plan, error) {
 	ids, err := awaitingTurn(tx.Before(), &ro)
 	var hosts []*model.HostRow

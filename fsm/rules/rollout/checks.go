@@ -1,8 +1,6 @@
 package rollout
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -19,8 +17,9 @@ const checkLimit = 5 * time.Minute
 // checkExecution is the name of the execution of a check.
 const checkExecution = "check"
 
-// nextCheck returns the step for the hosts whose check or soak needs one. Otherwise the step has the time when the
-// first soak ends.
+// nextCheck returns a step for the hosts whose health check is due, or whose soak (the waiting time before the second
+// check) is over or must be cut short. If there are none, the step only has the time at which the next soak ends, if
+// any.
 func (w World) nextCheck(r state.Reader, s status) (next step) {
 	for _, row := range s.rows {
 		switch {
@@ -42,7 +41,8 @@ func (w World) nextCheck(r state.Reader, s status) (next step) {
 	return step{rollout: &ro, rows: next.rows, each: w.check}
 }
 
-// hasOpenChanges reports whether a link has given a host more to do. When that ends, its check is due again.
+// hasOpenChanges reports whether a host has unfinished changes in its rollout. Linked settings can add some after the
+// host's own work. When they end, its check is due again.
 func hasOpenChanges(r state.Reader, row *model.RolloutHostRow) bool {
 	return slices.ContainsFunc(agents.ChangesOf(r, row), func(c *model.Change) bool { return !c.Done })
 }
@@ -52,7 +52,9 @@ func agentLost(r state.Reader, row *model.RolloutHostRow) bool {
 	return !enrolled || agents.Offline(r, a)
 }
 
-// check begins the check of a host after its work or its soak.
+// check starts the health check of a host that has finished its work or its soak, as an execution on its agent, and
+// stores row. It runs no command, and decides immediately, if the rollout was canceled, the host has no machine, the
+// agent went offline during the soak, a service is broken, or the rollout only has a soak.
 func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	h, exists := state.Get[model.HostRow](tx, row.HostID)
 	switch {
@@ -82,12 +84,16 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 		Payload: model.ToJSON(model.CommandPayload{Argv: []string{"sh", "-c", ro.Waves.Check}, Repeat: true}),
 	})
 
-	return cmp.Or(err, state.Put(tx, row))
+	if err != nil {
+		return err
+	}
+
+	return state.Put(tx, row)
 }
 
-// MayCheck returns Forbidden unless the author of a check may run commands on a host, and its machine allows them. The
-// rights are those of this moment, since a check also reaches hosts that were unknown when it was written: through
-// links, deferred plans and corrections.
+// MayCheck returns a Forbidden error unless the author of a health check may run commands on a host, and its machine
+// allows commands. It must be called for each host when the check runs, because links, deferred plans and corrections
+// can add hosts that were unknown when the check was requested.
 func (w World) MayCheck(r state.Reader, author model.JobActor, h *model.HostRow) error {
 	if !w.mayExecute(r, author, h) {
 		return model.Errorf(model.Forbidden, "%s may not run commands on the host", author.Name)
@@ -100,8 +106,8 @@ func (w World) MayCheck(r state.Reader, author model.JobActor, h *model.HostRow)
 	return nil
 }
 
-// afterCheck continues the turn of a host whose check has ended. The result is out of date if the host has got more
-// work meanwhile.
+// afterCheck continues the turn of a host whose check execution has ended. The result is discarded if the host has
+// received more work in the meantime.
 func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	done, ok := agents.ExecutionOf(tx, row, row.Awaits)
 	row.Awaits = ""
@@ -112,7 +118,9 @@ func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) e
 	return endCheck(tx, ro, row, done.Failure)
 }
 
-// endCheck goes on after a check with a failure, or "": it begins the soak, or ends the turn of the host.
+// endCheck handles the result of a health check. failure is "" if the check passed. It starts the soak after a first
+// successful check if the rollout has one, and otherwise ends the host's turn. If the host has new changes, the check
+// is repeated after them.
 func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, failure string) error {
 	soaked := !row.SoakEnds.IsZero()
 	switch broken := brokenService(tx, row); {
@@ -120,11 +128,12 @@ func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, fai
 		row.Check = model.CheckDue
 		return state.Put(tx, row)
 	case broken != "":
-		row.Check = "" // a retry applies the description again
+		row.Check = "" // so that a retry repeats the work, not just the check
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
+	case failure != "" && soaked:
+		return failCheck(tx, row, "the check failed after the soak: "+failure)
 	case failure != "":
-		return failCheck(tx, row,
-			fmt.Sprintf("the check failed%s: %s", map[bool]string{true: " after the soak"}[soaked], failure))
+		return failCheck(tx, row, "the check failed: "+failure)
 	case !soaked && ro.Waves.SoakTime() > 0:
 		row.Check = model.CheckSoaking
 		row.SoakEnds = tx.Now().Add(ro.Waves.SoakTime())

@@ -45,14 +45,17 @@ func (v Viewer) Contexts(orchestrationID string) (docs []model.OrchestrationCont
 	return docs
 }
 
-// Context returns the document of a run of an orchestration. Its status is that of all hosts, also of those that the
-// caller may not see.
+// Context returns the API document of an orchestration run, which ComodIT calls a context. Its status covers all hosts,
+// including the ones that the caller may not see.
 func (v Viewer) Context(ro *model.RolloutRow) model.OrchestrationContext {
 	all := v.load(ro)
 	s, _ := v.visible(all)
 	return v.context(all, s, true)
 }
 
+// context builds the document of an orchestration run. all has every host of the run and determines its status. s has
+// only the hosts that the caller may read, which are listed in the order of their turns. If operations is true, each
+// host also lists the progress of each operation.
 func (v Viewer) context(all, s status, operations bool) model.OrchestrationContext {
 	rollout := v.describe(all, s)
 	org := lookup.OrganizationName(v.State, s.OrgID)
@@ -122,7 +125,8 @@ func progress(now model.RolloutState, started, ended time.Time) model.Progress {
 	}
 }
 
-// operations returns all operations of a host, whose document is h.
+// operations returns the progress of every operation of an orchestration on one host, including the operations that
+// have not started. h is the host's document, which supplies the reason why a running operation is waiting.
 func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutHost) (docs []model.OperationProgress) {
 	for i, op := range s.Orchestration.Operations {
 		result := model.OperationResult{State: model.RolloutPending}
@@ -156,7 +160,8 @@ func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutH
 	return docs
 }
 
-// addTurn adds to the document of a host how far it is with the operations of an orchestration.
+// addTurn completes the document of a host in an orchestration run. It lists the changes of all operations so far, and
+// names the current operation or says why the next one has not started.
 func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHostRow) {
 	whole := *row
 	whole.Changes = []int{}
@@ -183,13 +188,13 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 		doc.Reason = cmp.Or(runWaits(s.RolloutRow), doc.Reason)
 	case last != nil && (last.State == model.RolloutRunning || last.State == model.RolloutFailed):
 		doc.Step = fmt.Sprintf("%d of %d: %s", n, n+row.Turn.Left, s.Orchestration.Operations[n-1].Title)
-		if awaits && e.On != "" && !v.mayAt(v.MayRead, e.On) {
+		if awaits && e.On != "" && !v.mayAt(v.MayRead, e.On) { // the reason describes a host that the caller may not see
 			doc.Reason = ""
 		}
 	}
 }
 
-// mayAt reports whether the caller has a right at a host that exists.
+// mayAt reports whether a host exists and the permission check may passes for it.
 func (v Viewer) mayAt(may func(envID, hostID string) bool, hostID string) bool {
 	h, ok := state.Get[model.HostRow](v.State, hostID)
 	return ok && may(h.EnvID(), h.ID)

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// What can be done with a rollout.
+// The verbs that control a rollout.
 const (
 	VerbPause  = "pause"
 	VerbResume = "resume"
@@ -23,7 +23,7 @@ const (
 	VerbRevert = "revert"
 )
 
-// status is a rollout with its hosts.
+// status is a rollout together with the rows of its hosts, from which its state is derived.
 type status struct {
 	*model.RolloutRow
 	rows     []*model.RolloutHostRow
@@ -32,6 +32,8 @@ type status struct {
 	action   Action
 }
 
+// load reads the hosts of a rollout. An open rollout from before a restore is presented as paused, even though its
+// stored row is not.
 func load(r state.Reader, ro *model.RolloutRow) status {
 	s := status{
 		RolloutRow: ro,
@@ -46,7 +48,8 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 	if halt := ro.HaltIn(r.Epoch()); halt != ro.Halt && s.state().Open() {
 		restored := *ro
 		restored.Halt = halt
-		restored.Reason = "the cluster was restored or began a new epoch: check that it was not canceled or reverted meanwhile"
+		restored.Reason = "the cluster was restored or began a new epoch: " +
+			"check that it was not canceled or reverted meanwhile"
 		s.RolloutRow = &restored
 	}
 
@@ -72,6 +75,7 @@ func (s status) stateOf(row *model.RolloutHostRow) model.RolloutState {
 	return row.State
 }
 
+// retries reports whether a host has failed and a retry was requested afterwards.
 func (s status) retries(row *model.RolloutHostRow) bool {
 	return row.State == model.RolloutFailed && row.Attempt < s.Attempt
 }
@@ -166,7 +170,7 @@ func newest(r state.Reader, orgID, after string) iter.Seq[*model.RolloutRow] {
 	return state.InOrder[model.RolloutRow](r, model.ObjectsOf(orgID), model.RolloutsByPosition(orgID), after)
 }
 
-// verbs returns what can be done with the rollout now.
+// verbs returns the verbs that are possible for the rollout in its current state, regardless of permissions.
 func (s status) verbs(r state.Reader) []string {
 	now := s.state()
 	verbs := []string{}
@@ -200,7 +204,7 @@ func (s status) check(r state.Reader, verb string) error {
 	why := "its state is " + string(s.state())
 	switch {
 	case verb == VerbRevert && s.Outcome != model.RolloutReverted:
-		why = "no earlier description is kept for it; write the opposite instead"
+		why = "no earlier configuration is kept for it; make the opposite change instead"
 	case s.Halt == model.RolloutCanceled:
 		why = "it is being canceled"
 	case s.ReplacedBy != "":
@@ -216,9 +220,11 @@ func (s status) check(r state.Reader, verb string) error {
 	return model.Errorf(model.Conflict, "cannot %s rollout %s: %s", verb, s.ID, why)
 }
 
-// Control pauses, resumes or cancels a rollout, or retries its failed hosts, and returns the new row. With a hostID,
-// only that host is retried. The Runner does the work on the hosts, whose progress does not conflict with the
-// transaction. Error: Conflict.
+// Control pauses, resumes or cancels a rollout, or retries its failed hosts, and returns the updated row. If hostID is
+// not empty, only that host is retried. It returns a Conflict error if the verb is not possible in the rollout's state.
+//
+// Control only records the request, and the Runner does the work. The hosts are read without tracking, so that their
+// progress does not conflict with the transaction.
 func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.RolloutRow, error) {
 	s := load(tx.Before(), old)
 	if err := s.check(tx.Before(), verb); err != nil {
@@ -229,52 +235,62 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	ro.Active = true
 	ro.Epoch = tx.Epoch()
 	ro.Expires = time.Time{}
-	if verb == VerbRetry { // it passes the gates by itself
-		ro.Clearance.Emergency = false
-	}
-
-	if verb == VerbRetry && ro.Orchestration != nil { // it goes on by itself once the hosts have succeeded
-		ro.Halt = ""
+	switch verb {
+	case VerbPause:
+		ro.Halt = model.RolloutPaused
 		ro.Reason = ""
-		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
-	}
-
-	if verb == VerbResume || (verb == VerbRetry && ro.Orchestration != nil) {
+	case VerbResume:
 		if err := s.declareRest(tx); err != nil {
 			return nil, err
 		}
-	}
 
-	switch {
-	case verb == VerbPause:
-		ro.Halt = model.RolloutPaused
-		ro.Reason = ""
-	case verb == VerbResume:
+		// Resuming a rollout that stopped by itself accepts the failed and unreachable hosts so far.
 		if ro.Halt != model.RolloutPaused {
 			ro.Accepted = ro.Wave
 		}
 
 		ro.Halt = ""
 		ro.Reason = ""
-	case verb == VerbCancel:
+	case VerbCancel:
 		ro.Halt = model.RolloutCanceled
 		ro.Outcome = model.RolloutCanceled
 		ro.Reason = ""
-	case hostID == "":
-		ro.Attempt++
 	default:
-		row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), hostID))
-		if !ok || row.State != model.RolloutFailed {
-			return nil, model.Errorf(model.Conflict, "that host has not failed in rollout %s", ro.ID)
-		}
-
-		row.Attempt = ro.Attempt - 1
-		if err := state.Put(tx, row); err != nil {
+		if err := s.requestRetry(tx, &ro, hostID); err != nil {
 			return nil, err
 		}
 	}
 
 	return &ro, state.Put(tx, &ro)
+}
+
+// requestRetry marks the failed hosts of a rollout, or only the host with hostID, to be retried. A failed host is
+// retried when its attempt number is lower than the rollout's. The caller stores ro.
+func (s status) requestRetry(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
+	ro.Clearance.Emergency = false // a retry must pass the gates on its own
+
+	// An orchestration continues with its remaining hosts once the retried ones have succeeded.
+	if ro.Orchestration != nil {
+		ro.Halt = ""
+		ro.Reason = ""
+		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
+		if err := s.declareRest(tx); err != nil {
+			return err
+		}
+	}
+
+	if hostID == "" {
+		ro.Attempt++
+		return nil
+	}
+
+	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), hostID))
+	if !ok || row.State != model.RolloutFailed {
+		return model.Errorf(model.Conflict, "that host has not failed in rollout %s", ro.ID)
+	}
+
+	row.Attempt = ro.Attempt - 1
+	return state.Put(tx, row)
 }
 
 // Preview returns the hosts on which Control would resume or retry a rollout. The plan is empty for other verbs.
@@ -301,9 +317,12 @@ func (v Viewer) Preview(ro *model.RolloutRow, verb, hostID string) model.Plan {
 	return out
 }
 
-// Revert cancels the rest of a rollout, and begins one that restores the description before it on the hosts that it has
-// reached. may checks the caller's right to an action on a host. Results are as for Start. Errors: Conflict,
-// Unavailable, and those of may.
+// Revert cancels what remains of the rollout of, and starts a new rollout that restores the earlier desired state on
+// the hosts that it reached. An edit is reverted by writing the old rows back. An action is reverted by running each
+// host's recorded undo, for which may checks the caller's permission.
+//
+// The results are the same as for Start. It returns a Conflict error if the rollout cannot be reverted, an Unavailable
+// error while changes are still being planned, and any error from may.
 func (w World) Revert(
 	tx *state.Tx,
 	of *model.RolloutRow,
@@ -324,13 +343,7 @@ func (w World) Revert(
 	ro.Replaces = of.ID
 	ro.Reverts = true
 	ro.Title = "Revert: " + strings.TrimPrefix(of.Title, "Revert: ")
-	old := *of
-	old.Active = true
-	old.Halt = model.RolloutCanceled
-	old.Reason = ""
-	old.Outcome = model.RolloutReverted
-	old.ReplacedBy = ro.ID
-	if err := state.Put(tx, &old); err != nil {
+	if err := markReverted(tx, *of, ro.ID); err != nil {
 		return nil, found, err
 	}
 
@@ -348,19 +361,43 @@ func (w World) Revert(
 		return ro, found, err
 	}
 
-	var hosts []*model.HostRow
-	for _, row := range s.rows {
-		if h, ok := state.Get[model.HostRow](tx.Before(), row.HostID); ok && row.Undo != nil {
-			if err := may(h, row.Undo); err != nil {
-				return nil, found, err
-			}
-
-			hosts = append(hosts, h)
-		}
+	hosts, err := s.hostsWithUndo(tx.Before(), may)
+	if err != nil {
+		return nil, found, err
 	}
 
 	ro.Action = &model.HostAction{Action: actionRevert}
 	ro.Subjects = of.Subjects
 	found, err = w.start(tx, ro, hosts, waves)
 	return ro, found, err
+}
+
+// markReverted stores a rollout as reverted by another one. The Runner then cancels its remaining hosts.
+func markReverted(tx *state.Tx, ro model.RolloutRow, revertID string) error {
+	ro.Active = true
+	ro.Halt = model.RolloutCanceled
+	ro.Reason = ""
+	ro.Outcome = model.RolloutReverted
+	ro.ReplacedBy = revertID
+	return state.Put(tx, &ro)
+}
+
+// hostsWithUndo returns the existing hosts for which the rollout recorded an undo, or the first error from may.
+func (s status) hostsWithUndo(
+	r state.Reader, may func(*model.HostRow, *model.HostAction) error,
+) (hosts []*model.HostRow, err error) {
+	for _, row := range s.rows {
+		h, ok := state.Get[model.HostRow](r, row.HostID)
+		if !ok || row.Undo == nil {
+			continue
+		}
+
+		if err := may(h, row.Undo); err != nil {
+			return nil, err
+		}
+
+		hosts = append(hosts, h)
+	}
+
+	return hosts, nil
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Action is the one definition of an action on a host. Rollouts, jobs, the routes for one host and the commands with -q
-// follow from it.
+// Action defines an action that can be run on a host. It is the single source for rollouts, jobs, the API routes for
+// one host, and the CLI commands that take -q.
 type Action struct {
 	model.ActionDefinition
 	Routes []Route
@@ -92,7 +92,7 @@ var actionsByName = sync.OnceValue(func() map[string]Action {
 func ActionNamed(name string) (Action, error) {
 	a, ok := actionsByName()[name]
 	if !ok {
-		return a, model.Errorf(model.Invalid, "action is %.40q: give one of %s",
+		return a, model.Errorf(model.Invalid, "action is %.40q: specify one of %s",
 			name, strings.Join(slices.Sorted(maps.Keys(actionsByName())), ", "))
 	}
 
@@ -108,7 +108,7 @@ func actionOf(ro *model.RolloutRow) Action {
 	return actionsByName()[ro.Action.Action]
 }
 
-// operate defines an action that needs the right to change the host.
+// operate returns the definition of an action that requires permission to change the host.
 func operate(name, help string, arguments ...model.ActionArgument) model.ActionDefinition {
 	return model.ActionDefinition{Name: name, Help: help, Right: model.RightOperate, Arguments: arguments}
 }
@@ -134,7 +134,8 @@ const (
 	ownerHelp       = "the application that has the setting, instead of the host"
 )
 
-// editActions returns the actions that edit the description of a host.
+// editActions defines the actions that edit a host's desired state: its applications, settings, environment and labels.
+// Each records an undo, so that its rollout can be reverted.
 func editActions() []Action {
 	application := required("application", applicationHelp)
 	key := required("key", "key of the setting")
@@ -190,12 +191,13 @@ func editActions() []Action {
 	}}
 }
 
-// agentActions returns the actions that queue a change for the agent.
+// agentActions defines the actions that queue a change for the agent without editing the desired state. A rollout skips
+// the hosts that have no machine.
 func agentActions() []Action {
 	const services, packages = "host.applications.services.", "host.applications.packages."
 	application := required("application", applicationHelp)
 	return []Action{{
-		ActionDefinition: operate("reapply", "Apply the whole description again, or one resource",
+		ActionDefinition: operate("reapply", "Apply the whole desired state again, or one resource",
 			optional("resource", resourceHelp)),
 		Routes: []Route{
 			{Name: "host.compliance.rebuild", Job: model.JobRebuildHost},
@@ -237,7 +239,8 @@ func agentActions() []Action {
 	}}
 }
 
-// driftActions returns the answers to drift.
+// driftActions defines the actions that resolve drift: reapplying it, waiving it, revoking a waiver, and asking someone
+// about it. Only reapplying changes the machine, so the others wait for neither the agent nor a gate.
 func driftActions() []Action {
 	const notDrifted = "the resource has not drifted"
 	resource := required("resource", resourceHelp)
@@ -308,7 +311,8 @@ func hostActions() []Action {
 	}}
 }
 
-// machineActions returns the actions on the machine of a host.
+// machineActions defines the actions on a host's machine: provisioning, power, destroying, forgetting and locking. None
+// of them involves the agent. Provisioning, power and destroying end when the platform's driver has finished.
 func machineActions() []Action {
 	const comodit = "host.instance."
 	plain := func(name, title string, route Route, f func(tx *state.Tx, orgID, hostID string) error) Action {

@@ -17,17 +17,21 @@ import (
 // allSkipped is why a run has failed although no host has.
 const allSkipped = "all its hosts were skipped"
 
-// Viewer shows the rollouts of an organization to one caller.
+// Viewer builds the API documents of an organization's rollouts for one caller, and hides what the caller may not see.
 type Viewer struct {
 	State state.Reader
 	OrgID string
-	// MayRead and MayOperate report the caller's rights at a host, an environment (without hostID) or the organization
-	// (without both).
+	// MayRead and MayOperate report the caller's permissions on a host, on an environment if hostID is empty, or on the
+	// organization if both arguments are empty.
 	MayRead, MayOperate func(envID, hostID string) bool
-	MayExecute          func(envID, hostID string) bool // the right to run commands, and to see their output
-	Uniform             bool                            // the rights are the same everywhere in the organization
-	MayEdit             func(*model.Edit) bool          // whether the caller may write what an edit wrote
-	See                 plan.See
+	// MayExecute likewise reports whether the caller may run commands and see their output.
+	MayExecute func(envID, hostID string) bool
+	// Uniform is true if the caller's permissions are the same throughout the organization.
+	Uniform bool
+	// MayEdit reports whether the caller would be allowed to make an edit.
+	MayEdit func(*model.Edit) bool
+	// See reports which settings and secrets the caller may see.
+	See plan.See
 }
 
 // Get returns a rollout. Error: NotFound, also if the caller may see none of its hosts.
@@ -85,7 +89,7 @@ func (v Viewer) placeOf(row *model.RolloutHostRow) (envID, name string) {
 	return row.EnvID, row.Name
 }
 
-// permitted returns the hosts at which the caller has a right.
+// permitted returns the rollout's hosts for which the permission check may passes.
 func (v Viewer) permitted(s status, may func(envID, hostID string) bool) []*model.RolloutHostRow {
 	if v.Uniform && may("", "") {
 		return s.rows
@@ -104,8 +108,8 @@ func (v Viewer) visible(s status) (status, bool) {
 	return s, len(s.rows) > 0 || (unknown && v.MayRead(s.Cause.EnvID, s.Cause.HostID))
 }
 
-// May reports whether the caller has the right to a verb: it may make the same edit, or change all the hosts. Only the
-// first allows reverting an edit.
+// May reports whether the caller may apply a verb to a rollout. That requires permission to make the same edit, or to
+// change all of its hosts. Only the former allows reverting an edit.
 func (v Viewer) May(ro *model.RolloutRow, verb string) bool { return v.may(v.load(ro), verb) }
 
 func (v Viewer) may(s status, verb string) bool {
@@ -135,7 +139,8 @@ func (v Viewer) Describe(ro *model.RolloutRow) model.Rollout {
 	return v.describe(all, s)
 }
 
-// describe returns the document of a rollout. s has the hosts of all that the caller may read.
+// describe builds the API document of a rollout. all has every host, and s only the hosts that the caller may read. The
+// state and counts cover s, while the possible verbs depend on all. Details that could reveal hidden hosts are omitted.
 func (v Viewer) describe(all, s status) model.Rollout {
 	doc := model.Rollout{
 		ID:          s.ID,
@@ -156,7 +161,7 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		doc.Environment = environmentName(v.State, s.Cause.EnvID)
 	}
 
-	if len(s.rows) == len(all.rows) {
+	if len(s.rows) == len(all.rows) { // the query may name hidden hosts
 		doc.Query = s.Query
 	}
 
@@ -168,6 +173,7 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		doc.Reverts = s.Replaces
 	}
 
+	// The canary is stored by ID. It is shown by name, and only if the caller may read it.
 	doc.Waves.Canary = ""
 	ended := s.Created
 	count := map[model.RolloutState]int{}
@@ -178,8 +184,7 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		}
 
 		if row.HostID == s.Waves.Canary {
-			envID, name := v.placeOf(row)
-			doc.Waves.Canary = environmentName(v.State, envID) + "/" + name
+			doc.Waves.Canary = v.fullName(row)
 		}
 	}
 
@@ -192,31 +197,42 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		Skipped:   count[model.RolloutSkipped],
 	}
 
-	switch {
-	case !doc.State.Open():
-		doc.Ended = model.FormatTime(ended)
-		if s.inVain && s.Outcome == "" {
-			doc.Reason = allSkipped
-		}
-	case s.Orchestration != nil && s.Outcome != "":
-		doc.Reason = "canceled: operations that have begun finish first"
-	case s.Halt == "" && runWaits(s.RolloutRow) != "":
-		doc.Reason = runWaits(s.RolloutRow)
-	case s.Halt == model.RolloutCanceled || s.Outcome == model.RolloutCanceled:
-		doc.Reason = "canceled: hosts that have begun finish first"
-	case doc.State == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) &&
-		!strings.HasPrefix(s.Reason, differsFromPlan):
-		doc.Reason = "its failed hosts are repaired: resume it"
-	case doc.State == model.RolloutStopped || doc.State == model.RolloutPaused:
-		doc.Reason = s.Reason
-	case all.stalled(v.State):
-		doc.Reason = "hosts became unreachable during their wave: wait for them, or resume without them"
+	if doc.State.Open() {
+		doc.Reason = v.openReason(all, s, doc.State)
+		return doc
+	}
+
+	doc.Ended = model.FormatTime(ended)
+	if s.inVain && s.Outcome == "" {
+		doc.Reason = allSkipped
 	}
 
 	return doc
 }
 
-// title returns what was written, as far as the caller may know.
+// openReason returns why an open rollout in the state current is not making normal progress, or "" if it is.
+func (v Viewer) openReason(all, s status, current model.RolloutState) string {
+	switch {
+	case s.Orchestration != nil && s.Outcome != "":
+		return "canceled: operations that have begun finish first"
+	case s.Halt == "" && runWaits(s.RolloutRow) != "":
+		return runWaits(s.RolloutRow)
+	case s.Halt == model.RolloutCanceled || s.Outcome == model.RolloutCanceled:
+		return "canceled: hosts that have begun finish first"
+	case current == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) &&
+		!strings.HasPrefix(s.Reason, differsFromPlan):
+		return "its failed hosts are repaired: resume it"
+	case current == model.RolloutStopped || current == model.RolloutPaused:
+		return s.Reason
+	case all.stalled(v.State):
+		return "hosts became unreachable during their wave: wait for them, or resume without them"
+	}
+
+	return ""
+}
+
+// title returns the rollout's description for the caller. It is generic if the rollout changes settings that the caller
+// may not see.
 func (v Viewer) title(s status) string {
 	switch {
 	case s.Action != nil:
@@ -256,11 +272,11 @@ type Filter struct {
 	Since, Until time.Time
 }
 
-// List returns up to limit rollouts after a position, the newest first. last is the position of the last one if there
-// are more.
+// List returns up to limit visible rollouts that match f, newest first. after is "" for the first page. If there are
+// more results, last is the position to pass as after for the next page.
 func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, last string) {
 	rollouts := newest(v.State, v.OrgID, after)
-	if f.State == StateOpen || (f.State != "" && f.State.Open()) {
+	if f.selectsOnlyOpen() { // avoid reading thousands of finished rollouts
 		rollouts = slices.Values(mayBeOpen(v.State, v.OrgID))
 	}
 
@@ -269,18 +285,15 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 			break
 		}
 
-		if (!f.Until.IsZero() && !ro.Created.Before(f.Until)) || (f.Actor != "" && ro.Actor != f.Actor) ||
-			(after != "" && ro.Position() <= after) {
+		onEarlierPage := after != "" && ro.Position() <= after
+		if onEarlierPage || !f.matchesRow(ro) {
 			continue
 		}
 
 		all := v.load(ro)
 		s, visible := v.visible(all)
-		if !visible || (len(s.rows) == 0 && !s.planning && !s.Reverts) {
-			continue
-		}
-
-		if now := s.state(); f.State != "" && f.State != now && (f.State != StateOpen || !now.Open()) {
+		empty := len(s.rows) == 0 && !s.planning && !s.Reverts
+		if !visible || empty || !f.matchesState(s.state()) {
 			continue
 		}
 
@@ -293,6 +306,19 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 	}
 
 	return docs, ""
+}
+
+func (f Filter) selectsOnlyOpen() bool {
+	return f.State == StateOpen || (f.State != "" && f.State.Open())
+}
+
+// matchesRow checks Until and Actor, which does not require loading the rollout's hosts.
+func (f Filter) matchesRow(ro *model.RolloutRow) bool {
+	return (f.Until.IsZero() || ro.Created.Before(f.Until)) && (f.Actor == "" || ro.Actor == f.Actor)
+}
+
+func (f Filter) matchesState(current model.RolloutState) bool {
+	return f.State == "" || f.State == current || (f.State == StateOpen && current.Open())
 }
 
 func newestFirst(rollouts []*model.RolloutRow) []*model.RolloutRow {
@@ -330,6 +356,8 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 	return docs
 }
 
+// host builds the API document of one host in a rollout. For a pending or running host it says what the host is waiting
+// for, and for a failed host which task failed and why.
 func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	envID, name := v.placeOf(row)
 	doc := model.RolloutHost{
@@ -371,7 +399,8 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	return doc
 }
 
-// findStep sets the step of a host to its first task with a status, and returns it with its change, or nil.
+// findStep finds the first task with the status want in a host's changes, and describes it in doc.Step. It returns the
+// task, as the caller may see it, and its change. The change is nil if there is no such task.
 func (v Viewer) findStep(
 	doc *model.RolloutHost, row *model.RolloutHostRow, want model.TaskStatus,
 ) (*model.Change, model.Task) {
@@ -392,7 +421,9 @@ const (
 	maxWaits    = 10
 )
 
-// Progress returns the document of a rollout with its first failed and waiting hosts.
+// Progress returns the document of a rollout with a summary for someone who is waiting for it: the first failed hosts,
+// the distinct errors with the most common first, and a few hosts that the rollout is waiting for. It covers only the
+// hosts that the caller may read.
 func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	all := v.load(ro)
 	s, _ := v.visible(all)
@@ -400,7 +431,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	p.Failed = p.Counts.Failed
 	p.Pending = p.Counts.Pending + p.Counts.Running
 	p.Processed = p.Hosts - p.Pending
-	if s.planning && s.Action == nil {
+	if s.planning && s.Action == nil { // more hosts may follow, so the rollout must not look finished
 		p.Pending++
 	}
 
@@ -426,6 +457,8 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 		return cmp.Or(b.Hosts-a.Hosts, cmp.Compare(a.Error, b.Error))
 	})
 	p.Errors = p.Errors[:min(len(p.Errors), maxFailures)]
+
+	// Show the hosts that hold up the others: the running ones, or else the canary, or else the pending ones.
 	waiting := s.in(model.RolloutRunning)
 	if len(waiting) == 0 {
 		waiting = s.where(func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary && row.State.Open() })

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"slices"
-	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -82,7 +81,9 @@ func storeScript(tx *state.Tx, orgID string, a *model.HostAction) (err error) {
 // executes reports whether the turn of each host is an execution instead of changes.
 func (a Action) executes() bool { return a.execution != nil }
 
-// execute begins the turn of a host with the execution of the action.
+// execute starts a host's turn in a rollout whose action is an execution, such as a command, by offering the execution
+// to its agent. If that is not possible, it ends the turn as canceled, skipped or failed. The author's permission is
+// checked again, because it may have been revoked after the request. In every case row is stored.
 func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	deleteExecution(tx, ro, row)
 	if moved(tx, row) {
@@ -99,11 +100,8 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		err = model.Errorf(model.Forbidden, "not run: %s may no longer run commands on the host", ro.Author.Name)
 	}
 
-	row.State = model.RolloutRunning
-	row.Wave = ro.Wave
-	row.Reason = ""
+	markRunning(row, ro)
 	row.Started = tx.Now()
-	row.Ended = time.Time{}
 	if err == nil {
 		err = agents.StartExecution(tx, row, actionOf(ro).execution(ro.Action))
 	}
@@ -136,7 +134,8 @@ func unclaimed(r state.Reader, row *model.RolloutHostRow) (*model.ExecutionRow, 
 	return e, ok && e.BeginsTurn && e.Token == "" && !e.Done
 }
 
-// restoredExecutions reports whether a rollout executes, and its hosts must still be ended after a restore.
+// restoredExecutions reports whether the rollout runs executions and is still open from before a restore. Its pending
+// hosts must then be ended by nextAfterRestore.
 func (s status) restoredExecutions(r state.Reader) bool {
 	return s.action.executes() && s.Epoch < r.Epoch() && s.state().Open()
 }
@@ -167,8 +166,11 @@ func giveUp(why func(*model.RolloutHostRow) string) func(*state.Tx, *model.Rollo
 	}
 }
 
-// nextExecutions decides the next step of an action that executes. Once only hosts remain that cannot begin, they have
-// a limited time.
+// nextExecutions decides the next step of a rollout whose action is an execution, such as a command. It starts the
+// hosts that are ready, in waves if the rollout has them.
+//
+// A command should not run long after it was requested. So once only unreachable hosts remain, the rollout gets a
+// deadline, and the hosts that are still pending at that time fail.
 func (w World) nextExecutions(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	pending := s.in(model.RolloutPending)
@@ -181,7 +183,7 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	}
 
 	limit := s.action.execution(ro.Action).Expires
-	if !ro.Expires.IsZero() {
+	if !ro.Expires.IsZero() { // the time starts over when a suspended organization is resumed
 		ro.Expires = lookup.LimitStart(r, ro.OrgID, ro.Expires.Add(-limit)).Add(limit)
 	}
 

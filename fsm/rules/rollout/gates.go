@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// pacer applies the windows and caps of environments to the hosts of one rollout.
+// pacer applies the gates of environments to the hosts of one rollout: maintenance windows, and caps on how many hosts
+// may change concurrently.
 type pacer struct {
 	r      state.Reader
 	ro     *model.RolloutRow
@@ -38,8 +39,8 @@ func newPacer(r state.Reader, ro *model.RolloutRow) pacer {
 	return p
 }
 
-// pacerIn returns the pacer for the turns that a transaction begins. It conflicts with others that take or free a
-// place.
+// pacerIn returns the pacer for the turns that a transaction starts. It makes the transaction conflict with any other
+// that takes or frees a place under a cap.
 func pacerIn(tx *state.Tx, ro *model.RolloutRow) pacer {
 	type key struct{ rollout string }
 	return state.Cached(tx, key{ro.Key()}, func() pacer {
@@ -116,7 +117,7 @@ func (p pacer) otherHostWaits() string {
 	return ""
 }
 
-// admitted returns those of some hosts that the gates let begin together.
+// admitted returns the subset of rows that the gates allow to start together.
 func (s status) admitted(r state.Reader, rows []*model.RolloutHostRow) []*model.RolloutHostRow {
 	p := newPacer(r, s.RolloutRow)
 	return slices.DeleteFunc(slices.Clone(rows), func(row *model.RolloutHostRow) bool { return !p.take(row) })
@@ -134,11 +135,11 @@ func changesNoMachine(ro *model.RolloutRow, waves model.Waves) bool {
 	return actionOf(ro).harmless && waves.Check == ""
 }
 
-// declareRest makes the gates count the hosts that remain when a rollout goes on. Otherwise a person could collect
-// paused rollouts, and release them together.
+// declareRest declares the remaining hosts of a rollout to the gates when it continues, so that they count toward the
+// limits for approval. Otherwise someone could collect small paused rollouts and resume them together.
 func (s status) declareRest(tx *state.Tx) error {
-	if c := s.Clearance; c.Approved || c.Emergency || c.AnyTime || changesNoMachine(s.RolloutRow, s.Waves) ||
-		len(orchestrate.GatesOf(tx, s.OrgID)) == 0 {
+	cleared := s.Clearance.Approved || s.Clearance.Emergency || s.Clearance.AnyTime
+	if cleared || changesNoMachine(s.RolloutRow, s.Waves) || len(orchestrate.GatesOf(tx, s.OrgID)) == 0 {
 		return nil
 	}
 

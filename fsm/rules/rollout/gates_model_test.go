@@ -32,7 +32,7 @@ type gating struct {
 	epoch    uint64          // of busy and counted
 }
 
-// withGates returns a sequence with moves of gates between those of another.
+// withGates returns a sequence with moves of gates inserted between the moves of another sequence.
 func withGates(seed uint64, moves []move) (all []move) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	ops := []*operation{

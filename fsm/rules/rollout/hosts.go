@@ -13,17 +13,17 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// release begins the turn of a host: it lets its held changes go, repeats its failed ones, or carries the action out.
+// release starts the turn of a host in a rollout, or retries a failed host. decided is a copy of its row as it was when
+// the step was decided. The host stays as it is if a gate holds it back or if it no longer matches the reviewed plan.
 func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.RolloutHostRow) error {
-	if !pacerIn(tx, ro).take(decided) { // the state on which the step was decided may lack hosts that have begun
+	// Ask the gates again, because other hosts may have started after the step was decided.
+	if !pacerIn(tx, ro).take(decided) {
 		return nil
 	}
 
-	if decided.State == model.RolloutFailed && decided.Check == model.CheckFailed { // its work is done
-		decided.State = model.RolloutRunning
-		decided.Wave = ro.Wave
-		decided.Reason = ""
-		decided.Ended = time.Time{}
+	// If only the health check failed, report the work as done again, which makes the check due.
+	if decided.State == model.RolloutFailed && decided.Check == model.CheckFailed {
+		markRunning(decided, ro)
 		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
 	}
 
@@ -31,7 +31,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return err
 	}
 
-	if decided.Turn != nil {
+	if decided.Turn != nil { // an orchestration
 		return w.beginTurn(tx, ro, decided)
 	}
 
@@ -40,7 +40,8 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return w.execute(tx, ro, decided)
 	}
 
-	if err := orchestrate.CatchUp(tx, decided.HostID); err != nil { // a later write may take the turn over
+	// Plan later requests for the host first. One of them may take over this turn, so read the row again.
+	if err := orchestrate.CatchUp(tx, decided.HostID); err != nil {
 		return err
 	}
 
@@ -50,6 +51,14 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	}
 
 	row.Check = ""
+	return w.releaseChanges(tx, ro, row)
+}
+
+// releaseChanges starts the turn of a host whose work consists of changes or of work for a driver. It retries what has
+// failed or runs the rollout's action, and then lets the host's held changes go to its agent.
+//
+// If the work cannot start, the host ends as failed, skipped or canceled. That is not an error of the transaction.
+func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !unsent(c) })
 	var err error
 	planned := *ro
@@ -62,6 +71,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 			_, err = machines.RetryMachine(tx, row.OrgID, row.Destroys)
 		}
 	case ro.Action == nil || row.Follows:
+		// The changes are already queued, and only need to be released.
 	case row.State != model.RolloutPending || !moved(tx, row):
 		err = w.act(tx, ro, row)
 	case len(held) == 0:
@@ -69,7 +79,8 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 			"it has moved to another environment since it was selected")
 	}
 
-	if !sameLimits(ro, &planned) && !actionOf(ro).driver { // its changes wait for a wave within the new limits
+	// If the action made the rollout inherit other waves, the host's changes wait for a wave within the new limits.
+	if !sameLimits(ro, &planned) && !actionOf(ro).driver {
 		ro.WaveSize = 0
 		row.State = model.RolloutPending
 		row.Follows = true
@@ -80,12 +91,9 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 	}
 
-	row.State = model.RolloutRunning
-	row.Wave = ro.Wave
-	row.Reason = ""
+	markRunning(row, ro)
 	row.Changes = nil
 	row.Started = tx.Now()
-	row.Ended = time.Time{}
 	if err != nil && !isSkip(err) {
 		return fail(tx, ro, row, err)
 	}
@@ -93,7 +101,16 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	return begin(tx, ro, row, held)
 }
 
-// act carries the action of a rollout out on a host.
+// markRunning puts a host in the rollout's current wave, and clears the result of any earlier attempt.
+func markRunning(row *model.RolloutHostRow, ro *model.RolloutRow) {
+	row.State = model.RolloutRunning
+	row.Wave = ro.Wave
+	row.Reason = ""
+	row.Ended = time.Time{}
+}
+
+// act runs a rollout's action on a host, and records the undo in row. If the action destroys the machine, it also
+// records the machine's ID, so that the rollout can wait for the driver.
 func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) (err error) {
 	i, had := state.Get[model.InstanceRow](tx, row.HostID)
 	if row.Undo, err = w.carryOutGated(tx, ro, row.HostID); err != nil || !had || !actionOf(ro).driver {
@@ -112,7 +129,7 @@ func sameLimits(a, b *model.RolloutRow) bool {
 	return a.Waves == b.Waves && len(a.Carries) == len(b.Carries)
 }
 
-// begin lets the changes of a running host go.
+// begin releases the held changes of a running host, so that they can be sent to its agent, and stores row.
 func begin(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held []*model.Change) error {
 	for _, queued := range held {
 		c := *queued
@@ -129,8 +146,8 @@ func begin(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held [
 	return enlistCaused(tx, ro, row)
 }
 
-// enlistCaused stores a host, and adds to the rollout the changes that its turn has caused, on linked hosts too.
-// Without any work left, the host has succeeded.
+// enlistCaused stores row, and adds the changes that the host's turn has queued to the rollout, including changes on
+// other hosts that link to it. If the host has no changes and no driver to wait for, it has succeeded.
 func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	if err := state.Put(tx, row); err != nil {
 		return err
@@ -167,15 +184,16 @@ func fail(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause e
 	return agents.EndRolloutHost(tx, row, model.RolloutFailed, cause.Error())
 }
 
-// moved reports whether a host has left the environment in which it was selected, and in which the rights to it were
-// checked.
+// moved reports whether a host has left the environment in which it was selected. The author's permissions were checked
+// for that environment only.
 func moved(r state.Reader, row *model.RolloutHostRow) bool {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
 	return ok && h.EnvID() != row.EnvID
 }
 
-// repeat queues the failed tasks of a host again, unless a later change has repaired them. A host that failed without a
-// failed change, or whose changes were deleted, gets its whole description.
+// repeat queues a retry of a host's failed changes, unless later changes have resolved the failures. If none of the
+// changes failed, for example because they were deleted, it applies the host's whole desired state instead. It returns
+// a skip if the host has no machine.
 func repeat(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) error {
 	i, ok := state.Get[model.InstanceRow](tx, row.HostID)
 	if !ok {
@@ -205,7 +223,7 @@ func repeat(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) er
 	return nil
 }
 
-// withdraw cancels what a host has not begun.
+// withdraw cancels the work that a host has not started. A requested retry of a failed host is dropped.
 func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	switch e, waits := unclaimed(tx, row); {
 	case waits:
@@ -230,15 +248,15 @@ func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 	return nil
 }
 
-// driverDone reports whether a host is running without changes, and the driver no longer works on its machine. A new
-// machine must also have got its applications.
+// driverDone reports whether a running host was only waiting for the driver of its platform, and the driver has now
+// succeeded or failed. A machine that was created in this turn must also have finished installing its applications.
 func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
-	if row.State != model.RolloutRunning || len(row.Changes) > 0 ||
-		row.Awaits != "" || row.Check != "" || row.Turn != nil {
+	hasOtherWork := len(row.Changes) > 0 || row.Awaits != "" || row.Check != "" || row.Turn != nil
+	if row.State != model.RolloutRunning || hasOtherWork {
 		return false
 	}
 
-	if row.Destroys != "" { // the driver tries again for ever, so its first answer counts
+	if row.Destroys != "" { // the driver retries forever, so its first error ends the turn
 		work, working := state.Get[model.MachineWork](r, row.Destroys)
 		return !working || work.Error != ""
 	}
@@ -248,8 +266,9 @@ func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 		return true
 	}
 
-	if first := agents.FirstOpen(r, row.HostID); first != nil &&
-		first.OrderNum < i.Installs && !i.Created.Before(row.Started) {
+	first := agents.FirstOpen(r, row.HostID)
+	installing := first != nil && first.OrderNum < i.Installs
+	if installing && !i.Created.Before(row.Started) {
 		return false
 	}
 
@@ -257,6 +276,8 @@ func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 	return (working && work.Failed) || (!working && !i.Provisioning)
 }
 
+// endDriverWork ends the turn of a host for which driverDone is true. The host fails if the driver failed, or if a
+// machine that was created in this turn has failed tasks.
 func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
 	i, ok := state.Get[model.InstanceRow](tx, row.HostID)
 	switch work, destroying := state.Get[model.MachineWork](tx, row.Destroys); {

@@ -1,7 +1,7 @@
 package rollout_test
 
 import (
-	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -44,7 +44,7 @@ type promises struct {
 	rollouts []string        // ids, the oldest first
 	paused   map[string]bool // by id
 	limits   map[string]int  // how many hosts may get a value at once
-	waiting  map[slot]string // the last value that a request has written, until it is in the description
+	waiting  map[slot]string // the last value that a request has written, until it is in the desired state
 	replaced map[slot]bool   // hosts and the values that must never enter their description
 	ran      map[slot]string // by host and id of a run: the last command that has succeeded
 }
@@ -336,7 +336,7 @@ func (f *fleet) send(host string) error {
 	return nil
 }
 
-// checkCurrent checks that each value that is new to a machine was in its description when its turn came.
+// checkCurrent checks that each value that is new to a machine was in its desired state when its turn came.
 func (f *fleet) checkCurrent(host string, files map[string]string) error {
 	f.noteTurns(host)
 	m := f.machines[host]
@@ -455,7 +455,7 @@ func (f *fleet) finish() error {
 	var open []*model.RolloutRow
 	for range sequenceLength * machines {
 		index := f.DB.Local().Index()
-		if err := cmp.Or(f.runDuties(), f.work(move{})); err != nil {
+		if err := errors.Join(f.runDuties(), f.work(move{})); err != nil {
 			return err
 		}
 
@@ -469,7 +469,7 @@ func (f *fleet) finish() error {
 
 		open = rollout.ListOpen(f.DB.Local())
 		if len(open) == 0 {
-			return cmp.Or(f.checkNothingWaits(), f.checkRunsComplete())
+			return errors.Join(f.checkNothingWaits(), f.checkRunsComplete())
 		}
 
 		i := slices.IndexFunc(open, func(ro *model.RolloutRow) bool {

@@ -20,15 +20,16 @@ const actionOrchestration = "orchestration"
 type RunRequest struct {
 	Orchestration *model.OrchestrationRow
 	Author        model.JobActor
-	Hosts         []*model.HostRow // in their order; nil: those of the orchestration
+	Hosts         []*model.HostRow // in order; nil selects the orchestration's own hosts
 	Waves         model.Waves      // the fields that are set replace the orchestration's
 
 	after, pipeline string // see model.OrchestrationRun
 	triggered       bool
 }
 
-// StartRun stores the rollout of an orchestration, if the author has the rights to all its operations. The results are
-// those of Start. Errors: Invalid, Forbidden, Conflict.
+// StartRun starts a run of an orchestration by storing a rollout with a copy of its operations. The author must have
+// permission for every operation on every host. In a dry run, found also lists what each operation would do on the
+// first hosts. The results are otherwise the same as for Start. Errors: Invalid, Forbidden, Conflict.
 func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, found model.Plan, err error) {
 	ro = orchestrate.NewRollout(tx, req.Orchestration.OrgID)
 	hosts, err := w.planRun(tx.Untracked(), ro, req)
@@ -38,45 +39,59 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 
 	gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
 
-	// An edit in this write is the author's.
+	// Tell the gates who last edited the orchestration. An edit in this transaction is the author's own.
 	if old, ok := state.Get[model.OrchestrationRow](tx.Before(), ro.Orchestration.ID); ok {
 		gate.WrittenBy(tx, old.Editor)
 	}
 
 	waves := ro.Waves
 	waves.Author = req.Author
-	if found, err = w.start(tx, ro, hosts, waves); err == nil && tx.IsDryRun() {
-		trial := state.DryRun(tx.Before(), tx.Actor())
-		tried := *ro
-		shown := 0 // operations whose scripts an earlier host has
-		for _, h := range hosts[:min(len(hosts), maxTried)] {
-			operations, _ := w.tryOperations(trial, &tried, h.ID) // found has the error
-			for i := range min(shown, len(operations)) {
-				operations[i].Script = ""
-			}
-
-			shown = max(shown, len(operations))
-			if check := ro.Waves.Check; check != "" && len(operations) > 0 { // the plan of a pipeline or a trigger has no waves
-				pending := progress(model.RolloutPending, time.Time{}, time.Time{})
-				operations = append(operations, model.OperationProgress{
-					Position: len(operations),
-					Title:    "Check",
-					Command:  check,
-					Progress: pending,
-				})
-			}
-
-			found.Operations = append(found.Operations, model.PlanOperations{
-				Host:       environmentName(tx, h.EnvID()) + "/" + h.Name,
-				Operations: operations,
-			})
-		}
+	found, err = w.start(tx, ro, hosts, waves)
+	if err == nil && tx.IsDryRun() {
+		found.Operations = append(found.Operations, w.previewOperations(tx, ro, hosts)...)
 	}
 
 	return ro, found, err
 }
 
-// planRun makes ro the rollout of a run, and returns its hosts. Errors: Invalid, Forbidden.
+// previewOperations returns what the operations of a run would do on each of its first maxTried hosts. A script is only
+// included for the first host that reaches it.
+func (w World) previewOperations(
+	tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
+) (all []model.PlanOperations) {
+	trial := state.DryRun(tx.Before(), tx.Actor())
+	tried := *ro
+	shown := 0 // operations whose scripts an earlier host has
+	for _, h := range hosts[:min(len(hosts), maxTried)] {
+		operations, _ := w.tryOperations(trial, &tried, h.ID) // the plan from start already has the error
+		for i := range min(shown, len(operations)) {
+			operations[i].Script = ""
+		}
+
+		shown = max(shown, len(operations))
+
+		// The plan of a pipeline or a trigger does not show waves, so list the health check as an operation.
+		if check := ro.Waves.Check; check != "" && len(operations) > 0 {
+			operations = append(operations, model.OperationProgress{
+				Position: len(operations),
+				Title:    "Check",
+				Command:  check,
+				Progress: progress(model.RolloutPending, time.Time{}, time.Time{}),
+			})
+		}
+
+		all = append(all, model.PlanOperations{
+			Host:       environmentName(tx, h.EnvID()) + "/" + h.Name,
+			Operations: operations,
+		})
+	}
+
+	return all
+}
+
+// planRun fills in ro as the rollout for a run of an orchestration, with its operations and waves, and returns its
+// hosts in order. It stores nothing. It returns an Invalid error if there are no operations or hosts or an operation is
+// invalid, and a Forbidden error if the author lacks a permission.
 func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ []*model.HostRow, err error) {
 	o := req.Orchestration
 	hosts := req.Hosts
@@ -94,7 +109,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 			o.Name)
 	case len(hosts) == 0:
 		return nil, model.Errorf(model.Invalid,
-			"orchestration %q has no hosts: give it a query that matches some, or host groups with hosts", o.Name)
+			"orchestration %q has no hosts: set a query that matches some, or add host groups with hosts", o.Name)
 	}
 
 	ro.Title = "Orchestration " + o.Name
@@ -109,7 +124,8 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		Pipeline:  req.pipeline,
 	}
 
-	ro.Waves = model.Waves{ // even with the batch all, so that its hosts wait for runs of the same orchestration
+	// A run always has waves, even with the batch "all", so that it takes turns with other runs of the orchestration.
+	ro.Waves = model.Waves{
 		Batch:       cmp.Or(req.Waves.Batch, o.Waves.Batch, "1"),
 		MaxFailures: cmp.Or(req.Waves.MaxFailures, o.Waves.MaxFailures, 1),
 		Canary:      req.Waves.Canary,
@@ -225,8 +241,10 @@ func operationTitle(r state.Reader, op model.OperationRow) string {
 	return model.PlainText(title)
 }
 
-// checkHosts checks the rights of a run's author at its hosts, and that they have the values for its commands. Errors:
-// Forbidden, Invalid.
+// checkHosts verifies that a run can start on all of its hosts. If the author may not change some of them, or run
+// commands on them where the orchestration does, it returns an *orchestrate.InUseError with the code Forbidden that
+// lists them. It returns an Invalid error if a host with a machine lacks a value, such as a label, that a command
+// refers to.
 func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) error {
 	run := ro.Orchestration
 	right := model.RightOperate
@@ -271,7 +289,7 @@ func sameOrchestration(a, b *model.RolloutRow) bool {
 	return a.Orchestration != nil && b.Orchestration != nil && a.Orchestration.ID == b.Orchestration.ID
 }
 
-// What can be done with a run, besides pausing, resuming and canceling it.
+// The verbs that control a run, in addition to pause, resume and cancel.
 const (
 	VerbRestart = "restart" // continue at the operations that have failed
 	VerbSkip    = "skip"    // continue without the hosts that have failed, or without the one that the run waits for
@@ -303,8 +321,13 @@ func (s status) skippable(r state.Reader) []*model.RolloutHostRow {
 
 	rows := s.where(func(row *model.RolloutHostRow) bool { return row.State == model.RolloutFailed })
 	pending := s.in(model.RolloutPending)
-	if len(rows) > 0 || len(pending) == 0 || s.Halt != "" || s.has(model.RolloutRunning) || runWaits(s.RolloutRow) != "" {
+	if len(rows) > 0 || len(pending) == 0 {
 		return rows
+	}
+
+	// The next host is only to blame if nothing else keeps the run from continuing.
+	if s.Halt != "" || s.has(model.RolloutRunning) || runWaits(s.RolloutRow) != "" {
+		return nil
 	}
 
 	if next := slices.MinFunc(pending, inTurnOrder); s.waitsFor(r, next) != "" {
@@ -314,8 +337,11 @@ func (s status) skippable(r state.Reader) []*model.RolloutHostRow {
 	return nil
 }
 
-// ControlRun is Control for the run of an orchestration, with VerbRestart and VerbSkip in place of VerbRetry. Error:
-// Conflict.
+// ControlRun applies a verb to a run of an orchestration, and returns the updated row. It is like Control, but has two
+// verbs in place of VerbRetry. VerbRestart continues at the operations that failed. VerbSkip continues without the
+// failed hosts, or without the unreachable host that the run is waiting for.
+//
+// It returns a Conflict error if the verb is not possible in the run's state.
 func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.RolloutRow, error) {
 	view := tx.Before()
 	s := load(view, old)
@@ -360,7 +386,11 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 	ro.Epoch = tx.Epoch()
 	ro.Halt = ""
 	ro.Reason = ""
-	return &ro, cmp.Or(s.declareRest(tx), state.Put(tx, &ro))
+	if err := s.declareRest(tx); err != nil {
+		return &ro, err
+	}
+
+	return &ro, state.Put(tx, &ro)
 }
 
 func errVerb(verb, id string, now model.RolloutState, verbs []string) error {

@@ -22,7 +22,8 @@ func (v Viewer) withOutput(ro *model.RolloutRow) (status, error) {
 	s.rows = v.permitted(s, v.MayExecute)
 	if len(s.rows) == 0 {
 		return s, model.Errorf(model.Forbidden,
-			"output may contain secrets, and you may not see those of any host of the rollout: ask a member of the group users")
+			"output may contain secrets, and you may not see the secrets of any host of the rollout: "+
+				"ask a member of the group users")
 	}
 
 	return s, nil
@@ -45,8 +46,12 @@ func (v Viewer) OutputHosts(ro *model.RolloutRow) (map[string]string, error) {
 	return names, err
 }
 
-// Output returns the results of a rollout's executions on the hosts whose output the caller may see, or on the one with
-// hostID. It leaves out the hosts that had ended at the index after. Error: Forbidden.
+// Output returns the results of a rollout's executions, with hosts that have identical results grouped together and the
+// largest group first. It covers the hosts whose output the caller may see, or only the host with hostID if that is not
+// empty.
+//
+// To poll for news, pass the Index of the previous result as after: hosts that had already ended by then are omitted.
+// It returns a Forbidden error if the caller may not see the output of any host.
 func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model.RolloutOutput, error) {
 	s, err := v.withOutput(ro)
 	if err != nil {
@@ -58,30 +63,26 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 		out.Command = s.Action.Line()
 	}
 
-	executions := map[string][]*model.ExecutionRow{}
-	places := map[string]int{}
-	for _, e := range state.List[model.ExecutionRow](v.State, model.ObjectsOf(ro.Key())) {
-		if e.On == "" || v.mayAt(v.MayExecute, e.On) {
-			executions[e.HostID] = append(executions[e.HostID], e)
-		}
-	}
-
+	executions := v.executionsByHost(ro)
+	positions := map[string]int{} // in out.Groups, by group ID
 	for _, row := range s.rows {
 		version, _ := state.VersionOf[model.RolloutHostRow](v.State, row.Key())
-		if (hostID != "" && row.HostID != hostID) || (!s.stateOf(row).Open() && version.Index <= after) {
+		alreadySeen := !s.stateOf(row).Open() && version.Index <= after
+		if alreadySeen || (hostID != "" && row.HostID != hostID) {
 			continue
 		}
 
 		for _, g := range v.results(s, row, executions[row.HostID]) {
+			// g.Output is still a digest, so the content is read only once for each group.
 			g.ID = state.Digest(model.ToJSON(g))[:12]
-			if _, known := places[g.ID]; !known {
+			if _, known := positions[g.ID]; !known {
 				text, _ := state.Content(v.State, ro.OrgID, g.Output)
 				g.Output = string(text)
-				places[g.ID] = len(out.Groups)
+				positions[g.ID] = len(out.Groups)
 				out.Groups = append(out.Groups, g)
 			}
 
-			group := &out.Groups[places[g.ID]]
+			group := &out.Groups[positions[g.ID]]
 			group.Hosts = append(group.Hosts, v.fullName(row))
 		}
 	}
@@ -96,7 +97,22 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 	return out, nil
 }
 
-// results returns a group without hosts for each execution of a host, with the digest of its output.
+// executionsByHost returns a rollout's executions by the host whose turn they belong to. An execution that runs on
+// another host is omitted unless the caller may see that host's output.
+func (v Viewer) executionsByHost(ro *model.RolloutRow) map[string][]*model.ExecutionRow {
+	executions := map[string][]*model.ExecutionRow{}
+	for _, e := range state.List[model.ExecutionRow](v.State, model.ObjectsOf(ro.Key())) {
+		if e.On == "" || v.mayAt(v.MayExecute, e.On) {
+			executions[e.HostID] = append(executions[e.HostID], e)
+		}
+	}
+
+	return executions
+}
+
+// results returns an output group for each execution of one host. The groups have no hosts yet, and their Output is the
+// digest of the stored output. If the host has not run the rollout's command, or is about to retry it, there is a
+// single group with the host's state instead.
 func (v Viewer) results(
 	s status, row *model.RolloutHostRow, executions []*model.ExecutionRow,
 ) (groups []model.OutputGroup) {
@@ -128,36 +144,43 @@ func (v Viewer) results(
 	return groups
 }
 
-// deleteOldOutput deletes the output of the executions that have ended long ago. It returns when the next is due.
+// deleteOldOutput deletes the output of executions that ended at least keptOutputAge ago. It returns the time at which
+// the next output expires.
 func deleteOldOutput(ctx context.Context, store orchestrate.Store, view *state.View) (due time.Time, err error) {
-	oldest := view.Now()
-	old := slices.DeleteFunc(state.Keys[model.ExecutionRow](view, model.ExecutionsWithOutput), func(key string) bool {
+	oldest := view.Now() // the earliest end of an execution whose output stays
+	var expired []string
+	for _, key := range state.Keys[model.ExecutionRow](view, model.ExecutionsWithOutput) {
 		e, _ := state.Get[model.ExecutionRow](view, key)
-		kept := view.Now().Sub(e.Ended) < keptOutputAge
-		if kept && e.Ended.Before(oldest) {
+		if view.Now().Sub(e.Ended) >= keptOutputAge {
+			expired = append(expired, key)
+		} else if e.Ended.Before(oldest) {
 			oldest = e.Ended
 		}
+	}
 
-		return kept
-	})
-
-	for some := range slices.Chunk(old, commitRows) {
-		err := store.Update(ctx, func(tx *state.Tx) error {
-			for _, key := range some {
-				if e, ok := state.Edit[model.ExecutionRow](tx, key); ok && e.Done && view.Now().Sub(e.Ended) >= keptOutputAge {
-					e.Output = ""
-					if err := state.Put(tx, e); err != nil {
-						return err
-					}
-				}
-			}
-
-			return nil
-		})
+	for keys := range slices.Chunk(expired, commitRows) {
+		err := store.Update(ctx, func(tx *state.Tx) error { return clearOutput(tx, keys, view.Now()) })
 		if err != nil {
 			return due, fmt.Errorf("delete old output: %w", err)
 		}
 	}
 
 	return oldest.Add(keptOutputAge), nil
+}
+
+// clearOutput removes the output of executions. It checks their age again, because a retry may have replaced one.
+func clearOutput(tx *state.Tx, keys []string, now time.Time) error {
+	for _, key := range keys {
+		e, ok := state.Edit[model.ExecutionRow](tx, key)
+		if !ok || !e.Done || now.Sub(e.Ended) < keptOutputAge {
+			continue
+		}
+
+		e.Output = ""
+		if err := state.Put(tx, e); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }

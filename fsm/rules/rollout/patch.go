@@ -70,11 +70,11 @@ func rebootArguments(a *model.HostAction) (*patch.Reboot, error) {
 	switch {
 	case never && a.For != "":
 		return nil, model.Errorf(model.Invalid,
-			"a time for the reboot is given, but reboot is never: give if-needed or always")
+			"a time for the reboot is given, but reboot is never: specify if-needed or always")
 	case never:
 		return nil, nil
 	case err != nil || timeout < patch.MinTimeout || timeout > patch.MaxTimeout:
-		return nil, model.Errorf(model.Invalid, "the time for the reboot is %.40q: give one from 1s to 2h", a.For)
+		return nil, model.Errorf(model.Invalid, "the time for the reboot is %.40q: specify one from 1s to 2h", a.For)
 	case a.Restart && a.Reboot == rebootAlways:
 		return nil, model.Errorf(model.Invalid, "a reboot restarts all services: leave out restart, or reboot only if-needed")
 	}
@@ -110,8 +110,8 @@ func (t *target) reboot() error {
 	return t.queued(orchestrate.Reboot(t.tx, t.host, *reboot))
 }
 
-// isRebooting reports whether a host's agent has got a change of its rollout that reboots. That it is offline is then
-// expected.
+// isRebooting reports whether a host's agent was sent a change of this rollout that reboots the machine. The agent is
+// then expected to be offline.
 func isRebooting(r state.Reader, row *model.RolloutHostRow) bool {
 	if row.State != model.RolloutRunning {
 		return false
@@ -121,38 +121,41 @@ func isRebooting(r state.Reader, row *model.RolloutHostRow) bool {
 	return first != nil && first.Rollout == row.Rollout && !unsent(first) && lookup.RebootTimeout(r, first) > 0
 }
 
-// addPatching adds to the document of a host the versions and the reboot of its changes. Both are in its inventory, so
-// they are no secrets.
+// addPatching adds to a host's document the package upgrades that its changes made and the outcome of its reboot. Both
+// also appear in the host's inventory, so they are not secret.
 func addPatching(r state.Reader, doc *model.RolloutHost, row *model.RolloutHostRow) {
 	versions := map[string]patch.Upgrade{}
 	for _, c := range agents.ChangesOf(r, row) {
 		for _, t := range lookup.WithTasks(r, c).Tasks {
-			if t.Verb == patch.VerbReboot {
+			switch t.Verb {
+			case patch.VerbReboot:
 				doc.Reboot = cmp.Or(rebootOutcome(&t), doc.Reboot)
-			}
-
-			if t.Verb != patch.VerbUpgrade {
-				continue
-			}
-
-			var planned []patch.Upgrade
-			if t.Status == model.TaskOK { // a long output lacks some of the lines that equal the plan
-				planned, _ = patch.ParseUpgrades(t.Args) // the agent has accepted them
-				doc.Reboot = model.RebootNotNeeded
-			}
-
-			for _, u := range append(planned, patch.ParseOutput(t.Output)...) {
-				versions[u.Name] = u
-			}
-
-			if strings.Contains(t.Output, patch.RebootPending) {
-				doc.Reboot = model.RebootPending
+			case patch.VerbUpgrade:
+				addUpgrades(versions, &t)
+				if strings.Contains(t.Output, patch.RebootPending) {
+					doc.Reboot = model.RebootPending
+				} else if t.Status == model.TaskOK {
+					doc.Reboot = model.RebootNotNeeded
+				}
 			}
 		}
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(versions)) {
 		doc.Packages = append(doc.Packages, model.PackageChange(versions[name]))
+	}
+}
+
+// addUpgrades adds the upgrades that a task made to versions, by package name. A long output omits upgrades that went
+// as planned, so the plan of a successful task fills the gaps.
+func addUpgrades(versions map[string]patch.Upgrade, t *model.Task) {
+	var planned []patch.Upgrade
+	if t.Status == model.TaskOK {
+		planned, _ = patch.ParseUpgrades(t.Args) // the agent has accepted them
+	}
+
+	for _, u := range append(planned, patch.ParseOutput(t.Output)...) {
+		versions[u.Name] = u
 	}
 }
 

@@ -22,8 +22,8 @@ const pollCalls = 100 * time.Millisecond
 // keptPipelineRuns is how many runs of pipelines that have ended an organization keeps.
 const keptPipelineRuns = 1000
 
-// PipelineRunner is the leader's duty that gives the steps of pipelines their turns. The Runner carries their
-// orchestrations out.
+// PipelineRunner is the leader's background task that starts the steps of pipelines one after the other. It calls
+// webhooks itself, and leaves orchestrations to the Runner.
 type PipelineRunner struct {
 	Store orchestrate.Store
 	World World
@@ -42,7 +42,9 @@ func (u PipelineRunner) Run(ctx context.Context) error {
 	return nil
 }
 
-// Step advances the oldest run of each organization that can continue. The results are those of Runner.Step.
+// Step advances, for each organization, the oldest pipeline run whose current step can start or end. It returns how
+// long to wait before the next call unless something in ws changes first, and the errors of the runs that could not
+// advance.
 func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
@@ -58,7 +60,8 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 			continue
 		}
 
-		// While a call is under way, Do does not run advance. So a running webhook that advance finds has lost its caller.
+		// Do does not run advance while a webhook call of the organization is in progress. So if advance finds a running
+		// webhook step, nobody is waiting for its response any more.
 		failed := u.slow.Do(run.OrgID, func() error { return u.advance(ctx, view, run.Key()) })
 		switch {
 		case errors.Is(failed, limits.ErrPending):
@@ -87,13 +90,16 @@ func stepIsDue(r state.Reader, run *model.PipelineRunRow) bool {
 	return false
 }
 
-// advance begins or ends the current step of a run that is as in the view. A webhook is called only after the commit
-// that marks its step as running has succeeded, so no leader calls it again.
+// advance starts or ends the current step of the pipeline run with the specified key. It does nothing if the run has
+// changed after view.
+//
+// A webhook must be called at most once. So its step is first committed as running, then the call is made, and then the
+// result is committed. A step that is found running without a call in progress fails, because its outcome is unknown.
 func (u PipelineRunner) advance(ctx context.Context, view *state.View, key string) error {
 	var hook *model.WebhookRow
 	var call string
 	err := u.Store.Update(ctx, func(tx *state.Tx) (err error) {
-		hook = nil
+		hook = nil // the transaction may run again
 		run, ok := unchanged[model.PipelineRunRow](tx, view, key)
 		if !ok {
 			return nil
@@ -188,8 +194,9 @@ func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
 		"run "+run.ID+" has stopped at step "+step.Name+": "+step.Error)
 }
 
-// deleteOldPipelineRuns deletes the runs of an organization's pipelines that have ended and are too old or too many. It
-// returns when the next is too old, or zero.
+// deleteOldPipelineRuns deletes an organization's finished pipeline runs that are older than keptAge or not among the
+// newest keptPipelineRuns. It returns the time at which the oldest remaining run reaches that age, or the zero time if
+// none remains.
 func deleteOldPipelineRuns(
 	ctx context.Context, store orchestrate.Store, view *state.View, orgID string,
 ) (due time.Time, err error) {

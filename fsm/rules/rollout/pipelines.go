@@ -16,9 +16,12 @@ import (
 // maxOpenPipelines is how many runs of pipelines an organization may have open.
 const maxOpenPipelines = 50
 
-// StartPipeline stores a run of a pipeline, and a rollout for each of its orchestrations, which waits for its turn. So
-// the rights and the hosts of all steps are checked now. It cancels an earlier run that has failed. The plan is empty
-// outside of a dry run. Errors: Invalid, Forbidden, Conflict (it is running).
+// StartPipeline stores a new run of a pipeline. It also creates the rollout of each orchestration step right away,
+// waiting for its turn, so that the permissions and hosts of all steps are checked as part of the request. An earlier
+// run that has failed is canceled.
+//
+// The plan only has hosts in a dry run. Errors: Invalid, Forbidden, Conflict (the pipeline is already running, or too
+// many runs are open).
 func (w World) StartPipeline(
 	tx *state.Tx, p *model.PipelineRow, author model.JobActor,
 ) (*model.PipelineRunRow, model.Plan, error) {
@@ -57,14 +60,15 @@ func (w World) StartPipeline(
 	return run, found, state.Put(tx, run)
 }
 
-// ErrPipelineWaves returns the error for a request that gives waves to a pipeline.
+// ErrPipelineWaves returns the error for a request that specifies waves for a pipeline.
 func ErrPipelineWaves() error {
 	return model.Errorf(model.Invalid,
-		"a pipeline takes no batch, max_failures, canary, check or soak: give waves to its orchestrations; nothing was done")
+		"a pipeline takes no batch, max_failures, canary, check or soak: set waves on its orchestrations; nothing was done")
 }
 
-// MayRun returns the error of a run of an orchestration, or else of a pipeline, as far as its rights and hosts decide.
-// It writes nothing.
+// MayRun checks whether author could run the orchestration o or, if o is nil, the pipeline p. It stores nothing. For an
+// orchestration it returns any error about its hosts or permissions. For a pipeline it returns only Forbidden errors,
+// and ignores webhooks.
 func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.PipelineRow, author model.JobActor) error {
 	if o != nil {
 		_, err := w.planRun(r, &model.RolloutRow{}, RunRequest{Orchestration: o, Author: author})
@@ -121,6 +125,9 @@ func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
 	return err
 }
 
+// addStep appends a pending step to a pipeline run, and returns the step's plan. For a webhook, it checks that the
+// author may call it. For an orchestration, it creates the rollout, which waits until the PipelineRunner reaches the
+// step.
 func (w World) addStep(
 	tx *state.Tx, run *model.PipelineRunRow, stage string, step model.StepRow,
 ) (found model.Plan, err error) {
@@ -156,7 +163,7 @@ func (w World) addStep(
 
 // webhookOf returns a webhook that the author of a run may call. Errors: Forbidden, Conflict.
 func (w World) webhookOf(r state.Reader, run *model.PipelineRunRow, id string) (*model.WebhookRow, error) {
-	// Without an environment and an id, the rights there count.
+	// For a host without an environment and an ID, May checks the permissions on the organization.
 	organization := &model.HostRow{Object: model.Object{OrgID: run.OrgID}}
 	if !w.may(r, run.Author, organization, model.RightOperate) {
 		return nil, model.Errorf(model.Forbidden, "%s may not call the webhooks of the organization", run.Author.Name)
@@ -170,7 +177,7 @@ func (w World) webhookOf(r state.Reader, run *model.PipelineRunRow, id string) (
 	return hook, nil
 }
 
-// addToPlan adds the plan of a step to that of its pipeline.
+// addToPlan merges the plan of one step into the plan of its pipeline.
 func addToPlan(all *model.Plan, one model.Plan, step string) {
 	for _, operations := range one.Operations {
 		operations.Step = step
@@ -202,7 +209,7 @@ func rolloutOf(r state.Reader, run *model.PipelineRunRow, step model.RunStep) (s
 	return load(r, ro), true
 }
 
-// stepState returns the state of a step. That of a running orchestration is the state of its rollout.
+// stepState returns the state of a step. A running orchestration step has the state of its rollout.
 func stepState(r state.Reader, run *model.PipelineRunRow, step model.RunStep) model.RolloutState {
 	if step.State != model.RolloutRunning {
 		return step.State
@@ -268,8 +275,11 @@ func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
 // canGoOn reports whether the rollout of a step that has failed has hosts to continue with.
 func (s status) canGoOn() bool { return s.Outcome == "" && (!s.inVain || s.planning) }
 
-// ControlPipeline is ControlRun for the run of a pipeline. VerbSkip leaves out the failed hosts of an orchestration, a
-// failed webhook, or an orchestration that was canceled or has skipped all hosts. Error: Conflict.
+// ControlPipeline applies a verb to a run of a pipeline, and returns the updated run. If the current step is an
+// orchestration that can continue, the verb is passed on to ControlRun. Otherwise VerbSkip skips the failed step, and
+// VerbRestart calls a failed webhook again.
+//
+// It returns a Conflict error if the verb is not possible in the run's state.
 func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*model.PipelineRunRow, error) {
 	view := tx.Before()
 	if verbs := pipelineVerbs(view, old); !slices.Contains(verbs, verb) {
@@ -279,38 +289,48 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 	run, _ := state.Edit[model.PipelineRunRow](tx, old.Key())
 	run.Epoch = tx.Epoch()
 	run.Paused = verb == VerbPause
+	if err := controlStep(tx, run, verb); err != nil {
+		return nil, err
+	}
+
+	// When the run continues, the gates must see the hosts of all remaining steps.
+	continues := verb != VerbPause && verb != VerbCancel
+	for _, step := range old.Steps[old.At:] {
+		if s, ok := rolloutOf(view, old, step); ok && continues {
+			if err := s.declareRest(tx); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	return run, state.Put(tx, run)
+}
+
+// controlStep applies a verb to the current step of a pipeline run. The caller stores run.
+func controlStep(tx *state.Tx, run *model.PipelineRunRow, verb string) (err error) {
+	view := tx.Before()
 	step := &run.Steps[run.At]
-	s, orchestrates := rolloutOf(view, run, *step)
-	var err error
+	s, hasRollout := rolloutOf(view, run, *step)
 	switch {
 	case verb == VerbCancel:
 		err = cancelSteps(tx, run)
 	case step.State == model.RolloutPending:
+		// Nothing has started, so run.Paused is all that changes.
 	case verb == VerbPause || verb == VerbResume:
-		if orchestrates && slices.Contains(s.runVerbs(view), verb) {
+		if hasRollout && slices.Contains(s.runVerbs(view), verb) {
 			_, err = ControlRun(tx, s.RolloutRow, verb)
 		}
-	case orchestrates && s.canGoOn():
+	case hasRollout && s.canGoOn():
 		_, err = ControlRun(tx, s.RolloutRow, verb)
 	case verb == VerbSkip:
 		endStep(tx, run, model.RolloutSkipped)
-	default:
+	default: // restart a webhook
 		step.State = model.RolloutPending
 		step.Error = ""
 		step.Ended = time.Time{}
 	}
 
-	for _, rest := range old.Steps[old.At:] {
-		if s, ok := rolloutOf(view, old, rest); ok && verb != VerbPause && verb != VerbCancel {
-			err = cmp.Or(err, s.declareRest(tx))
-		}
-	}
-
-	if err != nil {
-		return nil, err
-	}
-
-	return run, state.Put(tx, run)
+	return err
 }
 
 func cancelSteps(tx *state.Tx, run *model.PipelineRunRow) error {
@@ -359,8 +379,8 @@ func (v Viewer) GetPipelineRun(pipelineID, id string) (*model.PipelineRunRow, er
 	return run, nil
 }
 
-// MayPipeline reports whether the caller has the right to a verb at the organization, and for all rollouts that remain
-// of a run.
+// MayPipeline reports whether the caller may apply a verb to a pipeline run. That requires permission to operate the
+// organization, and to apply the verb to the rollout of every remaining step.
 func (v Viewer) MayPipeline(run *model.PipelineRunRow, verb string) bool {
 	return v.MayOperate("", "") && !slices.ContainsFunc(run.Steps[run.At:], func(step model.RunStep) bool {
 		ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(run.OrgID, step.Rollout))
@@ -385,7 +405,8 @@ func newestRunsFirst(runs []*model.PipelineRunRow) []*model.PipelineRunRow {
 	return runs
 }
 
-// PipelineContext returns the document of a run of a pipeline. It names no hosts.
+// PipelineContext returns the API document of a pipeline run, which ComodIT calls a context. The steps are grouped into
+// their stages, and a stage has the state of its first unfinished step. The document names no hosts.
 func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext {
 	doc := model.PipelineContext{
 		UUID:         run.ID,

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// What is kept of the rollouts of an organization that have ended.
+// Retention limits for the finished rollouts of one organization.
 const (
 	keptAge      = 90 * 24 * time.Hour
 	keptRollouts = 5000
@@ -20,17 +20,18 @@ const (
 	cleanEvery   = 10 * time.Minute
 )
 
-// Cleaner deletes what is no longer kept of rollouts. It reads those of an organization again only if they have
-// changed, or one has reached an age. The zero value is ready. It is for one term of leadership, and not safe for
-// concurrent use.
+// Cleaner deletes rollouts, undo data and output that are past their retention limits. To stay cheap, it only reads an
+// organization's rollouts again if they have changed or one has reached an age limit.
+//
+// The zero value is ready to use. A Cleaner is for one term of leadership, and is not safe for concurrent use.
 type Cleaner struct {
 	at        state.Position       // of the last call
 	due       map[string]time.Time // by organization: when something of a rollout is to be deleted
 	outputDue time.Time
 }
 
-// DeleteOld deletes the rollouts that have ended and are too old or too many. It returns how many, and when to call it
-// again.
+// DeleteOld deletes old command output, and the finished rollouts and pipeline runs that are too old or too many, in
+// all organizations. It returns the number of deleted rollouts and how long to wait before the next call.
 func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (deleted int, next time.Duration, err error) {
 	view, err := store.View(ctx)
 	if err != nil {
@@ -68,8 +69,9 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 	return deleted, cleanEvery, nil
 }
 
-// deleteOldOf deletes the old rollouts of an organization, and the earlier descriptions of all but its recent edits. It
-// returns the number of deleted rollouts, and when the next is due, or zero.
+// deleteOldOf applies the retention limits to one organization. It deletes old pipeline runs and rollouts, and the undo
+// data of all but its recent edits. It returns the number of deleted rollouts, and the time at which something else
+// will be due for deletion, or the zero time.
 func deleteOldOf(
 	ctx context.Context, store orchestrate.Store, view *state.View, orgID string,
 ) (deleted int, due time.Time, err error) {
@@ -77,67 +79,112 @@ func deleteOldOf(
 		return 0, due, err
 	}
 
-	dueAt := func(t time.Time) {
-		if due.IsZero() || t.Before(due) {
-			due = t
-		}
-	}
-
-	steps := map[string]bool{} // the rollouts of open pipelines, which may still restart or skip them
-	for _, run := range state.List[model.PipelineRunRow](view, model.ActiveRolloutsOf(orgID)) {
-		for _, step := range run.Steps {
-			steps[step.Rollout] = true
-		}
-	}
-
-	// newer ones
-	rollouts := 0
-	hosts := 0
-	undos := 0
+	limits := retention{view: view, due: due}
+	pipelineSteps := openPipelineSteps(view, orgID)
 	for ro := range newest(view, orgID, "") {
-		if ro.Edit != nil && ro.Edit.Undo != "" && !ro.Active {
-			undos++
-			if undos <= keptUndos && view.Now().Sub(ro.Created) < keptUndoAge {
-				dueAt(ro.Created.Add(keptUndoAge))
-			} else if err := deleteUndo(ctx, store, ro.Key()); err != nil {
-				return deleted, due, err
+		if limits.isUndoExpired(ro) {
+			if err := deleteUndo(ctx, store, ro.Key()); err != nil {
+				return deleted, limits.due, err
 			}
 		}
 
-		kept := rollouts < keptRollouts && hosts < keptHosts && view.Now().Sub(ro.Created) < keptAge
-		rollouts++
-		if kept {
-			hosts += len(state.Keys[model.RolloutHostRow](view, model.ObjectsOf(ro.Key())))
-			dueAt(ro.Created.Add(keptAge))
-			if planning(view, ro) { // it will have more hosts
-				dueAt(view.Now())
-			}
-
+		if !limits.isExpired(ro) {
 			continue
 		}
 
+		// An expired rollout stays while it is open, or while a pipeline or its replacement still needs it.
 		successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy))
-		if steps[ro.ID] || (replaced && successor.Active) || load(view, ro).state().Open() {
-			dueAt(view.Now())
+		if pipelineSteps[ro.ID] || (replaced && successor.Active) || load(view, ro).state().Open() {
+			limits.checkAgainAt(view.Now())
 			continue
 		}
 
-		for more := true; more; {
-			if err := store.Update(ctx, func(tx *state.Tx) error {
-				more = deleteSome(tx, ro.Key())
-				return nil
-			}); err != nil {
-				return deleted, due, fmt.Errorf("delete rollout %s: %w", ro.Key(), err)
-			}
+		if err := deleteRollout(ctx, store, ro.Key()); err != nil {
+			return deleted, limits.due, err
 		}
 
 		deleted++
 	}
 
-	return deleted, due, nil
+	return deleted, limits.due, nil
 }
 
-// deleteSome deletes hosts of a rollout, and with the last the rollout. It reports whether more are left.
+// retention decides which rollouts of an organization exceed the retention limits. Its methods count the rollouts that
+// they see, so each must be called once for each rollout, newest first.
+type retention struct {
+	view                   *state.View
+	rollouts, hosts, undos int       // counted so far
+	due                    time.Time // when the organization must be checked again, or zero
+}
+
+func (r *retention) checkAgainAt(t time.Time) {
+	if r.due.IsZero() || t.Before(r.due) {
+		r.due = t
+	}
+}
+
+// isUndoExpired reports whether a rollout has undo data that must be deleted.
+func (r *retention) isUndoExpired(ro *model.RolloutRow) bool {
+	if ro.Edit == nil || ro.Edit.Undo == "" || ro.Active {
+		return false
+	}
+
+	r.undos++
+	if r.undos > keptUndos || r.view.Now().Sub(ro.Created) >= keptUndoAge {
+		return true
+	}
+
+	r.checkAgainAt(ro.Created.Add(keptUndoAge))
+	return false
+}
+
+// isExpired reports whether a rollout is too old, or whether newer rollouts have used up the limits.
+func (r *retention) isExpired(ro *model.RolloutRow) bool {
+	r.rollouts++
+	if r.rollouts > keptRollouts || r.hosts >= keptHosts || r.view.Now().Sub(ro.Created) >= keptAge {
+		return true
+	}
+
+	r.hosts += len(state.Keys[model.RolloutHostRow](r.view, model.ObjectsOf(ro.Key())))
+	r.checkAgainAt(ro.Created.Add(keptAge))
+	if planning(r.view, ro) { // it will have more hosts
+		r.checkAgainAt(r.view.Now())
+	}
+
+	return false
+}
+
+// openPipelineSteps returns the IDs of the rollouts that belong to open pipeline runs, which may still restart or skip
+// them.
+func openPipelineSteps(r state.Reader, orgID string) map[string]bool {
+	ids := map[string]bool{}
+	for _, run := range state.List[model.PipelineRunRow](r, model.ActiveRolloutsOf(orgID)) {
+		for _, step := range run.Steps {
+			ids[step.Rollout] = true
+		}
+	}
+
+	return ids
+}
+
+// deleteRollout deletes a rollout with its executions and hosts, in as many commits as it takes.
+func deleteRollout(ctx context.Context, store orchestrate.Store, key string) error {
+	for more := true; more; {
+		err := store.Update(ctx, func(tx *state.Tx) error {
+			more = deleteSome(tx, key)
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("delete rollout %s: %w", key, err)
+		}
+	}
+
+	return nil
+}
+
+// deleteSome deletes as much of a rollout as fits in one commit: first its executions, then its hosts, and with the
+// last hosts the rollout itself. It reports whether more is left. A rollout that has become active again is not
+// touched.
 func deleteSome(tx *state.Tx, key string) bool {
 	if ro, ok := state.Get[model.RolloutRow](tx, key); !ok || ro.Active {
 		return false

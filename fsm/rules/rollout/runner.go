@@ -33,8 +33,8 @@ const (
 	maxIdle    = time.Hour
 )
 
-// Runner is the leader's duty for rollouts and maintenance windows. All its progress is in rows, so the next leader
-// continues.
+// Runner is the leader's background task that advances rollouts and ends expired pauses of hosts. All its progress is
+// stored in rows, so the next leader continues where it stopped.
 type Runner struct {
 	Store orchestrate.Store
 	World World
@@ -77,8 +77,11 @@ func repeatSteps(
 	}
 }
 
-// Step makes one commit for each organization, for its oldest rollout that can continue. It returns how long there is
-// nothing to do unless something in ws changes. An error of one rollout delays only those that take turns with it.
+// Step ends expired pauses, and then advances the oldest rollout that can continue in each organization by one commit.
+// It returns how long to wait before the next call unless something in ws changes first.
+//
+// The errors of all rollouts are joined. An error delays only the rollout itself and the rollouts that take turns with
+// it.
 func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
@@ -88,10 +91,11 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 	view = view.Watched(ws)
 	idle, err = u.endPauses(ctx, view)
 	served := map[string]bool{}
-	var unknown []*model.RolloutRow // their commits have failed, but may have begun a wave that the view lacks
+	var unknown []*model.RolloutRow // their commits returned an error, but may still have started a wave
 	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))
 
-	// Hosts are listed before any turn begins, since an action may replace an earlier one on them.
+	// Rollouts whose hosts have no rows yet go first, because they may supersede an earlier action on those hosts. The
+	// loop runs backward, so they are sorted last.
 	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
 	for _, ro := range slices.Backward(active) {
 		shares := func(other *model.RolloutRow) bool { return ro.Halt == "" && ro.Unlisted == 0 && sharesEdit(ro, other) }
@@ -106,7 +110,7 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 			return err
 		})
 
-		if errors.Is(failed, limits.ErrPending) {
+		if errors.Is(failed, limits.ErrPending) { // the step is slow, and continues in the background
 			idle = 0
 			served[ro.OrgID] = true
 			continue
@@ -125,7 +129,8 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 	return idle, err
 }
 
-// endPauses ends the maintenance windows that have expired, and returns the time until the next one does.
+// endPauses resumes up to commitHosts hosts whose pause has expired. It returns how long to wait before calling it
+// again.
 func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration, error) {
 	idle := maxIdle
 	var due []string
@@ -144,10 +149,13 @@ func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration,
 	return min(idle, afterError), u.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor("")
 		for _, id := range due {
-			if h, ok := state.Get[model.HostRow](tx, id); ok && h.Pause != nil && !h.Pause.Until.After(view.Now()) {
-				if err := orchestrate.ResumeHost(tx, h.OrgID, id); err != nil && model.CodeOf(err) != model.NotFound {
-					return err
-				}
+			h, ok := state.Get[model.HostRow](tx, id)
+			if !ok || h.Pause == nil || h.Pause.Until.After(view.Now()) { // it was changed in the meantime
+				continue
+			}
+
+			if err := orchestrate.ResumeHost(tx, h.OrgID, id); err != nil && model.CodeOf(err) != model.NotFound {
+				return err
 			}
 		}
 
@@ -155,7 +163,8 @@ func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration,
 	})
 }
 
-// advance commits the next step of a rollout and returns 0, or returns how long the rollout waits at most.
+// advance decides the next step of a rollout, commits it and returns 0. If the rollout has to wait, it returns the
+// longest time that may pass before it must be looked at again.
 func (u Runner) advance(ctx context.Context, view *state.View, ro *model.RolloutRow) (time.Duration, error) {
 	if ro.Unlisted > 0 {
 		return 0, u.Store.Update(ctx, func(tx *state.Tx) error { return u.World.listHosts(tx, ro.Key()) })
@@ -181,6 +190,8 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 
 	next.rows = next.rows[:min(len(next.rows), most)]
 	err := u.Store.Update(ctx, commit)
+
+	// The size of a host's changes is only known once they are rendered, so retry with fewer hosts.
 	for overLimit(err) && len(next.rows) > 1 {
 		next.rows = next.rows[:len(next.rows)/2]
 		err = u.Store.Update(ctx, commit)
@@ -190,6 +201,7 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 		return 0, err
 	}
 
+	// Even one host exceeds the limit. Fail it, or the rollout would be stuck on it forever.
 	next.each = func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 		return fail(tx, ro, row, err)
 	}
@@ -201,19 +213,47 @@ func overLimit(err error) bool {
 	return model.CodeOf(err) == model.TooLarge || model.CodeOf(err) == model.Forbidden
 }
 
-// apply writes a step. It leaves out what has changed since the view on which it was decided, so no host gets its turn
-// twice.
+// apply writes a step that was decided on the view decided. It does nothing if the rollout's row has changed after that
+// view, and skips each host whose row has, so no host takes its turn twice. It may stop before the last host, in which
+// case a later step handles the rest.
 func (s step) apply(tx *state.Tx, decided *state.View) error {
-	// The transaction may run again.
-	own := *s.rollout
-	start := time.Now()
-	ro := &own
+	ro := *s.rollout // a copy, because the transaction may run again
 	old, ok := unchanged[model.RolloutRow](tx, decided, ro.Key())
 	if !ok {
 		return nil
 	}
 
 	tx.SetActor(ro.Actor)
+	if err := s.applyToHosts(tx, decided, &ro); err != nil {
+		return err
+	}
+
+	if len(state.Created[model.Change](tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
+		if err := orchestrate.CheckQuota(tx); err != nil {
+			return err
+		}
+	}
+
+	if ro.Halt == model.RolloutStopped && old.Halt == "" {
+		message := ro.Title + " has stopped: " + ro.Reason
+		if err := notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, message); err != nil {
+			return err
+		}
+	}
+
+	// A reversible rollout is stored even if it is unchanged. That makes a concurrent revert conflict, which would
+	// otherwise miss the hosts of this step.
+	if !actionOf(&ro).reversible && reflect.DeepEqual(old, &ro) {
+		return nil
+	}
+
+	return state.Put(tx, &ro)
+}
+
+// applyToHosts calls s.each for the step's hosts whose rows are unchanged. It stops early if the commit grows too large
+// or slow, or if a host changes the rollout's waves, on which the step was based.
+func (s step) applyToHosts(tx *state.Tx, decided *state.View, ro *model.RolloutRow) error {
+	start := time.Now()
 	for _, found := range s.rows {
 		if row, ok := unchanged[model.RolloutHostRow](tx, decided, found.Key()); ok {
 			if err := s.each(tx, ro, row); err != nil {
@@ -226,28 +266,11 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 		}
 	}
 
-	if len(state.Created[model.Change](tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
-		if err := orchestrate.CheckQuota(tx); err != nil {
-			return err
-		}
-	}
-
-	if ro.Halt == model.RolloutStopped && old.Halt == "" {
-		if err := notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID,
-			ro.Title+" has stopped: "+ro.Reason); err != nil {
-			return err
-		}
-	}
-
-	// A revert must conflict with each further host that it would miss.
-	if !actionOf(ro).reversible && reflect.DeepEqual(old, ro) {
-		return nil
-	}
-
-	return state.Put(tx, ro)
+	return nil
 }
 
-// unchanged returns a copy of a row that is as in an earlier view.
+// unchanged returns an editable copy of a row. It returns false if the row was changed or deleted after the earlier
+// view.
 func unchanged[T any, P interface {
 	*T
 	state.Row
@@ -260,7 +283,9 @@ func unchanged[T any, P interface {
 	return state.Edit[T, P](tx, key)
 }
 
-// listHosts creates rows for some of the selected hosts.
+// listHosts creates the rows for the next batch of an action's selected hosts. A selection can be too large for one
+// commit, so the request stores only a list of IDs, and Unlisted counts the ones that still lack a row. The action
+// supersedes earlier open actions that write the same things on these hosts.
 func (w World) listHosts(tx *state.Tx, key string) error {
 	ro, ok := state.Edit[model.RolloutRow](tx, key)
 	if !ok || ro.Unlisted == 0 {
@@ -274,7 +299,9 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 
 	earlier := orchestrate.OpenActions(tx.Before(), ro.OrgID)
 	earlier = slices.DeleteFunc(earlier, func(other *model.RolloutRow) bool { return !other.Created.Before(ro.Created) })
-	for start, last := time.Now(), max(ro.Unlisted-commitRows, 0); ro.Unlisted > last && time.Since(start) < commitTime; {
+	start := time.Now()
+	batchEnd := max(ro.Unlisted-commitRows, 0)
+	for ro.Unlisted > batchEnd && time.Since(start) < commitTime {
 		ro.Unlisted--
 		h, ok := state.Get[model.HostRow](tx.Before(), (*ids)[ro.Unlisted])
 		if !ok {
@@ -285,11 +312,13 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 			return err
 		}
 
+		// If the row exists, a later request has already superseded this action on the host.
 		row := selectedHost(ro, h, ro.Unlisted)
 		if _, superseded := state.Get[model.RolloutHostRow](tx, row.Key()); superseded {
 			continue
 		}
 
+		// A batch that is a percentage counts only the hosts that have something to do.
 		row.Idle = ro.Waves.IsShare() && w.idle(tx.Before(), *ro, h.ID)
 		if err := state.Put(tx, row); err != nil {
 			return err

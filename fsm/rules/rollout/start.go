@@ -1,5 +1,9 @@
-// Package rollout takes writes to their hosts in waves, carries out actions on selections of hosts, and reports the
-// progress of both. See DESIGN.md.
+// Package rollout delivers changes to many hosts in waves.
+//
+// A rollout tracks one request across its hosts. The request is either an edit of the desired state, whose changes are
+// held until their wave, or an action on a selection of hosts, such as a command or an orchestration. A host's turn is
+// its share of that work. World starts rollouts, Runner advances them on the leader, and Viewer reports their progress.
+// See DESIGN.md.
 package rollout
 
 import (
@@ -25,9 +29,11 @@ const (
 	maxRefused     = 10       // hosts that refuse an action before the request is refused as invalid
 )
 
-// Start stores the rollout of an action on hosts, which the caller has checked the rights for. The Runner carries it
-// out. In a dry run, Start does so itself for the first hosts, and returns what it found. Errors: Invalid, Conflict
-// (too many rollouts are open).
+// Start stores a rollout that runs an action on hosts, and returns it. The caller must have checked the permissions for
+// the hosts. The Runner does the work later. In a dry run, Start runs the action itself on the first hosts, and the
+// plan says what happened.
+//
+// It returns an Invalid error for a bad action, and a Conflict error if the organization has too many open rollouts.
 func (w World) Start(
 	tx *state.Tx, orgID string, req model.ActionRequest, hosts []*model.HostRow, waves model.Waves,
 ) (*model.RolloutRow, model.Plan, error) {
@@ -71,6 +77,9 @@ func idsOf(hosts []*model.HostRow) []string {
 	return ids
 }
 
+// start completes and stores ro, a new rollout whose action is set, for the specified hosts. It tries the action first,
+// so that a mistake fails the request instead of every host, and declares its effects to the gates. The rows of the
+// hosts are created later, by the Runner. The plan is empty unless tx is a dry run.
 func (w World) start(
 	tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow, waves model.Waves,
 ) (found model.Plan, err error) {
@@ -88,7 +97,8 @@ func (w World) start(
 		return found, err
 	}
 
-	k := actionOf(ro)
+	// Waves matter if several hosts change. Through links, an action on one host can change others too.
+	action := actionOf(ro)
 	several := len(hosts) > 1
 	if len(hosts) == 1 {
 		trial := state.DryRun(tx.Before(), tx.Actor())
@@ -96,8 +106,8 @@ func (w World) start(
 		several = err == nil && orchestrate.ChangedHosts(trial) > 1
 	}
 
-	orchestrate.SetWaves(tx.Untracked(), ro, waves, several && (!k.noAgent || k.driver))
-	if k.executes() {
+	orchestrate.SetWaves(tx.Untracked(), ro, waves, several && (!action.noAgent || action.driver))
+	if action.executes() {
 		ro.Author = waves.Author
 	}
 
@@ -114,8 +124,10 @@ func (w World) start(
 	return found, state.Put(tx, ro)
 }
 
-// try carries an action out in a dry run, until one host accepts it. So a mistake in the request is its error, not that
-// of each host.
+// try runs a rollout's action in a dry run, so that a mistake in the request is reported once rather than as a failure
+// on every host. If there is a canary, the action must work on that host. Otherwise try stops at the first host that
+// neither skips the action nor rejects it as invalid or not found. If it finds no such host within maxRefused
+// rejections, it returns the first rejection as an Invalid error.
 func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary string) error {
 	trial := state.DryRun(tx.Before(), tx.Actor())
 	if canary != "" {
@@ -153,7 +165,9 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 	return model.Errorf(model.Invalid, "%s", refused[0])
 }
 
-// preview carries an action out on the first hosts of a dry run. LeftOut counts the others.
+// preview runs a rollout's action in the dry run tx, and returns a plan that lists the selected hosts and groups the
+// skipped and refused ones by reason. Rendering is expensive, so only the first maxTried hosts that are not skipped are
+// tried. The others are counted in LeftOut, and assumed to change.
 func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow) model.Plan {
 	out := model.Plan{Description: ro.Title}
 	tried := 0
@@ -229,8 +243,9 @@ func (a Action) checkNames(arguments map[string]json.RawMessage) error {
 	return nil
 }
 
-// describe returns the title of an action. It contains no value of a setting. Error: Invalid (the action or its
-// arguments).
+// describe validates the arguments of an action against its definition, and returns the title for its rollout. The
+// title never contains the value of a setting, which may be secret. It returns an Invalid error for an unknown action,
+// and for an argument that is unknown, missing, or not one of the allowed values.
 func describe(a *model.HostAction) (string, error) {
 	def, err := ActionNamed(a.Action)
 	if err != nil {
@@ -253,7 +268,7 @@ func describe(a *model.HostAction) (string, error) {
 		_ = json.Unmarshal(given[arg.Name], &value) // titles have only strings
 		switch {
 		case arg.Values != nil && (arg.Required || given[arg.Name] != nil) && !slices.Contains(arg.Values, value):
-			return "", model.Errorf(model.Invalid, "%s is %.40q: give one of %s",
+			return "", model.Errorf(model.Invalid, "%s is %.40q: specify one of %s",
 				arg.Name, value, strings.Join(arg.Values, ", "))
 		case arg.Required && given[arg.Name] == nil:
 			return "", model.Errorf(model.Invalid, "%s is missing: the action %s needs it", arg.Name, a.Action)
@@ -276,7 +291,7 @@ func describe(a *model.HostAction) (string, error) {
 
 // withPath replaces the id of a file at the end of a title by its path.
 func withPath(r state.Reader, orgID, title, resource string) string {
-	origin, _ := orchestrate.ParseResource(resource) // "" is no file
+	origin, _ := orchestrate.ParseResource(resource) // after an error, the origin matches no file
 	app, err := lookup.ByName[model.ApplicationRow](r, orgID, origin.Application)
 	if err != nil || origin.Type != model.TypeFiles || app.Document.File(origin.Name) == nil {
 		return title
@@ -298,7 +313,8 @@ func describeLabels(labels map[string]*string) string {
 	return strings.Join(changes, ",")
 }
 
-// validate checks what does not depend on a host. Error: Invalid.
+// validate checks the parts of an action that do not depend on a host: its size, its settings, its command and reboot
+// arguments, and that the application and resource it names exist. It returns an Invalid error.
 func validate(r state.Reader, orgID string, a *model.HostAction) error {
 	if a.Action == ActionCommand {
 		if err := a.HostCommand.Validate(); err != nil {
@@ -306,6 +322,7 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 		}
 	}
 
+	// The action is stored in the rollout's row, except for its script.
 	inRow := *a
 	inRow.Script = ""
 	switch {
@@ -344,6 +361,7 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 			origin.Application)
 	}
 
+	// The resources of a format 2 application depend on the host.
 	if a.Resource != "" && !app.Document.IsTemplate() && app.Document.Resource(origin.Type, origin.Name) == nil {
 		return model.Errorf(model.Invalid, "application %q has no resource %.200q", app.Name, origin.Type+"/"+origin.Name)
 	}

@@ -16,8 +16,9 @@ type trigger struct {
 	reaches func(*model.HostRow) bool
 }
 
-// Trigger starts each orchestration once whose handlers name a setting that a request changes, on those of its hosts
-// that have the setting. write is the rollout of the request, or nil; the runs begin after it. The errors are those of
+// Trigger starts the orchestrations whose handlers name a setting that the transaction changes, and returns their
+// rollouts. Each orchestration starts once, on the subset of its hosts that have a machine and inherit the setting.
+// write is the request's own rollout, or nil. The runs wait until it has succeeded. Trigger returns any error from
 // StartRun.
 func (w World) Trigger(
 	tx *state.Tx, orgID string, write *model.RolloutRow, author model.JobActor,
@@ -113,39 +114,53 @@ func (w World) triggeredHosts(
 	}), err
 }
 
-// changedSettings returns the settings whose values a transaction changes, or that the action which it begins is to
-// change.
+// changedSettings returns a trigger for each setting whose value the transaction changes. write is the request's
+// rollout, or nil. If it is an action, the settings only change later, host by host, so the trigger is derived from the
+// action.
 func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
-	r := tx.Untracked()
 	if write != nil && write.Action != nil {
-		ids, err := state.DecodedContent[[]string](r, write.OrgID, write.Selected)
-		if _, older := state.Get[model.RolloutRow](tx.Before(), write.Key()); older || write.Action.Key == "" || err != nil {
-			return nil
-		}
-
-		selected := map[string]bool{}
-		for _, id := range *ids {
-			selected[id] = true
-		}
-
-		return []trigger{{write.Action.Key, func(h *model.HostRow) bool {
-			return selected[h.ID] && !(&target{
-				tx:         state.DryRun(tx.Before(), tx.Actor()),
-				host:       h,
-				HostAction: *write.Action,
-			}).needsNothing()
-		}}}
+		return actionTriggers(tx, write)
 	}
 
+	r := tx.Untracked()
 	for _, c := range state.Changed[model.SettingRow](tx) {
-		if c.Old == nil || c.New == nil || !bytes.Equal(c.Old.Value, c.New.Value) ||
-			c.Old.Link != c.New.Link || c.Old.Property != c.New.Property {
+		if c.Old == nil || c.New == nil || !hasSameValue(c.Old, c.New) {
 			s := cmp.Or(c.New, c.Old)
 			all = append(all, trigger{s.Name, below(r, s.Owner)})
 		}
 	}
 
 	return all
+}
+
+func hasSameValue(a, b *model.SettingRow) bool {
+	return bytes.Equal(a.Value, b.Value) && a.Link == b.Link && a.Property == b.Property
+}
+
+// actionTriggers returns the trigger for a new rollout that sets or deletes a setting, and nil for other rollouts. The
+// trigger reaches the selected hosts on which the action would change something.
+func actionTriggers(tx *state.Tx, ro *model.RolloutRow) []trigger {
+	ids, err := state.DecodedContent[[]string](tx.Untracked(), ro.OrgID, ro.Selected)
+	_, existed := state.Get[model.RolloutRow](tx.Before(), ro.Key())
+	if existed || ro.Action.Key == "" || err != nil {
+		return nil
+	}
+
+	selected := map[string]bool{}
+	for _, id := range *ids {
+		selected[id] = true
+	}
+
+	reaches := func(h *model.HostRow) bool {
+		if !selected[h.ID] {
+			return false
+		}
+
+		t := &target{tx: state.DryRun(tx.Before(), tx.Actor()), host: h, HostAction: *ro.Action}
+		return !t.needsNothing()
+	}
+
+	return []trigger{{ro.Action.Key, reaches}}
 }
 
 // needsNothing reports whether the action set or unset would leave a host as it is.
@@ -168,6 +183,6 @@ func below(r state.Reader, o model.Owner) func(*model.HostRow) bool {
 			return slices.Contains(lookup.Membership(r, h.ID).Roles, o.ID)
 		}
 
-		return false // those of platforms and distributions only concern new machines
+		return false // settings of platforms and distributions only affect new machines
 	}
 }

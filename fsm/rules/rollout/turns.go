@@ -44,7 +44,8 @@ func betweenOperations(row *model.RolloutHostRow) bool {
 	return row.Turn.Last() == nil || row.Turn.Last().State != model.RolloutRunning
 }
 
-// nextOperation decides the next step of an orchestration. It returns false if the rules of other rollouts decide.
+// nextOperation decides the next step of an orchestration run. It returns false if there is nothing specific to
+// orchestrations to do, so that the general rules for rollouts apply.
 func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 	ro := *s.RolloutRow
 	due := s.where(betweenOperations)
@@ -69,7 +70,9 @@ func cancelTurn(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) er
 		fmt.Sprintf("it has done %d of %d operations", done, done+row.Turn.Left))
 }
 
-// afterTrigger lets a run begin once the write that has triggered it has reached its hosts.
+// afterTrigger decides the next step of a run that waits for the rollout of the setting that triggered it. The run may
+// start when that rollout has succeeded or was deleted. It stops if the rollout failed, waits for the replacement if it
+// was replaced, and is canceled if it ended in another way.
 func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	run := *ro.Orchestration
 	id := run.After
@@ -120,7 +123,8 @@ func operationWaits(r state.Reader, ro *model.RolloutRow, row *model.RolloutHost
 	return ""
 }
 
-// beginTurn begins the operations of a host, or continues them at the one that has failed.
+// beginTurn starts the operations of an orchestration on a host, or on a retry continues at the operation that failed.
+// It stores row. A host without an agent is skipped, and a host that has moved to another environment is canceled.
 func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	turn := row.Turn
 	if row.State == model.RolloutPending {
@@ -134,27 +138,25 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 		}
 
 		row.Started = tx.Now()
-		if ro.Clearance.Approved {
+		if ro.Clearance.Approved { // remember the commands, so that operate notices if they change
 			turn.Commands = commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID)
 		}
 	}
 
+	// On a retry, put the failed operation back among the remaining ones.
 	if last := turn.Last(); last != nil && last.State == model.RolloutFailed {
 		turn.Begun = turn.Begun[:len(turn.Begun)-1]
-		turn.Left = turn.Left + 1
+		turn.Left++
 		row.Changes = nil
 	}
 
-	row.State = model.RolloutRunning
-	row.Wave = ro.Wave
-	row.Reason = ""
-	row.Ended = time.Time{}
+	markRunning(row, ro)
 	row.Check = ""
 	if broken := brokenService(tx, row); turn.Left == 0 && broken != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
 	}
 
-	// What is known to fail later fails now, before the host is out of service.
+	// If a later operation is bound to fail, fail now, before an earlier one takes the host out of service.
 	for i, op := range ro.Orchestration.Operations[len(turn.Begun):] {
 		if _, _, err := w.prepare(tx.Untracked(), ro, op, row.HostID); err != nil {
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
@@ -165,7 +167,9 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	return w.operate(tx, ro, row)
 }
 
-// operate begins the next operation that has something to do on a host, or ends its turn.
+// operate starts a host's next operation in an orchestration run, as a change or as an execution, and stores row.
+// Operations that have nothing to do on the host are recorded as skipped. If none is left, the host's turn ends: as
+// skipped if all operations were, and otherwise as succeeded. An operation that cannot start fails the host.
 func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	for turn := row.Turn; turn.Left > 0; {
 		if operationWaits(tx, ro, row) != "" {
@@ -180,7 +184,7 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 
 		op := ro.Orchestration.Operations[len(turn.Begun)]
 		turn.Begun = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()})
-		turn.Left = turn.Left - 1
+		turn.Left--
 		a, err := w.carryOutOperation(tx, ro, op, row.HostID)
 		if err == nil && op.Executes() {
 			err = startOperation(tx, row, op, a)
@@ -246,8 +250,11 @@ func enrolled(r state.Reader, orgID, hostID string) (*model.HostRow, error) {
 	return h, nil
 }
 
-// prepare returns the action of an operation in the turn of a host, and the host that does it. The error is never a
-// skip.
+// prepare checks that an operation can run in a host's turn. It returns the equivalent action, with the host's values
+// substituted into a command, and the host that runs it, which is another one if the operation names one.
+//
+// The author's permissions are checked again, because they may have changed after the run started. The error is never a
+// skip: an operation that cannot run must fail the host.
 func (w World) prepare(
 	r state.Reader, ro *model.RolloutRow, op model.RunOperation, hostID string,
 ) (a model.HostAction, on *model.HostRow, err error) {
@@ -344,7 +351,9 @@ func (w World) carryOutOperation(
 	return a, err
 }
 
-// tryOperations carries all operations out on a host in a dry run, up to the first that fails.
+// tryOperations simulates all operations of an orchestration on one host, and returns what each would do. tx must be a
+// dry run. It stops at the first operation that fails, which is the last in the result, and returns its error. The
+// error is a skip if the host has no agent or every operation would be skipped.
 func (w World) tryOperations(
 	tx *state.Tx, ro *model.RolloutRow, hostID string,
 ) (tried []model.OperationProgress, err error) {

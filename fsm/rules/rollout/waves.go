@@ -15,12 +15,17 @@ import (
 // canaryWatch is how long a canary is watched after its change, since a service may start and then exit.
 const canaryWatch = 5 * time.Second
 
-// step is what a rollout needs next. With the zero value it waits.
+// step is the next thing to do for a rollout. It is decided on a view, and then committed by apply. The zero value
+// means to wait until something changes.
 type step struct {
-	rollout *model.RolloutRow // to store
-	rows    []*model.RolloutHostRow
-	each    func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error // gets a copy of the row
-	at      time.Time                                                                 // when to decide again, even if nothing changes
+	// rollout is the updated row to store, or nil to wait.
+	rollout *model.RolloutRow
+	// rows are the hosts to process.
+	rows []*model.RolloutHostRow
+	// each processes one host. It receives a copy of the row.
+	each func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error
+	// at is when to decide again even if nothing changes, or zero.
+	at time.Time
 }
 
 // next decides the next step of a rollout whose hosts are all known.
@@ -41,7 +46,9 @@ func (w World) next(r state.Reader, s status) step {
 	return work
 }
 
-// nextWork decides the next step, apart from checks.
+// nextWork decides the next step of a rollout, apart from starting health checks. It only reads. Hosts whose driver or
+// execution has finished come first, even if the rollout is paused. After that, it continues orchestrations, cleans up
+// after a restore or a cancellation, marks a finished rollout as inactive, or starts more hosts.
 func (w World) nextWork(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	if rows := s.where(func(row *model.RolloutHostRow) bool { return driverDone(r, row) }); len(rows) > 0 {
@@ -84,7 +91,8 @@ func (w World) nextWork(r state.Reader, s status) step {
 	return step{}
 }
 
-// cancellation withdraws what was not sent yet.
+// cancellation returns the step that withdraws the work of a canceled rollout that no agent has started. When none is
+// left, the step clears Halt, so that the rollout ends when its running hosts do.
 func (s status) cancellation(r state.Reader) step {
 	if successor, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, s.ReplacedBy)); ok &&
 		planning(r, successor) {
@@ -107,33 +115,29 @@ func (s status) cancellation(r state.Reader) step {
 
 func unsent(c *model.Change) bool { return !c.Done && c.Order == "" }
 
-// nextWave fills the current wave, or begins the next once it has ended, or stops the rollout.
+// nextWave decides the next step of a rollout in waves. While hosts of the current wave are working, it only fills free
+// places in that wave. Once they are done, it checks their services, stops the rollout if too many hosts have failed,
+// watches a canary for a moment, and otherwise starts the next wave.
 func (w World) nextWave(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	wave := s.where(func(row *model.RolloutHostRow) bool { return row.Wave == ro.Wave && ro.Wave > 0 })
-	limit := s.limitReached(r)
+	stopReason := s.limitReached(r)
+
+	// Retries go first, and are all that may run once the rollout has stopped or is about to.
 	retriesNow := func(row *model.RolloutHostRow) bool { return s.retriesNow(r, row) }
-	onlyRetries := limit != "" || ro.Halt == model.RolloutStopped || slices.ContainsFunc(s.rows, retriesNow)
-	busy := len(s.awaited(r)) > 0
-	if free := ro.WaveSize - len(wave); free > 0 && busy {
-		if rows := s.candidates(r, onlyRetries, free, wave); len(rows) > 0 {
-			return step{rollout: &ro, rows: rows, each: w.release}
-		}
+	onlyRetries := stopReason != "" || ro.Halt == model.RolloutStopped || slices.ContainsFunc(s.rows, retriesNow)
+	if len(s.awaited(r)) > 0 {
+		return w.fillWave(r, s, wave, onlyRetries)
 	}
 
-	if busy {
-		return step{}
+	broken := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && brokenService(r, row) != "" })
+	if len(broken) > 0 {
+		return step{rollout: &ro, rows: broken, each: failForService}
 	}
 
-	if rows := s.where(func(row *model.RolloutHostRow) bool {
-		return s.watches(row) && brokenService(r, row) != ""
-	}); len(rows) > 0 {
-		return step{rollout: &ro, rows: rows, each: failForService}
-	}
-
-	if limit != "" && ro.Halt == "" {
+	if stopReason != "" && ro.Halt == "" {
 		ro.Halt = model.RolloutStopped
-		ro.Reason = limit
+		ro.Reason = stopReason
 		return step{rollout: &ro}
 	}
 
@@ -143,6 +147,30 @@ func (w World) nextWave(r state.Reader, s status) step {
 		}
 	}
 
+	return w.startWave(r, s, onlyRetries)
+}
+
+// fillWave returns a step that adds hosts to the current wave if it has fewer than were planned for it. That happens
+// when a wave is too large to start in one commit.
+func (w World) fillWave(r state.Reader, s status, wave []*model.RolloutHostRow, onlyRetries bool) step {
+	free := s.WaveSize - len(wave)
+	if free <= 0 {
+		return step{}
+	}
+
+	rows := s.candidates(r, onlyRetries, free, wave)
+	if len(rows) == 0 {
+		return step{}
+	}
+
+	ro := *s.RolloutRow
+	return step{rollout: &ro, rows: rows, each: w.release}
+}
+
+// startWave returns a step that starts the next wave. The step waits if no host is ready, or if a related rollout is in
+// the middle of a wave.
+func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
+	ro := *s.RolloutRow
 	rows := s.candidates(r, onlyRetries, len(s.rows), nil)
 	if len(rows) > 0 && s.needsCanary() {
 		ro.Waves.Canary = rows[0].HostID
@@ -153,7 +181,7 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return step{}
 	}
 
-	ro.Wave = ro.Wave + 1
+	ro.Wave++
 	ro.WaveSize = len(rows)
 	return step{rollout: &ro, rows: rows, each: w.release}
 }
@@ -234,7 +262,8 @@ func (s status) limitReached(r state.Reader) string {
 	return ""
 }
 
-// wavesOf returns the waves of a host, and the id of the environment whose own they are, or "".
+// wavesOf returns the wave settings that apply to a host. If its environment has its own, group is the environment's
+// ID. Otherwise group is "".
 func (s status) wavesOf(row *model.RolloutHostRow) (group string, waves model.Waves) {
 	if own, ok := s.Environments[row.EnvID]; ok {
 		return row.EnvID, own
@@ -263,11 +292,44 @@ func (s status) stalled(r state.Reader) bool {
 	})
 }
 
-// candidates returns up to n pending hosts that can begin now, by name, and that fit their batches beside those in a
-// wave. A pending canary is the only candidate.
+// candidates returns up to n pending hosts that can start now, in order of name or of position in an orchestration.
+// Together with the hosts already in wave, they stay within the batch size of their environment or rollout, and the
+// gates admit them. If onlyRetries is set, only hosts that are to be retried qualify. A canary that has yet to run is
+// the only candidate.
 func (s status) candidates(
 	r state.Reader, onlyRetries bool, n int, wave []*model.RolloutHostRow,
 ) (rows []*model.RolloutHostRow) {
+	pending := s.queue(r, onlyRetries)
+
+	// A batch that is a percentage counts only the hosts that have something to do.
+	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool {
+		return !row.Idle && row.State != model.RolloutSkipped
+	}))
+	all := s.countByWaves(s.rows)
+	taken := s.countByWaves(wave)
+	gates := newPacer(r, s.RolloutRow)
+	for _, row := range pending {
+		// In an orchestration no host may overtake another, so stop at the first one that cannot start.
+		if row.Turn != nil {
+			full := len(rows) == n || len(rows) == s.Waves.Size(len(s.rows))
+			if full || s.waitsFor(r, row) != "" || gates.waits(row) != "" {
+				break
+			}
+		}
+
+		group, waves := s.wavesOf(row)
+		hasRoom := len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group]))
+		if hasRoom && s.waitsFor(r, row) == "" && gates.take(row) {
+			rows = append(rows, row)
+			taken[group]++
+		}
+	}
+
+	return rows
+}
+
+// queue returns the hosts that are waiting for their turn, in order, or only the canary if it is among them.
+func (s status) queue(r state.Reader, onlyRetries bool) []*model.RolloutHostRow {
 	pending := s.in(model.RolloutPending)
 	if onlyRetries {
 		pending = s.where(s.retries)
@@ -277,33 +339,11 @@ func (s status) candidates(
 		return row.HostID == s.Waves.Canary && (row.State == model.RolloutPending || s.retriesNow(r, row))
 	}
 	if i := slices.IndexFunc(pending, goesFirst); i >= 0 {
-		pending = pending[i : i+1]
+		return pending[i : i+1]
 	}
 
 	slices.SortStableFunc(pending, inTurnOrder)
-
-	// A share counts only the hosts that have work.
-	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool {
-		return !row.Idle && row.State != model.RolloutSkipped
-	}))
-	all := s.countByWaves(s.rows)
-	taken := s.countByWaves(wave)
-	gates := newPacer(r, s.RolloutRow)
-	for _, row := range pending {
-		// No host passes another.
-		if row.Turn != nil &&
-			(len(rows) == n || len(rows) == s.Waves.Size(len(s.rows)) || s.waitsFor(r, row) != "" || gates.waits(row) != "") {
-			break
-		}
-
-		if group, waves := s.wavesOf(row); len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group])) &&
-			s.waitsFor(r, row) == "" && gates.take(row) {
-			rows = append(rows, row)
-			taken[group]++
-		}
-	}
-
-	return rows
+	return pending
 }
 
 // countByWaves counts hosts by the groups of wavesOf.
@@ -317,11 +357,17 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 	return count
 }
 
-// waitsFor returns why a host cannot work on the rollout now, or "".
+// waitsFor returns why a host cannot work on the rollout now, or "" if it can. The host may be paused, its agent may be
+// unreachable, or an earlier change that another rollout holds back may be in the way. Gates are not considered: see
+// pacer.
 func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
-	if !ok || (s.action.noAgent && !row.Follows) || !hasMachine(r, h.ID) ||
-		instances.IsAgentless(r, h) || isRebooting(r, row) {
+	if !ok || (s.action.noAgent && !row.Follows) {
+		return ""
+	}
+
+	// There is no agent to wait for, or it is expected to be offline.
+	if !hasMachine(r, h.ID) || instances.IsAgentless(r, h) || isRebooting(r, row) {
 		return ""
 	}
 
@@ -339,6 +385,7 @@ func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 			break
 		}
 
+		// A change that the action is going to replace is not in its way.
 		replaced := row.State == model.RolloutPending && !row.Follows && s.Action.Replaces(c.Keys)
 		if why := agents.Withheld(r, c); why != "" && unsent(c) && !replaced {
 			return fmt.Sprintf("behind change %d: %s", c.OrderNum, why)
