@@ -23,8 +23,8 @@ type Suspension struct {
 	Until          time.Time // zero unless it is waived
 }
 
-// Suspensions lists the resources of a host that have a waiver, an open question or an adoption under way, in a stable
-// order.
+// Suspensions returns the resources of a host that the agent must not correct because they have a waiver, an open
+// question, or an adoption in progress. The order is stable.
 func Suspensions(r state.Reader, hostID string) []Suspension {
 	var out []Suspension
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(hostID)) {
@@ -88,8 +88,8 @@ func DriftOf(r state.Reader, res *model.HostResource) *model.ComplianceRow {
 	return nil
 }
 
-// waiverOf returns the waiver of a drifted resource, or nil. It reads a range, so that a commit about many errors stays
-// small.
+// waiverOf returns the waiver of a drifted resource, or nil. It lists all waivers of the host, which is one tracked
+// read, so that a commit about many errors stays small.
 func waiverOf(r state.Reader, c *model.ComplianceRow) *model.WaiverRow {
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(c.HostID)) {
 		if isAbout(c, &w.HostResource) {
@@ -163,7 +163,8 @@ func isWaived(r state.Reader, c *model.ComplianceRow) bool {
 	return w.Any || !slices.ContainsFunc(Deviations(c), func(d string) bool { return !slices.Contains(w.Covers, d) })
 }
 
-// DeleteWaiver deletes a waiver and logs why. If it covered drift, that counts again and is returned.
+// DeleteWaiver deletes a waiver, and logs "the waiver" followed by why. If the waiver covered a compliance error, that
+// error counts as drift again and is returned.
 func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.ComplianceRow, error) {
 	state.Delete[model.WaiverRow](tx, w.Key())
 	if err := notify.Host(tx, model.NotificationLogOf, "", w.HostID,
@@ -196,7 +197,7 @@ func RecordAnswer(tx *state.Tx, c *model.ComplianceRow, answer string) error {
 	return nil
 }
 
-// CloseQuestion records and reports the answer of the transaction's actor.
+// CloseQuestion closes a question about drift with the answer of the transaction's actor, and sends a notification.
 func CloseQuestion(tx *state.Tx, q model.QuestionRow, answer string) error {
 	q.Answer = answer
 	q.Closed = tx.Now().UTC()

@@ -205,9 +205,9 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 	})
 }
 
-// doubtApplied marks every applied resource of a host as possibly different from its desired state. It is used after a
-// restore, when the machine has run changes whose tasks are unknown.
-func doubtApplied(tx *state.Tx, hostID string) error {
+// markAppliedUnknown marks every applied resource of a host as possibly different from its desired state. It is used
+// after a restore, when the machine has run changes whose tasks are unknown.
+func markAppliedUnknown(tx *state.Tx, hostID string) error {
 	return editApplied(tx, hostID, func(a *model.AppliedRow) (err error) {
 		tasks := plan.AppliedTasks(tx, a)
 		for i := range tasks {

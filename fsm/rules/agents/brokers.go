@@ -22,7 +22,7 @@ func Bus(r state.Reader) model.BusRow {
 func BrokerProblems(r state.Reader) []string {
 	var out []string
 	for _, p := range Bus(r).Problems {
-		text := p.Broker + " " + brokerFault(p)
+		text := p.Broker + " " + describeBrokerProblem(p)
 		if p.Detail != "" {
 			text += " (" + p.Detail + ")"
 		}
@@ -38,8 +38,8 @@ func BrokerProblems(r state.Reader) []string {
 	return out
 }
 
-func brokerFault(p model.BrokerProblem) string {
-	since := " since " + showTime(p.Since)
+func describeBrokerProblem(p model.BrokerProblem) string {
+	since := " since " + formatTime(p.Since)
 	switch p.Fault {
 	case model.BrokerBlocked:
 		return "has accepted no messages" + since
@@ -50,15 +50,16 @@ func brokerFault(p model.BrokerProblem) string {
 	return "has been unreachable" + since
 }
 
-// busWaits says why no agent gets messages, or "". It names no address, since users of organizations read it.
-func busWaits(r state.Reader) string {
+// busWaitReason returns why no agent can receive messages, or "". It omits the brokers' addresses, because users of all
+// organizations read it.
+func busWaitReason(r state.Reader) string {
 	b := Bus(r)
 	if !b.Down || len(b.Problems) == 0 {
 		return ""
 	}
 
-	return fmt.Sprintf("message broker %s since %s", b.Problems[0].Fault, showTime(b.Problems[0].Since))
+	return fmt.Sprintf("message broker %s since %s", b.Problems[0].Fault, formatTime(b.Problems[0].Since))
 }
 
-// showTime formats a time for messages, in UTC and to the second.
-func showTime(t time.Time) string { return t.UTC().Format(time.DateTime + " UTC") }
+// formatTime formats a time for messages, in UTC and to the second.
+func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " UTC") }

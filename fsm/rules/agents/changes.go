@@ -112,8 +112,8 @@ func EndPending(c *model.Change, text string, interrupted bool) {
 	c.Done = true
 }
 
-// NewestChanges yields the changes of a host down to a number, the newest first. It reads only as far as the caller
-// goes.
+// NewestChanges iterates over a host's changes from the newest down to the number lowest. Changes are only read as the
+// caller advances.
 func NewestChanges(r state.Reader, hostID string, lowest int) iter.Seq[*model.Change] {
 	return func(yield func(*model.Change) bool) {
 		counter, ok := state.Get[model.ChangeCounter](r, hostID)

@@ -116,8 +116,8 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 // fillComplianceRow copies an agent's observation into a row that has only its key, and composes the message for users.
 // Errors from the machine are masked or hidden first, because the message ends up in logs and notifications.
 func fillComplianceRow(tx *state.Tx, row *model.ComplianceRow, o Observation, by *model.AlertMark) {
-	row.Expected = object(o.Expected)
-	row.Observed = object(o.Observed)
+	row.Expected = compactObject(o.Expected)
+	row.Observed = compactObject(o.Observed)
 	row.Since = tx.Now()
 	row.Sequence = by.Sequence
 	row.Resource = by.Resource
@@ -192,7 +192,8 @@ func omitLargeStates(tx *state.Tx, row *model.ComplianceRow, limit int) {
 	}
 }
 
-// deleteOldMarks deletes the older half of an agent's marks if there is no room for a new one.
+// deleteOldMarks makes room for a new alert mark, the record of the last alert about a resource. If the agent already
+// has limit marks, the older half is deleted.
 func deleteOldMarks(tx *state.Tx, mark *model.AlertMark, limit int) {
 	if _, known := state.Get[model.AlertMark](tx, mark.Key()); known ||
 		len(state.Keys[model.AlertMark](tx, model.AlertMarksOf(mark.AgentID))) < limit {
@@ -206,9 +207,9 @@ func deleteOldMarks(tx *state.Tx, mark *model.AlertMark, limit int) {
 	}
 }
 
-// object returns raw as a compact JSON object; anything else becomes an empty one (contract section 3.6). So does an
-// object with duplicate names or invalid Unicode, which clients could not read.
-func object(raw json.RawMessage) json.RawMessage {
+// compactObject returns raw as a compact JSON object; anything else becomes an empty one (contract section 3.6). So
+// does an object with duplicate names or invalid Unicode, which clients could not read.
+func compactObject(raw json.RawMessage) json.RawMessage {
 	var m map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &m); err != nil || m == nil || !jsontext.Value(raw).IsValid() {
 		return json.RawMessage("{}")
@@ -217,9 +218,9 @@ func object(raw json.RawMessage) json.RawMessage {
 	return model.ToJSON(m)
 }
 
-// lastReported returns the existing compliance error of a resource, or nil. If the error has another key, it is
-// deleted: a file may be renamed or move to another application, while the agent still reports it under the old name,
-// and no report would end the old error.
+// lastReported returns the existing compliance error for the resource of row, or nil. If that error is stored under
+// another key, it is deleted. That happens when a file is renamed or moves to another application, and no later report
+// would clear the old error.
 func lastReported(tx *state.Tx, row *model.ComplianceRow) (last *model.ComplianceRow) {
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(row.HostID)) {
 		switch {

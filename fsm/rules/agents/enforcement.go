@@ -120,7 +120,8 @@ func presenceOfHost(r state.Reader, hostID string) (*model.Presence, bool) {
 	return state.Get[model.Presence](r, a.ID)
 }
 
-// LocalPause describes a maintenance window that was begun on the machine of a host, or returns "".
+// LocalPause describes a pause that someone started on the host's machine itself, or returns "" if there is none or the
+// agent is offline.
 func LocalPause(r state.Reader, hostID string) string {
 	if p, ok := presenceOfHost(r, hostID); ok && p.Up {
 		return p.Pause.Local
@@ -129,7 +130,7 @@ func LocalPause(r state.Reader, hostID string) string {
 	return ""
 }
 
-// recordPause copies what a heartbeat says about maintenance windows to p, and reports those on the machine.
+// recordPause copies the pauses that a heartbeat reports to p, and logs when a pause on the machine starts or ends.
 func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
 	if t.Version == "" {
 		return nil
@@ -146,8 +147,8 @@ func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
 		cmp.Or(t.Pause.Local, "the pause on the machine has ended"))
 }
 
-// addCorrection adds the agent's failed attempts to the message of a compliance error, and reports the first one and
-// that the agent gave up. old is the previous state of the error, or nil.
+// addCorrection appends the agent's failed attempts at correcting drift to the message of a compliance error. It logs
+// the first failure, and again when the agent gives up. old is the previous version of the error, or nil.
 func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) error {
 	c := row.Correction
 	if !c.Hindered() {
@@ -167,8 +168,8 @@ func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) e
 	return notify.Host(tx, model.NotificationLogOf, action, row.HostID, o.Origin.ID()+" is not corrected: "+c.String())
 }
 
-// reportCompliant reports the end of a drift. A correction has the machine's time, since it may have happened without a
-// connection.
+// reportCompliant logs that a resource no longer drifts. If the agent corrected it, the message has the machine's time,
+// because the correction may have happened while the agent was offline.
 func reportCompliant(tx *state.Tx, hostID string, o Observation) error {
 	if o.Correction.Attempts <= 0 {
 		return notify.Compliant(tx, hostID, o.Origin)

@@ -65,7 +65,8 @@ func ExecutionOf(r state.Reader, row *model.RolloutHostRow, name string) (*model
 	return state.Get[model.ExecutionRow](r, model.ExecutionKey(row.Rollout, row.HostID, name))
 }
 
-// Halted reports whether an execution has not begun, and its rollout or a suspension keeps it from beginning.
+// Halted reports whether an execution that has not started must not start now, because its organization is suspended or
+// its rollout is paused, canceled or gone.
 func Halted(r state.Reader, e *model.ExecutionRow) bool {
 	if e.Token == "" && lookup.Suspended(r, e.OrgID) {
 		return true
@@ -239,7 +240,7 @@ func (b *outputBudget) fit(tx *state.Tx, e *model.ExecutionRow, output string) s
 	return output
 }
 
-// storedOutput returns the size of the different outputs of a rollout.
+// storedOutput returns the total size of a rollout's distinct outputs. Identical outputs are stored once.
 func storedOutput(r state.Reader, rollout string) (size int) {
 	seen := map[string]bool{}
 	for _, e := range state.List[model.ExecutionRow](r, model.ObjectsOf(rollout)) {

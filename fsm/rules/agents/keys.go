@@ -26,8 +26,8 @@ import (
 // its messages again after it receives the current keys.
 const maxSealingKeys = 8
 
-// maxLostRotations bounds how far an agent can move the generation, so that a thief of an old secret cannot make it
-// overflow.
+// maxLostRotations limits how far an agent can advance the key generation, so that someone with a stolen old secret
+// cannot make it overflow.
 const maxLostRotations = 1 << 20
 
 // Keys are the keys with which an organization signs the messages for its agents.
@@ -48,9 +48,9 @@ func KeysOf(r state.Reader, orgID string) (Keys, error) {
 	return Keys{Signing: signingKey(row.Secrets[0], row.Public.Generation), Public: row.Public, row: row}, nil
 }
 
-// SealingKeysOf returns the keys that decrypt the messages of an organization's agents, newest first. They are apart
-// from KeysOf, because each key costs a multiplication on its curve, and a message needs only one kind. Error:
-// NotFound.
+// SealingKeysOf returns the keys that decrypt messages from an organization's agents, newest first. It is separate from
+// KeysOf because loading a key costs a curve multiplication, and a message needs only one kind of key. It returns a
+// NotFound error if the organization has no keys.
 func SealingKeysOf(r state.Reader, orgID string) ([]*ecdh.PrivateKey, error) {
 	row, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok {
@@ -70,7 +70,8 @@ func SealingKeysOf(r state.Reader, orgID string) ([]*ecdh.PrivateKey, error) {
 	return keys, nil
 }
 
-// SigningKeyOf returns the private signing key of another generation, or nil if the keys are not the organization's.
+// SigningKeyOf returns the private signing key for public keys of any generation, or nil if they are not this
+// organization's.
 func (k Keys) SigningKeyOf(r state.Reader, keys model.OrgPublicKeys) ed25519.PrivateKey {
 	if secret := k.secretOf(r, keys); secret != nil {
 		return signingKey(secret, keys.Generation)
@@ -145,8 +146,9 @@ func withFirst(keys [][]byte, key []byte) [][]byte {
 	})...)
 }
 
-// OvertakeKeys rotates the keys of an organization past those that an agent trusts, if a restore has lost that
-// rotation. Agents never return to an earlier generation. It does nothing if the keys are not the organization's.
+// OvertakeKeys handles an agent that trusts newer keys than the organization has, because a restore lost a rotation.
+// Agents never go back to an earlier generation, so it rotates the organization's keys to the generation after trusted.
+// It does nothing if the trusted keys are older, current, or not the organization's.
 func OvertakeKeys(tx *state.Tx, orgID string, trusted model.OrgPublicKeys) error {
 	k, err := KeysOf(tx, orgID)
 	if err != nil || trusted.Generation < k.Public.Generation || bytes.Equal(trusted.Signing, k.Public.Signing) {
@@ -247,8 +249,8 @@ func KeyIsDue(org *model.OrgKey, a *model.Agent, now time.Time) bool {
 	return a.KeyRound < org.AgentRound || now.Sub(cmp.Or(a.KeyReplaced, a.Enrolled, now)) >= AgentKeyLife
 }
 
-// RecordAgentKey replaces the signing key of an agent by next, which the caller has verified as a successor of from. It
-// does nothing if the agent was deleted, or no longer has the key from.
+// RecordAgentKey replaces an agent's public signing key from with next. The caller must have verified that next is its
+// successor. It does nothing if the agent was deleted or has another key by now.
 func RecordAgentKey(tx *state.Tx, agentID string, from, next []byte) error {
 	a, ok := state.Edit[model.Agent](tx, agentID)
 	if !ok || !bytes.Equal(a.PublicKey, from) || bytes.Equal(from, next) {

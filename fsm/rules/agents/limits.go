@@ -62,10 +62,10 @@ func Truncate(s string, limit int) string {
 
 const leftOut = "... left out ..."
 
-// shorten limits the size of a JSON object from an alert. It truncates each attribute to maxAttribute bytes, and drops
-// the remaining attributes, in the order of their names, once the total exceeds maxObserved. It returns nil for a long
-// value that is not an object.
-func shorten(raw json.RawMessage) json.RawMessage {
+// shortenState limits the size of a JSON object from an alert. It truncates each attribute to maxAttribute bytes, and
+// drops the remaining attributes, in the order of their names, once the total exceeds maxObserved. It returns nil for a
+// long value that is not an object.
+func shortenState(raw json.RawMessage) json.RawMessage {
 	if len(raw) <= maxAttribute {
 		return raw
 	}

@@ -90,7 +90,8 @@ func FirstOpen(r state.Reader, hostID string) *model.Change {
 	return first
 }
 
-// OrderExpiry returns until when an agent may begin an order. The time begins again when its organization is resumed.
+// OrderExpiry returns the time until which an agent may start an order. The period starts over when a suspended
+// organization is resumed.
 func OrderExpiry(r state.Reader, o *model.Order) time.Time {
 	return o.Expires.Add(lookup.LimitStart(r, o.OrgID, o.Issued).Sub(o.Issued))
 }

@@ -106,8 +106,9 @@ func maskCheckError(r *state.Tx, hostID string, observed json.RawMessage) json.R
 	return model.ToJSON(found)
 }
 
-// hideOutput moves the errors of a check and of a correction to row.Output if the host has secrets, since logs, events
-// and notices reach users who may not see these. The check of a file or a directory runs no program.
+// hideOutput moves the errors of a check and of a correction to row.Output if the host has secrets, and leaves a
+// placeholder. Those errors are program output, and the rest of the row reaches users who may not see the secrets,
+// through logs, events and notifications. Checking a file or directory runs no program, so that error stays.
 func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
 	var found checkError
 	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories &&

@@ -149,8 +149,8 @@ func recordProblem(tx *state.Tx, p *model.Presence, t Transition) error {
 	return reportAgent(tx, t.AgentID, problemText+t.Problem)
 }
 
-// recordJournals records the journal of each agent. While an agent is not in sync its previous journal stays recorded,
-// which shows whether the journal was lost.
+// recordJournals stores the ID of each agent's journal. While an agent is not in sync after a restore, the earlier ID
+// is kept, because comparing the two shows whether the journal was lost.
 func recordJournals(tx *state.Tx, ts []Transition) error {
 	for _, t := range ts {
 		a, ok := state.Get[model.Agent](tx, t.AgentID)

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// rebootDeadline returns when an order with a reboot fails unless its agent, which is offline, returns. It is zero for
-// other orders.
+// rebootDeadline returns the time by which an offline agent must be back from the reboot in its order, and the timeout
+// that this is based on. Both are zero if the order has no reboot or is done, or if the agent is online.
 func rebootDeadline(r state.Reader, o *model.Order) (deadline time.Time, timeout time.Duration) {
 	p, known := state.Get[model.Presence](r, o.AgentID)
 	if !known || p.Up || o.Done {
@@ -50,7 +50,8 @@ func ExpireReboot(tx *state.Tx, id string) error {
 		ExpiredPrefix, timeout), false)
 }
 
-// AwaitsRestart reports whether a host has an agent that has run, but has not started and connected since a time.
+// AwaitsRestart reports whether a host's agent has run before, but has not restarted and reconnected after the
+// specified time.
 func AwaitsRestart(r state.Reader, hostID string, since time.Time) bool {
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {

@@ -159,8 +159,9 @@ func endsInFailure(tasks []model.Task) bool {
 	return last >= 0 && tasks[last].Status == model.TaskError && !strings.HasPrefix(tasks[last].Error, CanceledPrefix)
 }
 
-// deleteUnwatched deletes the compliance errors of resources that the agent no longer watches, since no report would
-// end them. It lists the errors: a read for each of thousands of resources would not fit into the commit.
+// deleteUnwatched deletes the compliance errors, waivers and open questions of resources that the agent no longer
+// watches, because no report would ever clear them. It lists the host's errors instead of looking up each resource,
+// because thousands of tracked reads would not fit in the commit.
 func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 	if len(tasks) == 0 {
 		return
@@ -260,7 +261,7 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 	}
 
 	mark := o.mark(agentID)
-	deleteOldMarks(tx, mark, limits.Errors) // one commit has to delete them with the errors, when the agent is revoked
+	deleteOldMarks(tx, mark, limits.Errors) // so that one commit can delete them all when the agent is revoked
 	if err := state.Put(tx, mark); err != nil {
 		return err
 	}
@@ -273,8 +274,8 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 		return clearCompliance(tx, a.HostID, o, mark)
 	}
 
-	o.Expected = shorten(o.Expected)
-	o.Observed = maskCheckError(tx, a.HostID, shorten(o.Observed))
+	o.Expected = shortenState(o.Expected)
+	o.Observed = maskCheckError(tx, a.HostID, shortenState(o.Observed))
 	if model.HasFreeText(o.Origin.Type) {
 		o.Observed = plan.MaskState(tx.Untracked(), a.HostID, o.Observed)
 	}

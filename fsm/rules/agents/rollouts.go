@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Withheld returns why a change without an order may not get one yet, or "": its rollout holds it back, its host is
-// paused, or its organization is suspended.
+// Withheld returns why a change must not be sent to its agent yet, or "" if it may be. The organization may be
+// suspended, the host paused, or the change held back by its rollout.
 func Withheld(r state.Reader, c *model.Change) string {
 	if lookup.Suspended(r, c.OrgID) {
 		return "the organization is suspended"
@@ -62,8 +62,8 @@ func Offline(r state.Reader, a *model.Agent) bool {
 	return known && !p.Up
 }
 
-// DeleteUnsent deletes an open change that has no order. If it was the host's last in its rollout, the host gets the
-// result and reason.
+// DeleteUnsent deletes an open change that was not sent. If the host has no other unfinished change in the rollout, its
+// turn ends with result and reason.
 func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reason string) error {
 	if result == model.RolloutCanceled {
 		if err := recordWithdrawn(tx, c); err != nil {
@@ -78,7 +78,7 @@ func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reas
 	}
 
 	row.Changes = slices.DeleteFunc(row.Changes, func(num int) bool { return num == c.OrderNum })
-	return settle(tx, row, result, reason)
+	return settleRolloutHost(tx, row, result, reason)
 }
 
 // recordInRollout records that a change has ended.
@@ -88,7 +88,7 @@ func recordInRollout(tx *state.Tx, c *model.Change) error {
 		return nil
 	}
 
-	return settle(tx, row, model.RolloutSucceeded, "")
+	return settleRolloutHost(tx, row, model.RolloutSucceeded, "")
 }
 
 func editRolloutHost(tx *state.Tx, c *model.Change) (*model.RolloutHostRow, bool) {
@@ -100,9 +100,10 @@ func editRolloutHost(tx *state.Tx, c *model.Change) (*model.RolloutHostRow, bool
 	return row, ok && slices.Contains(row.Changes, c.OrderNum)
 }
 
-// settle stores a host's row in a rollout after one of its changes has ended or was deleted. If all its changes are
-// done, the host ends with result and reason, unless a change failed or was canceled, which takes precedence.
-func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
+// settleRolloutHost stores a host's row in a rollout after one of its changes has ended or was deleted. If all its
+// changes are done, the host ends with result and reason, unless a change failed or was canceled, which takes
+// precedence.
+func settleRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
 	for _, c := range ChangesOf(tx, row) {
 		switch {
 		case !c.Done:

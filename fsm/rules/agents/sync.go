@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// SyncState is the content of a verified sync state: what an agent had done when the epoch began, and the orders that
-// it accepted above the given sequence (design section 5).
+// SyncState is an agent's verified report after a restore. It says what the agent had done when the new epoch began,
+// and lists the orders that it accepted above the requested sequence number.
 type SyncState struct {
 	Epoch       uint64 // of the request
 	Above       uint64 // of the request
@@ -41,8 +41,8 @@ type HeldOrder struct {
 	Steps     []StepOutcome // those that have ended
 }
 
-// InSync reports whether an agent may get orders: it enrolled in this epoch, or has reported its sync state. Until then
-// it may have done what the state shows as open.
+// InSync reports whether an agent may receive orders, which is the case if it enrolled in this epoch or has reported
+// its SyncState. Until then, it may already have run changes that the restored state shows as open.
 func InSync(r state.Reader, a *model.Agent, l *model.AgentSync) bool {
 	if l.Epoch != 0 {
 		return l.Epoch == r.Epoch()
@@ -70,8 +70,8 @@ func OutOfSync(r state.Reader) []string {
 	})
 }
 
-// KnownUpTo returns the sequence up to which the state has the results of all orders to an agent. The agent is asked
-// for the orders above it.
+// KnownUpTo returns the sequence number up to which the state has the results of all orders to an agent. After a
+// restore, the agent is asked for the orders above it.
 func KnownUpTo(r state.Reader, a *model.Agent) uint64 {
 	l, ok := state.Get[model.AgentSync](r, a.ID)
 	if !ok {
@@ -127,8 +127,8 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 	}
 
 	// Only a complete report proves that an order which it does not list never ran.
-	complete := s.Complete && s.Floor <= s.Above && remembers(tx, a, sync, s)
-	if did, err := releaseOrders(tx, a, s, complete); did || err != nil {
+	complete := s.Complete && s.Floor <= s.Above && hasRecordedJournal(tx, a, sync, s)
+	if did, err := discardUnreceivedOrder(tx, a, s, complete); did || err != nil {
 		return did, err
 	}
 
@@ -144,7 +144,7 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 		}
 	}
 
-	dropRepeated(tx, a.HostID, s.AlertsReset)
+	deleteStaleErrors(tx, a.HostID, s.AlertsReset)
 	sync.LastSequence = max(sync.LastSequence, s.Highest)
 	sync.Epoch = tx.Epoch()
 	sync.Journal = s.Journal
@@ -152,9 +152,9 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 	return false, state.Put(tx, sync)
 }
 
-// dropRepeated deletes the compliance errors of a host that its agent will report again if they still exist, since they
-// may have ended after the snapshot. Errors that were reported after the request stay.
-func dropRepeated(tx *state.Tx, hostID string, alertsReset uint64) {
+// deleteStaleErrors deletes the compliance errors from alerts up to the sequence number alertsReset, which may have
+// been fixed after the snapshot. The agent reports the ones that still exist again.
+func deleteStaleErrors(tx *state.Tx, hostID string, alertsReset uint64) {
 	if alertsReset == 0 {
 		return
 	}
@@ -166,8 +166,8 @@ func dropRepeated(tx *state.Tx, hostID string, alertsReset uint64) {
 	}
 }
 
-// remembers reports whether the agent has the recorded journal, and not an older copy of it.
-func remembers(r state.Reader, a *model.Agent, l *model.AgentSync, s SyncState) bool {
+// hasRecordedJournal reports whether the agent has the recorded journal, and not an older copy of it.
+func hasRecordedJournal(r state.Reader, a *model.Agent, l *model.AgentSync, s SyncState) bool {
 	if l.Journal == "" || l.Journal != s.Journal {
 		return false
 	}
@@ -191,9 +191,11 @@ func remembers(r state.Reader, a *model.Agent, l *model.AgentSync, s SyncState) 
 const unknownOutcome = "interrupted: the cluster was restored, and the agent does not remember whether it did this; " +
 	"check the machine, then retry"
 
-// releaseOrders deletes open orders that the agent does not have, and never will, since it refuses orders of earlier
-// epochs. Their changes are open again, unless the agent may have done and forgotten them.
-func releaseOrders(tx *state.Tx, a *model.Agent, s SyncState, complete bool) (did bool, err error) {
+// discardUnreceivedOrder handles one open order that is missing from the agent's report, and reports whether there was
+// one. The agent will never run it now, because it refuses orders from earlier epochs. Normally the order is deleted,
+// so that its change is sent again. But if the report is not complete, the agent may have run the change and forgotten
+// it, so the change ends as interrupted.
+func discardUnreceivedOrder(tx *state.Tx, a *model.Agent, s SyncState, complete bool) (did bool, err error) {
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(a.HostID)) {
 		if slices.ContainsFunc(s.Orders, func(h HeldOrder) bool { return h.ID == id }) {
 			continue
@@ -353,15 +355,15 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 		})
 	}
 
-	if err := doubtApplied(tx, a.HostID); err != nil {
+	if err := markAppliedUnknown(tx, a.HostID); err != nil {
 		return nil, err
 	}
 
 	return c, CreateChange(tx, c)
 }
 
-// interruptLostChange ends one open change from before the restore that has no order, since the agent may have done and
-// forgotten it.
+// interruptLostChange ends one unsent change from before the restore as interrupted, and reports whether there was one.
+// It may have been sent after the snapshot, and the agent's journal cannot tell.
 func interruptLostChange(tx *state.Tx, a *model.Agent) (did bool, err error) {
 	for _, open := range ByNumber(state.List[model.Change](tx, model.OpenChangesOf(a.HostID))) {
 		if open.Order != "" || open.Epoch == tx.Epoch() {

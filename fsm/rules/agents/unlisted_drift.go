@@ -9,7 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// The size of a host's set of unlisted drift. It has room for 16,384 resources, and fits a third of a commit.
+// Unlisted drift is drift without a compliance error, because the error was dismissed or the host has too many. It is
+// stored as a set of short hashes, split into parts. The set has room for 16,384 resources, and fits in a third of a
+// commit.
 const (
 	unlistedParts = 64
 	hashesPerPart = 256
@@ -36,7 +38,7 @@ func setUnlisted(tx *state.Tx, hostID, resource string, drifted bool) error {
 		u = old
 	}
 
-	hashes := keptHashes(u, func(s slot) bool { return s != at })
+	hashes := filterHashes(u, func(s slot) bool { return s != at })
 	if drifted && len(hashes) < hashesPerPart*hashLen {
 		hashes = append(hashes, at.hash...)
 	}
@@ -44,7 +46,7 @@ func setUnlisted(tx *state.Tx, hostID, resource string, drifted bool) error {
 	return putHashes(tx, u, hashes)
 }
 
-func keptHashes(u *model.UnlistedDrift, keep func(slot) bool) (hashes []byte) {
+func filterHashes(u *model.UnlistedDrift, keep func(slot) bool) (hashes []byte) {
 	for hash := range slices.Chunk(u.Hashes, hashLen) {
 		if keep(slot{u.Part, string(hash)}) {
 			hashes = append(hashes, hash...)
@@ -80,8 +82,8 @@ func Dismiss(tx *state.Tx, errs ...*model.ComplianceRow) error {
 	return nil
 }
 
-// endRepairedDrift ends the unlisted drift of the resources that a change has applied, and of those that the machine no
-// longer has.
+// endRepairedDrift removes the resources that change c has applied, and the ones that the machine no longer has, from
+// the host's unlisted drift.
 func endRepairedDrift(tx *state.Tx, a *model.AppliedRow, c *model.Change) error {
 	parts := state.List[model.UnlistedDrift](tx, model.UnlistedDriftOf(a.HostID))
 	if len(parts) == 0 {
@@ -100,7 +102,7 @@ func endRepairedDrift(tx *state.Tx, a *model.AppliedRow, c *model.Change) error 
 	}
 
 	for _, u := range parts {
-		if err := putHashes(tx, u, keptHashes(u, func(s slot) bool { return untouched[s] })); err != nil {
+		if err := putHashes(tx, u, filterHashes(u, func(s slot) bool { return untouched[s] })); err != nil {
 			return err
 		}
 	}

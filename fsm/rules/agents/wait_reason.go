@@ -20,7 +20,7 @@ func HostWaits(r state.Reader, hostID string) string {
 		return "no agent has enrolled for this host yet"
 	}
 
-	if why := busWaits(r); why != "" { // while the bus is down, the presence of agents is unknown
+	if why := busWaitReason(r); why != "" { // while the bus is down, the presence of agents is unknown
 		return why
 	}
 
@@ -35,7 +35,7 @@ func HostWaits(r state.Reader, hostID string) string {
 
 	text := "agent offline"
 	if ok && !p.Since.IsZero() {
-		text += " since " + showTime(p.Since)
+		text += " since " + formatTime(p.Since)
 	}
 
 	if i, ok := state.Get[model.InstanceRow](r, hostID); ok &&
@@ -99,7 +99,7 @@ func orderWaitReason(r state.Reader, c *model.Change, o *model.Order) string {
 		deadline, _ := rebootDeadline(r, o)
 		switch {
 		case !deadline.IsZero():
-			why = "rebooting; " + why + "; it must be back by " + showTime(deadline)
+			why = "rebooting; " + why + "; it must be back by " + formatTime(deadline)
 		case c.Canceled:
 			why = canceledUnknownText + why
 		case o.Answered:
@@ -113,8 +113,8 @@ func orderWaitReason(r state.Reader, c *model.Change, o *model.Order) string {
 	case c.Canceled:
 		return "canceled: the agent ends its current task first"
 	case o.Answered:
-		return "agent at work since " + showTime(o.Issued) + riskNote
+		return "agent at work since " + formatTime(o.Issued) + riskNote
 	}
 
-	return "sent to the agent at " + showTime(o.Issued) + ", no response yet" + riskNote
+	return "sent to the agent at " + formatTime(o.Issued) + ", no response yet" + riskNote
 }

@@ -52,7 +52,7 @@ func ReloadService(r state.Reader, ctx *model.ContextRow, s *model.Service) Draf
 	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "reload")) })
 }
 
-// RunService plans to start or stop a service without changing its description. The agent expects the new state until
+// RunService plans to start or stop a service without changing its desired state. The agent expects the new state until
 // the service is applied again, so enforcement does not undo it.
 func RunService(r state.Reader, ctx *model.ContextRow, s *model.Service, running bool) Draft {
 	wanted := ServiceOn(ctx, s)
@@ -61,9 +61,9 @@ func RunService(r state.Reader, ctx *model.ContextRow, s *model.Service, running
 	return planTasks(r, ctx, "", func(p *planner) { p.want(p.taskFor(s, VerbApply, what), want) })
 }
 
-// InstallPackage plans to install or update one package of an application on a host. release is the version; "" is any
-// version, or the latest for an update. Afterwards the agent watches the package as the application describes it: a
-// version that was requested once is not an expectation.
+// InstallPackage plans to install or update one package of an application on a host. release is the version. If it is
+// empty, an installation accepts any version and an update takes the latest. The version applies only to this task:
+// afterwards the agent watches the package as the application declares it.
 func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, release string, update bool) Draft {
 	what, want := pkg.Apply()
 	described := model.ToJSON(want)
@@ -173,7 +173,7 @@ func newRetryFilter(r state.Reader, hostID string, old *model.Change, skipInterr
 	return retryFilter{
 		declared:        declared,
 		obsolete:        listObsolete(old, declared),
-		retained:        keptByFailed(r, hostID, ""),
+		retained:        resourcesOfFailedApps(r, hostID, ""),
 		skipInterrupted: skipInterrupted,
 	}
 }
@@ -208,7 +208,7 @@ func renumberRestarts(restart []int, renumbered map[int]int, old *model.Change) 
 	return nums, changed
 }
 
-// listObsolete returns the resources that a change has failed to apply, and that a later edit has dropped.
+// listObsolete returns the resources that a change failed to apply and that are no longer declared.
 func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceKey]bool {
 	obsolete := map[resourceKey]bool{}
 	for i := range old.Tasks {
@@ -216,7 +216,7 @@ func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceK
 		if _, ok := declared[sharedKey(t.Collection, t.Resource)]; !ok && t.Verb == VerbApply &&
 			t.Monitor != nil && t.Status != model.TaskOK {
 			obsolete[keyOfTask(t)] = true
-		} else if t.Verb == VerbRelease { // an _uninstall handler has written it
+		} else if t.Verb == VerbRelease { // an _uninstall handler writes it, and the change then releases it
 			delete(obsolete, keyOfTask(t))
 		}
 	}
@@ -294,12 +294,12 @@ func replan(
 		return nil, nil, false
 	}
 
-	is := p.draft.Tasks[0]
-	t.Want = is.Want
-	t.Content = is.Content
-	t.Inputs = is.Inputs
-	t.Fail = is.Fail
-	t.Secret = is.Secret
+	cur := p.draft.Tasks[0]
+	t.Want = cur.Want
+	t.Content = cur.Content
+	t.Inputs = cur.Inputs
+	t.Fail = cur.Fail
+	t.Secret = cur.Secret
 	content, ok := p.draft.Contents[0]
 	return content, p.draft.Secrets, ok
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Boot holds what templates of platforms and distributions get besides the state. Secrets that are empty are rendered
-// as masks.
+// Boot holds the values for templates of platforms and distributions that do not come from the state. If Link or Token
+// is empty, a mask is rendered in its place.
 type Boot struct {
 	Node  string            // URL at which machines reach a node, without /api
 	Bus   []string          // URLs of the bus
@@ -131,7 +131,8 @@ func defaultHardware() variables {
 	}
 }
 
-// inheritHardware replaces the distribution's defaults by settings of the platform, so that both mean the same machine.
+// inheritHardware copies hardware settings, such as vm_memory, from the platform to the distribution where the
+// distribution only has a default, so that the templates of both describe the same machine.
 func (m *machineData) inheritHardware() {
 	for key := range defaultHardware() {
 		value, ok := m.platform.vars[key]
@@ -216,7 +217,8 @@ func (m *machineData) with(settings variables, token string) variables {
 	return out
 }
 
-// domainType returns the type that the libvirt driver gives a domain whatever its template says, or "".
+// domainType returns the domain type that the libvirt driver will use regardless of the template, or "" if the template
+// decides.
 func domainType(settings variables) string {
 	for _, kind := range []string{"lxc", "test"} {
 		if strings.HasPrefix(textOf(settings["libvirt.connectUrl"]), kind) {
@@ -231,8 +233,8 @@ func domainType(settings variables) string {
 	return ""
 }
 
-// isTemplate reports whether the value of a key of the distribution is rendered. Secrets are not, nor are settings that
-// the host has for its applications.
+// isTemplate reports whether a setting of the distribution must be rendered. Secrets are never rendered, and neither
+// are inherited settings that the distribution does not know, which belong to applications.
 func (m *machineData) isTemplate(key string) bool {
 	text := textOf(m.distribution.vars[key])
 	if m.distribution.sources[key].Secret || (!strings.Contains(text, "${") && !strings.Contains(text, "<#")) {
@@ -242,8 +244,8 @@ func (m *machineData) isTemplate(key string) bool {
 	return m.rank(key) > 0
 }
 
-// rank returns 2 for a key that is set on the host's distribution context, 1 for another one that the distribution has,
-// and else 0.
+// rank says how specifically a key is meant for the distribution: 2 if it is set on the host's distribution context, 1
+// if the distribution itself sets or declares it, and 0 if it is merely inherited.
 func (m *machineData) rank(key string) int {
 	chain := m.distribution.chain
 	switch {
@@ -295,7 +297,9 @@ func (m *machineData) renderSettings(ctx context.Context) error {
 	return nil
 }
 
-// fillSpellings gives all spellings of a key the value of the one with the highest rank.
+// fillSpellings handles the settings for the kernel, the initrd and the kernel arguments, each of which has several
+// accepted names. It sets all names to the value with the highest rank. If there are no kernel arguments but an answer
+// file, it generates arguments that point to that file.
 func (m *machineData) fillSpellings() {
 	d := m.distribution
 	for _, key := range []string{model.FlavorKernel, model.FlavorInitrd, model.FlavorArgs} {
@@ -321,8 +325,8 @@ func (m *machineData) fillSpellings() {
 	}
 }
 
-// machineSources returns the sources of the token and the addresses of the job: their holder gets all secrets of the
-// machine.
+// machineSources returns the sources to attribute to the enrollment token and the job's URLs. Whoever has those can
+// obtain every secret of the machine, so they are as secret as all of them together.
 func machineSources(r state.Reader, host *model.HostRow) []model.Source {
 	out := []model.Source{{Owner: lookup.OwnerOf(host), Secret: true}}
 	for _, o := range HostSecrets(r, host.ID) {
@@ -332,7 +336,7 @@ func machineSources(r state.Reader, host *model.HostRow) []model.Source {
 	return out
 }
 
-// prepare gives a renderer its variables.
+// prepare sets the template data of re to vars, and records which secrets the built-in variables expose.
 func (m *machineData) prepare(re *Renderer, vars variables) {
 	if re.derived == nil {
 		re.derived = map[string][]model.Source{}
@@ -402,8 +406,8 @@ func newMachineRenderer(
 	return own.Renderer, nil
 }
 
-// networkBootExamples returns values for previews of the variables that the PXE driver gives its script; nil for other
-// platforms.
+// networkBootExamples returns placeholder values for the variables that the PXE driver passes to its script, for use in
+// previews. It returns nil for other platforms.
 func networkBootExamples(r state.Reader, host *model.HostRow) variables {
 	if _, p, err := lookup.PlatformOf(r, host.OrgID, host.ID); err != nil ||
 		!strings.HasSuffix(p.Document.Driver.ClassName, ".PxeDriver") {
@@ -419,8 +423,9 @@ func networkBootExamples(r state.Reader, host *model.HostRow) variables {
 	}
 }
 
-// withPublicError renders with all secrets. Its errors are shown to all who may read the host, so they come from a
-// rendering without any.
+// withPublicError calls render with access to all secrets. Errors are shown to everyone who may read the host, and
+// could reveal a secret. So after a failure it renders again without secrets, and returns that error, or a generic one
+// that names what.
 func withPublicError[T any](what string, boot Boot, render func(See, Boot) (T, error)) (T, error) {
 	out, err := render(SeeAll, boot)
 	if err == nil {
@@ -437,7 +442,8 @@ func withPublicError[T any](what string, boot Boot, render func(See, Boot) (T, e
 		"secrets: render it as a member of the group users", what)
 }
 
-// RenderForMachine renders a file for a driver or an installer with RenderPlatformFile or RenderDistributionFile.
+// RenderForMachine renders a file with all secrets, for a driver or an installer. of is RenderPlatformFile or
+// RenderDistributionFile. Errors do not depend on secrets.
 func RenderForMachine(of RenderFunc, r state.Reader, orgID, hostID, file string, boot Boot) ([]byte, error) {
 	return withPublicError(`file "`+file+`"`, boot, func(see See, boot Boot) ([]byte, error) {
 		return of(r, orgID, hostID, file, see, boot)
@@ -464,8 +470,8 @@ func DownloadsAgent(r state.Reader, d *model.DistributionRow) bool {
 	})
 }
 
-// OldAgentLines returns the numbers of the template's lines that name ComodIT's agent, if a file of a host's
-// distribution runs it.
+// OldAgentLines checks whether a distribution's file, as rendered for a host, runs ComodIT's agent. If so, it returns
+// the numbers of the template's lines that mention that agent.
 func OldAgentLines(r state.Reader, d *model.DistributionRow, hostID, file string) (lines []string) {
 	for i, line := range bytes.Split(storedContent(r, d, file), []byte("\n")) {
 		if bytes.Contains(line, []byte("comodit-agent")) {

@@ -15,7 +15,7 @@ import (
 // attributes that differ. The others are filled in from the desired state, because the ComodIT client prints nothing
 // for a file without "present". If the resource could not be checked, the current state contains only "error".
 func ComplianceStates(r state.Reader, c *model.ComplianceRow) (expected, current json.RawMessage) {
-	want := described(r, c)
+	want := desiredState(r, c)
 	var differs, found map[string]json.RawMessage
 	if json.Unmarshal(c.Observed, &found) == nil && found["error"] != nil {
 		return overlay(want, json.RawMessage(`{}`)), c.Observed
@@ -46,7 +46,8 @@ func ComplianceStates(r state.Reader, c *model.ComplianceRow) (expected, current
 	return expected, overlay(want, c.Observed)
 }
 
-// overlay returns base with the fields of over, which take precedence.
+// overlay returns base as JSON, with the fields of the object over replacing its own. It also adds the API's names for
+// fields that the agent names differently. If over is not an object, it is returned unchanged.
 func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 	var m map[string]json.RawMessage
 	if json.Unmarshal(over, &m) != nil {
@@ -75,10 +76,10 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 	return model.ToJSON(all)
 }
 
-// described returns the desired state of the resource of a compliance error, in the API's format (contract section
+// desiredState returns the desired state of the resource of a compliance error, in the API's format (contract section
 // 3.6). It returns nil if the resource is no longer declared. Nothing is rendered, so attributes that are templates are
 // omitted.
-func described(r state.Reader, c *model.ComplianceRow) map[string]any {
+func desiredState(r state.Reader, c *model.ComplianceRow) map[string]any {
 	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
 	if !ok {
 		return nil

@@ -113,8 +113,8 @@ func sortedNames(a, b *model.ApplicationRow) string {
 	return min(a.Name, b.Name) + " and " + max(a.Name, b.Name)
 }
 
-// editConflict returns the path of a file that a task edits and another application writes as a whole, or the other way
-// round, or "".
+// editConflict returns the path of a file that one application edits while the other writes it as a whole, if t is one
+// of those two tasks. Otherwise it returns "".
 func (p *planner) editConflict(t *model.Task, other resourceIndex) string {
 	if t.Collection == model.TypeFiles && other.edited[t.Resource] {
 		return t.Resource
@@ -132,8 +132,10 @@ func (p *planner) editConflict(t *model.Task, other resourceIndex) string {
 	return file
 }
 
-// contradicts reports whether a resource of the planner's application states something else than a task with a template
-// does. With secrets, only the templates are compared: the response would tell an author whether a guess is right.
+// contradicts reports whether res, a resource of the planner's application, conflicts with the task t of another
+// application for the same resource. template identifies what t was rendered from. An attribute that only one side
+// specifies is not a conflict. If secrets are involved, only the templates are compared, because the warning would
+// otherwise tell an author whether a guess is right.
 func (p *planner) contradicts(res model.Resource, t *model.Task, template string) bool {
 	own := p.plan(res)
 	if own.Secret || t.Secret {
@@ -144,14 +146,14 @@ func (p *planner) contradicts(res model.Resource, t *model.Task, template string
 		return false
 	}
 
-	a := statedBy(&own)
-	b := statedBy(t)
+	a := comparableAttributes(&own)
+	b := comparableAttributes(t)
 	maps.DeleteFunc(a, func(name string, value any) bool { return b[name] == nil || reflect.DeepEqual(value, b[name]) })
 	return len(a) > 0 || !sameContent(&own, t)
 }
 
-// statedBy returns the attributes of a task that can be compared.
-func statedBy(t *model.Task) map[string]any {
+// comparableAttributes returns the attributes of a task in a normalized form, without the password hash.
+func comparableAttributes(t *model.Task) map[string]any {
 	want, _ := collection.ParseObject(t.Want) // the planner has encoded it
 	delete(want, "passwordHash")
 	if want["ensure"] == nil {

@@ -33,7 +33,7 @@ func Differences(c *model.ComplianceRow) []string {
 
 	out := []string{}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
-		words := inWords(key, want[key], found[key])
+		words := describeDifference(key, want[key], found[key])
 		if c.Type == "sudoers" && key == "content" && want[key] != collection.Mask { // there is no diff to ask for
 			words = cmp.Or(listChanges(key, linesOf(want[key]), linesOf(found[key])), words)
 		}
@@ -88,10 +88,10 @@ func title(kind, key string) string {
 	return collection.Noun(kind) + " " + key
 }
 
-// inWords describes for users how the value found for one attribute differs from the wanted value. Well-known
-// attributes have their own phrases, and the others read "mode 0600 instead of 0644". Contents, password hashes and
-// masked values are never shown.
-func inWords(key string, want, found any) string {
+// describeDifference describes for users how the value found for one attribute differs from the wanted value.
+// Well-known attributes have their own phrases, and the others read "mode 0600 instead of 0644". Contents, password
+// hashes and masked values are never shown.
+func describeDifference(key string, want, found any) string {
 	words := map[string][2]string{ // by the found value: false, true
 		"present":   {"missing", "it exists, but should not"},
 		"installed": {"not installed", "installed, but should not be"},
@@ -102,8 +102,8 @@ func inWords(key string, want, found any) string {
 		"hold":      {"not on hold", "on hold, but should not be"},
 	}
 
-	if is, ok := found.(bool); ok && words[key][0] != "" {
-		if is {
+	if cur, ok := found.(bool); ok && words[key][0] != "" {
+		if cur {
 			return words[key][1]
 		}
 
@@ -209,8 +209,7 @@ func driftValue(v any) string {
 	return text
 }
 
-// drift describes how the machine differs from what a task makes, as its agent reported, and returns "" if it reported
-// nothing.
+// drift describes the drift that the agent has reported for a task's resource, or returns "" if there is none.
 func (o *HostPlan) drift(t *model.Task) string {
 	app, err := lookup.ByName[model.ApplicationRow](o.Before, o.Host.OrgID, t.Origin.Application)
 	if err != nil {

@@ -53,8 +53,8 @@ func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile)
 	return out
 }
 
-// MachineFileDigests returns the names and digests of the files for a new machine, with masked secrets. A file that may
-// contain the time counts by its template.
+// MachineFileDigests returns the name and digest of each file for a new machine, alternating, as rendered with masked
+// secrets. For a file that may contain the current time, it uses the digest of the template.
 func MachineFileDigests(r state.Reader, h *model.HostRow) (out []string) {
 	for _, f := range machineFiles(r, h, func(_ model.Owner, secret bool) bool { return !secret }) {
 		if p := parsedFile(r, f.of, f.file); p.timed() {
@@ -87,7 +87,7 @@ func (o *HostPlan) Machine() (out []model.PlanTask) {
 			t.Error = "file " + name + ": " + f.err.Error()
 			t.Note = o.unknownProperties()
 		default:
-			t.Diff, t.Note = o.differ(name, nil, f.content, false, true)
+			t.Diff, t.Note = o.unifiedDiff(name, nil, f.content, false, true)
 			t.Note = cmp.Or(t.Note, o.replacedType(f.owner, f.content))
 		}
 
@@ -135,7 +135,8 @@ type HostPlan struct {
 	NewMachine bool                 // the machine does not exist yet
 }
 
-// masked is the See of the files in a plan.
+// masked is the See for rendering files in a dry run. It hides all secrets, and the settings that the caller may not
+// see.
 func (o *HostPlan) masked(of model.Owner, secret bool) bool { return !secret && o.See(of, false) }
 
 // Change converts a planned change to its dry-run document, with a diff for each file.
@@ -212,7 +213,7 @@ func (o *HostPlan) diff(t *model.Task) (diff, note string) {
 		}
 	}
 
-	is, has, err := o.text(o.After, "after", t)
+	cur, has, err := o.text(o.After, "after", t)
 	if err != nil {
 		return "", "not shown: " + err.Error()
 	}
@@ -222,8 +223,8 @@ func (o *HostPlan) diff(t *model.Task) (diff, note string) {
 		name = t.Collection + "/" + t.Origin.Name
 	}
 
-	diff, note = o.differ(name, old, is, had, has)
-	unchanged := had && has && bytes.Equal(old, is)
+	diff, note = o.unifiedDiff(name, old, cur, had, has)
+	unchanged := had && has && bytes.Equal(old, cur)
 	if diff == "" && unchanged && !t.Secret {
 		note = "" // no mask can be hiding a difference
 	}
@@ -231,11 +232,11 @@ func (o *HostPlan) diff(t *model.Task) (diff, note string) {
 	return diff, note
 }
 
-// differ returns the unified diff between two versions of a file, and subtracts its size from o.Budget. had and has say
-// whether the file exists before and after. If the file is binary or unchanged, or the diff is too long, it returns a
-// note instead.
-func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, note string) {
-	if !isText(was) || !isText(is) {
+// unifiedDiff returns the unified diff between two versions of a file, and subtracts its size from o.Budget. had and
+// has say whether the file exists before and after. If the file is binary or unchanged, or the diff is too long, it
+// returns a note instead.
+func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, had, has bool) (diff, note string) {
+	if !isText(prev) || !isText(cur) {
 		return "", "binary file"
 	}
 
@@ -250,7 +251,7 @@ func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, not
 	}
 
 	// Unlike ToUnified, Unified panics on an error.
-	diff, err := udiff.ToUnified(from, to, string(was), udiff.Lines(string(was), string(is)), udiff.DefaultContextLines)
+	diff, err := udiff.ToUnified(from, to, string(prev), udiff.Lines(string(prev), string(cur)), udiff.DefaultContextLines)
 	switch {
 	case err != nil:
 		return "", "not shown: " + err.Error()

@@ -18,7 +18,8 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// maxRenderedEntries is how many bytes the templates in the entries of one application may give for one host.
+// maxRenderedEntries limits the total size, in bytes, of the rendered attributes of one application's entries on one
+// host.
 const maxRenderedEntries = 2 << 20
 
 // attributeKey is the cache key of a template in an attribute.
@@ -34,10 +35,12 @@ func parseAttribute(r state.Reader, text string) (*freemarker.Template, error) {
 	return p.template, p.err
 }
 
-// attributeError names the attribute of a template's error. The mistakes that a shell's ${NAME} causes get a hint.
+// attributeError adds the attribute's name to a template error. If the error looks like the result of a shell's
+// ${NAME}, it also adds a hint.
 func attributeError(attribute string, err error) error {
-	var fault *freemarker.Error
-	if errors.As(err, &fault) && (fault.Phase == freemarker.ParsePhase || fault.Kind == freemarker.Missing) {
+	var templateErr *freemarker.Error
+	if errors.As(err, &templateErr) &&
+		(templateErr.Phase == freemarker.ParsePhase || templateErr.Kind == freemarker.Missing) {
 		return fmt.Errorf(
 			`attribute %q: %w (if the text is not a template, as with a shell's ${NAME}, add "verbatim": true to the resource)`,
 			attribute, err)
@@ -176,7 +179,8 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 	})
 }
 
-// attributes renders and validates an entry for the host, in want.
+// attributes renders the attributes of an entry in want, validates the result, and updates t. After an error, want is
+// empty.
 func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any) error {
 	t.Place = e.Placed()
 	if len(e.Templates()) == 0 {
@@ -256,8 +260,8 @@ func RestartsServices(r model.Resource) bool {
 	return r.Ref().Type == model.TypeFiles
 }
 
-// entryText returns the attributes of a task's entry as an application describes them, one on each line; false if it
-// has no such entry.
+// entryText renders the attributes of a task's entry as text for a diff, one on each line, with secret attributes
+// masked. It returns false if the application has no such entry.
 func entryText(re *Renderer, app *model.ApplicationRow, t *model.Task) ([]byte, bool, error) {
 	e := app.Document.Entry(t.Collection + "/" + t.Origin.Name)
 	if e == nil || e.Ref().Key != t.Resource {

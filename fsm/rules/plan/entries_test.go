@@ -13,8 +13,8 @@ import (
 )
 
 func entry(collection, name, attributes string, more ...string) string {
-	fields := append(more, fmt.Sprintf(`"collection": %q, "name": %q, "attributes": {%s}`, collection, name, attributes))
-	return "{" + strings.Join(fields, ", ") + "}"
+	required := fmt.Sprintf(`"collection": %q, "name": %q, "attributes": {%s}`, collection, name, attributes)
+	return "{" + strings.Join(append(more, required), ", ") + "}"
 }
 
 // withEntries returns the write that replaces the entries of the application.

@@ -21,7 +21,7 @@ import (
 // maxCachedResources is how many resources the cached expansions of one application have together.
 const maxCachedResources = 2 * model.MaxFiles
 
-// compiled is what the hosts of an application of format 2 share.
+// compiled holds the parsed templates of a format 2 application and a cache of its expansions. All hosts share it.
 type compiled struct {
 	templates  map[string]parsed             // of fields and defaults, by text
 	uses       freemarker.Uses               // of these, and the keys of parameters
@@ -145,7 +145,8 @@ func addUses(to, more freemarker.Uses) freemarker.Uses {
 	return to
 }
 
-// template returns a template of a field or default. Only an address that Expand has made is parsed again.
+// template returns the parsed template of a field or default. Text that is not in the document, such as an address that
+// Expand has built, is parsed on each call.
 func (c *compiled) template(text string) (*freemarker.Template, error) {
 	if p, ok := c.templates[text]; ok {
 		return p.template, p.err
@@ -236,9 +237,9 @@ func (c *compiled) checkDefaults(parameters []model.Parameter) error {
 	return nil
 }
 
-// Expansion returns the application of a context as its host has it: one of format 2 is expanded. If that fails, it
-// returns the application without resources and an Invalid error that names application, field and host. The row is nil
-// if the application was deleted. Do not change it.
+// Expansion returns a context's application as it applies to its host, which for format 2 means expanded. If the
+// expansion fails, it returns the application without resources, and an Invalid error that names the application, field
+// and host. The row is nil if the application was deleted. It is shared, and must not be modified.
 func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, error) {
 	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
 	if !ok || !app.Document.IsTemplate() {
@@ -263,9 +264,9 @@ func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, er
 	return expanded, nil
 }
 
-// ApplicationOn is Expansion for those who only read: an application that cannot be expanded declares what it did
-// before, since the machine keeps that. Do not render or apply its resources. It returns false if the application was
-// deleted.
+// ApplicationOn is like Expansion, for callers that only inspect the result. If the application cannot be expanded, it
+// returns the last successful expansion, because that is what the machine still has. Do not render or apply its
+// resources. It returns false if the application was deleted.
 func ApplicationOn(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, bool) {
 	app, err := Expansion(r, ctx)
 	if err != nil { // the planner reports it
@@ -275,7 +276,8 @@ func ApplicationOn(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow
 	return app, app != nil
 }
 
-// Installed is lookup.ContextByName with the Expansion of the application. Errors: NotFound, Invalid.
+// Installed finds an application on a host by name, and returns its context and its Expansion. Errors: NotFound,
+// Invalid.
 func Installed(r state.Reader, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
 	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {
@@ -325,7 +327,7 @@ func expandFor(
 		app.Name, failure.Part, host.Name, failure.Err)
 }
 
-// key returns a digest of all that an expansion may depend on.
+// key returns the cache key of an expansion: a digest of the settings, facts and host attributes that it may depend on.
 func (c *compiled) key(r state.Reader, host *model.HostRow, app *model.ApplicationRow, vars, facts variables) string {
 	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(vars)) {
@@ -334,7 +336,7 @@ func (c *compiled) key(r state.Reader, host *model.HostRow, app *model.Applicati
 		}
 	}
 
-	// Hosts differ in some fact, so only those count that the templates name.
+	// Any two hosts differ in some fact, so include only the facts that the templates mention.
 	for _, name := range slices.Sorted(maps.Keys(facts)) {
 		decidesCompatibility := len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion")
 		if !c.namesFacts || decidesCompatibility || strings.Contains(c.text, FactsVariable+"."+name) {
@@ -432,8 +434,8 @@ func (c *compiled) checkValues(parameters []model.Parameter, vars variables) err
 	return nil
 }
 
-// maskOf returns what stands for secrets in the value of a parameter. Only a default that reads one has it inside a
-// longer string; in a setting, that is ordinary text and must match the schema.
+// maskOf tells the schema checker how to recognize masked secrets in a parameter's value. Only a default that reads a
+// secret can have a mask inside a longer string. In a setting, that would be ordinary text and must match the schema.
 func (c *compiled) maskOf(key string, vars variables) jsonschema.Mask {
 	mask := jsonschema.Mask{Text: model.MaskText}
 	if uses, ok := c.defaults[key]; ok {
@@ -445,7 +447,8 @@ func (c *compiled) maskOf(key string, vars variables) jsonschema.Mask {
 	return mask
 }
 
-// checkCompatibility returns an error unless the list is empty or has the system. Version 9 stands for 9.4, too.
+// checkCompatibility returns an error unless the list is empty or includes the operating system. A listed version 9
+// also matches 9.4.
 func checkCompatibility(list []model.Compatibility, system, version string) error {
 	var names []string
 	for _, c := range list {

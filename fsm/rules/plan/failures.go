@@ -23,8 +23,8 @@ type failure struct {
 	Action *Unapplied
 }
 
-// Subject returns the resource of a task, and the part of it that the task concerns: "" for applying the resource, or
-// an action.
+// Subject identifies what a task is about. thing identifies the resource. part is the name of an action, such as
+// "restart", or "" if the task applies or releases the resource.
 func Subject(t *model.Task) (thing, part string) {
 	if t.Verb == verbAct {
 		part = t.Action

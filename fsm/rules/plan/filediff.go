@@ -15,9 +15,9 @@ import (
 
 // FileVersions has the contents with which a file of a machine is compared.
 type FileVersions struct {
-	Path               string
-	described, applied version
-	mask               lineMask
+	Path             string
+	desired, applied version
+	mask             lineMask
 }
 
 // version is one side of a diff.
@@ -55,7 +55,7 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 			"file %q reads settings that you may not see: ask a member of the organization's group users", file)
 	}
 
-	v := &FileVersions{Path: f.Path, described: version{"as described", content, err == nil}} // words:allow
+	v := &FileVersions{Path: f.Path, desired: version{"as described", content, err == nil}} // words:allow
 	last, applied := appliedTo(r, hostID)[resourceKey{model.TypeFiles, f.Path}]
 	if err != nil && !applied {
 		return nil, model.Errorf(model.Invalid, "file %q: %v", file, err)
@@ -90,7 +90,7 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 // repair is set, it shows what applying the file would do: it leads from found to the desired content.
 func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, lines int, note string) {
 	from := version{"on the machine", found, !missing}
-	to := v.described
+	to := v.desired
 	switch {
 	case !repair && v.applied.exists && (missing || !bytes.Equal(found, v.applied.content)):
 		to = from
@@ -127,11 +127,11 @@ func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, li
 	return u.String(), lines, ""
 }
 
-// MaskUnknownLines makes Diff mask each line as a whole that the description lacks, apart from the values of secrets.
-// Use it if the machine's file may contain secrets of which there is no record.
+// MaskUnknownLines makes Diff mask every line that does not appear in the desired content, ignoring the values of
+// secrets. Use it if the machine's file may contain secrets of which there is no record.
 func (v *FileVersions) MaskUnknownLines() {
 	known := map[string]bool{}
-	for line := range strings.SplitSeq(string(v.described.content), "\n") {
+	for line := range strings.SplitSeq(string(v.desired.content), "\n") {
 		known[v.mask.apply(line)] = true
 	}
 
@@ -148,8 +148,9 @@ func (v version) label(path string) string {
 
 func countLines(text string) int { return len(slices.Collect(strings.Lines(text))) }
 
-// lineMask masks secrets in the lines of a file. It knows their present and former values. It also knows their places,
-// since a template may transform a secret, and somebody may have typed another one on the machine.
+// lineMask masks secrets in the lines of a file, both by their current and former values and by their position. Values
+// alone are not enough, because a template can transform a secret, and someone may have typed a different one on the
+// machine.
 type lineMask struct {
 	known  map[string]bool // if not nil, the only lines that may be shown, with their masks
 	forms  []string        // of the known values

@@ -84,8 +84,8 @@ func (p *planner) runCommand(e *model.Entry) model.Task {
 // ifRunning begins the actions of services that do nothing if the service is stopped.
 const ifRunning = "try-"
 
-// serviceHandler returns the task that restarts or reloads a service for a handler. One that is not described as
-// running is not started.
+// serviceHandler returns the task with which a handler restarts or reloads a service. Unless the service is declared as
+// running, the task leaves it stopped.
 func (p *planner) serviceHandler(s *model.Service, action string) model.Task {
 	t := p.serviceAction(s, action)
 	if s.Runs() == nil {
@@ -102,7 +102,9 @@ func (p *planner) serviceAction(s *model.Service, action string) model.Task {
 	return t
 }
 
-// act adds an action once. A restart or reload moves to the end if an update follows it.
+// act adds a task for an action, unless the draft already has it. In that case the two are merged: the action is
+// conditional only if both are. An existing restart or reload moves to the end if a resource is applied after it, so
+// that the service sees the update.
 func (p *planner) act(t model.Task) {
 	before, ok := p.done[doneKey(&t)]
 	if !ok {
@@ -161,9 +163,9 @@ func (p *planner) removeTask(num int) {
 	}
 }
 
-// SwitchServices plans to start and stop the services that a change of a context's overrides switches.
-func SwitchServices(r state.Reader, was, is *model.ContextRow) Draft {
-	p := newPlanner(r, is)
+// SwitchServices plans to apply the services whose per-host override differs between two versions of a context.
+func SwitchServices(r state.Reader, prev, cur *model.ContextRow) Draft {
+	p := newPlanner(r, cur)
 	if p == nil {
 		return Draft{}
 	}
@@ -171,7 +173,7 @@ func SwitchServices(r state.Reader, was, is *model.ContextRow) Draft {
 	p.draft.Description = "Switch services of application " + p.app.Name
 	for i := range p.app.Document.Services {
 		s := &p.app.Document.Services[i]
-		if !reflect.DeepEqual(ServiceOn(was, s), ServiceOn(is, s)) {
+		if !reflect.DeepEqual(ServiceOn(prev, s), ServiceOn(cur, s)) {
 			p.apply(s)
 		}
 	}

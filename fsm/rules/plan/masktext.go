@@ -15,16 +15,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// shortSecret is the length up to which a secret is masked only where it stands alone: it is a part of many other
-// words.
+// shortSecret is the length up to which a secret is only masked as a whole word. Such a short string is part of many
+// other words.
 const shortSecret = 3
 
 // MaxMasked is the length of the longest text that MaskTexts can mask. The work grows with the length and with the
 // number of secrets.
 const MaxMasked = 64 << 10
 
-// maxCuts is the number of places in a string beside which parts of secrets are masked. The agent and the server make
-// one each.
+// maxCuts limits how many truncation marks in a string are checked for partial secrets. The agent and the server each
+// add at most one.
 const maxCuts = 4
 
 // MaskTexts masks the present and former secrets of a host in strings that its machine reported, of at most MaxMasked
@@ -96,7 +96,7 @@ func SecretHistory(r state.Reader, h *model.HostRow) []byte { return model.ToJSO
 // a URL.
 func formsOf(secrets []string) []string {
 	var out []string
-	for _, s := range ends(secrets) {
+	for _, s := range splitLongSecrets(secrets) {
 		quoted, _ := json.Marshal(s) // cannot fail
 		plain := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "\r", `\r`, "\t", `\t`).Replace(s)
 		out = append(out, s, string(quoted[1:len(quoted)-1]), plain,
@@ -108,7 +108,7 @@ func formsOf(secrets []string) []string {
 		for line := range strings.Lines(s) {
 			line = strings.TrimSpace(line)
 			if len(line) > shortSecret {
-				out = append(out, ends([]string{line})...)
+				out = append(out, splitLongSecrets([]string{line})...)
 			}
 		}
 	}
@@ -117,8 +117,9 @@ func formsOf(secrets []string) []string {
 	return slices.DeleteFunc(slices.Compact(out), func(s string) bool { return strings.TrimSpace(s) == "" })
 }
 
-// ends replaces secrets that are longer than a string can be by their beginnings and ends.
-func ends(secrets []string) []string {
+// splitLongSecrets replaces each secret that is longer than MaxMasked, and so can never appear whole, with its first
+// and last MaxMasked bytes.
+func splitLongSecrets(secrets []string) []string {
 	var out []string
 	for _, s := range secrets {
 		if len(s) > MaxMasked {
@@ -148,7 +149,7 @@ func maskForms(text string, forms []string) string {
 
 			from := at + i
 			to := at + i + len(f)
-			if len(f) > shortSecret || alone(text, from, to) {
+			if len(f) > shortSecret || isWholeWord(text, from, to) {
 				found = append(found, span{from, to})
 			}
 
@@ -177,7 +178,8 @@ func maskForms(text string, forms []string) string {
 	return out.String()
 }
 
-// atCuts returns the parts of forms beside the places where the agent or the server left out the middle of a long text.
+// atCuts finds the pieces of secrets that remain where the agent or the server cut out the middle of a long text. A cut
+// can split a secret, so that it no longer matches as a whole.
 func atCuts(text string, forms []string) (found []span) {
 	if !strings.Contains(text, " bytes left out") {
 		return nil
@@ -203,8 +205,8 @@ func atCuts(text string, forms []string) (found []span) {
 	return found
 }
 
-// alone reports whether a part of a string is not a part of a longer word.
-func alone(text string, from, to int) bool {
+// isWholeWord reports whether a part of a string is not a part of a longer word.
+func isWholeWord(text string, from, to int) bool {
 	before, _ := utf8.DecodeLastRuneInString(text[:from])
 	after, _ := utf8.DecodeRuneInString(text[to:])
 	return !isWordRune(before) && !isWordRune(after)

@@ -54,7 +54,7 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	slices.SortStableFunc(out, func(a, b model.Task) int {
 		order := cmp.Compare(phase(&a, early[keyOfTask(&a)]), phase(&b, early[keyOfTask(&b)]))
 		if order == 0 && a.Verb == VerbApply && a.Collection == model.TypeDirectories {
-			if removes(&a) {
+			if isRemoval(&a) {
 				a, b = b, a
 			}
 
@@ -114,8 +114,8 @@ func mergeEntryOrder(order []resourceKey, list []model.Task) []resourceKey {
 	return order
 }
 
-// removes reports whether a task applies an absent file, directory or account.
-func removes(t *model.Task) bool { return string(t.Want) == `{"ensure":"absent"}` }
+// isRemoval reports whether a task applies an absent file, directory or account.
+func isRemoval(t *model.Task) bool { return string(t.Want) == `{"ensure":"absent"}` }
 
 // phase returns the position of a task's kind in a change.
 func phase(t *model.Task, early bool) int {
@@ -136,10 +136,10 @@ func phase(t *model.Task, early bool) int {
 	case kind == model.TypeDirectories:
 		kind = string(cmp.Or(t.Placed, model.BeforeServices))
 		part = directories
-		if removes(t) {
+		if isRemoval(t) {
 			part = removed
 		}
-	case kind == model.TypeGroups && removes(t):
+	case kind == model.TypeGroups && isRemoval(t):
 		kind = "absent groups"
 	}
 

@@ -39,7 +39,8 @@ func PathOrigins(r state.Reader, host *model.HostRow) map[string]model.PathOrigi
 
 // pathOrigin returns the origin of a value before it is rendered. row is nil for the default of a parameter.
 func pathOrigin(row *model.SettingRow, value string) model.PathOrigin {
-	// Variables come from any level. Behind a fixed directory they only choose among its files, since drivers refuse "..".
+	// A template's variables can be set at any level. After a fixed directory they can only select a file in it, because
+	// drivers reject "..".
 	fixed := regexp.MustCompile(`^(file://)?/+\w[\w.-]*/|^[^$#<]*$`).MatchString(value)
 	switch {
 	case !fixed, row != nil && (row.Owner.Level != model.LevelDistribution || row.Kind() != model.SettingSimple):

@@ -61,23 +61,25 @@ func (d *Draft) Size() int {
 	return n
 }
 
-// planner collects the tasks of one draft.
+// planner builds one draft for one host. It works on one application at a time, the current application.
 type planner struct {
 	r     state.Reader
 	host  *model.HostRow
-	ctx   *model.ContextRow
-	app   *model.ApplicationRow // as the host has it
+	ctx   *model.ContextRow     // the installation of the current application
+	app   *model.ApplicationRow // the current application, expanded for the host
 	draft Draft
 	files []int          // orderNums of the current application's tasks that restart its services
-	done  map[string]int // orderNum of the draft's tasks by doneKey
-	data  *Renderer
+	done  map[string]int // orderNums of the draft's tasks, by doneKey
+	data  *Renderer      // created on first use; see renderer
 
-	described *model.ApplicationRow // app before its expansion
-	failed    error                 // why it cannot be expanded; then app declares nothing
-	lost      bool                  // no expansion says what the machine has of it, so the applied catalogs do
+	unexpanded *model.ApplicationRow // app before its expansion
+	failed     error                 // why app cannot be expanded, in which case it declares nothing
+	// appliedUnknown is set if no expansion says which resources of app the machine has, so that the applied catalogs must
+	// be consulted.
+	appliedUnknown bool
 
-	former   Reactions  // before an edit
-	reacting []reacting // the applications of format 2 that the draft has resources of
+	former   Reactions  // the reactions before an edit
+	reacting []reacting // the format 2 applications that have resources in the draft
 }
 
 // newPlanner begins a draft for an application on a host. It returns nil if host or application was deleted.
@@ -95,7 +97,8 @@ func newPlanner(r state.Reader, ctx *model.ContextRow) *planner {
 	return p
 }
 
-// setContext continues with another application of the same host.
+// setContext makes another application of the same host the current one. It returns false if that application was
+// deleted.
 func (p *planner) setContext(ctx *model.ContextRow) bool {
 	app, ok := state.Get[model.ApplicationRow](p.r, ctx.AppID)
 	if !ok {
@@ -104,11 +107,11 @@ func (p *planner) setContext(ctx *model.ContextRow) bool {
 
 	if ctx != p.ctx {
 		p.app, p.failed = Expansion(p.r, ctx)
-		p.lost = p.failed != nil
+		p.appliedUnknown = p.failed != nil
 	}
 
 	p.ctx = ctx
-	p.described = app
+	p.unexpanded = app
 	p.files = nil
 	p.data = nil
 	return true
@@ -126,7 +129,7 @@ func Install(r state.Reader, ctx *model.ContextRow) Draft {
 		return p.failure(p.draft.Description, p.failed)
 	}
 
-	removal := p.beginEdit(nil, p.listOwed(&p.app.Document, false))
+	removal := p.beginEdit(nil, p.findBacklog(&p.app.Document, false))
 	p.files = slices.Clone(removal.files)
 	p.applyAll()
 	removal.finishEdit()
@@ -146,16 +149,17 @@ func Apply(r state.Reader, ctx *model.ContextRow) Draft {
 	return p.applyExcept(nil)
 }
 
-// applyExcept returns a new draft that applies the current application without some resources.
+// applyExcept returns a separate draft that applies all resources of the current application except the specified ones.
+// It does not modify p.
 func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 	p = &planner{
-		r:         p.r,
-		host:      p.host,
-		ctx:       p.ctx,
-		app:       p.app,
-		described: p.described,
-		failed:    p.failed,
-		done:      map[string]int{},
+		r:          p.r,
+		host:       p.host,
+		ctx:        p.ctx,
+		app:        p.app,
+		unexpanded: p.unexpanded,
+		failed:     p.failed,
+		done:       map[string]int{},
 	}
 
 	p.draft = Draft{Description: "Apply application " + p.app.Name, Contents: map[int][]byte{}}
@@ -207,8 +211,9 @@ func Rebuild(r state.Reader, hostID string) Draft {
 	return p.draft
 }
 
-// restartShared repeats the tasks of the services that an earlier application declares too, so that they also restart
-// for the files of this one. first has the services as they were first declared, and gets the new ones.
+// restartShared repeats the task of each service that an earlier application also declares, so that the service also
+// restarts for the current application's files. first has the first declaration of each service by name, and is
+// updated.
 func (p *planner) restartShared(first map[string]*model.Service) {
 	for i := range p.app.Document.Services {
 		own := ServiceOn(p.ctx, &p.app.Document.Services[i])
@@ -254,6 +259,7 @@ func (p *planner) add(t model.Task) int {
 	return t.OrderNum
 }
 
+// doneKey identifies what a task does. A draft normally has one task for each key.
 func doneKey(t *model.Task) string {
 	return t.Collection + "\x00" + t.Resource + "\x00" + t.Verb + "\x00" + t.Action
 }
@@ -364,7 +370,7 @@ func (p *planner) apply(r model.Resource) {
 	}
 }
 
-// plan is apply, and returns the resource's task.
+// plan calls apply, and returns a copy of the resource's task.
 func (p *planner) plan(r model.Resource) model.Task {
 	p.apply(r)
 	t := p.task(r.Ref(), VerbApply, "")

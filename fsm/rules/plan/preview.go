@@ -52,9 +52,9 @@ func Preview(
 	}
 
 	out, err := renderPreview(ctx, r, host, owner, text, o, see, boot)
-	var fault *freemarker.Error
-	if errors.As(err, &fault) {
-		return nil, model.Errorf(model.Invalid, "template: %v", fault)
+	var templateErr *freemarker.Error
+	if errors.As(err, &templateErr) {
+		return nil, model.Errorf(model.Invalid, "template: %v", templateErr)
 	}
 
 	return []byte(out), err

@@ -8,10 +8,10 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Reaction is an action of a handler that follows resources.
+// Reaction is one action of a handler that runs when a resource changes on the machine.
 type Reaction struct {
-	// Handles names the notification that makes the action due. It is the same in all changes, so that a later one can
-	// make up for it.
+	// Handles names the notification that makes the action due. The name is the same in every change, so a later change
+	// can run an action that an earlier one missed.
 	Handles string
 	// Collection, Resource and Action say what the agent does after a correction, which never starts a service.
 	Collection, Resource, Action string
@@ -84,7 +84,8 @@ func compactReactions(all []Reaction) []Reaction {
 	return unique
 }
 
-// reactionOf returns false for a file of a tree that was not uploaded.
+// reactionOf converts an action of a handler to a Reaction. It returns false if the target does not exist, such as a
+// file of a tree that was not uploaded.
 func reactionOf(doc *model.Application, h *model.Handler, do model.Action) (Reaction, bool) {
 	x := Reaction{Handles: do.Action + " " + do.Resource + " of " + doc.Name, Action: "run", handler: h, do: do}
 	var target model.Resource
@@ -131,8 +132,8 @@ func (x Reactions) Notified(ref model.ResourceRef) []string {
 	return keys
 }
 
-// Restarts reports whether the services of the application restart when a resource changes. A handler that names the
-// resource decides instead, unless an entry states restart.
+// Restarts reports whether a change of a resource automatically restarts the application's services. It does not if a
+// handler names the resource, unless the resource is an entry that sets "restart" explicitly.
 func (x Reactions) Restarts(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); len(x.notifies) == 0 || (ok && e.Restart != nil) {
 		return RestartsServices(r)
@@ -184,7 +185,7 @@ func (p *planner) notify(t *model.Task, ref model.ResourceRef) {
 	}
 }
 
-// reapply is apply for a resource that a user asks for.
+// reapply is like apply, for a resource that a user has explicitly asked to apply again.
 func (p *planner) reapply(r model.Resource) {
 	p.apply(r)
 	if x := p.reactions(); x.reapplied != nil {
@@ -192,8 +193,8 @@ func (p *planner) reapply(r model.Resource) {
 	}
 }
 
-// addReactions ends a draft with the actions that its tasks may make due, or that a failed change has left due. The
-// agent runs only those that are.
+// addReactions appends the actions that the draft's tasks may make due, or that a failed change has left due, for all
+// applications in the draft. The agent runs only the ones that really are due.
 func (p *planner) addReactions() {
 	p.reactions()
 	ctx := p.ctx
@@ -254,7 +255,7 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 		return
 	}
 
-	due := p.leftDue()
+	due := p.overdueNotifications()
 	for i := range p.draft.Tasks {
 		for _, key := range p.draft.Tasks[i].Notifies {
 			due[key] = true
@@ -277,8 +278,8 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 	}
 }
 
-// leftDue returns the notifications whose actions have failed or were skipped.
-func (p *planner) leftDue() map[string]bool {
+// overdueNotifications returns the notifications whose actions have failed or were skipped.
+func (p *planner) overdueNotifications() map[string]bool {
 	due := map[string]bool{}
 	if len(state.Keys[model.Change](p.r, model.FailedChangesOf(p.host.ID))) == 0 {
 		return due

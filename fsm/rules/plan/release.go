@@ -39,12 +39,12 @@ func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draf
 		why = purged
 	}
 
-	p.beginRemoval(p.listOwed(&p.app.Document, true).withLeftovers(p.app.Document.Resources()), why).finish()
+	p.beginRemoval(p.findBacklog(&p.app.Document, true).withLeftovers(p.app.Document.Resources()), why).finish()
 	p.dropChecks()
 	return p.draft
 }
 
-// sharedKey is the same for all spellings of a resource.
+// sharedKey returns a key that is the same for all spellings of a resource, such as nginx and nginx.service.
 func sharedKey(collection, id string) resourceKey {
 	if collection == model.TypeServices {
 		id = strings.TrimSuffix(id, ".service")
@@ -69,7 +69,7 @@ func declarations(r state.Reader, hostID, exceptContext string) (all []declarati
 			continue
 		}
 
-		a, _ := Expansion(r, ctx) // see keptByFailed
+		a, _ := Expansion(r, ctx) // see resourcesOfFailedApps
 		if a == nil {
 			continue
 		}
@@ -95,8 +95,8 @@ const (
 	purged
 )
 
-// removal plans what happens to resources that an application no longer declares. It has two halves; the tasks of an
-// edit go between them.
+// removal plans the release of resources that an application no longer declares. beginRemoval adds the first half of
+// the tasks, and finish the second. An edit adds its own tasks in between.
 type removal struct {
 	p       *planner
 	reasons map[model.ResourceRef]reason
@@ -172,7 +172,7 @@ func (m *removal) classify(
 	m.others, positions = declarations(p.r, p.host.ID, p.ctx.ID)
 	restarts = map[model.ResourceRef]bool{}
 	afterServices = map[model.ResourceRef]bool{}
-	kept := keptByFailed(p.r, p.host.ID, p.ctx.ID)
+	kept := resourcesOfFailedApps(p.r, p.host.ID, p.ctx.ID)
 	for _, r := range slices.Backward(resources) {
 		ref := r.Ref()
 		if kept[sharedKey(ref.Type, ref.Key)] {
@@ -237,8 +237,8 @@ func sortForRelease(refs []model.ResourceRef) {
 	})
 }
 
-// react adds the commands that follow the resources which an uninstallation has released so far, while they have their
-// packages.
+// react adds, once, the commands that handlers run in response to the resources that an uninstallation has released so
+// far. It is called before packages are released, because the commands may need them.
 func (m *removal) react() {
 	if m.reacted {
 		return
@@ -248,8 +248,9 @@ func (m *removal) react() {
 	m.p.addReactionsOf(func(x Reaction) bool { return x.Collection == collection.Commands })
 }
 
-// releasedLast returns the collections that are released after all others, in their order. Accounts go when nothing
-// refers to them any more. A directory may contain their homes and files of packages, and all these may be on a mount.
+// releasedLast returns the resource types that are released after all others, in order. Accounts can only go when
+// nothing refers to them. Directories may contain home directories and files of packages, and all of these may be on a
+// mount.
 func releasedLast() []string {
 	return []string{model.TypeUsers, model.TypeDirectories, collectionMounts, model.TypeGroups, model.TypeServices}
 }
@@ -345,12 +346,13 @@ func (p *planner) forget(ref model.ResourceRef) {
 	p.add(t)
 }
 
-// beginEdit begins the removal of earlier resources and leftovers, as far as the application no longer declares them.
-func (p *planner) beginEdit(was []model.Resource, o *owed) *removal {
-	return p.beginRemoval(p.dropped(o.withLeftovers(was)), edited)
+// beginEdit starts the removal of the resources in prev, and of the backlog's leftovers, that the application no longer
+// declares.
+func (p *planner) beginEdit(prev []model.Resource, o *backlog) *removal {
+	return p.beginRemoval(p.dropped(o.withLeftovers(prev)), edited)
 }
 
-// finishEdit is finish, and then moves the releases to their places. Handlers are added afterwards.
+// finishEdit calls finish, and then reorders the draft with placeReleases. Handlers must be added afterwards.
 func (m *removal) finishEdit() {
 	m.finish()
 	if len(m.risky) == 0 { // nothing is released
@@ -367,8 +369,8 @@ func (m *removal) finishEdit() {
 
 // dropped returns the earlier resources that the application no longer declares. For a resource that is now spelled
 // differently, it adds a task to stop watching the old spelling instead.
-func (p *planner) dropped(was []model.Resource) (out []model.Resource) {
-	if len(was) == 0 {
+func (p *planner) dropped(prev []model.Resource) (out []model.Resource) {
+	if len(prev) == 0 {
 		return nil
 	}
 
@@ -377,10 +379,10 @@ func (p *planner) dropped(was []model.Resource) (out []model.Resource) {
 		spelling[sharedKey(r.Ref().Type, r.Ref().Key)] = r.Ref().Key
 	}
 
-	for _, r := range was {
-		if is, ok := spelling[sharedKey(r.Ref().Type, r.Ref().Key)]; !ok {
+	for _, r := range prev {
+		if cur, ok := spelling[sharedKey(r.Ref().Type, r.Ref().Key)]; !ok {
 			out = append(out, r)
-		} else if is != r.Ref().Key {
+		} else if cur != r.Ref().Key {
 			p.forget(r.Ref())
 		}
 	}

@@ -91,7 +91,7 @@ func rendererFor(
 	return newRenderer(r, host, owner, see), nil
 }
 
-// source returns where the value of a key stands.
+// source returns the owner of a key's effective value, and whether the value is secret.
 func (re *Renderer) source(key string) model.Source {
 	s, ok := re.sources[key]
 	if !ok {
@@ -124,7 +124,7 @@ func (re *Renderer) sourcesOf(read freemarker.Uses) []model.Source {
 	return out
 }
 
-// render renders a template, and returns the sources of the settings that it read, up to an error.
+// render renders a template. It also returns the sources of the settings that the template read, even if it failed.
 func (re *Renderer) render(ctx context.Context, t *freemarker.Template) (string, []model.Source, error) {
 	data, sources, err := re.scope()
 	if err != nil {
@@ -183,8 +183,8 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 	return data.Value(), nil
 }
 
-// file renders a file, and returns the sources of the settings that it read. A binary content is returned unchanged.
-// Errors contain no values, but may depend on some.
+// file renders a file, and returns the sources of the settings that it read. Verbatim and binary files are returned
+// unchanged. Errors contain no values, but whether they occur may depend on values.
 func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.Source, error) {
 	if f.Verbatim() {
 		return storedContent(re.r, k, f.Name), nil, nil
@@ -204,7 +204,7 @@ func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.S
 	return []byte(text), read, err
 }
 
-// text is file for a template that is not stored.
+// text is like file, for a template that is not stored.
 func (re *Renderer) text(name string, template []byte) ([]byte, []model.Source, error) {
 	t, err := freemarker.Parse(name, string(template), freemarker.Options{})
 	if err != nil {

@@ -15,7 +15,7 @@ type Effective struct {
 	Key    string
 	Value  json.RawMessage
 	From   string      // path of the owner, or of the parameter for a default
-	Owner  model.Owner // where the value stands, also through links; zero for a default
+	Owner  model.Owner // the owner of the value after following links; zero for a default
 	Schema json.RawMessage
 	Listed bool // it is a list of hosts that Muster keeps
 
@@ -30,8 +30,8 @@ type Chain struct {
 	listed    map[string]*model.SettingRow // all settings of the owners by row key; nil: they are read one by one
 }
 
-// listedChain is ChainOf for resolving many keys. A transaction then records one read for each owner instead of one for
-// each owner and key, which would not fit into a commit for many hosts.
+// listedChain is like ChainOf, but reads all settings of the owners up front, for resolving many keys. A transaction
+// then records one read for each owner. One read for each owner and key would not fit in a commit for many hosts.
 func listedChain(r state.Reader, o model.Owner) Chain {
 	c := ChainOf(r, o)
 	c.listed = map[string]*model.SettingRow{}
@@ -261,7 +261,7 @@ func (e *Effective) readSetting(r state.Reader, hostID string, row *model.Settin
 	}
 }
 
-// asTyped returns a number or boolean as the text that was written, if the schema wants text: the number 3.10 would be
+// asTyped quotes a JSON number or boolean if the schema asks for a string. Otherwise the version number 3.10 would be
 // rendered as 3.1.
 func asTyped(value, schema json.RawMessage) json.RawMessage {
 	if len(value) == 0 || strings.IndexByte(`"[{n`, value[0]) >= 0 {

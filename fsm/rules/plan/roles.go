@@ -83,8 +83,8 @@ func exposedSettings(
 	return all
 }
 
-// containsSecret reports whether an application has a secret parameter, attribute or password. What generate makes
-// belongs to one host.
+// containsSecret reports whether an application has a secret parameter, attribute or password. Generated secrets do not
+// count, because each host gets its own.
 func containsSecret(app *model.ApplicationRow) bool {
 	return slices.ContainsFunc(*app.ParameterList(), func(p model.Parameter) bool {
 		return p.Generate == 0 && model.ParseSecrecy(p.Schema) != nil

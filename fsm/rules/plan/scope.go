@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Scope determines what a write changes on hosts, by comparing the states before and after it. It serves small writes,
-// deferred plans and dry runs.
+// Scope determines what a request changes on hosts, by comparing the states before and after it. Small requests,
+// deferred plans and dry runs all use it.
 type Scope struct {
 	Write         *model.DeferredPlan
 	before, after state.Reader
@@ -38,8 +38,8 @@ func NewScope(before, after state.Reader, write *model.DeferredPlan) *Scope {
 	return s
 }
 
-// DeferredScope returns the Scope of a deferred plan. Its undo restores the state before the write from base. after is
-// base, or the transaction that created the plan.
+// DeferredScope returns the Scope of a deferred plan. The earlier state is reconstructed by applying the plan's undo to
+// base. after is either base or the transaction that created the plan.
 func DeferredScope(base *state.View, after state.Reader, p *model.DeferredPlan) (*Scope, error) {
 	if p.Kind == model.DeferredRole { // it has no undo
 		return NewScope(base, after, p), nil
@@ -109,8 +109,8 @@ func (s *Scope) OwnerIDs() map[string]bool {
 	return ids
 }
 
-// eachUser calls f for each owner of a place, with each application that may use one of its keys.
-func (s *Scope) eachUser(f func(o model.Owner, app *model.ApplicationRow)) {
+// eachAffectedApp calls f for each owner of a place, with each application that may use one of its keys.
+func (s *Scope) eachAffectedApp(f func(o model.Owner, app *model.ApplicationRow)) {
 	if len(s.places) == 0 {
 		return
 	}
@@ -146,7 +146,7 @@ func (s *Scope) Size() (n int) {
 		n += len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(id)))
 	}
 
-	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
+	s.eachAffectedApp(func(o model.Owner, app *model.ApplicationRow) {
 		hosts, bounded := hostsBelow(s.after, o)
 		old, _ := hostsBelow(s.before, o)
 		below := max(len(hosts), len(old))
@@ -191,7 +191,7 @@ func (s *Scope) Contexts() []*model.ContextRow {
 		out = append(out, state.List[model.ContextRow](s.after, model.ContextsOfApplication(id))...)
 	}
 
-	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
+	s.eachAffectedApp(func(o model.Owner, app *model.ApplicationRow) {
 		for _, ctx := range s.contextsFor(o, app.ID) {
 			if s.within(o, ctx) {
 				out = append(out, ctx)
@@ -223,9 +223,9 @@ func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRo
 
 		return out
 	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
-		is, bounded := hostsBelow(s.after, o)
+		cur, bounded := hostsBelow(s.after, o)
 		old, _ := hostsBelow(s.before, o)
-		hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(old, is))))
+		hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(old, cur))))
 		if all := model.ContextsOfApplication(appID); !bounded ||
 			len(hosts) >= len(state.Keys[model.ContextRow](s.after, all)) {
 			return state.List[model.ContextRow](s.after, all)
@@ -267,8 +267,8 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 	return in(s.after) || in(s.before)
 }
 
-// manyKeys is the number of written keys up to which they are read one by one, so that writes of other keys do not
-// conflict.
+// manyKeys is the number of changed settings up to which they are read one by one. That keeps the transaction from
+// conflicting with requests that change other settings.
 const manyKeys = 8
 
 // keys returns the sorted keys that the request may change for a context and that its application may use. If differ is
@@ -280,14 +280,14 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 		return nil
 	}
 
-	var old, is Chain
+	var old, cur Chain
 	o := lookup.OwnerOf(ctx)
 	if differ && len(s.places) > manyKeys {
 		old = listedChain(s.before, o)
-		is = listedChain(s.after, o)
+		cur = listedChain(s.after, o)
 	} else if differ {
 		old = ChainOf(s.before, o)
-		is = ChainOf(s.after, o)
+		cur = ChainOf(s.after, o)
 	}
 
 	var keys []string
@@ -297,7 +297,7 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 		}
 
 		forced := s.Write.Force && p.owner == s.Write.Owner && slices.Contains(s.Write.Keys, p.key)
-		if !differ || forced || valueAt(s.before, old, p.key) != valueAt(s.after, is, p.key) {
+		if !differ || forced || valueAt(s.before, old, p.key) != valueAt(s.after, cur, p.key) {
 			keys = append(keys, p.key)
 		}
 	}
@@ -309,20 +309,20 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 // valueAt returns the effective value as JSON, or "".
 func valueAt(r state.Reader, c Chain, key string) string {
 	e, _ := resolveKey(r, c, key, nil)
-	if e.Listed && string(e.Value) == "[]" { // unlike a written [], it may release nothing
+	if e.Listed && string(e.Value) == "[]" { // must differ from a [] that a user set, which may release resources
 		return "[ ]"
 	}
 
 	return string(e.Value)
 }
 
-// Affects reports whether a host with a machine may get changes, without planning them. With differ, settings count
-// only if a value changes.
+// Affects reports whether the request may cause changes on a host, without planning them. It is false for a host
+// without a machine. If differ is true, a setting only counts if its effective value changes.
 func (s *Scope) Affects(hostID string, differ bool) bool {
 	return !s.Write.Unsent && s.Concerns(hostID, differ)
 }
 
-// Concerns is Affects, but also for a write that sends nothing.
+// Concerns is like Affects, but can also be true for a request that saves values without sending them.
 func (s *Scope) Concerns(hostID string, differ bool) bool {
 	if i, ok := state.Get[model.InstanceRow](s.after, hostID); !ok || i.Provisioning {
 		return false
@@ -369,7 +369,14 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	}
 
 	keys := slices.Compact(slices.Sorted(slices.Values(append(changedDefaults(old, p), s.keys(ctx, true)...))))
-	d := edit{was: old, is: p, description: "Apply application " + p.app.Name, keys: keys, all: s.Write.Force}.draft()
+	d := edit{
+		before:      old,
+		after:       p,
+		description: "Apply application " + p.app.Name,
+		keys:        keys,
+		all:         s.Write.Force,
+	}.draft()
+
 	d.Compare = old.app.Document.Format == model.Format2 && p.holdsFacts()
 	return d
 }
@@ -379,7 +386,7 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 //
 // The draft gets the tasks that differ or are unfinished, the services that must restart because of them, and the
 // release of resources that are no longer declared.
-func (p *planner) difference(oldDoc *model.Application, o *owed, before, after Draft) Draft {
+func (p *planner) difference(oldDoc *model.Application, o *backlog, before, after Draft) Draft {
 	previous := map[string]*model.Task{}
 	for i := range before.Tasks {
 		previous[doneKey(&before.Tasks[i])] = &before.Tasks[i]

@@ -31,7 +31,7 @@ func (see See) Secrets(owners []model.Owner) bool {
 // source reports whether a value is visible. A default that is not secret has no owner, and everybody may see it.
 func (see See) source(s model.Source) bool { return s.Owner.ID == "" || see(s.Owner, s.Secret) }
 
-// shown returns a value with masks for what is not visible.
+// shown returns an effective setting with the parts of its value masked that the caller may not see.
 func (see See) shown(e Effective, secrecy *model.Secrecy, s model.Source) Effective {
 	switch {
 	case len(e.Value) == 0 || see.source(s):
@@ -56,7 +56,7 @@ func SecretOwners(sources []model.Source) []model.Owner {
 	return out
 }
 
-// marks finds what is marked as secret.
+// marks looks up which settings of an organization are marked as secret.
 type marks struct {
 	r          state.Reader
 	parameters func() map[string]*model.Secrecy // of the organization, by key
@@ -95,7 +95,8 @@ func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
 	return out
 }
 
-// sourceOf returns where an effective value stands.
+// sourceOf returns the owner of an effective value, and whether the value is secret. A secret default belongs to the
+// organization.
 func (c Chain) sourceOf(e Effective, secrecy *model.Secrecy) model.Source {
 	s := model.Source{Owner: e.Owner, Secret: secrecy != nil && len(e.Value) > 0}
 	if s.Secret && s.Owner.ID == "" { // the default of a parameter
@@ -105,8 +106,9 @@ func (c Chain) sourceOf(e Effective, secrecy *model.Secrecy) model.Source {
 	return s
 }
 
-// HostSecrets returns the owners of the secrets that files of a host's machine may contain, and that its programs may
-// print: those that its rendered files have read so far, and all that its platform and distribution get.
+// HostSecrets returns the owners of the secrets that may be on a host's machine, and that its programs could therefore
+// print. These are the secrets that its files have read so far, and every secret that its platform and distribution
+// receive.
 func HostSecrets(r state.Reader, hostID string) []model.Owner {
 	var out []model.Owner
 	if c, ok := state.Get[model.ChangeCounter](r, hostID); ok {

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Readers returns the ids of the installed applications whose templates may read a written setting, or one that links
-// to it. The write keeps them, so that no template is parsed to tell whether it concerns a host.
+// Readers returns the IDs of the installed applications whose templates may read a changed setting, or a link to one.
+// The result is stored with the request, so that no template has to be parsed to tell whether a host is affected.
 func (s *Scope) Readers() []string {
 	var keys, apps []string
 	owners := map[model.Owner]bool{}
@@ -95,7 +95,7 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	keys := s.keys(ctx, true)
 	if len(keys) == 0 { // the request may still have removed the reason to keep an earlier value
-		return Draft{Compare: len(s.keys(ctx, false)) > 0 && heldFacts(r, ctx) != ""}
+		return Draft{Compare: len(s.keys(ctx, false)) > 0 && heldFactsReason(r, ctx) != ""}
 	}
 
 	p := newPlanner(r, ctx)
@@ -110,7 +110,7 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	var candidates []model.Resource
-	o := p.listOwed(&p.app.Document, false)
+	o := p.findBacklog(&p.app.Document, false)
 	if slices.Contains(s.Write.Readers, ctx.AppID) || !o.empty() {
 		candidates = inOrder(&p.app.Document)
 	}
@@ -150,8 +150,8 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 // applyIfAffected adds the task for a resource to p's draft if it is unfinished, if the draft writes its input file, or
 // if the changed keys make it render differently than with the planner old. It returns the keys that the change should
 // name as the cause.
-func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []string, o *owed) []string {
-	if p.applyIfOwed(res, o) {
+func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []string, o *backlog) []string {
+	if p.applyIfInBacklog(res, o) {
 		return keysReadBy(p.uses(res), keys)
 	}
 
@@ -183,8 +183,8 @@ func keysReadBy(uses freemarker.Uses, keys []string) []string {
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })
 }
 
-// applyIfOwed adds the task of a resource that an earlier change left undone, and reports whether it did.
-func (p *planner) applyIfOwed(res model.Resource, o *owed) bool {
+// applyIfInBacklog adds the task of a resource that an earlier change left undone, and reports whether it did.
+func (p *planner) applyIfInBacklog(res model.Resource, o *backlog) bool {
 	if !o.mayInclude(res.Ref()) {
 		return false
 	}
@@ -206,7 +206,7 @@ func (p *planner) uses(res model.Resource) freemarker.Uses {
 	}
 
 	bound := state.Cached(p.r, model.Binding{Each: b.Each, Secret: b.Secret}, func() freemarker.Uses {
-		c := compile(p.r, p.described)
+		c := compile(p.r, p.unexpanded)
 		return addUses(c.usesIn([]byte(b.Each)), c.usesIn(model.ToJSON(b.Secret)))
 	})
 
@@ -226,7 +226,8 @@ func (p *planner) ownUses(res model.Resource) freemarker.Uses {
 	return freemarker.Uses{}
 }
 
-// plansSame reports whether the planner renders a resource like a task does, without reading secrets.
+// plansSame reports whether p plans a resource exactly like the task t. It is always false if the resource reads
+// secrets.
 func (p *planner) plansSame(res model.Resource, t *model.Task) bool {
 	own := p.plan(res)
 	return !own.Secret && own.Fail == t.Fail && sameContent(&own, t) && bytes.Equal(own.Want, t.Want)
@@ -278,12 +279,12 @@ func (p *planner) inputs(f *model.File) string {
 // maxEdited is how many edited settings or resources a change names.
 const maxEdited = 16
 
-// editedResources returns model.Change.Keys for the tasks of an edit of an application. was has the tasks before it, by
-// doneKey.
-func editedResources(tasks []model.Task, was map[string]*model.Task) (keys []string) {
+// editedResources returns model.Change.Keys for an edit of an application: the resources that its tasks change, or a
+// single key for all resources if there are more than maxEdited. prev has the tasks from before the edit, by doneKey.
+func editedResources(tasks []model.Task, prev map[string]*model.Task) (keys []string) {
 	for i := range tasks {
 		t := &tasks[i]
-		old := was[doneKey(t)]
+		old := prev[doneKey(t)]
 		key := model.KeyResource + t.Collection + "/" + t.Resource
 		unchanged := old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t)
 		if t.Verb == verbAct || unchanged || slices.Contains(keys, key) {

@@ -9,22 +9,22 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// extent is the first and the last of some tasks. The zero value has none.
-type extent struct {
+// taskRange has the numbers of the first and last task of a set. The zero value is empty.
+type taskRange struct {
 	first, last int
 	found       bool
 }
 
-func (s extent) with(other extent) extent {
+func (s taskRange) with(other taskRange) taskRange {
 	if !s.found || !other.found {
 		return cmp.Or(s, other)
 	}
 
-	return extent{min(s.first, other.first), max(s.last, other.last), true}
+	return taskRange{min(s.first, other.first), max(s.last, other.last), true}
 }
 
-// until extends tasks, if there are any, to the last of others.
-func (s extent) until(other extent) extent {
+// until extends a range that is not empty to the end of other.
+func (s taskRange) until(other taskRange) taskRange {
 	if s.found {
 		s.last = max(s.last, other.last)
 	}
@@ -32,20 +32,20 @@ func (s extent) until(other extent) extent {
 	return s
 }
 
-// extents has tasks by a key.
-type extents map[string]extent
+// taskRanges has tasks by a key.
+type taskRanges map[string]taskRange
 
-func (s extents) add(key string, num int) { s[key] = s[key].with(extent{num, num, true}) }
+func (s taskRanges) add(key string, num int) { s[key] = s[key].with(taskRange{num, num, true}) }
 
-// applies indexes the tasks of a change that apply resources, by what these take on the machine.
-type applies struct {
-	all         extent
-	collections extents
-	shares      extents // by the file that they share with others
-	paths       extents
-	occupied    extents // by their path, if nothing else can be below it
-	below       extents // by each directory above their path
-	inFilesOf   extents // by the collection among whose files their path is
+// applyIndex indexes the tasks of a change that apply resources by what those resources occupy on the machine.
+type applyIndex struct {
+	all         taskRange
+	collections taskRanges
+	shares      taskRanges // by the file that they share with others
+	paths       taskRanges
+	occupied    taskRanges // by their path, if nothing else can be below it
+	below       taskRanges // by each directory above their path
+	inFilesOf   taskRanges // by the collection among whose files their path is
 }
 
 // pathOf returns the path of a resource, or "".
@@ -62,7 +62,8 @@ func pathOf(t *model.Task) string {
 	return t.Resource
 }
 
-// shareOf returns the same text for resources that may describe the same lines or exclude each other, or "".
+// shareOf returns a key that is the same for resources that may write the same lines of a shared file, or exclude each
+// other. It returns "" for other resources.
 func shareOf(t *model.Task) string {
 	switch t.Collection {
 	case "lines", "blocks", "ini":
@@ -80,7 +81,8 @@ func shareOf(t *model.Task) string {
 	return ""
 }
 
-// filesOfCollections returns parts of the paths that collections write without naming them in their ids.
+// filesOfCollections returns, by resource type, substrings of the paths that the type writes without naming them in its
+// IDs.
 func filesOfCollections() map[string][]string {
 	return map[string][]string{
 		"certificates":   {"/ca-certificates/", "/anchors/"},
@@ -113,15 +115,15 @@ func writersOf(name string, files map[string][]string) (collections []string) {
 // indexApplies indexes the tasks that apply resources by their type and by the paths and shared files that they occupy,
 // so that needing can find the applies that a released resource is in the way of. files is the result of
 // filesOfCollections.
-func indexApplies(tasks []model.Task, files map[string][]string) applies {
-	a := applies{extent{}, extents{}, extents{}, extents{}, extents{}, extents{}, extents{}}
+func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
+	a := applyIndex{taskRange{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}}
 	for i := range tasks {
 		t := &tasks[i]
 		if t.Verb != VerbApply {
 			continue
 		}
 
-		a.all = a.all.with(extent{i, i, true})
+		a.all = a.all.with(taskRange{i, i, true})
 		a.collections.add(t.Collection, i)
 		if share := shareOf(t); share != "" {
 			a.shares.add(share, i)
@@ -158,7 +160,7 @@ func indexApplies(tasks []model.Task, files map[string][]string) applies {
 //
 // If an apply takes over the path, the first such apply is the successor. If they only share a file, any later apply
 // could be, so the range extends to the last one.
-func (a applies) needing(t *model.Task, files map[string][]string) extent {
+func (a applyIndex) needing(t *model.Task, files map[string][]string) taskRange {
 	sharing := a.shares[shareOf(t)].with(a.inFilesOf[t.Collection])
 	name := pathOf(t)
 	if name == "" {
@@ -184,7 +186,7 @@ func (a applies) needing(t *model.Task, files map[string][]string) extent {
 
 	if taking.found {
 		taking.last = taking.first
-		return taking.with(extent{sharing.first, sharing.first, sharing.found})
+		return taking.with(taskRange{sharing.first, sharing.first, sharing.found})
 	}
 
 	return sharing.until(a.all)
@@ -253,7 +255,7 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 
 // listNeeds returns, for each task that releases a resource, the range of applies that it must run before (see
 // needing). The range is empty for other tasks, and for releases that can wait until the end.
-func listNeeds(tasks []model.Task) []extent {
+func listNeeds(tasks []model.Task) []taskRange {
 	files := filesOfCollections()
 	a := indexApplies(tasks, files)
 	restarts := restartedBy(tasks)
@@ -265,8 +267,8 @@ func listNeeds(tasks []model.Task) []extent {
 		starting = starting.with(a.collections[model.TypePackages])
 	}
 
-	needs := make([]extent, len(tasks))
-	var stop extent // the needs of a later task that stops a service
+	needs := make([]taskRange, len(tasks))
+	var stop taskRange // the needs of a later task that stops a service
 	for i := range slices.Backward(tasks) {
 		t := &tasks[i]
 		if t.Verb != VerbRelease {
@@ -296,15 +298,15 @@ func listNeeds(tasks []model.Task) []extent {
 }
 
 // restartedBy returns, for each task, the range of applies that restart a service if that task changes something.
-func restartedBy(tasks []model.Task) []extent {
-	restarts := make([]extent, len(tasks))
+func restartedBy(tasks []model.Task) []taskRange {
+	restarts := make([]taskRange, len(tasks))
 	for i, t := range tasks {
 		if t.Verb != VerbApply {
 			continue
 		}
 
 		for _, from := range t.Restart {
-			restarts[from] = restarts[from].with(extent{i, i, true})
+			restarts[from] = restarts[from].with(taskRange{i, i, true})
 		}
 	}
 

@@ -61,14 +61,15 @@ func (t Trial) Render(text string, replaced map[string]json.RawMessage) (string,
 // IsText reports whether content is text, which is rendered as a template and compared line by line.
 func IsText(content []byte) bool { return isText(content) }
 
-// ChangesSecret reports whether a line that found adds to the described file, repeats or lacks may contain a secret.
+// ChangesSecret reports whether found differs from the desired content in a line that may contain a secret. The order
+// of the lines is ignored.
 func (v *FileVersions) ChangesSecret(found []byte) bool {
 	surplus := map[string]int{}
 	for line := range strings.SplitSeq(string(found), "\n") {
 		surplus[line]++
 	}
 
-	for line := range strings.SplitSeq(string(v.described.content), "\n") {
+	for line := range strings.SplitSeq(string(v.desired.content), "\n") {
 		surplus[line]--
 	}
 

@@ -150,7 +150,7 @@ func (re *Renderer) evaluateJSON(value json.RawMessage) (_ json.RawMessage, read
 	return value, read, err
 }
 
-// evaluate is render for a template that gives a value.
+// evaluate is like render, for a template that yields a JSON value rather than text.
 func (re *Renderer) evaluate(t *freemarker.Template) (json.RawMessage, []model.Source, error) {
 	data, read, err := re.scope()
 	if err != nil {
@@ -161,7 +161,7 @@ func (re *Renderer) evaluate(t *freemarker.Template) (json.RawMessage, []model.S
 	return value, re.sourcesOf(uses), err
 }
 
-// itemList is what an each gives with the data of a Renderer.
+// itemList is the result of evaluating an "each" expression with a Renderer's data.
 type itemList struct {
 	items []model.Item
 	read  []model.Source
@@ -244,8 +244,8 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 	return r, nil, nil
 }
 
-// Computed returns the settings of a context with the values of those defaults that are templates. These may contain
-// secrets.
+// Computed returns the settings of a context, with each default that is a template replaced by its value. The values
+// may contain secrets.
 func Computed(r state.Reader, ctx *model.ContextRow, settings []Effective) []Effective {
 	p := newPlanner(r, ctx)
 	if p == nil || p.app.Document.Format != model.Format2 {
@@ -262,8 +262,8 @@ func Computed(r state.Reader, ctx *model.ContextRow, settings []Effective) []Eff
 	return settings
 }
 
-// defaultsOf returns a function that evaluates a default of the application of a context. That gives a mask if the
-// default reads a secret, or what see hides.
+// defaultsOf returns a function that evaluates a parameter default of a context's application. The function returns a
+// mask if the default reads a secret or a setting that see hides.
 func defaultsOf(r state.Reader, context model.Owner, see See) func(key string) (json.RawMessage, error) {
 	public := See(func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
 	var re *Renderer

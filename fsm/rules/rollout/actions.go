@@ -31,7 +31,8 @@ type World struct {
 	Select func(r state.Reader, orgID string, actor model.JobActor, query string) ([]*model.HostRow, error)
 }
 
-// actionRevert carries out the undo that each host has in the replaced rollout. Only Revert creates it.
+// actionRevert is the internal action that runs, on each host, the undo that the reverted rollout recorded. Only Revert
+// creates it.
 const actionRevert = "revert"
 
 // skip is the error of an action that has nothing to do on a host.
@@ -44,7 +45,7 @@ const errNoMachine = skip("it has no machine with an agent")
 
 func isSkip(err error) bool { return errors.As(err, new(skip)) }
 
-// target is an action on one host.
+// target is an action that is being run on one host, with everything that its implementation needs.
 type target struct {
 	model.HostAction
 	tx    *state.Tx
@@ -54,8 +55,8 @@ type target struct {
 
 	planned time.Time // when its rollout was created; zero without one
 
-	alone  bool // the request is for this host, not for a selection
-	result any  // see Do
+	singleHost bool // the request is for this host, not for a selection
+	result     any  // see Do
 }
 
 // Do runs an action on one host immediately, without a rollout. Unlike a rollout, it does not skip a host where the
@@ -79,17 +80,17 @@ func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, erro
 		return nil, instances.ErrAgentless(h)
 	}
 
-	t := &target{HostAction: a, tx: tx, world: w, host: h, alone: true}
+	t := &target{HostAction: a, tx: tx, world: w, host: h, singleHost: true}
 	err = def.run(t)
 	return t.result, err
 }
 
-// carryOut runs the action of a rollout on one host, and returns the action that would undo it, or nil. If the host has
-// nothing to do, the error is a skip. After any error, nothing has been written.
+// runAction runs the action of a rollout on one host, and returns the action that would undo it, or nil. If the host
+// has nothing to do, the error is a skip. After any error, nothing has been written.
 //
 // Files are rendered from the newest desired state, so the host may also receive the edit of another rollout. In that
 // case ro is updated to inherit that rollout's waves.
-func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*model.HostAction, error) {
+func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*model.HostAction, error) {
 	h, err := lookup.ByID[model.HostRow](tx, ro.OrgID, hostID)
 	if err != nil {
 		return nil, skip("the host was deleted")
@@ -144,7 +145,7 @@ func (t *target) skipReason(def Action) string {
 		return model.NoAgent
 	case def.machine && !hasMachine(t.tx, t.host.ID):
 		return string(errNoMachine)
-	case t.Application != "" && t.Action != "install" && !t.has(t.Application):
+	case t.Application != "" && t.Action != "install" && !t.hasApplication(t.Application):
 		return "the application is not installed"
 	case def.skip != nil:
 		return def.skip(t)
@@ -175,7 +176,7 @@ func (t *target) runInRollout(def Action, ro *model.RolloutRow) error {
 // stillHas reports whether the host is still in the state that action a leaves it in. If it is not, someone has edited
 // it in the meantime, and undoing a would overwrite that edit.
 func (t *target) stillHas(a *model.HostAction) bool {
-	if a.Application != "" && !t.has(a.Application) {
+	if a.Application != "" && !t.hasApplication(a.Application) {
 		return a.Action == "remove"
 	}
 
@@ -221,19 +222,19 @@ func hasMachine(r state.Reader, hostID string) bool {
 // needsAgent reports whether an action is impossible on an agentless machine.
 func (a Action) needsAgent() bool { return a.machine && !a.driver }
 
-func (t *target) has(application string) bool {
+func (t *target) hasApplication(application string) bool {
 	_, _, err := lookup.ContextByName(t.tx, t.host.OrgID, t.host.ID, application)
 	return err == nil
 }
 
-// context returns the action's application on the host, which carryOut has checked.
+// context returns the action's application on the host, which runAction has checked.
 func (t *target) context() *model.ContextRow {
 	ctx, _, _ := lookup.ContextByName(t.tx, t.host.OrgID, t.host.ID, t.Application)
 	return ctx
 }
 
 func (t *target) install() error {
-	if t.has(t.Application) {
+	if t.hasApplication(t.Application) {
 		return skip("the application is installed already")
 	}
 
@@ -329,7 +330,7 @@ func (t *target) update(field string, value any) error {
 	return err
 }
 
-// onHost returns the effect of an action without arguments.
+// onHost adapts a function that needs only a host to the signature of Action.run.
 func onHost(f func(tx *state.Tx, orgID, hostID string) error) func(t *target) error {
 	return func(t *target) error { return f(t.tx, t.host.OrgID, t.host.ID) }
 }
@@ -338,7 +339,7 @@ func onHost(f func(tx *state.Tx, orgID, hostID string) error) func(t *target) er
 // host in a selection is skipped.
 func (t *target) queued(c *model.Change, err error) error {
 	t.result = c
-	if err == nil && c == nil && !t.alone {
+	if err == nil && c == nil && !t.singleHost {
 		return skip("there is nothing to do")
 	}
 
@@ -361,9 +362,10 @@ func (t *target) reapply() error {
 	return t.queued(orchestrate.ApplyResources(t.tx, t.host, []model.Origin{origin}))
 }
 
-// reapplyDrift leaves waived resources alone, unless the request names one resource of one host. That ends its waiver.
+// reapplyDrift applies the host's drifted resources again. It skips waived resources, unless the request names one
+// resource on one host, in which case that resource's waiver or open question ends.
 func (t *target) reapplyDrift() error {
-	if !t.alone || t.Resource == "" {
+	if !t.singleHost || t.Resource == "" {
 		return t.queued(orchestrate.FixDrift(t.tx, t.host, t.Resource))
 	}
 
@@ -416,7 +418,7 @@ func (t *target) installPackage() error {
 func (t *target) upgrade() error {
 	if t.world.AgentBinary == nil {
 		code := model.Conflict
-		if t.alone {
+		if t.singleHost {
 			code = model.Unimplemented
 		}
 
@@ -435,7 +437,7 @@ func (t *target) power() error {
 	return machines.Power(t.tx, t.host.OrgID, t.host.ID, model.MachineAction(t.Verb), t.world.Driver)
 }
 
-func (t *target) hasPower() string {
+func (t *target) powerSkipReason() string {
 	done := map[model.InstanceState][]string{
 		model.InstanceRunning: {"start", "resume"},
 		model.InstanceStopped: {"stop", "off"},
@@ -453,7 +455,7 @@ func (t *target) provision() error {
 	return machines.Provision(t.tx, t.host.OrgID, t.host.ID, t.world.Driver)
 }
 
-func (t *target) provisioned() string {
+func (t *target) provisionSkipReason() string {
 	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && i.State != model.InstanceError {
 		return "it has a machine already"
 	}
@@ -461,7 +463,7 @@ func (t *target) provisioned() string {
 	return ""
 }
 
-func (t *target) noMachine() string {
+func (t *target) noMachineReason() string {
 	if _, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); !ok {
 		return string(errNoMachine)
 	}
@@ -471,14 +473,14 @@ func (t *target) noMachine() string {
 
 func (t *target) pause() error {
 	err := orchestrate.PauseHost(t.tx, t.host.OrgID, t.host.ID, t.For, t.Reason)
-	if model.CodeOf(err) == model.Conflict && !t.alone {
+	if model.CodeOf(err) == model.Conflict && !t.singleHost {
 		return skip("it has a longer maintenance window already")
 	}
 
 	return err
 }
 
-func (t *target) notPaused() string {
+func (t *target) notPausedReason() string {
 	if t.host.Pause == nil {
 		return "it is not paused"
 	}

@@ -151,10 +151,11 @@ func awaitingTurn(r state.Reader, ro *model.RolloutRow) (ids []string, err error
 	return ids, nil
 }
 
-// turnDigest returns the digest of what a host would get if its turn began now, or "" if it would be skipped or refuse.
+// turnDigest simulates a host's turn, and returns a digest of what the host would receive if the turn started now. It
+// returns "" if the host would be skipped or the action would fail.
 func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) string {
 	trial := state.DryRun(view, ro.Actor)
-	if _, err := w.carryOut(trial, &ro, hostID); err != nil {
+	if _, err := w.runAction(trial, &ro, hostID); err != nil {
 		return ""
 	}
 
@@ -170,8 +171,8 @@ func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) 
 	return state.Digest(model.ToJSON([]any{digest, ro.Action, commandsDigest(view, ro.Orchestration, hostID)}))[:32]
 }
 
-// commandsDigest returns the digest of the operations of a run with the values of a host. Commands have no tasks. The
-// run may be nil.
+// commandsDigest returns a digest of a run's operations, with a host's values substituted into the commands. Commands
+// create no tasks, so the digest of the host's changes does not cover them. It returns "" if run is nil.
 func commandsDigest(r state.Reader, run *model.OrchestrationRun, hostID string) string {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	if run == nil || !ok {
@@ -210,8 +211,8 @@ func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	return state.Put(tx, ro)
 }
 
-// BindSteps is Bind for the orchestrations that a transaction triggers, or begins in a pipeline. Call it once the plan
-// of the transaction is compared.
+// BindSteps calls Bind for the orchestration runs that a transaction triggers or creates as steps of a pipeline. Call
+// it after the transaction was compared with its reviewed plan.
 func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
 		if ro.Orchestration == nil || (ro.Orchestration.Pipeline == "" && !ro.Orchestration.Triggered) {
@@ -240,7 +241,7 @@ func (w World) differs(view *state.View, ro *model.RolloutRow, row *model.Rollou
 
 	// A host with changes before its turn links to a host that already had its turn, so the rollout itself causes any
 	// difference.
-	if len(row.Changes) > 0 || moved(view, row) {
+	if len(row.Changes) > 0 || hasMoved(view, row) {
 		return false, nil
 	}
 
@@ -253,7 +254,8 @@ func (w World) differs(view *state.View, ro *model.RolloutRow, row *model.Rollou
 	return current != "" && current != (*planned)[row.HostID], nil
 }
 
-// stopsForPlan stops a rollout if a host differs from its plan, and reports whether the host must not begin.
+// stopsForPlan stops the rollout ro if a host no longer matches its plan, and reports whether the host's turn must not
+// start.
 func (w World) stopsForPlan(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) (bool, error) {
 	// An earlier host in the same commit may have stopped the rollout.
 	if ro.Plan != "" && ro.Halt == model.RolloutStopped && row.State == model.RolloutPending {

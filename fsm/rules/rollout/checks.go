@@ -26,7 +26,7 @@ func (w World) nextCheck(r state.Reader, s status) (next step) {
 		case row.State != model.RolloutRunning || (row.Check != model.CheckDue && row.Check != model.CheckSoaking) ||
 			hasOpenChanges(r, row):
 		case row.Check == model.CheckDue || s.Outcome != "" || !r.Now().Before(row.SoakEnds) ||
-			agentLost(r, row) || brokenService(r, row) != "":
+			isAgentLost(r, row) || brokenServiceReason(r, row) != "":
 			next.rows = append(next.rows, row)
 		case next.at.IsZero() || row.SoakEnds.Before(next.at):
 			next.at = row.SoakEnds
@@ -47,7 +47,7 @@ func hasOpenChanges(r state.Reader, row *model.RolloutHostRow) bool {
 	return slices.ContainsFunc(agents.ChangesOf(r, row), func(c *model.Change) bool { return !c.Done })
 }
 
-func agentLost(r state.Reader, row *model.RolloutHostRow) bool {
+func isAgentLost(r state.Reader, row *model.RolloutHostRow) bool {
 	a, enrolled := state.Find[model.Agent](r, model.AgentOfHost(row.HostID))
 	return !enrolled || agents.Offline(r, a)
 }
@@ -65,9 +65,9 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 		row.Check = model.CheckSkipped
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded,
 			"it has no machine with an agent, so nothing was checked")
-	case row.Check == model.CheckSoaking && agentLost(tx, row):
+	case row.Check == model.CheckSoaking && isAgentLost(tx, row):
 		return failCheck(tx, row, "its agent went offline during the soak")
-	case ro.Waves.Check == "" || brokenService(tx, row) != "":
+	case ro.Waves.Check == "" || brokenServiceReason(tx, row) != "":
 		return endCheck(tx, ro, row, "")
 	}
 
@@ -123,7 +123,7 @@ func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) e
 // is repeated after them.
 func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, failure string) error {
 	soaked := !row.SoakEnds.IsZero()
-	switch broken := brokenService(tx, row); {
+	switch broken := brokenServiceReason(tx, row); {
 	case hasOpenChanges(tx, row):
 		row.Check = model.CheckDue
 		return state.Put(tx, row)
@@ -150,8 +150,8 @@ func failCheck(tx *state.Tx, row *model.RolloutHostRow, reason string) error {
 	return agents.EndRolloutHost(tx, row, model.RolloutFailed, reason)
 }
 
-// checkWaits returns what a running host waits for after its work, or "".
-func checkWaits(row *model.RolloutHostRow) string {
+// checkWaitReason returns what a running host waits for after its work, or "".
+func checkWaitReason(row *model.RolloutHostRow) string {
 	switch row.Check {
 	case model.CheckDue, model.CheckRunning:
 		return "its check has not passed yet"

@@ -84,7 +84,7 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 
 		h := v.host(s, row)
 		if h.State == model.RolloutPending && s.Halt == "" {
-			h.Reason = cmp.Or(gates.waits(row), h.Reason)
+			h.Reason = cmp.Or(gates.waitReason(row), h.Reason)
 		}
 
 		queue := model.HostQueue{
@@ -180,12 +180,12 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	last := row.Turn.Last()
 	n := len(row.Turn.Begun)
 	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
-	case betweenOperations(row) && s.Halt == model.RolloutPaused:
+	case isBetweenOperations(row) && s.Halt == model.RolloutPaused:
 		doc.Reason = "the rollout is paused"
-	case betweenOperations(row):
-		doc.Reason = cmp.Or(operationWaits(v.State, s.RolloutRow, row), "its next operation is about to begin")
+	case isBetweenOperations(row):
+		doc.Reason = cmp.Or(operationWaitReason(v.State, s.RolloutRow, row), "its next operation is about to begin")
 	case row.State == model.RolloutPending && s.Halt == "":
-		doc.Reason = cmp.Or(runWaits(s.RolloutRow), doc.Reason)
+		doc.Reason = cmp.Or(runWaitReason(s.RolloutRow), doc.Reason)
 	case last != nil && (last.State == model.RolloutRunning || last.State == model.RolloutFailed):
 		doc.Step = fmt.Sprintf("%d of %d: %s", n, n+row.Turn.Left, s.Orchestration.Operations[n-1].Title)
 		if awaits && e.On != "" && !v.mayAt(v.MayRead, e.On) { // the reason describes a host that the caller may not see

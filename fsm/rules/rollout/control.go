@@ -26,10 +26,10 @@ const (
 // status is a rollout together with the rows of its hosts, from which its state is derived.
 type status struct {
 	*model.RolloutRow
-	rows     []*model.RolloutHostRow
-	planning bool
-	inVain   bool // it is the run of an orchestration, and all its hosts were skipped
-	action   Action
+	rows       []*model.RolloutHostRow
+	planning   bool
+	allSkipped bool // it is the run of an orchestration, and all its hosts were skipped
+	action     Action
 }
 
 // load reads the hosts of a rollout. An open rollout from before a restore is presented as paused, even though its
@@ -38,11 +38,11 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 	s := status{
 		RolloutRow: ro,
 		rows:       state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())),
-		planning:   planning(r, ro),
+		planning:   isPlanning(r, ro),
 		action:     actionOf(ro),
 	}
 
-	s.inVain = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+	s.allSkipped = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		return row.State != model.RolloutSkipped
 	})
 	if halt := ro.HaltIn(r.Epoch()); halt != ro.Halt && s.state().Open() {
@@ -56,8 +56,8 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 	return s
 }
 
-// planning reports whether hosts are still being added to a rollout.
-func planning(r state.Reader, ro *model.RolloutRow) bool {
+// isPlanning reports whether hosts are still being added to a rollout.
+func isPlanning(r state.Reader, ro *model.RolloutRow) bool {
 	if ro.LastPlan == "" || ro.Unlisted > 0 {
 		return ro.Unlisted > 0
 	}
@@ -99,7 +99,8 @@ func (s status) has(want model.RolloutState) bool {
 	return slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool { return s.stateOf(row) == want })
 }
 
-// state returns the state of the rollout.
+// state derives the state of the rollout from its hosts. A stopped rollout still counts as running until its running
+// hosts have finished.
 func (s status) state() model.RolloutState {
 	running := s.has(model.RolloutRunning) || slices.ContainsFunc(s.rows, s.retries)
 	open := s.planning || running || s.has(model.RolloutPending)
@@ -110,7 +111,7 @@ func (s status) state() model.RolloutState {
 		return model.RolloutRunning
 	case s.Outcome != "":
 		return s.Outcome
-	case s.has(model.RolloutFailed) || s.inVain:
+	case s.has(model.RolloutFailed) || s.allSkipped:
 		return model.RolloutFailed
 	case s.has(model.RolloutCanceled):
 		return model.RolloutCanceled
@@ -142,8 +143,8 @@ func ListOpen(r state.Reader) (open []*model.RolloutRow) {
 	return open
 }
 
-// mayBeOpen returns the rollouts of an organization that are active, or have a host or a deferred plan that has not
-// ended, the newest first. It reads no other rollouts.
+// mayBeOpen returns the rollouts of an organization that could be open, newest first: the active ones, and the ones
+// with an unfinished host or deferred plan. It uses indexes, and reads no other rollouts.
 func mayBeOpen(r state.Reader, orgID string) (rollouts []*model.RolloutRow) {
 	keys := state.Keys[model.RolloutRow](r, model.ActiveRolloutsOf(orgID))
 	for _, host := range state.Keys[model.RolloutHostRow](r, model.OpenRolloutHostsOf(orgID)) {
@@ -186,7 +187,7 @@ func (s status) verbs(r state.Reader) []string {
 	}
 
 	add(VerbPause, now == model.RolloutRunning && s.Halt == "")
-	add(VerbResume, now.Open() && !canceling && (s.Halt != "" || s.stalled(r)))
+	add(VerbResume, now.Open() && !canceling && (s.Halt != "" || s.isStalled(r)))
 	add(VerbCancel, now.Open() && !canceling)
 	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !canceling &&
 		(s.Orchestration == nil || s.Outcome == ""))
@@ -240,7 +241,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		ro.Halt = model.RolloutPaused
 		ro.Reason = ""
 	case VerbResume:
-		if err := s.declareRest(tx); err != nil {
+		if err := s.declareRemainingHosts(tx); err != nil {
 			return nil, err
 		}
 
@@ -274,7 +275,7 @@ func (s status) requestRetry(tx *state.Tx, ro *model.RolloutRow, hostID string) 
 		ro.Halt = ""
 		ro.Reason = ""
 		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
-		if err := s.declareRest(tx); err != nil {
+		if err := s.declareRemainingHosts(tx); err != nil {
 			return err
 		}
 	}

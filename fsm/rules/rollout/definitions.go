@@ -299,7 +299,7 @@ func hostActions() []Action {
 		Routes:           []Route{{Name: "hosts.resume"}},
 		title:            "End the pause",
 		run:              onHost(orchestrate.ResumeHost),
-		skip:             (*target).notPaused,
+		skip:             (*target).notPausedReason,
 		noAgent:          true,
 		harmless:         true,
 	}, {
@@ -321,7 +321,7 @@ func machineActions() []Action {
 			Routes:           []Route{route},
 			title:            title,
 			run:              onHost(f),
-			skip:             (*target).noMachine,
+			skip:             (*target).noMachineReason,
 			noAgent:          true,
 		}
 	}
@@ -343,7 +343,7 @@ func machineActions() []Action {
 			Routes:           []Route{{Name: comodit + "set", Job: model.JobProvisionHost}},
 			title:            "Provision",
 			run:              (*target).provision,
-			skip:             (*target).provisioned,
+			skip:             (*target).provisionSkipReason,
 			noAgent:          true,
 			driver:           true,
 		},
@@ -358,7 +358,7 @@ func machineActions() []Action {
 			},
 			title:   "Power: {verb}",
 			run:     (*target).power,
-			skip:    (*target).hasPower,
+			skip:    (*target).powerSkipReason,
 			machine: true,
 			noAgent: true,
 			driver:  true,

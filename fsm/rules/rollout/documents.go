@@ -46,7 +46,8 @@ func (v Viewer) Get(id string) (*model.RolloutRow, error) {
 		"there is no such rollout: use an id from muster rollout list, or the header X-Muster-Rollout of a write")
 }
 
-// CountActive counts by state the visible rollouts for which the leader has work. Plain writes are not among them.
+// CountActive counts, by state, the visible rollouts that the Runner manages. Edits whose changes were sent without
+// waves are not among them.
 func (v Viewer) CountActive() map[model.RolloutState]int {
 	counts := map[model.RolloutState]int{}
 	for _, ro := range state.List[model.RolloutRow](v.State, model.ActiveRolloutsOf(v.OrgID)) {
@@ -101,7 +102,8 @@ func (v Viewer) permitted(s status, may func(envID, hostID string) bool) []*mode
 	})
 }
 
-// visible returns a rollout with only the hosts that the caller may read, and whether the caller may know of it.
+// visible returns s with only the hosts that the caller may read, and reports whether the caller may see the rollout at
+// all. If its hosts are not known, that depends on where the request was made.
 func (v Viewer) visible(s status) (status, bool) {
 	unknown := len(s.rows) == 0 || (s.planning && s.Action == nil)
 	s.rows = v.permitted(s, v.MayRead)
@@ -203,7 +205,7 @@ func (v Viewer) describe(all, s status) model.Rollout {
 	}
 
 	doc.Ended = model.FormatTime(ended)
-	if s.inVain && s.Outcome == "" {
+	if s.allSkipped && s.Outcome == "" {
 		doc.Reason = allSkipped
 	}
 
@@ -215,8 +217,8 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 	switch {
 	case s.Orchestration != nil && s.Outcome != "":
 		return "canceled: operations that have begun finish first"
-	case s.Halt == "" && runWaits(s.RolloutRow) != "":
-		return runWaits(s.RolloutRow)
+	case s.Halt == "" && runWaitReason(s.RolloutRow) != "":
+		return runWaitReason(s.RolloutRow)
 	case s.Halt == model.RolloutCanceled || s.Outcome == model.RolloutCanceled:
 		return "canceled: hosts that have begun finish first"
 	case current == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) &&
@@ -224,7 +226,7 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 		return "its failed hosts are repaired: resume it"
 	case current == model.RolloutStopped || current == model.RolloutPaused:
 		return s.Reason
-	case all.stalled(v.State):
+	case all.isStalled(v.State):
 		return "hosts became unreachable during their wave: wait for them, or resume without them"
 	}
 
@@ -250,11 +252,12 @@ func (v Viewer) title(s status) string {
 	return cmp.Or(s.Cause.Message, s.Title)
 }
 
-// shownState is like stateOf, but a host is pending until its agent is sent a change.
+// shownState returns the state of a host for users. Unlike stateOf, it shows a running host as pending until its change
+// is sent or its agent starts the execution.
 func (v Viewer) shownState(s status, row *model.RolloutHostRow) model.RolloutState {
 	if row.State == model.RolloutRunning && row.Turn == nil {
 		_, waits := unclaimed(v.State, row)
-		if changes := agents.ChangesOf(v.State, row); waits || (len(changes) > 0 && unsent(changes[0])) {
+		if changes := agents.ChangesOf(v.State, row); waits || (len(changes) > 0 && isUnsent(changes[0])) {
 			return model.RolloutPending
 		}
 	}
@@ -339,7 +342,7 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 	for _, row := range rows {
 		doc := v.host(s, row)
 		if s.stateOf(row) == model.RolloutPending && s.Halt == "" {
-			doc.Reason = cmp.Or(gates.waits(row), doc.Reason)
+			doc.Reason = cmp.Or(gates.waitReason(row), doc.Reason)
 		}
 
 		// The routes for one host store no action.
@@ -378,9 +381,9 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	case s.stateOf(row) == model.RolloutPending && s.Halt != "" && !s.retries(row):
 		doc.Reason = "the rollout is " + string(s.Halt)
 	case s.stateOf(row) == model.RolloutPending:
-		doc.Reason = cmp.Or(s.waitsFor(v.State, row), "its turn has not come")
-	case row.State == model.RolloutRunning && checkWaits(row) != "":
-		doc.Reason = checkWaits(row)
+		doc.Reason = cmp.Or(s.waitReason(v.State, row), "its turn has not come")
+	case row.State == model.RolloutRunning && checkWaitReason(row) != "":
+		doc.Reason = checkWaitReason(row)
 	case row.State == model.RolloutRunning:
 		if c, _ := v.findStep(&doc, row, model.TaskPending); c != nil {
 			doc.Reason = agents.ChangeWaits(v.State, agents.FirstOpen(v.State, row.HostID), c)

@@ -27,13 +27,13 @@ func commandActions() []Action {
 		Routes:           []Route{{Name: "hosts.run", Edit: true}},
 		title:            "Run {program}",
 		run:              (*target).mayRunCommand,
-		skip:             (*target).paused,
+		skip:             (*target).pausedReason,
 		execution:        commandExecution,
 		machine:          true,
 	}}
 }
 
-func (t *target) paused() string {
+func (t *target) pausedReason() string {
 	if t.host.Pause != nil {
 		return t.host.Pause.String()
 	}
@@ -41,8 +41,8 @@ func (t *target) paused() string {
 	return ""
 }
 
-// mayRunCommand predicts the refusal of the agent for a dry run. Otherwise the agent decides, since the facts may be
-// old.
+// mayRunCommand predicts, in a dry run, whether the agent would refuse to run commands. Outside a dry run it returns
+// nil and lets the agent decide, because the stored facts may be stale.
 func (t *target) mayRunCommand() error {
 	if !t.tx.IsDryRun() {
 		return nil
@@ -86,12 +86,12 @@ func (a Action) executes() bool { return a.execution != nil }
 // checked again, because it may have been revoked after the request. In every case row is stored.
 func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	deleteExecution(tx, ro, row)
-	if moved(tx, row) {
+	if hasMoved(tx, row) {
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
 			"it has moved to another environment since it was selected")
 	}
 
-	_, err := w.carryOut(tx, ro, row.HostID)
+	_, err := w.runAction(tx, ro, row.HostID)
 	if isSkip(err) {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 	}
@@ -122,13 +122,14 @@ func deleteExecution(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 	state.Delete[model.ExecutionRow](tx, model.ExecutionKey(row.Rollout, row.HostID, ro.Action.Action))
 }
 
-// executionDone reports whether a running host awaits an execution that has ended.
-func executionDone(r state.Reader, row *model.RolloutHostRow) bool {
+// isExecutionDone reports whether a running host awaits an execution that has ended.
+func isExecutionDone(r state.Reader, row *model.RolloutHostRow) bool {
 	e, ok := agents.ExecutionOf(r, row, row.Awaits)
 	return ok && e.Done && row.State == model.RolloutRunning
 }
 
-// unclaimed returns the execution with which a host's turn is to begin, if the agent has not begun it.
+// unclaimed returns the execution that starts a host's turn, and reports whether it is still waiting for the agent to
+// claim it.
 func unclaimed(r state.Reader, row *model.RolloutHostRow) (*model.ExecutionRow, bool) {
 	e, ok := agents.ExecutionOf(r, row, row.Awaits)
 	return e, ok && e.BeginsTurn && e.Token == "" && !e.Done
@@ -140,8 +141,8 @@ func (s status) restoredExecutions(r state.Reader) bool {
 	return s.action.executes() && s.Epoch < r.Epoch() && s.state().Open()
 }
 
-// nextAfterRestore ends the hosts that had not begun in the snapshot, since they may have run later. Only a retry runs
-// them.
+// nextAfterRestore returns a step that fails the hosts that were pending in the snapshot, because they may have run the
+// execution afterwards. A user can retry them. Once none is left, the step moves the rollout to the current epoch.
 func (s status) nextAfterRestore(r state.Reader) step {
 	ro := *s.RolloutRow
 	rows := s.in(model.RolloutPending)
@@ -192,7 +193,7 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 			rollout: &ro,
 			rows:    pending,
 			each: giveUp(func(row *model.RolloutHostRow) string {
-				if why := s.waitsFor(r, row); why != "" {
+				if why := s.waitReason(r, row); why != "" {
 					return "not run: " + why
 				}
 
@@ -201,7 +202,7 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 		}
 	}
 
-	ready := slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool { return s.waitsFor(r, row) != "" })
+	ready := slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool { return s.waitReason(r, row) != "" })
 	var next step
 	if ro.InWaves() {
 		next = w.nextWave(r, s)

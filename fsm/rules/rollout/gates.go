@@ -52,8 +52,8 @@ func pacerIn(tx *state.Tx, ro *model.RolloutRow) pacer {
 	})
 }
 
-// placesOf returns the places that a host needs one of, or nil. A host that an emergency waits for needs none for the
-// changes before it.
+// placesOf returns the window and cap that apply to a host, or nil if there are none. A host is exempt if an emergency
+// rollout is waiting behind its changes.
 func (p pacer) placesOf(row *model.RolloutHostRow) *gate.Places {
 	if len(p.gates) == 0 {
 		return nil
@@ -73,16 +73,17 @@ func (p pacer) placesOf(row *model.RolloutHostRow) *gate.Places {
 	return p.places[h.EnvID()]
 }
 
-// waitsBehind reports whether the rollout with a key still has to change a host, and cannot before the changes of row.
+// waitsBehind reports whether the rollout with the specified key still has work on row's host that must wait for row's
+// changes.
 func waitsBehind(r state.Reader, key string, row *model.RolloutHostRow) bool {
 	later, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(key, row.HostID))
 	return ok && later.State.Open() && len(row.Changes) > 0 &&
 		(len(later.Changes) == 0 || row.Changes[0] < later.Changes[0])
 }
 
-// waits returns why a gate holds a host back, or "".
-func (p pacer) waits(row *model.RolloutHostRow) string {
-	if why := p.otherHostWaits(); why != "" {
+// waitReason returns why a gate holds a host back, or "".
+func (p pacer) waitReason(row *model.RolloutHostRow) string {
+	if why := p.otherHostWaitReason(); why != "" {
 		return why
 	}
 
@@ -96,12 +97,13 @@ func (p pacer) waits(row *model.RolloutHostRow) string {
 // take reports whether a host may begin, and then counts it as in progress.
 func (p pacer) take(row *model.RolloutHostRow) bool {
 	places := p.placesOf(row)
-	return p.otherHostWaits() == "" && (places == nil || places.Take(row.HostID, p.ro.Clearance.AnyTime) == "")
+	return p.otherHostWaitReason() == "" && (places == nil || places.Take(row.HostID, p.ro.Clearance.AnyTime) == "")
 }
 
-// otherHostWaits returns why a host that runs commands in the turns of an orchestration is outside its window, or "".
-// It takes no place under a cap, which would leave none for the hosts that it serves.
-func (p pacer) otherHostWaits() string {
+// otherHostWaitReason returns why the rollout must wait for the maintenance window of a host that runs commands on
+// behalf of others, or "". Such a host does not count toward a cap, because that could leave no room for the hosts that
+// it serves.
+func (p pacer) otherHostWaitReason() string {
 	for _, id := range p.ro.Orchestration.OtherHosts() {
 		h, ok := state.Get[model.HostRow](p.r, id)
 		if !ok {
@@ -123,21 +125,21 @@ func (s status) admitted(r state.Reader, rows []*model.RolloutHostRow) []*model.
 	return slices.DeleteFunc(slices.Clone(rows), func(row *model.RolloutHostRow) bool { return !p.take(row) })
 }
 
-// editsDescription reports whether the action of a rollout can change other hosts through links, or take a host out of
+// editsDesiredState reports whether the action of a rollout can change other hosts through links, or take a host out of
 // its gates.
-func editsDescription(ro *model.RolloutRow) bool {
+func editsDesiredState(ro *model.RolloutRow) bool {
 	return actionOf(ro).reversible || ro.Action.Action == actionRevert || ro.Action.Action == "delete"
 }
 
-// changesNoMachine reports whether no gate applies to a rollout with some waves. A check is a command, whatever the
-// action is.
+// changesNoMachine reports whether a rollout cannot affect any machine, so that no gate applies. A health check runs a
+// command, even if the action is harmless.
 func changesNoMachine(ro *model.RolloutRow, waves model.Waves) bool {
 	return actionOf(ro).harmless && waves.Check == ""
 }
 
-// declareRest declares the remaining hosts of a rollout to the gates when it continues, so that they count toward the
-// limits for approval. Otherwise someone could collect small paused rollouts and resume them together.
-func (s status) declareRest(tx *state.Tx) error {
+// declareRemainingHosts declares the remaining hosts of a rollout to the gates when it continues, so that they count
+// toward the limits for approval. Otherwise someone could collect small paused rollouts and resume them together.
+func (s status) declareRemainingHosts(tx *state.Tx) error {
 	cleared := s.Clearance.Approved || s.Clearance.Emergency || s.Clearance.AnyTime
 	if cleared || changesNoMachine(s.RolloutRow, s.Waves) || len(orchestrate.GatesOf(tx, s.OrgID)) == 0 {
 		return nil
@@ -155,15 +157,15 @@ func (s status) declareRest(tx *state.Tx) error {
 	return err
 }
 
-// prepareGates shows the gates what a new rollout of an action will do. It carries an edit out on its first hosts;
-// carryOutGated covers the others.
+// prepareGates declares to the gates what a new rollout of an action will do. If the action edits the desired state, it
+// is simulated on the first hosts to find indirect effects. runActionGated covers the remaining hosts.
 func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
 	if changesNoMachine(ro, waves) {
 		gate.Exempt(tx, ro)
 		return nil
 	}
 
-	if err := orchestrate.MarkPaced(tx, ro, ids, nil); err != nil || !editsDescription(ro) ||
+	if err := orchestrate.MarkPaced(tx, ro, ids, nil); err != nil || !editsDesiredState(ro) ||
 		len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return err
 	}
@@ -171,20 +173,20 @@ func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, wa
 	trial := state.DryRun(tx.Before(), tx.Actor())
 	tried := *ro
 	for _, id := range ids[:min(len(ids), maxTried)] {
-		_, _ = w.carryOut(trial, &tried, id) // a host that fails is not changed
+		_, _ = w.runAction(trial, &tried, id) // a host that fails is not changed
 	}
 
 	return gate.Include(tx, trial, ro.OrgID)
 }
 
-// carryOutGated is carryOut for the turn of a host. It fails if the turn needs an approval that the request did not.
-func (w World) carryOutGated(tx *state.Tx, ro *model.RolloutRow, hostID string) (undo *model.HostAction, err error) {
-	if !editsDescription(ro) || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
-		return w.carryOut(tx, ro, hostID)
+// runActionGated is runAction for the turn of a host. It fails if the turn needs an approval that the request did not.
+func (w World) runActionGated(tx *state.Tx, ro *model.RolloutRow, hostID string) (undo *model.HostAction, err error) {
+	if !editsDesiredState(ro) || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
+		return w.runAction(tx, ro, hostID)
 	}
 
 	err = tx.Atomic(func() (err error) {
-		if undo, err = w.carryOut(tx, ro, hostID); err != nil {
+		if undo, err = w.runAction(tx, ro, hostID); err != nil {
 			return err
 		}
 

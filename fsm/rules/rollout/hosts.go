@@ -59,12 +59,12 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 //
 // If the work cannot start, the host ends as failed, skipped or canceled. That is not an error of the transaction.
 func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !unsent(c) })
+	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
 	var err error
 	planned := *ro
 	switch {
 	case row.State == model.RolloutFailed && len(row.Changes) > 0:
-		err = tx.Atomic(func() error { return repeat(tx, row, agents.ChangesOf(tx, row)) })
+		err = tx.Atomic(func() error { return retryChanges(tx, row, agents.ChangesOf(tx, row)) })
 		held = orchestrate.OwnChanges(tx)
 	case row.Destroys != "":
 		if _, failed := state.Get[model.MachineWork](tx, row.Destroys); failed {
@@ -72,7 +72,7 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 		}
 	case ro.Action == nil || row.Follows:
 		// The changes are already queued, and only need to be released.
-	case row.State != model.RolloutPending || !moved(tx, row):
+	case row.State != model.RolloutPending || !hasMoved(tx, row):
 		err = w.act(tx, ro, row)
 	case len(held) == 0:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
@@ -95,10 +95,10 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	row.Changes = nil
 	row.Started = tx.Now()
 	if err != nil && !isSkip(err) {
-		return fail(tx, ro, row, err)
+		return failHost(tx, ro, row, err)
 	}
 
-	return begin(tx, ro, row, held)
+	return releaseHeldChanges(tx, ro, row, held)
 }
 
 // markRunning puts a host in the rollout's current wave, and clears the result of any earlier attempt.
@@ -113,7 +113,7 @@ func markRunning(row *model.RolloutHostRow, ro *model.RolloutRow) {
 // records the machine's ID, so that the rollout can wait for the driver.
 func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) (err error) {
 	i, had := state.Get[model.InstanceRow](tx, row.HostID)
-	if row.Undo, err = w.carryOutGated(tx, ro, row.HostID); err != nil || !had || !actionOf(ro).driver {
+	if row.Undo, err = w.runActionGated(tx, ro, row.HostID); err != nil || !had || !actionOf(ro).driver {
 		return err
 	}
 
@@ -124,13 +124,15 @@ func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 	return nil
 }
 
-// sameLimits reports whether two states of a rollout have the same waves, and take turns with the same rollouts.
+// sameLimits reports whether two versions of a rollout have the same waves and carry the edits of the same rollouts.
+// Carries only grows, so comparing its length is enough.
 func sameLimits(a, b *model.RolloutRow) bool {
 	return a.Waves == b.Waves && len(a.Carries) == len(b.Carries)
 }
 
-// begin releases the held changes of a running host, so that they can be sent to its agent, and stores row.
-func begin(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held []*model.Change) error {
+// releaseHeldChanges releases the held changes of a running host, so that they can be sent to its agent, and stores
+// row.
+func releaseHeldChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held []*model.Change) error {
 	for _, queued := range held {
 		c := *queued
 		c.Rollout = ro.Key()
@@ -173,9 +175,9 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 	return nil
 }
 
-// fail ends the turn of a host that could not begin. It withdraws the held changes, which nothing would release any
+// failHost ends the turn of a host that could not begin. It withdraws the held changes, which nothing would release any
 // more.
-func fail(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause error) error {
+func failHost(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause error) error {
 	if err := orchestrate.WithdrawChanges(tx, ro, row.HostID); err != nil {
 		return err
 	}
@@ -184,17 +186,17 @@ func fail(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause e
 	return agents.EndRolloutHost(tx, row, model.RolloutFailed, cause.Error())
 }
 
-// moved reports whether a host has left the environment in which it was selected. The author's permissions were checked
-// for that environment only.
-func moved(r state.Reader, row *model.RolloutHostRow) bool {
+// hasMoved reports whether a host has left the environment in which it was selected. The author's permissions were
+// checked for that environment only.
+func hasMoved(r state.Reader, row *model.RolloutHostRow) bool {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
 	return ok && h.EnvID() != row.EnvID
 }
 
-// repeat queues a retry of a host's failed changes, unless later changes have resolved the failures. If none of the
-// changes failed, for example because they were deleted, it applies the host's whole desired state instead. It returns
-// a skip if the host has no machine.
-func repeat(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) error {
+// retryChanges queues a retry of a host's failed changes, unless later changes have resolved the failures. If none of
+// the changes failed, for example because they were deleted, it applies the host's whole desired state instead. It
+// returns a skip if the host has no machine.
+func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) error {
 	i, ok := state.Get[model.InstanceRow](tx, row.HostID)
 	if !ok {
 		return errNoMachine
@@ -231,7 +233,7 @@ func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) err
 	case row.State == model.RolloutFailed:
 		row.Attempt = ro.Attempt
 		return state.Put(tx, row)
-	case slices.ContainsFunc(agents.ChangesOf(tx, row), unsent):
+	case slices.ContainsFunc(agents.ChangesOf(tx, row), isUnsent):
 		return orchestrate.WithdrawChanges(tx, ro, row.HostID)
 	case row.State == model.RolloutPending:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "")
@@ -241,16 +243,16 @@ func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) err
 }
 
 func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
-	if why := brokenService(tx, row); why != "" {
+	if why := brokenServiceReason(tx, row); why != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, why)
 	}
 
 	return nil
 }
 
-// driverDone reports whether a running host was only waiting for the driver of its platform, and the driver has now
+// isDriverDone reports whether a running host was only waiting for the driver of its platform, and the driver has now
 // succeeded or failed. A machine that was created in this turn must also have finished installing its applications.
-func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
+func isDriverDone(r state.Reader, row *model.RolloutHostRow) bool {
 	hasOtherWork := len(row.Changes) > 0 || row.Awaits != "" || row.Check != "" || row.Turn != nil
 	if row.State != model.RolloutRunning || hasOtherWork {
 		return false
@@ -276,7 +278,7 @@ func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 	return (working && work.Failed) || (!working && !i.Provisioning)
 }
 
-// endDriverWork ends the turn of a host for which driverDone is true. The host fails if the driver failed, or if a
+// endDriverWork ends the turn of a host for which isDriverDone is true. The host fails if the driver failed, or if a
 // machine that was created in this turn has failed tasks.
 func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
 	i, ok := state.Get[model.InstanceRow](tx, row.HostID)

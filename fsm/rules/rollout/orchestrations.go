@@ -187,8 +187,9 @@ func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
 	return nil
 }
 
-// resolve returns the operations for a run. A host on which the author may not run commands is reported like one that
-// does not exist.
+// resolve returns the operations of an orchestration for a run, with their titles and the IDs of the hosts that they
+// name. A host on which the author may not run commands gets the same error as one that does not exist, so that the
+// error reveals nothing.
 func (w World) resolve(
 	r state.Reader, o *model.OrchestrationRow, author model.JobActor,
 ) (all []model.RunOperation, err error) {
@@ -313,7 +314,8 @@ func (s status) runVerbs(r state.Reader) []string {
 	return verbs
 }
 
-// skippable returns the hosts that have failed, or else the next one if it cannot begin.
+// skippable returns the hosts that VerbSkip would skip: the failed hosts, or else the next host if the run is waiting
+// for it.
 func (s status) skippable(r state.Reader) []*model.RolloutHostRow {
 	if s.Outcome != "" || s.Halt == model.RolloutPaused || s.planning {
 		return nil
@@ -326,11 +328,11 @@ func (s status) skippable(r state.Reader) []*model.RolloutHostRow {
 	}
 
 	// The next host is only to blame if nothing else keeps the run from continuing.
-	if s.Halt != "" || s.has(model.RolloutRunning) || runWaits(s.RolloutRow) != "" {
+	if s.Halt != "" || s.has(model.RolloutRunning) || runWaitReason(s.RolloutRow) != "" {
 		return nil
 	}
 
-	if next := slices.MinFunc(pending, inTurnOrder); s.waitsFor(r, next) != "" {
+	if next := slices.MinFunc(pending, inTurnOrder); s.waitReason(r, next) != "" {
 		return []*model.RolloutHostRow{next}
 	}
 
@@ -362,7 +364,7 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 	}
 
 	for _, found := range s.skippable(view) {
-		row, ok := unchanged[model.RolloutHostRow](tx, view, found.Key())
+		row, ok := editIfUnchanged[model.RolloutHostRow](tx, view, found.Key())
 		if !ok {
 			continue
 		}
@@ -386,7 +388,7 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 	ro.Epoch = tx.Epoch()
 	ro.Halt = ""
 	ro.Reason = ""
-	if err := s.declareRest(tx); err != nil {
+	if err := s.declareRemainingHosts(tx); err != nil {
 		return &ro, err
 	}
 
@@ -402,5 +404,5 @@ func errVerb(verb, id string, now model.RolloutState, verbs []string) error {
 	return model.Errorf(model.Conflict, "cannot %s run %s: %s", verb, id, why)
 }
 
-// runState is like state, but a run is canceled at once, while its last operations may still go on.
+// runState is like state, but shows a run as canceled immediately, even while its last operations are still running.
 func (s status) runState() model.RolloutState { return cmp.Or(s.Outcome, s.state()) }

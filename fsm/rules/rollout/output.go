@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// keptOutputAge is how long the output of an execution is kept.
-const keptOutputAge = 7 * 24 * time.Hour
+// maxOutputAge is how long the output of an execution is kept.
+const maxOutputAge = 7 * 24 * time.Hour
 
 // withOutput returns a rollout with the hosts whose output the caller may see. Error: Forbidden if there is none.
 func (v Viewer) withOutput(ro *model.RolloutRow) (status, error) {
@@ -118,7 +118,7 @@ func (v Viewer) results(
 ) (groups []model.OutputGroup) {
 	if s.action.executes() && (len(executions) == 0 || s.retries(row)) {
 		h := v.host(s, row)
-		offline := h.State == model.RolloutPending && s.waitsFor(v.State, row) != ""
+		offline := h.State == model.RolloutPending && s.waitReason(v.State, row) != ""
 		return []model.OutputGroup{{Step: s.action.Name, State: h.State, Reason: cmp.Or(h.Error, h.Reason), Offline: offline}}
 	}
 
@@ -144,14 +144,14 @@ func (v Viewer) results(
 	return groups
 }
 
-// deleteOldOutput deletes the output of executions that ended at least keptOutputAge ago. It returns the time at which
+// deleteOldOutput deletes the output of executions that ended at least maxOutputAge ago. It returns the time at which
 // the next output expires.
 func deleteOldOutput(ctx context.Context, store orchestrate.Store, view *state.View) (due time.Time, err error) {
 	oldest := view.Now() // the earliest end of an execution whose output stays
 	var expired []string
 	for _, key := range state.Keys[model.ExecutionRow](view, model.ExecutionsWithOutput) {
 		e, _ := state.Get[model.ExecutionRow](view, key)
-		if view.Now().Sub(e.Ended) >= keptOutputAge {
+		if view.Now().Sub(e.Ended) >= maxOutputAge {
 			expired = append(expired, key)
 		} else if e.Ended.Before(oldest) {
 			oldest = e.Ended
@@ -165,14 +165,14 @@ func deleteOldOutput(ctx context.Context, store orchestrate.Store, view *state.V
 		}
 	}
 
-	return oldest.Add(keptOutputAge), nil
+	return oldest.Add(maxOutputAge), nil
 }
 
 // clearOutput removes the output of executions. It checks their age again, because a retry may have replaced one.
 func clearOutput(tx *state.Tx, keys []string, now time.Time) error {
 	for _, key := range keys {
 		e, ok := state.Edit[model.ExecutionRow](tx, key)
-		if !ok || !e.Done || now.Sub(e.Ended) < keptOutputAge {
+		if !ok || !e.Done || now.Sub(e.Ended) < maxOutputAge {
 			continue
 		}
 

@@ -94,7 +94,7 @@ func (t *target) patch() error {
 		Restart:  t.Restart,
 		Reboot:   reboot,
 	})
-	if err == nil && c == nil && !t.alone {
+	if err == nil && c == nil && !t.singleHost {
 		return skip("it has no such updates, or they are held")
 	}
 
@@ -118,7 +118,7 @@ func isRebooting(r state.Reader, row *model.RolloutHostRow) bool {
 	}
 
 	first := agents.FirstOpen(r, row.HostID)
-	return first != nil && first.Rollout == row.Rollout && !unsent(first) && lookup.RebootTimeout(r, first) > 0
+	return first != nil && first.Rollout == row.Rollout && !isUnsent(first) && lookup.RebootTimeout(r, first) > 0
 }
 
 // addPatching adds to a host's document the package upgrades that its changes made and the outcome of its reboot. Both

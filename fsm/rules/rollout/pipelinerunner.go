@@ -16,11 +16,11 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// pollCalls is how often the PipelineRunner looks whether a slow webhook has answered.
-const pollCalls = 100 * time.Millisecond
+// callPollInterval is how often the PipelineRunner checks whether a slow webhook has responded.
+const callPollInterval = 100 * time.Millisecond
 
-// keptPipelineRuns is how many runs of pipelines that have ended an organization keeps.
-const keptPipelineRuns = 1000
+// maxPipelineRuns is how many pipeline runs an organization keeps.
+const maxPipelineRuns = 1000
 
 // PipelineRunner is the leader's background task that starts the steps of pipelines one after the other. It calls
 // webhooks itself, and leaves orchestrations to the Runner.
@@ -48,7 +48,7 @@ func (u PipelineRunner) Run(ctx context.Context) error {
 func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
-		return afterError, err
+		return errorDelay, err
 	}
 
 	view = view.Watched(ws)
@@ -65,7 +65,7 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 		failed := u.slow.Do(run.OrgID, func() error { return u.advance(ctx, view, run.Key()) })
 		switch {
 		case errors.Is(failed, limits.ErrPending):
-			idle = min(idle, pollCalls)
+			idle = min(idle, callPollInterval)
 			served[run.OrgID] = true
 		case failed != nil:
 			err = errors.Join(err, fmt.Errorf("run %s: %w", run.Key(), failed))
@@ -100,7 +100,7 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 	var call string
 	err := u.Store.Update(ctx, func(tx *state.Tx) (err error) {
 		hook = nil // the transaction may run again
-		run, ok := unchanged[model.PipelineRunRow](tx, view, key)
+		run, ok := editIfUnchanged[model.PipelineRunRow](tx, view, key)
 		if !ok {
 			return nil
 		}
@@ -134,7 +134,7 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 	return u.Store.Update(ctx, func(tx *state.Tx) error { return endCall(tx, key, hook, call, record) })
 }
 
-// beginOrchestration lets the rollout of the current step go.
+// beginOrchestration marks the current step as running, and lets its waiting rollout proceed.
 func beginOrchestration(tx *state.Tx, run *model.PipelineRunRow) error {
 	step := &run.Steps[run.At]
 	step.State = model.RolloutRunning
@@ -149,8 +149,8 @@ func beginOrchestration(tx *state.Tx, run *model.PipelineRunRow) error {
 	return state.Put(tx, ro)
 }
 
-// beginCall marks the current step as running, and returns its webhook. It returns nil if it has failed the step
-// instead.
+// beginCall marks the current step as running, and returns the webhook to call. If the webhook is gone or the author
+// may no longer call it, it fails the step and returns nil.
 func (w World) beginCall(tx *state.Tx, run *model.PipelineRunRow) (*model.WebhookRow, error) {
 	step := &run.Steps[run.At]
 	step.State = model.RolloutRunning
@@ -194,18 +194,18 @@ func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
 		"run "+run.ID+" has stopped at step "+step.Name+": "+step.Error)
 }
 
-// deleteOldPipelineRuns deletes an organization's finished pipeline runs that are older than keptAge or not among the
-// newest keptPipelineRuns. It returns the time at which the oldest remaining run reaches that age, or the zero time if
+// deleteOldPipelineRuns deletes an organization's finished pipeline runs that are older than maxAge or not among the
+// newest maxPipelineRuns. It returns the time at which the oldest remaining run reaches that age, or the zero time if
 // none remains.
 func deleteOldPipelineRuns(
 	ctx context.Context, store orchestrate.Store, view *state.View, orgID string,
 ) (due time.Time, err error) {
 	var old []string
 	for i, run := range newestRunsFirst(state.List[model.PipelineRunRow](view, model.ObjectsOf(orgID))) {
-		if run.Outcome != "" && (i >= keptPipelineRuns || view.Now().Sub(run.Created) >= keptAge) {
+		if run.Outcome != "" && (i >= maxPipelineRuns || view.Now().Sub(run.Created) >= maxAge) {
 			old = append(old, run.Key())
 		} else {
-			due = run.Created.Add(keptAge)
+			due = run.Created.Add(maxAge)
 		}
 	}
 

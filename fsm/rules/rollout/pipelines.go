@@ -265,15 +265,15 @@ func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
 	}
 
 	step := run.Steps[run.At]
-	if s, ok := rolloutOf(r, run, step); step.Rollout != "" && (!ok || !s.canGoOn()) {
+	if s, ok := rolloutOf(r, run, step); step.Rollout != "" && (!ok || !s.canContinue()) {
 		return []string{VerbCancel, VerbSkip}
 	}
 
 	return []string{VerbCancel, VerbRestart, VerbSkip}
 }
 
-// canGoOn reports whether the rollout of a step that has failed has hosts to continue with.
-func (s status) canGoOn() bool { return s.Outcome == "" && (!s.inVain || s.planning) }
+// canContinue reports whether the rollout of a step that has failed has hosts to continue with.
+func (s status) canContinue() bool { return s.Outcome == "" && (!s.allSkipped || s.planning) }
 
 // ControlPipeline applies a verb to a run of a pipeline, and returns the updated run. If the current step is an
 // orchestration that can continue, the verb is passed on to ControlRun. Otherwise VerbSkip skips the failed step, and
@@ -297,7 +297,7 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 	continues := verb != VerbPause && verb != VerbCancel
 	for _, step := range old.Steps[old.At:] {
 		if s, ok := rolloutOf(view, old, step); ok && continues {
-			if err := s.declareRest(tx); err != nil {
+			if err := s.declareRemainingHosts(tx); err != nil {
 				return nil, err
 			}
 		}
@@ -320,7 +320,7 @@ func controlStep(tx *state.Tx, run *model.PipelineRunRow, verb string) (err erro
 		if hasRollout && slices.Contains(s.runVerbs(view), verb) {
 			_, err = ControlRun(tx, s.RolloutRow, verb)
 		}
-	case hasRollout && s.canGoOn():
+	case hasRollout && s.canContinue():
 		_, err = ControlRun(tx, s.RolloutRow, verb)
 	case verb == VerbSkip:
 		endStep(tx, run, model.RolloutSkipped)

@@ -12,12 +12,12 @@ import (
 
 // Retention limits for the finished rollouts of one organization.
 const (
-	keptAge      = 90 * 24 * time.Hour
-	keptRollouts = 5000
-	keptHosts    = 50_000              // in all of them
-	keptUndoAge  = 14 * 24 * time.Hour // an undo keeps old files and secrets, which count against the quota
-	keptUndos    = 100
-	cleanEvery   = 10 * time.Minute
+	maxAge        = 90 * 24 * time.Hour
+	maxRollouts   = 5000
+	maxHostRows   = 50_000              // in all of them
+	maxUndoAge    = 14 * 24 * time.Hour // an undo keeps old files and secrets, which count against the quota
+	maxUndos      = 100
+	cleanInterval = 10 * time.Minute
 )
 
 // Cleaner deletes rollouts, undo data and output that are past their retention limits. To stay cheap, it only reads an
@@ -66,7 +66,7 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 
 	c.at = view.Position()
 	c.due = due
-	return deleted, cleanEvery, nil
+	return deleted, cleanInterval, nil
 }
 
 // deleteOldOf applies the retention limits to one organization. It deletes old pipeline runs and rollouts, and the undo
@@ -130,24 +130,24 @@ func (r *retention) isUndoExpired(ro *model.RolloutRow) bool {
 	}
 
 	r.undos++
-	if r.undos > keptUndos || r.view.Now().Sub(ro.Created) >= keptUndoAge {
+	if r.undos > maxUndos || r.view.Now().Sub(ro.Created) >= maxUndoAge {
 		return true
 	}
 
-	r.checkAgainAt(ro.Created.Add(keptUndoAge))
+	r.checkAgainAt(ro.Created.Add(maxUndoAge))
 	return false
 }
 
 // isExpired reports whether a rollout is too old, or whether newer rollouts have used up the limits.
 func (r *retention) isExpired(ro *model.RolloutRow) bool {
 	r.rollouts++
-	if r.rollouts > keptRollouts || r.hosts >= keptHosts || r.view.Now().Sub(ro.Created) >= keptAge {
+	if r.rollouts > maxRollouts || r.hosts >= maxHostRows || r.view.Now().Sub(ro.Created) >= maxAge {
 		return true
 	}
 
 	r.hosts += len(state.Keys[model.RolloutHostRow](r.view, model.ObjectsOf(ro.Key())))
-	r.checkAgainAt(ro.Created.Add(keptAge))
-	if planning(r.view, ro) { // it will have more hosts
+	r.checkAgainAt(ro.Created.Add(maxAge))
+	if isPlanning(r.view, ro) { // it will have more hosts
 		r.checkAgainAt(r.view.Now())
 	}
 

@@ -28,8 +28,8 @@ const (
 
 // Times between two steps.
 const (
-	maxRest    = time.Second // a step is followed by a rest of its own length, which lets requests through
-	afterError = time.Second
+	maxPause   = time.Second // after a step, the loop sleeps as long as the step took, to let requests through
+	errorDelay = time.Second
 	maxIdle    = time.Hour
 )
 
@@ -63,11 +63,11 @@ func repeatSteps(
 		idle, err := step(ctx, ws)
 		if err != nil && ctx.Err() == nil {
 			report(err)
-			idle = min(idle, afterError)
+			idle = min(idle, errorDelay)
 		}
 
 		select {
-		case <-time.After(min(time.Since(start), maxRest)):
+		case <-time.After(min(time.Since(start), maxPause)):
 		case <-ctx.Done():
 		}
 
@@ -85,7 +85,7 @@ func repeatSteps(
 func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
-		return afterError, err
+		return errorDelay, err
 	}
 
 	view = view.Watched(ws)
@@ -146,7 +146,7 @@ func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration,
 		return idle, nil
 	}
 
-	return min(idle, afterError), u.Store.Update(ctx, func(tx *state.Tx) error {
+	return min(idle, errorDelay), u.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor("")
 		for _, id := range due {
 			h, ok := state.Get[model.HostRow](tx, id)
@@ -170,7 +170,7 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 		return 0, u.Store.Update(ctx, func(tx *state.Tx) error { return u.World.listHosts(tx, ro.Key()) })
 	}
 
-	if planning(view, ro) {
+	if isPlanning(view, ro) {
 		return maxIdle, nil
 	}
 
@@ -192,24 +192,24 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 	err := u.Store.Update(ctx, commit)
 
 	// The size of a host's changes is only known once they are rendered, so retry with fewer hosts.
-	for overLimit(err) && len(next.rows) > 1 {
+	for isOverLimit(err) && len(next.rows) > 1 {
 		next.rows = next.rows[:len(next.rows)/2]
 		err = u.Store.Update(ctx, commit)
 	}
 
-	if !overLimit(err) {
+	if !isOverLimit(err) {
 		return 0, err
 	}
 
 	// Even one host exceeds the limit. Fail it, or the rollout would be stuck on it forever.
 	next.each = func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-		return fail(tx, ro, row, err)
+		return failHost(tx, ro, row, err)
 	}
 	return 0, u.Store.Update(ctx, commit)
 }
 
-// overLimit reports whether a commit was too large, or would have exceeded a quota.
-func overLimit(err error) bool {
+// isOverLimit reports whether a commit was too large, or would have exceeded a quota.
+func isOverLimit(err error) bool {
 	return model.CodeOf(err) == model.TooLarge || model.CodeOf(err) == model.Forbidden
 }
 
@@ -218,7 +218,7 @@ func overLimit(err error) bool {
 // case a later step handles the rest.
 func (s step) apply(tx *state.Tx, decided *state.View) error {
 	ro := *s.rollout // a copy, because the transaction may run again
-	old, ok := unchanged[model.RolloutRow](tx, decided, ro.Key())
+	old, ok := editIfUnchanged[model.RolloutRow](tx, decided, ro.Key())
 	if !ok {
 		return nil
 	}
@@ -255,7 +255,7 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 func (s step) applyToHosts(tx *state.Tx, decided *state.View, ro *model.RolloutRow) error {
 	start := time.Now()
 	for _, found := range s.rows {
-		if row, ok := unchanged[model.RolloutHostRow](tx, decided, found.Key()); ok {
+		if row, ok := editIfUnchanged[model.RolloutHostRow](tx, decided, found.Key()); ok {
 			if err := s.each(tx, ro, row); err != nil {
 				return err
 			}
@@ -269,14 +269,14 @@ func (s step) applyToHosts(tx *state.Tx, decided *state.View, ro *model.RolloutR
 	return nil
 }
 
-// unchanged returns an editable copy of a row. It returns false if the row was changed or deleted after the earlier
-// view.
-func unchanged[T any, P interface {
+// editIfUnchanged returns an editable copy of a row. It returns false if the row was changed or deleted after the
+// earlier view.
+func editIfUnchanged[T any, P interface {
 	*T
 	state.Row
 }](tx *state.Tx, earlier *state.View, key string) (*T, bool) {
 	old, _ := state.VersionOf[T, P](earlier, key)
-	if is, ok := state.VersionOf[T, P](tx, key); !ok || is != old {
+	if cur, ok := state.VersionOf[T, P](tx, key); !ok || cur != old {
 		return nil, false
 	}
 
@@ -319,7 +319,7 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 		}
 
 		// A batch that is a percentage counts only the hosts that have something to do.
-		row.Idle = ro.Waves.IsShare() && w.idle(tx.Before(), *ro, h.ID)
+		row.Idle = ro.Waves.IsShare() && w.isIdle(tx.Before(), *ro, h.ID)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
@@ -332,10 +332,10 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 	return state.Put(tx, ro)
 }
 
-// idle reports whether an action would skip a host, or send its agent nothing.
-func (w World) idle(view *state.View, ro model.RolloutRow, hostID string) bool {
+// isIdle reports whether an action would skip a host, or send its agent nothing.
+func (w World) isIdle(view *state.View, ro model.RolloutRow, hostID string) bool {
 	trial := state.DryRun(view, ro.Actor)
-	_, err := w.carryOut(trial, &ro, hostID)
+	_, err := w.runAction(trial, &ro, hostID)
 	return isSkip(err) ||
 		(err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && orchestrate.ChangedHosts(trial) == 0)
 }

@@ -102,7 +102,7 @@ func (w World) start(
 	several := len(hosts) > 1
 	if len(hosts) == 1 {
 		trial := state.DryRun(tx.Before(), tx.Actor())
-		_, err := w.carryOut(trial, &tried, ids[0])
+		_, err := w.runAction(trial, &tried, ids[0])
 		several = err == nil && orchestrate.ChangedHosts(trial) > 1
 	}
 
@@ -135,7 +135,7 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 			return model.Errorf(model.Invalid, "canary: that host is not selected: name one that is")
 		}
 
-		_, err := w.carryOut(trial, ro, canary)
+		_, err := w.runAction(trial, ro, canary)
 		if isSkip(err) {
 			return model.Errorf(model.Invalid, "canary: that host would be skipped, as %s: name another", err)
 		}
@@ -145,7 +145,7 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 
 	var refused []error
 	for _, id := range ids {
-		switch _, err := w.carryOut(trial, ro, id); {
+		switch _, err := w.runAction(trial, ro, id); {
 		case isSkip(err):
 		case model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.NotFound:
 			return nil
@@ -179,7 +179,7 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 			continue
 		}
 
-		_, err := w.carryOut(tx, ro, h.ID)
+		_, err := w.runAction(tx, ro, h.ID)
 		if isSkip(err) {
 			out.Skipped = addToGroup(out.Skipped, err.Error(), name)
 			continue

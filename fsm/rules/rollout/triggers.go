@@ -70,7 +70,9 @@ func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model
 	all := []model.OrchestrationImpact{}
 	for _, o := range triggerable(r, owner.OrgID) {
 		impact := model.OrchestrationImpact{Orchestration: model.ImpactedOrchestration{Name: o.Name}}
-		hosts, _ := w.triggeredHosts(r, o, []trigger{{key, below(r, owner)}}, actor) // the write would return the error
+
+		// The write would return the error.
+		hosts, _ := w.triggeredHosts(r, o, []trigger{{key, inheritsFrom(r, owner)}}, actor)
 		for _, h := range hosts {
 			if w.may(r, actor, h, model.RightOperate) {
 				impact.Hosts = append(impact.Hosts, model.ImpactedHost{Name: h.Name, Environment: environmentName(r, h.EnvID())})
@@ -126,7 +128,7 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 	for _, c := range state.Changed[model.SettingRow](tx) {
 		if c.Old == nil || c.New == nil || !hasSameValue(c.Old, c.New) {
 			s := cmp.Or(c.New, c.Old)
-			all = append(all, trigger{s.Name, below(r, s.Owner)})
+			all = append(all, trigger{s.Name, inheritsFrom(r, s.Owner)})
 		}
 	}
 
@@ -165,11 +167,11 @@ func actionTriggers(tx *state.Tx, ro *model.RolloutRow) []trigger {
 
 // needsNothing reports whether the action set or unset would leave a host as it is.
 func (t *target) needsNothing() bool {
-	return (t.Application != "" && !t.has(t.Application)) || t.stillHas(&t.HostAction)
+	return (t.Application != "" && !t.hasApplication(t.Application)) || t.stillHas(&t.HostAction)
 }
 
-// below returns a function that reports whether the settings of an owner apply to a host.
-func below(r state.Reader, o model.Owner) func(*model.HostRow) bool {
+// inheritsFrom returns a function that reports whether the settings of an owner apply to a host.
+func inheritsFrom(r state.Reader, o model.Owner) func(*model.HostRow) bool {
 	return func(h *model.HostRow) bool {
 		switch o.Level {
 		case model.LevelOrganization, model.LevelEnvironment, model.LevelHost:

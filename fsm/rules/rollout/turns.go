@@ -35,8 +35,8 @@ func inTurnOrder(a, b *model.RolloutHostRow) int {
 	return cmp.Compare(a.Name, b.Name)
 }
 
-// betweenOperations reports whether a host has its turn in an orchestration, and its next operation has not begun.
-func betweenOperations(row *model.RolloutHostRow) bool {
+// isBetweenOperations reports whether a host has its turn in an orchestration, and its next operation has not begun.
+func isBetweenOperations(row *model.RolloutHostRow) bool {
 	if row.Turn == nil || row.State != model.RolloutRunning || row.Turn.Left == 0 {
 		return false
 	}
@@ -48,7 +48,7 @@ func betweenOperations(row *model.RolloutHostRow) bool {
 // orchestrations to do, so that the general rules for rollouts apply.
 func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 	ro := *s.RolloutRow
-	due := s.where(betweenOperations)
+	due := s.where(isBetweenOperations)
 	switch {
 	case ro.Outcome != "":
 		return step{rollout: &ro, rows: due, each: cancelTurn}, len(due) > 0
@@ -60,7 +60,7 @@ func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 		return afterTrigger(r, ro), true
 	}
 
-	due = slices.DeleteFunc(due, func(row *model.RolloutHostRow) bool { return operationWaits(r, &ro, row) != "" })
+	due = slices.DeleteFunc(due, func(row *model.RolloutHostRow) bool { return operationWaitReason(r, &ro, row) != "" })
 	return step{rollout: &ro, rows: due, each: w.operate}, len(due) > 0
 }
 
@@ -100,8 +100,8 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	return step{rollout: &ro}
 }
 
-// runWaits returns why no host of an orchestration has begun yet, or "".
-func runWaits(ro *model.RolloutRow) string {
+// runWaitReason returns why no host of an orchestration has begun yet, or "".
+func runWaitReason(ro *model.RolloutRow) string {
 	switch run := ro.Orchestration; {
 	case run == nil:
 	case run.Pipeline != "":
@@ -113,8 +113,8 @@ func runWaits(ro *model.RolloutRow) string {
 	return ""
 }
 
-// operationWaits returns why the next operation of a host cannot begin, or "". A change waits by itself.
-func operationWaits(r state.Reader, ro *model.RolloutRow, row *model.RolloutHostRow) string {
+// operationWaitReason returns why the next operation of a host cannot begin, or "". A change waits by itself.
+func operationWaitReason(r state.Reader, ro *model.RolloutRow, row *model.RolloutHostRow) string {
 	op := ro.Orchestration.Operations[len(row.Turn.Begun)]
 	if h, ok := state.Get[model.HostRow](r, cmp.Or(op.HostID, row.HostID)); ok && op.Executes() && h.Pause != nil {
 		return "the host of its next operation is paused until " + model.FormatTime(h.Pause.Until)
@@ -128,11 +128,11 @@ func operationWaits(r state.Reader, ro *model.RolloutRow, row *model.RolloutHost
 func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	turn := row.Turn
 	if row.State == model.RolloutPending {
-		if _, err := enrolled(tx, ro.OrgID, row.HostID); err != nil {
+		if _, err := enrolledHost(tx, ro.OrgID, row.HostID); err != nil {
 			return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 		}
 
-		if moved(tx, row) {
+		if hasMoved(tx, row) {
 			return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
 				"it has moved to another environment since it was selected")
 		}
@@ -152,7 +152,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 
 	markRunning(row, ro)
 	row.Check = ""
-	if broken := brokenService(tx, row); turn.Left == 0 && broken != "" {
+	if broken := brokenServiceReason(tx, row); turn.Left == 0 && broken != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
 	}
 
@@ -172,7 +172,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 // skipped if all operations were, and otherwise as succeeded. An operation that cannot start fails the host.
 func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	for turn := row.Turn; turn.Left > 0; {
-		if operationWaits(tx, ro, row) != "" {
+		if operationWaitReason(tx, ro, row) != "" {
 			return state.Put(tx, row)
 		}
 
@@ -185,7 +185,7 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		op := ro.Orchestration.Operations[len(turn.Begun)]
 		turn.Begun = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()})
 		turn.Left--
-		a, err := w.carryOutOperation(tx, ro, op, row.HostID)
+		a, err := w.runOperation(tx, ro, op, row.HostID)
 		if err == nil && op.Executes() {
 			err = startOperation(tx, row, op, a)
 		}
@@ -235,8 +235,8 @@ func startOperation(tx *state.Tx, row *model.RolloutHostRow, op model.RunOperati
 	return agents.StartExecution(tx, row, e)
 }
 
-// enrolled returns a host that has a machine with an agent. The error is a skip.
-func enrolled(r state.Reader, orgID, hostID string) (*model.HostRow, error) {
+// enrolledHost returns a host that has a machine with an agent. The error is a skip.
+func enrolledHost(r state.Reader, orgID, hostID string) (*model.HostRow, error) {
 	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	switch {
 	case err != nil:
@@ -258,12 +258,12 @@ func enrolled(r state.Reader, orgID, hostID string) (*model.HostRow, error) {
 func (w World) prepare(
 	r state.Reader, ro *model.RolloutRow, op model.RunOperation, hostID string,
 ) (a model.HostAction, on *model.HostRow, err error) {
-	h, err := enrolled(r, ro.OrgID, hostID)
+	h, err := enrolledHost(r, ro.OrgID, hostID)
 	if err != nil {
 		return a, nil, model.Errorf(model.Conflict, "%s", err.Error())
 	}
 
-	if on, err = enrolled(r, ro.OrgID, cmp.Or(op.HostID, hostID)); err != nil {
+	if on, err = enrolledHost(r, ro.OrgID, cmp.Or(op.HostID, hostID)); err != nil {
 		return a, nil, model.Errorf(model.Invalid, "host %s: %s", op.Host, err.Error())
 	}
 
@@ -325,8 +325,8 @@ func actionOfOperation(r state.Reader, op model.OperationRow) model.HostAction {
 	return model.HostAction{Action: "handler", Application: lookup.ApplicationName(r, op.AppID), Handler: *op.Handler}
 }
 
-// carryOutOperation is carryOut for an operation. It returns its action, whose command is still to be started.
-func (w World) carryOutOperation(
+// runOperation is runAction for an operation. It returns its action, whose command is still to be started.
+func (w World) runOperation(
 	tx *state.Tx, ro *model.RolloutRow, op model.RunOperation, hostID string,
 ) (model.HostAction, error) {
 	a, on, err := w.prepare(tx.Untracked(), ro, op, hostID)
@@ -341,7 +341,7 @@ func (w World) carryOutOperation(
 	one := *ro
 	one.Action = &a
 	one.Orchestration = nil
-	if _, err = w.carryOut(tx, &one, hostID); err == nil {
+	if _, err = w.runAction(tx, &one, hostID); err == nil {
 		ro.Waves = one.Waves
 		ro.Environments = one.Environments
 		ro.Carries = one.Carries
@@ -361,13 +361,13 @@ func (w World) tryOperations(
 		return nil, errors.New("the operations of an orchestration cannot be carried out at once")
 	}
 
-	if _, err := enrolled(tx, ro.OrgID, hostID); err != nil {
+	if _, err := enrolledHost(tx, ro.OrgID, hostID); err != nil {
 		return nil, err
 	}
 
 	var skipped []error
 	for i, op := range ro.Orchestration.Operations {
-		a, err := w.carryOutOperation(tx, ro, op, hostID)
+		a, err := w.runOperation(tx, ro, op, hostID)
 		doc := model.OperationProgress{
 			Position: i,
 			Title:    op.Title,

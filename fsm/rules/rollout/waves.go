@@ -28,7 +28,8 @@ type step struct {
 	at time.Time
 }
 
-// next decides the next step of a rollout whose hosts are all known.
+// next decides the next step of a rollout whose hosts are all known. Health checks that are due come before other work.
+// If both have to wait, the earlier wake-up time is returned.
 func (w World) next(r state.Reader, s status) step {
 	var check step
 	if s.Waves.Verifies() && s.Halt != model.RolloutPaused {
@@ -51,11 +52,11 @@ func (w World) next(r state.Reader, s status) step {
 // after a restore or a cancellation, marks a finished rollout as inactive, or starts more hosts.
 func (w World) nextWork(r state.Reader, s status) step {
 	ro := *s.RolloutRow
-	if rows := s.where(func(row *model.RolloutHostRow) bool { return driverDone(r, row) }); len(rows) > 0 {
+	if rows := s.where(func(row *model.RolloutHostRow) bool { return isDriverDone(r, row) }); len(rows) > 0 {
 		return step{rollout: &ro, rows: rows, each: endDriverWork}
 	}
 
-	if rows := s.where(func(row *model.RolloutHostRow) bool { return executionDone(r, row) }); len(rows) > 0 {
+	if rows := s.where(func(row *model.RolloutHostRow) bool { return isExecutionDone(r, row) }); len(rows) > 0 {
 		return step{rollout: &ro, rows: rows, each: afterCheck}
 	}
 
@@ -95,7 +96,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 // left, the step clears Halt, so that the rollout ends when its running hosts do.
 func (s status) cancellation(r state.Reader) step {
 	if successor, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, s.ReplacedBy)); ok &&
-		planning(r, successor) {
+		isPlanning(r, successor) {
 		return step{} // it takes over changes that would be withdrawn
 	}
 
@@ -103,7 +104,7 @@ func (s status) cancellation(r state.Reader) step {
 	rows := s.where(func(row *model.RolloutHostRow) bool {
 		_, waits := unclaimed(r, row)
 		return waits || s.stateOf(row) == model.RolloutPending ||
-			(row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), unsent))
+			(row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), isUnsent))
 	})
 
 	if len(rows) == 0 {
@@ -113,7 +114,7 @@ func (s status) cancellation(r state.Reader) step {
 	return step{rollout: &ro, rows: rows, each: withdraw}
 }
 
-func unsent(c *model.Change) bool { return !c.Done && c.Order == "" }
+func isUnsent(c *model.Change) bool { return !c.Done && c.Order == "" }
 
 // nextWave decides the next step of a rollout in waves. While hosts of the current wave are working, it only fills free
 // places in that wave. Once they are done, it checks their services, stops the rollout if too many hosts have failed,
@@ -121,7 +122,7 @@ func unsent(c *model.Change) bool { return !c.Done && c.Order == "" }
 func (w World) nextWave(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	wave := s.where(func(row *model.RolloutHostRow) bool { return row.Wave == ro.Wave && ro.Wave > 0 })
-	stopReason := s.limitReached(r)
+	stopReason := s.stopReason(r)
 
 	// Retries go first, and are all that may run once the rollout has stopped or is about to.
 	retriesNow := func(row *model.RolloutHostRow) bool { return s.retriesNow(r, row) }
@@ -130,7 +131,7 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return w.fillWave(r, s, wave, onlyRetries)
 	}
 
-	broken := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && brokenService(r, row) != "" })
+	broken := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && brokenServiceReason(r, row) != "" })
 	if len(broken) > 0 {
 		return step{rollout: &ro, rows: broken, each: failForService}
 	}
@@ -177,7 +178,7 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 		rows = rows[:1]
 	}
 
-	if len(rows) == 0 || s.siblingAtWork(r) {
+	if len(rows) == 0 || s.hasBusySibling(r) {
 		return step{}
 	}
 
@@ -193,9 +194,9 @@ func sharesEdit(a, b *model.RolloutRow) bool {
 	return a.Edit.Overlaps(b.Edit) || inB(a.ID) || slices.ContainsFunc(a.Carries, inB) || sameOrchestration(a, b)
 }
 
-// siblingAtWork reports whether hosts are working on a wave of a rollout that shares an edit with s. Such rollouts take
-// turns, so that their batches do not add up.
-func (s status) siblingAtWork(r state.Reader) bool {
+// hasBusySibling reports whether another rollout that shares an edit with s has hosts working on a wave. Such rollouts
+// take turns, so that their batch sizes do not add up.
+func (s status) hasBusySibling(r state.Reader) bool {
 	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)),
 		func(ro *model.RolloutRow) bool {
 			if ro.ID == s.ID || ro.Wave == 0 || !sharesEdit(s.RolloutRow, ro) {
@@ -205,8 +206,8 @@ func (s status) siblingAtWork(r state.Reader) bool {
 			other := load(r, ro)
 			return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
 				first := agents.FirstOpen(r, row.HostID)
-				return sameOrchestration(s.RolloutRow, ro) || checkWaits(row) != "" ||
-					(first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == "")
+				return sameOrchestration(s.RolloutRow, ro) || checkWaitReason(row) != "" ||
+					(first != nil && (!isUnsent(first) || other.Halt == "") && other.waitReason(r, row) == "")
 			})
 		})
 }
@@ -214,7 +215,7 @@ func (s status) siblingAtWork(r state.Reader) bool {
 // retriesNow reports whether a failed host is to be retried and can begin. Until then it counts as failed, and delays
 // no other host.
 func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
-	return s.retries(row) && s.waitsFor(r, row) == ""
+	return s.retries(row) && s.waitReason(r, row) == ""
 }
 
 // needsCanary reports whether the next host must go alone. Another host stands in for a canary that had nothing to do.
@@ -224,14 +225,15 @@ func (s status) needsCanary() bool {
 	})
 }
 
-// watches reports whether a host that has succeeded can still fail because of its services.
+// watches reports whether a host that has succeeded is still being watched, so that a broken service fails it. That
+// applies to the canary and the hosts of the last two waves.
 func (s status) watches(row *model.RolloutHostRow) bool {
 	recent := row.Wave >= s.Wave-1 || row.HostID == s.Waves.Canary
 	return row.State == model.RolloutSucceeded && row.Wave > s.Accepted && len(row.Changes) > 0 && recent
 }
 
-// brokenService returns what is wrong with a service that has drifted since a host's turn began, or "".
-func brokenService(r state.Reader, row *model.RolloutHostRow) string {
+// brokenServiceReason returns what is wrong with a service that has drifted since a host's turn began, or "".
+func brokenServiceReason(r state.Reader, row *model.RolloutHostRow) string {
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(row.HostID)) {
 		if c.Type == model.TypeServices && c.Sync == model.SyncDrifted && !c.Since.Before(row.Started) {
 			return "after the change, " + c.Message
@@ -241,8 +243,8 @@ func brokenService(r state.Reader, row *model.RolloutHostRow) string {
 	return ""
 }
 
-// limitReached returns why no further wave may begin, or "".
-func (s status) limitReached(r state.Reader) string {
+// stopReason returns why no further wave may begin, or "".
+func (s status) stopReason(r state.Reader) string {
 	failed := s.where(func(row *model.RolloutHostRow) bool {
 		return row.State == model.RolloutFailed && row.Wave > s.Accepted && !s.retriesNow(r, row)
 	})
@@ -272,23 +274,24 @@ func (s status) wavesOf(row *model.RolloutHostRow) (group string, waves model.Wa
 	return "", s.Waves
 }
 
-// awaited returns the running hosts that the next wave waits for: all but the unreachable ones that a resume has
-// accepted.
+// awaited returns the running hosts that the next wave must wait for. It omits unreachable hosts that a user has
+// accepted by resuming the rollout.
 func (s status) awaited(r state.Reader) []*model.RolloutHostRow {
 	return s.where(func(row *model.RolloutHostRow) bool {
-		return row.State == model.RolloutRunning && (row.Wave > s.Accepted || s.waitsFor(r, row) == "")
+		return row.State == model.RolloutRunning && (row.Wave > s.Accepted || s.waitReason(r, row) == "")
 	})
 }
 
-// stalled reports whether the next wave waits only for hosts that have become unreachable. The change may be the cause.
-func (s status) stalled(r state.Reader) bool {
+// isStalled reports whether the next wave waits only for hosts that have become unreachable. The change may be the
+// cause.
+func (s status) isStalled(r state.Reader) bool {
 	if !s.InWaves() || !s.has(model.RolloutPending) {
 		return false
 	}
 
 	rows := s.awaited(r)
 	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
-		return s.waitsFor(r, row) == ""
+		return s.waitReason(r, row) == ""
 	})
 }
 
@@ -312,14 +315,14 @@ func (s status) candidates(
 		// In an orchestration no host may overtake another, so stop at the first one that cannot start.
 		if row.Turn != nil {
 			full := len(rows) == n || len(rows) == s.Waves.Size(len(s.rows))
-			if full || s.waitsFor(r, row) != "" || gates.waits(row) != "" {
+			if full || s.waitReason(r, row) != "" || gates.waitReason(row) != "" {
 				break
 			}
 		}
 
 		group, waves := s.wavesOf(row)
 		hasRoom := len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group]))
-		if hasRoom && s.waitsFor(r, row) == "" && gates.take(row) {
+		if hasRoom && s.waitReason(r, row) == "" && gates.take(row) {
 			rows = append(rows, row)
 			taken[group]++
 		}
@@ -357,10 +360,10 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 	return count
 }
 
-// waitsFor returns why a host cannot work on the rollout now, or "" if it can. The host may be paused, its agent may be
-// unreachable, or an earlier change that another rollout holds back may be in the way. Gates are not considered: see
+// waitReason returns why a host cannot work on the rollout now, or "" if it can. The host may be paused, its agent may
+// be unreachable, or an earlier change that another rollout holds back may be in the way. Gates are not considered: see
 // pacer.
-func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
+func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
 	if !ok || (s.action.noAgent && !row.Follows) {
 		return ""
@@ -387,7 +390,7 @@ func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 
 		// A change that the action is going to replace is not in its way.
 		replaced := row.State == model.RolloutPending && !row.Follows && s.Action.Replaces(c.Keys)
-		if why := agents.Withheld(r, c); why != "" && unsent(c) && !replaced {
+		if why := agents.Withheld(r, c); why != "" && isUnsent(c) && !replaced {
 			return fmt.Sprintf("behind change %d: %s", c.OrderNum, why)
 		}
 	}

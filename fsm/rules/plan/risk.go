@@ -40,7 +40,8 @@ func inheritRisky(marks ...*model.Risky) *model.Risky {
 	return out
 }
 
-// RiskyOf returns the mark of a resource with all that it inherits, or nil if changing it is not risky.
+// RiskyOf returns the effective "risky" setting of a resource, which makes the agent undo a change that cuts the
+// machine off. It returns nil if changing the resource is not risky. Firewall rules are risky by default.
 func RiskyOf(app *model.Application, r model.Resource) *model.Risky {
 	var byDefault *model.Risky
 	ref := r.Ref()
@@ -63,8 +64,8 @@ func (p *planner) taskFor(r model.Resource, verb, description string) model.Task
 	return t
 }
 
-// riskyRelease returns the mark for releasing a resource. Its own check is left out, since it tests what is being
-// removed.
+// riskyRelease returns the "risky" setting for releasing a resource. It uses the application's health check rather than
+// the resource's, which tests what is being removed.
 func (p *planner) riskyRelease(r model.Resource) *model.Risky {
 	mark := RiskyOf(&p.app.Document, r)
 	if mark != nil {
@@ -91,8 +92,8 @@ func (p *planner) dropChecks() {
 	}
 }
 
-// markAction gives the mark of a handler to the tasks of one of its actions, which the draft may have had before. A
-// handler that is not risky takes no mark from a resource that it updates.
+// markAction applies a handler's "risky" setting to the tasks of one of its actions, including tasks that were already
+// in the draft. A handler that turns the setting off does not affect the resources that it updates.
 func (p *planner) markAction(mark *model.Risky, do model.Action) {
 	update := do.Action == "update"
 	if mark == nil || (mark.Off && update) {

@@ -10,7 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// MissingSecrets returns the parameters with generate to which no setting resolves in a context.
+// MissingSecrets returns the parameters of a context's application that ask for a generated secret and have no setting
+// yet.
 func MissingSecrets(r state.Reader, ctx *model.ContextRow) (missing []model.Parameter) {
 	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
 	if !ok || !app.Document.IsTemplate() { // older documents may have kept a field of that name
@@ -26,7 +27,8 @@ func MissingSecrets(r state.Reader, ctx *model.ContextRow) (missing []model.Para
 	return missing
 }
 
-// assumeGenerated adds to a listed chain a mask for each secret that installing its application would generate.
+// assumeGenerated adds a masked placeholder for each secret that installing the chain's application would generate. The
+// chain must come from listedChain.
 func (c Chain) assumeGenerated(r state.Reader, host *model.HostRow) {
 	for _, p := range *c.Templated.ParameterList() {
 		if p.Generate > 0 && ActiveSetting(r, c, p.Key) == nil {
@@ -88,8 +90,8 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 	return nil
 }
 
-// decidingEmptyList returns the first key whose value is an empty list of hosts that a field may read, or "". The chain
-// must be listed.
+// decidingEmptyList returns the alphabetically first key whose value is an empty list of hosts that a field of the
+// application may read, or "". The chain must come from listedChain.
 func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain Chain) (first string) {
 	for _, s := range chain.listed {
 		if (s.Hosts == "" && s.Link == "") || (first != "" && s.Name >= first) {

@@ -37,7 +37,7 @@ func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
 			previous, _ := state.Content(r, c.OrgID, old.Content)
 			current, _ := state.Content(r, c.OrgID, t.Content)
 			if !old.Secret && len(previous)+len(current) <= maxWrittenBytes {
-				diffs[t.OrderNum], _ = o.differ(t.Resource, previous, current, true, true)
+				diffs[t.OrderNum], _ = o.unifiedDiff(t.Resource, previous, current, true, true)
 			}
 		}
 	}

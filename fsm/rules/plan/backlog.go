@@ -10,9 +10,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// owed is the work that earlier changes of an application left unfinished on a machine, and that the next change must
-// catch up on. The zero value is empty.
-type owed struct {
+// backlog is the work that earlier changes of an application left unfinished on a machine, and that the next change
+// must catch up on. The zero value is empty.
+type backlog struct {
 	// keys has the resources whose tasks failed, were skipped or undone, or have not run yet.
 	keys map[resourceKey]bool
 	// leftovers are resources that the application no longer declares but that the machine may still have.
@@ -23,42 +23,43 @@ type owed struct {
 	applied map[resourceKey]*model.Task
 }
 
-func (o *owed) empty() bool { return len(o.keys) == 0 && len(o.leftovers) == 0 && o.applied == nil }
+func (o *backlog) empty() bool { return len(o.keys) == 0 && len(o.leftovers) == 0 && o.applied == nil }
 
 // mayInclude reports whether includes may return true for the task of a resource.
-func (o *owed) mayInclude(ref model.ResourceRef) bool {
+func (o *backlog) mayInclude(ref model.ResourceRef) bool {
 	return o.applied != nil || o.keys[resourceKey{ref.Type, ref.Key}]
 }
 
 // includes reports whether a task must run even though the edit did not change it. The result does not depend on the
 // values of secrets.
-func (o *owed) includes(t *model.Task) bool {
+func (o *backlog) includes(t *model.Task) bool {
 	key := keyOfTask(t)
-	return o.keys[key] || (o.applied != nil && (t.Secret || len(t.Restart) > 0 || whyNotApplied(o.applied[key], t) != ""))
+	return o.keys[key] ||
+		(o.applied != nil && (t.Secret || len(t.Restart) > 0 || notAppliedReason(o.applied[key], t) != ""))
 }
 
-// listOwed returns the unfinished work of the current application. previous is the application's document before the
+// findBacklog returns the unfinished work of the current application. previous is the application's document before the
 // edit, or the current document if it was not edited. last means that no later change could make up for an open change
 // that fails, as when the application is uninstalled.
 //
 // In the common case of a host whose changes all succeed, it needs only two reads.
-func (p *planner) listOwed(previous *model.Application, last bool) *owed {
+func (p *planner) findBacklog(previous *model.Application, last bool) *backlog {
 	current := &p.app.Document
 	failed := p.failedTasks()
 	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
-	behind = behind || p.lost
+	behind = behind || p.appliedUnknown
 	dropsResources := previous != current && len(declaredKeys(previous, current)) > len(declaredKeys(current))
 	mustCatchUp := behind || len(failed) > 0 || last
 	if !mustCatchUp && !dropsResources {
-		return &owed{}
+		return &backlog{}
 	}
 
 	unfinished := slices.Concat(failed, p.openTasks(mustCatchUp))
 	if !behind && len(unfinished) == 0 {
-		return &owed{}
+		return &backlog{}
 	}
 
-	o := &owed{keys: map[resourceKey]bool{}}
+	o := &backlog{keys: map[resourceKey]bool{}}
 	for _, t := range unfinished {
 		o.keys[keyOfTask(t)] = true
 	}
@@ -67,12 +68,12 @@ func (p *planner) listOwed(previous *model.Application, last bool) *owed {
 
 	// If nothing has gone wrong, the open changes will probably succeed. Their tasks are repeated only if the edit drops a
 	// resource, because one of them may apply its successor.
-	if len(failed) == 0 && o.applied == nil && !last && !p.lost {
+	if len(failed) == 0 && o.applied == nil && !last && !p.appliedUnknown {
 		if dropsResources {
 			return o
 		}
 
-		return &owed{}
+		return &backlog{}
 	}
 
 	for _, t := range inOrderOfRun(undeclared) {
@@ -97,7 +98,7 @@ func (p *planner) openTasks(includeHeld bool) (tasks []*model.Task) {
 // compareWithApplied returns the unfinished or applied tasks of the current application whose resources are not in
 // declared. It sets o.applied if the machine has an undeclared or failed resource that o.keys does not account for.
 func (p *planner) compareWithApplied(
-	o *owed, unfinished []*model.Task, declared map[resourceKey]bool,
+	o *backlog, unfinished []*model.Task, declared map[resourceKey]bool,
 ) map[resourceKey]*model.Task {
 	applied := appliedTo(p.r, p.host.ID)
 	undeclared := map[resourceKey]*model.Task{}
@@ -130,7 +131,8 @@ func declaredKeys(docs ...*model.Application) map[resourceKey]bool {
 	return keys
 }
 
-// owns reports whether a task is of the current application, which may have been renamed, or deleted and created again.
+// owns reports whether a task belongs to the current application. It normally compares IDs, which survive a rename. It
+// also accepts the task of a deleted application with the same name.
 func (p *planner) owns(t *model.Task) bool {
 	if t.AppID == p.app.ID || t.Origin.Application != p.app.Name {
 		return t.AppID == p.app.ID
@@ -189,8 +191,8 @@ func (p *planner) failedTasks() (out []*model.Task) {
 	return out
 }
 
-// leftover is a resource that a machine may have and that its application no longer declares. Only what its last task
-// says is known.
+// leftover is a resource that a machine may still have but that its application no longer declares. It is reconstructed
+// from its last task, so only Ref and Handled may be called.
 type leftover struct {
 	model.Resource
 	ref   model.ResourceRef
@@ -225,7 +227,7 @@ func placeOf(r model.Resource) model.Place {
 }
 
 // withLeftovers returns resources together with the leftovers, in the order of Application.Resources.
-func (o *owed) withLeftovers(resources []model.Resource) []model.Resource {
+func (o *backlog) withLeftovers(resources []model.Resource) []model.Resource {
 	if len(o.leftovers) == 0 {
 		return resources
 	}

@@ -30,50 +30,51 @@ func (p *planner) failure(description string, err error) Draft {
 	return Draft{Description: description, Tasks: []model.Task{p.failureTask(err)}}
 }
 
-// edit is the cause of a difference between two states of an application on a host.
+// edit describes the transition of an application on a host from one state to another, whether its document, its
+// settings or the host's facts changed.
 type edit struct {
-	was, is     *planner
-	description string
-	keys        []string // variables whose values may differ
-	force       bool     // apply all that reads them
-	all         bool     // apply everything
-	byMachine   bool     // a machine's report caused it, so no user can learn about secrets from the plan
+	before, after *planner
+	description   string
+	keys          []string // variables whose values may differ
+	force         bool     // apply all that reads them
+	all           bool     // apply everything
+	byMachine     bool     // a machine's report caused it, so no user can learn about secrets from the plan
 }
 
 // draft plans the change that takes an application on a host from its old state to its new one. It plans both states in
 // full, keeps the tasks that differ or that earlier changes left unfinished, and appends the handlers of the changed
 // keys. If the new state cannot be expanded, the draft has a single failing task.
 func (e edit) draft() Draft {
-	p := e.is
+	p := e.after
 	if p.failed != nil {
 		d := p.failure(e.description, p.failed)
-		d.Kept = keptExpansion(e.was, p)
+		d.Kept = keptExpansion(e.before, p)
 		return d
 	}
 
-	p.lost = e.was.failed != nil
-	p.former = ReactionsOf(&e.was.app.Document)
-	o := &owed{}
-	if !e.byMachine || p.lost {
-		o = p.listOwed(&e.was.app.Document, false)
+	p.appliedUnknown = e.before.failed != nil
+	p.former = ReactionsOf(&e.before.app.Document)
+	o := &backlog{}
+	if !e.byMachine || p.appliedUnknown {
+		o = p.findBacklog(&e.before.app.Document, false)
 	}
 
-	keys := withDependents(p.r, p.described, e.keys)
+	keys := withDependents(p.r, p.unexpanded, e.keys)
 	var before Draft
 	var same map[model.ResourceRef]bool
-	if !p.lost && !e.all { // after a failed expansion the machine may have anything
+	if !p.appliedUnknown && !e.all { // after a failed expansion the machine may have anything
 		same = e.unchangedFiles(keys, o)
-		before = e.was.applyExcept(same)
+		before = e.before.applyExcept(same)
 	}
 
-	is := p.applyExcept(same)
-	e.markForced(&before, &is, keys)
-	is.Description = e.description
-	p.difference(&e.was.app.Document, o, before, is)
+	cur := p.applyExcept(same)
+	e.markForced(&before, &cur, keys)
+	cur.Description = e.description
+	p.difference(&e.before.app.Document, o, before, cur)
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
 		return !hasHandler(p.app, key) || !e.changes(key)
 	})
-	if e.was.failed != nil && !p.reachedMachine() { // this change is in effect the installation
+	if e.before.failed != nil && !p.reachedMachine() { // this change is in effect the installation
 		handled = []string{"_install"}
 	}
 
@@ -82,24 +83,24 @@ func (e edit) draft() Draft {
 	return p.draft
 }
 
-// changes reports whether the value of a key that may differ does. One that is computed from a secret counts as
-// changed.
+// changes reports whether the value of a key differs after the edit. The key is either one of e.keys or a default that
+// is computed from them. If a user made the edit, a default that reads a secret always counts as changed.
 func (e edit) changes(key string) bool {
-	if slices.Contains(e.keys, key) || e.was.failed != nil {
+	if slices.Contains(e.keys, key) || e.before.failed != nil {
 		return true
 	}
 
-	old := e.was.renderer()
-	is := e.is.renderer()
-	return !bytes.Equal(old.defaults[key], is.defaults[key]) || (!e.byMachine && len(SecretOwners(is.derived[key])) > 0)
+	old := e.before.renderer()
+	cur := e.after.renderer()
+	return !bytes.Equal(old.defaults[key], cur.defaults[key]) || (!e.byMachine && len(SecretOwners(cur.derived[key])) > 0)
 }
 
-// unchangedFiles returns the files that have the same description and template as before, and read none of the keys.
-// They are not rendered, so that the upload of one file does not render thousands.
-func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool {
-	previous := e.was.app
-	is := e.is.app
-	if previous.Document.Format != is.Document.Format {
+// unchangedFiles returns the files whose declaration and template are unchanged, that read none of the keys, and that
+// are not in the backlog. They need not be rendered, so uploading one file does not render thousands.
+func (e edit) unchangedFiles(keys []string, o *backlog) map[model.ResourceRef]bool {
+	previous := e.before.app
+	cur := e.after.app
+	if previous.Document.Format != cur.Document.Format {
 		return nil
 	}
 
@@ -109,9 +110,9 @@ func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool 
 		old[f.Name] = f
 	}
 
-	for _, f := range is.Document.AllFiles() {
-		same[f.Ref()] = previous.Files[f.Name] == is.Files[f.Name] && !o.mayInclude(f.Ref()) &&
-			(len(keys) == 0 || !slices.ContainsFunc(keys, e.is.uses(f).Reads)) && reflect.DeepEqual(old[f.Name], f)
+	for _, f := range cur.Document.AllFiles() {
+		same[f.Ref()] = previous.Files[f.Name] == cur.Files[f.Name] && !o.mayInclude(f.Ref()) &&
+			(len(keys) == 0 || !slices.ContainsFunc(keys, e.after.uses(f).Reads)) && reflect.DeepEqual(old[f.Name], f)
 	}
 
 	return same
@@ -121,26 +122,26 @@ func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool 
 // same. This applies to resources that read one of the changed keys or whose "each" list changed, if the edit is forced
 // or the resource reads a secret. Whether such a resource renders differently would tell the user something about the
 // secret.
-func (e edit) markForced(before, is *Draft, keys []string) {
-	if e.byMachine || (!e.force && len(before.Secrets)+len(is.Secrets) == 0) {
+func (e edit) markForced(before, cur *Draft, keys []string) {
+	if e.byMachine || (!e.force && len(before.Secrets)+len(cur.Secrets) == 0) {
 		return
 	}
 
 	secret := map[resourceKey]bool{}
 	each := map[model.ResourceRef]string{}
-	for _, t := range slices.Concat(before.Tasks, is.Tasks) {
+	for _, t := range slices.Concat(before.Tasks, cur.Tasks) {
 		secret[keyOfTask(&t)] = secret[keyOfTask(&t)] || t.Secret
 	}
 
-	for _, res := range e.was.app.Document.Resources() {
+	for _, res := range e.before.app.Document.Resources() {
 		each[res.Ref()] = model.BindingOf(res).Each
 	}
 
 	forced := map[resourceKey]bool{}
-	for _, res := range e.is.app.Document.Resources() {
+	for _, res := range e.after.app.Document.Resources() {
 		if key := (resourceKey{res.Ref().Type, res.Ref().Key}); e.force || secret[key] {
 			forced[key] = each[res.Ref()] != model.BindingOf(res).Each ||
-				(len(keys) > 0 && slices.ContainsFunc(keys, e.is.uses(res).Reads))
+				(len(keys) > 0 && slices.ContainsFunc(keys, e.after.uses(res).Reads))
 		}
 	}
 
@@ -164,18 +165,19 @@ func (p *planner) reachedMachine() bool {
 	})
 }
 
-// changedDefaults returns the keys of parameters whose effective values differ between two planners.
-func changedDefaults(was, is *planner) (keys []string) {
-	old := was.app.Document.Parameters
-	current := is.app.Document.Parameters
+// changedDefaults returns the parameters whose effective value differs between two planners. It returns nil if the edit
+// did not touch the parameters.
+func changedDefaults(prev, cur *planner) (keys []string) {
+	old := prev.app.Document.Parameters
+	current := cur.app.Document.Parameters
 	if reflect.DeepEqual(old, current) {
 		return nil
 	}
 
-	from := listedChain(was.r, lookup.OwnerOf(was.ctx))
-	to := listedChain(is.r, lookup.OwnerOf(is.ctx))
+	from := listedChain(prev.r, lookup.OwnerOf(prev.ctx))
+	to := listedChain(cur.r, lookup.OwnerOf(cur.ctx))
 	for _, p := range slices.Concat(old, current) {
-		if !slices.Contains(keys, p.Key) && valueAt(was.r, from, p.Key) != valueAt(is.r, to, p.Key) {
+		if !slices.Contains(keys, p.Key) && valueAt(prev.r, from, p.Key) != valueAt(cur.r, to, p.Key) {
 			keys = append(keys, p.Key)
 		}
 	}
@@ -184,25 +186,25 @@ func changedDefaults(was, is *planner) (keys []string) {
 }
 
 // templateDraft is settingsDraft for an application of format 2, whose settings may also add and release resources.
-func (s *Scope) templateDraft(was, is *planner, keys []string) Draft {
-	description := "Update resources of application " + is.app.Name + ": " + strings.Join(keys, ", ") + " changed"
+func (s *Scope) templateDraft(prev, cur *planner, keys []string) Draft {
+	description := "Update resources of application " + cur.app.Name + ": " + strings.Join(keys, ", ") + " changed"
 	var d Draft
 	if s.Write.ByMachine {
-		d = propertiesDraft(was, is, keys)
+		d = propertiesDraft(prev, cur, keys)
 	} else {
-		d = edit{was: was, is: is, description: description, keys: keys, force: s.Write.Force}.draft()
+		d = edit{before: prev, after: cur, description: description, keys: keys, force: s.Write.Force}.draft()
 	}
 
 	// The state before a deferred plan includes later writes, so the machine may have yet another state.
-	d.Compare = d.Compare || (s.Write.Sequence > 0 && len(d.Tasks) == 0) || is.holdsFacts()
+	d.Compare = d.Compare || (s.Write.Sequence > 0 && len(d.Tasks) == 0) || cur.holdsFacts()
 	return d
 }
 
 // holdsFacts reports whether the current application keeps earlier facts. An edit may have removed the reason.
-func (p *planner) holdsFacts() bool { return heldFacts(p.r, p.ctx) != "" }
+func (p *planner) holdsFacts() bool { return heldFactsReason(p.r, p.ctx) != "" }
 
-// heldFacts returns why a context keeps earlier facts, or "".
-func heldFacts(r state.Reader, ctx *model.ContextRow) string {
+// heldFactsReason returns why a context keeps earlier facts, or "".
+func heldFactsReason(r state.Reader, ctx *model.ContextRow) string {
 	if row, ok := state.Get[model.FactsRow](r, ctx.HostID); ok {
 		return row.Held[ctx.ID].Why
 	}
@@ -210,27 +212,30 @@ func heldFacts(r state.Reader, ctx *model.ContextRow) string {
 	return ""
 }
 
-// FactsDraft plans what changed facts mean for a context, together with the properties whose earlier values it has
-// kept. If they would release a resource, or make the expansion fail, it returns the reason instead: a machine must not
-// uninstall anything by what it reports.
+// FactsDraft plans the effect of changed facts on a format 2 application, including any machine properties whose
+// earlier values it was holding. changed has the names of the facts.
+//
+// A machine must not be able to uninstall anything by what it reports. So if the new values would release a resource or
+// make the expansion fail, FactsDraft returns an empty draft and the reason to keep the old values.
 func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []string) (d Draft, held string) {
 	old := newPlanner(before, ctx)
-	is := newPlanner(after, ctx)
-	if old == nil || is == nil || is.app.Document.Format != model.Format2 {
+	cur := newPlanner(after, ctx)
+	if old == nil || cur == nil || cur.app.Document.Format != model.Format2 {
 		return Draft{}, ""
 	}
 
-	keys := releasedKeys(old, is)
+	keys := unheldKeys(old, cur)
 	if len(changed) == 0 {
-		return machineDraft(old, is, "properties", keys, keys)
+		return machineDraft(old, cur, "properties", keys, keys)
 	}
 
-	return machineDraft(old, is, "facts", slices.Concat(changed, keys), append(keys, FactsVariable))
+	return machineDraft(old, cur, "facts", slices.Concat(changed, keys), append(keys, FactsVariable))
 }
 
-// machineDraft is FactsDraft for the facts or properties with some names, which change some variables.
-func machineDraft(was, is *planner, what string, changed, keys []string) (d Draft, held string) {
-	if len(keys) == 0 || (was.failed != nil && is.failed != nil) {
+// machineDraft implements FactsDraft and propertiesDraft. what is "facts" or "properties", changed has their names for
+// messages, and keys has the template variables that they affect.
+func machineDraft(prev, cur *planner, what string, changed, keys []string) (d Draft, held string) {
+	if len(keys) == 0 || (prev.failed != nil && cur.failed != nil) {
 		return Draft{}, ""
 	}
 
@@ -239,13 +244,13 @@ func machineDraft(was, is *planner, what string, changed, keys []string) (d Draf
 		names += " and more"
 	}
 
-	if is.failed != nil {
-		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones fail: %v", what, names, is.failed)
+	if cur.failed != nil {
+		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones fail: %v", what, names, cur.failed)
 	}
 
-	description := fmt.Sprintf("Update resources of application %s: %s changed (%s)", is.app.Name, what, names)
-	d = edit{was: was, is: is, description: description, keys: keys, byMachine: true}.draft()
-	if released := cmp.Or(d.FirstRelease(), firstDropped(was, is)); released != "" {
+	description := fmt.Sprintf("Update resources of application %s: %s changed (%s)", cur.app.Name, what, names)
+	d = edit{before: prev, after: cur, description: description, keys: keys, byMachine: true}.draft()
+	if released := cmp.Or(d.FirstRelease(), firstDropped(prev, cur)); released != "" {
 		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones would remove %s: "+
 			"keep it with a setting, or accept that with muster host application configure --force", what, names, released)
 	}
@@ -253,11 +258,11 @@ func machineDraft(was, is *planner, what string, changed, keys []string) (d Draf
 	return d, ""
 }
 
-// firstDropped names a resource that an application no longer declares, or returns "". No task releases one that
-// another application shares, but it would go with that.
-func firstDropped(was, is *planner) string {
-	declared := declaredKeys(&is.app.Document)
-	for _, res := range was.app.Document.Resources() {
+// firstDropped names a resource that an application no longer declares, or returns "". Unlike FirstRelease, it also
+// finds a resource that another application shares, which is not released now but would be along with that application.
+func firstDropped(prev, cur *planner) string {
+	declared := declaredKeys(&cur.app.Document)
+	for _, res := range prev.app.Document.Resources() {
 		if ref := res.Ref(); !declared[resourceKey{ref.Type, ref.Key}] {
 			return noun(ref)
 		}
@@ -266,19 +271,20 @@ func firstDropped(was, is *planner) string {
 	return ""
 }
 
-// Reapply plans to apply all resources of an application, and to release those that it had only before.
+// Reapply plans to apply all resources of an application in the state after, and to release the ones that it only
+// declared in the state before.
 func Reapply(before, after state.Reader, ctx *model.ContextRow) Draft {
 	old := newPlanner(before, ctx)
-	is := newPlanner(after, ctx)
-	if old == nil || is == nil {
+	cur := newPlanner(after, ctx)
+	if old == nil || cur == nil {
 		return Draft{}
 	}
 
 	return edit{
-		was:         old,
-		is:          is,
-		description: "Apply application " + is.app.Name,
-		keys:        append(releasedKeys(old, is), FactsVariable),
+		before:      old,
+		after:       cur,
+		description: "Apply application " + cur.app.Name,
+		keys:        append(unheldKeys(old, cur), FactsVariable),
 		all:         true,
 	}.draft()
 }
@@ -294,10 +300,10 @@ func (d *Draft) FirstRelease() (name string) {
 	return name
 }
 
-// keptByFailed returns the resources that must stay on a machine because they belong to applications that cannot be
-// expanded at the moment. Such an application declares nothing, so its resources are reconstructed from what was
-// applied, what is queued, and its last successful expansion. The context with the ID exceptContext is ignored.
-func keptByFailed(r state.Reader, hostID, exceptContext string) map[resourceKey]bool {
+// resourcesOfFailedApps returns the resources that must stay on a machine because they belong to applications that
+// cannot be expanded at the moment. Such an application declares nothing, so its resources are reconstructed from what
+// was applied, what is queued, and its last successful expansion. The context with the ID exceptContext is ignored.
+func resourcesOfFailedApps(r state.Reader, hostID, exceptContext string) map[resourceKey]bool {
 	failed := failedApplications(r, hostID, exceptContext)
 	if len(failed) == 0 {
 		return nil

@@ -17,7 +17,7 @@ import (
 
 func keyOfTask(t *model.Task) resourceKey { return resourceKey{t.Collection, t.Resource} }
 
-// appliedTo returns the last task that applied each resource of a host's machine.
+// appliedTo returns, for each resource on a host's machine, the last task that applied it.
 func appliedTo(r state.Reader, hostID string) map[resourceKey]*model.Task {
 	a, ok := state.Get[model.AppliedRow](r, hostID)
 	if !ok {
@@ -27,6 +27,8 @@ func appliedTo(r state.Reader, hostID string) map[resourceKey]*model.Task {
 	return lastTasks(r, a)
 }
 
+// lastTasks replays the catalogs in a, and returns the last task that applied each resource that was not released
+// afterwards.
 func lastTasks(r state.Reader, a *model.AppliedRow) map[resourceKey]*model.Task {
 	tasks := lookup.WithTasks(r, &model.Change{OrgID: a.OrgID, Catalogs: a.Catalogs}).Tasks
 	out := make(map[resourceKey]*model.Task, len(tasks))
@@ -43,7 +45,8 @@ func lastTasks(r state.Reader, a *model.AppliedRow) map[resourceKey]*model.Task 
 	return out
 }
 
-// AppliedTasks returns the tasks of a record that still count, by application and in the order in which they ran.
+// AppliedTasks returns the last task that applied each resource in a, grouped by application and in the order in which
+// they ran. Their Restart lists are cleared, because the numbers no longer mean anything.
 func AppliedTasks(r state.Reader, a *model.AppliedRow) []model.Task {
 	var out []model.Task
 	for _, t := range inOrderOfRun(lastTasks(r, a)) {
@@ -100,7 +103,7 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 			continue
 		}
 
-		if why := heldFacts(r, ctx); why != "" {
+		if why := heldFactsReason(r, ctx); why != "" {
 			out = append(out, unappliedApplication(p.app.Name, why))
 		}
 
@@ -149,7 +152,7 @@ func (c *comparison) addDraft(d *Draft) {
 	for i := range d.Tasks {
 		t := &d.Tasks[i]
 		key := keyOfTask(t)
-		why := whyNotApplied(c.applied[key], t)
+		why := notAppliedReason(c.applied[key], t)
 		if why == "" || (c.applied[key] == nil && d.awaitsUpload(t)) {
 			c.matches[key] = true
 		} else if !c.declared[key] {
@@ -186,8 +189,8 @@ func (c *comparison) differences() (out []Unapplied) {
 	return out
 }
 
-// addConflicts adds the contradictions between the draft of a context and other applications of its host, unless they
-// are listed.
+// addConflicts appends the conflicts between a context's draft and the host's other applications to all, skipping any
+// that all already has.
 func addConflicts(all []Unapplied, r state.Reader, ctx *model.ContextRow, d Draft) []Unapplied {
 	p := newPlanner(r, ctx)
 	if p == nil {
@@ -210,33 +213,33 @@ func (d *Draft) awaitsUpload(t *model.Task) bool {
 	return t.Collection == model.TypeFiles && t.Content == "" && t.Fail == "" && d.templates[doneKey(t)] == ""
 }
 
-// whyNotApplied returns a short explanation of how a newly planned task differs from the task that was last applied to
-// the same resource, which is nil if there was none. It returns "" if both have the same effect. The explanation names
-// attributes but never their values, which may be secret.
-func whyNotApplied(was, is *model.Task) string {
+// notAppliedReason returns a short explanation of how a newly planned task differs from the task that was last applied
+// to the same resource, which is nil if there was none. It returns "" if both have the same effect. The explanation
+// names attributes but never their values, which may be secret.
+func notAppliedReason(prev, cur *model.Task) string {
 	switch {
-	case is.Fail != "":
+	case cur.Fail != "":
 		return "it cannot be rendered"
-	case was == nil:
+	case prev == nil:
 		return "it is new"
-	case was.Fail != "":
-		return was.Fail
+	case prev.Fail != "":
+		return prev.Fail
 	}
 
 	changed := map[string]bool{}
-	if !sameContent(was, is) {
+	if !sameContent(prev, cur) {
 		changed["content"] = true
 	}
 
 	// After a one-time action such as a package update, Watch has the state that the agent expects from then on.
-	want := was.Want
-	if len(was.Watch) > 0 {
-		want = was.Watch
+	want := prev.Want
+	if len(prev.Watch) > 0 {
+		want = prev.Watch
 	}
 
-	if !bytes.Equal(want, is.Want) {
+	if !bytes.Equal(want, cur.Want) {
 		var from, to map[string]json.RawMessage
-		if json.Unmarshal(want, &from) != nil || json.Unmarshal(is.Want, &to) != nil {
+		if json.Unmarshal(want, &from) != nil || json.Unmarshal(cur.Want, &to) != nil {
 			return "it changed"
 		}
 
@@ -255,7 +258,8 @@ func whyNotApplied(was, is *model.Task) string {
 	return strings.Join(slices.Sorted(maps.Keys(changed)), ", ") + " changed"
 }
 
-// sameContent reports whether two tasks write the same file, except for the time of its rendering.
+// sameContent reports whether two tasks write the same content, ignoring differences that are due to the time of
+// rendering.
 func sameContent(a, b *model.Task) bool {
 	return a.Content == b.Content || (a.Inputs != "" && a.Inputs == b.Inputs)
 }
@@ -285,7 +289,7 @@ func (p *planner) removeLeftovers() map[string][]int {
 		p.failed = nil
 		p.app.Name = name
 		p.app.ID = ids[name]
-		removal := p.beginRemoval((&owed{leftovers: byApp[name]}).withLeftovers(nil), edited)
+		removal := p.beginRemoval((&backlog{leftovers: byApp[name]}).withLeftovers(nil), edited)
 		removal.finish()
 		files[ids[name]] = removal.files
 	}
@@ -322,8 +326,8 @@ func (p *planner) findLeftovers(a *model.AppliedRow) map[resourceKey]*model.Task
 	return left
 }
 
-// SecretsNotApplied replaces the names of resources if some depend on secrets: which of them differ, or fail, would
-// tell the author of a template about the secrets.
+// SecretsNotApplied is the summary that replaces the names of resources if some depend on secrets. Knowing which of
+// them differ or fail would tell a template's author something about the secrets.
 const SecretsNotApplied = "not applied: files that read secrets, and possibly more"
 
 // maxNamed is how many resources a summary names.
