@@ -34,7 +34,7 @@ func TestActionsAreStartedAndRevertedThroughTheirRoutes(t *testing.T) {
 	start("", `"action": "pause", "for": "2h", "reason": "disks"`)
 	w.play([]exchange{
 		{"GET", waveEnv + "/hosts/h01", "", 200, `"reason":"disks","by":"admin"`},
-		{"PUT", upgrade + "/_revert", "", 409, "no earlier description"},
+		{"PUT", upgrade + "/_revert", "", 409, "no earlier configuration"},
 	})
 }
 
@@ -141,7 +141,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	}
 
 	expect("", edit)
-	w.play([]exchange{{"PUT", open + "/_revert", "", 409, "no earlier description"}})
+	w.play([]exchange{{"PUT", open + "/_revert", "", 409, "no earlier configuration"}})
 	if n := w.rowsLeft()["rollouthost"]; n != 2 {
 		t.Errorf("%d hosts of rollouts are left, want 2", n)
 	}

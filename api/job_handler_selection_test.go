@@ -119,9 +119,9 @@ func TestBadJobsAreRefusedAtCreation(t *testing.T) {
 	before := w.db.Local().Index()
 	const reapply = `"action": "reapply", "q": "*", `
 	for fields, want := range map[string]string{
-		`"action": "dance", "q": "*"`:                                                        "give one of",
-		`"action": "STOP_HOST", "q": "*"`:                                                    "give one of",
-		`"action": "revert", "q": "*"`:                                                       "give one of",
+		`"action": "dance", "q": "*"`:                                                        "specify one of",
+		`"action": "STOP_HOST", "q": "*"`:                                                    "specify one of",
+		`"action": "revert", "q": "*"`:                                                       "specify one of",
 		`"action": "reapply"`:                                                                "q is missing",
 		`"action": "STOP_HOST", "batch": "1"`:                                                "q is missing",
 		`"action": "reapply", "q": " "`:                                                      "q is blank",

@@ -46,7 +46,7 @@ func TestUpdatesAreListedSelectedAndInstalled(t *testing.T) {
 		{"GET", inAcme + "/hosts/", "", 200, `{"value":"security","count":1,"q":"updates:security"}`},
 		{"GET", inAcme + "/inventory/packages/?updates=true", "", 200, `"count":2`},
 		{"GET", inAcme + "/inventory/packages/?security=true", "", 200, `"count":1`},
-		{"PUT", web1 + "/_patch", `{"reboot": "soon"}`, 400, "give one of never, if-needed, always"},
+		{"PUT", web1 + "/_patch", `{"reboot": "soon"}`, 400, "specify one of never, if-needed, always"},
 		{"PUT", web1 + "/_patch", `{"for": "5m"}`, 400, "reboot is never"},
 		{"PUT", web1 + "/_patch", `{"reboot": "always", "restart": true}`, 400, "leave out restart"},
 		{"PUT", web1 + "/_reboot", `{"for": "3h"}`, 400, "from 1s to 2h"},

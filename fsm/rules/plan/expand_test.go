@@ -325,7 +325,7 @@ func TestMistakesOfFormat2NameTheField(t *testing.T) {
 		`"files": [{"name": "f", "path": "/f", "content": "x"}]`:                                                         `files[0].content: this needs "format: 2"`,
 		`"services": [{"name": "s", "enabled": "${x}"}]`:                                                                 `services[0].enabled: this needs "format: 2"`,
 		`"format": 2, "packages": [{"name": "p", "each": ["a"]}]`:                                                        `packages[0].name: with each, the name must depend on the item`,
-		`"format": 2, "handlers": [{"on": ["worker"]}]`:                                                                  `handlers[0].on: "worker" is no parameter or resource`,
+		`"format": 2, "handlers": [{"on": ["worker"]}]`:                                                                  `handlers[0].on: "worker" is not a parameter or resource`,
 		`"format": 2, "handlers": [{"do": [{"action": "reload", "resource": "service://s"}]}]`:                           `handlers[0].do[0] names the service "s"`,
 		`"format": 2, "parameters": [{"key": "a", "value": "${b}"}, {"key": "b"}]`:                                       `parameters[0].value: it reads "b"`,
 		`"format": 2, "resources": [{"collection": "links", "name": "l", "attributes": {"path": "${p}", "targt": "/"}}]`: `target`,

@@ -135,7 +135,7 @@ func TestInvalidActionsAreRefusedBeforeTheyBegin(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 2)
 	for fields, want := range map[string]string{
-		`"action": "revert"`:                                                    "give one of",
+		`"action": "revert"`:                                                    "specify one of",
 		`"action": "install"`:                                                   "application is missing",
 		`"action": "set", "key": "port"`:                                        "value is missing",
 		`"action": "remove", "application": "wbe"`:                              "does not exist",
