@@ -26,7 +26,9 @@ type machineFile struct {
 	err     error // of the template
 }
 
-// machineFiles renders the files of a host's platform and distribution.
+// machineFiles renders the files of a host's platform and distribution as they would be for a new machine, with
+// placeholders for the addresses and the machine's ID. Values that see hides are masked. Errors are stored with each
+// file.
 func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile) {
 	// The write and the leader fill these in when they create the machine.
 	boot := Boot{Node: "http://NODE", Bus: []string{"amqps://BUS"}, machineID: "00000000-0000-0000-0000-000000000000"}

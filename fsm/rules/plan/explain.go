@@ -22,7 +22,9 @@ func Explainer(r state.Reader, o model.Owner, see See) func(key string) (model.E
 	return func(key string) (model.Explanation, error) { return explain(r, o, key, see, computed) }
 }
 
-// explain implements Explain. computed evaluates a parameter default that is a template.
+// explain returns the effective value of a setting at the owner o, together with every setting that competes for it and
+// the path of any links. Whatever see hides is masked or omitted. computed evaluates a parameter default that is a
+// template. It returns a NotFound error if the owner does not exist, or if the key has neither a setting nor a default.
 func explain(
 	r state.Reader,
 	o model.Owner,

@@ -60,6 +60,8 @@ func Preview(
 	return []byte(out), err
 }
 
+// renderPreview parses and renders the template text with the settings of owner. If owner is the host, and the template
+// mentions variables that only a platform or distribution has, that context is used instead.
 func renderPreview(
 	ctx context.Context,
 	r state.Reader,
@@ -88,8 +90,8 @@ func renderPreview(
 	return out, err
 }
 
-// previewOwner returns the host's platform context or distribution context for a template that names their variables,
-// and else the host.
+// previewOwner guesses whose template is being previewed from the variables that it uses. It returns the host's
+// platform or distribution context if the template mentions their variables, and otherwise the host.
 func previewOwner(r state.Reader, host *model.HostRow, uses freemarker.Uses) model.Owner {
 	names := func(all ...string) bool {
 		return slices.ContainsFunc(all, func(name string) bool {

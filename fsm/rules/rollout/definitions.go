@@ -284,7 +284,8 @@ func driftActions() []Action {
 	}}
 }
 
-// hostActions returns the actions that pause and delete hosts.
+// hostActions defines the actions that pause, resume and delete a host. They change only the orchestrator's records, so
+// they do not wait for the agent.
 func hostActions() []Action {
 	return []Action{{
 		ActionDefinition: operate("pause", "Begin a maintenance window", required("for", "its length, like 2h"),

@@ -306,7 +306,9 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 	return run, state.Put(tx, run)
 }
 
-// controlStep applies a verb to the current step of a pipeline run. The caller stores run.
+// controlStep applies a verb that is known to be possible to the current step of a pipeline run. Canceling ends all
+// remaining steps. The other verbs are passed on to the step's orchestration if it can continue, and otherwise skip or
+// reset the failed step. The caller stores run.
 func controlStep(tx *state.Tx, run *model.PipelineRunRow, verb string) (err error) {
 	view := tx.Before()
 	step := &run.Steps[run.At]

@@ -65,7 +65,9 @@ func TriggeredOperations(tx *state.Tx) []model.PlanOperations {
 	return state.Notes[model.PlanOperations](tx)
 }
 
-// Impact returns the orchestrations that a change of a setting would start, with the hosts that the actor may change.
+// Impact predicts which orchestrations a change of the setting key at owner would trigger, with their operations and
+// hosts. It lists only the hosts that the actor may change, and omits an orchestration that has none. The result is not
+// nil.
 func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model.JobActor) []model.OrchestrationImpact {
 	all := []model.OrchestrationImpact{}
 	for _, o := range triggerable(r, owner.OrgID) {
