@@ -4,25 +4,25 @@ package state
 // waits until the computation may begin, or returns an error. It may be called many times.
 type Admission func(orgID string) error
 
-// refused is the panic value for a computation that was not admitted. Attempt and Try turn it into its error.
-type refused struct{ err error }
+// admissionError is the panic value for a computation that was not admitted. Attempt and Try turn it into its error.
+type admissionError struct{ err error }
 
-func (r refused) Error() string { return r.err.Error() }
-func (r refused) Unwrap() error { return r.err }
+func (r admissionError) Error() string { return r.err.Error() }
+func (r admissionError) Unwrap() error { return r.err }
 
-// WithAdmission returns a copy of the view for computations that need an admission.
+// WithAdmission returns a copy of the view for which Admit consults a.
 func (v *View) WithAdmission(a Admission) *View {
 	c := *v
 	c.admission = a
 	return &c
 }
 
-// SetAdmission sets what the computations of the transaction need to begin.
+// SetAdmission sets the Admission that Admit consults for this transaction.
 func (tx *Tx) SetAdmission(a Admission) { tx.base = tx.base.WithAdmission(a) }
 
-// Admit waits for the admission of something expensive that is computed from r. It panics if that is refused:
-// Unreadable returns the error of the admission then, like that of a row that cannot be read. The leader's duties read
-// without an admission, and do not wait; each reader that the API hands out has one.
+// Admit waits until the organization may start an expensive computation on r. If the reader's Admission refuses, Admit
+// panics, and Unreadable converts the panic back into the Admission's error. Every reader that the API creates has an
+// Admission. The leader's duties have none, so they never wait.
 func Admit(r Reader, orgID string) {
 	a := r.admitted()
 	if a == nil {
@@ -30,7 +30,7 @@ func Admit(r Reader, orgID string) {
 	}
 
 	if err := a(orgID); err != nil {
-		panic(refused{err})
+		panic(admissionError{err})
 	}
 }
 

@@ -26,8 +26,8 @@ func (s *Store) Batch() *Batch {
 	return &Batch{st: s, next: *p, trees: p.change(), growth: map[string]int64{}}
 }
 
-// Entry starts a log entry with its raft index and the leader's time in Unix nanoseconds. It ignores a time before that
-// of the store.
+// Entry starts a log entry with its raft index and the leader's time in Unix nanoseconds. The store's time never moves
+// backward, so an earlier time is ignored.
 func (b *Batch) Entry(index uint64, time int64) {
 	b.endEntry()
 	b.next.index = max(b.next.index, index)
@@ -53,33 +53,28 @@ func (b *Batch) SetEpoch(value uint64) Result {
 	return Result{Outcome: Applied, Index: b.next.index}
 }
 
-// Commit verifies a commit and applies it. A refused commit changes nothing. After an error the node must stop: the
-// batch is half applied, the disk has failed, or the commit raises the schema to one that this node does not know.
+// Commit verifies an optimistic transaction and applies it to the batch. The commit is valid if nothing that it read or
+// writes has changed since c.Base, the index of the view that the transaction read. A refused commit changes nothing,
+// and the Result says why it was refused. Every node runs this code for the same log entries, so the outcome must
+// depend on replicated state only.
+//
+// After an error the node must stop: the batch is half applied, the disk has failed, or the commit raises the schema to
+// a version that this node does not know.
 func (b *Batch) Commit(c *Commit) (Result, error) {
 	h := b.st.history
-	res := Result{Index: b.next.index}
-	if p, ok := h.appliedAt(c.ID, c.Base); ok {
-		return Result{Outcome: Applied, Index: p.Index, Pos: p.Pos}, nil
+
+	// A proposer that lost its leader sends the same commit again. Report the first application instead of a conflict with
+	// the commit's own writes.
+	if first, ok := h.appliedAt(c.ID, c.Base); ok {
+		return Result{Outcome: Applied, Index: first.Index, Pos: first.Pos}, nil
 	}
 
-	switch {
-	case c.Epoch != b.next.epoch || c.Base < h.floor():
-		res.Outcome = TooOld
-		return res, nil
-	case c.Base >= b.next.index || c.Schema > b.next.schema || !wellFormed(c):
-		res.Outcome = Malformed
-		return res, nil
-	case c.Term != 0 && c.Term < b.next.term:
-		res.Outcome = Fenced
+	if res, refused := b.refusal(c); refused {
 		return res, nil
 	}
 
-	if key, ok := b.conflict(c); ok {
-		res.Outcome = Conflict
-		res.ConflictKey = key
-		return res, nil
-	}
-
+	// Load and check all old rows before the first write, because writes cannot be rolled back.
+	malformed := Result{Outcome: Malformed, Index: b.next.index}
 	old := make([]*record, len(c.Writes))
 	for i := range c.Writes {
 		var err error
@@ -88,18 +83,15 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 		}
 
 		if (old[i] == nil) != c.Writes[i].Create {
-			res.Outcome = Malformed
-			return res, nil
+			return malformed, nil
 		}
 	}
 
 	if ok, err := b.raiseSchema(c); !ok || err != nil {
-		res.Outcome = Malformed
-		return res, err
+		return malformed, err
 	}
 
-	res.Outcome = Applied
-	res.Pos = b.pos
+	res := Result{Outcome: Applied, Index: b.next.index, Pos: b.pos}
 	for i := range c.Writes {
 		b.write(&c.Writes[i], old[i])
 	}
@@ -113,6 +105,24 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 
 	h.newest().applied[c.ID] = Version{Index: res.Index, Pos: res.Pos}
 	return res, nil
+}
+
+// refusal runs the checks that need no rows. If one of them refuses the commit, it returns the result and true.
+func (b *Batch) refusal(c *Commit) (Result, bool) {
+	switch {
+	case c.Epoch != b.next.epoch || c.Base < b.st.history.floor():
+		return Result{Outcome: TooOld, Index: b.next.index}, true
+	case c.Base >= b.next.index || c.Schema > b.next.schema || !wellFormed(c):
+		return Result{Outcome: Malformed, Index: b.next.index}, true
+	case c.Term != 0 && c.Term < b.next.term:
+		return Result{Outcome: Fenced, Index: b.next.index}, true
+	}
+
+	if key, ok := b.conflict(c); ok {
+		return Result{Outcome: Conflict, Index: b.next.index, ConflictKey: key}, true
+	}
+
+	return Result{}, false
 }
 
 // row returns a row with the changes of this batch.
@@ -135,7 +145,7 @@ func (b *Batch) raiseSchema(c *Commit) (bool, error) {
 		case !ok:
 			continue
 		case err != nil:
-			return false, nil // a bug in the proposer
+			return false, nil //nolint:nilerr // A bug in the proposer refuses the commit. An error would stop every node.
 		case to > b.st.maxSchema:
 			return false, &SchemaError{What: "the cluster", Schema: to, MaxSchema: b.st.maxSchema, Version: version}
 		}
@@ -146,29 +156,26 @@ func (b *Batch) raiseSchema(c *Commit) (bool, error) {
 	return true, nil
 }
 
-// wellFormed reports whether the names in a commit are valid, and its writes and events sorted and unique.
+// wellFormed reports whether the names in a commit are valid, and whether its writes and events are sorted and unique.
 func wellFormed(c *Commit) bool {
 	for i := range c.Writes {
-		w := &c.Writes[i]
-		if checkNames(w.Table, w.Key, w.Ranges) != nil ||
-			(w.Delete && (w.Create || len(w.Ranges) > 0)) || !ascending(w.Ranges) {
+		if !c.Writes[i].wellFormed() {
 			return false
 		}
 
-		if i == 0 {
-			continue
-		}
-
-		prev := &c.Writes[i-1]
-		if strings.Compare(prev.Table, w.Table) > 0 || (prev.Table == w.Table && prev.Key >= w.Key) {
+		if i > 0 && !c.Writes[i-1].isBefore(&c.Writes[i]) {
 			return false
 		}
 	}
 
-	for i, n := range c.Events {
-		if n.Write < 0 || n.Write >= len(c.Writes) || (i > 0 && n.Write <= c.Events[i-1].Write) {
+	previous := -1
+	for i := range c.Events {
+		write := c.Events[i].Write
+		if write <= previous || write >= len(c.Writes) {
 			return false
 		}
+
+		previous = write
 	}
 
 	for i := range c.Appends {
@@ -180,7 +187,25 @@ func wellFormed(c *Commit) bool {
 	return true
 }
 
-func ascending(list []string) bool {
+// wellFormed reports whether the write has valid names and sorted ranges, and whether its flags are consistent.
+func (w *Write) wellFormed() bool {
+	if w.Delete && (w.Create || len(w.Ranges) > 0) {
+		return false
+	}
+
+	return checkNames(w.Table, w.Key, w.Ranges) == nil && isAscending(w.Ranges)
+}
+
+// isBefore reports whether w sorts strictly before next, by table and then by key.
+func (w *Write) isBefore(next *Write) bool {
+	if w.Table != next.Table {
+		return w.Table < next.Table
+	}
+
+	return w.Key < next.Key
+}
+
+func isAscending(list []string) bool {
 	for i := 1; i < len(list); i++ {
 		if list[i-1] >= list[i] {
 			return false
@@ -190,7 +215,9 @@ func ascending(list []string) bool {
 	return true
 }
 
-// conflict returns the first row or range that the commit read or writes and that has changed since its base.
+// conflict returns the first row or range that the commit read or writes and that has changed since the commit's base
+// index, formatted by conflictKey. It returns false if there is none. The kind of a read determines which changes
+// count: a transaction that only listed the keys of a range, for example, is not affected by edits to the rows in it.
 func (b *Batch) conflict(c *Commit) (string, bool) {
 	h := b.st.history
 	after := func(kind byte, table, name string) bool {
@@ -256,7 +283,9 @@ func (b *Batch) write(w *Write, old *record) {
 	b.replace(old, rec)
 }
 
-// replace replaces old by rec like trees.replace, and records what changed.
+// replace replaces the row old with rec. A nil old creates the row, and a nil rec deletes it. Besides updating the
+// trees, replace adjusts the organization's stored bytes and records the changes to the row and to each of its ranges,
+// which later commits are verified against and which wake watchers.
 func (b *Batch) replace(old, rec *record) {
 	row := cmp.Or(rec, old)
 	if old == nil || rec == nil {
@@ -267,6 +296,7 @@ func (b *Batch) replace(old, rec *record) {
 
 	if old != nil {
 		for _, rng := range old.ranges {
+			// A row that stays in a range changes the range's content. A row that leaves changes its members.
 			if rec.in(rng) {
 				b.recordChange(changeContent, old.table, rng)
 			} else {

@@ -47,8 +47,12 @@ func (p Position) Before(q Position) bool {
 	return p.restores < q.restores || (p.restores == q.restores && p.index < q.index)
 }
 
-// Difference says in which rows and ranges two states may differ. It looks up the first dependencies in the change
-// history. Once that has cost as much as collecting all changes, it collects them. It is not safe for concurrent use.
+// Difference tells a cache which rows and ranges may have changed between two states. It is not safe for concurrent
+// use.
+//
+// A Difference does not know how many questions it will be asked. It starts by looking up each dependency in the change
+// history, which is cheap for a few. Once those lookups have cost as much as collecting all changes would, it collects
+// them into a set and uses the set from then on.
 type Difference struct {
 	st       *Store
 	restores uint64
@@ -60,7 +64,7 @@ type Difference struct {
 	filter *[1 << 14]bool // by the low bits of the keys; it saves most lookups in the map
 }
 
-// DifferenceFrom returns in what the view may differ from an earlier or later state.
+// DifferenceFrom returns the Difference between the view and the state at p, which may be earlier or later.
 func (v *View) DifferenceFrom(p Position) *Difference {
 	d := &Difference{st: v.st, restores: p.restores, since: min(p.index, v.pub.index)}
 	d.unknown = p.store != v.st || p.restores != v.pub.restores || p.epoch != v.pub.epoch
@@ -111,7 +115,9 @@ func (d *Difference) collect(h *history) {
 // changesRead is the name under which OnRead counts entries of the change history.
 const changesRead = "_changes"
 
-// Affects reports whether a value with these dependencies must be computed again.
+// Affects reports whether one of deps may have changed, so that a value computed from them must be recomputed. It can
+// return a false positive, for example if the change history no longer reaches back far enough, but never misses a
+// change.
 func (d *Difference) Affects(deps Dependencies) (affected bool) {
 	if d.keys == nil && !d.unknown {
 		d.withHistory(func(h *history) {
@@ -125,6 +131,7 @@ func (d *Difference) Affects(deps Dependencies) (affected bool) {
 		})
 	}
 
+	// The changes were not collected, so the lookup above has decided, or the history is unavailable.
 	if d.keys == nil {
 		return affected || d.unknown
 	}

@@ -83,14 +83,18 @@ func (c *Checkpoint) Save(dir string) error {
 	return nil
 }
 
+// save writes the checkpoint into the new directory dir and syncs it. It first links the database's files, and then
+// writes memoryFile, which contains the rows in memory and a description of the linked files. The caller deletes the
+// directory after an error.
 func (c *Checkpoint) save(dir string) error {
 	all := c.sn.st.databases
 	err := c.linkFiles(dir)
-	c.release()
+	c.release() // Later flushes cannot affect the linked files, so they may start now.
 	if err != nil {
 		return err
 	}
 
+	// If the linked files lack a flush, the live database is damaged too, so the node must stop.
 	var writes uint64
 	if v := c.sn.pub.disk; v != nil {
 		if writes, err = all.verifyWrites(dir, v.writes); err != nil {
@@ -129,6 +133,10 @@ func (c *Checkpoint) linkFiles(dir string) error {
 	return v.d.use(func() error { return v.d.db.Checkpoint(dir) })
 }
 
+// write writes the records of memoryFile. It has the same structure as a snapshot, but contains only the rows in
+// memory, plus what Load needs to combine them with the database: the layout, the list of files, the stored bytes of
+// each organization, and the tombstones that hide deleted entries on disk. writes is the number of flushes that the
+// linked database contains.
 func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uint64) error {
 	p := c.sn.pub
 	c.sn.writeMeta(out)
@@ -189,6 +197,9 @@ func (s *Store) Load(dir string) error {
 	return nil
 }
 
+// load replaces the state with the checkpoint in dir. It rebuilds the trees from memoryFile, including tombstones, and
+// opens the checkpoint's database below them. It returns errOtherLayout if the checkpoint divides rows between memory
+// and disk differently from this store. After an error the state is unchanged.
 func (s *Store) load(dir string) error {
 	b := s.newBuilder()
 	writes := uint64(0)
@@ -204,6 +215,7 @@ func (s *Store) load(dir string) error {
 		d := decoder{}
 		switch tag {
 		case tagLayout:
+			// A store without a directory reads the checkpoint in place, so it adopts the checkpoint's layout.
 			if s.layout == nil {
 				b.next.layout, err = decodeLayout(payload)
 			} else if !bytes.Equal(payload, s.layout.encode(nil, s.tables)) {
@@ -292,6 +304,8 @@ type exporter struct {
 	buf  []byte
 }
 
+// run converts the checkpoint into the records of a snapshot. It drops the records that only checkpoints have, merges
+// the rows in memoryFile with the rows in the database in key order, and copies all other records unchanged.
 func (x *exporter) run() error {
 	l := &loader{maxSchema: Schema, row: func(rec *record) error { return x.merge(treeKey(nil, rec.table, rec.key), rec) }}
 	_, err := readCheckpoint(l, x.dir, func(tag byte, payload []byte, files []checkpointFile) (err error) {
@@ -307,6 +321,7 @@ func (x *exporter) run() error {
 		case tagMeta:
 			err = l.record(tag, payload)
 		case tagGeneration:
+			// The change history follows the last row in memory, so write the remaining rows on disk first.
 			err = errors.Join(l.record(tag, payload), x.merge(nil, nil))
 		}
 

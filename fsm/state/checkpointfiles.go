@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 )
 
-// CheckpointBytes returns the size of what a checkpoint does not share with its store. It returns false for a directory
-// that is no checkpoint, and verifies nothing.
+// CheckpointBytes returns the size of the part of a checkpoint that is not shared with its store. It returns false if
+// dir is not a checkpoint. It does not verify the checkpoint.
 func CheckpointBytes(dir string) (int64, bool) {
 	info, err := os.Stat(filepath.Join(dir, memoryFile))
 	if err != nil {
@@ -21,8 +21,9 @@ func CheckpointBytes(dir string) (int64, bool) {
 	return info.Size(), true
 }
 
-// checkpointFile describes a file of the database in a checkpoint. The engine cannot be relied on to notice all damage:
-// it takes a shortened list of its files for one that a crash has cut off, and opens an earlier state.
+// checkpointFile describes a database file in a checkpoint, so that damage can be detected before the file is opened.
+// The engine does not notice all damage itself: it mistakes a truncated manifest for the result of a crash, and
+// silently opens an earlier state.
 type checkpointFile struct {
 	name string
 	size uint64
@@ -99,7 +100,12 @@ func (ds *databases) verifyWrites(dir string, least uint64) (writes uint64, err 
 	return writes, err
 }
 
-// openFiles verifies and opens the database of a checkpoint. It returns nil if there is none.
+// openFiles checks the database files of the checkpoint in dir against their recorded sizes and checksums, and opens
+// the database. It returns nil if the checkpoint has no database, and an error that wraps ErrDecode if a file is
+// damaged.
+//
+// The checkpoint is never modified. A store without a directory opens it read-only. Any other store gets a writable
+// copy in its own directory.
 func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, error) {
 	if len(files) == 0 {
 		return nil, nil
@@ -126,6 +132,8 @@ func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, e
 		for _, f := range files {
 			from := filepath.Join(dir, f.name)
 			to := filepath.Join(own, f.name)
+
+			// Data files never change, so they can be shared. Linking fails across file systems.
 			if f.data && os.Link(from, to) == nil {
 				continue
 			}
@@ -139,7 +147,7 @@ func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, e
 	})
 }
 
-// copyFile copies a file and syncs the copy, since a later checkpoint may link to it.
+// copyFile copies a file and syncs the copy, because a later checkpoint may link to it.
 func copyFile(from, to string) error {
 	r, err := os.Open(from)
 	if err != nil {
@@ -158,7 +166,8 @@ func copyFile(from, to string) error {
 // syncEvery is the number of bytes after which a syncingWriter syncs.
 const syncEvery = 4 << 20
 
-// syncingWriter syncs a large file in parts, since a sync of the raft log may wait for all pending writes.
+// syncingWriter syncs a large file in parts as it is written. A sync of the raft log may have to wait for all pending
+// writes on the disk, so a large backlog would delay commits.
 type syncingWriter struct {
 	f       *os.File
 	pending int

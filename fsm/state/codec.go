@@ -105,8 +105,9 @@ func (c *Commit) Encode(buf []byte) []byte {
 	return buf
 }
 
-// DecodeCommit decodes a commit. The result does not refer to data. Errors wrap ErrDecode; the format of a newer schema
-// is reported as a *SchemaError.
+// DecodeCommit decodes a commit that Commit.Encode wrote. The result does not refer to data, so the caller may reuse
+// the buffer. All errors wrap ErrDecode. A commit in the format of a newer schema is reported as a *SchemaError, which
+// tells the operator to upgrade this node.
 func DecodeCommit(data []byte) (*Commit, error) {
 	d := decoder{s: string(data)}
 	format := d.byte()
@@ -124,6 +125,8 @@ func DecodeCommit(data []byte) (*Commit, error) {
 		d.fail(fmt.Sprintf("unknown format %d of a commit", format))
 	}
 
+	// After a failure the decoder returns zero values, so the error is checked only once, at the end. The number passed to
+	// decodeList is a lower bound for the size of an item, which stops a damaged length from causing a huge allocation.
 	c.Actor = d.text()
 	c.Reads = decodeList(&d, 3, func() Read {
 		r := Read{Kind: ReadKind(d.byte()), Table: d.text(), Name: d.text()}

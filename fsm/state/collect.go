@@ -9,21 +9,21 @@ import (
 	"time"
 )
 
-// Garbage collection of contents takes two steps, so that a commit that starts to reference a content cannot lose it.
-// First the collection marks a content as unreferenced, with the time. A commit that references an existing content
-// reads this mark and deletes it, so it conflicts with a commit of the collection that sets the mark or deletes the
-// content. The collection deletes a content once its mark is old enough and still no row references it.
+// Garbage collection of contents takes two steps, so that it cannot delete content that a concurrent commit starts to
+// reference. The first step marks the content as unreferenced and records the time. A later collection deletes the
+// content if the mark is old enough and there is still no reference. A commit that references marked content reads the
+// mark and deletes it, so it conflicts with a commit that deletes the content.
 //
-// A reference to a content without a mark reads nothing that conflicts, since a transaction may refer to thousands: the
-// content is deleted only a long time after it was marked. Should a node have lagged behind for so long, the row
-// tableCollected conflicts, which each deletion writes.
+// Referencing unmarked content records no read of that content, because one transaction may reference thousands of
+// contents. That is safe because deletion happens long after marking. In case the transaction's view is older than
+// that, it also reads a row in tableCollected that every deletion writes, and conflicts on that row.
 //
-// A row references a content if its value contains the content's digest: any 64 hex digits may be one. So tables need
-// not declare where they keep digests, and rows of unknown tables count too. Only encrypted rows of the content's own
-// domain count.
+// A row references content if its value contains the content's digest, and any 64 hex digits are treated as a possible
+// digest. Tables therefore don't have to declare where they keep digests, and rows of unknown tables count too. Only
+// encrypted rows of the content's own domain count.
 
-// tableUnreferenced holds the marks. The key is that of the content, or the prefix of an incomplete upload's chunks.
-// The value is the leader's time in Unix seconds.
+// tableUnreferenced holds the marks. A mark's key is the content's key, or the common prefix of an incomplete upload's
+// chunks. Its value is the leader's time in Unix seconds.
 const tableUnreferenced = "_unreferenced"
 
 // tableCollected holds two rows: the time of the last deletion, and when the next collection is due.
@@ -35,7 +35,7 @@ const (
 
 const digestLen = 64
 
-// Limits for one commit of the collection: deleted rows (a content of MaxContent bytes has 513), and marks.
+// Limits for one commit of the collection: deleted rows (content of MaxContent bytes takes 513), and marks.
 const (
 	collectRows  = 600
 	collectMarks = 200
@@ -112,17 +112,19 @@ type collection struct {
 	rows         int // that the deletion of remove writes
 }
 
-// garbage is a content or an incomplete upload that nothing references.
+// garbage is stored content or an incomplete upload that nothing references.
 type garbage struct {
 	key    string
 	nonce  string // of a content
 	chunks []string
 }
 
-// isContent reports whether a key is that of a content, not of an upload's chunks.
+// isContent reports whether key names complete content, as opposed to the chunks of an upload.
 func isContent(key string) bool { return !strings.Contains(key, "/") }
 
-// collectHeads marks, deletes and unmarks the contents that a sweep covers.
+// collectHeads processes the contents that the sweep s covers, after s has found their references. It marks
+// unreferenced contents, or deletes them if their mark is old enough, and then removes the marks that no longer apply.
+// Changes are queued in c and committed whenever a commit is full, so the caller must flush the remainder.
 func (c *collection) collectHeads(ctx context.Context, s *sweep) error {
 	err := c.scan.eachHead(ctx, func(key string, head contentHead) error {
 		if referenced, covered := s.referenced(key, head); referenced || !covered {
@@ -155,7 +157,8 @@ func (c *collection) collectHeads(ctx context.Context, s *sweep) error {
 	})
 }
 
-// isStale reports whether the mark with a key belongs to something that is referenced or does not exist.
+// isStale reports whether the mark with the given key should be removed, because what it marks is referenced again, no
+// longer exists, or is an upload that has completed. The key of an upload's mark has the form "content/nonce".
 func (c *collection) isStale(ctx context.Context, s *sweep, key string) (bool, error) {
 	content, nonce, upload := strings.Cut(key, "/")
 	head, exists, err := c.head(content)
@@ -165,7 +168,7 @@ func (c *collection) isStale(ctx context.Context, s *sweep, key string) (bool, e
 	case !upload && exists:
 		referenced, covered := s.referenced(key, head)
 		return referenced && covered, nil
-	case !s.last(): // the other cases need no sweep
+	case !s.last(): // The remaining cases don't depend on references, so check them only once.
 		return false, nil
 	case !upload || (exists && head.nonce == nonce):
 		return true, nil
@@ -190,7 +193,9 @@ func (c *collection) head(key string) (head contentHead, exists bool, err error)
 	return head, true, err
 }
 
-// collectUploads marks and deletes the chunks that belong to no content.
+// collectUploads marks the chunks of abandoned uploads as garbage, or deletes them if their mark is old enough. A
+// chunk's key has the form "content/nonce/number", so the chunks of one upload are adjacent in the scan. They are in
+// use if the content's head row has the same nonce.
 func (c *collection) collectUploads(ctx context.Context) error {
 	var g garbage
 	end := func() error {
@@ -235,13 +240,14 @@ func (c *collection) add(ctx context.Context, g garbage) error {
 		c.mark = append(c.mark, g.key)
 	} else if c.v.Now().Sub(markTime(mark)) > c.age {
 		c.remove = append(c.remove, g)
-		c.rows = c.rows + rows
+		c.rows += rows
 	}
 
 	return nil
 }
 
-// flush commits what was gathered.
+// flush commits the queued changes and empties the queues. Marks and deletions go into separate commits, because the
+// size limit of each kind assumes that it has a commit to itself.
 func (c *collection) flush(ctx context.Context) error {
 	if len(c.mark)+len(c.unmark) > 0 {
 		err := c.u.Update(ctx, func(tx *Tx) error {
@@ -301,7 +307,8 @@ func markTime(rec *record) time.Time {
 	return time.Unix(sec, 0)
 }
 
-// headOf decodes the head of a content. It returns the zero value if the content's domain was deleted with its keys.
+// headOf decrypts and decodes the head row of stored content. It returns the zero value if the content's domain was
+// deleted together with its keys.
 func headOf(r Reader, rec *record) (contentHead, error) {
 	value, err := openValue(r, rec)
 	switch {
@@ -314,46 +321,55 @@ func headOf(r Reader, rec *record) (contentHead, error) {
 	return decodeHead(value)
 }
 
-// deleteGarbage deletes the contents and uploads that have not changed since the sweep and were marked for longer than
-// age. It returns their number.
-func deleteGarbage(tx *Tx, all []garbage, age time.Duration) (deleted int) {
-	for _, g := range all {
-		key := g.key
-		mark := tx.row(tableUnreferenced, key)
-		if mark == nil || tx.Now().Sub(markTime(mark)) <= age {
-			continue // referenced since
-		}
-
-		digest, nonce, part := strings.Cut(key, "/")
-		rec := tx.row(tableContents, digest)
-		var head contentHead
-		if rec != nil {
-			var err error
-			if head, err = headOf(tx, rec); err != nil {
-				continue
-			}
-		}
-
-		switch {
-		case part && rec != nil && head.nonce == nonce: // the upload was completed
+// deleteGarbage deletes the candidates that are still garbage and have been marked for longer than age, and returns
+// their number. The candidates were found in an older view, so each one is checked again in tx.
+func deleteGarbage(tx *Tx, candidates []garbage, age time.Duration) (deleted int) {
+	for _, g := range candidates {
+		if !g.canDelete(tx, age) {
 			continue
-		case !part && (rec == nil || head.nonce != g.nonce): // uploaded again
-			continue
-		case !part:
-			tx.pending(tableContents, digest).rec = nil
 		}
 
-		for _, p := range g.chunks {
-			tx.pending(tableChunks, p).rec = nil
+		if isContent(g.key) {
+			tx.pending(tableContents, g.key).rec = nil
 		}
 
-		tx.pending(tableUnreferenced, key).rec = nil
+		for _, chunk := range g.chunks {
+			tx.pending(tableChunks, chunk).rec = nil
+		}
+
+		tx.pending(tableUnreferenced, g.key).rec = nil
 		deleted++
 	}
 
+	// Every PutContent reads this row, so a transaction that saw the content before its deletion conflicts.
 	if deleted > 0 {
 		_ = putRaw(tx, tableCollected, lastCollection, binary.AppendVarint(nil, tx.Now().UnixNano())) // cannot fail
 	}
 
 	return deleted
+}
+
+// canDelete reports whether g has been marked for longer than age and has not changed since the sweep found it.
+func (g garbage) canDelete(tx *Tx, age time.Duration) bool {
+	mark := tx.row(tableUnreferenced, g.key)
+	if mark == nil || tx.Now().Sub(markTime(mark)) <= age {
+		return false // It was referenced after the sweep.
+	}
+
+	content, nonce, isUpload := strings.Cut(g.key, "/")
+	rec := tx.row(tableContents, content)
+	if rec == nil {
+		return isUpload
+	}
+
+	head, err := headOf(tx, rec)
+	if err != nil {
+		return false
+	}
+
+	if isUpload {
+		return head.nonce != nonce // An equal nonce means that the upload has completed.
+	}
+
+	return head.nonce == g.nonce // A different nonce means that the content was uploaded again.
 }

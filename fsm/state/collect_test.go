@@ -79,7 +79,7 @@ func (k *contentStore) stage(size int) (digest string) {
 	return digest
 }
 
-// reference puts a row that references a content.
+// reference puts a row that references stored content.
 func (k *contentStore) reference(id, digest string) {
 	k.t.Helper()
 	update(k.t, k.DB, func(tx *state.Tx) error { return state.Put(tx, &note{ID: id, Org: "acme", Text: "of " + digest}) })
@@ -248,7 +248,7 @@ type injector struct{ k *contentStore }
 
 func (i injector) Update(_ context.Context, fn func(tx *state.Tx) error) error { return i.k.Inject(fn) }
 
-// TestCollectionCommitsAreLimited deletes a content of the maximum size, and more small ones than fit into one commit.
+// TestCollectionCommitsAreLimited deletes content of the maximum size, and more small ones than fit into one commit.
 func TestCollectionCommitsAreLimited(t *testing.T) {
 	k := newContentStore(t)
 	for i := range 700 {
@@ -306,7 +306,7 @@ func TestListKeepsItsContents(t *testing.T) {
 	}
 }
 
-// TestStaleTransactionKeepsNothingDeleted refers to a content that was marked and deleted after the transaction's view.
+// TestStaleTransactionKeepsNothingDeleted refers to content that was marked and deleted after the transaction's view.
 func TestStaleTransactionKeepsNothingDeleted(t *testing.T) {
 	k := newContentStore(t)
 	body := []byte("text")
@@ -335,7 +335,7 @@ func TestStaleTransactionKeepsNothingDeleted(t *testing.T) {
 	})
 
 	if !k.has(digest) {
-		t.Error("a row refers to a content that does not exist")
+		t.Error("a row refers to content that does not exist")
 	}
 }
 
@@ -383,7 +383,7 @@ func TestCollectionInSeveralSweeps(t *testing.T) {
 	if cost := k.Measure(func() {
 		collect(state.Collected{Marked: len(lost)})
 	}); cost.Reads[(*note)(nil).Table()] < 30*90/16 {
-		t.Errorf("too few sweeps for 90 contents that are no lists: %+v", cost)
+		t.Errorf("too few sweeps for 90 contents that are not lists: %+v", cost)
 	}
 
 	k.reference("late", lost[0])

@@ -76,11 +76,17 @@ type Outcome uint8
 
 // The outcomes. Only Applied changes the state.
 const (
-	Applied   Outcome = 1 // the commit is in effect
-	Conflict  Outcome = 2 // something that it read has changed: run the transaction again on a newer view
-	TooOld    Outcome = 3 // the changes since its Base are no longer known: run the transaction again, unless this commit may already have been applied
-	Fenced    Outcome = 4 // a duty of an earlier term proposed it
-	Malformed Outcome = 5 // it is invalid or contradicts the stored rows: a bug in the proposer
+	// Applied means that the commit is in effect.
+	Applied Outcome = 1
+	// Conflict means that something the commit read has changed. Run the transaction again on a newer view.
+	Conflict Outcome = 2
+	// TooOld means that the changes since the commit's Base are no longer known. Run the transaction again, unless this
+	// commit may already have been applied.
+	TooOld Outcome = 3
+	// Fenced means that a leader's duty from an earlier term proposed the commit.
+	Fenced Outcome = 4
+	// Malformed means that the commit is invalid or contradicts the stored rows, which is a bug in the proposer.
+	Malformed Outcome = 5
 )
 
 // String returns the name of the outcome.

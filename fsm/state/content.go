@@ -18,9 +18,9 @@ import (
 )
 
 // Contents are the bytes of files, stored compressed in two tables: one row for the head (size and number of chunks),
-// and the chunks. Rows reference a content by its digest, the SHA-256 of its bytes. Head and chunks are encrypted with
+// and the chunks. Rows reference content by its digest, the SHA-256 of its bytes. Head and chunks are encrypted with
 // the key of their domain. Their own keys are derived from the digest with a second key of the domain, so they do not
-// reveal what a content is or that two domains store the same one.
+// reveal what is stored, or that two domains store the same bytes.
 const (
 	tableContents = "_contents"
 	tableChunks   = "_chunks"
@@ -53,23 +53,23 @@ func decodeHead(b []byte) (contentHead, error) {
 	}
 
 	if h.size > MaxContent || h.chunks > MaxContent/chunkSize+2 || len(h.digest) != digestLen {
-		return contentHead{}, fmt.Errorf("%w: a content of %d bytes in %d chunks with the digest %q",
+		return contentHead{}, fmt.Errorf("%w: invalid content head: %d bytes in %d chunks with the digest %q",
 			ErrDecode, h.size, h.chunks, h.digest)
 	}
 
 	return h, nil
 }
 
-// Digest returns the SHA-256 of a content in hex, by which rows reference it.
+// Digest returns the SHA-256 of content in hex. Rows reference stored content by this digest.
 func Digest(content []byte) string {
 	sum := sha256.Sum256(content)
 	return hex.EncodeToString(sum[:])
 }
 
-// domainSeparator separates the domain from the name in the key of a content. Neither contains it.
+// domainSeparator separates the domain from the name in a key of tableContents. Neither part contains it.
 const domainSeparator = "."
 
-// contentDomain returns the domain in the key of a content or of its chunks.
+// contentDomain returns the domain part of a key in tableContents or tableChunks.
 func contentDomain(key string) string {
 	domain, _, _ := strings.Cut(key, domainSeparator)
 	return domain
@@ -90,7 +90,7 @@ func contentKey(s *Store, d *DataKeys, digest string) (string, error) {
 	return d.Domain + domainSeparator + names.Name(digest), nil
 }
 
-// newContentKey is contentKey for a content that may be new. It creates the domain's keys if there are none.
+// newContentKey is like contentKey, but creates the domain's encryption keys if it has none yet.
 func (tx *Tx) newContentKey(domain, digest string) (string, error) {
 	d, err := tx.dataKeysFor(domain)
 	if err != nil {
@@ -100,26 +100,30 @@ func (tx *Tx) newContentKey(domain, digest string) (string, error) {
 	return contentKey(tx.store(), d, digest)
 }
 
-// newContent is a content that a transaction adds, or an unreferenced one that it keeps, which has no packed bytes.
+// newContent is content that a transaction adds. If packed is empty, the content already exists but is marked as
+// unreferenced, and the transaction only keeps it from being deleted.
 type newContent struct {
 	domain, key string
 	head        contentHead
 	packed      []byte
 }
 
-// PutContent stores a content of a domain within the transaction and returns its digest. It does not write a content
-// that already exists. A transaction may add more contents than fit one commit: Run then stores them first, in commits
-// of their own, and runs the transaction again. Error: TooLarge beyond MaxContent.
+// PutContent stores content for a domain, such as an organization, and returns its digest. Existing content is not
+// written again. A transaction may add more content than fits into one commit. In that case, Run first stores it in
+// separate commits and then runs the transaction again. PutContent returns a TooLarge error if content exceeds
+// MaxContent.
 func PutContent(tx *Tx, domain string, content []byte) (digest string, err error) {
 	return putContent(tx, domain, content, 0)
 }
 
-// PutList is PutContent for a content that names other contents of its domain by their digests. They are kept as long
-// as the list is.
+// PutList is like PutContent, for content that contains the digests of other contents in the same domain. Garbage
+// collection keeps those contents as long as it keeps the list.
 func PutList(tx *Tx, domain string, content []byte) (digest string, err error) {
 	return putContent(tx, domain, content, 1)
 }
 
+// putContent implements PutContent and PutList; list is 1 for PutList and 0 otherwise. New content is compressed and
+// written. Existing content is only protected from garbage collection, which collect.go describes.
 func putContent(tx *Tx, domain string, content []byte, list uint64) (digest string, err error) {
 	digest = Digest(content)
 	key, err := tx.newContentKey(domain, digest)
@@ -127,8 +131,10 @@ func putContent(tx *Tx, domain string, content []byte, list uint64) (digest stri
 		return "", err
 	}
 
+	// Recording a read for each content would make large commits too big. This single read conflicts with every deletion
+	// by the garbage collector instead, so the lookups below can be untracked.
 	tx.row(tableCollected, lastCollection)
-	if rec := tx.peek(tableContents, key); rec != nil { // not tracked: see collect.go
+	if rec := tx.peek(tableContents, key); rec != nil {
 		if tx.peek(tableUnreferenced, key) != nil {
 			tx.contents = append(tx.contents, newContent{domain: domain, key: key, head: contentHead{digest: digest}})
 			keepContent(tx, key)
@@ -187,19 +193,14 @@ func (e *contentsError) Error() string {
 	return fmt.Sprintf("%d contents do not fit into one commit", len(e.contents))
 }
 
-// storeContents stores the contents of a transaction before it runs again, as many in a commit as fit.
+// storeContents stores contents that did not fit into their transaction's commit, so that the transaction finds them
+// when it runs again. Small contents share a commit, and a large one is uploaded in several.
 func storeContents(ctx context.Context, u Updater, contents []newContent) error {
 	for len(contents) > 0 {
-		n := 0
-		size := 0
-		for n < len(contents) && (n == 0 || size+len(contents[n].packed) <= maxInline) {
-			size += len(contents[n].packed) + 512 // for keys and ranges
-			n++
-		}
+		batch := nextContentBatch(contents)
+		contents = contents[len(batch):]
 
-		batch := contents[:n]
-		contents = contents[n:]
-		if len(batch[0].packed) > maxInline {
+		if len(batch[0].packed) > maxInline { // It is alone in its batch.
 			if err := upload(ctx, u, batch[0]); err != nil {
 				return err
 			}
@@ -207,28 +208,47 @@ func storeContents(ctx context.Context, u Updater, contents []newContent) error 
 			continue
 		}
 
-		err := u.Update(ctx, func(tx *Tx) error {
-			for _, c := range batch {
-				var err error
+		if err := u.Update(ctx, func(tx *Tx) error { return putContentBatch(tx, batch) }); err != nil {
+			return fmt.Errorf("store %d contents before they are referred to: %w", len(batch), err)
+		}
+	}
 
-				// The first transaction may have made the domain's keys.
-				if c.key, err = tx.newContentKey(c.domain, c.head.digest); err != nil {
-					return err
-				}
+	return nil
+}
 
-				if tx.exists(tableContents, c.key) {
-					keepContent(tx, c.key)
-				} else if len(c.packed) > 0 {
-					if err := putPacked(tx, c); err != nil {
-						return err
-					}
-				}
-			}
+// nextContentBatch returns the longest prefix of contents that fits into one commit, but at least one element.
+func nextContentBatch(contents []newContent) []newContent {
+	const overhead = 512 // for keys and ranges
 
-			return nil
-		})
+	size := 0
+	for i := range contents {
+		size += len(contents[i].packed)
+		if i > 0 && size > maxInline {
+			return contents[:i]
+		}
+
+		size += overhead
+	}
+
+	return contents
+}
+
+// putContentBatch writes the contents that don't exist yet, and protects the others from garbage collection.
+func putContentBatch(tx *Tx, batch []newContent) error {
+	for _, c := range batch {
+		// Derive the key again. The original transaction may have created the domain's keys, and it was not committed.
+		key, err := tx.newContentKey(c.domain, c.head.digest)
 		if err != nil {
-			return fmt.Errorf("store %d contents before they are referred to: %w", n, err)
+			return err
+		}
+
+		c.key = key
+		if tx.exists(tableContents, c.key) {
+			keepContent(tx, c.key)
+		} else if len(c.packed) > 0 {
+			if err := putPacked(tx, c); err != nil {
+				return err
+			}
 		}
 	}
 
@@ -240,9 +260,10 @@ type Updater interface {
 	Update(ctx context.Context, fn func(tx *Tx) error) error
 }
 
-// StageContent uploads a content of up to MaxContent bytes in several commits, before a row references it. The content
-// becomes visible as a whole. A row must reference it within the age of CollectContents. StageContent writes nothing if
-// the content already exists.
+// StageContent uploads up to MaxContent bytes in several commits, before any row references them, and returns their
+// digest. The content becomes visible all at once. A row must reference it within the age that is passed to
+// CollectContents, or it is deleted again. Existing content is not uploaded a second time, and new content is refused
+// while a disk is nearly full.
 func StageContent(ctx context.Context, u Updater, domain string, content []byte) (digest string, err error) {
 	digest = Digest(content)
 	var packed []byte
@@ -273,9 +294,13 @@ func StageContent(ctx context.Context, u Updater, domain string, content []byte)
 	return digest, upload(ctx, u, newContent{domain, key, newHead(content, digest), packed})
 }
 
-// upload stores a content in several commits.
+// upload stores content that is too large for one commit. It commits each chunk separately and the head row last.
+// Readers find content through its head, so they never see a partial upload, and the garbage collector deletes the
+// chunks of an upload that never completes.
 func upload(ctx context.Context, u Updater, c newContent) error {
 	head := c.head
+
+	// The chunks' keys are derived from the domain's keys, so those must be committed first.
 	err := u.Update(ctx, func(tx *Tx) (err error) {
 		c.key, err = tx.newContentKey(c.domain, head.digest)
 		return err
@@ -293,7 +318,7 @@ func upload(ctx context.Context, u Updater, c newContent) error {
 	}
 
 	err = u.Update(ctx, func(tx *Tx) error {
-		if tx.exists(tableContents, c.key) {
+		if tx.exists(tableContents, c.key) { // Another upload of the same content finished first.
 			keepContent(tx, c.key)
 			return nil
 		}
@@ -315,7 +340,8 @@ func upload(ctx context.Context, u Updater, c newContent) error {
 	return nil
 }
 
-// Content returns a content of a domain, or false if there is none with this digest. The caller may change the result.
+// Content returns the domain's content with the given digest, or false if there is none. The caller may modify the
+// result.
 func Content(r Reader, domain, digest string) ([]byte, bool) {
 	if s, ok := r.(*Static); ok {
 		content, ok := s.contents[digest]
@@ -335,15 +361,16 @@ func Content(r Reader, domain, digest string) ([]byte, bool) {
 	return content, true
 }
 
-// HasContent reports whether a domain has a content with this digest.
+// HasContent reports whether the domain stores content with the given digest.
 func HasContent(r Reader, domain, digest string) bool { return findContent(r, domain, digest) != nil }
 
-// DecodedContent returns a content of a domain that is JSON. Readers share the result for as long as one of them keeps
-// the pointer: do not change it.
+// DecodedContent returns the domain's content with the given digest, decoded from JSON. The result is cached for as
+// long as any caller holds the pointer, and is shared between callers, so it must not be modified. The error wraps
+// ErrDecode if the content is missing or is not valid JSON for T.
 func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	rec := findContent(r, domain, digest)
 	if rec == nil {
-		return nil, fmt.Errorf("%w: a content is missing", ErrDecode)
+		return nil, fmt.Errorf("%w: the content is missing", ErrDecode)
 	}
 
 	all := r.store().decoded
@@ -361,7 +388,7 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 
 	t := new(T)
 	if err := jsonv2.Unmarshal(content, t, asWritten()); err != nil {
-		return nil, fmt.Errorf("%w: a content does not read as %T: %w", ErrDecode, t, err)
+		return nil, fmt.Errorf("%w: the content does not read as %T: %w", ErrDecode, t, err)
 	}
 
 	ref := weak.Make(t) // weak, so that the memory does not grow with the number of contents
@@ -370,11 +397,12 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	return t, nil
 }
 
-// decodedKey identifies a content that was decoded as T by the key of its head, which follows from its bytes.
+// decodedKey is the cache key for content that was decoded as T. It is the key of the head row, which is derived from
+// the content's bytes, so a cache entry never becomes stale.
 type decodedKey[T any] string
 
-// findContent returns the head of a content, or nil. Only its absence is recorded as a read: a content never changes,
-// and a transaction may read thousands.
+// findContent returns the head row of the content with the given digest, or nil. Only a miss is recorded as a read,
+// because content never changes and a transaction may read thousands of contents.
 func findContent(r Reader, domain, digest string) *record {
 	keys := r.peek(tableDataKeys, domain)
 	if keys == nil {
@@ -443,7 +471,7 @@ const (
 
 func pack(s *Store, content []byte) ([]byte, error) {
 	if len(content) > MaxContent {
-		return nil, model.Errorf(model.TooLarge, "a content of %d bytes is too large: at most %d", len(content), MaxContent)
+		return nil, model.Errorf(model.TooLarge, "content of %d bytes is too large: at most %d", len(content), MaxContent)
 	}
 
 	packed := s.enc.EncodeAll(content, []byte{packedZstd})

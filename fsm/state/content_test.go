@@ -119,7 +119,7 @@ func TestContentsAreEncryptedPerOrganization(t *testing.T) {
 	wantContent(t, db.Local(), "acme", digest, text)
 	wantContent(t, db.Local(), "acme", big, string(large))
 	if _, ok := state.Content(db.Local(), "other", digest); ok {
-		t.Error("a content that only another organization names was kept")
+		t.Error("content that only another organization names was kept")
 	}
 
 	// After a rotation everything is encrypted again, under the same names.
@@ -204,7 +204,7 @@ func TestTransactionWithManyContents(t *testing.T) {
 	commits := 0
 	db.BeforeCommit(func(c *state.Commit) {
 		largest = max(largest, c.EncodedSize())
-		commits = commits + 1
+		commits++
 	})
 
 	put := func() (digests []string) {

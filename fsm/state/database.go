@@ -17,7 +17,8 @@ import (
 
 var errClosed = fmt.Errorf("%w: the store is closed", ErrStorage)
 
-// databases are the open databases of a store: the current one, and those of views from before a restore.
+// databases tracks a store's open databases: the current one, and older ones that views from before a restore still
+// read.
 type databases struct {
 	engine  Engine
 	dir     string // "" if the store writes nothing to disk

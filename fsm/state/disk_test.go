@@ -44,7 +44,7 @@ func (j *job) Ranges() []string {
 
 func jobRanges() []string { return []string{"all", "org/a", "org/b", "open", "open/a", "open/b"} }
 
-// jobTables returns the usual tables and that of jobs, with these ranges of open work.
+// jobTables returns the usual tables and a table of jobs, whose rows stay in memory while they are in an open range.
 func jobTables(t testing.TB, open ...string) *state.Tables {
 	jobs := state.TableOptions[job]{OnDisk: true, Open: open, Sealed: func(_ state.Reader, j *job) string { return j.Org }}
 	return statetest.Tables(t, append(defs(), state.Define(jobs))...)
@@ -79,7 +79,7 @@ func openStore(t testing.TB, o state.Options) *state.Store {
 	return st
 }
 
-// putJobs puts done jobs with the numbers from first to before end, each with a text of the given size.
+// putJobs puts done jobs with the numbers from first to before end, each with a string of the given size.
 func putJobs(t testing.TB, db *statetest.DB, first, end, size int) {
 	t.Helper()
 	for ; first < end; first += 50 {
@@ -127,7 +127,7 @@ func randomJobs(r *rand.Rand) func(tx *state.Tx) error {
 			case 4, 5:
 				if j, ok := state.Edit[job](tx, id); ok {
 					j.Done = !j.Done
-					j.Count = j.Count + 1
+					j.Count++
 					err = state.Put(tx, j)
 				}
 			case 6, 7:
@@ -512,7 +512,7 @@ func TestHeapDoesNotGrowWithHistory(t *testing.T) {
 		t.Errorf("writing has added %d MiB to the heap", grown>>20)
 	}
 
-	o.Dir = o.Dir + "2"
+	o.Dir += "2"
 	before = liveHeap()
 	st := openStore(t, o)
 	r, w := io.Pipe()

@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
-// A key on disk is one of these bytes, followed by the key of the same entry in its tree. The value of a member is
-// empty, that of a row is encoded as in a snapshot. The key that consists of diskMember alone has the number of writes.
+// A key on disk is one of these bytes, followed by the key of the same entry in its tree. A member's value is empty,
+// and a row's value is encoded as in a snapshot. The key that consists of diskMember alone holds the number of writes
+// to the database.
 const (
 	diskMember byte = 'm'
 	diskRow    byte = 'r'
@@ -38,7 +39,9 @@ func (v *diskView) read(f func() error) error {
 	})
 }
 
-// row returns a row, or nil if there is none.
+// row returns a row from this view of the disk, or nil if there is none. All views of a database share one cache. A
+// cached row is returned directly only if it was last read through this view. Otherwise the row is read again, and the
+// cached record is reused if it is unchanged, which saves decrypting and decoding it.
 func (v *diskView) row(table, key string) (*record, error) {
 	name := rowName{table, key}
 	cached := v.d.cache.get(name)
@@ -119,7 +122,8 @@ func newCursor[T comparable](
 	return &cursor[T]{view: v, lower: lower, upper: upper, decode: decode, size: firstPage}
 }
 
-// fill reads the next page if the current one is empty.
+// fill reads the next page from disk if the current page is used up. Pages grow up to maxPage entries, so short reads
+// stay cheap and long ones need few scans. After the last page it sets c.view to nil.
 func (c *cursor[T]) fill() error {
 	v := c.view
 	if len(c.page) > 0 || v == nil {
@@ -135,7 +139,7 @@ func (c *cursor[T]) fill() error {
 			e := entry[T]{key: last[1:]}
 			e.value, err = c.decode(e.key, value)
 			c.page = append(c.page, e)
-			size = size + len(value)
+			size += len(value)
 			more = len(c.page) == c.size || size >= pageBytes
 			return err == nil && !more
 		})
@@ -154,14 +158,16 @@ func (c *cursor[T]) fill() error {
 	case !more:
 		c.view = nil
 	default:
-		c.lower = slices.Concat(last, []byte{0})
+		c.lower = slices.Concat(last, []byte{0}) // the smallest key after last
 	}
 
 	return err
 }
 
-// merge passes an entry of the memory to f, after the entries on disk that precede it. The entry hides the one with the
-// same key on disk. A nil key passes the rest of the disk. merge returns false as soon as f does.
+// merge is one step of merging the sorted entries in memory with the sorted entries on disk. It calls f with the disk
+// entries that sort before the memory entry e, and then with e itself unless e is a tombstone. A disk entry with the
+// same key as e is outdated and is skipped. If e.key is nil, merge passes all remaining disk entries to f. It returns
+// false as soon as f does.
 func (c *cursor[T]) merge(e entry[T], f func(T) bool) (bool, error) {
 	for {
 		if err := c.fill(); err != nil {

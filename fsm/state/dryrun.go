@@ -68,8 +68,8 @@ func (tx *Tx) WritesByKind() []KindCount {
 	return out
 }
 
-// CheckSize returns model.TooLarge if the dry run would not fit into one commit. Contents do not count, since they are
-// stored in commits of their own.
+// CheckSize returns model.TooLarge if the dry run would not fit into one commit. Contents do not count, because they
+// are stored in commits of their own.
 func (tx *Tx) CheckSize() error {
 	_, err := tx.assemble()
 	return err

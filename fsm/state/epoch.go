@@ -14,19 +14,19 @@ import (
 // EpochOptions say how NewEpoch changes a state after a restore, or after a recovery without quorum. Zero fields change
 // nothing.
 type EpochOptions struct {
-	// Epoch is the minimum number of the new epoch, which is also above those of the state and of Current. Commits,
-	// cursors and versions of earlier epochs become invalid.
+	// Epoch is the minimum number of the new epoch. The new epoch is also later than the epochs of the state and of
+	// Current. Commits, cursors and versions from earlier epochs become invalid.
 	Epoch uint64
-	// Index and Time are minimum values, like those of the state and of Current.
+	// Index and Time are lower bounds. The index and time of the state and of Current are lower bounds too.
 	Index uint64
 	Time  time.Time
 	// ResetTime makes Time the time of the new epoch, even if that is earlier.
 	ResetTime bool
-	// Term is the open term. It may be lower than that of the state, which may come from another cluster.
+	// Term is the open term. It may be lower than the state's term, because the state may come from another cluster.
 	Term uint64
 
-	// IsClusterRow reports whether a row belongs to the cluster itself and not to the restored data. Such rows are
-	// deleted and replaced by those of Current, the cluster's view before the restore, if there is one. They must not
+	// IsClusterRow reports whether a row belongs to the cluster itself and not to the restored data. Such rows are deleted
+	// and replaced by the matching rows of Current, the cluster's view before the restore, if there is one. They must not
 	// be in tables on disk.
 	IsClusterRow func(table, key string) bool
 	Current      *View
@@ -36,8 +36,12 @@ type EpochOptions struct {
 	Add []Row
 }
 
-// NewEpoch returns a snapshot of the store's rows that starts a new epoch, changed as the options say. It has no change
-// history, since nothing of an earlier epoch is compared with it. The store itself does not change.
+// NewEpoch returns a snapshot of the store's rows, modified according to o, that starts a new epoch. An epoch is a
+// stretch of history in which raft indexes are comparable; a restore starts a new one because indexes can repeat
+// afterward. The snapshot has no events and no change history, because commits and cursors from earlier epochs are
+// refused anyway. The store itself does not change.
+//
+// NewEpoch returns a Conflict error if the store has a newer schema than the running cluster, o.Current.
 func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 	if o.IsClusterRow == nil {
 		o.IsClusterRow = func(string, string) bool { return false }
@@ -85,6 +89,10 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		return nil, err
 	}
 
+	if err := t.addRows(o.Add, pub.index); err != nil {
+		return nil, err
+	}
+
 	next.rows = t.rows.CommitOnly()
 	next.members = t.members.CommitOnly()
 	return &Snapshot{st: s, pub: &next, history: newHistory(window, next.index)}, nil
@@ -96,8 +104,8 @@ func (s *Store) window() int {
 	return s.history.window
 }
 
-// replaceClusterRows replaces the cluster's rows in pub by those of o.Current, and rewraps keys and adds rows as the
-// options say.
+// replaceClusterRows deletes the rows in pub that describe the cluster itself, and copies the corresponding rows from
+// o.Current if it is set. It also rewraps the remaining data keys with o.Rewrap.
 func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 	for rec := range pub.memoryTables() {
 		if o.IsClusterRow(rec.table, rec.key) {
@@ -112,27 +120,35 @@ func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 		}
 	}
 
-	if o.Current != nil {
-		for rec := range o.Current.pub.memoryTables() {
-			if o.IsClusterRow(rec.table, rec.key) {
-				t.replace(nil, rec)
-			}
+	if o.Current == nil {
+		return nil
+	}
+
+	for rec := range o.Current.pub.memoryTables() {
+		if o.IsClusterRow(rec.table, rec.key) {
+			t.replace(nil, rec)
 		}
 	}
 
-	for i, row := range o.Add {
+	return nil
+}
+
+// addRows inserts new rows outside of any commit, as if the log entry at index had written them.
+func (t trees) addRows(rows []Row, index uint64) error {
+	for i, row := range rows {
 		value, err := json.Marshal(row)
 		if err != nil {
 			return fmt.Errorf("write row %s %q as JSON: %w", row.Table(), row.Key(), err)
 		}
 
+		// Versions must be unique, so count down from a position that no real log entry reaches.
 		t.replace(nil, &record{
 			table:   row.Table(),
 			key:     row.Key(),
 			ranges:  cleanRanges(row.Ranges()),
 			value:   value,
-			version: Version{Index: pub.index, Pos: math.MaxUint32 - uint32(i)},
-		}) // no entry has so many writes
+			version: Version{Index: index, Pos: math.MaxUint32 - uint32(i)},
+		})
 	}
 
 	return nil

@@ -18,7 +18,7 @@ func TestNewEpochKeepsClusterRows(t *testing.T) {
 	now := statetest.NewOptions(t, state.Options{Tables: tables(t)})
 	put(t, old, &item{ID: "i1", Env: "e1", Name: "a", Count: 1}, &item{ID: "i2", Env: "e1", Name: "b", Count: 2})
 	update(t, old, func(tx *state.Tx) error { return state.Put(tx, &env{ID: "own-old"}) })
-	for range 20 { // its index is higher than that of the backup
+	for range 20 { // its index is higher than the backup's
 		put(t, now, &item{ID: "i1", Env: "e1", Name: "a", Count: 7}, &item{ID: "gone", Env: "e1", Name: "gone", Count: 9})
 	}
 
@@ -115,7 +115,7 @@ func TestNewEpochKeepsClusterRows(t *testing.T) {
 	}
 
 	if got := state.SchemaOf(now.Local()); got != state.Schema || now.Local().Epoch() != 6 {
-		t.Errorf("schema %d, epoch %d: it must be after that of the present state, 5", got, now.Local().Epoch())
+		t.Errorf("schema %d, epoch %d: it must be after the current epoch, 5", got, now.Local().Epoch())
 	}
 }
 

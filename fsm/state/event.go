@@ -60,8 +60,8 @@ func (tx *Tx) setEvent(def *TableDef, key string, row any) {
 	}
 }
 
-// fitPaths removes the longest paths until the others fit into a number of bytes, so that paths never make a commit too
-// large. The shortest are those of the objects that own the others.
+// fitPaths clears the longest event paths until the rest fit into space bytes, so that paths never make a commit too
+// large. It keeps the shortest because they belong to the objects that own the others.
 func fitPaths(events []WriteEvent, space int) {
 	paths := make([]*string, len(events))
 	for i := range events {
@@ -143,7 +143,9 @@ func EventsStart(v *View) Version { return v.pub.ring.floor }
 // EventsEnd returns the version after which events newer than the view begin.
 func EventsEnd(v *View) Version { return Version{Index: v.pub.index, Pos: math.MaxUint32} }
 
-// addEvents adds the events of an applied commit. pos is the position of the commit's first write.
+// addEvents appends the events of an applied commit to the list of recent events. pos is the position of the commit's
+// first write in its log entry. Each event is also recorded as a change, for its organization and globally, to wake the
+// watchers that called AddEvents. Strings are copied so that they don't keep the decoded commit in memory.
 func (b *Batch) addEvents(c *Commit, pos uint32) {
 	for _, n := range c.Events {
 		w := &c.Writes[n.Write]

@@ -226,8 +226,9 @@ func TestEventsAreTheSameOnEveryNode(t *testing.T) {
 			}
 		}
 
-		if a, b := statetest.Digest(t, db.Store()), statetest.Digest(t, st); a != b {
-			t.Errorf("node %d has fingerprint %s, the first %s", i, b, a)
+		want := statetest.Digest(t, db.Store())
+		if got := statetest.Digest(t, st); got != want {
+			t.Errorf("node %d has fingerprint %s, the first %s", i, got, want)
 		}
 
 		a, endA := events(t, db.Local(), state.EventsStart(db.Local()), 1e6, nil)

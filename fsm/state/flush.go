@@ -73,8 +73,9 @@ func (s *Store) Close() error {
 func (s *Store) startFlush() (wait bool) {
 	f := &s.flusher
 	p := s.pub.Load()
-	if f.running == nil && s.databases.dir != "" && !f.closed &&
-		p.buffered >= max(f.limit, f.retryAt) && f.holds.Load() == 0 {
+	hasDisk := s.databases.dir != "" && !f.closed
+	isFull := p.buffered >= max(f.limit, f.retryAt)
+	if f.running == nil && hasDisk && isFull && f.holds.Load() == 0 {
 		f.running = make(chan struct{})
 		go s.flush(p)
 	}
@@ -91,8 +92,12 @@ func (s *Store) waitForFlush() {
 	}
 }
 
-// flush writes the buffer of a state to disk, and removes from the current state what has not changed since. Restores
-// wait for it, so the current state descends from p.
+// flush moves the write buffer of the state p to disk. It runs in the background while new batches are applied, so
+// afterward it evicts only the entries that have not changed in the meantime. A restore waits for the flush, so the
+// current state always descends from p.
+//
+// If the write fails, the rows stay in memory and the flush is retried once the buffer has grown further. The node
+// stops if the buffer has reached bufferFail times its limit.
 func (s *Store) flush(p *published) {
 	w := p.writeBuffer()
 	retryAt := int64(0)
@@ -103,10 +108,13 @@ func (s *Store) flush(p *published) {
 		if err := w.reclaim(disk, p.buffered); err != nil {
 			s.databases.log.Warn("deleted contents still use the disk", "error", err)
 		}
-	} else if retryAt = p.buffered + s.flusher.limit/4; p.buffered >= bufferFail*s.flusher.limit {
-		_ = s.databases.fail(err)
 	} else {
-		s.databases.log.Warn("rows could not be written to disk and stay in memory", "bytes", p.buffered, "error", err)
+		retryAt = p.buffered + s.flusher.limit/4
+		if p.buffered >= bufferFail*s.flusher.limit {
+			_ = s.databases.fail(err)
+		} else {
+			s.databases.log.Warn("rows could not be written to disk and stay in memory", "bytes", p.buffered, "error", err)
+		}
 	}
 
 	s.historyMu.Lock()
@@ -117,7 +125,8 @@ func (s *Store) flush(p *published) {
 	s.flusher.retryAt = retryAt
 }
 
-// amend replaces the current state by one in which readers see the same.
+// amend replaces the current state with a modified copy, without waking anyone. The change must not affect what readers
+// see.
 func (s *Store) amend(change func(next *published)) {
 	s.historyMu.Lock()
 	defer s.historyMu.Unlock()
@@ -130,7 +139,8 @@ func (s *Store) amend(change func(next *published)) {
 // evictStep is the number of entries that are removed from a tree while batches wait: about a millisecond of work.
 const evictStep = 512
 
-// evict makes disk the state below the trees, and removes the entries from them that it has too.
+// evict switches the current state to the new disk view, and then removes the flushed entries from the trees. It works
+// in small steps because each step blocks the batches that apply the log.
 func (s *Store) evict(w *writes, disk *diskView) {
 	s.amend(func(next *published) { next.disk = disk })
 	for some := range slices.Chunk(w.members, evictStep) {
@@ -148,22 +158,18 @@ type writes struct {
 	rows    []entry[*record]
 }
 
-// writeBuffer returns the write buffer.
+// writeBuffer returns the entries of the trees that belong on disk, including tombstones.
 func (p *published) writeBuffer() *writes {
 	w := &writes{}
 	for _, table := range p.layout.tables() {
-		all := []byte(table + sep)
-		for e := range entries(p.members, all) {
-			if e.value != "" {
-				if rec, _ := p.rows.Get(treeKey(nil, table, e.value)); rec != nil && !p.layout.hasRow(rec) {
-					continue
-				}
+		prefix := []byte(table + sep)
+		for e := range entries(p.members, prefix) {
+			if e.value == "" || !p.staysInMemory(table, e.value) {
+				w.members = append(w.members, e)
 			}
-
-			w.members = append(w.members, e)
 		}
 
-		for e := range entries(p.rows, all) {
+		for e := range entries(p.rows, prefix) {
 			if e.value == nil || p.layout.hasRow(e.value) {
 				w.rows = append(w.rows, e)
 			}
@@ -171,6 +177,12 @@ func (p *published) writeBuffer() *writes {
 	}
 
 	return w
+}
+
+// staysInMemory reports whether a row is in the trees and must not be flushed, because it is in an open range.
+func (p *published) staysInMemory(table, key string) bool {
+	rec, _ := p.rows.Get(treeKey(nil, table, key))
+	return rec != nil && !p.layout.hasRow(rec)
 }
 
 // add adds a row with its entries in ranges. Rows must be added in order, and sortMembers called after the last.
@@ -185,7 +197,8 @@ func (w *writes) sortMembers() {
 	slices.SortFunc(w.members, func(a, b entry[string]) int { return bytes.Compare(a.key, b.key) })
 }
 
-// write writes to the database of a view, or to a new one if the view is nil, and returns the new state.
+// write stores the entries in the database of the view to, and returns a view that includes them. If to is nil, it
+// creates the database, and deletes it again if the write fails.
 func (w *writes) write(all *databases, to *diskView) (next *diskView, err error) {
 	created := to == nil
 	if created {
@@ -196,6 +209,7 @@ func (w *writes) write(all *databases, to *diskView) (next *diskView, err error)
 
 	defer runtime.KeepAlive(to) // without a view, the database closes itself
 
+	// Each write stores its own sequence number, so that verifyWrites can detect a database that lost a write.
 	entries := func(yield func(key, value []byte) bool) {
 		if yield([]byte{diskMember}, binary.AppendUvarint(nil, to.writes+1)) {
 			w.onDisk(yield)
@@ -221,8 +235,9 @@ func (w *writes) write(all *databases, to *diskView) (next *diskView, err error)
 // reclaimRatio is how many bytes reclaim may rewrite to free one.
 const reclaimRatio = 4
 
-// reclaim frees the disk of deleted contents at once if that is cheap. Otherwise only later writes would cause it, and
-// a node with a full disk gets none. buffered is the size of the buffer that w was made of.
+// reclaim compacts the part of the database that held deleted contents, if that is cheap compared with the space it
+// frees. Otherwise the space would only be freed by later writes, which a node with a full disk does not receive.
+// buffered is the size of the buffer that w was made from.
 func (w *writes) reclaim(disk *diskView, buffered int64) error {
 	var first, last []byte
 	for _, e := range w.rows {
@@ -243,7 +258,8 @@ func (w *writes) reclaim(disk *diskView, buffered int64) error {
 	return disk.d.use(func() error { return disk.d.db.Compact(first, last, reclaimRatio*buffered) })
 }
 
-// onDisk yields the keys and values as the database stores them.
+// onDisk yields the entries as database keys and values, in ascending key order. A nil value deletes its key, so a live
+// range member gets an empty value that is not nil. The slices are reused and are valid only until yield returns.
 func (w *writes) onDisk(yield func(key, value []byte) bool) {
 	key := []byte{}
 	buf := []byte{}

@@ -58,6 +58,8 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 
 	err := l.read(whole, snapMagic, l.record)
 	at := *size
+
+	// Read the rest even after damage, so that the size and the checksum describe the whole file.
 	if _, rest := io.Copy(io.Discard, whole); err == nil {
 		err = rest
 	}

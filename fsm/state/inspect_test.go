@@ -58,7 +58,7 @@ func TestInspect(t *testing.T) {
 	}
 
 	other, err := state.Inspect(strings.NewReader("something else that is longer than a checksum, for sure it is"), nil)
-	if !errors.Is(err, state.ErrDecode) || !strings.Contains(err.Error(), "no snapshot") {
+	if !errors.Is(err, state.ErrDecode) || !strings.Contains(err.Error(), "not a Muster snapshot") {
 		t.Errorf("something else: %+v, %v", other, err)
 	}
 

@@ -107,7 +107,7 @@ func TestKeepUnknownFields(t *testing.T) {
 	}
 
 	if _, err := keepUnknownFields([]byte(`[1]`), []byte(`{}`), jsonFields(&row{})); err == nil {
-		t.Error("a stored row that is no object was carried")
+		t.Error("a stored row that is not an object was accepted")
 	}
 }
 

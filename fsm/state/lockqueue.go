@@ -19,7 +19,8 @@ type lockQueue struct {
 	index uint64        // raft index that the next holder must see
 }
 
-// lock waits for the lock of a key. It returns the raft index that the caller must see before it reads.
+// lock waits for the lock on key, or until ctx is done. It returns the raft index that the previous holders reached.
+// The caller must wait for that index before it reads, or it would conflict with their commits.
 func (l *lockQueues) lock(ctx context.Context, key string) (uint64, error) {
 	l.mu.Lock()
 	if l.queues == nil {

@@ -68,8 +68,11 @@ func chunkKey(log string, first uint64) string {
 // openHead is the size of the header of an open row.
 const openHead = 9
 
-// appendLog adds a record to the open row of its log. The row grows in place: older views see the same array up to
-// their own end, and only the goroutine that applies the log writes to it.
+// appendLog adds a record to the open row of its log, stamped with the index and time of the current log entry. If the
+// record would make the row exceed logChunk, the existing records first move into a new chunk.
+//
+// The row's value grows in place to avoid copying it for each record. That is safe because older views see the same
+// array only up to their own length, and only the goroutine that applies the log appends to it.
 func (b *Batch) appendLog(n *LogAppend) error {
 	var buf [2 * binary.MaxVarintLen64]byte
 	stamp := binary.AppendVarint(binary.AppendUvarint(buf[:0], b.next.index), b.next.time)

@@ -44,7 +44,7 @@ func CompressLogs(ctx context.Context, u Updater, v *View) (compressed int, err 
 		}
 
 		keys = keys[done:]
-		compressed = compressed + n
+		compressed += n
 	}
 
 	return compressed, nil
@@ -63,13 +63,17 @@ type logSize struct {
 	oldest        time.Time // the earliest end of a chunk
 }
 
-// within reports whether a log is certain to be within a retention.
-func (s logSize) within(k LogRetention, now time.Time) bool {
+// isWithin reports whether a log is certain to be within a retention.
+func (s logSize) isWithin(k LogRetention, now time.Time) bool {
 	return !k.Delete && (k.Bytes == 0 || s.bytes <= k.Bytes) && (k.Age == 0 || s.chunks == 0 || now.Sub(s.oldest) <= k.Age)
 }
 
-// Compact compresses chunks and deletes those beyond the retention that keep returns for each log, in commits of
-// limited size. After an error, the next call continues.
+// Compact compresses the uncompressed chunks of all logs, and deletes the records that exceed the retention that keep
+// returns for each log. It works in commits of limited size, and after an error the next call continues where this one
+// stopped.
+//
+// Measuring a log reads all its chunks, possibly from disk. Compact therefore remembers an upper bound for the size of
+// each log, and measures the log again only when that bound is unknown or exceeds the retention.
 func (c *LogCompactor) Compact(
 	ctx context.Context, u Updater, v *View, keep func(log string) LogRetention,
 ) (CompactedLogs, error) {
@@ -88,17 +92,18 @@ func (c *LogCompactor) Compact(
 		k := keep(log)
 		size, ok := known[log]
 		if ok && changed.Affects(Dependencies{changeKeyOf(changeMembers, tableLog, chunkRange+log)}) {
+			// Count each new chunk with the largest possible size instead of reading it.
 			added := len(v.keys(tableLog, chunkRange+log)) - size.chunks
 			ok = size.chunks > 0 && added >= 0
-			size.chunks = size.chunks + added
-			size.bytes = size.bytes + added*2*logChunk
+			size.chunks += added
+			size.bytes += added * 2 * logChunk
 		}
 
-		if !k.Delete && (!ok || !size.within(k, v.Now())) {
+		if !k.Delete && (!ok || !size.isWithin(k, v.Now())) {
 			size = measureLog(v, log)
 		}
 
-		if size.within(k, v.Now()) {
+		if size.isWithin(k, v.Now()) {
 			c.sizes[log] = size
 		} else if err := applyRetention(ctx, u, v, log, k, &out); err != nil {
 			return out, err
@@ -115,8 +120,8 @@ func measureLog(v *View, log string) (s logSize) {
 			s.oldest = to
 		}
 
-		s.chunks = s.chunks + 1
-		s.bytes = s.bytes + len(rec.value)
+		s.chunks++
+		s.bytes += len(rec.value)
 	}
 
 	return s
@@ -131,7 +136,9 @@ func mustChunkHead(rec *record) *chunk {
 	return c
 }
 
-// applyRetention deletes what a log has beyond its retention, and counts it in out.
+// applyRetention deletes the parts of a log that exceed the retention k, and adds the counts to out. It first deletes
+// whole expired chunks. If k divides the size limit between authors, it then trims individual records. If k.Delete is
+// set, it finally deletes the open row, which removes the log.
 func applyRetention(ctx context.Context, u Updater, v *View, log string, k LogRetention, out *CompactedLogs) error {
 	drop := expiredChunks(v, log, k)
 	for keys := range slices.Chunk(drop, 4*maxChunks) {
@@ -161,8 +168,9 @@ func applyRetention(ctx context.Context, u Updater, v *View, log string, k LogRe
 	return nil
 }
 
-// compressChunks compresses as many chunks as fit into one commit, but at least one. It returns how many keys are done
-// and how many chunks it compressed.
+// compressChunks compresses the log chunks with the given keys, in order, until the commit is full. It always handles
+// at least one key. It returns how many keys it has handled and how many chunks it compressed. The numbers differ if a
+// chunk was deleted in the meantime.
 func compressChunks(tx *Tx, keys []string) (done, n int, err error) {
 	size := 0
 	for i, key := range keys {
@@ -184,8 +192,8 @@ func compressChunks(tx *Tx, keys []string) (done, n int, err error) {
 			return 0, 0, err
 		}
 
-		n = n + 1
-		size = size + len(tx.row(tableLog, key).value)
+		n++
+		size += len(tx.row(tableLog, key).value)
 	}
 
 	return len(keys), n, nil
@@ -217,7 +225,8 @@ func expiredChunks(v *View, log string, k LogRetention) []string {
 		}
 
 		bytes += len(rec.value)
-		if (k.Bytes > 0 && k.Author == nil && bytes > k.Bytes) || (k.Age > 0 && v.Now().Sub(mustChunkHead(rec).to) > k.Age) {
+		tooLarge := k.Bytes > 0 && k.Author == nil && bytes > k.Bytes // With authors, trimLog enforces the size.
+		if tooLarge || (k.Age > 0 && v.Now().Sub(mustChunkHead(rec).to) > k.Age) {
 			return keys[:i+1]
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// FuzzLogChunk decodes arbitrary bytes as a log's row. What can be decoded must be the same after encoding it again.
+// FuzzLogChunk decodes arbitrary bytes as a log's row. A row that decodes must survive being encoded again.
 func FuzzLogChunk(f *testing.F) {
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
 	if err != nil {

@@ -140,7 +140,9 @@ type chunk struct {
 	size     uint64 // of the uncompressed body
 }
 
-// decodeChunkHead decodes everything but the records. Of an open row, that is only the number of the first record.
+// decodeChunkHead decodes the header of a log's row, and leaves the records undecoded in the chunk's body. The header
+// of an open row contains only the number of the first record. The header of a full chunk also has the record count and
+// the time span, which lets readers skip the chunk without decompressing it. Errors wrap ErrDecode.
 func decodeChunkHead(value []byte) (*chunk, error) {
 	d := decoder{s: string(value[:min(len(value), 64)])}
 	c := &chunk{}
@@ -166,6 +168,7 @@ func decodeChunkHead(value []byte) (*chunk, error) {
 		d.fail("unknown format of a log's row")
 	}
 
+	// A damaged header must not cause a huge allocation or an overflow.
 	if c.size > 2*logChunk || c.n > 2*logChunk || c.first > math.MaxUint64/2 {
 		d.fail("impossible size of a log's row")
 	}
@@ -178,7 +181,9 @@ func decodeChunkHead(value []byte) (*chunk, error) {
 	return c, nil
 }
 
-// decodeChunk decodes a row of a log. dec may be nil if the row is not compressed.
+// decodeChunk decodes a log's row, decompresses it if necessary, and checks that all its records are intact. For an
+// open row, whose header has no record count or time span, it computes them from the records. dec may be nil if the row
+// is not compressed. Errors wrap ErrDecode.
 func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 	c, err := decodeChunkHead(value)
 	if err != nil {
@@ -186,34 +191,25 @@ func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 	}
 
 	if c.packed {
-		if dec == nil {
-			return nil, fmt.Errorf("%w: an open row of a log is compressed", ErrDecode)
+		if err := c.decompress(dec); err != nil {
+			return nil, err
 		}
-
-		body, err := dec.DecodeAll(c.body, make([]byte, 0, c.size))
-		if err != nil {
-			return nil, fmt.Errorf("%w: decompress the records of a log: %w", ErrDecode, err)
-		}
-
-		if uint64(len(body)) != c.size {
-			return nil, fmt.Errorf("%w: %d bytes of a log's records, not %d", ErrDecode, len(body), c.size)
-		}
-
-		c.body = body
-		c.packed = false
 	}
 
-	n := uint64(0)
+	count := uint64(0)
 	err = c.each(func(l LogRecord) bool {
-		n++
-		if c.open {
-			if n == 1 || l.Time.Before(c.from) {
-				c.from = l.Time
-			}
+		count++
+		if !c.open {
+			return true
+		}
 
-			if l.Time.After(c.to) {
-				c.to = l.Time
-			}
+		// Records are not always in time order, because the cluster's time can be reset.
+		if count == 1 || l.Time.Before(c.from) {
+			c.from = l.Time
+		}
+
+		if l.Time.After(c.to) {
+			c.to = l.Time
 		}
 
 		return true
@@ -223,12 +219,32 @@ func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 	case err != nil:
 		return nil, err
 	case c.open:
-		c.n = n
-	case c.n != n:
-		return nil, fmt.Errorf("%w: %d records of a log, not %d", ErrDecode, n, c.n)
+		c.n = count
+	case c.n != count:
+		return nil, fmt.Errorf("%w: %d records of a log, not %d", ErrDecode, count, c.n)
 	}
 
 	return c, nil
+}
+
+// decompress replaces the chunk's compressed body with the records that it contains.
+func (c *chunk) decompress(dec *zstd.Decoder) error {
+	if dec == nil {
+		return fmt.Errorf("%w: an open row of a log is compressed", ErrDecode)
+	}
+
+	body, err := dec.DecodeAll(c.body, make([]byte, 0, c.size))
+	if err != nil {
+		return fmt.Errorf("%w: decompress the records of a log: %w", ErrDecode, err)
+	}
+
+	if uint64(len(body)) != c.size {
+		return fmt.Errorf("%w: %d bytes of a log's records, not %d", ErrDecode, len(body), c.size)
+	}
+
+	c.body = body
+	c.packed = false
+	return nil
 }
 
 // each calls f with the records of an uncompressed chunk until f returns false.

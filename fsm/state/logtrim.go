@@ -21,9 +21,12 @@ const trimmedPercent = 90
 // are 0.
 const deletedRecord = "\x02\x00\x00"
 
-// trimLog makes the chunks of a log fit their limit. It deletes the oldest records of the authors who have most, so one
-// author cannot displace the records of another who has less. It returns the number of chunks that it has deleted or
-// rewritten.
+// trimLog deletes records from the log chunks with the given keys if their total size exceeds k.Bytes. It returns the
+// number of chunks that it deleted or rewrote.
+//
+// Deleting the oldest records would let one author erase everyone else's by flooding the log. Instead, a first pass
+// adds up the bytes of each author and computes how far each one exceeds a fair share. A second pass deletes the oldest
+// records of those authors until their excess is gone.
 func trimLog(ctx context.Context, u Updater, v *View, keys []string, k LogRetention) (trimmed int, err error) {
 	total := 0
 	for _, key := range keys {
@@ -72,7 +75,7 @@ func eachStored(v *View, key string, f func(l LogRecord, bytes float64)) {
 	var all []LogRecord
 	readChunk(v, rec, LogRange{}, func(l LogRecord) bool {
 		all = append(all, l)
-		size = size + len(l.Data) + 1
+		size += len(l.Data) + 1
 		return true
 	})
 
@@ -81,7 +84,8 @@ func eachStored(v *View, key string, f func(l LogRecord, bytes float64)) {
 	}
 }
 
-// excessOf returns how much each author has above a fair share of room.
+// excessOf returns by how many bytes each author exceeds a fair share of room. The room is divided between the kinds of
+// authors first, and then between the authors of each kind. Authors within their share get zero or a negative number.
 func excessOf(used map[Author]float64, room float64) map[Author]float64 {
 	ofKind := map[string]float64{}
 	ofAuthors := map[string][]float64{}
@@ -119,7 +123,9 @@ func fairShare(sizes []float64, room float64) float64 {
 	return room
 }
 
-// deleteRecords deletes records from chunks, given their sorted numbers. It deletes the chunks that have none left.
+// deleteRecords deletes individual records from log chunks. drop maps each chunk's key to the sorted sequence numbers
+// to delete. A record's number follows from its position in the chunk, so a placeholder is left in its place. A chunk
+// that contains only placeholders is deleted.
 func deleteRecords(tx *Tx, drop map[string][]uint64) error {
 	for key, numbers := range drop {
 		rec := tx.row(tableLog, key)

@@ -6,12 +6,12 @@ import (
 	"iter"
 )
 
-// InOrder yields the rows of the ranges whose names begin with prefix, sorted by these names. So a row that names a
-// range after its time can be listed in that order. It begins after the name prefix+after, and reads only as far as the
-// caller goes.
+// InOrder yields the rows of all ranges whose names start with prefix, sorted by range name. For example, if each row
+// names a range after its timestamp, InOrder lists the rows by time. It starts after the range prefix+after, and reads
+// only as far as the caller iterates.
 //
-// The rows must also be in the range all, which is watched. InOrder cannot see the writes of a transaction, and causes
-// no conflicts.
+// The rows must also be in the range named all, which is what a watched view watches. InOrder does not see the writes
+// of a transaction, and causes no conflicts.
 func InOrder[T any, P rowPtr[T]](r Reader, all, prefix, after string) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		v := Committed(r)
@@ -20,7 +20,7 @@ func InOrder[T any, P rowPtr[T]](r Reader, all, prefix, after string) iter.Seq[*
 			v.ws.add(v, changeMembers, table, all)
 		}
 
-		// sorts right after sep
+		// The byte 0x01 sorts right after sep, so first skips every member of the range prefix+after.
 		names := treeKey(nil, table, prefix)
 		first := treeKey(nil, table, prefix+after+"\x01")
 		disk := newCursor(v.pub.disk, diskMember, names, func(key, _ []byte) (string, error) {

@@ -14,7 +14,7 @@ func TestPacerPausesWhileEntriesAreApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st := &Store{}
 		st.pub.Store(&published{index: 1})
-		p := pacer{st: st, index: 1, began: time.Now()}
+		p := pacer{st: st, index: 1, start: time.Now()}
 		ctx, cancel := context.WithCancel(t.Context())
 		work := func() (rested time.Duration, err error) {
 			time.Sleep(2 * time.Millisecond) // of virtual time: the work

@@ -10,10 +10,12 @@ import (
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
 
-// Restore replaces the whole state by that of a snapshot and wakes all watchers. Rows that belong on disk are written
-// there as they arrive. If it fails, the state is unchanged. Only the goroutine that applies the log may call it. The
-// error for a damaged snapshot wraps ErrDecode, that of the disk ErrStorage; that for an unknown schema is a
-// *SchemaError.
+// Restore replaces the whole state with a snapshot and wakes all watchers. Only the goroutine that applies the log may
+// call it. Rows that belong on disk are written to a new database whenever they fill the write buffer, so the snapshot
+// may be larger than memory.
+//
+// If Restore fails, the state is unchanged. The error wraps ErrDecode if the snapshot is damaged and ErrStorage if the
+// disk failed. An unknown schema is reported as a *SchemaError.
 func (s *Store) Restore(r io.Reader) error {
 	b := s.newBuilder()
 	var pending writes
@@ -48,6 +50,8 @@ func (s *Store) Restore(r io.Reader) error {
 	}
 
 	err := l.read(r, snapMagic, l.record)
+
+	// The last rows did not fill the buffer. They stay in the trees until the next flush.
 	for _, e := range pending.rows {
 		b.insert(e.value)
 	}
@@ -59,7 +63,7 @@ func (s *Store) Restore(r io.Reader) error {
 	return nil
 }
 
-// builder builds the state that replaces that of a store.
+// builder assembles a new state from a snapshot or a checkpoint, to replace the store's current state.
 type builder struct {
 	st      *Store
 	next    published
@@ -85,7 +89,9 @@ func (b *builder) insert(rec *record) {
 	b.members.add(rec)
 }
 
-// end publishes the state that l has read, or discards it if err is not nil.
+// end finishes a restore. If err is nil, it publishes the rows that b has collected together with the metadata, events
+// and change history that l has read, and wakes all watchers. Otherwise it discards the new database and returns err.
+// It must always be called, because it stops the memberLoader's goroutine.
 func (b *builder) end(l *loader, err error) error {
 	s := b.st
 	next := b.next
@@ -111,6 +117,8 @@ func (b *builder) end(l *loader, err error) error {
 	next.restores = s.pub.Load().restores + 1
 	next.rows = b.rows.CommitOnly()
 	next.members = members.CommitOnly()
+
+	// A running flush would attach the old database to the new state.
 	s.waitForFlush()
 	s.historyMu.Lock()
 	s.history = l.history

@@ -32,55 +32,71 @@ type RowName struct{ Table, Key string }
 // resealBatch is the number of rows that FindRowsToReseal holds at once.
 const resealBatch = 1024
 
-// FindRowsToReseal calls f with the rows of a view that are encrypted with an old key of their domain, some at a time,
-// until f returns an error. It reads all rows but the contents of other domains, and pauses while other commits arrive.
+// FindRowsToReseal finds the rows that must be re-encrypted after a key rotation, because they are encrypted with an
+// old key of their domain. It calls f with batches of their names, and stops if f returns an error. It scans all rows
+// of the view, except the contents of domains that have only one key, and pauses while other commits arrive.
 func FindRowsToReseal(ctx context.Context, v *View, f func([]RowName) error) error {
 	s := newScan(v)
-	newest := map[string]string{}
-	var found []RowName
-	check := func(rec *record) error {
-		h, err := seal.ParseHead(rec.value)
-		if err != nil {
-			return fmt.Errorf("row %s %q: %w", rec.table, rec.key, err)
-		}
+	finder := &resealFinder{newestKey: map[string]string{}, report: f}
 
-		if id, ok := newest[h.Domain]; ok && id != h.KeyID {
-			found = append(found, RowName{rec.table, strings.Clone(rec.key)})
-		}
-
-		if full := found; len(full) == resealBatch {
-			found = nil
-			return f(full)
-		}
-
-		return nil
-	}
-
+	// The keys of contents start with their domain, so only the domains that are being rotated need a scan.
 	for _, d := range AllDataKeys(v) {
-		newest[d.Domain] = d.newest().ID
+		finder.newestKey[d.Domain] = d.newest().ID
 		if len(d.Versions) == 1 {
 			continue
 		}
 
 		for _, table := range []string{tableContents, tableChunks} {
-			if err := s.rows(ctx, table+sep+d.Domain+domainSeparator, check); err != nil {
+			if err := s.rows(ctx, table+sep+d.Domain+domainSeparator, finder.check); err != nil {
 				return err
 			}
 		}
 	}
 
-	if err := s.eachSealed(ctx, check); err != nil || len(found) == 0 {
+	if err := s.eachSealed(ctx, finder.check); err != nil {
 		return err
 	}
 
-	return f(found)
+	if len(finder.found) == 0 {
+		return nil
+	}
+
+	return f(finder.found)
+}
+
+// resealFinder collects the rows for FindRowsToReseal.
+type resealFinder struct {
+	newestKey map[string]string // key IDs by domain
+	found     []RowName         // not reported yet
+	report    func([]RowName) error
+}
+
+// check adds an encrypted row to the current batch if it uses an old key, and reports the batch once it is full.
+func (f *resealFinder) check(rec *record) error {
+	head, err := seal.ParseHead(rec.value)
+	if err != nil {
+		return fmt.Errorf("row %s %q: %w", rec.table, rec.key, err)
+	}
+
+	if id, ok := f.newestKey[head.Domain]; ok && id != head.KeyID {
+		f.found = append(f.found, RowName{rec.table, strings.Clone(rec.key)})
+	}
+
+	if len(f.found) < resealBatch {
+		return nil
+	}
+
+	batch := f.found
+	f.found = nil
+	return f.report(batch)
 }
 
 // maxReseal is the maximum size of the values in one commit of Reseal, in bytes.
 const maxReseal = 64 << 10
 
-// Reseal encrypts rows with the newest keys of their domains and skips deleted rows. It handles as many rows as fit
-// into a small commit, but at least one, and returns their number. It causes no events.
+// Reseal re-encrypts rows with the newest keys of their domains, as part of a key rotation. It handles as many of the
+// rows as fit into a small commit, but at least one, and returns how many it has handled. Rows that were deleted or are
+// not encrypted are skipped. Reseal causes no events.
 func Reseal(tx *Tx, rows []RowName) (int, error) {
 	size := 0
 	for i, name := range rows {
@@ -104,6 +120,7 @@ func Reseal(tx *Tx, rows []RowName) (int, error) {
 			return 0, unreadable(err)
 		}
 
+		// Write the row back in plaintext. Tx.Commit encrypts it with the domain's newest key.
 		p := tx.pending(name.Table, name.Key)
 		p.rec = &record{
 			table:     rec.table,
@@ -133,7 +150,9 @@ func DeleteOldDataKeys(tx *Tx, v *View, domain string) error {
 		&DataKeys{Domain: domain, Versions: d.Versions[len(d.Versions)-1:], Names: d.Names}, []string{allDataKeys})
 }
 
-// RewrapDataKeys wraps the keys of a domain with the active cluster key. It returns whether any of them changed.
+// RewrapDataKeys re-encrypts a domain's data keys with the active cluster key, as part of rotating the cluster key. The
+// data keys themselves stay the same, so the domain's rows are unaffected. It reports whether any key was still wrapped
+// with another cluster key.
 func RewrapDataKeys(tx *Tx, domain string) (changed bool, err error) {
 	d, ok := DataKeysOf(tx, domain)
 	active := ClusterKeysOf(tx).Active

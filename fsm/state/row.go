@@ -1,7 +1,8 @@
-// Package state keeps Muster's rows, in memory and on disk. It provides consistent views, optimistic transactions and
-// their verification, and watches for changes of what was read.
+// Package state stores Muster's replicated rows and verifies the optimistic transactions that change them. It provides
+// consistent views for reading, transactions that record what they read, and watches that report when it changes.
 //
-// It does not know what rows mean: that is defined in fsm/model and fsm/rules/orchestrate. See DESIGN.md.
+// The package does not know what the rows mean. Their types are in fsm/model, and the rules are in fsm/rules. See
+// DESIGN.md for an overview.
 package state
 
 import (
@@ -158,10 +159,13 @@ func VersionOf[T any, P rowPtr[T]](r Reader, key string) (Version, bool) {
 	return rec.version, true
 }
 
-// Put creates or replaces a row within the transaction. It encodes the row at once, so later changes of it have no
-// effect. Fields of the stored row that T does not know are kept. Errors: those of the table's Validate, model.Invalid
-// (a name is invalid), model.NotFound (the parent does not exist), model.Internal (T is not the type of its table, or
-// cannot be encoded as JSON).
+// Put creates or replaces a row within the transaction. It validates and encodes the row immediately, so later changes
+// to *row have no effect. Top-level fields of the stored row that T does not have are preserved, because a newer
+// version of Muster may have written them.
+//
+// Put returns errors from the table's Validate function unchanged. It returns model.Invalid if a key or range name is
+// invalid, model.NotFound if the parent row does not exist, and model.Internal if T is not the table's type or cannot
+// be encoded as JSON.
 func Put[T any, P rowPtr[T]](tx *Tx, row *T) error {
 	p := P(row)
 	table := p.Table()
@@ -177,6 +181,7 @@ func Put[T any, P rowPtr[T]](tx *Tx, row *T) error {
 		}
 	}
 
+	// A table with large rows moves parts of them into contents, and stores the remainder.
 	stored := any(row)
 	if def.store != nil {
 		if stored, err = def.store(tx, row); err != nil {
@@ -224,8 +229,9 @@ type corrupt struct{ err error }
 func (c corrupt) Error() string { return c.err.Error() }
 func (c corrupt) Unwrap() error { return c.err }
 
-// asWritten returns options that accept all that encoding/json writes. It copies a RawMessage with duplicate names or
-// invalid Unicode, and a row that cannot be read can be neither listed nor deleted.
+// asWritten returns decoding options that accept everything encoding/json can write. The encoder copies a RawMessage
+// even if it has duplicate names or invalid Unicode, and a row that could not be decoded could never be listed or
+// deleted.
 func asWritten() jsonv2.Options {
 	return jsonv2.JoinOptions(jsontext.AllowDuplicateNames(true),
 		jsontext.AllowInvalidUTF8(true), jsonv1.FormatDurationAsNano(true))

@@ -85,64 +85,78 @@ type run struct {
 	stored    int    // how often contents were stored first
 }
 
+// loop runs the transaction until it is applied or fails, and returns the raft index for RunIndex. Each iteration runs
+// fn once on the local view and then either proposes the commit or removes the obstacle that prevents it.
 func (r *run) loop(ctx context.Context) (uint64, error) {
 	for {
-		var at uint64
+		var viewIndex uint64
 		c, err := r.s.Attempt(r.o, func(tx *Tx) error {
-			at = tx.Index()
+			viewIndex = tx.Index()
 			return r.fn(tx)
 		})
 
 		var tooMany *contentsError
 		switch {
 		case errors.As(err, &tooMany):
-			if err := r.storeContents(ctx, tooMany.contents); err != nil {
-				return 0, err
-			}
-
-			continue
+			err = r.storeContents(ctx, tooMany.contents)
 		case errors.Is(err, errNoClusterKey):
-			if err := r.awaitClusterKey(ctx); err != nil {
-				return 0, err
-			}
-
-			continue
-		case (err != nil || c == nil) && r.current:
-			return at, err
+			err = r.awaitClusterKey(ctx)
 		case err != nil || c == nil:
-			if r.o.Now, err = r.p.Current(ctx, r.minIndex); err != nil {
-				return 0, err
+			// Without a commit, nothing verifies what fn read. Trust its result only if the view was current.
+			if r.current {
+				return viewIndex, err
 			}
 
-			r.current = true
-			continue
-		}
-
-		if key := r.contendedKey(c); key != "" {
-			if err := r.lock(ctx, key); err != nil {
-				return 0, err
+			err = r.awaitCurrent(ctx)
+		default:
+			var res Result
+			res, err = r.propose(ctx, c)
+			if res.Outcome == Applied {
+				return res.Index, nil
 			}
-
-			continue
 		}
 
-		res, err := r.p.Propose(ctx, c)
 		if err != nil {
 			return 0, err
 		}
+	}
+}
 
-		switch res.Outcome {
-		case Applied:
-			return res.Index, nil
-		case Conflict, TooOld:
-			if err := r.prepareRetry(ctx, res); err != nil {
-				return 0, err
-			}
-		case Fenced:
-			return 0, ErrFenced
-		default:
-			return 0, fmt.Errorf("commit %s was refused: %s", c.ID, res.Outcome)
-		}
+// awaitCurrent waits until the store holds everything that was acknowledged before the run started.
+func (r *run) awaitCurrent(ctx context.Context) error {
+	now, err := r.p.Current(ctx, r.minIndex)
+	if err != nil {
+		return err
+	}
+
+	r.o.Now = now
+	r.current = true
+	return nil
+}
+
+// propose tries to get c applied, and returns its result if it was. A zero Result without an error means that the
+// transaction must run again, and that propose has already waited for the lock and the state that the next attempt
+// needs.
+func (r *run) propose(ctx context.Context, c *Commit) (Result, error) {
+	// If other transactions are queued for a key that c touches, c would probably conflict. Wait behind them.
+	if key := r.contendedKey(c); key != "" {
+		return Result{}, r.lock(ctx, key)
+	}
+
+	res, err := r.p.Propose(ctx, c)
+	if err != nil {
+		return Result{}, err
+	}
+
+	switch res.Outcome {
+	case Applied:
+		return res, nil
+	case Conflict, TooOld:
+		return Result{}, r.prepareRetry(ctx, res)
+	case Fenced:
+		return Result{}, ErrFenced
+	default:
+		return Result{}, fmt.Errorf("commit %s was refused: %s", c.ID, res.Outcome)
 	}
 }
 

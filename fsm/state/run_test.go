@@ -228,7 +228,7 @@ func TestRunReturnsErrorForRefusedCommit(t *testing.T) {
 		}, func(err error) bool { return model.CodeOf(err) == model.Internal }},
 		"error": {func(state.Result) (state.Result, error) {
 			return state.Result{}, broken
-		}, func(err error) bool { return err == broken }},
+		}, func(err error) bool { return err == broken }}, //nolint:errorlint // The error must not be wrapped.
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &slow{DB: newDB(t), spoil: c.spoil}

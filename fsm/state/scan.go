@@ -14,7 +14,7 @@ type scan struct {
 }
 
 func newScan(v *View) *scan {
-	return &scan{v, pacer{st: v.st, index: v.st.AppliedIndex(), began: time.Now()}}
+	return &scan{v, pacer{st: v.st, index: v.st.AppliedIndex(), start: time.Now()}}
 }
 
 // rows calls f with each row whose table and key begin with prefix, until f or the context returns an error.
@@ -29,7 +29,8 @@ func (s *scan) rows(ctx context.Context, prefix string, f func(*record) error) e
 	})
 }
 
-// eachSealed calls f with each encrypted row, except those of contents.
+// eachSealed calls f with each encrypted row outside the store's own tables. It scans by the first byte of the table
+// name, so that it can skip the large content tables without reading them.
 func (s *scan) eachSealed(ctx context.Context, f func(*record) error) error {
 	for first := 1; first <= math.MaxUint8; first++ {
 		if first == '_' { // the tables of the store's own
@@ -70,7 +71,7 @@ const paceSteps = 128
 type pacer struct {
 	st    *Store
 	index uint64 // applied index at the last check
-	began time.Time
+	start time.Time
 	steps int
 }
 
@@ -87,15 +88,15 @@ func (p *pacer) step(ctx context.Context) error {
 	}
 
 	p.index = index
-	rest := time.NewTimer(min(2*time.Since(p.began), 20*time.Millisecond))
-	defer rest.Stop()
+	pause := time.NewTimer(min(2*time.Since(p.start), 20*time.Millisecond))
+	defer pause.Stop()
 
 	select {
-	case <-rest.C:
+	case <-pause.C:
 	case <-ctx.Done():
 		return fmt.Errorf("pause for other commits: %w", ctx.Err())
 	}
 
-	p.began = time.Now()
+	p.start = time.Now()
 	return nil
 }

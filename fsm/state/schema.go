@@ -43,20 +43,21 @@ func (e *SchemaError) Unwrap() error { return ErrDecode }
 
 // SchemaOf returns the cluster's schema.
 func SchemaOf(r Reader) uint32 {
-	schema, _, _ := schemaRow(r)
+	schema, _ := schemaRow(r)
 	return schema
 }
 
 // SchemaVersion returns the version of Muster that raised the schema, or "" if it was never raised.
 func SchemaVersion(r Reader) string {
-	_, version, _ := schemaRow(r)
+	_, version := schemaRow(r)
 	return version
 }
 
-func schemaRow(r Reader) (schema uint32, version string, ok bool) {
+// schemaRow returns the cluster's schema and the version of Muster that raised it.
+func schemaRow(r Reader) (schema uint32, version string) {
 	rec := r.row(tableSchema, schemaKey)
 	if rec == nil {
-		return firstSchema, "", false
+		return firstSchema, ""
 	}
 
 	schema, version, err := decodeSchema(rec.value)
@@ -64,7 +65,7 @@ func schemaRow(r Reader) (schema uint32, version string, ok bool) {
 		panic(corrupt{fmt.Errorf("the raised schema: %w", err)})
 	}
 
-	return schema, version, true
+	return schema, version
 }
 
 // RaiseSchema raises the cluster's schema within the transaction, unless it is as high already. The caller must have

@@ -132,7 +132,9 @@ func (sn *Snapshot) writeMeta(out *recordWriter) {
 	out.record(tagMeta, b)
 }
 
-// writeRest writes the events, the rows that each passes to its argument, the change history and the end.
+// writeRest writes everything that follows the header records: the events, the rows, the change history and the end
+// record. each supplies the rows, which lets checkpoints write only the rows in memory. While writing rows, it pauses
+// whenever the node is applying log entries.
 func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) error) error {
 	for i := range sn.pub.ring.list {
 		out.append(tagEvents, sn.pub.ring.list[i].encode)
@@ -140,7 +142,7 @@ func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) 
 
 	var b []byte
 	rows := uint64(0)
-	pace := pacer{st: sn.st, index: sn.st.AppliedIndex(), began: time.Now()}
+	pace := pacer{st: sn.st, index: sn.st.AppliedIndex(), start: time.Now()}
 	err := each(func(rec *record) error {
 		b = rec.encode(b[:0])
 		out.record(tagRow, b)
@@ -151,6 +153,7 @@ func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) 
 		return err
 	}
 
+	// Sort the maps, so that nodes with the same state write identical bytes.
 	for _, g := range sn.history.generations {
 		out.record(tagGeneration, binary.AppendUvarint(nil, g.begin))
 		for _, k := range slices.Sorted(maps.Keys(g.changes)) {
@@ -233,7 +236,7 @@ func decodeRecord(payload []byte) (*record, error) {
 	}
 
 	r.value = bytes.Clone(payload[d.off:])
-	if checkNames(r.table, r.key, r.ranges) != nil || !ascending(r.ranges) {
+	if checkNames(r.table, r.key, r.ranges) != nil || !isAscending(r.ranges) {
 		return nil, fmt.Errorf("%w: malformed names of a row", ErrDecode)
 	}
 
@@ -258,31 +261,58 @@ type loader struct {
 	last      *record // the last row that was read completely
 }
 
-// read verifies a stream with the given magic string, and calls record with all its records but the last.
-func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []byte) error) error {
-	magic := make([]byte, len(want))
-	if n, err := io.ReadFull(r, magic); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w a snapshot: it ends after %d bytes", ErrDecode, n)
-	} else if err != nil {
-		return fmt.Errorf("read snapshot: %w", err)
+// read reads a snapshot or a checkpoint's memoryFile, which must start with the given magic string. It calls record for
+// each record except the end record, and finally verifies the row count and the checksum. The caller must therefore
+// discard what it has received if read fails. Errors for damaged input wrap ErrDecode.
+func (l *loader) read(r io.Reader, magic string, record func(tag byte, payload []byte) error) error {
+	if err := readMagic(r, magic); err != nil {
+		return err
 	}
 
-	if string(magic) != want {
-		return fmt.Errorf("%w: this is no snapshot of Muster, or one of an unknown format", ErrDecode)
-	}
-
+	// The checksum is in a chunk that S2 skips. It covers all compressed bytes before it, and must occur only once.
 	sum := crc32.New(castagnoli)
-	good := false
-	_, _ = sum.Write(magic) // a hash never fails
+	sumMatches := false
+	_, _ = io.WriteString(sum, magic) // a hash never fails
 	z := s2.NewReader(io.TeeReader(r, sum), s2.ReaderMaxBlockSize(snapBlock),
 		s2.ReaderSkippableCB(sumChunk, func(r io.Reader) error {
-			want := sum.Sum(nil)
-			result, err := io.ReadAll(r)
-			good = !good && bytes.Equal(result, want)
+			computed := sum.Sum(nil)
+			stored, err := io.ReadAll(r)
+			sumMatches = !sumMatches && bytes.Equal(stored, computed)
 			return err
 		}))
 
 	in := bufio.NewReaderSize(z, 64<<10)
+	if err := l.readRecords(in, record); err != nil {
+		return err
+	}
+
+	// Reading past the end record makes S2 reach the checksum chunk, which sets sumMatches.
+	if _, err := in.ReadByte(); !errors.Is(err, io.EOF) || !sumMatches {
+		//nolint:errorlint // err is only a detail: it may be nil, and callers must not mistake this error for io.EOF.
+		return fmt.Errorf("%w a snapshot: its checksum does not match, or something follows its end (%v)", ErrDecode, err)
+	}
+
+	return nil
+}
+
+// readMagic reads the first bytes of a stream and checks that they equal want.
+func readMagic(r io.Reader, want string) error {
+	magic := make([]byte, len(want))
+	n, err := io.ReadFull(r, magic)
+	switch {
+	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("%w a snapshot: it ends after %d bytes", ErrDecode, n)
+	case err != nil:
+		return fmt.Errorf("read snapshot: %w", err)
+	case string(magic) != want:
+		return fmt.Errorf("%w: this is not a Muster snapshot, or its format is unknown", ErrDecode)
+	}
+
+	return nil
+}
+
+// readRecords calls record for each record before the end record, and checks that nothing was missing.
+func (l *loader) readRecords(in *bufio.Reader, record func(tag byte, payload []byte) error) error {
 	for ; ; l.records++ {
 		tag, payload, err := readRecord(in)
 		if err != nil {
@@ -290,13 +320,9 @@ func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []
 		}
 
 		if tag == tagEnd {
-			if l.history == nil || len(l.history.generations) == 0 ||
-				!bytes.Equal(payload, binary.AppendUvarint(nil, l.info.Rows)) {
+			hasHistory := l.history != nil && len(l.history.generations) > 0
+			if !hasHistory || !bytes.Equal(payload, binary.AppendUvarint(nil, l.info.Rows)) {
 				return fmt.Errorf("%w a snapshot: rows are missing", ErrDecode)
-			}
-
-			if _, err := in.ReadByte(); !errors.Is(err, io.EOF) || !good {
-				return fmt.Errorf("%w a snapshot: its checksum does not match, or something follows its end (%v)", ErrDecode, err)
 			}
 
 			return nil
@@ -308,7 +334,8 @@ func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []
 	}
 }
 
-// readRecord reads one record. The payload is valid until the next call.
+// readRecord reads one record of a snapshot: a tag byte, a length and the payload. To avoid an allocation for each row,
+// the payload usually points into the reader's buffer, so it is valid only until the next call. Errors wrap ErrDecode.
 func readRecord(in *bufio.Reader) (tag byte, payload []byte, err error) {
 	cut := func(err error) error { return fmt.Errorf("%w a snapshot: cut or damaged: %w", ErrDecode, err) }
 	if tag, err = in.ReadByte(); err != nil {
@@ -341,25 +368,15 @@ func readRecord(in *bufio.Reader) (tag byte, payload []byte, err error) {
 	return tag, payload, nil
 }
 
+// record decodes one record of a snapshot. Rows are passed to l.row. The metadata, events and change history are
+// collected in l. Errors for a damaged, misplaced or unknown record wrap ErrDecode.
 func (l *loader) record(tag byte, payload []byte) error {
-	if (l.history == nil) != (tag == tagMeta) ||
-		((tag == tagChanges || tag == tagCommits) && len(l.history.generations) == 0) {
+	if !l.isExpected(tag) {
 		return fmt.Errorf("%w a snapshot: its records are out of order", ErrDecode)
 	}
 
-	if tag == tagRow {
-		rec, err := decodeRecord(payload)
-		if err != nil {
-			return err
-		}
-
-		if l.last != nil && cmp.Or(strings.Compare(l.last.table, rec.table), strings.Compare(l.last.key, rec.key)) >= 0 {
-			return fmt.Errorf("%w a snapshot: its rows are out of order", ErrDecode)
-		}
-
-		l.info.Rows++
-		l.last = rec
-		return l.row(rec)
+	if tag == tagRow { // Handled first, to save copying the payload into a decoder.
+		return l.rowRecord(payload)
 	}
 
 	d := decoder{s: string(payload)}
@@ -389,8 +406,39 @@ func (l *loader) record(tag byte, payload []byte) error {
 	return d.end()
 }
 
-// meta decodes the meta record. Its beginning must never change, so that an older node can report which version it
-// needs.
+// isExpected reports whether a record with the given tag may come next. The meta record must be first and occur only
+// once, and changes and commits must follow the generation that they belong to.
+func (l *loader) isExpected(tag byte) bool {
+	if l.history == nil {
+		return tag == tagMeta
+	}
+
+	if tag == tagChanges || tag == tagCommits {
+		return len(l.history.generations) > 0
+	}
+
+	return tag != tagMeta
+}
+
+// rowRecord decodes a row, checks that it sorts after the previous row, and passes it to l.row.
+func (l *loader) rowRecord(payload []byte) error {
+	rec, err := decodeRecord(payload)
+	if err != nil {
+		return err
+	}
+
+	if l.last != nil && cmp.Or(strings.Compare(l.last.table, rec.table), strings.Compare(l.last.key, rec.key)) >= 0 {
+		return fmt.Errorf("%w a snapshot: its rows are out of order", ErrDecode)
+	}
+
+	l.info.Rows++
+	l.last = rec
+	return l.row(rec)
+}
+
+// meta decodes the first record of a snapshot, which holds the schema, the position in the raft log, and the size
+// limits of the change history and the event list. It returns a *SchemaError if this node does not know the schema. The
+// start of the record must never change, so that an older node can still report which version it needs.
 func (l *loader) meta(d *decoder) error {
 	schema, version, err := d.schema()
 	if err != nil {
@@ -421,6 +469,8 @@ func (l *loader) meta(d *decoder) error {
 	return d.end()
 }
 
+// events decodes a record of events and appends them to l.ring. Their versions must increase strictly, because Events
+// finds its starting point by binary search.
 func (l *loader) events(d *decoder) error {
 	for last := l.ring.floor; d.left() > 0; {
 		e := Event{

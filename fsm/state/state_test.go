@@ -278,7 +278,7 @@ func TestUpdatePassesErrorsThrough(t *testing.T) {
 		runs++
 		return mine
 	})
-	if err != mine || runs != 2 {
+	if err != mine || runs != 2 { //nolint:errorlint // The error must be returned unchanged, not wrapped.
 		t.Errorf("error %v after %d runs; a failure is believed of a current view only", err, runs)
 	}
 }
@@ -438,7 +438,7 @@ func TestContents(t *testing.T) {
 	}
 
 	if _, ok := state.Content(db.Local(), "acme", state.Digest([]byte("never"))); ok {
-		t.Error("a content that was never stored was found")
+		t.Error("content that was never stored was found")
 	}
 }
 

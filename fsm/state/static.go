@@ -33,7 +33,7 @@ func (s *Static) Add(rows ...Row) {
 	}
 }
 
-// AddContent adds a content for all domains and returns its digest.
+// AddContent adds content that is visible in all domains, and returns its digest.
 func (s *Static) AddContent(content []byte) string {
 	digest := Digest(content)
 	s.contents[digest] = content

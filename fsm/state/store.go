@@ -64,7 +64,7 @@ type Store struct {
 	dec      *zstd.Decoder
 
 	usage      storageUsage
-	noRoom     atomic.Pointer[error] // see RefuseGrowth
+	growthErr  atomic.Pointer[error] // see RefuseGrowth
 	keys       keyCache
 	tables     *Tables
 	version    string
@@ -80,7 +80,9 @@ type Store struct {
 	flusher   flusher
 }
 
-// NewStore returns an empty store. Close it if it has an Engine.
+// NewStore returns an empty store, using defaults for the zero fields of o. It deletes whatever o.Dir contains, because
+// the state is always rebuilt from a checkpoint or a snapshot and the raft log. The caller must Close a store that has
+// an Engine.
 func NewStore(o Options) (*Store, error) {
 	if o.Window <= 0 {
 		o.Window = DefaultWindow

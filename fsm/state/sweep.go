@@ -14,19 +14,23 @@ import (
 // sweepContents is the number of contents that one sweep covers at most. Each takes 9 bytes of memory.
 const sweepContents = 1 << 23
 
-// sweep finds out which contents the rows of a view reference. It knows a content only by a hash of its domain and
-// digest. A collision lasts only until the next collection, which has another seed, and a deletion takes two. If there
-// are too many contents, a sweep covers only those in a range of hashes, and the next one reads all rows again.
+// sweep finds the contents that the rows of a view reference. It is the marking phase of the garbage collection that
+// collect.go describes.
+//
+// To save memory, a sweep identifies content only by a 64-bit hash of its domain and digest. A hash collision does no
+// lasting harm, because each collection uses a new seed and a deletion takes two collections. If there are too many
+// contents even for that, a sweep covers only an interval of hashes, and the next sweep reads all rows again for the
+// next interval.
 type sweep struct {
-	scan     *scan
-	most     int
-	seed     maphash.Seed
-	from, to uint64    // the hashes that it covers, including both
-	hashes   []uint64  // sorted: of the contents that it covers, and of all lists
-	found    []finding // for each of the hashes
+	scan        *scan
+	maxContents int
+	seed        maphash.Seed
+	from, to    uint64    // the hashes that it covers, including both
+	hashes      []uint64  // sorted: of the contents that it covers, and of all lists
+	found       []finding // for each of the hashes
 }
 
-// finding is a set of facts about a content.
+// finding is a set of flags that record what a sweep knows about one hash.
 type finding uint8
 
 const (
@@ -35,7 +39,7 @@ const (
 )
 
 func newSweep(scan *scan, most int) *sweep {
-	return &sweep{scan: scan, most: most, seed: maphash.MakeSeed(), to: math.MaxUint64}
+	return &sweep{scan: scan, maxContents: most, seed: maphash.MakeSeed(), to: math.MaxUint64}
 }
 
 // last reports whether no hashes are left for another sweep.
@@ -51,14 +55,17 @@ func (s *sweep) hashOf(key string, head contentHead) uint64 {
 	return maphash.String(s.seed, contentDomain(key)) ^ maphash.String(s.seed, head.digest)
 }
 
-// referenced reports whether a content is referenced. That is known only if the sweep covers it.
+// referenced reports whether the content with the given key and head is referenced. The result is meaningful only if
+// covered is true.
 func (s *sweep) referenced(key string, head contentHead) (referenced, covered bool) {
 	hash := s.hashOf(key, head)
 	i, ok := slices.BinarySearch(s.hashes, hash)
 	return !ok || s.found[i]&isReferenced != 0, s.from <= hash && hash <= s.to
 }
 
-// findReferences reads all encrypted rows, unless there are no contents.
+// findReferences determines which of the covered contents are referenced. It collects their hashes, searches all
+// encrypted rows for digests, and then follows references from lists to other contents. It fails if a row cannot be
+// decrypted although its key exists, because content that only this row references would otherwise be deleted.
 func (s *sweep) findReferences(ctx context.Context) error {
 	err := s.readHeads(ctx)
 	if err != nil || len(s.hashes) == 0 {
@@ -86,7 +93,9 @@ func (s *sweep) findReferences(ctx context.Context) error {
 	return s.followLists(ctx)
 }
 
-// readHeads collects the hashes, and covers fewer of them whenever they are too many.
+// readHeads fills s.hashes with the hashes of the contents from s.from upward. Whenever there are more than s.most, it
+// drops the highest quarter and lowers s.to, which leaves those contents to the next sweep. Lists are always included,
+// because a list outside the interval can reference content inside it.
 func (s *sweep) readHeads(ctx context.Context) error {
 	var ofLists []uint64
 	s.hashes = s.hashes[:0]
@@ -96,9 +105,9 @@ func (s *sweep) readHeads(ctx context.Context) error {
 			ofLists = append(ofLists, hash)
 		case s.from <= hash && hash <= s.to:
 			s.hashes = append(s.hashes, hash)
-			if len(s.hashes) > s.most {
+			if len(s.hashes) > s.maxContents {
 				slices.Sort(s.hashes)
-				s.hashes = s.hashes[:s.most*3/4+1]
+				s.hashes = s.hashes[:s.maxContents*3/4+1]
 				s.to = s.hashes[len(s.hashes)-1]
 			}
 		}
@@ -117,8 +126,9 @@ func (s *sweep) readHeads(ctx context.Context) error {
 	return err
 }
 
-// followLists adds the contents that referenced lists name, which may be lists too. Each change has a list, so their
-// keys would not fit into memory: it reads the heads again, at most once for each level of lists.
+// followLists marks the contents that referenced lists contain, which may be lists themselves. There is a list for
+// every change on a host, so their keys would not fit into memory. Instead it scans the head rows again, at most once
+// for each level of nesting.
 func (s *sweep) followLists(ctx context.Context) (err error) {
 	const due = isReferenced | isUnread
 	for v := s.scan.v; err == nil && slices.Contains(s.found, due); {

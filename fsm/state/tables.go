@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// TableOptions are the rules of a table. Zero fields are no rules.
+// TableOptions configure a table. All fields are optional.
 type TableOptions[T any] struct {
 	// Validate checks a row before it is put. Put returns its error unchanged, so give it a model code.
 	Validate func(row *T) error
@@ -17,8 +17,8 @@ type TableOptions[T any] struct {
 	// For a deletion, row is the deleted row. Reads through r see the transaction's own writes and cause no conflicts.
 	// Without Event, changes of the table cause no events.
 	Event func(r Reader, row *T) (org, object string, ok bool)
-	// Note returns a short text for the event about a row that is put. It is not encrypted. Reads through r are like those
-	// of Event.
+	// Note returns a short note for the event about a row that is put. The note is not encrypted. The reader r behaves as
+	// it does for Event.
 	Note func(r Reader, row *T) string
 	// Kind replaces the kind of the events about rows that are put. Deletions then cause no events.
 	Kind string
@@ -26,8 +26,8 @@ type TableOptions[T any] struct {
 	Secret bool
 	// Unmetered excludes the table's rows from the stored bytes of organizations.
 	Unmetered bool
-	// Sealed returns the domain whose key encrypts a row: an organization's id, DomainSite or DomainCluster. Reads
-	// through r are like those of Event. Without Sealed, rows are not encrypted.
+	// Sealed returns the domain whose key encrypts a row: an organization's id, DomainSite or DomainCluster. The reader r
+	// behaves as it does for Event. Without Sealed, rows are not encrypted.
 	Sealed func(r Reader, row *T) string
 	// Audit says what audit records contain about a changed row. Masked lists the fields that they mask, such as
 	// "document.token".
@@ -76,7 +76,9 @@ type TableDef struct {
 	open      []string
 }
 
-// Define defines the table of T's rows. Its name is that of T's Table method.
+// Define returns the definition of the table that holds rows of type T, for use with NewTables. T's Table method
+// supplies the table's name. The typed callbacks in o are wrapped in untyped ones, so that tables with different row
+// types fit into one set.
 func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
 	d := TableDef{
 		name:      P(nil).Table(),
@@ -144,7 +146,7 @@ func NewTables(defs ...TableDef) (*Tables, error) {
 			return nil, fmt.Errorf("table %d of %d was not made by Define", i+1, len(defs))
 		case d.name == "" || strings.HasPrefix(d.name, "_") || strings.Contains(d.name, sep):
 			return nil, fmt.Errorf(
-				"the table of %v is called %q: a name is not empty, begins with no underscore and holds no NUL byte", d.row, d.name)
+				"the table of %v is called %q: a name must not be empty, start with an underscore or contain NUL", d.row, d.name)
 		case t.defs[d.name] != nil:
 			return nil, fmt.Errorf("the table %s is defined twice: for %v and for %v", d.name, t.defs[d.name].row, d.row)
 		}

@@ -24,7 +24,7 @@ type published struct {
 	rows    *iradix.Tree[*record] // by table and key; nil is a tombstone
 	members *iradix.Tree[string]  // keys of rows, by table, range and key; "" is a tombstone
 	next    chan struct{}         // closed when a newer state is published
-	// What the trees do not have is read from disk, if the layout puts it there.
+	// Entries that are not in the trees are read from disk if the layout puts them there.
 	layout   layout
 	disk     *diskView
 	buffered int64 // size of the write buffer: see flush.go
@@ -150,7 +150,7 @@ func merged[T comparable](memory iter.Seq[entry[T]], disk *cursor[T], f func(T) 
 	return err
 }
 
-// without returns a tree without those of the given entries that it has unchanged.
+// without returns a copy of tree without the given entries. It keeps an entry whose value has changed.
 func without[T comparable](tree *iradix.Tree[T], some []entry[T]) *iradix.Tree[T] {
 	txn := tree.Txn()
 	for _, e := range some {
@@ -171,9 +171,12 @@ type trees struct {
 
 func (p *published) change() trees { return trees{p.rows.Txn(), p.members.Txn(), p.layout} }
 
-// replace replaces old by rec. If old is nil, rec is a new row. If rec is nil, old is deleted. What may be on disk, or
-// on its way there, leaves a tombstone. replace returns by how much the write buffer grows. A deletion counts like the
-// deleted row, so that the disk is freed soon.
+// replace replaces the row old with rec in both trees. A nil old creates the row, and a nil rec deletes it. An entry
+// that may be on disk, or on its way there, is replaced with a tombstone instead of being removed, because the copy on
+// disk would otherwise reappear.
+//
+// replace returns the number of bytes by which the write buffer grows. A deletion counts as much as the deleted row, so
+// that deleting large rows soon triggers a flush that frees the disk.
 func (t trees) replace(old, rec *record) (buffered int64) {
 	if old != nil {
 		for _, rng := range old.ranges {

@@ -14,9 +14,10 @@ import (
 
 // TxOptions say for whom a transaction runs.
 type TxOptions struct {
-	Actor string    // who makes the change; see SetActor
-	Term  uint64    // see Commit.Term
-	Now   time.Time // the leader's time as far as the node knows it; ignored if it is before that of the state
+	Actor string // who makes the change; see SetActor
+	Term  uint64 // see Commit.Term
+	// Now is the leader's time as far as this node knows it. It is ignored if the state has a later time.
+	Now time.Time
 }
 
 // Tx is an optimistic transaction. It reads a view together with its own writes, and records what it reads. Only one
@@ -103,6 +104,9 @@ func (tx *Tx) SetActor(name string) { tx.opts.Actor = name }
 // Actor returns who makes the change.
 func (tx *Tx) Actor() string { return tx.opts.Actor }
 
+// put adds rec, whose value is in plaintext, to the transaction's writes. If parentTable is not empty, the parent row
+// must exist, and the commit conflicts with its deletion. If known is not nil, it lists the JSON fields of the row's
+// type, and all other top-level fields are carried over from the previous value.
 func (tx *Tx) put(rec *record, parentTable, parentKey string, known map[string]bool) error {
 	if err := checkNames(rec.table, rec.key, rec.ranges); err != nil {
 		return err
@@ -194,6 +198,9 @@ func (tx *Tx) Commit() (*Commit, error) {
 	return tx.assemble()
 }
 
+// assemble builds the commit from the transaction's writes, log appends and reads. It returns nil if there is nothing
+// to write. If the commit is too large only because of new contents, it returns a *contentsError, so that Run stores
+// them separately and tries again. If it is too large even without them, it returns model.TooLarge.
 func (tx *Tx) assemble() (*Commit, error) {
 	c := &Commit{
 		Base:   tx.base.Index(),
@@ -203,13 +210,47 @@ func (tx *Tx) assemble() (*Commit, error) {
 		Actor:  tx.opts.Actor,
 	}
 
-	size := 64 + len(c.Actor)
-	ofContents := 0
+	// This can create a domain's keys, which is another write, so it comes first.
 	keys, err := tx.sealingKeys()
 	if err != nil {
 		return nil, err
 	}
 
+	writesSize, contentsSize := tx.addWrites(c, keys)
+	if len(c.Writes) == 0 && len(tx.appends) == 0 {
+		return nil, nil
+	}
+
+	size := 64 + len(c.Actor) + writesSize
+	c.Appends = tx.appends
+	for i := range tx.appends {
+		size += tx.appends[i].size()
+	}
+
+	size += tx.addReads(c)
+
+	limit := cmp.Or(tx.limit, MaxCommit)
+	if size-contentsSize > limit {
+		return nil, model.Errorf(model.TooLarge, "this changes %d bytes at once, but the maximum is %d: split the change",
+			size-contentsSize, limit)
+	}
+
+	if size > limit && !tx.dryRun {
+		return nil, &contentsError{tx.contents}
+	}
+
+	fitPaths(c.Events, limit-size)
+	if _, err := rand.Read(c.ID[:]); err != nil {
+		return nil, fmt.Errorf("create the ID of a commit: %w", err)
+	}
+
+	return c, nil
+}
+
+// addWrites adds the changed rows and their events to c, sorted by table and key, and encrypts each row with its
+// domain's key. It returns their estimated encoded size without event paths, and how much of that size is due to
+// contents.
+func (tx *Tx) addWrites(c *Commit, keys map[string]*seal.DataKey) (size, contentsSize int) {
 	for _, p := range tx.sorted((*pending).changed) {
 		w := p.write()
 		if k := keys[p.domain]; k != nil && !w.Delete {
@@ -219,7 +260,7 @@ func (tx *Tx) assemble() (*Commit, error) {
 		n := len(w.Table) + len(w.Key) + len(w.Value) + 16 + stringsSize(w.Ranges)
 		size += n
 		if isContentTable(w.Table) || w.Table == tableUnreferenced {
-			ofContents += n
+			contentsSize += n
 		}
 
 		if p.event != nil {
@@ -231,24 +272,23 @@ func (tx *Tx) assemble() (*Commit, error) {
 		c.Writes = append(c.Writes, w)
 	}
 
-	if len(c.Writes) == 0 && len(tx.appends) == 0 {
-		return nil, nil
-	}
+	return size, contentsSize
+}
 
-	for i := range tx.appends {
-		size += tx.appends[i].size()
-	}
-
-	c.Appends = tx.appends
+// addReads adds the sorted reads that must be verified to c, and returns their estimated encoded size.
+func (tx *Tx) addReads(c *Commit) (size int) {
+	// Reads of a pending row are not tracked, because its write is verified. If the row ends up unchanged, for example
+	// because it was created and deleted again, there is no write, so it needs a read after all.
 	for _, p := range tx.writes {
-		if !p.changed() { // such as a row that was put and deleted again
+		if !p.changed() {
 			tx.track(ReadRow, p.table, p.key)
 		}
 	}
 
 	for r := range tx.reads {
-		if p := tx.writes[rowName{r.Table, r.Name}]; p != nil && p.changed() && (r.Kind == ReadRow || r.Kind == ReadExists) {
-			continue // a write is verified as a read of its row
+		p := tx.writes[rowName{r.Table, r.Name}]
+		if p != nil && p.changed() && (r.Kind == ReadRow || r.Kind == ReadExists) {
+			continue // A write is verified as a read of its row.
 		}
 
 		size += len(r.Table) + len(r.Name) + 5
@@ -256,22 +296,7 @@ func (tx *Tx) assemble() (*Commit, error) {
 	}
 
 	slices.SortFunc(c.Reads, compareReads)
-	limit := cmp.Or(tx.limit, MaxCommit)
-	if size > limit && size-ofContents <= limit && !tx.dryRun {
-		return nil, &contentsError{tx.contents}
-	}
-
-	if size-ofContents > limit {
-		return nil, model.Errorf(model.TooLarge, "this changes %d bytes at once, but the maximum is %d: split the change",
-			size-ofContents, limit)
-	}
-
-	fitPaths(c.Events, limit-size)
-	if _, err := rand.Read(c.ID[:]); err != nil {
-		return nil, fmt.Errorf("create the ID of a commit: %w", err)
-	}
-
-	return c, nil
+	return size
 }
 
 func (p *pending) write() Write {
@@ -304,7 +329,8 @@ type Change struct {
 	Masked     []string // fields that audit records mask
 }
 
-// Changes returns what the transaction has changed so far, sorted by table and key.
+// Changes returns the rows that the transaction has changed so far, with their decrypted old and new values, sorted by
+// table and key. Audit records are built from the result, so each change also carries its table's audit options.
 func (tx *Tx) Changes() []Change {
 	var out []Change
 	for _, p := range tx.sorted((*pending).changed) {

@@ -59,7 +59,9 @@ func ViewWithUndo(v *View, undo []byte) (Reader, error) {
 	return tx.Untracked(), nil
 }
 
-// Atomic runs fn. If fn fails, its writes are discarded, and the transaction can continue. Its reads still count.
+// Atomic runs fn like a nested transaction. If fn returns an error, Atomic discards the rows, log records, contents and
+// notes that fn added, and returns the error. The transaction can then continue. Everything that fn read is still
+// verified, because the failure may have depended on it.
 func (tx *Tx) Atomic(fn func() error) error {
 	saved := make(map[rowName]pending, len(tx.writes))
 	for name, p := range tx.writes {
@@ -86,6 +88,6 @@ func (tx *Tx) Atomic(fn func() error) error {
 	tx.appends = appends
 	tx.contents = tx.contents[:contents]
 	tx.notes = tx.notes[:notes]
-	tx.cached = nil
+	tx.cached = nil // Cached values may reflect the discarded writes.
 	return err
 }

@@ -35,15 +35,16 @@ func jsonFields(ptr any) map[string]bool {
 	return known
 }
 
-// keepUnknownFields adds to value the top-level fields of old that are not in known: a newer version of Muster wrote
-// them.
+// keepUnknownFields returns the JSON object value, extended with the top-level fields of the JSON object old whose
+// names are not in known. During a rolling upgrade, this keeps an older node from dropping fields that a newer version
+// of Muster wrote. It does not modify value.
 func keepUnknownFields(old, value []byte, known map[string]bool) ([]byte, error) {
 	dec := jsontext.NewDecoder(bytes.NewBuffer(old), asWritten())
 	if dec.PeekKind() != '{' {
 		return nil, fmt.Errorf("the stored row is not a JSON object: %.20q", old)
 	}
 
-	var unknown []byte
+	var unknown []byte // the fields as JSON, each preceded by a comma
 	_, err := dec.ReadToken()
 	for err == nil && dec.PeekKind() != '}' {
 		var name jsontext.Token
@@ -74,7 +75,7 @@ func keepUnknownFields(old, value []byte, known map[string]bool) ([]byte, error)
 	}
 
 	if len(value) == len("{}") {
-		unknown = unknown[1:]
+		unknown = unknown[1:] // The first field of an object has no comma before it.
 	}
 
 	end := len(value) - 1

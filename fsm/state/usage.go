@@ -10,9 +10,9 @@ import (
 )
 
 // The state machine counts the bytes that each organization stores: keys and values of its rows and contents, as they
-// are stored. A row belongs to the organization whose key encrypts it, or else to that of its first orgId field. Logs
-// have their own limits and do not count. The counts are derived from the rows: checkpoints contain them, but log
-// entries and snapshots do not, and the verification of commits does not use them.
+// are stored. A row belongs to the organization whose key encrypts it, or else to the organization in its first orgId
+// field. Logs have their own limits and do not count. The counts are derived from the rows: checkpoints contain them,
+// but log entries and snapshots do not, and the verification of commits does not use them.
 
 // storageUsage holds the stored bytes of each organization.
 type storageUsage struct {

@@ -16,7 +16,7 @@ import (
 )
 
 // TestStoredBytesMatchRows makes random writes for two organizations. After each, StoredBytes must be the size of all
-// rows and the sum of what StorageGrowth returned. This must also hold for a store that applies the log in other
+// rows and the sum of what StorageGrowth returned. This must also be true of a store that applies the log in other
 // batches, and after a restore.
 func TestStoredBytesMatchRows(t *testing.T) {
 	var log []*state.Commit
@@ -73,7 +73,7 @@ func TestStoredBytesMatchRows(t *testing.T) {
 	same(t, "after a write behind the restore", db.Local(), sum)
 }
 
-// randomWrite puts, edits or deletes a row or stores a content.
+// randomWrite puts, edits or deletes a row or stores content.
 func randomWrite(tx *state.Tx, rnd *rand.Rand, org string, i int) error {
 	id := fmt.Sprintf("%s-%d", org, rnd.IntN(12))
 	switch rnd.IntN(6) {
@@ -179,6 +179,6 @@ func TestSealedSize(t *testing.T) {
 	}
 
 	if _, ok := seal.DomainOf([]byte(`{"orgId":"o"}`)); ok {
-		t.Error("a value in clear has a domain")
+		t.Error("a plaintext value has a domain")
 	}
 }

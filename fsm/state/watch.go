@@ -62,8 +62,8 @@ func (ws *WatchSet) Changed() bool {
 	return ws.st != nil && (ws.stale || ws.st.changed(ws.restores, ws.reads))
 }
 
-// AddEvents makes Wait return also for events newer than the view: those of the given organizations, or all events if
-// none is given.
+// AddEvents makes Wait also return when one of the given organizations has an event that is newer than the view.
+// Without organizations, any newer event counts.
 func (ws *WatchSet) AddEvents(v *View, orgs ...string) {
 	if len(orgs) == 0 {
 		ws.add(v, changeEvent, tableEvents, "")

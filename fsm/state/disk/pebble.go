@@ -1,4 +1,5 @@
-// Package disk stores the rows that a state.Store does not keep in memory, in Pebble. See DESIGN.md of fsm/state.
+// Package disk implements state.Engine with Pebble, to hold the rows that a state.Store does not keep in memory. See
+// fsm/state/DESIGN.md.
 package disk
 
 import (
@@ -37,7 +38,9 @@ type Pebble struct{}
 // IsData implements state.Engine.
 func (Pebble) IsData(name string) bool { return filepath.Ext(name) == dataSuffix }
 
-// Open implements state.Engine.
+// Open implements state.Engine. It disables Pebble's write-ahead log, because the raft log already makes changes
+// durable. Data corruption is reported to o.Fatal, which stops the node. A failed background compaction is only logged,
+// and delays the next attempt.
 func (Pebble) Open(dir string, o state.DatabaseOptions) (state.Database, error) {
 	fs := &files{FS: vfs.Default}
 	opts := &pebble.Options{
@@ -184,8 +187,9 @@ type writer struct {
 	size  int
 }
 
-// add writes an entry. Keys with different first bytes get different files: then the rows of a restore, which arrive
-// sorted, overlap nothing and need no compaction.
+// add writes an entry, or a deletion if value is nil. Keys must be added in ascending order. It starts a new file when
+// the current one is full or the first byte of the key changes. That byte separates rows from range members, so the row
+// files of a restore, whose rows arrive sorted, don't overlap and need no compaction.
 func (w *writer) add(key, value []byte) error {
 	if w.file == nil || key[0] != w.first || w.size >= fileSize {
 		if err := w.endFile(); err != nil {
@@ -199,7 +203,7 @@ func (w *writer) add(key, value []byte) error {
 			return err
 		}
 
-		// A sync of the raft log may wait for all pending writes.
+		// Sync in small steps, because a sync of the raft log may have to wait for all pending writes.
 		f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: w.d.opts.BytesPerSync})
 		w.file = sstable.NewWriter(objstorageprovider.NewFileWritable(f), w.d.opts.MakeWriterOptions(0, w.d.db.TableFormat()))
 		w.first = key[0]

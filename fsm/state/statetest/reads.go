@@ -9,7 +9,8 @@ type Cost struct {
 	Commits int
 }
 
-// Measure returns the cost of f, together with that of everything that uses the store meanwhile.
+// Measure runs f and returns how many rows were read and how many log entries were applied meanwhile. The counts
+// include other goroutines that use the store at the same time.
 func (db *DB) Measure(f func()) Cost {
 	var mu sync.Mutex
 	cost := Cost{Reads: map[string]int{}}

@@ -42,7 +42,9 @@ func Tables(t testing.TB, defs ...state.TableDef) *state.Tables {
 	return tables
 }
 
-// NewOptions is New with options. It activates the first of o.Keys, or a new cluster key if there are none.
+// NewOptions is like New, but takes the store's options. Like a new cluster, it starts epoch 1 and term 1, and
+// activates a cluster key so that encrypted tables work. It uses the first key in o.Keys, or generates one if o.Keys is
+// nil. The store is closed when the test ends.
 func NewOptions(t testing.TB, o state.Options) *DB {
 	t.Helper()
 	if o.Keys == nil {
@@ -218,7 +220,9 @@ func Digest(t testing.TB, st *state.Store) string {
 	return state.Digest(Snapshot(t, st))
 }
 
-// Restore replaces the state by that of a snapshot and starts a new epoch, as a cluster does.
+// Restore replaces the state with a snapshot and starts a new epoch, as a cluster does when it restores a backup. It
+// loads the snapshot into a temporary store, which writes a second snapshot with the new epoch, and restores that one.
+// Any error fails the test.
 func (db *DB) Restore(t testing.TB, snapshot []byte) {
 	t.Helper()
 	backup, err := state.NewStore(state.Options{})

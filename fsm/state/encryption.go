@@ -22,8 +22,8 @@ const (
 	clusterKeysRow  = "keys"
 	allDataKeys     = "all"
 
-	// DomainSite is the domain of rows that belong to no organization, DomainCluster that of rows that a restore does
-	// not replace.
+	// DomainSite is the domain of rows that belong to no organization. DomainCluster is the domain of rows that a restore
+	// does not replace.
 	DomainSite    = "_site"
 	DomainCluster = "_cluster"
 )
@@ -178,8 +178,8 @@ func IsClusterKeyRow(table, key string) bool {
 	return table == tableClusterKey || (table == tableDataKeys && key == DomainCluster)
 }
 
-// sealed reports whether a record's value is encrypted. Of the store's own tables only those of contents are; values in
-// the others may start with any byte.
+// sealed reports whether the record's value is encrypted. Among the store's own tables, only the content tables are
+// encrypted. The others hold binary values that could look like ciphertext by accident.
 func (r *record) sealed() bool {
 	return !r.plaintext && (r.table[0] != '_' || isContentTable(r.table)) && seal.Sealed(r.value)
 }
@@ -218,6 +218,10 @@ var (
 	}
 )
 
+// unseal decrypts the value of a record. The ciphertext's header names the domain and the data key. If that key is not
+// cached yet, unseal reads it through r and unwraps it with a cluster key. The error wraps errKeyGone if the data key
+// was deleted. The ciphertext is bound to its table and key, so a value that was copied to another row does not
+// decrypt.
 func unseal(r Reader, rec *record) ([]byte, error) {
 	h, err := seal.ParseHead(rec.value)
 	if err != nil {
@@ -276,10 +280,10 @@ func unreadable(err error) error {
 	return &model.Error{Code: model.Internal, Messages: []string{"stored data cannot be read"}, Err: err}
 }
 
-// Unreadable turns the recovered panic of a reader into an error as unreadable does, and that of Admit into the error
-// of the admission. It returns false for any other panic.
+// Unreadable converts a recovered panic value into an error. It handles the panics of readers that cannot read a stored
+// row and of Admit, and returns false for any other value.
 func Unreadable(p any) (error, bool) {
-	if r, ok := p.(refused); ok {
+	if r, ok := p.(admissionError); ok {
 		return r.err, true
 	}
 
