@@ -8,10 +8,10 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxIdentities are those of one user.
+// maxIdentities is the number of OpenID identities that one user can have.
 const maxIdentities = 20
 
-// UserOfIdentity finds the user that a subject of an OpenID provider is.
+// UserOfIdentity returns the user who is linked to an OpenID provider's subject, or false if there is none.
 func UserOfIdentity(r state.Reader, issuer, subject string) (*model.UserRow, bool) {
 	i, ok := state.Get[model.IdentityRow](r, model.IdentityKey(issuer, subject))
 	if !ok {
@@ -21,17 +21,18 @@ func UserOfIdentity(r state.Reader, issuer, subject string) (*model.UserRow, boo
 	return state.Get[model.UserRow](r, i.UserID)
 }
 
-// LinkIdentity says that a subject of an OpenID provider is a user. Errors: NotFound, Invalid, Conflict (it is another
-// user, or the user has too many).
+// LinkIdentity links an OpenID provider's subject to a user, so that the user can log in through that provider. Linking
+// the same identity again changes nothing. It returns NotFound if the user does not exist, Invalid if the issuer or
+// subject is empty or too long, and Conflict if the identity belongs to another user or the user has too many.
 func LinkIdentity(tx *state.Tx, userID, issuer, subject string) (model.Identity, error) {
 	if _, err := UserByID(tx, userID); err != nil {
 		return model.Identity{}, err
 	}
 
-	// Core 1.0 section 2: a subject has at most 255 ASCII characters.
+	// OpenID Connect Core 1.0, section 2: a subject has at most 255 ASCII characters.
 	if issuer == "" || len(issuer) > 500 || subject == "" || len(subject) > 255 {
 		return model.Identity{}, model.Errorf(model.Invalid,
-			"give the issuer (at most 500 bytes) and the subject (at most 255)")
+			"specify the issuer (at most 500 bytes) and the subject (at most 255)")
 	}
 
 	key := model.IdentityKey(issuer, subject)
@@ -52,8 +53,9 @@ func LinkIdentity(tx *state.Tx, userID, issuer, subject string) (model.Identity,
 	return identityDoc(row), state.Put(tx, row)
 }
 
-// RegisterIdentity makes an account for a subject of an OpenID provider that has none, with no password. The provider's
-// word for a name gives nobody an account that is there already. Errors: Invalid, Conflict (the name is taken).
+// RegisterIdentity creates a user without a password and links an OpenID provider's subject to it. It never links to an
+// existing account with the same name, because the provider's claim to a name does not prove ownership of that account.
+// It returns Invalid for invalid fields, and Conflict if the name is taken.
 func RegisterIdentity(tx *state.Tx, issuer, subject string, doc model.User) (*model.UserRow, error) {
 	doc.Admin = false
 	if _, err := UserByName(tx, doc.Username); err == nil {
@@ -70,7 +72,7 @@ func RegisterIdentity(tx *state.Tx, issuer, subject string, doc model.User) (*mo
 	return u, err
 }
 
-// Identities are the logins at providers that are a user's.
+// Identities returns the OpenID identities that are linked to a user, oldest first.
 func Identities(r state.Reader, userID string) []model.Identity {
 	out := []model.Identity{}
 	for _, i := range state.List[model.IdentityRow](r, model.IdentitiesOf(userID)) {
@@ -83,8 +85,9 @@ func Identities(r state.Reader, userID string) []model.Identity {
 	return out
 }
 
-// DeleteIdentity unlinks a login at a provider, and ends the user's sessions, one of which it may have begun. Errors:
-// NotFound, Conflict (it is all that the user can log in with).
+// DeleteIdentity unlinks an OpenID identity from a user. It also ends all the user's sessions, because any of them may
+// have been started with that identity. It returns NotFound if the user has no such identity, and Conflict if it is the
+// user's only way to log in.
 func DeleteIdentity(tx *state.Tx, userID, id string) error {
 	u, err := UserByID(tx, userID)
 	if err != nil {

@@ -25,7 +25,9 @@ func Invitations(r state.Reader, orgID string) []model.Invitation {
 	return out
 }
 
-// InvitationDoc is the document of an invitation.
+// InvitationDoc returns the API document of an invitation, with the names of the organization, environment and host
+// whose group it is for. The invited user's full name and email address are included only after the user has accepted,
+// so that inviting a name reveals nothing about its account.
 func InvitationDoc(r state.Reader, i *model.InvitationRow) model.Invitation {
 	doc := model.Invitation{
 		UUID:         i.ID,
@@ -59,7 +61,7 @@ func InvitationDoc(r state.Reader, i *model.InvitationRow) model.Invitation {
 	return doc
 }
 
-// accepter returns the user who has accepted an invitation that waits for a confirmation.
+// accepter returns the user who has accepted an invitation that still needs an administrator's confirmation.
 func accepter(r state.Reader, i *model.InvitationRow) (*model.UserRow, bool) {
 	if i.AcceptedBy == "" {
 		return nil, false
@@ -77,9 +79,9 @@ func invitation(r state.Reader, orgID, id string) (*model.InvitationRow, error) 
 	return i, nil
 }
 
-// ConfirmInvitation adds a user who has accepted an invitation to all groups of the organization that the user is
-// invited to. With anyUser, which is for administrators of the site, the user need not have accepted. Errors: NotFound,
-// Conflict (nobody has accepted).
+// ConfirmInvitation adds the user who accepted an invitation to all groups in the organization that the user is invited
+// to. Cluster administrators pass anyUser, which also adds an existing user who has not accepted. It returns NotFound
+// if there is no such invitation, and Conflict if nobody has accepted it.
 func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Group, error) {
 	i, err := invitation(tx, orgID, id)
 	if err != nil {
@@ -96,7 +98,7 @@ func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Grou
 			"%q has not accepted the invitation: ask for that, and check the spelling of the name", i.Username)
 	}
 
-	if err := join(tx, orgID, u); err != nil {
+	if err := joinInvitedGroups(tx, orgID, u); err != nil {
 		return model.Group{}, err
 	}
 
@@ -120,20 +122,22 @@ func InvitationsOfUser(r state.Reader, u *model.UserRow) []model.Invitation {
 	return out
 }
 
-// AcceptInvitations accepts all invitations of a user to an organization. The user is added to the groups, unless the
-// account is newer than one of the invitations: somebody else may have been meant, so an administrator of the
-// organization has to confirm them. It returns what is left to confirm. Error: NotFound (no invitation).
+// AcceptInvitations accepts all of a user's invitations to an organization, and adds the user to the groups. If the
+// account is newer than one of the invitations, that invitation may have been meant for someone else. The user is then
+// not added yet, and the result lists the invitations that an administrator of the organization must confirm. It
+// returns NotFound if the user has no invitation.
 func AcceptInvitations(tx *state.Tx, orgID string, u *model.UserRow) ([]model.Invitation, error) {
 	rows, err := invitationsTo(tx, orgID, u)
 	if err != nil {
 		return nil, err
 	}
 
-	if !slices.ContainsFunc(rows, func(i *model.InvitationRow) bool { return !u.Created.Before(i.Created) }) {
-		return []model.Invitation{}, join(tx, orgID, u)
+	predatesAccount := func(i *model.InvitationRow) bool { return !u.Created.Before(i.Created) }
+	if !slices.ContainsFunc(rows, predatesAccount) {
+		return []model.Invitation{}, joinInvitedGroups(tx, orgID, u)
 	}
 
-	var left []model.Invitation
+	var unconfirmed []model.Invitation
 	for _, old := range rows {
 		i, _ := state.Edit[model.InvitationRow](tx, old.ID)
 		i.AcceptedBy = u.ID
@@ -141,10 +145,10 @@ func AcceptInvitations(tx *state.Tx, orgID string, u *model.UserRow) ([]model.In
 			return nil, err
 		}
 
-		left = append(left, InvitationDoc(tx, i))
+		unconfirmed = append(unconfirmed, InvitationDoc(tx, i))
 	}
 
-	return left, nil
+	return unconfirmed, nil
 }
 
 // DeclineInvitations deletes all invitations of a user to an organization. Error: NotFound (no invitation).
@@ -157,12 +161,10 @@ func DeclineInvitations(tx *state.Tx, orgID string, u *model.UserRow) error {
 	return err
 }
 
+// invitationsTo returns a user's invitations to one organization, or NotFound if there are none.
 func invitationsTo(r state.Reader, orgID string, u *model.UserRow) ([]*model.InvitationRow, error) {
-	rows := slices.DeleteFunc(slices.Clone(state.List[model.InvitationRow](r, model.InvitationsFor(u.Username))),
-		func(i *model.InvitationRow) bool {
-			return i.Owner.OrgID != orgID
-		})
-
+	rows := slices.Clone(state.List[model.InvitationRow](r, model.InvitationsFor(u.Username)))
+	rows = slices.DeleteFunc(rows, func(i *model.InvitationRow) bool { return i.Owner.OrgID != orgID })
 	if len(rows) == 0 {
 		return nil, noInvitation()
 	}
@@ -185,16 +187,17 @@ func InvitingOrganization(r state.Reader, name string, u *model.UserRow) (orgID 
 	return "", noInvitation()
 }
 
-// join adds a user to all groups of an organization that the user is invited to, so that a denial (the group "no
-// access") takes effect together with the rights.
-func join(tx *state.Tx, orgID string, u *model.UserRow) error {
+// joinInvitedGroups turns all of a user's invitations to an organization into group memberships. They are handled
+// together so that an invitation to the group "no access" takes effect at the same time as the permissions that it
+// restricts.
+func joinInvitedGroups(tx *state.Tx, orgID string, u *model.UserRow) error {
 	for _, i := range state.List[model.InvitationRow](tx, model.InvitationsFor(u.Username)) {
 		if i.Owner.OrgID != orgID {
 			continue
 		}
 
 		g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(i.Owner.ID, i.Group))
-		if !ok {
+		if !ok { // A group has no row until its members are first set.
 			g = &model.GroupRow{Owner: i.Owner, Name: i.Group, Version: 1, Users: []string{}}
 		}
 
@@ -213,7 +216,7 @@ func join(tx *state.Tx, orgID string, u *model.UserRow) error {
 	return nil
 }
 
-// DeleteInvitation takes an invitation back. Error: NotFound.
+// DeleteInvitation revokes an invitation. It returns NotFound if the organization has no such invitation.
 func DeleteInvitation(tx *state.Tx, orgID, id string) error {
 	i, err := invitation(tx, orgID, id)
 	if err != nil {
@@ -224,12 +227,15 @@ func DeleteInvitation(tx *state.Tx, orgID, id string) error {
 	return nil
 }
 
-// invite makes the invitations of a group those of names, and gives them no right.
+// invite makes names the complete list of users who are invited to a group. It deletes the group's other invitations,
+// keeps existing ones unchanged, and creates the missing ones. An invitation grants no permissions, and invite does not
+// check whether the users exist. It returns Invalid for an invalid user name, and Conflict if the organization has too
+// many invitations.
 func invite(tx *state.Tx, o model.Owner, group string, names []string) error {
-	had := map[string]bool{}
+	invited := map[string]bool{}
 	for _, i := range state.List[model.InvitationRow](tx, model.InvitationsTo(o.ID, group)) {
 		if slices.Contains(names, i.Username) {
-			had[i.Username] = true
+			invited[i.Username] = true
 			continue
 		}
 
@@ -237,17 +243,17 @@ func invite(tx *state.Tx, o model.Owner, group string, names []string) error {
 	}
 
 	for _, name := range names {
-		if had[name] {
+		if invited[name] {
 			continue
 		}
 
-		had[name] = true
+		invited[name] = true
 		if err := CheckAccount(model.User{Username: name}); err != nil {
 			return err
 		}
 
 		if len(state.Keys[model.InvitationRow](tx, model.InvitationsOf(o.OrgID))) >= maxInvitations {
-			return model.Errorf(model.Conflict, "the organization has %d invitations that wait: take some back first",
+			return model.Errorf(model.Conflict, "the organization has %d pending invitations: delete some first",
 				maxInvitations)
 		}
 

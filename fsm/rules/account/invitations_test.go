@@ -58,7 +58,7 @@ func (w *world) accept(id string) (left []model.Invitation) {
 
 func (w *world) memberships(id string) int { return len(account.Memberships(w.db.Local(), id)) }
 
-// A user joins all groups at once, so that "no access" takes effect together with the rights.
+// A user joins all groups at once, so that "no access" takes effect together with the permissions.
 func TestUserJoinsGroupsOnlyAfterAccepting(t *testing.T) {
 	w := newWorld(t)
 	org := w.owner(model.LevelOrganization, w.org)
@@ -89,7 +89,7 @@ func TestUserJoinsGroupsOnlyAfterAccepting(t *testing.T) {
 		t.Errorf("a member of the organization is invited again: %+v", g)
 	}
 
-	// Who has left has to be invited again.
+	// A user who has left has to be invited again.
 	w.group(org, "users", `[]`)
 	w.group(org, "auditors", `[]`)
 	w.group(env, "no access", `[]`)
@@ -153,7 +153,7 @@ func (w *world) member() string {
 	return "boss"
 }
 
-// An administrator of the site adds existing users, but does not accept invitations by sending a list again.
+// A cluster administrator adds existing users, but does not accept invitations by sending a list again.
 func TestSiteAdministratorAddsUsersAtOnce(t *testing.T) {
 	w := newWorld(t)
 	org := w.owner(model.LevelOrganization, w.org)
@@ -185,7 +185,7 @@ func TestSiteAdministratorAddsUsersAtOnce(t *testing.T) {
 	}
 
 	if w.memberships(fay) != 1 {
-		t.Error("an administrator of the site cannot confirm an invitation")
+		t.Error("a cluster administrator cannot confirm an invitation")
 	}
 }
 

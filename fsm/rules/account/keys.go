@@ -26,7 +26,7 @@ func keyDoc(r state.Reader, k *model.ApplicationKeyRow) model.ApplicationKey {
 	}
 }
 
-// ApplicationKeys lists the application keys of an organization by name, without their secrets.
+// ApplicationKeys returns an organization's API keys, sorted by name and without their secrets.
 func ApplicationKeys(r state.Reader, orgID string) []model.ApplicationKey {
 	out := []model.ApplicationKey{}
 	rows := state.List[model.ApplicationKeyRow](r, model.ObjectsOf(orgID))
@@ -37,7 +37,7 @@ func ApplicationKeys(r state.Reader, orgID string) []model.ApplicationKey {
 	return out
 }
 
-// GetApplicationKey is one application key, without its secrets. Error: NotFound.
+// GetApplicationKey returns an API key without its secret, or NotFound.
 func GetApplicationKey(r state.Reader, orgID, name string) (model.ApplicationKey, error) {
 	k, err := lookup.ByName[model.ApplicationKeyRow](r, orgID, name)
 	if err != nil {
@@ -47,8 +47,10 @@ func GetApplicationKey(r state.Reader, orgID, name string) (model.ApplicationKey
 	return keyDoc(r, k), nil
 }
 
-// CreateApplicationKey makes an application key. The response holds its secret, which is kept nowhere.
-// Errors: NotFound (the organization), Invalid, Conflict (the name is taken).
+// CreateApplicationKey creates an API key, which authenticates a program as a member of one of the organization's
+// groups. The method defaults to a token. Only a hash of the secret is stored, so the returned document is the only
+// place where the secret appears. It returns NotFound if the organization does not exist, Invalid for an invalid
+// method, group or expiration date, and Conflict if the name is taken.
 func CreateApplicationKey(
 	tx *state.Tx, orgID string, doc model.ApplicationKey, creator string,
 ) (model.ApplicationKey, error) {
@@ -71,7 +73,7 @@ func CreateApplicationKey(
 	}
 
 	if _, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, doc.Name); err == nil {
-		return none, model.NameTaken("application key", doc.Name)
+		return none, model.NameTaken("API key", doc.Name)
 	}
 
 	expires, err := expiryOf(tx, doc.ExpirationDate)
@@ -92,18 +94,20 @@ func CreateApplicationKey(
 	return newKeySecret(tx, k)
 }
 
-// expiryOf reads when a key is to end; zero is never. Error: Invalid (it is past: the key would be dead from the
-// start).
+// expiryOf parses the expiration date of an API key. The zero time means that the key never expires. It returns Invalid
+// if the date is malformed or not in the future.
 func expiryOf(tx *state.Tx, text string) (time.Time, error) {
 	at, err := model.ParseTime("expirationDate", text)
 	if err == nil && !at.IsZero() && !at.After(tx.Now()) {
-		err = model.Errorf(model.Invalid, "expirationDate is %s, which is past: give a time to come, or leave it out", text)
+		err = model.Errorf(model.Invalid, "expirationDate is %s, which is in the past: specify a future time, or omit it",
+			text)
 	}
 
 	return at, err
 }
 
-// newKeySecret gives a key a new secret, writes it, and answers the document that shows it.
+// newKeySecret generates a new secret for an API key, stores the key with the secret's hash, and returns the key's
+// document with the secret in plaintext.
 func newKeySecret(tx *state.Tx, k *model.ApplicationKeyRow) (model.ApplicationKey, error) {
 	secret := model.NewSecret()
 	if k.Method == model.KeyToken {
@@ -127,7 +131,9 @@ func newKeySecret(tx *state.Tx, k *model.ApplicationKeyRow) (model.ApplicationKe
 	return doc, nil
 }
 
-// UpdateApplicationKey changes name, description and expiry of an application key. Errors: NotFound, Invalid, Conflict.
+// UpdateApplicationKey applies a JSON patch to the name, description and expiration date of an API key. The secret
+// stays the same. It returns NotFound if there is no such key, Invalid if the patch changes the method or the group or
+// sets a date in the past, and Conflict if the new name is taken.
 func UpdateApplicationKey(tx *state.Tx, orgID, name string, patch []byte) (model.ApplicationKey, error) {
 	none := model.ApplicationKey{}
 	found, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, name)
@@ -142,12 +148,12 @@ func UpdateApplicationKey(tx *state.Tx, orgID, name string, patch []byte) (model
 	}
 
 	if doc.Method != k.Method || doc.Group != k.Group {
-		return none, model.Errorf(model.Invalid, "method and group of an application key cannot change: make another key")
+		return none, model.Errorf(model.Invalid, "the method and group of an API key cannot change: create a new key")
 	}
 
 	if doc.Name != k.Name {
 		if _, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, doc.Name); err == nil {
-			return none, model.NameTaken("application key", doc.Name)
+			return none, model.NameTaken("API key", doc.Name)
 		}
 	}
 
@@ -163,8 +169,8 @@ func UpdateApplicationKey(tx *state.Tx, orgID, name string, patch []byte) (model
 	return keyDoc(tx, k), state.Put(tx, k)
 }
 
-// ResetApplicationKey gives an application key a new secret, which the response holds; the old one ends at once.
-// Error: NotFound.
+// ResetApplicationKey replaces the secret of an API key and returns the new one in the key's document. The old secret
+// stops working immediately. It returns NotFound if there is no such key.
 func ResetApplicationKey(tx *state.Tx, orgID, name string) (model.ApplicationKey, error) {
 	found, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, name)
 	if err != nil {
@@ -176,7 +182,7 @@ func ResetApplicationKey(tx *state.Tx, orgID, name string) (model.ApplicationKey
 	return newKeySecret(tx, k)
 }
 
-// DeleteApplicationKey deletes an application key. Error: NotFound.
+// DeleteApplicationKey deletes an API key. It returns NotFound if there is no such key.
 func DeleteApplicationKey(tx *state.Tx, orgID, name string) error {
 	k, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, name)
 	if err != nil {

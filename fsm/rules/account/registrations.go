@@ -11,12 +11,12 @@ import (
 
 // The limits of registrations that wait to be confirmed.
 const (
-	RegistrationLife = 24 * time.Hour
-	maxRegistrations = 1000
-	maxOfNetwork     = 20 // registrations from one address, or IPv6 /64 network
+	RegistrationLife           = 24 * time.Hour
+	maxRegistrations           = 1000
+	maxRegistrationsPerNetwork = 20 // registrations from one address, or IPv6 /64 network
 )
 
-// CheckAccount checks what a person says of itself. Error: Invalid.
+// CheckAccount validates the user name, full name and email address of a new account. Errors are Invalid.
 func CheckAccount(doc model.User) error {
 	if err := model.CheckName("user", doc.Username); err != nil {
 		return err
@@ -30,7 +30,7 @@ func CheckAccount(doc model.User) error {
 	return checkPerson(doc)
 }
 
-// checkPerson is CheckAccount for an account whose name was checked when it was given.
+// checkPerson validates the full name and email address of an account. Errors are Invalid.
 func checkPerson(doc model.User) error {
 	if len(doc.Fullname) > 200 || len(doc.Email) > 254 {
 		return model.Errorf(model.Invalid, "fullname has at most 200 bytes, email at most 254")
@@ -45,27 +45,31 @@ func checkPerson(doc model.User) error {
 	return nil
 }
 
-// Register keeps an account that was asked for until it is confirmed, and gives the token for that, which is kept
-// nowhere. It looks at no user: the caller does not learn which names are taken. network is where the request came
-// from. Errors: Invalid, Unavailable (too many wait).
+// Register stores a request for a new account, and returns the token that ConfirmRegistration requires to create it.
+// Only the token's hash is stored. Register does not look at existing users, so an anonymous caller cannot use it to
+// learn which names are taken.
+//
+// network identifies where the request came from, and limits how many registrations one source can have pending.
+// Register returns Invalid for invalid fields, and Unavailable if too many registrations are pending.
 func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token string, err error) {
 	if err := CheckAccount(doc); err != nil {
 		return "", err
 	}
 
-	waiting := state.List[model.RegistrationRow](tx, model.AllRegistrations)
-	left := len(waiting)
-	same := 0
-	for _, w := range waiting {
-		if !tx.Now().Before(w.Expires) {
-			state.Delete[model.RegistrationRow](tx, w.ID)
-			left--
-		} else if w.Network == network {
-			same++
+	// Delete the expired registrations, so that they don't count toward the limits.
+	registrations := state.List[model.RegistrationRow](tx, model.AllRegistrations)
+	pending := len(registrations)
+	fromNetwork := 0
+	for _, reg := range registrations {
+		if !tx.Now().Before(reg.Expires) {
+			state.Delete[model.RegistrationRow](tx, reg.ID)
+			pending--
+		} else if reg.Network == network {
+			fromNetwork++
 		}
 	}
 
-	if left >= maxRegistrations || same >= maxOfNetwork {
+	if pending >= maxRegistrations || fromNetwork >= maxRegistrationsPerNetwork {
 		e := model.Errorf(model.Unavailable, "too many registrations wait to be confirmed: try again tomorrow")
 		e.RetryAfter = time.Hour
 		return "", e
@@ -85,12 +89,12 @@ func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token
 	})
 }
 
-// ConfirmRegistration makes the account that a token is of. Errors: NotFound (the token), Conflict (the name was taken
-// meanwhile).
+// ConfirmRegistration creates the account that was requested with Register. It returns NotFound if the token is unknown
+// or has expired, and Conflict if the user name is taken.
 func ConfirmRegistration(tx *state.Tx, token string) (*model.UserRow, error) {
 	w, ok := state.Find[model.RegistrationRow](tx, model.RegistrationOfToken(model.HashSecret(token)))
 	if !ok || !tx.Now().Before(w.Expires) {
-		return nil, model.Errorf(model.NotFound, "the token is of no registration, or of one that is over: register again")
+		return nil, model.Errorf(model.NotFound, "the registration token is unknown or has expired: register again")
 	}
 
 	u, err := CreateUser(tx, model.User{Username: w.Username, Fullname: w.Fullname, Email: w.Email}, w.PasswordHash)
@@ -102,7 +106,7 @@ func ConfirmRegistration(tx *state.Tx, token string) (*model.UserRow, error) {
 	return u, nil
 }
 
-// dropUserRows deletes what hangs on a user.
+// dropUserRows deletes a user's sessions, one-time code secret and OpenID identities.
 func dropUserRows(tx *state.Tx, userID string) {
 	DeleteSessions(tx, userID, "")
 	state.Delete[model.TOTPRow](tx, userID)

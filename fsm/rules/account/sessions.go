@@ -14,15 +14,17 @@ import (
 // The limits of sessions and of the keys that sign them.
 const (
 	MaxSessionLife  = 30 * 24 * time.Hour
-	sessionsPerUser = 50                  // beyond, the one that ends first makes room
-	loginKeyAge     = 30 * 24 * time.Hour // then the next login signs with a new key
+	sessionsPerUser = 50                  // at the limit, the session that expires first is deleted
+	loginKeyAge     = 30 * 24 * time.Hour // after this time, the next login creates a new key
 )
 
-// passwordMark is a digest that changes with a user's password.
+// passwordMark returns a digest of a user's password hash. A session stores it, and becomes invalid when the password
+// changes.
 func passwordMark(u *model.UserRow) string { return model.HashSecret("session\x00" + u.PasswordHash) }
 
-// CreateSession makes a session of a user, and gives the key to sign it with. Sessions that are over are cleared away.
-// Errors: NotFound (the user), Invalid (the life).
+// CreateSession creates a login session that lasts for the duration life, and returns it together with the login key
+// that the caller must sign its token with. It also deletes the user's expired sessions, and the session that expires
+// first if the user has too many. It returns NotFound if the user does not exist, and Invalid if life is out of range.
 func CreateSession(
 	tx *state.Tx, userID, kind, description, address string, life time.Duration,
 ) (*model.SessionRow, model.LoginKey, error) {
@@ -32,11 +34,11 @@ func CreateSession(
 	}
 
 	if life < time.Minute || life > MaxSessionLife {
-		return nil, model.LoginKey{}, model.Errorf(model.Invalid, "expires: give a time from 1m to %s, not %s",
+		return nil, model.LoginKey{}, model.Errorf(model.Invalid, "expires: specify a duration from 1m to %s, not %s",
 			MaxSessionLife, life)
 	}
 
-	tidySessions(tx, userID)
+	pruneSessions(tx, userID)
 	key, err := SigningLoginKey(tx)
 	if err != nil {
 		return nil, key, err
@@ -56,8 +58,9 @@ func CreateSession(
 	return s, key, state.Put(tx, s)
 }
 
-// tidySessions deletes what is over, and makes room for one more.
-func tidySessions(tx *state.Tx, userID string) {
+// pruneSessions deletes a user's expired sessions. If the user is still at the limit, it deletes the sessions that
+// expire first, to make room for one more.
+func pruneSessions(tx *state.Tx, userID string) {
 	var live []*model.SessionRow
 	for _, s := range state.List[model.SessionRow](tx, model.SessionsOf(userID)) {
 		if tx.Now().Before(validUntil(s)) {
@@ -82,8 +85,8 @@ func dropSession(tx *state.Tx, id string) {
 	state.Delete[model.LastUseRow](tx, id)
 }
 
-// SigningLoginKey is the newest login key, a new one when that is old or there is none. Keys that no session can be
-// signed with any more are dropped.
+// SigningLoginKey returns the key that signs new sessions. If there is none or the newest is older than loginKeyAge, it
+// creates one, and deletes the keys that are too old to have signed a valid session.
 func SigningLoginKey(tx *state.Tx) (model.LoginKey, error) {
 	row, ok := state.Edit[model.LoginKeys](tx, model.LoginKeysKey)
 	if !ok {
@@ -102,7 +105,7 @@ func SigningLoginKey(tx *state.Tx) (model.LoginKey, error) {
 	return k, state.Put(tx, row)
 }
 
-// YoungLoginKey is the key that SigningLoginKey would give without a write; false when it would make one.
+// YoungLoginKey is a read-only SigningLoginKey. It returns false if SigningLoginKey would create a new key.
 func YoungLoginKey(r state.Reader) (model.LoginKey, bool) {
 	row, ok := state.Get[model.LoginKeys](r, model.LoginKeysKey)
 	if !ok || len(row.Keys) == 0 || r.Now().Sub(row.Keys[0].Created) >= loginKeyAge {
@@ -118,12 +121,12 @@ func newLoginKey(tx *state.Tx) model.LoginKey {
 	return k
 }
 
-// RotateLoginKeys makes a new login key and forgets all others, which ends every session of everybody.
+// RotateLoginKeys replaces all login keys with a new one, which ends the sessions of all users.
 func RotateLoginKeys(tx *state.Tx) error {
 	return state.Put(tx, &model.LoginKeys{Keys: []model.LoginKey{newLoginKey(tx)}})
 }
 
-// LoginKey finds a login key by its id; false when there is no such key (any more).
+// LoginKey returns the login key with the given ID, or false if it does not exist or was deleted.
 func LoginKey(r state.Reader, id string) (model.LoginKey, bool) {
 	row, ok := state.Get[model.LoginKeys](r, model.LoginKeysKey)
 	if !ok {
@@ -138,8 +141,8 @@ func LoginKey(r state.Reader, id string) (model.LoginKey, bool) {
 	return row.Keys[i], true
 }
 
-// OpenSession finds a session and its user, if it still holds: not revoked, not over, and the password is the one that
-// it began with. Error: Unauthenticated.
+// OpenSession returns a session and its user. It returns Unauthenticated if the session was revoked or has expired, or
+// if the user's password has changed since it started.
 func OpenSession(r state.Reader, id string) (*model.SessionRow, *model.UserRow, error) {
 	s, ok := state.Get[model.SessionRow](r, id)
 	if !ok || !r.Now().Before(validUntil(s)) {
@@ -154,7 +157,7 @@ func OpenSession(r state.Reader, id string) (*model.SessionRow, *model.UserRow, 
 	return s, u, nil
 }
 
-// Sessions lists the sessions of a user that hold, the newest first.
+// Sessions returns a user's valid sessions, newest first. It omits sign-in codes.
 func Sessions(r state.Reader, userID string) []model.Session {
 	out := []model.Session{}
 	rows := state.List[model.SessionRow](r, model.SessionsOf(userID))
@@ -170,7 +173,7 @@ func Sessions(r state.Reader, userID string) []model.Session {
 	return out
 }
 
-// SessionDoc is the document of a session.
+// SessionDoc returns the API document of a session.
 func SessionDoc(r state.Reader, s *model.SessionRow) model.Session {
 	return model.Session{
 		UUID:        s.ID,
@@ -194,7 +197,7 @@ func DeleteSession(tx *state.Tx, userID, id string) error {
 	return nil
 }
 
-// DeleteSessions ends all sessions of a user but the one called keep, "" for none.
+// DeleteSessions ends all of a user's sessions except the one with the ID keep, which may be empty.
 func DeleteSessions(tx *state.Tx, userID, keep string) {
 	for _, id := range state.Keys[model.SessionRow](tx, model.SessionsOf(userID)) {
 		if id != keep {
@@ -203,7 +206,7 @@ func DeleteSessions(tx *state.Tx, userID, keep string) {
 	}
 }
 
-// lastUsed is when a key or session was used last, "" when that is not known.
+// lastUsed returns the formatted time at which an API key or a session was last used, or "" if it is unknown.
 func lastUsed(r state.Reader, id string) string {
 	if l, ok := state.Get[model.LastUseRow](r, id); ok {
 		return model.FormatTime(l.Time)
@@ -212,13 +215,15 @@ func lastUsed(r state.Reader, id string) string {
 	return ""
 }
 
-// LastUseDue tells whether the last use of a key or session is old enough to be written anew.
+// LastUseDue reports whether the recorded last use of an API key or a session is missing or old enough to be updated.
+// Callers check it first so that not every request causes a commit.
 func LastUseDue(r state.Reader, id string) bool {
 	l, ok := state.Get[model.LastUseRow](r, id)
 	return !ok || r.Now().Sub(l.Time) >= model.LastUseEvery
 }
 
-// NoteUse writes down that an application key or a session was used, if that is due and there is such a one.
+// NoteUse records that the API key or session with the given ID was used. It does nothing if neither exists, or if a
+// recent use is already recorded.
 func NoteUse(tx *state.Tx, id, address string) error {
 	_, key := state.Get[model.ApplicationKeyRow](tx, id)
 	_, session := state.Get[model.SessionRow](tx, id)

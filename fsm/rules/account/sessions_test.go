@@ -71,7 +71,7 @@ func TestSessionsEnd(t *testing.T) {
 
 	w.do(func(tx *state.Tx) error { return account.SetPassword(tx, anna, "another hash") })
 	if open(b) || !open(other) {
-		t.Error("another password leaves the sessions, or ends those of others")
+		t.Error("a password change keeps the user's sessions, or ends other users' sessions")
 	}
 
 	w.do(func(tx *state.Tx) error { return account.DeleteUser(tx, ben) })
@@ -117,7 +117,7 @@ func TestLoginKeysRotate(t *testing.T) {
 	*now = now.Add(31 * 24 * time.Hour)
 	w.session(anna, time.Hour)
 	if _, ok := account.LoginKey(w.db.Local(), first.ID); ok {
-		t.Error("the first key is kept for good")
+		t.Error("the first key is never deleted")
 	}
 
 	w.do(account.RotateLoginKeys)
@@ -162,7 +162,8 @@ func TestCodesAreTakenOnce(t *testing.T) {
 	w.refused(model.NotFound, "no one-time codes", func(tx *state.Tx) error { return account.EndTOTP(tx, anna) })
 }
 
-// TestRegistration: it is no user until it is confirmed, once, in time; and does not tell which names are taken.
+// A registration becomes a user only when it is confirmed, which works once and only before it expires. Registering
+// does not reveal which names are taken.
 func TestRegistration(t *testing.T) {
 	w := newWorld(t)
 	now := w.clock()

@@ -11,8 +11,8 @@ import (
 // SignInCodeLife is how long a sign-in code can be redeemed.
 const SignInCodeLife = time.Minute
 
-// codeSession is the kind of a session that has not begun. Its id is the hash of its sign-in code. So whatever ends the
-// sessions of a user also ends the codes.
+// codeSession is the kind of session row that represents an unredeemed sign-in code. The row's ID is the hash of the
+// code. Because codes are stored as sessions, everything that ends a user's sessions also invalidates the codes.
 const codeSession = "code"
 
 // CreateSignInCode returns a code that opens one browser session of a user. That session ends at the given time. Error:
@@ -23,7 +23,7 @@ func CreateSignInCode(tx *state.Tx, userID string, sessionEnds time.Time) (strin
 		return "", err
 	}
 
-	tidySessions(tx, userID)
+	pruneSessions(tx, userID)
 	key, err := SigningLoginKey(tx)
 	if err != nil {
 		return "", err

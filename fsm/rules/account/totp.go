@@ -7,11 +7,12 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// totpSecretBytes is the length of what codes are made from: that of a SHA-1 digest, as RFC 4226 recommends.
+// totpSecretBytes is the length of the secret that one-time codes are derived from. RFC 4226 recommends the length of a
+// SHA-1 digest.
 const totpSecretBytes = 20
 
-// BeginTOTP gives a user a new secret for one-time codes, which is not asked for until ConfirmTOTP. Errors: NotFound,
-// Conflict (codes are in use already).
+// BeginTOTP creates and returns a new secret for a user's one-time codes. Logins don't require a code until ConfirmTOTP
+// has succeeded. It returns NotFound if the user does not exist, and Conflict if codes are already enabled.
 func BeginTOTP(tx *state.Tx, userID string) ([]byte, error) {
 	if _, err := UserByID(tx, userID); err != nil {
 		return nil, err
@@ -27,17 +28,18 @@ func BeginTOTP(tx *state.Tx, userID string) ([]byte, error) {
 	return secret, state.Put(tx, &model.TOTPRow{UserID: userID, Secret: secret, Created: tx.Now()})
 }
 
-// TOTP finds what a user's one-time codes are made from; false when the user has none, or has not confirmed them.
+// TOTP returns the secret of a user's one-time codes. It returns false if the user has none or has not confirmed it.
 func TOTP(r state.Reader, userID string) (*model.TOTPRow, bool) {
 	t, ok := state.Get[model.TOTPRow](r, userID)
 	return t, ok && t.Confirmed
 }
 
-// CodeStep finds the time step that a code is of, for a secret; false when it is of none that is near the present.
+// CodeStep returns the time step for which a secret produces the given one-time code. It returns false if no step near
+// the current time does.
 type CodeStep func(secret []byte, code string) (step int64, ok bool)
 
-// ConfirmTOTP turns one-time codes on, once the user has shown one. Errors: Conflict (nothing was begun), Invalid (the
-// code).
+// ConfirmTOTP enables one-time codes after the user has proved with a valid code that their device has the secret. It
+// returns Conflict if no secret is waiting for confirmation, and Invalid if the code is wrong.
 func ConfirmTOTP(tx *state.Tx, userID, code string, step CodeStep) error {
 	t, ok := state.Edit[model.TOTPRow](tx, userID)
 	if !ok || t.Confirmed {
@@ -55,11 +57,12 @@ func ConfirmTOTP(tx *state.Tx, userID, code string, step CodeStep) error {
 	return state.Put(tx, t)
 }
 
-// UseCode takes a one-time code of a user, once. Error: Unauthenticated.
+// UseCode verifies a user's one-time code and records its time step, so that neither it nor an earlier code can be used
+// again. It returns Unauthenticated if the code is not accepted.
 func UseCode(tx *state.Tx, userID, code string, step CodeStep) error {
 	t, ok := state.Edit[model.TOTPRow](tx, userID)
 	if ok && t.Confirmed {
-		if at, right := step(t.Secret, code); right && at > t.LastStep {
+		if at, valid := step(t.Secret, code); valid && at > t.LastStep {
 			t.LastStep = at
 			return state.Put(tx, t)
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// UserDoc is the document of a user, without the password's hash.
+// UserDoc returns the API document of a user, which omits the password hash.
 func UserDoc(u *model.UserRow) model.User {
 	return model.User{
 		UUID:     u.ID,
@@ -21,7 +21,7 @@ func UserDoc(u *model.UserRow) model.User {
 	}
 }
 
-// MemberDoc is the document of a user as others see it in a group.
+// MemberDoc returns the document of a user as other members of a group see it. It hides the administrator flag.
 func MemberDoc(u *model.UserRow) model.User {
 	doc := UserDoc(u)
 	doc.Admin = false
@@ -53,8 +53,9 @@ func CreateUser(tx *state.Tx, doc model.User, passwordHash string) (*model.UserR
 	return u, state.Put(tx, u)
 }
 
-// UpdateUser changes full name, e-mail and the admin flag; the user name stays. Errors: NotFound, Invalid,
-// Conflict (the last administrator).
+// UpdateUser applies a JSON patch to a user's full name, email address and administrator flag. It returns NotFound if
+// the user does not exist, Invalid if a field is invalid or the patch changes the user name, and Conflict if the patch
+// would demote the cluster's last administrator.
 func UpdateUser(tx *state.Tx, userID string, patch []byte) (*model.UserRow, error) {
 	u, ok := state.Edit[model.UserRow](tx, userID)
 	if !ok {
@@ -76,7 +77,7 @@ func UpdateUser(tx *state.Tx, userID string, patch []byte) (*model.UserRow, erro
 	}
 
 	if u.Admin && !doc.Admin {
-		if err := otherAdmin(tx, u); err != nil {
+		if err := checkOtherAdminExists(tx, u); err != nil {
 			return nil, err
 		}
 	}
@@ -88,8 +89,8 @@ func UpdateUser(tx *state.Tx, userID string, patch []byte) (*model.UserRow, erro
 	return u, state.Put(tx, u)
 }
 
-// otherAdmin refuses to leave the installation without an administrator.
-func otherAdmin(r state.Reader, u *model.UserRow) error {
+// checkOtherAdminExists returns a Conflict error unless the cluster has an administrator besides u.
+func checkOtherAdminExists(r state.Reader, u *model.UserRow) error {
 	for _, o := range Users(r) {
 		if o.Admin && o.ID != u.ID {
 			return nil
@@ -112,7 +113,9 @@ func SetPassword(tx *state.Tx, userID, passwordHash string) error {
 	return state.Put(tx, u)
 }
 
-// DeleteUser deletes a user and takes it out of all groups. Errors: NotFound, Conflict (the last administrator).
+// DeleteUser deletes a user together with their group memberships, sessions, one-time code secret and OpenID
+// identities. It returns NotFound if the user does not exist, and Conflict if the user is the cluster's last
+// administrator.
 func DeleteUser(tx *state.Tx, userID string) error {
 	u, err := UserByID(tx, userID)
 	if err != nil {
@@ -120,7 +123,7 @@ func DeleteUser(tx *state.Tx, userID string) error {
 	}
 
 	if u.Admin {
-		if err := otherAdmin(tx, u); err != nil {
+		if err := checkOtherAdminExists(tx, u); err != nil {
 			return err
 		}
 	}
@@ -143,8 +146,8 @@ func DeleteUser(tx *state.Tx, userID string) error {
 	return nil
 }
 
-// FirstStart creates the first administrator; with any user there already it does nothing and answers false.
-// Error: Invalid (the name).
+// FirstStart creates the first administrator of a new cluster and returns true. If any user exists, it does nothing and
+// returns false. It returns Invalid for an invalid name.
 func FirstStart(tx *state.Tx, username, passwordHash string) (bool, error) {
 	if len(state.Keys[model.UserRow](tx, model.AllUsers)) > 0 {
 		return false, nil
@@ -154,7 +157,7 @@ func FirstStart(tx *state.Tx, username, passwordHash string) (bool, error) {
 	return err == nil, err
 }
 
-// Membership is a group that a user is in, and where.
+// Membership identifies a group that a user is in, by its name and the organization, environment or host that owns it.
 type Membership struct {
 	Owner model.Owner
 	Group string
@@ -170,8 +173,9 @@ func Memberships(r state.Reader, userID string) []Membership {
 	return out
 }
 
-// MembershipsIn lists the groups that a user is in, at all levels of one organization. It reads the groups of the user
-// or those of the organization, whichever are fewer.
+// MembershipsIn returns the groups that a user is in, at all levels of one organization. Either the user or the
+// organization may have very many groups, so it compares their numbers against a growing limit and then lists the
+// shorter range.
 func MembershipsIn(r state.Reader, userID, orgID string) (out []Membership) {
 	view := state.Committed(r).Watched(nil)
 	rng := model.GroupsOfUser(userID)
@@ -190,10 +194,11 @@ func MembershipsIn(r state.Reader, userID, orgID string) (out []Membership) {
 	return out
 }
 
-// fewGroups is the number of groups up to which MembershipsIn always reads those of the user.
+// fewGroups is the number of groups up to which MembershipsIn always lists the user's groups.
 const fewGroups = 8
 
-// Groups lists the fixed groups of an owner. Application keys are members at the level of the organization.
+// Groups returns the groups of an organization, environment or host. Every owner has the same fixed set of groups. API
+// keys are members only at the organization level.
 func Groups(r state.Reader, o model.Owner) []model.Group {
 	out := []model.Group{}
 	for _, name := range model.GroupNames() {
@@ -203,6 +208,9 @@ func Groups(r state.Reader, o model.Owner) []model.Group {
 	return out
 }
 
+// groupDoc returns the API document of one of an owner's fixed groups. A group whose members were never set has no row,
+// and is shown with version 1. Invited users are listed by name only, after the members. An organization's groups also
+// list the API keys that belong to them.
 func groupDoc(r state.Reader, o model.Owner, name string) model.Group {
 	doc := model.Group{
 		UUID:            model.GroupUUID(o.ID, name),
@@ -237,16 +245,17 @@ func groupDoc(r state.Reader, o model.Owner, name string) model.Group {
 	return doc
 }
 
-// GetGroup is one of the fixed groups of an owner. Error: NotFound.
+// GetGroup returns one of an owner's fixed groups. It returns NotFound if the owner or the group does not exist.
 func GetGroup(r state.Reader, o model.Owner, name string) (model.Group, error) {
-	if err := groupOwner(r, o, name); err != nil {
+	if err := checkGroupExists(r, o, name); err != nil {
 		return model.Group{}, err
 	}
 
 	return groupDoc(r, o, name), nil
 }
 
-func groupOwner(r state.Reader, o model.Owner, name string) error {
+// checkGroupExists returns NotFound unless the owner exists and has a group with the given name.
+func checkGroupExists(r state.Reader, o model.Owner, name string) error {
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return err
 	}
@@ -259,12 +268,15 @@ func groupOwner(r state.Reader, o model.Owner, name string) error {
 	return nil
 }
 
-// UpdateGroup replaces the users of a group, given by user name. Names of members of the organization are added. Other
-// names become invitations, whether there is such a user or not; with anyUser, which is for administrators of the site,
-// existing users are added as well. Errors: NotFound, Invalid (another name), Conflict (an organization without an
-// administrator: nobody could enter it any more).
+// UpdateGroup replaces the members of a group with the users that a JSON patch lists by name. Users who are already in
+// the organization are added directly. Any other name becomes an invitation, whether or not the user exists, so the
+// response doesn't reveal which accounts exist. Cluster administrators pass anyUser, which also adds existing users
+// from outside the organization.
+//
+// It returns NotFound if the group does not exist, Invalid if the patch renames the group or has an invalid user name,
+// and Conflict if the organization's admin group would become empty.
 func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser bool) (model.Group, error) {
-	if err := groupOwner(tx, o, name); err != nil {
+	if err := checkGroupExists(tx, o, name); err != nil {
 		return model.Group{}, err
 	}
 
@@ -290,7 +302,7 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 	}
 
 	var joined []*model.UserRow
-	if g.Users, joined, err = members(tx, o, name, *doc.Users, anyUser); err != nil {
+	if g.Users, joined, err = resolveMembers(tx, o, name, *doc.Users, anyUser); err != nil {
 		return model.Group{}, err
 	}
 
@@ -304,8 +316,9 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 		return model.Group{}, err
 	}
 
+	// Users who are new to the organization also join the other groups that they were invited to.
 	for _, u := range joined {
-		if err := join(tx, o.OrgID, u); err != nil {
+		if err := joinInvitedGroups(tx, o.OrgID, u); err != nil {
 			return model.Group{}, err
 		}
 	}
@@ -313,9 +326,10 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 	return groupDoc(tx, o, name), nil
 }
 
-// members returns the ids of the users in list who are added, and those of them who are new in the organization. It
-// makes invitations for the rest.
-func members(
+// resolveMembers decides who in list becomes a member of a group immediately, and replaces the group's invitations with
+// the remaining names. It returns the IDs of the members, and the users among them who are new to the organization,
+// which only happens with anyUser.
+func resolveMembers(
 	tx *state.Tx, o model.Owner, group string, list []model.User, anyUser bool,
 ) (ids []string, joined []*model.UserRow, err error) {
 	waiting := map[string]bool{}
@@ -327,15 +341,15 @@ func members(
 	var invited []string
 	for _, member := range list {
 		if member.Username == "" {
-			return nil, nil, model.Errorf(model.Invalid, "a member of group %q has no username: give one", group)
+			return nil, nil, model.Errorf(model.Invalid, "a member of group %q has no username: specify one", group)
 		}
 
 		u, ok := state.Find[model.UserRow](tx, model.UserNamed(member.Username))
 		switch {
-		case ok && slices.Contains(ids, u.ID):
+		case ok && slices.Contains(ids, u.ID): // listed twice
 		case ok && isMember(tx, o.OrgID, u.ID):
 			ids = append(ids, u.ID)
-		case ok && anyUser && !waiting[u.Username]: // a list that is sent again accepts no invitation
+		case ok && anyUser && !waiting[u.Username]: // Sending the same list back must not accept its invitations.
 			ids = append(ids, u.ID)
 			joined = append(joined, u)
 		default:
@@ -351,7 +365,9 @@ func isMember(r state.Reader, orgID, userID string) bool {
 	return slices.ContainsFunc(Memberships(r, userID), func(m Membership) bool { return m.Owner.OrgID == orgID })
 }
 
-// GroupTree shows the groups with members at an owner's level and below (contract section 3.1). Error: NotFound.
+// GroupTree returns an owner's groups that are not empty. For an organization, it also returns the non-empty groups of
+// each environment and each host. See section 3.1 of docs/reference/api-contract.md for the format. It returns NotFound
+// if the owner does not exist.
 func GroupTree(r state.Reader, o model.Owner) (model.GroupTree, error) {
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return model.GroupTree{}, err
@@ -359,7 +375,7 @@ func GroupTree(r state.Reader, o model.Owner) (model.GroupTree, error) {
 
 	t := model.GroupTree{
 		Organization:          lookup.OrganizationName(r, o.OrgID),
-		GroupViews:            peopled(r, o),
+		GroupViews:            nonEmptyGroups(r, o),
 		EnvironmentGroupViews: []model.EnvironmentGroupView{},
 	}
 
@@ -370,14 +386,14 @@ func GroupTree(r state.Reader, o model.Owner) (model.GroupTree, error) {
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
 		view := model.EnvironmentGroupView{
 			Environment:    e.Name,
-			GroupViews:     peopled(r, lookup.OwnerOf(e)),
+			GroupViews:     nonEmptyGroups(r, lookup.OwnerOf(e)),
 			HostGroupViews: []model.HostGroupView{},
 		}
 
 		for _, h := range lookup.Hosts(r, o.OrgID, e.ID) {
 			view.HostGroupViews = append(view.HostGroupViews, model.HostGroupView{
 				Host:       h.Name,
-				GroupViews: peopled(r, lookup.OwnerOf(h)),
+				GroupViews: nonEmptyGroups(r, lookup.OwnerOf(h)),
 			})
 		}
 
@@ -387,31 +403,35 @@ func GroupTree(r state.Reader, o model.Owner) (model.GroupTree, error) {
 	return t, nil
 }
 
-func peopled(r state.Reader, o model.Owner) []model.Group {
+// nonEmptyGroups returns an owner's groups that list at least one user or API key.
+func nonEmptyGroups(r state.Reader, o model.Owner) []model.Group {
 	return slices.DeleteFunc(Groups(r, o), func(g model.Group) bool { return len(g.Users)+len(g.ApplicationKeys) == 0 })
 }
 
-// KeyByToken finds the application key of a token. Error: Unauthenticated (unknown, expired).
+// KeyByToken returns the API key that a token belongs to. It returns Unauthenticated if the token is unknown or the key
+// has expired.
 func KeyByToken(r state.Reader, token string) (*model.ApplicationKeyRow, error) {
 	k, ok := state.Find[model.ApplicationKeyRow](r, model.ApplicationKeyOfToken(model.HashSecret(token)))
-	return usable(r, k, ok && token != "")
+	return validKey(r, k, ok && token != "")
 }
 
-// KeyByAccess finds the application key of an access key and its secret. Error: Unauthenticated (unknown, wrong,
-// expired).
+// KeyByAccess returns the API key with the given access key and secret. It returns Unauthenticated if either is wrong
+// or the key has expired.
 func KeyByAccess(r state.Reader, accessKey, secret string) (*model.ApplicationKeyRow, error) {
 	k, ok := state.Find[model.ApplicationKeyRow](r, model.ApplicationKeyOfAccess(accessKey))
 	ok = ok && accessKey != "" && subtle.ConstantTimeCompare([]byte(k.SecretHash), []byte(model.HashSecret(secret))) == 1
-	return usable(r, k, ok)
+	return validKey(r, k, ok)
 }
 
-func usable(r state.Reader, k *model.ApplicationKeyRow, ok bool) (*model.ApplicationKeyRow, error) {
+// validKey returns k if the credentials matched (ok), its organization still exists, and it has not expired. Otherwise
+// it returns Unauthenticated.
+func validKey(r state.Reader, k *model.ApplicationKeyRow, ok bool) (*model.ApplicationKeyRow, error) {
 	if !ok || !lookup.OrgKept(r, k.OrgID) {
-		return nil, model.Errorf(model.Unauthenticated, "unknown application key")
+		return nil, model.Errorf(model.Unauthenticated, "unknown API key")
 	}
 
 	if !k.Expires.IsZero() && !r.Now().Before(k.Expires) {
-		return nil, model.Errorf(model.Unauthenticated, "the application key expired at %s", model.FormatTime(k.Expires))
+		return nil, model.Errorf(model.Unauthenticated, "the API key expired at %s", model.FormatTime(k.Expires))
 	}
 
 	return k, nil

@@ -165,7 +165,7 @@ func TestApplicationKeys(t *testing.T) {
 		return err
 	})
 
-	w.refused(model.Invalid, "which is past", func(tx *state.Tx) error {
+	w.refused(model.Invalid, "which is in the past", func(tx *state.Tx) error {
 		_, err := account.UpdateApplicationKey(tx, w.org, "u", []byte(`{"expirationDate":"2001-01-01T00:00:00.000+0000"}`))
 		return err
 	})

@@ -1,20 +1,22 @@
-// Package document makes the documents that the API shows of stored objects. It writes nothing.
+// Package document converts stored rows into the documents that the API returns. It resolves IDs to names, masks
+// secrets and derives fields such as a host's state. It never writes.
 package document
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
-	"slices"
-	"strings"
 )
 
-// Application is the document of an application: as it was given, with what the server sets, and secret defaults as
-// show says.
+// Application returns the API document of an application: the submitted document plus the fields that the server sets.
+// show decides whether secret defaults are masked.
 func Application(r state.Reader, a *model.ApplicationRow, show lookup.Show) model.Application {
 	doc := a.Document
-	_, doc.Parameters = shownParts(a, show)
+	_, doc.Parameters = filesAndParameters(a, show)
 	doc.UUID = a.ID
 	doc.Version = a.Version
 	doc.Locked = a.Locked
@@ -22,7 +24,7 @@ func Application(r state.Reader, a *model.ApplicationRow, show lookup.Show) mode
 	return doc
 }
 
-// PlatformContext is the document of a host's platform.
+// PlatformContext returns the API document of a host's platform assignment and its settings.
 func PlatformContext(r state.Reader, c *model.PlatformContextRow, show lookup.Show) model.PlatformContext {
 	doc := model.PlatformContext{UUID: c.ID, Version: c.Version, Settings: lookup.Settings(r, lookup.OwnerOf(c), show)}
 	if p, ok := state.Get[model.PlatformRow](r, c.OfID); ok {
@@ -33,7 +35,7 @@ func PlatformContext(r state.Reader, c *model.PlatformContextRow, show lookup.Sh
 	return doc
 }
 
-// DistributionContext is the document of a host's distribution.
+// DistributionContext returns the API document of a host's distribution assignment and its settings.
 func DistributionContext(r state.Reader, c *model.DistributionContextRow, show lookup.Show) model.DistributionContext {
 	doc := model.DistributionContext{UUID: c.ID, Version: c.Version, Settings: lookup.Settings(r, lookup.OwnerOf(c), show)}
 	if d, ok := state.Get[model.DistributionRow](r, c.OfID); ok {
@@ -44,7 +46,8 @@ func DistributionContext(r state.Reader, c *model.DistributionContextRow, show l
 	return doc
 }
 
-// ApplicationContext is the document of an application on a host.
+// ApplicationContext returns the API document of an application as it is installed on one host, with the settings and
+// service switches of that installation. show decides how secret settings appear.
 func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) model.ApplicationContext {
 	doc := model.ApplicationContext{
 		UUID:         c.ID,
@@ -71,7 +74,9 @@ func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) m
 	return doc
 }
 
-// Host is the document of a host. Its state is derived from its machine, changes and drift.
+// Host returns the API document of a host, with the names of its environment, roles, platform, distribution and
+// applications. The host's state is not stored, but derived from its machine, changes and drift. show decides how
+// secret settings appear.
 func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 	doc := model.Host{
 		UUID:         h.ID,
@@ -110,7 +115,7 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 	return doc
 }
 
-// Environment is the document of an environment.
+// Environment returns the API document of an environment, with the names of its hosts.
 func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) model.Environment {
 	doc := model.Environment{
 		UUID:         e.ID,
@@ -132,8 +137,8 @@ func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) mode
 	return doc
 }
 
-// Organization is the document of an organization, with its access keys: the caller drops them for those
-// without the right.
+// Organization returns the API document of an organization. It includes the access keys, which the caller must remove
+// for users who don't have permission to see them.
 func Organization(r state.Reader, o *model.OrganizationRow, show lookup.Show) model.Organization {
 	doc := model.Organization{
 		UUID:         o.ID,
@@ -155,7 +160,7 @@ func Organization(r state.Reader, o *model.OrganizationRow, show lookup.Show) mo
 	return doc
 }
 
-// Distribution is the document of a distribution: as it was given, with what the server sets.
+// Distribution returns the API document of a distribution: the submitted document plus the fields that the server sets.
 func Distribution(r state.Reader, d *model.DistributionRow, show lookup.Show) model.Distribution {
 	doc := d.Document
 	doc.UUID = d.ID
@@ -163,11 +168,13 @@ func Distribution(r state.Reader, d *model.DistributionRow, show lookup.Show) mo
 	doc.Organization = lookup.OrganizationName(r, d.OrgID)
 	doc.Locked = d.Locked
 	doc.Settings = lookup.Settings(r, lookup.OwnerOf(d), show)
-	doc.Files, doc.Parameters = shownParts(d, show)
+	doc.Files, doc.Parameters = filesAndParameters(d, show)
 	return doc
 }
 
-// Hostgroup is the document of a host group. Of its hosts, those that may answers false to are left out; nil is all.
+// Hostgroup returns the API document of a host group. It lists only the hosts for which may returns true, so that
+// callers can hide the hosts that a user cannot see; a nil may allows all. Hosts whose environment is being deleted are
+// omitted too. Each listed host keeps its position in the complete group.
 func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func(*model.HostRow) bool) model.Hostgroup {
 	doc := model.Hostgroup{
 		UUID:         g.ID,
@@ -181,7 +188,7 @@ func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func
 
 	for i, id := range g.Hosts {
 		h, ok := state.Get[model.HostRow](r, id)
-		if !ok || (may != nil && !may(h)) || hostDeleting(r, h) {
+		if !ok || (may != nil && !may(h)) || isBeingDeleted(r, h) {
 			continue
 		}
 
@@ -198,20 +205,19 @@ func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func
 	return doc
 }
 
-// installs says whether the applications of a machine that was provisioned are being installed still.
-func installs(r state.Reader, i *model.InstanceRow) bool {
+// isInstalling reports whether the changes that install a newly provisioned machine's applications are still open.
+func isInstalling(r state.Reader, i *model.InstanceRow) bool {
 	first := agents.FirstOpen(r, i.HostID)
 	return first != nil && first.OrderNum < i.Installs
 }
 
-// OrchestrationsOfHost lists by name those with a group that the host is in.
+// OrchestrationsOfHost returns the orchestrations that use one of a host's groups, sorted by name.
 func OrchestrationsOfHost(r state.Reader, orgID, hostID string) []*model.OrchestrationRow {
 	var out []*model.OrchestrationRow
 	for _, g := range lookup.HostgroupsOf(r, hostID) {
 		for _, o := range state.List[model.OrchestrationRow](r, model.Naming(g.ID)) {
-			if o.OrgID == orgID && !slices.ContainsFunc(out, func(have *model.OrchestrationRow) bool {
-				return have.ID == o.ID
-			}) {
+			isSame := func(other *model.OrchestrationRow) bool { return other.ID == o.ID }
+			if o.OrgID == orgID && !slices.ContainsFunc(out, isSame) {
 				out = append(out, o)
 			}
 		}
@@ -220,7 +226,8 @@ func OrchestrationsOfHost(r state.Reader, orgID, hostID string) []*model.Orchest
 	return lookup.SortedByName(out, func(o *model.OrchestrationRow) string { return o.Name })
 }
 
-// Orchestration is the document of an orchestration, with its host groups in full: show and may as of HostgroupDoc.
+// Orchestration returns the API document of an orchestration, which is a sequence of operations to run on groups of
+// hosts. The complete documents of its host groups are embedded, and show and may filter them as in Hostgroup.
 func Orchestration(
 	r state.Reader, o *model.OrchestrationRow, show lookup.Show, may func(*model.HostRow) bool,
 ) model.Orchestration {
@@ -249,7 +256,7 @@ func Orchestration(
 	return doc
 }
 
-// DescribeOrchestrationHandler finds a handler by name.
+// DescribeOrchestrationHandler returns the index of the named handler in o.Handlers, or NotFound.
 func DescribeOrchestrationHandler(o *model.OrchestrationRow, name string) (int, error) {
 	i := slices.IndexFunc(o.Handlers, func(h model.OrchestrationHandler) bool { return h.Name == name })
 	if i < 0 {
@@ -259,7 +266,7 @@ func DescribeOrchestrationHandler(o *model.OrchestrationRow, name string) (int, 
 	return i, nil
 }
 
-// OrchestrationHandler is one handler of an orchestration. Error: NotFound.
+// OrchestrationHandler returns the named handler of an orchestration, or NotFound.
 func OrchestrationHandler(o *model.OrchestrationRow, name string) (model.OrchestrationHandler, error) {
 	i, err := DescribeOrchestrationHandler(o, name)
 	if err != nil {
@@ -269,20 +276,20 @@ func OrchestrationHandler(o *model.OrchestrationRow, name string) (model.Orchest
 	return o.Handlers[i], nil
 }
 
-// Platform is the document of a platform: as it was given, with what the server sets.
+// Platform returns the API document of a platform: the submitted document plus the fields that the server sets.
 func Platform(r state.Reader, p *model.PlatformRow, show lookup.Show) model.Platform {
 	doc := p.Document
 	doc.UUID = p.ID
 	doc.Version = p.Version
 	doc.Organization = lookup.OrganizationName(r, p.OrgID)
-	doc.Driver.Name, doc.Driver.Description = driverWords(doc.Driver.ClassName)
+	doc.Driver.Name, doc.Driver.Description = describeDriver(doc.Driver.ClassName)
 	doc.Settings = lookup.Settings(r, lookup.OwnerOf(p), show)
-	doc.Files, doc.Parameters = shownParts(p, show)
+	doc.Files, doc.Parameters = filesAndParameters(p, show)
 	return doc
 }
 
-// driverWords are the name and description of a driver's class.
-func driverWords(class string) (name, description string) {
+// describeDriver returns a default name and description for a driver class.
+func describeDriver(class string) (name, description string) {
 	name = class[strings.LastIndexByte(class, '.')+1:]
 	if class == model.FreeDriver {
 		return name, "machines that somebody else made"
@@ -291,7 +298,7 @@ func driverWords(class string) (name, description string) {
 	return name, "this server has no driver of that class"
 }
 
-// Role is the document of a role.
+// Role returns the API document of a role, with the names of its applications.
 func Role(r state.Reader, role *model.RoleRow, show lookup.Show) model.Role {
 	doc := model.Role{
 		UUID:         role.ID,

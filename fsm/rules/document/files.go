@@ -9,7 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// DescribeFile shows a file. A file of a platform or distribution always tells its delimiter (contract section 3.4).
+// DescribeFile returns the API document of a file that belongs to k, an application, platform or distribution. The
+// files of platforms and distributions always include their delimiter, as section 3.4 of docs/reference/api-contract.md
+// requires.
 func DescribeFile(k model.TemplatedRow, f *model.File) model.File {
 	doc := *f
 	st := k.State().Files[f.Name]
@@ -23,7 +25,8 @@ func DescribeFile(k model.TemplatedRow, f *model.File) model.File {
 	return doc
 }
 
-// Files lists the files in their order. Error: NotFound.
+// Files returns the files of the application, platform or distribution with the ID ofID, in order. It returns NotFound
+// if there is no such object.
 func Files(r state.Reader, orgID, ofID string) ([]model.File, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -38,7 +41,7 @@ func Files(r state.Reader, orgID, ofID string) ([]model.File, error) {
 	return out, nil
 }
 
-// File is one file. Error: NotFound.
+// File returns one file of the application, platform or distribution with the ID ofID, or NotFound.
 func File(r state.Reader, orgID, ofID, name string) (model.File, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -53,7 +56,8 @@ func File(r state.Reader, orgID, ofID, name string) (model.File, error) {
 	return DescribeFile(k, f), nil
 }
 
-// parameterDoc masks a secret default for whom secret settings are left out: the parameter itself is no secret.
+// parameterDoc returns the API document of a parameter. If show hides secrets, a secret default is masked. The
+// parameter is never omitted as a secret setting would be, because only its value is secret.
 func parameterDoc(k model.TemplatedRow, p *model.Parameter, show lookup.Show) model.Parameter {
 	doc := *p
 	if secrecy := model.ParseSecrecy(doc.Schema); secrecy != nil && len(doc.Value) > 0 {
@@ -80,7 +84,8 @@ func FindParameter(k model.TemplatedRow, name string) (*model.Parameter, error) 
 	return nil, model.Errorf(model.NotFound, "%s %q has no parameter %q", k.Table(), k.Base().Name, name)
 }
 
-// Parameters lists the parameters in their order, secret defaults as show says. Error: NotFound.
+// Parameters returns the parameters of the application, platform or distribution with the ID ofID, in order. show
+// decides whether secret defaults are masked. It returns NotFound if there is no such object.
 func Parameters(r state.Reader, orgID, ofID string, show lookup.Show) ([]model.Parameter, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -95,7 +100,7 @@ func Parameters(r state.Reader, orgID, ofID string, show lookup.Show) ([]model.P
 	return out, nil
 }
 
-// Parameter is one parameter by its name, not its key, a secret default as show says. Error: NotFound.
+// Parameter is like Parameters, but returns one parameter. It finds the parameter by its name, not by its key.
 func Parameter(r state.Reader, orgID, ofID, name string, show lookup.Show) (model.Parameter, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -110,8 +115,8 @@ func Parameter(r state.Reader, orgID, ofID, name string, show lookup.Show) (mode
 	return parameterDoc(k, p, show), nil
 }
 
-// shownParts are the files and parameters of a document with what the server sets, and secret defaults as show says.
-func shownParts(k model.TemplatedRow, show lookup.Show) (files []model.File, params []model.Parameter) {
+// filesAndParameters returns the API documents of all files and parameters of k. Neither result is nil.
+func filesAndParameters(k model.TemplatedRow, show lookup.Show) (files []model.File, params []model.Parameter) {
 	files = []model.File{}
 	params = []model.Parameter{}
 	for i := range *k.FileList() {
@@ -125,13 +130,13 @@ func shownParts(k model.TemplatedRow, show lookup.Show) (files []model.File, par
 	return files, params
 }
 
-// maxInlineBytes is how many bytes of contents AddContents adds, so that the document can be sent back.
+// maxInlineBytes limits the content that AddContents adds, so that a client can send the document back in a request.
 const maxInlineBytes = 512 << 10
 
 // AddContents adds the contents to the files of an application of format 2, as far as they are text and fit.
 func AddContents(r state.Reader, a *model.ApplicationRow, doc *model.Application) {
 	room := maxInlineBytes
-	doc.Files = slices.Clone(doc.Files) // they are those of the row
+	doc.Files = slices.Clone(doc.Files) // The slice is shared with the stored row.
 	for i := 0; i < len(doc.Files) && room > 0 && doc.IsTemplate(); i++ {
 		f := &doc.Files[i]
 		if digest := a.Files[f.Name].Content; digest != "" {

@@ -13,15 +13,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// HostState returns the state of a host (contract section 4.1).
+// HostState returns the state of a host, as defined in section 4.1 of docs/reference/api-contract.md.
 func HostState(r state.Reader, hostID string) model.HostState {
 	var doc model.Host
 	setState(r, &doc, hostID)
 	return doc.State
 }
 
-// setState sets the state of a host (contract section 4.1), whether it is in sync, the reason for both, and the changes
-// that failed.
+// setState sets the State, Sync, Reason and Failed fields of a host's document. It combines the host's own state with
+// the work that deferred plans still have for it.
 func setState(r state.Reader, doc *model.Host, hostID string) {
 	if idle := SetOwnState(r, doc, hostID); idle {
 		instance, _ := state.Get[model.InstanceRow](r, hostID)
@@ -32,16 +32,19 @@ func setState(r state.Reader, doc *model.Host, hostID string) {
 	}
 }
 
-// Awaited is what a host is still to get from writes that concern many hosts.
+// Awaited describes the work that deferred plans still have for a host. A request that affects many hosts is stored as
+// a deferred plan, which the leader processes host by host. Changes means that the host will get changes, and
+// Comparison that its desired state has yet to be compared with what was applied.
 type Awaited struct{ Changes, Comparison bool }
 
-// AddTo changes the state of an idle host.
+// AddTo updates the document of an idle host, as set by SetOwnState, to show the awaited work. Drift takes precedence
+// over a pending sync status.
 func (a Awaited) AddTo(doc *model.Host) {
 	drifted := doc.Sync == model.SyncDrifted || doc.Sync == model.SyncUnchecked
 	switch {
 	case a.Changes:
 		doc.State = model.HostUpdating
-		doc.Reason = upcomingWaits
+		doc.Reason = upcomingChangesReason
 		doc.Failed = nil
 	case a.Comparison && !drifted:
 		doc.Reason = strings.TrimPrefix(doc.Reason+"; its description changed, and is being compared with what was applied",
@@ -55,8 +58,11 @@ func (a Awaited) AddTo(doc *model.Host) {
 	}
 }
 
-// SetOwnState sets the state of a host without what it awaits. The host is idle if it has a working machine with an
-// agent, and no open change.
+// SetOwnState sets the State, Sync, Reason and Failed fields of a host's document from the host's own rows. It ignores
+// deferred plans, which Awaited.AddTo adds. It reports whether the host is idle, which means that it has a working
+// machine with an agent and no open change.
+//
+// The checks go from the most fundamental condition to the least, and the first one that applies decides the state.
 func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	instance, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok {
@@ -64,44 +70,22 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 		return false
 	}
 
-	drift, found := driftOf(r, hostID)
+	drift, driftReasons := driftOf(r, hostID)
 	doc.Sync = cmp.Or(drift, model.SyncPending)
-	if instance.Gone {
+	if setMachineState(r, doc, instance) {
+		return false
+	}
+
+	if problem := agents.Problem(r, hostID); problem != "" {
 		doc.State = model.HostError
-		doc.Reason = instance.Error
-		doc.Sync = model.SyncUnknown
-		return false
-	}
-
-	if instance.Provisioning {
-		doc.State = model.HostProvisioning
-		doc.Reason = cmp.Or(machineWaits(r, instance), agents.HostWaits(r, hostID))
-		if instance.State == model.InstanceError {
-			doc.State = model.HostError
-			doc.Reason = "its machine could not be made: " + instance.Error
-			doc.Sync = model.SyncUnknown
-		}
-
-		return false
-	}
-
-	if instance.Agentless {
-		doc.State = model.HostReady
-		doc.Sync = model.SyncUnknown
-		doc.Reason = agentlessReason(r, instance)
-		return false
-	}
-
-	if why := agents.Problem(r, hostID); why != "" {
-		doc.State = model.HostError
-		doc.Reason = why
+		doc.Reason = problem
 		doc.Sync = cmp.Or(drift, model.SyncUnknown)
 		return false
 	}
 
 	if first := agents.FirstOpen(r, hostID); first != nil {
 		doc.State = model.HostUpdating
-		if installs(r, instance) {
+		if isInstalling(r, instance) {
 			doc.State = model.HostProvisioning
 		}
 
@@ -109,28 +93,93 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 		return false
 	}
 
-	var reasons []string
-	failed, actions := failedChanges(r, instance)
-	doc.State = model.HostReady
+	setIdleState(r, doc, instance, drift, driftReasons)
+	return true
+}
+
+// setMachineState sets a host's state if its machine alone decides it, because the machine is gone, is being
+// provisioned or has no agent. It reports whether it did.
+func setMachineState(r state.Reader, doc *model.Host, instance *model.InstanceRow) bool {
+	switch {
+	case instance.Gone:
+		doc.State = model.HostError
+		doc.Reason = instance.Error
+		doc.Sync = model.SyncUnknown
+	case instance.Provisioning:
+		doc.State = model.HostProvisioning
+		doc.Reason = cmp.Or(machineWaitReason(r, instance), agents.HostWaits(r, instance.HostID))
+		if instance.State == model.InstanceError {
+			doc.State = model.HostError
+			doc.Reason = "its machine could not be made: " + instance.Error
+			doc.Sync = model.SyncUnknown
+		}
+	case instance.Agentless:
+		doc.State = model.HostReady
+		doc.Sync = model.SyncUnknown
+		doc.Reason = agentlessReason(r, instance)
+	default:
+		return false
+	}
+
+	return true
+}
+
+// setIdleState sets the state of a host that has an agent and no open change. The host is ready unless it has
+// unresolved failed changes or drift that is not waived. Its reason lists everything that keeps it from being in sync
+// or from receiving changes. drift and driftReasons are the results of driftOf.
+func setIdleState(
+	r state.Reader,
+	doc *model.Host,
+	instance *model.InstanceRow,
+	drift model.Sync,
+	driftReasons []string,
+) {
+	hostID := instance.HostID
+	failed, missesActions := failedChanges(r, instance)
 	doc.Failed = failed
-	for _, num := range doc.Failed {
+
+	var reasons []string
+	for _, num := range failed {
 		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num)); ok {
 			reasons = append(reasons, failureReason(r, c))
 		}
 	}
 
+	doc.State = model.HostReady
 	if len(reasons) > 0 || len(UnwaivedDrift(r, hostID)) > 0 {
 		doc.State = model.HostError
 	}
 
-	reasons = append(reasons, found...)
-	behind, isBehind := state.Get[model.NotAppliedRow](r, hostID)
+	reasons = append(reasons, driftReasons...)
+	notApplied, isBehind := state.Get[model.NotAppliedRow](r, hostID)
 	if isBehind {
-		reasons = append(reasons, behind.Message)
+		reasons = append(reasons, notApplied.Message)
 	}
 
-	ofRoles := roleReasons(r, hostID)
-	reasons = append(reasons, ofRoles...)
+	roleProblems := roleReasons(r, hostID)
+	reasons = append(reasons, roleProblems...)
+	reasons = appendPauseReasons(reasons, r, hostID)
+	waitReason := agents.HostWaits(r, hostID)
+	if waitReason != "" {
+		reasons = append(reasons, waitReason)
+	}
+
+	doc.Reason = strings.Join(reasons, "; ")
+	switch {
+	case drift != "":
+		doc.Sync = drift
+	case isBehind || missesActions || len(roleProblems) > 0:
+		doc.Sync = model.SyncNotApplied
+	case waitReason != "":
+		doc.Sync = model.SyncUnknown
+	default:
+		doc.Sync = model.InSync
+	}
+}
+
+// appendPauseReasons appends descriptions of a host's pauses, whether they were set through the API or on the host
+// itself.
+func appendPauseReasons(reasons []string, r state.Reader, hostID string) []string {
 	if h, ok := state.Get[model.HostRow](r, hostID); ok && h.Pause != nil {
 		reasons = append(reasons, h.Pause.String())
 	}
@@ -139,23 +188,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 		reasons = append(reasons, pause)
 	}
 
-	waits := agents.HostWaits(r, hostID)
-	if waits != "" {
-		reasons = append(reasons, waits)
-	}
-
-	switch {
-	case drift != "":
-	case isBehind || actions || len(ofRoles) > 0:
-		doc.Sync = model.SyncNotApplied
-	case waits != "":
-		doc.Sync = model.SyncUnknown
-	default:
-		doc.Sync = model.InSync
-	}
-
-	doc.Reason = strings.Join(reasons, "; ")
-	return true
+	return reasons
 }
 
 // agentlessReason describes the state of a provisioned host without an agent.
@@ -193,8 +226,8 @@ func failureReason(r state.Reader, c *model.Change) string {
 	return text
 }
 
-// upcomingWaits is why a host waits for the changes of a write that concerns many hosts.
-const upcomingWaits = "its changes are being planned, one host after the other"
+// upcomingChangesReason is the reason that is shown while a deferred plan has yet to create a host's changes.
+const upcomingChangesReason = "its changes are being planned, one host after the other"
 
 // failedChanges returns the numbers of the changes with failures that nothing has resolved yet, in ascending order.
 // actions reports whether the machine lacks an action of one, such as a restart.

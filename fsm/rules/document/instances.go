@@ -1,16 +1,18 @@
 package document
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
-	"slices"
-	"strings"
 )
 
-// placeOf names where a host is.
+// placeOf returns the names of a host's organization and environment, and of the host itself. All are empty if the host
+// does not exist.
 func placeOf(r state.Reader, hostID string) (org, env, host string) {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
@@ -24,7 +26,8 @@ func placeOf(r state.Reader, hostID string) (org, env, host string) {
 	return lookup.OrganizationName(r, h.OrgID), env, h.Name
 }
 
-// UpcomingPlans lists the deferred plans of an organization that a host has not got its changes of, the oldest first.
+// UpcomingPlans returns the organization's deferred plans that have not been processed for a host yet, oldest first.
+// They don't necessarily affect the host.
 func UpcomingPlans(r state.Reader, orgID, hostID string) []*model.DeferredPlan {
 	all := state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID))
 	if len(all) == 0 {
@@ -39,7 +42,7 @@ func UpcomingPlans(r state.Reader, orgID, hostID string) []*model.DeferredPlan {
 	return slices.DeleteFunc(slices.Clone(all), func(p *model.DeferredPlan) bool { return p.Sequence <= c.Planned })
 }
 
-// UpcomingChanges lists the writes of which a host is still to get changes.
+// UpcomingChanges describes the deferred plans that will create changes for a host.
 func UpcomingChanges(r state.Reader, orgID, hostID string) []model.UpcomingChange {
 	out := []model.UpcomingChange{}
 	for _, p := range UpcomingPlans(r, orgID, hostID) {
@@ -97,13 +100,15 @@ func DescribeDeferred(r state.Reader, p *model.DeferredPlan) model.UpcomingChang
 	return out
 }
 
-// hostDeleting says whether a host goes with its environment.
-func hostDeleting(r state.Reader, h *model.HostRow) bool {
+// isBeingDeleted reports whether a host's environment is being deleted, which deletes the host too.
+func isBeingDeleted(r state.Reader, h *model.HostRow) bool {
 	e, ok := state.Get[model.EnvironmentRow](r, h.EnvID())
 	return ok && e.Deleting != nil
 }
 
-// Instance is the document of a host's machine. Error: NotFound.
+// Instance returns the API document of a host's machine, which the API calls an instance. It combines the stored record
+// with the agent's presence and the progress of any provisioning or power action. SynapseState is ComodIT's name for
+// whether the agent is connected. Instance returns NotFound if the host does not exist or has no machine.
 func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
@@ -152,7 +157,7 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	doc.Error = i.Error
 	doc.Reason = i.Reason
 	if doc.Waiting == "" {
-		doc.Waiting = machineWaits(r, i)
+		doc.Waiting = machineWaitReason(r, i)
 	}
 
 	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && w.Blocks() {
@@ -171,8 +176,9 @@ func NoInstance(code model.Code, h *model.HostRow) error {
 	return model.Errorf(code, "host %q has no instance", h.Name)
 }
 
-// machineWaits says what the machine of a host waits for; "" when nothing is done to it.
-func machineWaits(r state.Reader, i *model.InstanceRow) string {
+// machineWaitReason describes what provisioning or a power action on a machine is currently waiting for. It returns ""
+// if no such work blocks the host.
+func machineWaitReason(r state.Reader, i *model.InstanceRow) string {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	switch {
 	case !ok && i.Provisioning:

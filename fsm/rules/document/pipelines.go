@@ -6,7 +6,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Pipeline returns the document of a pipeline. Of its host groups it has only the names, so it has no secrets.
+// Pipeline returns the API document of a pipeline. It includes only the names of its host groups, so it contains no
+// secrets.
 func Pipeline(r state.Reader, p *model.PipelineRow, _ lookup.Show) model.Pipeline {
 	doc := model.Pipeline{
 		UUID:         p.ID,

@@ -18,13 +18,16 @@ func hasUnlistedDrift(r state.Reader, hostID string) bool {
 	return len(state.Keys[model.UnlistedDrift](r, model.UnlistedDriftOf(hostID))) > 0
 }
 
-// UnwaivedDrift returns the compliance errors that count for the state of a host.
+// UnwaivedDrift returns a host's compliance errors, except the waived ones, which don't affect its state.
 func UnwaivedDrift(r state.Reader, hostID string) []*model.ComplianceRow {
 	all := slices.Clone(state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)))
 	return slices.DeleteFunc(all, func(c *model.ComplianceRow) bool { return c.Sync == model.SyncWaived })
 }
 
-// driftOf returns what the agent of a host has reported: SyncDrifted, SyncUnchecked or "", and the reasons in words.
+// driftOf summarizes the drift that a host's agent has reported. sync is SyncDrifted if any resource has drifted,
+// otherwise SyncUnchecked if one cannot be checked, and otherwise "". Drift whose individual reports are not stored
+// counts last, as SyncDrifted. reasons has a phrase for each kind of report, including waived drift, which does not
+// affect sync.
 func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) {
 	count := map[model.Sync]int{}
 	givenUp := 0
@@ -35,25 +38,27 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 		}
 	}
 
-	add := func(kind model.Sync, one, many string) {
+	addReason := func(kind model.Sync, singular, plural string) {
 		if n := count[kind]; n == 1 {
-			sync = cmp.Or(sync, kind)
-			reasons = append(reasons, "a resource "+one)
+			reasons = append(reasons, "a resource "+singular)
 		} else if n > 1 {
-			sync = cmp.Or(sync, kind)
-			reasons = append(reasons, fmt.Sprintf("%d resources %s", n, many))
+			reasons = append(reasons, fmt.Sprintf("%d resources %s", n, plural))
 		}
 	}
 
-	add(model.SyncDrifted, "has drifted", "have drifted")
+	addReason(model.SyncDrifted, "has drifted", "have drifted")
 	if givenUp > 0 {
 		reasons = append(reasons, fmt.Sprintf("the agent gave up correcting %d", givenUp))
 	}
 
-	add(model.SyncUnchecked, "cannot be checked", "cannot be checked")
-	add(model.SyncWaived, "is waived", "are waived")
-	if sync == model.SyncWaived {
-		sync = ""
+	addReason(model.SyncUnchecked, "cannot be checked", "cannot be checked")
+	addReason(model.SyncWaived, "is waived", "are waived")
+
+	switch {
+	case count[model.SyncDrifted] > 0:
+		sync = model.SyncDrifted
+	case count[model.SyncUnchecked] > 0:
+		sync = model.SyncUnchecked
 	}
 
 	if hasUnlistedDrift(r, hostID) {
@@ -63,16 +68,17 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 	return sync, reasons
 }
 
-// awaitsComparison reports whether a large write that sends nothing may have changed the description of a host, and has
-// not reached it yet.
+// awaitsComparison reports whether a deferred plan that sends no changes may have altered a host's desired state, and
+// has not been processed for that host yet.
 func awaitsComparison(r state.Reader, i *model.InstanceRow) bool {
 	return slices.ContainsFunc(UpcomingPlans(r, i.OrgID, i.HostID), func(p *model.DeferredPlan) bool {
 		return p.Unsent && plan.NewScope(r, r, p).Concerns(i.HostID, false)
 	})
 }
 
-// Sync lists why a host is not in sync. It renders the files of a host with resources that are not applied. These are
-// not named if that would tell something about secrets that see hides.
+// Sync returns a host's sync status, and lists each resource that is not in sync together with a command that fixes it,
+// if there is one. If resources are not applied, it renders the host's files to find them. see says which secrets the
+// caller may learn about.
 func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 	var host model.Host
 	host.Organization, host.Environment, host.Name = placeOf(r, h.ID)
@@ -83,9 +89,24 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 		return out
 	}
 
-	rebuild := "muster host reapply --wait " + host.Arguments()
+	out.Resources = append(out.Resources, driftedResources(r, h, &host, see)...)
+	out.Resources = append(out.Resources, unappliedResources(r, h, &host, instance, see)...)
+	slices.SortFunc(out.Resources, func(a, b model.SyncResource) int {
+		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Sync, b.Sync), cmp.Compare(a.Message, b.Message))
+	})
+	return out
+}
+
+// reapplyCommand returns the command that applies a host's whole desired state again.
+func reapplyCommand(host *model.Host) string { return "muster host reapply --wait " + host.Arguments() }
+
+// driftedResources lists the resources that a host's agent has reported as drifted, waived or impossible to check. host
+// supplies the names for the suggested commands.
+func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see plan.See) []model.SyncResource {
+	var resources []model.SyncResource
 	enforced := enforcedResources(r, h)
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
+		// Output from the host could contain any of its secrets.
 		if c.Output != (model.DriftOutput{}) && see.Secrets(plan.HostSecrets(r, h.ID)) {
 			c = agents.WithOutput(c)
 		}
@@ -100,27 +121,38 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 			res.Message += "; its drift mode is enforce"
 		}
 
-		out.Resources = append(out.Resources, res)
+		resources = append(resources, res)
 	}
 
+	if hasUnlistedDrift(r, h.ID) {
+		resources = append(resources, model.SyncResource{
+			Sync:    model.SyncDrifted,
+			Message: unlistedText,
+			Command: reapplyCommand(host),
+		})
+	}
+
+	return resources
+}
+
+// unappliedResources lists the parts of a host's desired state that have not reached its machine, and the actions of
+// failed changes that have yet to run, such as restarts. If any of them depends on a secret that see hides, all are
+// replaced with one generic entry, because the list itself could reveal something about the secret. Conflicts in the
+// desired state are always listed.
+func unappliedResources(
+	r state.Reader, h *model.HostRow, host *model.Host, instance *model.InstanceRow, see plan.See,
+) []model.SyncResource {
 	applied, ok := state.Get[model.AppliedRow](r, h.ID)
 	if !ok {
 		applied = &model.AppliedRow{OrgID: h.OrgID, HostID: h.ID}
 	}
 
-	if hasUnlistedDrift(r, h.ID) {
-		out.Resources = append(out.Resources, model.SyncResource{
-			Sync:    model.SyncDrifted,
-			Message: unlistedText,
-			Command: rebuild,
-		})
-	}
-
-	var behind []model.SyncResource
+	var conflicts, unapplied []model.SyncResource
+	reapply := reapplyCommand(host)
 	visible := true
 	add := func(u plan.Unapplied, command string) {
 		visible = visible && see.Secrets(u.Secret)
-		behind = append(behind, model.SyncResource{
+		unapplied = append(unapplied, model.SyncResource{
 			ID:      u.Origin.ID(),
 			Sync:    model.SyncNotApplied,
 			Message: u.Sentence(),
@@ -128,14 +160,15 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 		})
 	}
 
-	if _, ok := state.Get[model.NotAppliedRow](r, h.ID); ok || applied.Compare {
+	// NotApplied renders files, so call it only if the host is known to be behind or needs a comparison.
+	if _, isBehind := state.Get[model.NotAppliedRow](r, h.ID); isBehind || applied.Compare {
 		for _, u := range plan.NotApplied(r, applied) {
-			if u.Conflict { // no command repairs it
-				out.Resources = append(out.Resources, model.SyncResource{Sync: model.SyncNotApplied, Message: u.Sentence()})
+			if u.Conflict { // No command fixes a conflict.
+				conflicts = append(conflicts, model.SyncResource{Sync: model.SyncNotApplied, Message: u.Sentence()})
 				continue
 			}
 
-			add(u, rebuild)
+			add(u, reapply)
 		}
 	}
 
@@ -146,14 +179,10 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 	}
 
 	if !visible {
-		behind = []model.SyncResource{{Sync: model.SyncNotApplied, Message: plan.SecretsNotApplied, Command: rebuild}}
+		unapplied = []model.SyncResource{{Sync: model.SyncNotApplied, Message: plan.SecretsNotApplied, Command: reapply}}
 	}
 
-	out.Resources = append(out.Resources, behind...)
-	slices.SortFunc(out.Resources, func(a, b model.SyncResource) int {
-		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Sync, b.Sync), cmp.Compare(a.Message, b.Message))
-	})
-	return out
+	return append(conflicts, unapplied...)
 }
 
 // enforcedResources returns the ids of the resources whose mode is enforce, if the host has compliance errors.

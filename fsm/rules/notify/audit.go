@@ -1,5 +1,6 @@
-// Package notify records and reports what a transaction changed: the audit log, webhooks, notification channels and
-// logs. Its functions run in the transaction, and only write rows; duties send them.
+// Package notify reports what happens in transactions to people and other systems, through audit logs, other logs,
+// webhooks and notification channels. Its functions only write rows and log records. Package dispatch/webhook sends the
+// queued messages.
 package notify
 
 import (
@@ -18,68 +19,81 @@ const (
 	auditBytes   = 8 << 10 // of the whole record
 )
 
-// Audit appends an audit record of the transaction to the log of an organization, or to that of the site if orgID is
-// "". Call it once, after all writes. It adds the objects before and after the transaction, with secrets masked, and
-// records the request as the cause of its changes on hosts. Its reads are untracked.
+// Audit appends an audit record for the transaction to an organization's audit log, or to the cluster's if orgID is "".
+// Call it once, after all other writes. The caller describes the request in rec, and Audit adds the objects that
+// changed, with their secrets masked. It also stores the request as the cause of the host changes and rollouts that the
+// transaction created. The reads that describe the objects are untracked, so they cause no conflicts.
 func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
-	a := auditor{before: tx.Before(), after: tx.Untracked()}
-	var env, host *model.AuditChange // newly created
-	for _, c := range tx.Changes() {
-		switch {
-		case c.Table == (*model.Change)(nil).Table():
-			rec.Queued++
-		case c.Audit == state.AuditNothing:
-		case len(rec.Changes) == auditObjects:
-			rec.More++
-		default:
-			change, ok := a.change(c)
-			if !ok {
-				continue
-			}
+	newEnv, newHost := addChanges(tx, &rec)
 
-			rec.Changes = append(rec.Changes, change)
-			if change.Action == "created" {
-				switch c.Row.(type) {
-				case *model.EnvironmentRow:
-					env = &change
-				case *model.HostRow:
-					host = &change
-				}
-			}
-		}
-	}
-
-	switch { // who may see a new environment or host may see the record
-	case env != nil && rec.EnvID == "":
-		rec.EnvID = env.EnvID
-	case env == nil && host != nil && rec.HostID == "":
-		rec.EnvID = host.EnvID
-		rec.HostID = host.HostID
+	// Users who can see a newly created environment or host can also see the record of its creation.
+	switch {
+	case newEnv != nil && rec.EnvID == "":
+		rec.EnvID = newEnv.EnvID
+	case newEnv == nil && newHost != nil && rec.HostID == "":
+		rec.EnvID = newHost.EnvID
+		rec.HostID = newHost.HostID
 	}
 
 	if strings.HasSuffix(rec.Object, "/settings") {
 		rec.Message += settingKeys(&rec)
 	}
 
-	if err := recordCause(tx, model.Cause{
-		Request: rec.Request,
-		Message: rec.Message,
-		EnvID:   rec.EnvID,
-		HostID:  rec.HostID,
-	}); err != nil {
+	cause := model.Cause{Request: rec.Request, Message: rec.Message, EnvID: rec.EnvID, HostID: rec.HostID}
+	if err := recordCause(tx, cause); err != nil {
 		return err
 	}
 
-	for _, ro := range state.Created[model.RolloutRow](tx) {
-		if ro.Waves.Check != "" { // it runs as root, like a command
-			rec.Message += "; check: " + ro.Waves.Check
+	// A rollout's health check runs as root on the hosts, so it is audited like a command.
+	for _, rollout := range state.Created[model.RolloutRow](tx) {
+		if rollout.Waves.Check != "" {
+			rec.Message += "; check: " + rollout.Waves.Check
 		}
 	}
 
 	return appendAudit(tx, orgID, rec)
 }
 
-// settingKeys returns what a record of several settings says about their keys.
+// addChanges adds the rows that the transaction changed to rec. It describes up to auditObjects of them and only counts
+// the rest. Changes that are queued for hosts are counted separately. It returns the last environment and the last host
+// that it described as created, or nil.
+func addChanges(tx *state.Tx, rec *model.AuditRecord) (newEnv, newHost *model.AuditChange) {
+	a := auditor{before: tx.Before(), after: tx.Untracked()}
+	for _, c := range tx.Changes() {
+		switch {
+		case c.Table == (*model.Change)(nil).Table():
+			rec.Queued++
+			continue
+		case c.Audit == state.AuditNothing:
+			continue
+		case len(rec.Changes) == auditObjects:
+			rec.More++
+			continue
+		}
+
+		change, ok := a.change(c)
+		if !ok {
+			continue
+		}
+
+		rec.Changes = append(rec.Changes, change)
+		if change.Action != "created" {
+			continue
+		}
+
+		switch c.Row.(type) {
+		case *model.EnvironmentRow:
+			newEnv = &change
+		case *model.HostRow:
+			newHost = &change
+		}
+	}
+
+	return newEnv, newHost
+}
+
+// settingKeys returns a suffix for the message of a record that changed several settings, such as ": a, b, c and 2
+// more". It returns "" if the record lists no settings.
 func settingKeys(rec *model.AuditRecord) string {
 	var keys []string
 	for _, c := range rec.Changes {
@@ -101,10 +115,11 @@ func settingKeys(rec *model.AuditRecord) string {
 	return text
 }
 
-// recordCause records the request in the changes that it caused, in its deferred plans, and in its rollout.
+// recordCause stores the request that caused them in the host changes, rollouts and deferred plans that the transaction
+// created. A deferred plan stands for changes that the leader will create later, host by host.
 func recordCause(tx *state.Tx, cause model.Cause) error {
 	for _, c := range state.Created[model.Change](tx) {
-		// others are of earlier writes
+		// A change that already has a cause stems from an earlier request.
 		if edit, ok := state.Edit[model.Change](tx, c.ID); ok && edit.Cause == (model.Cause{}) {
 			edit.Cause = cause
 			if err := state.Put(tx, edit); err != nil {
@@ -133,7 +148,7 @@ func recordCause(tx *state.Tx, cause model.Cause) error {
 	return nil
 }
 
-// AuditRead appends an audit record of unmasked secrets that were read.
+// AuditRead appends an audit record for a request that read secrets in plaintext.
 func AuditRead(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	rec.Read = true
 	return appendAudit(tx, orgID, rec)
@@ -163,7 +178,9 @@ type auditor struct {
 	schemas map[string]lookup.Declared // of the parameters by key; loaded for the second setting
 }
 
-// change describes the change of a row. ok is false if users would see no difference.
+// change describes a changed row for an audit record: the action, the object's path, and, if its table allows, the
+// fields that differ, with secrets masked. ok is false if the change should be omitted, because users would see no
+// difference or the row is not a JSON object.
 func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	out = model.AuditChange{Kind: c.Table, Action: "updated"}
 	before := c.Old
@@ -172,6 +189,7 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 		before, after = a.withPagedFiles(c)
 	}
 
+	// Large objects are first only marked as deleted. For the user, that request is the deletion.
 	deletes, _ := c.Row.(interface{ BeingDeleted() bool })
 	switch {
 	case before == nil:
@@ -184,8 +202,8 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	}
 
 	masked := c.Masked
-	if s, is := c.Row.(*model.SettingRow); is {
-		if a.secret(s) {
+	if s, isSetting := c.Row.(*model.SettingRow); isSetting {
+		if a.isSecret(s) {
 			masked = []string{"value"}
 		}
 
@@ -213,8 +231,10 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	return out, out.Action != "updated" || len(out.Fields) > 0
 }
 
-// secret reports whether the parameter of a setting is secret. It also sets the place of the owner.
-func (a *auditor) secret(s *model.SettingRow) bool {
+// isSecret reports whether a setting's parameter is declared as secret. As a side effect, it sets a.place to the
+// location of the setting's owner. It looks up a single parameter for an owner's first setting, and loads all of them
+// only if a second setting follows.
+func (a *auditor) isSecret(s *model.SettingRow) bool {
 	if a.owner != s.Owner {
 		a.owner = s.Owner
 		a.schemas = nil

@@ -30,19 +30,23 @@ type differ struct {
 	cut    bool
 }
 
-// diff compares two values; nil is an absent one. With secret, values are masked.
+// diff records the differences between two JSON values at path. A nil value is absent. It descends into objects and
+// into lists of named objects, up to maxAuditDepth, and records any other difference as one field. A secret value is
+// recorded as a whole and masked, so that its structure is not revealed either.
 func (d *differ) diff(path string, before, after json.RawMessage, secret bool) {
 	if bytes.Equal(before, after) {
 		return
 	}
 
 	depth := strings.Count(path, ".") + strings.Count(path, "[")
-	if !secret && depth < maxAuditDepth && d.objects(path, before, after) {
-		return
-	}
+	if !secret && depth < maxAuditDepth {
+		if d.objects(path, before, after) {
+			return
+		}
 
-	if !secret && before != nil && after != nil && depth < maxAuditDepth && d.lists(path, before, after) {
-		return
+		if before != nil && after != nil && d.lists(path, before, after) {
+			return
+		}
 	}
 
 	if len(d.fields) == maxAuditFields {
@@ -84,8 +88,8 @@ func (d *differ) fieldsOf(path string, b, a map[string]json.RawMessage) {
 			name = path + "." + key
 		}
 
-		d.diff(name, before, after, slices.Contains(d.masked, name) ||
-			(hidden && isSecretPart(key)) || isSecretName(key, before, after))
+		secret := slices.Contains(d.masked, name) || (hidden && isSecretPart(key)) || isSecretName(key, before, after)
+		d.diff(name, before, after, secret)
 	}
 }
 
@@ -121,7 +125,7 @@ func keysOf(b, a map[string]json.RawMessage) []string {
 	return slices.Compact(all)
 }
 
-// fieldsOf reads an object; what is absent counts as an empty one.
+// fieldsOf decodes the fields of a JSON object. It treats nil as an empty object, and returns false for other values.
 func fieldsOf(raw json.RawMessage) (fields map[string]json.RawMessage, ok bool) {
 	if raw == nil {
 		return nil, true
@@ -135,7 +139,8 @@ func fieldsOf(raw json.RawMessage) (fields map[string]json.RawMessage, ok bool) 
 	return fields, err == nil
 }
 
-// elementsOf returns the elements of a list of objects by their names; false for other lists.
+// elementsOf returns the elements of a JSON list by their "key" or "name" field, so that two lists can be compared
+// regardless of order. It returns false unless every element is an object with a unique, non-empty name.
 func elementsOf(raw json.RawMessage) (map[string]json.RawMessage, bool) {
 	if len(raw) == 0 || raw[0] != '[' {
 		return nil, false
@@ -214,12 +219,13 @@ func quoted(e any) json.RawMessage {
 	return json.RawMessage(`"` + s + `"`)
 }
 
-// isDigest reports whether a value is the digest of a content.
+// isDigest reports whether v is a JSON string of 64 hex digits, like the digest of a file's content.
 func isDigest(v json.RawMessage) bool {
 	return len(v) == 66 && v[0] == '"' && len(bytes.Trim(v[1:65], "0123456789abcdef")) == 0
 }
 
-// shownValue returns a value as shown in a record: masked and cut.
+// shownValue returns a value as an audit record shows it, with secrets masked and long values truncated. Absent and
+// empty values are shown as they are, even if they are secret.
 func shownValue(raw json.RawMessage, secret bool) json.RawMessage {
 	if raw == nil || string(raw) == "null" || string(raw) == `""` {
 		return raw
@@ -258,20 +264,20 @@ func maskedValue(raw json.RawMessage) json.RawMessage {
 	return model.ToJSON(maskedDeep(v))
 }
 
+// maskedDeep masks the secrets at any depth of a decoded JSON value. It modifies v in place and returns it.
 func maskedDeep(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		name, _ := v["name"].(string)
-		hidden := v["secret"] == true || (v["secret"] == false && model.CredentialName(name)) || v["password"] == true ||
-			(v["schema"] != nil && model.ParseSecrecy(model.ToJSON(v["schema"])) != nil)
-		for key, e := range v {
-			_, flag := e.(bool)
-			if e != nil && e != "" && ((hidden && isSecretPart(key)) || (!flag && isSecretName(key, quoted(e)))) {
+		markedSecret := v["secret"] == true || (v["secret"] == false && model.CredentialName(name)) || v["password"] == true
+		inSecret := markedSecret || (v["schema"] != nil && model.ParseSecrecy(model.ToJSON(v["schema"])) != nil)
+		for key, field := range v {
+			if isMaskedField(key, field, inSecret) {
 				v[key] = lookup.MaskText
 				continue
 			}
 
-			v[key] = maskedDeep(e)
+			v[key] = maskedDeep(field)
 		}
 	case []any:
 		for i := range v {
@@ -280,4 +286,19 @@ func maskedDeep(v any) any {
 	}
 
 	return v
+}
+
+// isMaskedField reports whether a field of a decoded JSON object must be masked. inSecret says whether the object
+// declares its value as secret.
+func isMaskedField(key string, value any, inSecret bool) bool {
+	if value == nil || value == "" {
+		return false
+	}
+
+	if inSecret && isSecretPart(key) {
+		return true
+	}
+
+	_, isBool := value.(bool)
+	return !isBool && isSecretName(key, quoted(value))
 }

@@ -5,16 +5,17 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withPagedFiles returns the row of an application before and after a change, with the files of the pages that differ
-// instead of their digests.
+// withPagedFiles returns an application's row before and after a change, as JSON for comparison. A large application
+// stores its files in pages that the row only references by digest. The result has the files of the pages that differ
+// instead, so that the audit record can name the files that changed.
 func (a *auditor) withPagedFiles(c state.Change) (before, after []byte) {
 	old, had := state.Get[model.ApplicationRow](a.before, c.Key)
-	is, has := state.Get[model.ApplicationRow](a.after, c.Key)
-	if !had || !has || len(old.Pages)+len(is.Pages) == 0 {
+	current, has := state.Get[model.ApplicationRow](a.after, c.Key)
+	if !had || !has || len(old.Pages)+len(current.Pages) == 0 {
 		return c.Old, c.New
 	}
 
-	return withOwnPages(*old, is), withOwnPages(*is, old)
+	return withOwnPages(*old, current), withOwnPages(*current, old)
 }
 
 // withOwnPages returns a row as JSON, without the files of the pages that another row has too.

@@ -25,8 +25,9 @@ const (
 	deliveriesAge   = 14 * 24 * time.Hour
 )
 
-// RetentionOf returns a function with the retention of each log. The audit log of a deleted organization is kept until
-// its last record is too old. Other logs are deleted with their organization, webhook or channel.
+// RetentionOf returns a function that tells the log compactor how much of each log to keep, based on the state r. A
+// deleted organization's audit log is kept until its last record is older than AuditAge. Other logs are deleted with
+// their organization, webhook or channel.
 func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetention {
 	return func(log string) state.LogRetention {
 		kind, orgID, hookID := model.LogOwner(log)
@@ -61,7 +62,7 @@ func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetenti
 func auditAuthor(record []byte) state.Author {
 	var rec struct{ Actor, Kind string }
 	head, _, _ := bytes.Cut(record, []byte(`,"action":`))      // decoding the rest would take ten times as long
-	_ = json.Unmarshal(slices.Concat(head, []byte("}")), &rec) // what cannot be decoded has no author
+	_ = json.Unmarshal(slices.Concat(head, []byte("}")), &rec) // an invalid record has no author
 	return state.Author{Kind: rec.Kind, Name: rec.Actor}
 }
 
@@ -74,8 +75,8 @@ func lastRecord(r state.Reader, log string) (at time.Time) {
 	return at
 }
 
-// Log appends a line to a log other than the audit log. envID and hostID are the environment and host of the line, or
-// "": who may see them may see the line.
+// Log appends a line to a log other than the audit log. If the line concerns an environment or a host, pass its ID, so
+// that users who can see that object can also see the line.
 func Log(tx *state.Tx, log, envID, hostID, message string) error {
 	b, err := json.Marshal(model.LogRecord{Message: message, EnvID: envID, HostID: hostID})
 	if err != nil {

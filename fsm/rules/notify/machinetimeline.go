@@ -21,8 +21,10 @@ func MachineNote(tx *state.Tx, i *model.InstanceRow, step, text string) error {
 	return MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Step: step, Result: model.StepNote, Text: text})
 }
 
-// MachineEntry records e in the timeline of a host, at e.Start or now. A running step continues the machine's current
-// step of that name, or ends the current one as done. The results done, failed and canceled end the current step.
+// MachineEntry records e in the timeline that shows users the progress of a host's machine, such as its provisioning
+// steps. The entry's time is e.Start, or now if that is zero. An entry that updates the running step or repeats the
+// last note is merged into it; see mergeEntry. The oldest entries are dropped if the timeline exceeds its limits. If
+// neither the host nor its timeline exists, MachineEntry does nothing.
 func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 	t, ok := state.Edit[model.MachineTimeline](tx, hostID)
 	if h, exists := state.Get[model.HostRow](tx, hostID); exists {
@@ -36,6 +38,7 @@ func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 		return nil
 	}
 
+	// The timeline outlives the machine, and counts as ended while the host has none.
 	t.Ended = time.Time{}
 	if _, has := state.Get[model.InstanceRow](tx, hostID); !has {
 		t.Ended = tx.Now()
@@ -60,7 +63,12 @@ func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 	return state.Put(tx, t)
 }
 
-// mergeEntry applies e to the existing entries, and reports whether it needs no entry of its own.
+// mergeEntry updates the existing entries of a timeline with e, and reports whether e is thereby covered. If it returns
+// false, the caller must append e.
+//
+// A note or warning that repeats the last entry only increments that entry's attempts. Any other entry concerns the
+// machine's running step. If e starts a different step, the running step is marked as done and e is appended. Otherwise
+// e updates the running step or ends it with its result.
 func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 	if e.Result == model.StepNote || e.Result == model.StepWarning {
 		if len(entries) == 0 {
@@ -80,7 +88,7 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 		return o.Instance == e.Instance && o.Result == model.StepRunning
 	})
 	if at < 0 {
-		return e.Step == ""
+		return e.Step == "" // There is no step to end, and an entry without a step is not worth adding.
 	}
 
 	current := &entries[at]

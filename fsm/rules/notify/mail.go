@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxAsked is how many addresses an organization may ask for their consent in a day.
-const maxAsked = 1000
+// maxConsentRequests is how many addresses an organization may ask for their consent in a day.
+const maxConsentRequests = 1000
 
 // Mailing says who gets mail for a message to a channel.
 type Mailing struct {
@@ -22,13 +22,14 @@ type Mailing struct {
 	Ask    []Consent // addresses that have not agreed, and were not asked today
 }
 
-// Consent is the code with which an address agrees to the mail of an organization. Only that address learns it.
+// Consent is the code with which the owner of an address agrees to receive an organization's mail. The code is only
+// ever sent to that address, so a channel that has it proves that the owner agreed.
 type Consent struct{ Address, Code string }
 
 // Count returns the number of recipients.
 func (m Mailing) Count() int { return len(m.Agreed) + len(m.Ask) }
 
-// mailOfToday returns the row of an organization's mail for editing.
+// mailOfToday returns an editable copy of an organization's mail counters, which it resets if the UTC day has changed.
 func mailOfToday(tx *state.Tx, orgID string) *model.MailRow {
 	row, ok := state.Edit[model.MailRow](tx, orgID)
 	if !ok {
@@ -50,8 +51,10 @@ func consentCode(secret, address string) string {
 	return base32.StdEncoding.EncodeToString(mac.Sum(nil)[:10])
 }
 
-// BeginMailing finds the recipients of a message, and counts them in the organization's quota for the day. Errors:
-// Conflict (it is used up), NotFound.
+// BeginMailing determines the recipients of a message to a mail channel, and charges them to the organization's daily
+// quota before anything is sent. An address receives the notices only if the channel has its consent code. Any other
+// address is asked for consent instead, at most once a day. It returns Conflict if the quota would be exceeded, and
+// NotFound if the organization does not exist.
 func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing, err error) {
 	row := mailOfToday(tx, orgID)
 	for _, address := range to.Mail {
@@ -59,7 +62,7 @@ func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing
 		switch {
 		case slices.ContainsFunc(to.Codes, func(given string) bool { return hmac.Equal([]byte(given), []byte(code)) }):
 			m.Agreed = append(m.Agreed, address)
-		case !slices.Contains(row.Asked, code) && len(row.Asked) < maxAsked:
+		case !slices.Contains(row.Asked, code) && len(row.Asked) < maxConsentRequests:
 			m.Ask = append(m.Ask, Consent{address, code})
 			row.Asked = append(row.Asked, code)
 		}
@@ -73,13 +76,14 @@ func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing
 	row.Sent += m.Count()
 	if row.Sent > quota.MailsPerDay {
 		return Mailing{}, model.Errorf(model.Conflict, "the organization's quota for mailsPerDay is %d, "+
-			"and is used up until midnight UTC: ask an administrator of the site to raise it", quota.MailsPerDay)
+			"and is used up until midnight UTC: ask a cluster administrator to raise it", quota.MailsPerDay)
 	}
 
 	return m, state.Put(tx, row)
 }
 
-// CancelMailing takes back the part of a mailing that has not reached the mail server. Error: NotFound.
+// CancelMailing undoes BeginMailing for the recipients whose mail did not reach the mail server. They no longer count
+// toward the quota, and can be asked for consent again. It returns NotFound if the organization does not exist.
 func CancelMailing(tx *state.Tx, orgID string, unsent Mailing) error {
 	row := mailOfToday(tx, orgID)
 	row.Sent = max(row.Sent-unsent.Count(), 0)

@@ -17,7 +17,7 @@ import (
 
 const (
 	maxWaiting   = 1000               // pending deliveries per webhook or channel
-	maxWebhooks  = 100                // of an organization that get events
+	maxWebhooks  = 100                // webhooks per organization that receive events
 	maxBatch     = 50                 // notices in one message
 	disableAfter = 5 * 24 * time.Hour // after the last success
 )
@@ -25,12 +25,12 @@ const (
 // MaxPerWebhook is how many messages are sent to a webhook at once.
 const MaxPerWebhook = 2
 
-// mostWaiting returns how many deliveries may wait for each of n webhooks or channels of an organization. They share
+// queueLimit returns how many deliveries may wait for each of n webhooks or channels of an organization. They share
 // its limit.
-func mostWaiting(n int) int { return min(maxWaiting, limits.Default().DeliveriesWaiting/max(n, 1)) }
+func queueLimit(n int) int { return min(maxWaiting, limits.Default().DeliveriesWaiting/max(n, 1)) }
 
-// retries returns the pauses after failed attempts. After three days in total a message is abandoned.
-func retries() []time.Duration {
+// retryDelays returns the pauses after failed attempts. After three days in total a message is abandoned.
+func retryDelays() []time.Duration {
 	return []time.Duration{
 		5 * time.Second, 30 * time.Second, 2 * time.Minute, 10 * time.Minute, 30 * time.Minute, time.Hour,
 		3 * time.Hour, 6 * time.Hour, 12 * time.Hour, 24 * time.Hour, 24 * time.Hour,
@@ -51,13 +51,16 @@ type Message struct {
 // OrgID returns the id of the organization that the message belongs to.
 func (m *Message) OrgID() string { return m.Deliveries[0].OrgID }
 
-// DueMessages returns messages to be sent now, and the time until the next one, or 0. Of each webhook there are at most
-// as many as may be sent to it at once. Those to webhooks and channels that work come first, then new ones, then the
-// oldest. orphaned lists deliveries without a target. The messages of suspended organizations wait.
+// DueMessages returns the messages that should be sent now, most urgent first. A webhook gets at most MaxPerWebhook
+// messages with one event each, and a channel gets one message with a batch of notices. Deliveries of suspended
+// organizations are held back.
+//
+// orphaned lists the deliveries whose webhook or channel was deleted or disabled or is invalid. next is the time until
+// the earliest delivery that is not due yet, or 0 if there is none.
 func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Duration) {
-	waiting := map[string][]*model.Delivery{}
+	ready := map[string][]*model.Delivery{} // by webhook or channel
 	targets := map[string]*Message{}
-	longest := slices.Max(retries())
+	longest := slices.Max(retryDelays())
 	for _, d := range state.List[model.Delivery](r, model.AllDeliveries) {
 		to, known := targets[d.HookID]
 		if !known {
@@ -65,55 +68,63 @@ func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Du
 			targets[d.HookID] = to
 		}
 
+		// A wait far beyond the longest retry delay means that the cluster's time was set back, so it is ignored.
 		wait := d.Next.Sub(r.Now())
 		switch {
 		case to == nil:
 			orphaned = append(orphaned, d.ID)
 		case lookup.Suspended(r, d.OrgID):
-		case wait > 0 && wait < 2*longest: // a longer pause began before the cluster's time was set back
+		case wait > 0 && wait < 2*longest:
 			if next == 0 || wait < next {
 				next = wait
 			}
 		default:
-			waiting[d.HookID] = append(waiting[d.HookID], d)
+			ready[d.HookID] = append(ready[d.HookID], d)
 		}
 	}
 
-	for id, all := range waiting {
-		m := *targets[id]
-		if m.Channel != nil {
-			m.Deliveries = batch(all)
-			h := sha256.New()
-			for i := range m.Deliveries {
-				_, _ = h.Write([]byte(m.Deliveries[i].ID)) // a hash never returns an error
-			}
-
-			m.ID = "msg_" + hex.EncodeToString(h.Sum(nil)[:16])
-			due = append(due, m)
-			continue
-		}
-
-		slices.SortFunc(all, byUrgency)
-		for _, d := range all[:min(len(all), MaxPerWebhook)] {
-			m.ID = d.ID
-			m.Deliveries = []model.Delivery{*d}
-			due = append(due, m)
-		}
+	for id, deliveries := range ready {
+		due = appendMessages(due, *targets[id], deliveries)
 	}
 
-	slices.SortFunc(due, func(a, b Message) int {
-		if a.failing != b.failing {
-			if a.failing {
-				return 1
-			}
-
-			return -1
-		}
-
-		return byUrgency(&a.Deliveries[0], &b.Deliveries[0])
-	})
-
+	slices.SortFunc(due, byPriority)
 	return due, orphaned, next
+}
+
+// appendMessages appends the messages for one target's due deliveries to due. m is an empty message to that target.
+func appendMessages(due []Message, m Message, deliveries []*model.Delivery) []Message {
+	if m.Channel != nil {
+		// Derive the ID from the notices, so that every attempt to send this batch has the same ID.
+		m.Deliveries = batch(deliveries)
+		h := sha256.New()
+		for i := range m.Deliveries {
+			_, _ = h.Write([]byte(m.Deliveries[i].ID)) // a hash never returns an error
+		}
+
+		m.ID = "msg_" + hex.EncodeToString(h.Sum(nil)[:16])
+		return append(due, m)
+	}
+
+	slices.SortFunc(deliveries, byUrgency)
+	for _, d := range deliveries[:min(len(deliveries), MaxPerWebhook)] {
+		m.ID = d.ID
+		m.Deliveries = []model.Delivery{*d}
+		due = append(due, m)
+	}
+
+	return due
+}
+
+// byPriority sorts messages to working targets before messages to failing ones, and then by urgency.
+func byPriority(a, b Message) int {
+	switch {
+	case a.failing == b.failing:
+		return byUrgency(&a.Deliveries[0], &b.Deliveries[0])
+	case a.failing:
+		return 1
+	default:
+		return -1
+	}
 }
 
 // byUrgency sorts deliveries that were not tried yet before others, and then by age.
@@ -121,7 +132,9 @@ func byUrgency(a, b *model.Delivery) int {
 	return cmp.Or(cmp.Compare(min(a.Attempts, 1), min(b.Attempts, 1)), byAge(a, b))
 }
 
-// target returns an empty message to a webhook or channel; nil if it was deleted, is disabled, or has no valid target.
+// target returns a message without deliveries that is addressed to the webhook or notification channel with the given
+// ID. It returns nil if nothing can be sent there: the target was deleted or disabled, the webhook subscribes to no
+// events, or the channel's address is invalid.
 func target(r state.Reader, hookID string) *Message {
 	h, failing := state.Get[model.WebhookHealth](r, hookID)
 	if failing && h.Disabled {
@@ -153,7 +166,7 @@ func target(r state.Reader, hookID string) *Message {
 
 func byAge(a, b *model.Delivery) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.ID, b.ID)) }
 
-// batch returns the notices that are sent as one message. Those that failed together stay together, since the id of a
+// batch returns the notices that are sent as one message. Those that failed together stay together, because the ID of a
 // message depends on its notices.
 func batch(all []*model.Delivery) []model.Delivery {
 	slices.SortFunc(all, byAge)
@@ -175,11 +188,14 @@ func DeleteDeliveries(tx *state.Tx, ids []string) {
 	}
 }
 
-// RecordAttempt records an attempt to send a message. rec has URL, status, error and duration; jitter is between 0 and
-// 1.
+// RecordAttempt stores the outcome of an attempt to send m. The caller sets the URL, status, error and duration in rec;
+// an empty error means success. The message's deliveries are deleted if the attempt succeeded or was the last one, and
+// rescheduled otherwise. jitter, from 0 to 1, lengthens the retry delay by up to a quarter. RecordAttempt also updates
+// the target's health and appends rec to its delivery log. It does nothing if all deliveries were deleted in the
+// meantime.
 func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter float64) error {
-	var d *model.Delivery
-	pauses := retries()
+	var d *model.Delivery // the last one that still exists, which represents the message in the log
+	pauses := retryDelays()
 	for i := range m.Deliveries {
 		row, ok := state.Edit[model.Delivery](tx, m.Deliveries[i].ID)
 		if !ok { // deleted in the meantime
@@ -231,7 +247,8 @@ func logAttempt(tx *state.Tx, orgID, hookID string, rec model.DeliveryRecord) er
 	return state.AppendLog(tx, model.DeliveryLogOf(orgID, hookID), b)
 }
 
-// recordFailure records that a webhook or channel fails, and disables it after several days.
+// recordFailure marks a webhook or channel as failing, and disables it once it has been failing for disableAfter. It
+// writes a line to the organization's notification log when it does so, and when a message has used up its attempts.
 func recordFailure(tx *state.Tx, d *model.Delivery, rec *model.DeliveryRecord) error {
 	if rec.Next == "" {
 		if err := logHook(tx, d, fmt.Sprintf("%s of %s was abandoned after %d attempts: %s",

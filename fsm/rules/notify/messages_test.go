@@ -191,9 +191,10 @@ func TestFailedMessageIsSentAgainUnderItsIDUntilItSucceeds(t *testing.T) {
 	s.environment("one")
 	first := s.due()[0]
 	s.attempt(first, "it answered 503")
-	if due, h := s.due(), s.health(); len(due) != 0 || h.Waiting != 1 ||
-		h.Failing == nil || h.Failing.Error != "it answered 503" {
-		t.Fatalf("after a failure: due %+v, health %+v", due, h)
+	pending := s.due()
+	health := s.health()
+	if len(pending) != 0 || health.Waiting != 1 || health.Failing == nil || health.Failing.Error != "it answered 503" {
+		t.Fatalf("after a failure: due %+v, health %+v", pending, health)
 	}
 
 	s.now = s.now.Add(time.Minute)
@@ -225,7 +226,7 @@ func TestWebhookThatFailsForDaysIsDisabledUntilItIsUpdated(t *testing.T) {
 	}
 
 	s.do(func(tx *state.Tx) error {
-		_, err := orchestrate.Webhooks().Update(tx, s.org, s.org, "hook", []byte(`{"description": "mended"}`), true)
+		_, err := orchestrate.Webhooks().Update(tx, s.org, s.org, "hook", []byte(`{"description": "fixed"}`), true)
 		return err
 	})
 

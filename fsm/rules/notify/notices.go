@@ -13,8 +13,8 @@ const (
 	noticeText  = 500             // bytes per notice
 )
 
-// Organization sends a notice to the channels of an organization that want the action type. object names what it is
-// about.
+// Organization queues a notice for each of an organization's notification channels that subscribes to the action type.
+// object names what the notice is about.
 func Organization(tx *state.Tx, action, orgID, object, text string) error {
 	r := tx.Untracked()
 	for _, n := range state.List[model.NotificationRow](r, model.ObjectsOf(orgID)) {
@@ -30,9 +30,12 @@ func Organization(tx *state.Tx, action, orgID, object, text string) error {
 	return nil
 }
 
+// putNotice queues a notice for the channel n, to be sent after the delay hold. When the channel's queue reaches its
+// limit, the notice is replaced with a warning that notices are being dropped, which is also logged. Later notices are
+// dropped silently until the queue has room again.
 func putNotice(tx *state.Tx, n *model.NotificationRow, action, object, text string, hold time.Duration) error {
 	waiting := len(state.Keys[model.Delivery](tx.Untracked(), model.DeliveriesOf(n.ID)))
-	most := mostWaiting(len(state.Keys[model.NotificationRow](tx.Untracked(), model.ObjectsOf(n.OrgID))))
+	most := queueLimit(len(state.Keys[model.NotificationRow](tx.Untracked(), model.ObjectsOf(n.OrgID))))
 	if waiting > most {
 		return nil
 	}

@@ -7,8 +7,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Host reports something about a host: as a line in a log of its organization (nil: none), and as a notice of an action
-// type ("": none). Its reads are untracked. It does nothing if the host was deleted.
+// Host reports something that happened to a host. Unless log is nil, it appends a line to the log that log names for
+// the host's organization. Unless action is empty, it also queues a notice of that action type for the organization's
+// channels. Its reads are untracked, and it does nothing if the host was deleted.
 func Host(tx *state.Tx, log func(orgID string) string, action, hostID, text string) error {
 	r := tx.Untracked()
 	h, ok := state.Get[model.HostRow](r, hostID)
@@ -34,7 +35,7 @@ func Host(tx *state.Tx, log func(orgID string) string, action, hostID, text stri
 	return Organization(tx, action, h.OrgID, name, text)
 }
 
-// ChangeEnded reports a change with failed tasks.
+// ChangeEnded reports a finished change if any of its tasks failed.
 func ChangeEnded(tx *state.Tx, c *model.Change) error {
 	failed := 0
 	for i := range c.Tasks {
@@ -48,7 +49,7 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 	}
 
 	text := fmt.Sprintf("change %d (%s) failed: %d of %d tasks", c.OrderNum, c.Description, failed, len(c.Tasks))
-	if len(c.Secrets) > 0 { // where a file could not be rendered may tell something about a secret
+	if len(c.Secrets) > 0 { // Which tasks failed could reveal something about a secret.
 		text = fmt.Sprintf("change %d (%s) failed", c.OrderNum, c.Description)
 	}
 

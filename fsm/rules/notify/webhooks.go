@@ -14,13 +14,15 @@ import (
 )
 
 const (
-	eventsAtOnce = 2000     // events per commit
-	maxEnqueued  = 64 << 10 // bytes of deliveries after which a commit takes no further event
-	markEvery    = 50       // after how many indexes without a delivery the mark is written
+	maxEventsPerCommit = 2000     // events per commit
+	maxEnqueued        = 64 << 10 // bytes of deliveries after which a commit takes no further event
+	markInterval       = 50       // after how many indexes without a delivery the mark is written
 )
 
-// PrepareWebhook clears the failures of a webhook that was created or updated. If it gets events, it sets the start and
-// the signing secret.
+// PrepareWebhook updates a webhook's row before it is created or updated. It clears the recorded failures, which
+// enables a disabled webhook again. If the webhook subscribes to events, it gets a signing secret, and w.Since is set
+// so that events from before the subscription are not delivered. It returns Conflict if too many of the organization's
+// webhooks already receive events.
 func PrepareWebhook(tx *state.Tx, w *model.WebhookRow) error {
 	state.Delete[model.WebhookHealth](tx, w.ID)
 	if len(w.Document.Events) == 0 {
@@ -73,8 +75,9 @@ func webhookNamed(r state.Reader, orgID, name string) (*model.WebhookRow, error)
 	return w, nil
 }
 
-// StartRun returns the webhook for a run that a user requested, and the webhook-id of the run. It sets a missing
-// signing secret. Error: NotFound.
+// StartRun prepares a manual run of a webhook. It returns the webhook's row and a new message ID for the webhook-id
+// header. If the webhook has no signing secret yet, StartRun creates one. It returns NotFound if there is no such
+// webhook.
 func StartRun(tx *state.Tx, orgID, name string) (row *model.WebhookRow, id string, err error) {
 	found, err := webhookNamed(tx, orgID, name)
 	if err != nil {
@@ -116,44 +119,23 @@ func RecordRun(tx *state.Tx, row *model.WebhookRow, records []model.DeliveryReco
 	return nil
 }
 
-// EnqueueEvents creates the deliveries for the next events, and reports whether there are more. lost is true if events
-// were dropped before this function saw them; the organizations with webhooks get a line in their notification logs
-// then.
+// EnqueueEvents turns the next events in v into deliveries for the webhooks that subscribe to them. It continues from
+// the stored EventMark and advances the mark in the same transaction, so no event is queued twice. more reports that
+// events remain, so the caller should call it again. lost reports that events were dropped before they could be queued,
+// because of a restore or a long backlog. Each organization with webhooks then gets a line in its notification log.
 func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 	mark, ok := state.Edit[model.EventMark](tx, model.EventMarkKey)
 	if !ok {
-		mark = &model.EventMark{Epoch: v.Epoch(), Index: v.Index(), Pos: ^uint32(0)} // earlier events are not delivered
-		return false, false, state.Put(tx, mark)
+		return false, false, putMark(tx, &model.EventMark{}, v, state.EventsEnd(v)) // Earlier events are not delivered.
 	}
 
 	hooks := hooksOf(tx)
-	after := state.Version{Index: mark.Index, Pos: mark.Pos}
-	if mark.Epoch != v.Epoch() {
-		lost = len(hooks) > 0
-		after = state.EventsStart(v)
+	if len(hooks) == 0 {
+		return false, false, skipEvents(tx, mark, v)
 	}
 
-	if len(hooks) == 0 { // no webhook wants events, so skip them
-		end := state.EventsEnd(v)
-		if mark.Epoch == v.Epoch() && end.Index-mark.Index < 20*markEvery {
-			return false, false, nil
-		}
-
-		mark.Epoch = v.Epoch()
-		mark.Index = end.Index
-		mark.Pos = end.Pos
-		return false, false, state.Put(tx, mark)
-	}
-
-	enqueued := 0
 	queues := queues{hooks: hooks, wanting: map[[2]string][]*model.WebhookRow{}, waiting: map[string]int{}}
-	match := func(e *state.Event) bool { return len(queues.wantedBy(e)) > 0 }
-	found, next, err := state.Events(v, after, eventsAtOnce, match)
-	if model.CodeOf(err) == model.Gone {
-		lost = len(hooks) > 0
-		found, next, err = state.Events(v, state.EventsStart(v), eventsAtOnce, match)
-	}
-
+	found, next, lost, err := queues.eventsAfter(v, mark)
 	if err != nil {
 		return false, lost, err
 	}
@@ -164,9 +146,10 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 		}
 	}
 
-	more = len(found) == eventsAtOnce
+	enqueued := 0
+	more = len(found) == maxEventsPerCommit
 	for i := range found {
-		if i > 0 && tx.Size() > maxEnqueued {
+		if i > 0 && tx.Size() > maxEnqueued { // Leave the rest for the next commit.
 			next = found[i-1].Version
 			more = true
 			break
@@ -180,15 +163,50 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 		enqueued += n
 	}
 
-	// Write the mark with each delivery, and otherwise rarely: after a failover the skipped events are read again.
-	if enqueued == 0 && !more && !lost && mark.Epoch == v.Epoch() && next.Index-mark.Index < markEvery {
+	// If nothing happened, save the commit and move the mark only occasionally. Reading the same events again is harmless.
+	isIdle := enqueued == 0 && !more && !lost
+	if isIdle && next.Index-mark.Index < markInterval {
 		return false, false, nil
 	}
 
+	return more, lost, putMark(tx, mark, v, next)
+}
+
+// skipEvents moves the mark past all events in v while no webhook subscribes to any. It does so only rarely, to save
+// commits.
+func skipEvents(tx *state.Tx, mark *model.EventMark, v *state.View) error {
+	end := state.EventsEnd(v)
+	if mark.Epoch == v.Epoch() && end.Index-mark.Index < 20*markInterval {
+		return nil
+	}
+
+	return putMark(tx, mark, v, end)
+}
+
+// putMark stores that the events in v up to and including the version last have been handled.
+func putMark(tx *state.Tx, mark *model.EventMark, v *state.View, last state.Version) error {
 	mark.Epoch = v.Epoch()
-	mark.Index = next.Index
-	mark.Pos = next.Pos
-	return more, lost, state.Put(tx, mark)
+	mark.Index = last.Index
+	mark.Pos = last.Pos
+	return state.Put(tx, mark)
+}
+
+// eventsAfter returns up to maxEventsPerCommit events after the mark that a webhook subscribes to, and the version to
+// continue from. If the mark is from another epoch or its events are no longer kept, it starts with the oldest event
+// and reports the loss.
+func (q *queues) eventsAfter(
+	v *state.View, mark *model.EventMark,
+) (found []state.Event, next state.Version, lost bool, err error) {
+	match := func(e *state.Event) bool { return len(q.wantedBy(e)) > 0 }
+	if mark.Epoch == v.Epoch() {
+		found, next, err = state.Events(v, state.Version{Index: mark.Index, Pos: mark.Pos}, maxEventsPerCommit, match)
+		if model.CodeOf(err) != model.Gone {
+			return found, next, false, err
+		}
+	}
+
+	found, next, err = state.Events(v, state.EventsStart(v), maxEventsPerCommit, match)
+	return found, next, true, err
 }
 
 // hooksOf returns the enabled webhooks with events, by organization.
@@ -248,7 +266,9 @@ func (q *queues) wantedBy(e *state.Event) []*model.WebhookRow {
 	return out
 }
 
-// add creates the deliveries of an event, and returns how many webhooks want it.
+// add creates a delivery of the event e for each webhook that subscribed to it before it happened, and returns the
+// number of those webhooks. If a webhook's queue is full, its delivery is dropped but still counted. The delivery that
+// fills a queue also logs a warning.
 func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err error) {
 	for _, w := range q.wantedBy(e) {
 		if e.Version.Index <= w.Since {
@@ -262,13 +282,13 @@ func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err err
 			q.waiting[w.ID] = waiting
 		}
 
-		most := mostWaiting(len(q.hooks[e.Org]))
+		most := queueLimit(len(q.hooks[e.Org]))
 		if waiting > most {
 			continue
 		}
 
 		q.waiting[w.ID]++
-		if waiting == most { // this one is still taken, so that the next ones are dropped without another line
+		if waiting == most { // Queue this one too, so that later ones are dropped without another warning.
 			line := fmt.Sprintf("webhook %s: %d events are waiting, and further ones are dropped: read the objects again",
 				w.Name, waiting)
 			if err := Log(tx, model.NotificationLogOf(w.OrgID), "", "", line); err != nil {
@@ -276,6 +296,7 @@ func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err err
 			}
 		}
 
+		// The ID is derived from the webhook and the event, so the same event always gets the same ID.
 		cursor := fmt.Sprintf("%d-%d", epoch, e.Version.Index)
 		sum := sha256.Sum256([]byte(fmt.Sprintf("%s\x00%s-%d", w.ID, cursor, e.Version.Pos)))
 		d := model.Delivery{

@@ -255,7 +255,7 @@ func TestRefusals(t *testing.T) {
 		}},
 		"key that has expired": {
 			model.Invalid,
-			"2001-01-01T00:00:00Z, which is past: give a time to come",
+			"2001-01-01T00:00:00Z, which is in the past: specify a future time",
 			func(tx *state.Tx) error {
 				_, err := account.CreateApplicationKey(tx, w.Org,
 					model.ApplicationKey{Name: "k", Method: "TOKEN", Group: "admin", ExpirationDate: "2001-01-01T00:00:00Z"}, "alice")
