@@ -295,7 +295,7 @@ func TestEnvironmentVisibility(t *testing.T) {
 		t.Errorf("a user of one environment makes another: %v", err)
 	}
 
-	// Moving a host needs the right to create one in the target.
+	// Moving a host needs permission to create one in the target.
 	err = guest.Call(t.Context(),
 		client.Op{Name: "hosts.update", Params: host(), Body: map[string]any{"environment": "Prod"}}, nil)
 	nowhere := guest.Call(t.Context(),

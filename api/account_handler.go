@@ -13,6 +13,8 @@ import (
 // sessionLife is the default lifetime of a session.
 const sessionLife = 12 * time.Hour
 
+// accountEndpoints returns the endpoints with which users manage their own account: logins, sessions, one-time codes
+// (TOTP) and registration.
 func accountEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"account.verify": {secrets: holdsSecrets, audit: auditsItself, takesCode: true, run: verifyAccount},
@@ -23,7 +25,7 @@ func accountEndpoints() map[string]endpoint {
 				doc := spec.Account{
 					User:      account.UserDoc(user),
 					TOTP:      codes,
-					Rights:    c.caller.rights(r),
+					Rights:    c.caller.permissions(r),
 					Suspended: c.caller.suspensions(r),
 				}
 
@@ -80,7 +82,7 @@ func accountEndpoints() map[string]endpoint {
 					account.UseCode(tx, user.ID, c.req.Header.Get(spec.HeaderTOTP), codeStep(tx)) != nil {
 					return nil, model.Errorf(model.Forbidden,
 						"send the current one-time code in %s to turn them off; "+
-							"an administrator of the site can do that without a code", spec.HeaderTOTP)
+							"a cluster administrator can do that without a code", spec.HeaderTOTP)
 				}
 
 				return nil, account.EndTOTP(tx, user.ID)
@@ -95,8 +97,8 @@ func accountEndpoints() map[string]endpoint {
 		"account.confirm":  {body: smallBody, secrets: noSecrets, audit: auditsItself, run: withBody(confirmAccount)},
 
 		"loginkeys.rotate": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			write: func(_ *call, tx *state.Tx, _ scope) (any, error) {
 				return done{true}, account.RotateLoginKeys(tx)
 			},
@@ -104,22 +106,23 @@ func accountEndpoints() map[string]endpoint {
 	}
 }
 
-// codeStep returns the time step of a one-time code, by the time of the transaction.
+// codeStep returns a function that verifies a one-time code at the transaction's time, and returns the code's TOTP time
+// step.
 func codeStep(tx *state.Tx) func(secret []byte, code string) (int64, bool) {
 	return func(secret []byte, code string) (int64, bool) { return auth.TOTPStep(secret, code, tx.Now()) }
 }
 
-// requireUser returns the user who sent the request. Error: Forbidden for application keys.
+// requireUser returns the user who sent the request. It returns Forbidden if the caller is an API key.
 func (c *call) requireUser() (*model.UserRow, error) {
 	if c.caller.user == nil {
-		return nil, model.Errorf(model.Forbidden, "an application key has no account: log in as a user")
+		return nil, model.Errorf(model.Forbidden, "an API key has no account: log in as a user")
 	}
 
 	return c.caller.user, nil
 }
 
-// verifyAccount answers the published client (contract section 1.2). It returns a JWT if a one-time code was sent with
-// the password, else the caller's name.
+// verifyAccount is how ComodIT's published client checks a login (contract section 1.2). If the client sent a one-time
+// code with the password, the response has the JWT of a new session. Otherwise it has the caller's name.
 func verifyAccount(c *call, _ *state.View, _ scope) (any, error) {
 	if c.req.Header.Get(spec.HeaderTOTP) == "" || c.caller.session != nil {
 		return spec.Verification{Username: c.caller.name}, nil
@@ -129,7 +132,8 @@ func verifyAccount(c *call, _ *state.View, _ scope) (any, error) {
 	return spec.Verification{JWT: token}, err
 }
 
-// openSession creates a session for a caller who sent the password, and the one-time code if the account needs one.
+// openSession creates a session that lasts for life, and returns it with its token. The caller must have sent a
+// password, so that a stolen session cannot renew itself, and a one-time code if the account uses them.
 func openSession(c *call, kind, description string, life time.Duration) (*model.SessionRow, string, error) {
 	user, err := c.requireUser()
 	if err != nil {
@@ -146,6 +150,7 @@ func openSession(c *call, kind, description string, life time.Duration) (*model.
 			"this account has no one-time codes: leave %s out, or set codes up first", spec.HeaderTOTP)
 	}
 
+	// One-time codes are short, so guesses are rate-limited for each user.
 	var attempt *auth.Attempt
 	if code != "" {
 		if attempt, err = c.srv.guard.BeginCodeAttempt(c.req.Context(), user.ID); err != nil {
@@ -158,7 +163,8 @@ func openSession(c *call, kind, description string, life time.Duration) (*model.
 	return row, token, err
 }
 
-// newSession stores a session of a user and signs its token.
+// newSession stores a session with its audit record, and returns it with its signed token. If the user has one-time
+// codes, the same transaction uses up code, so that it cannot open a second session.
 func newSession(
 	c *call, user *model.UserRow, kind, description, code string, life time.Duration,
 ) (row *model.SessionRow, token string, err error) {
@@ -188,7 +194,8 @@ func newSession(
 	return row, token, err
 }
 
-// createSession creates a session. Browsers get it as a cookie, other clients as a token.
+// createSession logs a user in. If the body asks for a cookie, as the web interface does, the token is set as a cookie
+// and omitted from the response, so that scripts cannot read it.
 func createSession(c *call, view *state.View, _ scope, doc spec.SessionRequest) (any, error) {
 	life, err := tokenLife(doc.Expires, sessionLife)
 	if err != nil {
@@ -219,7 +226,7 @@ func createSession(c *call, view *state.View, _ scope, doc spec.SessionRequest) 
 	return response, nil
 }
 
-// deleteSession deletes one of the caller's sessions; "current" names that of the request.
+// deleteSession deletes one of the caller's sessions. The id "current" stands for the request's own session.
 func deleteSession(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 	id := c.params["id"]
 	own := c.caller.session

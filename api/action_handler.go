@@ -16,6 +16,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// actionEndpoints returns the endpoints for actions, which are operations on hosts such as restarting a service. An
+// action runs on a selection of hosts as a rollout, or on one host through a route of its own. Those routes are
+// generated from rollout.Actions.
 func actionEndpoints() map[string]endpoint {
 	all := map[string]endpoint{
 		"rollouts.start": {
@@ -46,7 +49,8 @@ func actionEndpoints() map[string]endpoint {
 	return all
 }
 
-// needOf returns what a caller must be allowed for a right.
+// needOf returns the permission that corresponds to an action's requirement. Running a program can reveal the host's
+// secrets, so it needs the permission to see them.
 func needOf(right model.Right) auth.Action {
 	switch right {
 	case model.RightOperate:
@@ -58,7 +62,8 @@ func needOf(right model.Right) auth.Action {
 	return auth.Manage
 }
 
-// hostActionEndpoint returns the endpoint that does an action on the host in the path.
+// hostActionEndpoint returns the endpoint that runs an action on the host in the path. Depending on the route, the
+// action's arguments are in the body or in the URL.
 func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 	do := func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
 		a.Action = action.Name
@@ -78,6 +83,8 @@ func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 	e := acting(needOf(action.Right), noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 		return do(c, tx, at, urlArguments(c, action.Name))
 	})
+
+	// The machine is created or destroyed later, so ask the platform now whether that can succeed.
 	if action.Name == "provision" || action.Name == "destroy" {
 		e.prepare = func(c *call) error { return checkMachineAction(c, action.Name) }
 	}
@@ -108,7 +115,9 @@ func urlArguments(c *call, action string) model.HostAction {
 	return a
 }
 
-// actionResponse returns the document for the result of an action on one host.
+// actionResponse converts the result of an action on one host to the response of that action's route. The type of
+// result depends on the action. Most actions return the change that they queued, or a nil change if there was nothing
+// to do. For actions about drift, it also sets the message of the audit record.
 func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) (any, error) {
 	change, queues := result.(*model.Change)
 	switch action {
@@ -149,6 +158,7 @@ func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) 
 	return nil, nil
 }
 
+// world returns the server's services that the rules for rollouts need.
 func (c *call) world() rollout.World {
 	return rollout.World{
 		May:         ActorMay,
@@ -158,12 +168,15 @@ func (c *call) world() rollout.World {
 	}
 }
 
-// runAction begins an action on a selection, if the caller may do it on each of its hosts.
+// runAction starts an action on the hosts that the body selects, and returns the new rollout. The caller must be
+// allowed to run the action on every one of them. A selector that could match more hosts than intended must be
+// confirmed with "yes", and the error lists the hosts.
 func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, error) {
 	for _, name := range []string{"waves", "batch", "max_failures", "maxFailures", "canary", "check", "soak"} {
-		if model.Sends(c.body, name) { // ignoring it would reach all hosts at once
+		// Silently ignoring such a field would run the action on all hosts at the same time.
+		if model.Sends(c.body, name) {
 			return nil, model.Errorf(model.Invalid,
-				"%s: give batch, max_failures, canary, check and soak as parameters of the URL, not in the body", name)
+				"%s: specify batch, max_failures, canary, check and soak as parameters of the URL, not in the body", name)
 		}
 	}
 
@@ -173,7 +186,7 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 		return nil, err
 	}
 
-	if err := at.mayActOnAll(view, hosts, &req.HostAction); err != nil {
+	if err := at.checkMayActOnAll(view, hosts, &req.HostAction); err != nil {
 		return nil, err
 	}
 
@@ -182,7 +195,8 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 		return nil, &orchestrate.InUseError{
 			Hosts: hosts,
 			Refused: model.Errorf(model.Invalid,
-				`q has bare words, which match parts of names, a value that matches nothing, or an exclusion that may miss its hosts%s: send "yes": true if these %d hosts are meant`,
+				`q has bare words, which match parts of names, a value that matches nothing, or an exclusion that may miss `+
+					`its hosts%s: send "yes": true if these %d hosts are meant`,
 				inParentheses(selected.Warnings), len(hosts)),
 		}
 	}
@@ -193,22 +207,23 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	return doc, err
 }
 
-// startAction begins the rollout of an action that the caller may do on the hosts, and returns its document.
+// startAction starts the rollout of an action and returns its document. The query says how to divide the hosts into
+// waves. The caller's permission to run the action on hosts must already have been checked.
 func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts []*model.HostRow) (any, error) {
 	view := tx.Before()
 	waves, err := parseWaves(c, view, at)
-	if err == nil {
-		err = checkMayRunHealthCheck(c, view, at, waves, hosts)
+	if err != nil {
+		return nil, err
 	}
 
-	if err != nil {
+	if err := checkMayRunHealthCheck(c, view, at, waves, hosts); err != nil {
 		return nil, err
 	}
 
 	waves.Author = c.caller.jobActor()
 	state.Admit(tx, at.org.ID)
 
-	// actions are tried on the state before this write
+	// Actions are tried on the state before this transaction, so the application cannot be copied from the library here.
 	if req.Action == "install" && isOnlyInLibrary(view, at, req.Application) {
 		return nil, model.Errorf(model.Invalid,
 			"only the library has the application %q: add it first, with muster application library add %[1]s", req.Application)
@@ -222,13 +237,15 @@ func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts
 	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
 }
 
-// actionHosts returns the hosts of a request, and the selection of its q. Error: Invalid, also if there are none.
+// actionHosts returns the hosts that an action is for: those that match the selector req.Q and, if req.Hosts is set,
+// are also named there. selected is the selector's full result, with its warnings. It returns Invalid if a named host
+// is unknown or no host remains.
 func actionHosts(
 	c *call, view *state.View, at scope, req model.ActionRequest,
 ) (hosts []*model.HostRow, selected *fleet.Selection, err error) {
 	if strings.TrimSpace(req.Q) == "" && len(req.Hosts) == 0 {
 		return nil, nil, model.Errorf(model.Invalid,
-			`which hosts? give a selector in q, or their names in hosts; "*" selects all`)
+			`no hosts are selected: specify a selector in q, or their names in hosts; "*" selects all`)
 	}
 
 	named := map[string]bool{}
@@ -259,7 +276,7 @@ func actionHosts(
 	return hosts, selected, nil
 }
 
-// mayAt reports whether the caller has a right at a host.
+// mayAt reports whether the caller has the permission that an action requires on a host.
 func (at scope) mayAt(r state.Reader, h *model.HostRow, right model.Right) bool {
 	if right == model.RightExecute {
 		return at.mayExecute(r, h.EnvID(), h.ID)
@@ -268,8 +285,9 @@ func (at scope) mayAt(r state.Reader, h *model.HostRow, right model.Right) bool 
 	return at.grants.role(h.EnvID(), h.ID).May(needOf(right))
 }
 
-// mayActOnAll checks the caller's right to do an action on each host. Errors: Forbidden, Invalid.
-func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.HostAction) error {
+// checkMayActOnAll returns an error unless the caller may run an action on all of the hosts. A Forbidden error carries
+// the refused hosts, so that the response can name them. An unknown action returns Invalid.
+func (at scope) checkMayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.HostAction) error {
 	def, err := rollout.ActionNamed(a.Action)
 	if err != nil {
 		return err
@@ -279,7 +297,7 @@ func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.Hos
 	if len(refused) > 0 {
 		what := "changing"
 		if def.Right == model.RightExecute {
-			what = "seeing the secrets of, and so running commands on,"
+			what = "running commands, which can reveal secrets, on"
 		}
 
 		return &orchestrate.InUseError{
@@ -290,24 +308,26 @@ func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.Hos
 	}
 
 	for _, h := range hosts {
-		if err := at.mayAct(r, h, a); err != nil {
+		if err := at.checkMayAct(r, h, a); err != nil {
 			return err
 		}
 	}
 
-	return at.mayJoinRoles(r, hosts, a)
+	return at.checkMayJoinRoles(r, hosts, a)
 }
 
-// mayAct checks the rights that an action needs beyond changing its host.
-func (at scope) mayAct(r state.Reader, h *model.HostRow, a *model.HostAction) error {
+// checkMayAct checks the permissions that an action needs beyond its host. Only a move has any: in the target
+// environment.
+func (at scope) checkMayAct(r state.Reader, h *model.HostRow, a *model.HostAction) error {
 	if a.Action != "move" || a.Environment == "" {
 		return nil
 	}
 
-	return at.mayMoveTo(r, h, a.Environment)
+	return at.checkMayMoveTo(r, h, a.Environment)
 }
 
-// completePlan adds to the plan of a dry run its groups and waves, and what an action found out about its selection.
+// completePlan adds to a dry run's plan what the request collected while it ran: the waves of its rollout, notes about
+// gates, the selected and skipped hosts, and the orchestrations that it would trigger.
 func completePlan(c *call, plan *model.Plan) {
 	plan.Groups = orchestrate.GroupHosts(plan.Hosts)
 	plan.Adoption = c.selection.Adoption

@@ -98,7 +98,8 @@ func TestWebInterfaceAndContractListTheDefinedActions(t *testing.T) {
 			got = append(got, m[1])
 		}
 
-		if got, want := slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(c.want)); !slices.Equal(got, want) {
+		got = slices.Sorted(slices.Values(got))
+		if want := slices.Sorted(slices.Values(c.want)); !slices.Equal(got, want) {
 			t.Errorf("%s has %v after %q, want %v", c.file, got, c.from, want)
 		}
 	}

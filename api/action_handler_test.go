@@ -53,7 +53,7 @@ func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
 	})
 
 	for body, want := range map[string]string{
-		`{"action": "reapply"}`:                                                 "which hosts?",
+		`{"action": "reapply"}`:                                                 "no hosts are selected",
 		`{"q": "h0", "action": "reapply"}`:                                      "Dev/h02",
 		`{"q": "name:h00,h0l", "action": "forget"}`:                             "name:h0l matches no host",
 		`{"q": "-name:h00,h0l", "action": "forget"}`:                            "an exclusion",

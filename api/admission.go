@@ -14,7 +14,7 @@ import (
 // callKey is the key of the request's call in its context.
 type callKey struct{}
 
-// errNotAdmitted is the internal error for expensive work that no request has a turn for.
+// errNotAdmitted reports a bug: a handler started expensive work in a way that bypasses the request's turns.
 var errNotAdmitted = errors.New(
 	"expensive work without an admission: use the request's context, and a view that was given to the handler")
 
@@ -24,7 +24,8 @@ func callOf(ctx context.Context) *call {
 	return c
 }
 
-// admitted returns a configuration whose services work only in the turns of a request. Handlers reach no others.
+// admitted wraps the services of a configuration so that each expensive call first waits for a turn of the request in
+// its context. Handlers only ever see the wrapped services, so they cannot bypass admission.
 func admitted(cfg Config) Config {
 	cfg.Store = admittedStore{cfg.Store}
 	cfg.Machines = admittedMachines{cfg.Machines}
@@ -43,7 +44,7 @@ func admitted(cfg Config) Config {
 	return cfg
 }
 
-// admittedStore returns views and transactions that compute only in the turn of the context's request.
+// admittedStore returns views and transactions in which state.Admit waits for a turn of the context's request.
 type admittedStore struct{ store Store }
 
 func refuseAdmission(string) error { return errNotAdmitted }
@@ -78,7 +79,8 @@ func (s admittedStore) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) er
 	return s.store.UpdateIndex(ctx, inTurn(ctx, fn))
 }
 
-// inTurn gives each attempt of a transaction the admission of the context's request.
+// inTurn wraps a transaction so that its expensive computations wait for a turn of the context's request. The turn ends
+// with each run of the transaction, before the commit is awaited.
 func inTurn(ctx context.Context, fn func(tx *state.Tx) error) func(tx *state.Tx) error {
 	return func(tx *state.Tx) error {
 		tx.SetAdmission(refuseAdmission)
@@ -91,14 +93,14 @@ func inTurn(ctx context.Context, fn func(tx *state.Tx) error) func(tx *state.Tx)
 	}
 }
 
-// beforeWaiting ends the computation of the context's request, since waiting needs no processor.
+// beforeWaiting ends the computing turn of the context's request, because a request that waits needs no CPU.
 func beforeWaiting(ctx context.Context) {
 	if c := callOf(ctx); c != nil {
 		c.endComputation()
 	}
 }
 
-// onPlatform runs ask in a turn of the request's organization at platforms.
+// onPlatform calls ask once the request's organization has a turn for calls to platforms.
 func onPlatform(ctx context.Context, ask func() error) error {
 	c := callOf(ctx)
 	if c == nil || c.charged == "" {
@@ -113,7 +115,7 @@ func onPlatform(ctx context.Context, ask func() error) error {
 	return ask()
 }
 
-// fromPlatform is onPlatform for a question with a result.
+// fromPlatform is onPlatform for a call that returns a value.
 func fromPlatform[T any](ctx context.Context, ask func() (T, error)) (result T, err error) {
 	err = onPlatform(ctx, func() (err error) {
 		result, err = ask()
@@ -123,8 +125,8 @@ func fromPlatform[T any](ctx context.Context, ask func() (T, error)) (result T, 
 	return result, err
 }
 
-// admittedPlatforms asks platforms in turns. It does not embed them, so a new method does not compile until it has a
-// wrapper.
+// admittedPlatforms calls Platforms in turns. It does not embed the interface, so that a new method fails to compile
+// until it has a wrapper here.
 type admittedPlatforms struct{ platforms Platforms }
 
 // Test implements Platforms.
@@ -214,7 +216,8 @@ func (a admittedConsoles) Dial(ctx context.Context, r state.Reader, i *model.Ins
 	return fromPlatform(ctx, func() (io.ReadWriteCloser, error) { return a.consoles.Dial(ctx, r, i) })
 }
 
-// admittedAgents asks agents outside of computations. The leader bounds the questions of each organization.
+// admittedAgents ends the request's computing turn before it waits for an agent. The leader limits how many calls each
+// organization makes to agents.
 type admittedAgents struct{ agents Agents }
 
 // ReadFile implements Agents. The request holds the content until its response is sent.

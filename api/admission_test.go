@@ -1,7 +1,6 @@
 package api_test
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -42,7 +41,11 @@ func (p *trap) View(context.Context) (*state.View, error) { return p.Local(), ni
 func (p *trap) Update(ctx context.Context, fn func(*state.Tx) error) error {
 	return p.store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetAdmission(p.admit)
-		return cmp.Or(fn(tx), error(model.Errorf(model.Conflict, "rolled back")))
+		if err := fn(tx); err != nil {
+			return err
+		}
+
+		return model.Errorf(model.Conflict, "rolled back")
 	})
 }
 
@@ -132,8 +135,8 @@ func (s *site) fileLink() string {
 	return strings.TrimPrefix(link.URL, s.url)
 }
 
-// TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted calls every route without rights, with a used idempotency key, and
-// without turns.
+// TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted calls every route without permissions, with a used idempotency key,
+// and without turns.
 func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 	t.Parallel()
 	w := &hostileSite{twoOrganizations: newTwoOrganizations(t)}

@@ -12,7 +12,10 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-func answerEndpoints() map[string]endpoint {
+// driftResolutionEndpoints returns the endpoints for resolving drift, which is a difference between a machine and its
+// desired state. Drift can be adopted into the desired state, tolerated with a waiver, or referred to someone as a
+// question.
+func driftResolutionEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.drift.adopt": {
 			need:     auth.Design,
@@ -60,7 +63,8 @@ func listQuestions(c *call, r state.Reader, at scope) (any, error) {
 	all := c.flag("all", false)
 	var docs []model.HostQuestion
 	for _, q := range rows {
-		if selected[q.HostID] && (all || q.Answer == "") && (to == "" || strings.EqualFold(to, q.To)) {
+		isAddressed := to == "" || strings.EqualFold(to, q.To)
+		if selected[q.HostID] && (all || q.Answer == "") && isAddressed {
 			docs = append(docs, drift.DescribeQuestion(r, q))
 		}
 	}
@@ -68,7 +72,7 @@ func listQuestions(c *call, r state.Reader, at scope) (any, error) {
 	return sortedList(docs), err
 }
 
-// sortedList returns a list in the order of its pages.
+// sortedList returns items as a list, sorted in the order that pagination uses.
 func sortedList[T any](items []T) spec.List[T] {
 	slices.SortFunc(items, func(a, b T) int { return strings.Compare(spec.SortKey(a), spec.SortKey(b)) })
 	return list(items)
@@ -87,7 +91,8 @@ func fetchAdopted(c *call) ([]byte, error) {
 	return content, nil
 }
 
-// driftedFile returns the machine's content of the resource in the body, or nil if that does not differ.
+// driftedFile reads the file that the body wants to adopt from the host's machine, and records the read in the audit
+// log. It returns nil if the drift is not about a file's content.
 func driftedFile(c *call, view *state.View) ([]byte, error) {
 	at, err := c.scope(view)
 	if err != nil {
@@ -126,10 +131,12 @@ func driftedFile(c *call, view *state.View) ([]byte, error) {
 	return content, auditFileRead(c, at, path)
 }
 
+// checkMayAdoptContent checks that the caller may read files from the host's machine, and that there is a machine to
+// ask.
 func checkMayAdoptContent(c *call, r state.Reader, at scope) error {
 	if !at.role.May(auth.ReadSecret) {
 		return model.Errorf(model.Forbidden,
-			"adopting a content reads the file of the machine, which only the groups users and admin may")
+			"adopting a file's content reads it from the machine, which only the groups users and admin may do")
 	}
 
 	if err := checkSeesMachine(c, r, at); err != nil {
@@ -139,7 +146,12 @@ func checkMayAdoptContent(c *call, r state.Reader, at scope) error {
 	return checkHasMachine(c, r, at)
 }
 
-// adoptDrift writes an adoption, if it is the one that a dry run has proposed.
+// adoptDrift changes the desired state to match what a machine has. content is the drifted file from fetchAdopted, if
+// one is needed.
+//
+// Adopting takes two requests. A dry run returns a proposal, and the real request must quote that proposal's id. That
+// way nothing is adopted that the caller has not reviewed. Depending on where the resource is defined, the proposal
+// edits the host or the whole application, and the caller needs permission for that.
 func adoptDrift(c *call, tx *state.Tx, at scope, content []byte) (any, error) {
 	req, err := model.Decode[model.AdoptRequest](c.body)
 	if err != nil {
@@ -171,7 +183,7 @@ func adoptDrift(c *call, tx *state.Tx, at scope, content []byte) (any, error) {
 			"proposal is missing: review this request with ?dry_run=true, and send adoption.proposal of that response")
 	case req.Proposal != "" && req.Proposal != p.Proposal:
 		return nil, model.Errorf(model.Conflict,
-			"the machine or the description has changed since proposal %.40q: review a new one", req.Proposal)
+			"the machine or its desired state has changed since proposal %.40q: review a new one", req.Proposal)
 	}
 
 	if err := p.Apply(); err != nil {

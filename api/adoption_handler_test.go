@@ -50,7 +50,7 @@ func (s *answerSite) propose(resource string) (model.Plan, string) {
 }
 
 // The rules of waivers, questions and adoptions are tested in fsm/rules/drift. The tests here check their routes and
-// rights.
+// permissions.
 func TestWaiversAreMadeListedAndRevoked(t *testing.T) {
 	t.Parallel()
 	s := newAnswerSite(t)
@@ -120,7 +120,7 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 	s.report("services/nginx", `{"running": false}`)
 	s.editSiteConf("listen 81;\n")
 	expect("local", "PUT", propose, siteConf, `"scope":"host"`)
-	expect("architect", "PUT", propose, siteConf, "reads the file of the machine")
+	expect("architect", "PUT", propose, siteConf, "reads it from the machine")
 	expect("architect", "PUT", propose, `{"resource": "nginx"}`, "edits the host")
 	s.editSiteConf("listen 80;\nmore\n")
 	expect("local", "PUT", propose, siteConf, "edits the application")

@@ -15,6 +15,8 @@ func namedApplication(c *call, r state.Reader, at scope) (*model.ApplicationRow,
 	return lookup.ByName[model.ApplicationRow](r, at.org.ID, c.params["app"])
 }
 
+// applicationEndpoints returns the endpoints for applications. Everyone who can see the organization can see its
+// applications.
 func applicationEndpoints() map[string]endpoint {
 	all := objects[model.ApplicationRow, model.Application, *model.ApplicationRow]{
 		read:    auth.SeeName,
@@ -46,6 +48,7 @@ func applicationEndpoints() map[string]endpoint {
 		lock:    orchestrate.LockApplication,
 	}.endpoints()
 
+	// An application's document can list thousands of files.
 	for name, e := range all {
 		if e.body == objectBody {
 			e.body = largeBody
@@ -56,45 +59,48 @@ func applicationEndpoints() map[string]endpoint {
 	return all
 }
 
+// fileEndpoints returns the endpoints for the template files and the picture of an application, a platform or a
+// distribution.
 func fileEndpoints() map[string]endpoint {
-	upload := func(body bodyKind, put func(c *call, tx *state.Tx, of part) error) endpoint {
+	upload := func(body bodyKind, put func(c *call, tx *state.Tx, of fileOwner) error) endpoint {
 		return endpoint{
 			need:    auth.Design,
 			body:    body,
 			secrets: noSecrets,
-			write: withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
+			write: withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
 				return nil, put(c, tx, of)
 			}),
 		}
 	}
 
 	return map[string]endpoint{
-		"files.list": reading(auth.Read, noSecrets, withTemplated(func(_ *call, r state.Reader, of part) (any, error) {
+		"files.list": reading(auth.Read, noSecrets, withTemplated(func(_ *call, r state.Reader, of fileOwner) (any, error) {
 			files, err := document.Files(r, of.orgID, of.ofID)
 			return list(files), err
 		})),
 		"files.create": creating(auth.Design, noSecrets,
-			withTemplated(withBody(func(_ *call, tx *state.Tx, of part, doc model.File) (any, error) {
+			withTemplated(withBody(func(_ *call, tx *state.Tx, of fileOwner, doc model.File) (any, error) {
 				return orchestrate.CreateFile(tx, of.orgID, of.ofID, doc)
 			}))),
-		"files.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of part) (any, error) {
+		"files.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
 			return document.File(r, of.orgID, of.ofID, c.params["file"])
 		})),
-		"files.update": changing(auth.Design, noSecrets, withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
-			return orchestrate.UpdateFile(tx, of.orgID, of.ofID, c.params["file"], c.body)
-		})),
-		"files.delete": acting(auth.Design, noSecrets, withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
+		"files.update": changing(auth.Design, noSecrets,
+			withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
+				return orchestrate.UpdateFile(tx, of.orgID, of.ofID, c.params["file"], c.body)
+			})),
+		"files.delete": acting(auth.Design, noSecrets, withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
 			return nil, orchestrate.DeleteFile(tx, of.orgID, of.ofID, c.params["file"])
 		})),
 		"files.content.show": reading(auth.Read, noSecrets,
-			withTemplated(func(c *call, r state.Reader, of part) (any, error) {
+			withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
 				b, err := orchestrate.FileContent(r, of.orgID, of.ofID, c.params["file"])
 				return raw(b), err
 			})),
-		"files.content.set": upload(uploadBody, func(c *call, tx *state.Tx, of part) error {
+		"files.content.set": upload(uploadBody, func(c *call, tx *state.Tx, of fileOwner) error {
 			return orchestrate.PutFileContent(tx, of.orgID, of.ofID, c.params["file"], c.body)
 		}),
-		"thumb.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of part) (any, error) {
+		"thumb.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
 			b, err := orchestrate.Thumb(r, of.orgID, of.ofID)
 			if model.CodeOf(err) == model.NotFound && c.flag("or_empty", false) { // browsers log each 404 as an error
 				err = nil
@@ -102,21 +108,23 @@ func fileEndpoints() map[string]endpoint {
 
 			return raw(b), err
 		})),
-		"thumb.set": upload(pictureBody, func(c *call, tx *state.Tx, of part) error {
+		"thumb.set": upload(pictureBody, func(c *call, tx *state.Tx, of fileOwner) error {
 			return orchestrate.PutThumb(tx, of.orgID, of.ofID, c.body)
 		}),
 	}
 }
 
+// parameterEndpoints returns the endpoints for the parameters of an application, a platform or a distribution. A
+// parameter's default can be secret, so after a change the response is read back with the masks that the caller needs.
 func parameterEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"parameters.list": reading(auth.Read, marksSecrets,
-			withTemplated(func(_ *call, r state.Reader, of part) (any, error) {
+			withTemplated(func(_ *call, r state.Reader, of fileOwner) (any, error) {
 				params, err := document.Parameters(r, of.orgID, of.ofID, of.show)
 				return list(params), err
 			})),
 		"parameters.create": creating(auth.Design, marksSecrets,
-			withTemplated(withBody(func(_ *call, tx *state.Tx, of part, doc model.Parameter) (any, error) {
+			withTemplated(withBody(func(_ *call, tx *state.Tx, of fileOwner, doc model.Parameter) (any, error) {
 				doc, err := orchestrate.CreateParameter(tx, of.orgID, of.ofID, doc)
 				if err != nil || !of.show.Obfuscate {
 					return doc, err
@@ -125,11 +133,11 @@ func parameterEndpoints() map[string]endpoint {
 				return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
 			}))),
 		"parameters.show": reading(auth.Read, marksSecrets,
-			withTemplated(func(c *call, r state.Reader, of part) (any, error) {
+			withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
 				return document.Parameter(r, of.orgID, of.ofID, c.params["param"], of.show)
 			})),
 		"parameters.update": changing(auth.Design, marksSecrets,
-			withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
+			withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
 				doc, err := orchestrate.UpdateParameter(tx, of.orgID, of.ofID, c.params["param"], c.body)
 				if err != nil {
 					return nil, err
@@ -137,8 +145,9 @@ func parameterEndpoints() map[string]endpoint {
 
 				return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
 			})),
-		"parameters.delete": acting(auth.Design, noSecrets, withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
-			return nil, orchestrate.DeleteParameter(tx, of.orgID, of.ofID, c.params["param"])
-		})),
+		"parameters.delete": acting(auth.Design, noSecrets,
+			withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
+				return nil, orchestrate.DeleteParameter(tx, of.orgID, of.ofID, c.params["param"])
+			})),
 	}
 }

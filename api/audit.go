@@ -16,7 +16,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// record returns the audit record of this request.
+// record returns an audit record that says who sent the request and what it did to object, which is a path below the
+// API's root. It does not store the record. The message is c.summary if the handler has set one, and is otherwise built
+// from the method and the path.
 func (c *call) record(at scope, object string) model.AuditRecord {
 	rec := model.AuditRecord{
 		Actor:   c.caller.name,
@@ -44,7 +46,7 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 	}
 
 	about := trimOrganization(object)
-	if i := strings.LastIndex(about, "/_"); i >= 0 && strings.HasSuffix(object, c.segs[len(c.segs)-1]) {
+	if i := strings.LastIndex(about, "/_"); i >= 0 && strings.HasSuffix(object, c.segments[len(c.segments)-1]) {
 		about = about[:i] // the name's last part is the action, which is recorded separately
 	}
 
@@ -52,9 +54,9 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 	return rec
 }
 
-// auditVerb returns the request's action in words, for the audit log.
+// auditVerb returns the word that describes the request in an audit message, such as "created".
 func auditVerb(c *call) string {
-	if action, ok := strings.CutPrefix(c.segs[len(c.segs)-1], "_"); ok {
+	if action, ok := strings.CutPrefix(c.segments[len(c.segments)-1], "_"); ok {
 		return action
 	}
 
@@ -72,7 +74,8 @@ func auditVerb(c *call) string {
 	return c.route.Name[strings.LastIndexByte(c.route.Name, '.')+1:]
 }
 
-// trimOrganization returns a path without the organization, since the log belongs to one.
+// trimOrganization removes the organization from the start of a path, because each audit log belongs to one
+// organization.
 func trimOrganization(object string) string {
 	if rest, ok := strings.CutPrefix(object, "organizations/"); ok {
 		if _, inside, ok := strings.Cut(rest, "/"); ok && inside != "" {
@@ -85,7 +88,7 @@ func trimOrganization(object string) string {
 
 // auditObject returns the path of the object that the request concerns. For a creation it ends with the new name.
 func auditObject(c *call, response reply) string {
-	path := strings.Join(c.segs, "/")
+	path := strings.Join(c.segments, "/")
 	if !c.endpoint.creates {
 		return path
 	}
@@ -99,7 +102,7 @@ func auditObject(c *call, response reply) string {
 	return path
 }
 
-// documentName returns the field name of a JSON document.
+// documentName returns the name or other identifier in a JSON document, or "" if it has none or is large.
 func documentName(doc []byte) string {
 	var h struct{ Name, Key, Application, Username, ID, UUID string }
 	if len(doc) == 0 || len(doc) > 64<<10 || json.Unmarshal(doc, &h) != nil {
@@ -115,10 +118,11 @@ func documentName(doc []byte) string {
 	return ""
 }
 
-// audit records a write in its transaction: in the organization's log if it has one, else in the site's.
+// audit writes the request's audit record in its transaction: to the organization's log if the path has one, and
+// otherwise to the cluster's log.
 func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 	orgID := ""
-	if at.org != nil && !c.endpoint.siteLog {
+	if at.org != nil && !c.endpoint.clusterLog {
 		orgID = at.org.ID
 	}
 
@@ -140,33 +144,33 @@ func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 	return notify.Audit(tx, orgID, rec)
 }
 
-// auditSeparately records a request that is no transaction.
+// auditSeparately records a request that has no transaction of its own in the cluster's audit log.
 func auditSeparately(ctx context.Context, c *call) error {
 	return c.srv.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor(c.caller.name)
-		return notify.Audit(tx, "", c.record(scope{}, strings.Join(c.segs, "/")))
+		return notify.Audit(tx, "", c.record(scope{}, strings.Join(c.segments, "/")))
 	})
 }
 
-// auditAfter records a request that has succeeded. Since that cannot be undone, a failure is only logged.
+// auditAfter records a request that has already succeeded. The request cannot be undone, so a failure is only logged.
 func auditAfter(c *call) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), c.srv.cfg.Timeout)
 	defer cancel()
 	if err := auditSeparately(ctx, c); err != nil {
-		c.srv.cfg.Log.Error("what was done could not be recorded in the audit log", "id", c.id,
+		c.srv.cfg.Log.Error("a completed request could not be recorded in the audit log", "id", c.id,
 			"route", c.route.Name, "caller", c.caller.name, "error", err)
 	}
 }
 
-// readAndAudit reads a response. If it shows secrets in clear, that is recorded before the response is sent. If
-// recording fails, the secrets are masked.
+// readAndAudit runs an authorized read. If the response shows unmasked secrets, that is recorded in the audit log
+// before the response is sent. If recording fails, the response is read again with the secrets masked.
 func readAndAudit(c *call, view *state.View) (reply, error) {
 	response, err := runRead(c, view)
 	if err != nil || !c.showsSecret || response.status == http.StatusNotModified {
 		return response, err
 	}
 
-	notRecorded := c.auditSecretRead(strings.Join(c.segs, "/"))
+	notRecorded := c.auditSecretRead(strings.Join(c.segments, "/"))
 	if notRecorded == nil {
 		return response, nil
 	}
@@ -187,11 +191,14 @@ const (
 	recordStale  = 2 * time.Second
 )
 
-// recordCommits is how many commits record at once that the secrets of many organizations were read.
+// recordCommits limits the concurrent commits that record a read of the secrets of many organizations.
 const recordCommits = 8
 
-// auditSecretRead records that the caller reads the secrets of an object, at most once a minute. Error: Unavailable.
+// auditSecretRead records that the caller is reading the secrets of object. The record goes to the log of the
+// organization in c.at, or to each log in c.secretsOf if the response covers several. It returns Unavailable if the
+// record cannot be committed, and then the secrets must not be sent.
 func (c *call) auditSecretRead(object string) error {
+	// A client that polls would flood the log, so this node records an identical read only once a minute.
 	key := strings.Join([]string{
 		c.caller.name, addressText(c), c.route.Name, object, state.Digest([]byte(strings.Join(c.secretsOf, " "))),
 	}, "\x00")
@@ -200,7 +207,7 @@ func (c *call) auditSecretRead(object string) error {
 	}
 
 	within := recordWithin
-	if c.stale() {
+	if c.acceptsStale() {
 		within = recordStale
 	}
 

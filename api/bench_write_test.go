@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
-// BenchmarkWrite measures a PUT of a setting of 1 KiB with an application key, including encoding, decoding and
+// BenchmarkWrite measures a PUT of a setting of 1 KiB with an API key, including encoding, decoding and
 // applying the commit, but without network, log and other nodes. It also reports the size of the commit.
 func BenchmarkWrite(b *testing.B) {
 	db := statetest.New(b, orchestrate.Tables()...)

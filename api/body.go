@@ -48,7 +48,7 @@ func (k bodyKind) limit(cfg *Config) int64 {
 	return cfg.MaxBody
 }
 
-// unadmittedBody is the request's Body for handlers whose endpoint declares no streamBody.
+// unadmittedBody replaces the request's Body, so that a handler cannot read it except through readBody.
 type unadmittedBody struct{}
 
 // Read implements io.Reader.
@@ -57,10 +57,11 @@ func (unadmittedBody) Read([]byte) (int, error) { return 0, errNotAdmitted }
 // Close implements io.Closer.
 func (unadmittedBody) Close() error { return nil }
 
-// decoderBytes is the memory that a decoder of zstd may take for its window.
+// decoderBytes is the memory that a zstd decoder may use for its window.
 const decoderBytes = 8 << 20
 
-// admitBody waits until the body may be read. The length of a compressed one is unknown.
+// admitBody waits for a turn to hold a large body in memory. A body of unknown length may be compressed, so the
+// decoder's memory is counted too.
 func admitBody(c *call) error {
 	size := c.req.ContentLength
 	if size >= 0 && size <= smallContent {
@@ -74,8 +75,8 @@ func admitBody(c *call) error {
 	return c.holdBytes(decoderBytes)
 }
 
-// admitDecoding waits until the body may be decoded. A document can take a hundred times the memory of its JSON, and
-// its patterns are compiled.
+// admitDecoding waits for a computing turn before a large body is decoded. A document can take a hundred times the
+// memory of its JSON, and its patterns have to be compiled.
 func admitDecoding(c *call) error {
 	if kind := c.endpoint.body; kind == largeBody || (len(c.body) > smallContent && !kind.isUpload()) {
 		return c.admit(c.party())
@@ -84,7 +85,11 @@ func admitDecoding(c *call) error {
 	return nil
 }
 
-// readBody reads and checks the body, in the turns that its size needs. The caller has checked the rights.
+// readBody reads the request's body into c.body and validates it for the endpoint's bodyKind. A large body first waits
+// for its turns. For streamBody it only hands the real body to the handler. The request must already be authorized.
+//
+// It returns TooLarge for a body above the limit, status 408 for one that arrives too slowly, and Invalid for a
+// malformed one. A stored request already has its body.
 func readBody(c *call) error {
 	want := c.endpoint.body
 	if want == noBody || c.gates.stored != nil {
@@ -148,7 +153,7 @@ func readBody(c *call) error {
 	return checkDocument(c, '{')
 }
 
-// readWithin reads a body of at most limit bytes.
+// readWithin reads a body of at most limit bytes into c.body.
 func readWithin(c *call, want bodyKind, limit int64) error {
 	if want.isUpload() {
 		content, err := readUpload(c.req, limit)
@@ -171,7 +176,8 @@ func readWithin(c *call, want bodyKind, limit int64) error {
 	return nil
 }
 
-// readUpload returns the content of the form's part named file (contract section 1.3). Other parts are ignored.
+// readUpload returns the content of the part named "file" in a multipart form (contract section 1.3), and ignores other
+// parts. It returns Invalid if there is no such part, and TooLarge if the part has more than limit bytes.
 func readUpload(r *http.Request, limit int64) ([]byte, error) {
 	form, err := r.MultipartReader()
 	if err != nil {
@@ -238,7 +244,7 @@ type pacedBody struct {
 	refused error // by hold
 }
 
-// Read fails when the body is too slow, or when there is no memory for it.
+// Read reads from the body. It fails if the body is too slow, or if the organization has no memory left for it.
 func (b *pacedBody) Read(p []byte) (int, error) {
 	if b.n > max(b.held, smallContent) {
 		next := 2 * b.n // a buffer grows by doubling
@@ -261,7 +267,8 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// cause returns why reading has failed with err: the body was refused, was too slow, or else err.
+// cause returns the real reason why reading failed with err: no memory was left, or the body was too slow. Otherwise it
+// returns err.
 func (b *pacedBody) cause(err error) error {
 	if b.refused != nil {
 		return b.refused

@@ -10,14 +10,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// installerAudit begins the audit records of an installer's requests.
+// installerAudit is the prefix of the audit messages for an installer's requests.
 const installerAudit = "installer of "
 
 // maxReportSubject is the length in bytes of a step's name or a question.
 const maxReportSubject = 1024
 
-// bootEndpoints returns the endpoints for installers. They need no credentials, since their addresses are secrets. They
-// work during a suspension, since an installation that is cut off leaves a machine that does not boot.
+// bootEndpoints returns the endpoints that an operating system's installer calls on a new machine. They need no
+// credentials, because their URLs are secret. They also work in a suspended organization, because an interrupted
+// installation leaves a machine that does not boot.
 func bootEndpoints() map[string]endpoint {
 	forInstaller := func(
 		secrets secrecy,
@@ -57,8 +58,8 @@ func ownerOfBootLink(c *call, r state.Reader) (string, error) {
 	return i.OrgID, nil
 }
 
-// previewBoot returns what templates get when they are rendered for people: the token and the addresses of the job are
-// masked.
+// previewBoot returns the boot values for templates that are rendered for a user instead of a machine. It omits the
+// enrollment token and the installer's secret URL.
 func previewBoot(c *call, r state.Reader, at scope) plan.Boot {
 	boot, _ := c.srv.cfg.Machines.Boot(r, at.org.ID, at.host.ID) // errors concern the secrets
 	boot.Link = ""
@@ -109,7 +110,8 @@ func recordDownload(c *call, what string, failure error) error {
 	})
 }
 
-// asInstaller commits a write of an installer with its audit record, if its address is still valid.
+// asInstaller commits write together with an audit record for the installer. It fails if the installer's URL is no
+// longer valid.
 func asInstaller(c *call, message string, write func(tx *state.Tx, i *model.InstanceRow) error) error {
 	return c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor("installer")
@@ -135,8 +137,9 @@ func asInstaller(c *call, message string, write func(tx *state.Tx, i *model.Inst
 	})
 }
 
-// reportInstallation records the progress of an installer. The body is its log, of which the end is kept. For a step or
-// a question, its first line names that.
+// reportInstallation records the progress that an installer reports. The path has the status, and the body has the
+// installer's log. For a step or a question, the first line of the body names it. Only the end of a long log is kept,
+// and the host's secrets are masked in it.
 func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 	status := c.params["status"]
 	log := string(c.body)

@@ -241,7 +241,7 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 
 	s.play([]exchange{
 		{"POST", hosts + "debian/distribution/settings/",
-			`{"key": "root_password_hash", "value": "in clear"}`, 400, "root_password_hash"},
+			`{"key": "root_password_hash", "value": "plaintext"}`, 400, "root_password_hash"},
 		{"POST", inAcme + "/distributions/?flavor=debian&default=false", `{"name": "bare"}`, 201, `"files":[]`},
 	})
 }

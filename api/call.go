@@ -15,10 +15,10 @@ import (
 type call struct {
 	srv *Server
 
-	request    // what the client sent
-	outcome    // the response, and what the audit log needs to know about it
-	writeState // used only by requests that run a transaction
-	*held      // the request's turns, which calls derived from this one share
+	request     // what the client sent
+	outcome     // the response, and what the audit log needs to know about it
+	writeState  // used only by requests that run a transaction
+	*heldShares // the request's turns, which calls derived from this one share
 
 	caller caller
 
@@ -28,13 +28,13 @@ type call struct {
 
 // newCall returns the call for a request from a client.
 func (s *Server) newCall(r *http.Request) *call {
-	c := &call{srv: s, held: &held{}}
+	c := &call{srv: s, heldShares: &heldShares{}}
 	conn := context.WithValue(r.Context(), callKey{}, c)
 	c.request = request{
 		req:     r.WithContext(conn),
 		unread:  r.Body,
 		address: s.cfg.Login.Proxies.Client(r),
-		began:   time.Now(),
+		start:   time.Now(),
 		conn:    conn,
 	}
 

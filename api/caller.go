@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// caller is who sent a request: a user with a password or a session, or an application key.
+// caller identifies who sent a request: a user with a password or a session, or an API key.
 type caller struct {
 	name     string // for the audit log and the server's log
 	user     *model.UserRow
@@ -22,57 +22,74 @@ type caller struct {
 	hasCodes bool              // the user has one-time codes, which a password alone does not replace
 }
 
-// admin reports whether the caller is an administrator of the site. Keys never are.
-func (c caller) admin() bool { return c.user != nil && c.user.Admin }
+// isAdmin reports whether the caller is a cluster administrator. An API key never is.
+func (c caller) isAdmin() bool { return c.user != nil && c.user.Admin }
 
-// checkStillValid checks the credentials again. So a write does not take effect after its sender was deleted, got
-// another password, or set up one-time codes.
+// checkStillValid checks that the credentials with which the caller was identified are still valid in a state. It keeps
+// a change from taking effect after its sender was deleted, changed their password, or set up one-time codes.
 func (c caller) checkStillValid(r state.Reader) error {
-	if c.session != nil {
-		if _, ok := account.LoginKey(r, c.signed); !ok {
-			return model.Errorf(model.Unauthenticated, "the session has ended: log in again")
-		}
-
-		_, _, err := account.OpenSession(r, c.session.ID)
-		return err
+	switch {
+	case c.session != nil:
+		return c.checkSessionStillValid(r)
+	case c.user != nil:
+		return c.checkPasswordStillValid(r)
 	}
 
-	if c.user != nil {
-		if now, ok := state.Get[model.UserRow](r, c.user.ID); !ok || now.PasswordHash != c.user.PasswordHash {
-			return unauthenticated()
-		}
+	return c.checkKeyStillValid(r)
+}
 
-		if _, codes := account.TOTP(r, c.user.ID); codes && !c.hasCodes {
-			return codeNeeded()
-		}
-
-		return nil
+func (c caller) checkSessionStillValid(r state.Reader) error {
+	if _, ok := account.LoginKey(r, c.signed); !ok {
+		return model.Errorf(model.Unauthenticated, "the session has ended: log in again")
 	}
 
-	now, ok := state.Get[model.ApplicationKeyRow](r, c.key.ID)
-	if !ok || now.TokenHash != c.key.TokenHash || now.SecretHash != c.key.SecretHash || now.Group != c.key.Group ||
-		(!now.Expires.IsZero() && !r.Now().Before(now.Expires)) || !lookup.OrganizationThere(r, now.OrgID) {
-		return unauthenticated()
+	_, _, err := account.OpenSession(r, c.session.ID)
+	return err
+}
+
+func (c caller) checkPasswordStillValid(r state.Reader) error {
+	if user, ok := state.Get[model.UserRow](r, c.user.ID); !ok || user.PasswordHash != c.user.PasswordHash {
+		return errUnauthenticated()
+	}
+
+	if _, hasCodes := account.TOTP(r, c.user.ID); hasCodes && !c.hasCodes {
+		return errCodeNeeded()
 	}
 
 	return nil
 }
 
-// unauthenticated returns the same error for all wrong credentials.
-func unauthenticated() error {
-	return model.Errorf(model.Unauthenticated, "the user, the password or the application key is wrong")
+func (c caller) checkKeyStillValid(r state.Reader) error {
+	key, ok := state.Get[model.ApplicationKeyRow](r, c.key.ID)
+	if !ok {
+		return errUnauthenticated()
+	}
+
+	isChanged := key.TokenHash != c.key.TokenHash || key.SecretHash != c.key.SecretHash || key.Group != c.key.Group
+	isExpired := !key.Expires.IsZero() && !r.Now().Before(key.Expires)
+	if isChanged || isExpired || !lookup.OrganizationThere(r, key.OrgID) {
+		return errUnauthenticated()
+	}
+
+	return nil
 }
 
-// codeNeeded returns the error for a password without a one-time code, if the account needs one.
-func codeNeeded() error {
+// errUnauthenticated returns the same error for all wrong credentials.
+func errUnauthenticated() error {
+	return model.Errorf(model.Unauthenticated, "the user, the password or the API key is wrong")
+}
+
+// errCodeNeeded returns the error for a password without a one-time code, if the account needs one.
+func errCodeNeeded() error {
 	return model.Errorf(model.Unauthenticated,
 		"a one-time code is needed: send it in %s to /account/_verify, and use the JWT in the response", spec.HeaderTOTP)
 }
 
-// authenticate identifies the caller, and returns the view for a reading endpoint. It uses this node's state; only
-// credentials that are unknown there are looked up in the leader's.
+// authenticate identifies the caller from the request's credentials and sets c.caller. It returns the view from which a
+// read should respond. Errors are Unauthenticated for wrong credentials or a missing one-time code, and status 429
+// after too many wrong passwords.
 func (s *Server) authenticate(c *call) (*state.View, error) {
-	if c.stale() {
+	if c.acceptsStale() {
 		setAgeHeader(c) // before the state is read, so that the age is not too low
 	}
 
@@ -82,6 +99,7 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 		return nil, err
 	}
 
+	// Without these headers, crossOriginMiddleware cannot tell whether another origin's page sent the cookie.
 	if creds.Cookie && !c.isRead() && c.req.Header.Get("Sec-Fetch-Site") == "" && c.req.Header.Get("Origin") == "" {
 		return nil, model.Errorf(model.Forbidden,
 			"a cookie is accepted only with the header Origin, which browsers send: send it, or a JWT in %s", spec.HeaderJWT)
@@ -99,25 +117,31 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 	}
 
 	if c.caller.hasCodes && (c.req.Header.Get(spec.HeaderTOTP) == "" || !c.endpoint.takesCode) {
-		return nil, codeNeeded()
+		return nil, errCodeNeeded()
 	}
 
 	s.recordUse(c, view)
 	return view, nil
 }
 
-// wantsNewest reports whether a request needs a state that is at least as new as the request.
+// wantsNewest reports whether a request must see every commit from before it arrived. A transaction does not need that
+// here, because it checks everything again.
 func wantsNewest(c *call) bool {
-	return !c.stale() && !c.endpoint.isWrite() && !c.endpoint.local
+	return !c.acceptsStale() && !c.endpoint.isWrite() && !c.endpoint.local
 }
 
-// recognize identifies the caller, and returns the view in which the credentials were found.
+// recognize sets c.caller and returns the view in which the credentials are valid.
+//
+// It tries this node's local state first. It fetches an up-to-date view if the request needs one anyway, or if the
+// credentials are unknown locally, because they may have just been created on another node.
 func (s *Server) recognize(
 	c *call, local *state.View, creds auth.Credentials, attempt *auth.Attempt,
 ) (view *state.View, err error) {
 	ctx := c.req.Context()
 	c.caller, err = s.identify(ctx, local, creds, attempt)
-	if (err != nil && model.CodeOf(err) != model.Unauthenticated) || c.stale() || (err == nil && !wantsNewest(c)) {
+	mayBeTooNew := model.CodeOf(err) == model.Unauthenticated && !c.acceptsStale()
+	needsNewest := err == nil && wantsNewest(c)
+	if !mayBeTooNew && !needsNewest {
 		return local, err
 	}
 
@@ -130,6 +154,7 @@ func (s *Server) recognize(
 		return newest, c.caller.checkStillValid(newest)
 	}
 
+	// Verifying a password is slow, so don't repeat it for the same state.
 	if newest.Index() == local.Index() && newest.Epoch() == local.Epoch() {
 		return nil, err
 	}
@@ -138,8 +163,8 @@ func (s *Server) recognize(
 	return newest, err
 }
 
-// admit delays callers that guess passwords. Credentials that were verified before are not delayed, and get a nil
-// attempt.
+// admit starts a login attempt, which delays callers who guess passwords. It returns a nil attempt for credentials that
+// need no password check: tokens, API keys, and passwords that were verified recently.
 func (s *Server) admit(c *call, r state.Reader, creds auth.Credentials) (*auth.Attempt, error) {
 	if len(creds.Users) == 0 {
 		return nil, nil
@@ -159,7 +184,8 @@ func (s *Server) admit(c *call, r state.Reader, creds auth.Credentials) (*auth.A
 	return s.guard.BeginAttempt(c.req.Context(), creds.Users[0].User, c.address)
 }
 
-// reportAttempt ends a login attempt with its result. Errors that do not concern the credentials are none.
+// reportAttempt ends a login attempt. An error that is not about the credentials cancels the attempt instead of
+// counting it as a failure.
 func reportAttempt(attempt *auth.Attempt, err error) {
 	if attempt == nil {
 		return
@@ -254,7 +280,7 @@ func (s *Server) passwordCaller(
 	}
 
 	if found == nil {
-		return caller{}, unauthenticated()
+		return caller{}, errUnauthenticated()
 	}
 
 	_, hasCodes := account.TOTP(r, found.ID)
@@ -271,7 +297,7 @@ func keyCaller(key *model.ApplicationKeyRow, err error) (caller, error) {
 	case "":
 		return caller{name: "key " + key.Name, key: key}, nil
 	case model.Unauthenticated, model.NotFound:
-		return caller{}, unauthenticated()
+		return caller{}, errUnauthenticated()
 	}
 
 	return caller{}, err

@@ -13,7 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withNumber calls f with the change number in the path. Error: NotFound.
+// withNumber returns a handler that calls f with the change number in the path, or returns NotFound if that is not a
+// number.
 func withNumber[R state.Reader](
 	f func(c *call, r R, at scope, num int) (any, error),
 ) func(c *call, r R, at scope) (any, error) {
@@ -27,52 +28,15 @@ func withNumber[R state.Reader](
 	}
 }
 
+// changeEndpoints returns the endpoints for a host's changes. A change is a numbered list of tasks that is queued for
+// the host's agent.
 func changeEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"rollouts.pending.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
-			pending, err := document.PendingRollouts(r, at.org.ID)
-			if !at.role.May(auth.Manage) { // hidden hosts are not counted
-				for i := range pending {
-					pending[i].Done = 0
-				}
-			}
-
-			return list(pending), err
-		}),
-		"host.changes.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			filter, err := parseChangeFilter(c)
-			if err != nil {
-				return nil, err
-			}
-
-			changes, err := orchestrate.Changes(r, at.org.ID, at.host.ID, filter, c.sees(r, at))
-			if err != nil {
-				return nil, err
-			}
-
-			for i := range changes {
-				changes[i] = at.withCause(changes[i])
-			}
-
-			return spec.ChangeList{List: list(changes), ToCome: document.UpcomingChanges(r, at.org.ID, at.host.ID)}, nil
-		}),
-		"host.changes.show": reading(auth.Read, noSecrets,
-			withNumber(func(c *call, r state.Reader, at scope, num int) (any, error) {
-				change, err := orchestrate.GetChange(r, at.org.ID, at.host.ID, num, c.sees(r, at))
-
-				// stored files have no masks
-				if row, ok := state.Get[model.Change](r, change.UUID); ok && c.flag("diff", false) &&
-					at.role.May(auth.ReadSecret) && c.rollouts(r, at).Uniform {
-					state.Admit(r, at.org.ID)
-					for task, diff := range plan.WrittenDiffs(r, row) {
-						change.Tasks[task].Diff = diff
-					}
-				}
-
-				return at.withCause(change), err
-			})),
+		"rollouts.pending.list": reading(auth.Read, noSecrets, listPendingRollouts),
+		"host.changes.list":     reading(auth.Read, noSecrets, listChanges),
+		"host.changes.show":     reading(auth.Read, noSecrets, withNumber(showChange)),
 		"host.changes.delete": acting(auth.Operate, noSecrets,
-			withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
+			withNumber(func(_ *call, tx *state.Tx, at scope, num int) (any, error) {
 				return nil, orchestrate.DeleteChange(tx, at.org.ID, at.host.ID, num)
 			})),
 		"host.changes.clear": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
@@ -89,6 +53,52 @@ func changeEndpoints() map[string]endpoint {
 				return queuedChangeResponse(c, tx, at, change, err)
 			})),
 	}
+}
+
+func listPendingRollouts(_ *call, r state.Reader, at scope) (any, error) {
+	pending, err := document.PendingRollouts(r, at.org.ID)
+
+	// The number of finished hosts may include hosts that are hidden from the caller.
+	if !at.role.May(auth.Manage) {
+		for i := range pending {
+			pending[i].Done = 0
+		}
+	}
+
+	return list(pending), err
+}
+
+func listChanges(c *call, r state.Reader, at scope) (any, error) {
+	filter, err := parseChangeFilter(c)
+	if err != nil {
+		return nil, err
+	}
+
+	changes, err := orchestrate.Changes(r, at.org.ID, at.host.ID, filter, c.sees(r, at))
+	if err != nil {
+		return nil, err
+	}
+
+	for i := range changes {
+		changes[i] = at.withCause(changes[i])
+	}
+
+	return spec.ChangeList{List: list(changes), ToCome: document.UpcomingChanges(r, at.org.ID, at.host.ID)}, nil
+}
+
+// showChange returns one change of a host. With diff=true it adds the diffs of the files that the change wrote. Stored
+// files are not masked, so that requires permission to see secrets and the same role in the whole organization.
+func showChange(c *call, r state.Reader, at scope, num int) (any, error) {
+	change, err := orchestrate.GetChange(r, at.org.ID, at.host.ID, num, c.sees(r, at))
+	row, exists := state.Get[model.Change](r, change.UUID)
+	if exists && c.flag("diff", false) && at.role.May(auth.ReadSecret) && c.rollouts(r, at).Uniform {
+		state.Admit(r, at.org.ID)
+		for task, diff := range plan.WrittenDiffs(r, row) {
+			change.Tasks[task].Diff = diff
+		}
+	}
+
+	return at.withCause(change), err
 }
 
 // parseChangeFilter reads the query of a list of changes.
@@ -128,6 +138,8 @@ func queuedChangeResponse(c *call, r state.Reader, at scope, change *model.Chang
 	return orchestrate.GetChange(r, at.org.ID, at.host.ID, change.OrderNum, c.sees(r, at))
 }
 
+// complianceEndpoints returns the endpoints for a host's compliance errors, which is ComodIT's name for drift:
+// resources on the machine that differ from their desired state.
 func complianceEndpoints() map[string]endpoint {
 	show := func(typ, param string) endpoint {
 		return reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {

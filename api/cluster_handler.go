@@ -8,7 +8,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// clusterEndpoints use this node's state, so that they also work without a leader.
+// clusterEndpoints returns the endpoints with which cluster administrators manage nodes, join tokens and keys. They
+// authenticate against this node's state, so they also work while there is no leader.
 func clusterEndpoints() map[string]endpoint {
 	of := func(
 		body bodyKind,
@@ -17,11 +18,11 @@ func clusterEndpoints() map[string]endpoint {
 		f func(c *call, _ *state.View, cl Cluster) (any, error),
 	) endpoint {
 		return endpoint{
-			site:    true,
-			local:   true,
-			body:    body,
-			secrets: secrets,
-			audit:   audit,
+			clusterAdmin: true,
+			local:        true,
+			body:         body,
+			secrets:      secrets,
+			audit:        audit,
 			run: func(c *call, view *state.View, _ scope) (any, error) {
 				if c.srv.cfg.Cluster == nil {
 					return nil, notImplemented(c.route)
@@ -61,7 +62,7 @@ func clusterEndpoints() map[string]endpoint {
 		"cluster.time.reset": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return done{true}, cl.ResetTime(c.req.Context())
 		}),
-		// Recorded before, since this node cannot write after it has left.
+		// Recorded before, because this node cannot write after it has left.
 		"cluster.leave": of(noBody, noSecrets, auditsItself, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			if err := auditSeparately(c.req.Context(), c); err != nil {
 				return nil, err
@@ -94,7 +95,7 @@ func joinToken(c *call, _ *state.View, cl Cluster, doc spec.JoinTokenRequest) (a
 	}
 
 	if uses < 0 || uses > maxTokenUses {
-		return nil, model.Errorf(model.Invalid, "uses: give a number up to %d, 0 for any number of nodes", maxTokenUses)
+		return nil, model.Errorf(model.Invalid, "uses: specify a number up to %d, 0 for any number of nodes", maxTokenUses)
 	}
 
 	return cl.Token(c.req.Context(), life, uses)
@@ -103,7 +104,7 @@ func joinToken(c *call, _ *state.View, cl Cluster, doc spec.JoinTokenRequest) (a
 // joinCluster makes this node a member of another cluster.
 func joinCluster(c *call, _ *state.View, cl Cluster, doc spec.JoinRequest) (any, error) {
 	if doc.Address == "" || doc.Token == "" {
-		return nil, model.Errorf(model.Invalid, "give the address of a member and a join token")
+		return nil, model.Errorf(model.Invalid, "specify the address of a member and a join token")
 	}
 
 	if err := auditSeparately(c.req.Context(), c); err != nil {

@@ -16,7 +16,8 @@ import (
 // instead of their names.
 type LiveOutput func(ctx context.Context, orgID, rolloutID, cursor string) (model.LiveOutput, error)
 
-// commandEndpoints returns the endpoints for commands. Those for output check the right at each host.
+// commandEndpoints returns the endpoints that run commands on hosts and show their output. Permission to see output is
+// checked for each host.
 func commandEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"hosts.run":            {need: auth.ReadSecret, secrets: noSecrets, body: largeBody, write: withBody(runOnHost)},
@@ -25,9 +26,9 @@ func commandEndpoints() map[string]endpoint {
 	}
 }
 
-// mayExecute reports whether the caller may run programs on a host and see their output. Both can show every secret
-// that the machine has, also one of the organization or of another host. Of a deleted host it is no longer known which
-// it had.
+// mayExecute reports whether the caller may run programs on a host and see their output. Either can reveal every secret
+// on the machine, including secrets of the organization or of another host. For a deleted host it is no longer known
+// which secrets it had, so the caller must be allowed to see all.
 func (at scope) mayExecute(r state.Reader, envID, hostID string) bool {
 	if !at.grants.role(envID, hostID).May(auth.ReadSecret) {
 		return false
@@ -40,15 +41,15 @@ func (at scope) mayExecute(r state.Reader, envID, hostID string) bool {
 func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, error) {
 	action := model.HostAction{Action: rollout.ActionCommand, HostCommand: cmd}
 	hosts := []*model.HostRow{at.host}
-	if err := at.mayActOnAll(tx.Before(), hosts, &action); err != nil {
+	if err := at.checkMayActOnAll(tx.Before(), hosts, &action); err != nil {
 		return nil, err
 	}
 
 	return startAction(c, tx, at, model.ActionRequest{HostAction: action}, hosts)
 }
 
-// auditedCommand returns what the audit record of a rollout says about its command, if it has one. The secrets of the
-// hosts are masked.
+// auditedCommand returns the part of an audit message that describes a rollout's command, or "" if it has none. The
+// hosts' secrets are masked in the arguments.
 func auditedCommand(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) string {
 	if ro.Action.Action != rollout.ActionCommand {
 		return ""
@@ -79,7 +80,7 @@ func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
 	var after uint64
 	if text := c.query.Get("after"); text != "" {
 		if after, err = strconv.ParseUint(text, 10, 64); err != nil {
-			return nil, model.Errorf(model.Invalid, "after is %.40q: give the index of the previous response", text)
+			return nil, model.Errorf(model.Invalid, "after is %.40q: specify the index of the previous response", text)
 		}
 	}
 
@@ -93,6 +94,9 @@ func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
 	return out, err
 }
 
+// showLiveOutput returns what the running commands of a rollout have printed after a cursor. The output comes from the
+// leader and is limited to the hosts whose output the caller may see. It may contain secrets, so the read is audited
+// unless the caller started the rollout.
 func showLiveOutput(c *call, view *state.View, at scope) (any, error) {
 	v := c.rollouts(view, at)
 	ro, err := v.Get(c.params["rollout"])
@@ -117,6 +121,7 @@ func showLiveOutput(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
+	// The leader identifies hosts by id, and names has only the hosts that the caller may see.
 	out.Lines = slices.DeleteFunc(out.Lines, func(l model.LiveLines) bool { return names[l.Host] == "" })
 	for i := range out.Lines {
 		out.Lines[i].Host = names[out.Lines[i].Host]

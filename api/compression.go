@@ -33,8 +33,9 @@ func compressHandler(h http.Handler) (http.Handler, error) {
 	}), nil
 }
 
-// isCompressible reports whether a response may be compressed. If a response held a secret and text that an attacker
-// chose, its compressed size would reveal the secret (the attack BREACH). So only reads without secrets are compressed.
+// isCompressible reports whether a response may be compressed. If a response has both a secret and text that an
+// attacker chose, its compressed size reveals the secret (the BREACH attack). So only reads without secrets are
+// compressed.
 func isCompressible(c *call, r reply) bool {
 	return c.isRead() && r.status == http.StatusOK && !c.showsSecret &&
 		(c.endpoint.secrets == noSecrets || c.endpoint.secrets == marksSecrets)

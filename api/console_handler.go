@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"net/http"
@@ -21,7 +20,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Consoles reaches the consoles of machines from any node. Error: Conflict (the machine has none now).
+// Consoles reaches the consoles of machines from any node. Its methods return Conflict if the machine currently has no
+// console.
 type Consoles interface {
 	// Output returns the serial output after a cursor, or all that is kept, and the cursor after it. It does not wait.
 	Output(ctx context.Context, hostID, after string) (text, cursor string, err error)
@@ -58,8 +58,8 @@ func machineWithConsole(c *call, r state.Reader, at scope) (*model.InstanceRow, 
 	return i, nil
 }
 
-// machineWithScreen is machineWithConsole for pictures. They cannot be masked, so the caller must be allowed to see the
-// machine's secrets.
+// machineWithScreen is machineWithConsole for the graphical console. A picture cannot be masked, so the caller must be
+// allowed to see the machine's secrets.
 func machineWithScreen(c *call, r state.Reader, at scope) (*model.InstanceRow, error) {
 	if !at.role.May(auth.ReadSecret) {
 		return nil, model.Errorf(model.Forbidden,
@@ -73,7 +73,8 @@ func machineWithScreen(c *call, r state.Reader, at scope) (*model.InstanceRow, e
 	return machineWithConsole(c, r, at)
 }
 
-// showOutput returns the output of the serial console, and waits for some if the caller asked for that.
+// showOutput returns the output of a machine's serial console after a cursor. If there is none and the caller asked to
+// wait, it polls the leader until some arrives or the time is up.
 func showOutput(c *call, view *state.View, at scope) (any, error) {
 	if _, err := machineWithConsole(c, view, at); err != nil {
 		return nil, err
@@ -81,7 +82,7 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 
 	out := spec.ConsoleOutput{Cursor: c.query.Get("after")}
 	if len(out.Cursor) > maxCursor {
-		return nil, model.Errorf(model.Invalid, "after: give the cursor of an earlier response")
+		return nil, model.Errorf(model.Invalid, "after: specify the cursor of an earlier response")
 	}
 
 	waiting, cancel := c.waitContext(view, c.wait)
@@ -92,6 +93,7 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 			return nil, err
 		}
 
+		// The caller may have lost access while the request waited.
 		if err := checkStillAllowed(c, at); err != nil || out.Text != "" {
 			return out, err
 		}
@@ -120,7 +122,7 @@ func showScreen(c *call, view *state.View, at scope) (any, error) {
 
 	c.at = at
 	c.showsSecret = true
-	return reply{status: http.StatusOK, kind: "image/png", body: picture}, c.auditSecretRead(strings.Join(c.segs, "/"))
+	return reply{status: http.StatusOK, kind: "image/png", body: picture}, c.auditSecretRead(strings.Join(c.segments, "/"))
 }
 
 // wantsWebSocket reports whether the client asks to switch to the WebSocket protocol.
@@ -128,16 +130,18 @@ func wantsWebSocket(r *http.Request) bool {
 	return strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
 }
 
-// upgradeRequired refuses a request that is no WebSocket, and names a client for it.
+// upgradeRequired returns status 426 for a request that should have been a WebSocket. client names a program that can
+// connect.
 func upgradeRequired(c *call, client string) error {
 	c.header.Set("Upgrade", "websocket")
 	return &statusError{
 		http.StatusUpgradeRequired,
-		model.Errorf(model.Invalid, "this address takes a WebSocket, such as that of %s", client),
+		model.Errorf(model.Invalid, "this address takes a WebSocket: connect with a client such as %s", client),
 	}
 }
 
-// checkOrigin refuses pages of other sites: browsers let every page open a WebSocket, and send cookies with it.
+// checkOrigin refuses WebSockets from pages of other origins. Browsers let any page open a WebSocket, and send cookies
+// with it.
 func checkOrigin(c *call) error {
 	origin := c.req.Header.Get("Origin")
 	if origin == "" || slices.Contains(c.srv.origins, origin) || strings.HasPrefix(c.srv.cfg.PublicURL+"/", origin+"/") {
@@ -146,28 +150,34 @@ func checkOrigin(c *call) error {
 
 	// Anyone who controls the network can forge a page of this host without TLS.
 	if u, err := url.Parse(origin); err == nil && strings.EqualFold(u.Host, c.req.Host) &&
-		(u.Scheme == "https" || !c.srv.secure()) {
+		(u.Scheme == "https" || !c.srv.usesTLS()) {
 		return nil
 	}
 
 	return model.Errorf(model.Forbidden, "requests from pages of other sites are refused")
 }
 
-// relayVNC copies between a WebSocket and the machine's VNC server, until one of them ends or the caller loses the
-// right.
+// relayVNC connects a WebSocket to the VNC server of a host's machine and copies data both ways. It returns when either
+// side closes, the server stops, or the caller loses permission to see the screen. The session is audited as a read of
+// secrets.
 func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	if err := checkOrigin(c); err != nil {
 		return nil, err
 	}
 
 	i, err := machineWithScreen(c, view, at)
-	if err := cmp.Or(err, gate.CheckSession(view, at.host, c.caller.jobActor())); err != nil {
+	if err != nil {
+		return nil, err
+	}
+
+	if err := gate.CheckSession(view, at.host, c.caller.jobActor()); err != nil {
 		return nil, err
 	}
 
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
+	// The session outlasts the request's timeout, so only dialing has a time limit.
 	ctx, cancel := context.WithCancel(c.conn)
 	defer cancel()
 
@@ -184,19 +194,21 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 
 	defer machine.Close()
 
-	if !wantsWebSocket(c.req) { // last, since browsers do not show a page why a WebSocket was refused
+	// This is checked last. Browsers don't tell a page why a WebSocket was refused, so a page can find out with a plain
+	// request.
+	if !wantsWebSocket(c.req) {
 		return nil, upgradeRequired(c, "noVNC")
 	}
 
 	c.at = at
 	c.showsSecret = true
-	if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
+	if err := c.auditSecretRead(strings.Join(c.segments, "/")); err != nil {
 		return nil, err
 	}
 
 	socket, err := acceptWebSocket(c)
 	if err != nil {
-		return reply{sent: true}, nil //nolint:nilerr // it has answered
+		return reply{sent: true}, nil // acceptWebSocket has sent the error
 	}
 
 	viewer := websocket.NetConn(c.conn, socket, websocket.MessageBinary)
@@ -220,7 +232,8 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	return reply{sent: true}, nil
 }
 
-// acceptWebSocket switches the protocol, or answers the error. The caller has checked the origin.
+// acceptWebSocket upgrades the connection. If that fails, the error response has already been sent. The origin must
+// have been checked with checkOrigin.
 func acceptWebSocket(c *call) (*websocket.Conn, error) {
 	w := c.writer
 	if wrapper, ok := w.(interface{ Unwrap() http.ResponseWriter }); ok {
@@ -241,7 +254,7 @@ func acceptWebSocket(c *call) (*websocket.Conn, error) {
 	return socket, err
 }
 
-// keepOpen sends pings until ctx ends, since proxies close idle connections.
+// keepOpen sends pings until ctx ends, because proxies close idle connections.
 func keepOpen(ctx context.Context, socket *websocket.Conn) {
 	for {
 		select {

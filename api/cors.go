@@ -17,12 +17,14 @@ func parseOrigins(all []string, cross *http.CrossOriginProtection) (origins, err
 	for _, o := range all {
 		if strings.ContainsAny(o, "*, ") || o == "null" {
 			return nil, model.Errorf(model.Invalid,
-				"origin %q: give a scheme and a host each, like https://console.example.org; allowing any origin is not possible",
+				"origin %q: specify a scheme and a host each, like https://console.example.org; "+
+					"allowing any origin is not possible",
 				o)
 		}
 
 		if err := cross.AddTrustedOrigin(o); err != nil {
-			return nil, model.Errorf(model.Invalid, "origin %q: give a scheme and a host, like https://console.example.org: %v",
+			return nil, model.Errorf(model.Invalid,
+				"origin %q: specify a scheme and a host, like https://console.example.org: %v",
 				o, err)
 		}
 	}
@@ -30,8 +32,8 @@ func parseOrigins(all []string, cross *http.CrossOriginProtection) (origins, err
 	return origins(all), nil
 }
 
-// allow sets the CORS headers for an allowed origin. Such pages authenticate with headers, not with cookies. done
-// reports that the request was a preflight, which needs no further response.
+// allow sets the CORS headers if a request comes from an allowed origin. It does not allow cookies, so such pages must
+// authenticate with headers. done reports that the request is a preflight, which needs no other response.
 func (o origins) allow(w http.Header, r *http.Request) (done bool) {
 	if len(o) == 0 {
 		return false

@@ -26,7 +26,7 @@ func FuzzListCursor(f *testing.F) {
 	f.Add("", uint64(0), "")
 	f.Add("AAAAAAAAAAAAAAAAAAAAAAA", uint64(3), "Web 1\x00UUID\x00")
 	f.Fuzz(func(t *testing.T, text string, epoch uint64, after string) {
-		c := &call{request: request{segs: []string{"organizations"}}}
+		c := &call{request: request{segments: []string{"organizations"}}}
 		if at, last, ok := parseListCursor(c, text); ok && encodeListCursor(c, at, last) != text {
 			t.Errorf("%q is read as %d, %q, which is written %q", text, at, last, encodeListCursor(c, at, last))
 		}
@@ -36,7 +36,7 @@ func FuzzListCursor(f *testing.F) {
 			t.Errorf("%d, %q came back as %d, %q, %t", epoch, after, at, last, ok)
 		}
 
-		other := &call{request: request{segs: []string{"users"}}}
+		other := &call{request: request{segments: []string{"users"}}}
 		if _, _, ok := parseListCursor(other, text); ok {
 			t.Errorf("%q is accepted for another list", text)
 		}

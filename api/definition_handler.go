@@ -40,6 +40,8 @@ func hostgroupEndpoints() map[string]endpoint {
 	return all
 }
 
+// orchestrationEndpoints returns the endpoints that define orchestrations. An orchestration is a named sequence of
+// operations for a set of hosts.
 func orchestrationEndpoints() map[string]endpoint {
 	doc := func(c *call, r state.Reader, at scope, row *model.OrchestrationRow) model.Orchestration {
 		return document.Orchestration(r, row, c.show(at.grants.role("", "")), at.mayRead)
@@ -59,6 +61,8 @@ func orchestrationEndpoints() map[string]endpoint {
 	all["host.orchestrations.list"] = reading(auth.Read, marksSecrets,
 		func(c *call, r state.Reader, at scope) (any, error) {
 			docs := []model.Orchestration{}
+
+			// An orchestration chooses its hosts by host groups, or by a selector if it has one.
 			grouped := document.OrchestrationsOfHost(r, at.org.ID, at.host.ID)
 			for _, row := range lookup.All[model.OrchestrationRow](r, at.org.ID) {
 				concerns := slices.ContainsFunc(grouped, func(o *model.OrchestrationRow) bool { return o.ID == row.ID })
@@ -147,7 +151,8 @@ func withOwner[R state.Reader](
 	}
 }
 
-// storedEndpoints returns the endpoints of a stored type. Changing an application's objects needs the same right as
+// storedEndpoints returns the endpoints that list, show, create, update and delete the objects of a stored type, whose
+// documents are kept as they were sent. Changing an object that belongs to an application needs the same permission as
 // changing the application.
 func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endpoint {
 	need := auth.Operate

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// deletionWait is how long a request waits by default for a deletion in the background.
+// deletionWait is the longest time that a request waits for a deletion in the background.
 const deletionWait = 10 * time.Second
 
 // backgroundDeletion tracks the deletion of an organization or environment that is too large for one transaction. The

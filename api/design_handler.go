@@ -20,8 +20,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// designEndpoints returns the endpoints of design documents. Like applications, they are visible to everybody in the
-// organization.
+// designEndpoints returns the endpoints for design documents, which define CouchDB-style map/reduce views over the
+// inventory. Like applications, they are visible to everyone in the organization.
 func designEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"inventory.designs.list": reading(auth.SeeName, noSecrets, listDesigns),
@@ -54,7 +54,8 @@ func listDesigns(_ *call, r state.Reader, at scope) (any, error) {
 	return list(items), nil
 }
 
-// compileDesigns refuses functions that do not compile.
+// compileDesigns returns an error if a view's function in the body does not compile. It finds out by running the views
+// over no documents.
 func compileDesigns(c *call) error {
 	body, err := model.Decode[spec.Designs](c.body)
 	if err != nil || len(body.Designs) == 0 {
@@ -72,7 +73,7 @@ func compileDesigns(c *call) error {
 	return err
 }
 
-// runViews runs a job in a turn of the organization.
+// runViews runs a job over documents, once the organization has a turn for views.
 func runViews(c *call, job views.Job, documents iter.Seq[views.Document]) (spec.ViewResult, error) {
 	release, err := c.turn(c.req.Context(), c.srv.shares.views, c.charged, "views of this organization")
 	if err != nil {
@@ -84,7 +85,7 @@ func runViews(c *call, job views.Job, documents iter.Seq[views.Document]) (spec.
 
 func loadDesigns(_ *call, tx *state.Tx, at scope, body spec.Designs) (any, error) {
 	if len(body.Designs) == 0 {
-		return nil, model.Errorf(model.Invalid, "designs: give at least one design document")
+		return nil, model.Errorf(model.Invalid, "designs: specify at least one design document")
 	}
 
 	for _, d := range body.Designs {
@@ -96,7 +97,9 @@ func loadDesigns(_ *call, tx *state.Tx, at scope, body spec.Designs) (any, error
 	return list(body.Designs), nil
 }
 
-// queryView computes a view over the documents that the caller may see.
+// queryView computes the map/reduce view in the path over the inventory of the selected hosts. Plugin output that the
+// caller may not see is omitted, with a warning. If the view reads any plugin output, that is audited as a read of
+// secrets.
 func queryView(c *call, r *state.View, at scope) (any, error) {
 	job, err := parseViewJob(c, r, at)
 	if err != nil {
@@ -124,7 +127,7 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 
 	c.at = at
 	if c.showsSecret { // also after an error, which may quote documents
-		if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
+		if err := c.auditSecretRead(strings.Join(c.segments, "/")); err != nil {
 			return nil, err
 		}
 	}
@@ -138,7 +141,8 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 	return result, err
 }
 
-// parseViewJob returns the view in the path, with CouchDB's query parameters.
+// parseViewJob returns the job that computes the view in the path, with CouchDB's query parameters such as key, group
+// and limit. It returns NotFound for an unknown view, and Invalid for a bad parameter.
 func parseViewJob(c *call, r state.Reader, at scope) (views.Job, error) {
 	design, err := inventory.GetDesign(r, at.org.ID, c.params["design"])
 	if err != nil {
@@ -175,7 +179,7 @@ func parseViewJob(c *call, r state.Reader, at scope) (views.Job, error) {
 		}
 
 		if *into, err = strconv.Atoi(c.query.Get(name)); err != nil || *into < 0 {
-			return job, model.Errorf(model.Invalid, "%s: give a number from 0", name)
+			return job, model.Errorf(model.Invalid, "%s: specify a number from 0", name)
 		}
 	}
 
@@ -186,8 +190,9 @@ func parseViewJob(c *call, r state.Reader, at scope) (views.Job, error) {
 	return job, nil
 }
 
-// systemRecord returns a host's documents as Vogeler's one document per host, and whether some are hidden from the
-// caller. A host without documents has no fields.
+// systemRecord merges a host's inventory documents into one record with a field for each command. That is the format
+// which views written for the Vogeler inventory tool expect. hidden reports that some documents were omitted because
+// the caller may not see them. A host without documents has nil Fields.
 func systemRecord(c *call, r state.Reader, at scope, h *model.HostRow) (doc views.Document, hidden bool) {
 	rows := state.List[model.DocumentRow](r, model.ObjectsOf(h.ID))
 	if len(rows) == 0 {
@@ -202,6 +207,7 @@ func systemRecord(c *call, r state.Reader, at scope, h *model.HostRow) (doc view
 		"environment": nameOfHost(r, h).Environment,
 	}
 
+	// Go from oldest to newest, so that updated_at and last_error end up with the latest values.
 	slices.SortFunc(rows, func(a, b *model.DocumentRow) int { return a.Checked.At.Compare(b.Checked.At) })
 	for _, d := range rows {
 		if !canSeeOutput(c, r, at, h, d.Command) {

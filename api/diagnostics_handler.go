@@ -33,19 +33,19 @@ const (
 
 func setLogLevel(c *call, _ *state.View, cl Cluster, doc spec.LogLevelRequest) (any, error) {
 	if !slices.Contains([]string{"debug", "info", "warn", "error", "reset"}, doc.Level) {
-		return nil, model.Errorf(model.Invalid, "level: give debug, info, warn, error or reset, not %.40q", doc.Level)
+		return nil, model.Errorf(model.Invalid, "level: specify debug, info, warn, error or reset, not %.40q", doc.Level)
 	}
 
 	d, err := time.ParseDuration(cmp.Or(doc.For, "10m"))
 	if err != nil || d < time.Second || d > maxLogLevelTime {
-		return nil, model.Errorf(model.Invalid, "for: give a time like 10m, from 1s to 24h, not %.40q", doc.For)
+		return nil, model.Errorf(model.Invalid, "for: specify a time like 10m, from 1s to 24h, not %.40q", doc.For)
 	}
 
 	c.summary = "set the log level to " + doc.Level + " for " + d.String()
 	if doc.Level == "reset" {
 		c.summary = "reset the log level"
 		if doc.For != "" {
-			return nil, model.Errorf(model.Invalid, "for: a reset does not end: leave the time out")
+			return nil, model.Errorf(model.Invalid, "for: a reset is permanent: omit the duration")
 		}
 	}
 
@@ -58,7 +58,7 @@ func setLogLevel(c *call, _ *state.View, cl Cluster, doc spec.LogLevelRequest) (
 func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 	seconds, err := strconv.Atoi(cmp.Or(c.query.Get("seconds"), "5"))
 	if err != nil || seconds < 0 || seconds > maxProfileSeconds {
-		return nil, model.Errorf(model.Invalid, "seconds: give a number from 0 to %d", maxProfileSeconds)
+		return nil, model.Errorf(model.Invalid, "seconds: specify a number from 0 to %d", maxProfileSeconds)
 	}
 
 	if c.req.Method == http.MethodHead {
@@ -70,7 +70,7 @@ func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 	c.setTimeout(bundleTimeout)
 	w := &streamWriter{c: c, name: "muster-bundle.tar.gz"}
 	if err := cl.WriteBundle(c.req.Context(), w, time.Duration(seconds)*time.Second); err != nil {
-		if w.begun {
+		if w.started {
 			panic(http.ErrAbortHandler)
 		}
 
@@ -80,7 +80,8 @@ func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 	return reply{sent: true}, nil
 }
 
-// auditIfPossible records a request that must also work without a leader. Then only this node's log has it.
+// auditIfPossible records a request that must also work without a leader. If the record cannot be committed, the
+// request is only written to this node's log.
 func auditIfPossible(c *call) {
 	within := recordWithin
 	if ready := c.srv.cfg.Ready; ready != nil && ready(c.req.Context()) != nil {

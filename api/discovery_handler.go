@@ -32,6 +32,8 @@ type Discovery interface {
 	SeesAddresses() bool
 }
 
+// discoveryEndpoints returns the endpoints for discovery, with which machines ask to join an environment without a
+// token and wait until someone accepts them.
 func discoveryEndpoints() map[string]endpoint {
 	accept := endpoint{need: auth.Manage, secrets: noSecrets, body: objectBody}
 	reject := accept
@@ -77,6 +79,9 @@ func discoveryDoc(c *call, r state.Reader, at scope) spec.Discovery {
 	return doc
 }
 
+// updateDiscovery turns discovery on or off for an environment, and sets the networks from which machines are accepted
+// automatically. Fields that the body omits are unchanged. Automatic acceptance needs a message broker that reports
+// addresses, and must not let new machines receive secrets that the caller may not see.
 func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest) (_ any, err error) {
 	service := c.srv.cfg.Discovery
 	switch {
@@ -111,7 +116,8 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 	return discoveryDoc(c, tx, at), err
 }
 
-// mayAccept reports whether the caller has the rights of the other routes of discovery in an environment.
+// mayAccept reports whether the caller may accept machines into an environment. It mirrors the permissions in
+// discoveryEndpoints.
 func (g grants) mayAccept(envID string) bool {
 	for host, env := range g.hosts {
 		if env == envID && !g.role(env, host).May(auth.ReadSecret) {
@@ -197,13 +203,13 @@ func describePendingMachine(view *state.View, env *model.EnvironmentRow, m enrol
 	return doc
 }
 
-// pendingBytes is the most memory that the facts of a pending machine take.
+// pendingBytes is an upper bound for the memory that a pending machine's facts take.
 const pendingBytes = 4 << 10
 
 // parseCodes returns codes in capitals and without repetitions.
 func parseCodes(given []string) (codes []string, err error) {
 	if len(given) == 0 || len(given) > spec.MaxCodes {
-		return nil, model.Errorf(model.Invalid, "codes: give 1 to %d codes of machines", spec.MaxCodes)
+		return nil, model.Errorf(model.Invalid, "codes: specify 1 to %d codes of machines", spec.MaxCodes)
 	}
 
 	valid := regexp.MustCompile(`^[0-9A-Z]{4}(-[0-9A-Z]{4}){2}$`)
@@ -211,7 +217,7 @@ func parseCodes(given []string) (codes []string, err error) {
 		code := strings.ToUpper(text)
 		if !valid.MatchString(code) {
 			return nil, model.Errorf(model.Invalid,
-				"codes: %.40q is not the code of a machine: give one like 7K2M-9QXD-41BF, which its agent logs", text)
+				"codes: %.40q is not the code of a machine: specify one like 7K2M-9QXD-41BF, which its agent logs", text)
 		}
 
 		if !slices.Contains(codes, code) {
@@ -250,7 +256,8 @@ func fetchCandidates(c *call) ([]enrollment.Candidate, error) {
 	return pendingMachines(c, view, at.env, codes)
 }
 
-// candidatesOf returns the fetched machines with these codes. Errors: Invalid, NotFound.
+// candidatesOf returns the machines among fetched that have the specified codes. It returns NotFound if one is not
+// pending in the scope's environment, and Invalid for a malformed code.
 func candidatesOf(
 	r state.Reader, at scope, fetched []enrollment.Candidate, given []string,
 ) (found []enrollment.Candidate, err error) {
@@ -271,6 +278,9 @@ func candidatesOf(
 	return found, err
 }
 
+// acceptMachines turns the pending machines whose codes are in the body into hosts, and returns the hosts' names.
+// fetched has the machines that the leader reported. A machine that looks like a duplicate must be accepted on its own,
+// so that it cannot slip through in a batch.
 func acceptMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candidate) (any, error) {
 	doc, err := model.Decode[spec.AcceptRequest](c.body)
 	if err != nil {
@@ -283,7 +293,7 @@ func acceptMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candid
 	}
 
 	if doc.Host != "" && len(machines) > 1 {
-		return nil, model.Errorf(model.Invalid, "host: only one machine can become a host: give one code")
+		return nil, model.Errorf(model.Invalid, "host: only one machine can become a host: specify one code")
 	}
 
 	var out spec.Decisions
@@ -307,7 +317,7 @@ func acceptMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candid
 	return out, at.checkMayGiveMachines(tx, hosts)
 }
 
-// checkMayGiveMachines returns Forbidden if the machines of hosts would get secrets that the caller may not see.
+// checkMayGiveMachines returns Forbidden if the machines of hosts would receive secrets that the caller may not see.
 func (at scope) checkMayGiveMachines(tx *state.Tx, hosts []*model.HostRow) error {
 	guard := at.roleGuard(tx.Untracked())
 	if guard == nil {
@@ -328,6 +338,8 @@ func (at scope) checkMayGiveMachines(tx *state.Tx, hosts []*model.HostRow) error
 	return nil
 }
 
+// rejectMachines rejects the pending machines whose codes are in the body, or with undo lifts their rejection. fetched
+// has the machines that the leader reported. Only a pending machine can be rejected.
 func rejectMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candidate) (any, error) {
 	doc, err := model.Decode[spec.RejectRequest](c.body)
 	if err != nil {

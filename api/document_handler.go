@@ -49,8 +49,8 @@ func canSeeOutput(c *call, r state.Reader, at scope, h *model.HostRow, command s
 	return inventory.Native(command) || canSeePluginOutput(c, r, at, h.EnvID(), h.ID)
 }
 
-// canSeePluginOutput reports whether the caller may see the output of a host's plugins. They may print whatever is on
-// the machine, so that needs the same rights as its files.
+// canSeePluginOutput reports whether the caller may see the output of a host's inventory plugins. A plugin can print
+// anything on the machine, so this needs the same permissions as reading its files.
 func canSeePluginOutput(c *call, r state.Reader, at scope, envID, hostID string) bool {
 	return !c.maskSecrets && at.seesPlugins(r, c.sees(r, at), envID, hostID)
 }
@@ -63,7 +63,7 @@ func (at scope) seesPlugins(r state.Reader, see plan.See, envID, hostID string) 
 	return at.grants.mayEverywhere(auth.ReadSecret) || see.Secrets(plan.HostSecrets(r, hostID))
 }
 
-// noteOutputShown makes the audit log record that the output of a plugin was read.
+// noteOutputShown marks the response as showing secrets if command is a plugin, so that the read is audited.
 func noteOutputShown(c *call, command string) {
 	c.showsSecret = c.showsSecret || !inventory.Native(command)
 }
@@ -77,7 +77,9 @@ func nameOfHost(r state.Reader, h *model.HostRow) spec.HostName {
 	return name
 }
 
-// describeDocument returns a version without its value.
+// describeDocument returns the metadata of one version of a host's inventory document, without its value. For the
+// latest version it includes the result of the command's most recent run. If the caller may not see the output, the
+// document is marked as hidden.
 func describeDocument(
 	c *call, r state.Reader, at scope, h *model.HostRow, command string, v model.DocumentVersion,
 ) spec.Document {
@@ -101,6 +103,7 @@ func describeDocument(
 		out.Error = commandError(c, command, d.Error, out.Hidden)
 	}
 
+	// A digest would let the caller test guesses at the content.
 	if out.Hidden {
 		out.Digest = ""
 	}
@@ -122,8 +125,8 @@ func commandError(c *call, command, text string, hidden bool) string {
 	return text
 }
 
-// readableDocument returns a version whose value the caller is going to see. Errors: those of inventory.FindVersion,
-// Forbidden.
+// readableDocument returns the metadata of a version whose value the caller is about to see. when selects the version
+// as in inventory.FindVersion. It returns Forbidden if the caller may not see the output.
 func readableDocument(c *call, r state.Reader, at scope, h *model.HostRow, when string) (spec.Document, error) {
 	command := c.params["command"]
 	v, err := inventory.FindVersion(r, h, command, when)
@@ -141,8 +144,8 @@ func readableDocument(c *call, r state.Reader, at scope, h *model.HostRow, when 
 	return out, nil
 }
 
-// valueAt returns the part of a document at a path, a list if there are several, or nil. "" and "." are the whole
-// document.
+// valueAt returns the JSON value at a path in an inventory document. It returns a list if the path matches several
+// values, and nil if it matches none. The paths "" and "." mean the whole document.
 func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (json.RawMessage, error) {
 	path = strings.TrimPrefix(path, ".")
 	if path == "" {
@@ -184,7 +187,7 @@ func listHostDocuments(c *call, r state.Reader, at scope) (any, error) {
 
 func showDocument(c *call, r state.Reader, at scope) (any, error) {
 	if c.query.Get("version") != "" && c.query.Get("at") != "" {
-		return nil, model.Errorf(model.Invalid, "version, at: give only one of them")
+		return nil, model.Errorf(model.Invalid, "version, at: specify only one of them")
 	}
 
 	out, err := readableDocument(c, r, at, at.host, cmp.Or(c.query.Get("version"), c.query.Get("at")))
@@ -214,8 +217,8 @@ func listDocumentVersions(c *call, r state.Reader, at scope) (any, error) {
 	return list(items), nil
 }
 
-// diffDocuments compares two versions of a document, or the documents of two hosts. Without from, it takes the version
-// before to.
+// diffDocuments compares two versions of a host's inventory document, or with the query parameter other, the documents
+// of two hosts. The parameters from and to select versions. For a single host, from defaults to the version before to.
 func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
 	other, err := otherHost(r, at, c.query.Get("other"))
 	if err != nil {
@@ -280,7 +283,9 @@ func otherHost(r state.Reader, at scope, name string) (*model.HostRow, error) {
 	return nil, model.Errorf(model.Invalid, "other: there is no host %.100q in environment %.100q", hostName, envName)
 }
 
-// listDocuments lists the documents of the selected hosts. With a path, it lists those that have a value there.
+// listDocuments lists the inventory documents of the hosts that the selector q matches. A document is the stored output
+// of one command on one host. The query can restrict the list to one command, choose the versions at an earlier time
+// (at), and ask for the value at a path within each document.
 func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 	selected, err := c.selectHosts(r, at, c.query.Get("q"))
 	if err != nil {
@@ -289,40 +294,26 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 
 	state.Admit(r, at.org.ID)
 	command := c.query.Get("command")
-	path := c.query.Get("path")
-	when := c.query.Get("at")
 	var items []spec.Document
-	size := 0
+	valueBytes := 0
 	for _, h := range selected.Hosts {
-		for _, d := range state.List[model.DocumentRow](r, model.ObjectsOf(h.Row.ID)) {
-			if command != "" && d.Command != command {
+		for _, row := range state.List[model.DocumentRow](r, model.ObjectsOf(h.Row.ID)) {
+			if command != "" && row.Command != command {
 				continue
 			}
 
-			v := d.Latest
-			if when != "" {
-				if v, err = inventory.FindVersion(r, h.Row, d.Command, when); model.CodeOf(err) == model.NotFound {
-					continue
-				} else if err != nil {
-					return nil, err
-				}
+			item, ok, err := documentListItem(c, r, at, h.Row, row)
+			if err != nil {
+				return nil, err
 			}
 
-			item := describeDocument(c, r, at, h.Row, d.Command, v)
-			if path != "" && !item.Hidden {
-				noteOutputShown(c, d.Command)
-				if item.Value, err = valueAt(r, h.Row, item, path); err != nil {
-					return nil, fmt.Errorf("read document %s: %w", d.Key(), err)
-				} else if item.Value == nil {
-					continue
-				}
+			if ok {
+				items = append(items, item)
+				valueBytes += len(item.Value)
 			}
-
-			items = append(items, item)
-			size = size + len(item.Value)
 		}
 
-		if err := checkListSize(c, len(items), size); err != nil {
+		if err := checkListSize(c, len(items), valueBytes); err != nil {
 			return nil, err
 		}
 	}
@@ -330,7 +321,39 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 	return list(items), nil
 }
 
-// checkListSize ends the computation of a list that is too large, or that nobody waits for.
+// documentListItem returns one document for listDocuments. It returns false if the document had no version at the
+// requested time, or has no value at the requested path. A document that the caller may not see is always listed,
+// without a value.
+func documentListItem(
+	c *call, r state.Reader, at scope, h *model.HostRow, row *model.DocumentRow,
+) (item spec.Document, ok bool, err error) {
+	version := row.Latest
+	if when := c.query.Get("at"); when != "" {
+		version, err = inventory.FindVersion(r, h, row.Command, when)
+		if model.CodeOf(err) == model.NotFound {
+			return item, false, nil
+		}
+
+		if err != nil {
+			return item, false, err
+		}
+	}
+
+	item = describeDocument(c, r, at, h, row.Command, version)
+	valuePath := c.query.Get("path")
+	if valuePath == "" || item.Hidden {
+		return item, true, nil
+	}
+
+	noteOutputShown(c, row.Command)
+	if item.Value, err = valueAt(r, h, item, valuePath); err != nil {
+		return item, false, fmt.Errorf("read document %s: %w", row.Key(), err)
+	}
+
+	return item, item.Value != nil, nil
+}
+
+// checkListSize returns an error if a list has grown too large, or if its request has ended.
 func checkListSize(c *call, rows, valueBytes int) error {
 	if rows > maxInventoryRows || valueBytes > maxValueBytes {
 		return model.Errorf(model.Invalid,
@@ -341,7 +364,8 @@ func checkListSize(c *call, rows, valueBytes int) error {
 	return c.req.Context().Err()
 }
 
-// packagesOf returns the packages of a host that match a pattern, and the parameters updates and security.
+// packagesOf returns a host's packages whose names match a pattern. With updates=true or security=true in the query, it
+// returns only packages that have such an update.
 func packagesOf(c *call, r state.Reader, hostID, pattern string) (found []patch.Update) {
 	security := c.query.Get("security") == "true"
 	if security || c.query.Get("updates") == "true" {
@@ -358,12 +382,13 @@ func packagesOf(c *call, r state.Reader, hostID, pattern string) (found []patch.
 	return found
 }
 
-// listPackages lists which of the selected hosts have the packages that match a pattern.
+// listPackages lists the packages that match a name pattern on each selected host, with their versions and dates. The
+// query can restrict the list to packages that have updates, or to versions older than a given one.
 func listPackages(c *call, r state.Reader, at scope) (any, error) {
 	pattern := cmp.Or(c.query.Get("name"), "*")
 	olderThan := c.query.Get("older_than")
 	if _, err := path.Match(pattern, ""); err != nil || len(pattern) > 200 {
-		return nil, model.Errorf(model.Invalid, "name: give the name of a package, or a pattern like libssl*")
+		return nil, model.Errorf(model.Invalid, "name: specify the name of a package, or a pattern like libssl*")
 	}
 
 	selected, err := c.selectHosts(r, at, c.query.Get("q"))

@@ -16,7 +16,8 @@ func newDocumentation(root string) ([]byte, error) {
 		fmt.Appendf(nil, `"servers":[{"url":%q}]`, root), 1), err
 }
 
-// documentationEndpoints need no credentials, since every copy of this program has their content.
+// documentationEndpoints returns the endpoints for the OpenAPI document and the reference of resource types. They need
+// no credentials, because every copy of Muster has the same content.
 func documentationEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"collections.list": {

@@ -35,8 +35,9 @@ func driftEndpoints() map[string]endpoint {
 	}
 }
 
-// fileDiff compares a file of a machine with what it should be, as plan.FileVersions.Diff does. The audit log records
-// the reading first, since any file may contain secrets.
+// fileDiff reads an application's file from the host's machine and compares it with the desired content, using
+// plan.FileVersions.Diff. A file that is missing on the machine is not an error. Any file may contain secrets, so the
+// caller must be allowed to see the machine's secrets, and the read is audited before the diff is returned.
 func fileDiff(c *call, r state.Reader, at scope, app, file string, repair bool) (spec.FileDiff, error) {
 	var out spec.FileDiff
 	if c.srv.cfg.Agents == nil {
@@ -81,46 +82,53 @@ func auditFileRead(c *call, at scope, path string) error {
 	return c.auditSecretRead(object + path)
 }
 
-// addDrift adds the differences of files that a dry run would only repair: their description does not change, but their
-// machines have drifted from it or never got it. It leaves out what the caller may not read, and machines that do not
-// answer.
+// addDrift adds file diffs to the plan of a dry run, for tasks that only repair a file. The desired content of such a
+// file does not change, so the plan has no diff for it, but the machine's copy has drifted or was never written.
+// addDrift reads those files from the machines. It skips hosts whose files the caller may not read.
 func addDrift(c *call, r state.Reader, at scope, p *model.Plan) {
-	reads := 0
+	readsLeft := maxDryRunReads
 	for _, h := range p.Hosts {
-		env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, h.Environment)
-		if err != nil {
+		hostScope, ok := diffScope(c, r, at, h)
+		if !ok {
 			continue
 		}
 
-		on := at
-		on.env = env
-		if !canDiff(c, r, &on, h.Host) {
-			continue
+		for _, task := range repairTasks(h, document.Sync(r, hostScope.host, c.sees(r, hostScope))) {
+			if readsLeft == 0 {
+				break
+			}
+
+			readsLeft--
+			diff, err := fileDiff(c, r, hostScope, task.Application, task.File, true)
+			if err != nil {
+				task.Note = "the file of the machine cannot be compared: " + err.Error()
+				readsLeft = 0 // so that unresponsive machines delay the dry run only once
+				break
+			}
+
+			task.Diff = diff.Diff
+			task.Note = diff.Note
 		}
+	}
+}
 
-		behind := notApplied(document.Sync(r, on.host, c.sees(r, on)))
-		for i := range h.Changes {
-			for j := range h.Changes[i].Tasks {
-				t := &h.Changes[i].Tasks[j]
-				file := model.Origin{Application: t.Application, Type: model.TypeFiles, Name: t.File}
-				differs := behind[file.ID()] || strings.Contains(t.Drift, plan.ContentDiffers)
-				if t.File == "" || t.Diff != "" || !differs || reads == maxDryRunReads {
-					continue
-				}
+// repairTasks returns a host's planned tasks that have no diff although their file differs on the machine.
+func repairTasks(h model.PlanHost, status model.SyncStatus) []*model.PlanTask {
+	unapplied := notApplied(status)
 
-				reads++
-				diff, err := fileDiff(c, r, on, t.Application, t.File, true)
-				if err != nil {
-					t.Note = "the file of the machine cannot be compared: " + err.Error()
-					reads = maxDryRunReads // so that machines that do not answer delay the dry run only once
-					continue
-				}
-
-				t.Diff = diff.Diff
-				t.Note = diff.Note
+	var tasks []*model.PlanTask
+	for i := range h.Changes {
+		for j := range h.Changes[i].Tasks {
+			task := &h.Changes[i].Tasks[j]
+			file := model.Origin{Application: task.Application, Type: model.TypeFiles, Name: task.File}
+			differs := unapplied[file.ID()] || strings.Contains(task.Drift, plan.ContentDiffers)
+			if task.File != "" && task.Diff == "" && differs {
+				tasks = append(tasks, task)
 			}
 		}
 	}
+
+	return tasks
 }
 
 // notApplied returns the ids of the resources that are not applied.
@@ -135,9 +143,16 @@ func notApplied(status model.SyncStatus) map[string]bool {
 	return ids
 }
 
-// canDiff sets the host of a scope, and reports whether the caller may read files of its machine.
-func canDiff(c *call, r state.Reader, at *scope, host string) bool {
-	h, err := lookup.HostByName(r, at.org.ID, at.env.ID, host)
-	at.host = h
-	return err == nil && c.srv.cfg.Agents != nil && at.grants.role(at.env.ID, h.ID).May(auth.ReadSecret)
+// diffScope returns the scope of a host in a plan, and reports whether the caller may read files from its machine.
+func diffScope(c *call, r state.Reader, at scope, h model.PlanHost) (scope, bool) {
+	var err error
+	if at.env, err = lookup.ByName[model.EnvironmentRow](r, at.org.ID, h.Environment); err != nil {
+		return at, false
+	}
+
+	if at.host, err = lookup.HostByName(r, at.org.ID, at.env.ID, h.Host); err != nil {
+		return at, false
+	}
+
+	return at, c.srv.cfg.Agents != nil && at.grants.role(at.env.ID, at.host.ID).May(auth.ReadSecret)
 }

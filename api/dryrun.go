@@ -10,7 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// wantsDryRun reads the parameter dry_run. An invalid value is an error, since ignoring it would execute the write.
+// wantsDryRun parses the query parameter dry_run. An invalid value is an error, because ignoring it would make the
+// change for real.
 func wantsDryRun(c *call) (bool, error) {
 	if !c.query.Has("dry_run") || !c.endpoint.changes(c.req.Method) {
 		return false, nil
@@ -23,11 +24,12 @@ func wantsDryRun(c *call) (bool, error) {
 		return false, nil
 	}
 
-	return false, model.Errorf(model.Invalid, "dry_run: give true or false, not %q; nothing was done",
+	return false, model.Errorf(model.Invalid, "dry_run: specify true or false, not %q; nothing was done",
 		c.query.Get("dry_run"))
 }
 
-// bodyWantsDryRun reads the field dry_run. The endpoint refuses a body that cannot be decoded.
+// bodyWantsDryRun reports whether the body's field dry_run is set. A body that cannot be decoded is left for the
+// endpoint to refuse.
 func bodyWantsDryRun(c *call) bool {
 	if !c.endpoint.dryRunField {
 		return false
@@ -134,7 +136,8 @@ func prepareDryRun(c *call) error {
 	return c.endpoint.prepare(c)
 }
 
-// tryWrite does the write in a transaction that is never committed, and calls then with it.
+// tryWrite runs the endpoint in a transaction that is never committed, and then calls then with that transaction. Like
+// commitWrite, it tries again with deferred changes if the result is too large.
 func tryWrite(c *call, view *state.View, then func(tx *state.Tx, at scope) error) error {
 	err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
 		state.Admit(tx, c.party())

@@ -31,7 +31,7 @@ func TestRandomPlansMatchWrites(t *testing.T) {
 			p.enrolledHost("acme", "Prod", "db1")
 			done := 0
 			for range 150 {
-				p.mend()
+				p.recreate()
 				done += p.step()
 			}
 
@@ -139,8 +139,8 @@ func (p *planTester) changes() map[string]string {
 	return out
 }
 
-// mend recreates deleted objects, so that there are always hosts with applications.
-func (p *planTester) mend() {
+// recreate restores deleted objects, so that there are always hosts with applications.
+func (p *planTester) recreate() {
 	for _, at := range [][2]string{{"Dev", "web1"}, {"Prod", "db1"}} {
 		p.raw("POST", inAcme+"/environments/", `{"name": "`+at[0]+`"}`)
 		host := inAcme + "/environments/" + at[0] + "/hosts/" + at[1]

@@ -357,8 +357,8 @@ func TestDryRunRefusesWhatTheWriteWould(t *testing.T) {
 		method, path, body, want string
 		status                   int
 	}{
-		{"PUT", inAcme + "?dry_run=maybe", `{"description": "d"}`, "dry_run: give true or false", 400},
-		{"PUT", inAcme + "?dry_run", `{"description": "d"}`, "dry_run: give true or false", 400},
+		{"PUT", inAcme + "?dry_run=maybe", `{"description": "d"}`, "dry_run: specify true or false", 400},
+		{"PUT", inAcme + "?dry_run", `{"description": "d"}`, "dry_run: specify true or false", 400},
 		{"POST", inAcme + "/settings/?dry_run=true", `{"key": "_x"}`, "reserved", 400},
 		{"POST", inAcme + "/environments/?dry_run=true", `{"name": "Dev"}`, "already", 409},
 		{"DELETE", inAcme + "/environments/None?dry_run=true", "", "no environment", 404},
@@ -380,7 +380,7 @@ func TestDryRunRefusesWhatTheWriteWould(t *testing.T) {
 		t.Errorf("a read does not know the parameter: %d %s", a.status, a.body)
 	}
 
-	// A dry run with a content that is too large for one transaction.
+	// A dry run with content that is too large for one transaction.
 	big := client.Op{
 		Name:   "files.content.set",
 		Level:  "application",

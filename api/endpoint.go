@@ -15,47 +15,48 @@ type (
 	runFunc   = func(c *call, view *state.View, at scope) (any, error)
 )
 
-// endpoint handles a route. Exactly one of read, write and run is set. Everything that differs between routes is a
-// field here; no code compares route names.
+// endpoint describes how a route is served. It has exactly one kind of handler: read, write (or newSteps), or run.
+// Rules that differ between routes belong here as fields.
 type endpoint struct {
 	// need is the action that the caller must be allowed at the organization, environment or host in the path.
 	need auth.Action
-	// hostNeed must be allowed at every host of the environment, too; 0 is none.
+	// hostNeed, if set, must also be allowed at every host of the environment.
 	hostNeed auth.Action
-	// parentNeed must be allowed at the parent, where a clone is created; 0 is none.
-	parentNeed auth.Action
-	site       bool // only for administrators of the site
+	// parentNeed, if set, must also be allowed at the object's parent, where a clone is created.
+	parentNeed   auth.Action
+	clusterAdmin bool // only cluster administrators may use the endpoint
 
 	body    bodyKind
-	secrets secrecy // whether responses can hold secrets; required
+	secrets secrecy // whether responses can have secrets; required
 	audit   auditing
 	inSite  siteUse
 
-	local        bool // uses this node's state, so it works without a leader
-	outlivesHost bool // also answers for a deleted host that has a timeline; the scope has no host then
-	takesCode    bool // accepts a one-time code with the password
-	webSocket    bool // stays open, so it counts as a waiting request
-	ownWait      bool // handles the parameter wait itself
-	answersLater bool // after makes the response, so none is stored for the idempotency key
-	creates      bool // the path is a list; the audit log names the object added to it
-	copies       bool // copies what the caller can read, so its links are not checked
-	setsLinks    bool // the body is a setting, so the caller changed its link on purpose
-	overQuota    bool // works although a quota is used up, since it stops work
-	decides      bool // about a stored request, so it is not stored itself
-	dryRunField  bool // the body may ask for a dry run, too
-	siteLog      bool // recorded in the site's log, since the organization's log is deleted
+	local         bool // uses this node's state, so it works without a leader
+	outlivesHost  bool // also serves a deleted host that has a timeline, and then the scope has no host
+	takesCode     bool // accepts a one-time code with the password
+	webSocket     bool // stays open, so it counts as a waiting request
+	ownWait       bool // handles the query parameter wait itself
+	respondsLater bool // the after step makes the response, so none is stored for the idempotency key
+	creates       bool // the path is a list, and the audit log names the object that was added to it
+	copies        bool // clones what the caller can read, so the links in the clone are not checked
+	setsLinks     bool // edits settings, so a changed link is the caller's own doing
+	overQuota     bool // works even if a quota is used up, because it stops work
+	decides       bool // approves, rejects or withdraws a stored request, so it cannot be scheduled itself
+	dryRunField   bool // the body can also ask for a dry run
+	clusterLog    bool // audited in the cluster's log, because it deletes the organization's log
 
-	whileSuspended bool // works in a suspended organization: for administrators of the site, or for the owner of its address
+	// whileSuspended makes the endpoint work in a suspended organization, for cluster administrators or with a secret URL.
+	whileSuspended bool
 
-	// read answers from one view of the state.
+	// read computes the response from one view of the state.
 	read readFunc
 	// write runs in a transaction, and again after a conflict.
 	write writeFunc
 	// run does everything else: it streams, asks machines, or changes the cluster.
 	run runFunc
 
-	// owner replaces credentials for a run endpoint whose path is a secret. It returns the id of the organization, or
-	// NotFound.
+	// owner takes the place of credentials for a run endpoint whose URL is a secret. It returns the id of the organization
+	// that owns the URL, or NotFound.
 	owner func(c *call, r state.Reader) (orgID string, err error)
 	// prepare runs once before the transaction, for slow or large work.
 	prepare func(c *call) error
@@ -107,7 +108,8 @@ func prepared[T any](
 // isWrite reports whether the endpoint runs in a transaction.
 func (e *endpoint) isWrite() bool { return e.write != nil || e.newSteps != nil }
 
-// secrecy says whether responses can hold secrets: passwords, tokens, values of secret settings.
+// secrecy says whether an endpoint's responses can have secrets, such as passwords, tokens, or the values of secret
+// settings.
 type secrecy int
 
 const (
@@ -117,8 +119,8 @@ const (
 	holdsSecrets         // always, or possibly
 )
 
-// auditing says how a request that is no transaction is recorded in the audit log. Writes are always recorded in their
-// transaction.
+// auditing says how an endpoint with a run handler is recorded in the audit log. A write handler is always recorded in
+// its own transaction.
 type auditing int
 
 const (
@@ -133,8 +135,8 @@ func (e *endpoint) changes(method string) bool {
 	return e.isWrite() || e.audit > changesNothing || (e.audit == unaudited && !isRead(method))
 }
 
-// missing returns what the endpoint of a route lacks, "" for nothing.
-func (e endpoint) missing(r spec.Route) string {
+// incompleteReason returns what is wrong with the declaration of a route's endpoint, or "" if it is complete.
+func (e endpoint) incompleteReason(r spec.Route) string {
 	switch {
 	case !r.Built():
 		return ""
@@ -149,7 +151,7 @@ func (e endpoint) missing(r spec.Route) string {
 	return ""
 }
 
-// withBody calls f with the document in the body.
+// withBody returns a handler that decodes the body and passes the document to f.
 func withBody[D, X any, R state.Reader](
 	f func(c *call, r R, at X, doc D) (any, error),
 ) func(c *call, r R, at X) (any, error) {
@@ -163,9 +165,10 @@ func withBody[D, X any, R state.Reader](
 	}
 }
 
-// listEmpty answers lists of types that are not built.
+// listEmpty responds with an empty list, for types that Muster does not implement.
 func listEmpty(*call, state.Reader, scope) (any, error) { return list[struct{}](nil), nil }
 
+// reading returns an endpoint that only reads.
 func reading(need auth.Action, secrets secrecy, f readFunc) endpoint {
 	return endpoint{need: need, secrets: secrets, read: f}
 }
@@ -190,7 +193,7 @@ func acting(need auth.Action, secrets secrecy, f writeFunc) endpoint {
 	return endpoint{need: need, secrets: secrets, write: f}
 }
 
-// endpoints returns the endpoints by route name.
+// endpoints returns all endpoints by route name.
 func endpoints() map[string]endpoint {
 	all := map[string]endpoint{}
 	for _, some := range []map[string]endpoint{
@@ -201,12 +204,12 @@ func endpoints() map[string]endpoint {
 		sshEndpoints(),
 		tenantEndpoints(),
 		rolloutEndpoints(), storedRequestEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
-		documentEndpoints(), runEndpoints(), designEndpoints(),
+		documentEndpoints(), inventoryRunEndpoints(), designEndpoints(),
 		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(),
 		clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(),
 		quotaEndpoints(), documentationEndpoints(),
-		bootEndpoints(), consoleEndpoints(), answerEndpoints(),
+		bootEndpoints(), consoleEndpoints(), driftResolutionEndpoints(),
 		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(),
 		attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), roleEndpoints(),
 		orchestrationEndpoints(), orchestrationHandlerEndpoints(),

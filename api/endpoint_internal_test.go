@@ -14,14 +14,14 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// A new endpoint must say whether its responses can hold secrets, and how it gets into the audit log if it is no
+// A new endpoint must say whether its responses can hold secrets, and how it gets into the audit log if it is not a
 // transaction.
 func TestEndpointsDeclareSecretsAndAudit(t *testing.T) {
 	t.Parallel()
 	all := endpoints()
 	for _, r := range spec.Routes() {
-		if fault := all[r.Name].missing(r); fault != "" && r.Built() {
-			t.Errorf("endpoint %s %s", r.Name, fault)
+		if reason := all[r.Name].incompleteReason(r); reason != "" && r.Built() {
+			t.Errorf("endpoint %s %s", r.Name, reason)
 		}
 	}
 }

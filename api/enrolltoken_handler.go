@@ -18,7 +18,7 @@ const (
 	maxTokenUses = 100_000
 )
 
-// tokenLife reads the lifetime of a token.
+// tokenLife parses the lifetime of a token, and returns missing if s is empty.
 func tokenLife(s string, missing time.Duration) (time.Duration, error) {
 	if s == "" {
 		return missing, nil
@@ -26,12 +26,13 @@ func tokenLife(s string, missing time.Duration) (time.Duration, error) {
 
 	d, err := time.ParseDuration(s)
 	if err != nil || d <= 0 || d > maxTokenLife {
-		return 0, model.Errorf(model.Invalid, "expires: give a time from now like 30m or 24h, up to 8760h, not %q", s)
+		return 0, model.Errorf(model.Invalid, "expires: specify a time from now like 30m or 24h, up to 8760h, not %q", s)
 	}
 
 	return d, nil
 }
 
+// enrollEndpoints returns the endpoints for an environment's enrollment tokens, with which an agent joins as a host.
 func enrollEndpoints() map[string]endpoint {
 	create := creating(auth.Manage, holdsSecrets, createEnrollToken)
 	create.hostNeed = auth.ReadSecret // a machine chooses its name, and may get the secrets of the host with that name
@@ -58,6 +59,9 @@ func enrollEndpoints() map[string]endpoint {
 	}
 }
 
+// createEnrollToken creates an enrollment token and returns it with its secret, which is shown only this once. By
+// default it enrolls one machine within 24 hours. The token's labels must not put new hosts into roles with secrets
+// that the caller may not see.
 func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if c.srv.cfg.EnrollToken == nil {
 		return nil, notImplemented(c.route)
@@ -74,7 +78,7 @@ func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
 	}
 
 	if uses < 0 || uses > maxTokenUses {
-		return nil, model.Errorf(model.Invalid, "uses: give a number from 1 to %d, or 0 for any number", maxTokenUses)
+		return nil, model.Errorf(model.Invalid, "uses: specify a number from 1 to %d, or 0 for any number", maxTokenUses)
 	}
 
 	life, err := tokenLife(doc.Expires, 24*time.Hour)
@@ -116,6 +120,8 @@ func newEnrollToken(c *call, r state.Reader, at scope, row *model.EnrollToken, t
 	return response
 }
 
+// enrollToken returns the document of an enrollment token, without its secret. It uses placeholders for a host or an
+// application that no longer exists.
 func enrollToken(r state.Reader, at scope, t *model.EnrollToken) spec.EnrollToken {
 	doc := spec.EnrollToken{
 		ID:           t.ID,

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// tagOf returns the ETag of a response: the epoch and a digest of the body. A row's version would not do, since
-// documents are made of many rows and differ by caller.
+// tagOf returns the ETag of a response: the epoch and a digest of the body. A row's version would not work, because a
+// document is built from many rows and differs by caller.
 func tagOf(epoch uint64, r reply) string {
 	sum := sha256.Sum256(r.body)
 	return `"` + strconv.FormatUint(epoch, 10) + "-" + hex.EncodeToString(sum[:16]) + `"`
@@ -63,7 +63,7 @@ func checkConditions(c *call, tx *state.Tx) error {
 		return nil
 	}
 
-	route, params, ok := FindRoute(http.MethodGet, c.segs)
+	route, params, ok := FindRoute(http.MethodGet, c.segments)
 	if !ok || c.srv.endpoints[route.Name].read == nil {
 		return model.Errorf(model.Invalid,
 			"this path cannot be read, so there is no version to compare with: leave out If-Match and If-None-Match")

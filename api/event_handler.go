@@ -26,11 +26,11 @@ const (
 	streamIdle    = 15 * time.Second // between comments that keep the connection open
 )
 
-// allEvents is the number in a cursor after all events of its index.
+// allEvents is the value of eventCursor.seen for a cursor that is past all events of its commit.
 const allEvents = math.MaxUint32
 
-// eventCursor is a position between events. Events of one index are counted as the caller sees them, so that hidden
-// events leave no gap.
+// eventCursor is a position in the sequence of events. The events of one commit are numbered as the caller sees them,
+// so that hidden events leave no gap.
 type eventCursor struct {
 	epoch, index, seen uint64 // seen is the number of events of the index before the cursor, or allEvents
 }
@@ -46,7 +46,7 @@ func (c eventCursor) String() string {
 
 // parseEventCursor parses what String returns.
 func parseEventCursor(text string) (eventCursor, error) {
-	switch n := numbers(text); {
+	switch n := parseNumbers(text); {
 	case len(n) == 2 && n[0] > 0:
 		return eventCursor{n[0], n[1], allEvents}, nil
 	case len(n) == 3 && n[0] > 0 && n[2] <= allEvents:
@@ -54,12 +54,12 @@ func parseEventCursor(text string) (eventCursor, error) {
 	}
 
 	return eventCursor{}, model.Errorf(model.Invalid,
-		"after: give the cursor of an event or of a response, like 1700000000000-42-1, or now, not %q", text)
+		"after: specify the cursor of an event or of a response, like 1700000000000-42-1, or now, not %q", text)
 }
 
 func eventEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"events.list":               {site: true, secrets: noSecrets, ownWait: true, run: listEvents},
+		"events.list":               {clusterAdmin: true, secrets: noSecrets, ownWait: true, run: listEvents},
 		"organizations.events.list": {need: auth.Read, secrets: noSecrets, ownWait: true, run: listEvents},
 	}
 }
@@ -71,71 +71,82 @@ func (r *request) wantsStream() bool {
 
 // eventReader reads events for one request.
 type eventReader struct {
-	c     *call
-	at    eventCursor
-	most  int
-	began time.Time
-	first time.Time // of the first view, which is not kept: it would keep deleted rows
+	c      *call
+	cursor eventCursor
+	limit  int
+	start  time.Time
+	first  time.Time // of the first view, which is not kept: it would keep deleted rows
 }
 
-// now returns this node's state at the leader's time, which advances with this node's clock.
+// now returns this node's current state, with the leader's time estimated from this node's clock.
 func (f *eventReader) now() *state.View {
-	return f.c.srv.cfg.Store.Local().WithTime(f.first.Add(time.Since(f.began)))
+	return f.c.srv.cfg.Store.Local().WithTime(f.first.Add(time.Since(f.start)))
 }
 
-// listEvents answers a list of events, or a stream if the client accepts one.
+// listEvents responds with the events after a cursor: as a stream of server-sent events if the client accepts one, and
+// otherwise as a list.
 func listEvents(c *call, view *state.View, _ scope) (any, error) {
-	f := &eventReader{c: c, most: defaultEvents, began: time.Now(), first: view.Now()}
+	reader := &eventReader{c: c, limit: defaultEvents, start: time.Now(), first: view.Now()}
+
+	var err error
 	if text := c.query.Get("limit"); text != "" {
-		var err error
-		if f.most, err = strconv.Atoi(text); err != nil || f.most < 1 || f.most > maxEvents {
-			return nil, model.Errorf(model.Invalid, "limit: give a number from 1 to %d, not %q", maxEvents, text)
+		if reader.limit, err = strconv.Atoi(text); err != nil || reader.limit < 1 || reader.limit > maxEvents {
+			return nil, model.Errorf(model.Invalid, "limit: specify a number from 1 to %d, not %q", maxEvents, text)
 		}
 	}
 
-	stream := c.wantsStream()
-	after := c.query.Get("after")
-	if last := c.req.Header.Get("Last-Event-ID"); stream && last != "" {
-		after = last
+	if reader.cursor, err = firstEventCursor(c, view); err != nil {
+		return nil, err
 	}
 
-	f.at = eventCursor{view.Epoch(), state.EventsStart(view).Index, allEvents}
-	switch {
-	case after == "now" || (after == "" && stream):
-		f.at.index = view.Index()
-	case after != "":
-		var err error
-		if f.at, err = parseEventCursor(after); err != nil {
-			return nil, err
-		}
-
-		if f.at.epoch == view.Epoch() && f.at.index > view.Index() { // the cursor comes from a node that is ahead
-			if view, err = view.Await(c.req.Context(), f.at.index); err != nil {
-				return nil, &model.Error{
-					Code:     model.Unavailable,
-					Err:      err,
-					Messages: []string{"this node has not reached the cursor yet: try again"},
-				}
+	// The cursor may come from a node that is ahead of this one.
+	if reader.cursor.epoch == view.Epoch() && reader.cursor.index > view.Index() {
+		if view, err = view.Await(c.req.Context(), reader.cursor.index); err != nil {
+			return nil, &model.Error{
+				Code:     model.Unavailable,
+				Err:      err,
+				Messages: []string{"this node has not reached the cursor yet: try again"},
 			}
 		}
 	}
 
-	if stream {
-		return f.stream(view)
+	if c.wantsStream() {
+		return reader.stream(view)
 	}
 
-	return f.list(view)
+	return reader.list(view)
 }
 
-// cursorGone returns the error for a cursor that cannot be continued, and says how to go on.
+// firstEventCursor returns the position after which a request starts to read events. By default, a stream starts now,
+// and a list starts with the oldest stored event.
+func firstEventCursor(c *call, view *state.View) (eventCursor, error) {
+	after := c.query.Get("after")
+
+	// Browsers send this header when they reconnect to a stream.
+	if last := c.req.Header.Get("Last-Event-ID"); last != "" && c.wantsStream() {
+		after = last
+	}
+
+	switch {
+	case after == "now" || (after == "" && c.wantsStream()):
+		return eventCursor{view.Epoch(), view.Index(), allEvents}, nil
+	case after == "":
+		return eventCursor{view.Epoch(), state.EventsStart(view).Index, allEvents}, nil
+	}
+
+	return parseEventCursor(after)
+}
+
+// cursorGone returns the error for a cursor that cannot be continued, with a new cursor to start from.
 func (f *eventReader) cursorGone(view *state.View, why string) error {
 	f.c.setStateHeaders(view.Epoch(), view.Index())
 	return model.Errorf(model.Gone, "after: %s: read what you need again, then follow events with after=%s",
 		why, eventCursor{view.Epoch(), view.Index(), allEvents})
 }
 
-// read returns the events that the caller may see, and moves the cursor after them. The same view is used to check
-// credentials and rights, and ws watches everything that was read.
+// read returns the next events that the caller may see, and advances the cursor. It checks credentials and permissions
+// in the same view, and adds everything that it read to ws, so that a stream wakes up both for new events and for lost
+// access. It returns Gone if the cursor is from another epoch or its events have been deleted.
 func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, error) {
 	watched := view.Watched(ws)
 	if err := f.c.caller.checkStillValid(watched); err != nil {
@@ -152,10 +163,10 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 	}
 
 	f.c.setStateHeaders(view.Epoch(), view.Index())
-	if f.at.epoch != view.Epoch() {
+	if f.cursor.epoch != view.Epoch() {
 		return nil, f.cursorGone(view,
 			fmt.Sprintf("the cursor belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d",
-				f.at.epoch, view.Epoch()))
+				f.cursor.epoch, view.Epoch()))
 	}
 
 	var match func(*state.Event) bool
@@ -166,17 +177,18 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 		ws.AddEvents(view)
 	}
 
-	after := state.Version{Index: f.at.index, Pos: allEvents}
+	// A cursor within a commit counts only visible events, so reread that whole commit and skip the ones already seen.
+	after := state.Version{Index: f.cursor.index, Pos: allEvents}
 	skip := 0
-	if f.at.seen != allEvents {
-		after.Index = max(f.at.index, 1) - 1
-		skip = int(f.at.seen)
+	if f.cursor.seen != allEvents {
+		after.Index = max(f.cursor.index, 1) - 1
+		skip = int(f.cursor.seen)
 	}
 
-	most := f.most + min(skip, maxEvents*16)
+	most := f.limit + min(skip, maxEvents*16)
 	found, _, err := state.Events(view, after, most, match)
 	if model.CodeOf(err) == model.Gone {
-		return nil, f.cursorGone(view, "events after "+f.at.String()+" are no longer kept")
+		return nil, f.cursorGone(view, "events after "+f.cursor.String()+" are no longer kept")
 	}
 
 	if err != nil {
@@ -186,10 +198,12 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 	return f.number(view, found, uint64(skip), len(found) < most), nil
 }
 
-// number adds cursors to events, without the first skip events of the cursor's index, which the client has seen.
+// number converts events for the response, assigns their cursors, and advances the reader's cursor. It drops the first
+// skip events of the cursor's commit, which the client has seen. all reports that found has every remaining event, so
+// the cursor can move to the end of the view.
 func (f *eventReader) number(view *state.View, found []state.Event, skip uint64, all bool) []spec.Event {
 	docs := []spec.Event{}
-	here := eventCursor{epoch: f.at.epoch}
+	here := eventCursor{epoch: f.cursor.epoch}
 	for i := range found {
 		e := &found[i]
 		if e.Version.Index != here.index {
@@ -198,7 +212,7 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 		}
 
 		here.seen++
-		if here.index == f.at.index && here.seen <= skip {
+		if here.index == f.cursor.index && here.seen <= skip {
 			continue
 		}
 
@@ -217,16 +231,16 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 
 	switch {
 	case all:
-		f.at = eventCursor{f.at.epoch, max(view.Index(), f.at.index), allEvents}
+		f.cursor = eventCursor{f.cursor.epoch, max(view.Index(), f.cursor.index), allEvents}
 	case here.index > 0:
-		f.at = here
+		f.cursor = here
 	}
 
 	return docs
 }
 
-// waitingOf returns why the object of an event waits at present, if it is an open change, or a host whose agent came or
-// went.
+// waitingOf returns why the object of an event is currently waiting, if it is an open change or a host whose agent
+// connected or disconnected. Otherwise it returns "".
 func waitingOf(r state.Reader, e *state.Event) string {
 	switch table, _, _ := strings.Cut(e.Kind, "."); table {
 	case (*model.Change)(nil).Table():
@@ -251,17 +265,18 @@ func orgName(r state.Reader, id string) string {
 	return id
 }
 
-// checkMayReadEvents refuses callers who may not see the whole organization, since events name objects everywhere.
-func (s scope) checkMayReadEvents() error {
-	if s.org == nil || s.role.May(auth.Manage) {
+// checkMayReadEvents refuses callers who may not see the whole organization, because events name objects anywhere in
+// it.
+func (at scope) checkMayReadEvents() error {
+	if at.org == nil || at.role.May(auth.Manage) {
 		return nil
 	}
 
-	if !s.role.May(auth.Read) {
-		return forbidden()
+	if !at.role.May(auth.Read) {
+		return errForbidden()
 	}
 
-	for _, groups := range s.grants.groups {
+	for _, groups := range at.grants.groups {
 		if slices.Contains(groups, model.GroupNoAccess) {
 			return model.Errorf(model.Forbidden, "some of this organization is hidden from you, and its events concern all "+
 				"of it: ask an administrator of the organization")
@@ -271,7 +286,7 @@ func (s scope) checkMayReadEvents() error {
 	return nil
 }
 
-// list answers the next events, or waits for one if the caller asked for that.
+// list returns the next events. If there are none and the caller asked to wait, it waits for one.
 func (f *eventReader) list(view *state.View) (any, error) {
 	ctx, cancel := f.c.waitContext(view, f.c.wait)
 	defer cancel()
@@ -283,7 +298,7 @@ func (f *eventReader) list(view *state.View) (any, error) {
 		}
 
 		if len(docs) > 0 || ctx.Err() != nil {
-			return spec.EventList{Count: len(docs), Items: docs, Cursor: f.at.String()}, nil
+			return spec.EventList{Count: len(docs), Items: docs, Cursor: f.cursor.String()}, nil
 		}
 
 		_ = ws.Wait(ctx) // after a timeout, the events are read once more
@@ -295,16 +310,18 @@ func (f *eventReader) list(view *state.View) (any, error) {
 	}
 }
 
-// stream sends events until the client disconnects, the server stops, or the credentials expire.
+// stream sends server-sent events until the client disconnects, the server stops, or the caller loses access. Once the
+// status has been sent, an error is reported as a final event of type "error".
 func (f *eventReader) stream(view *state.View) (any, error) {
 	c := f.c
-	f.most = maxEvents
+	f.limit = maxEvents
 	ws := state.NewWatchSet()
 	docs, err := f.read(view, ws) // an error can still be answered with its status
 	if err != nil {
 		return nil, err
 	}
 
+	// A stream outlasts the request's timeout, so use the connection's context.
 	ctx, stop := context.WithCancel(c.conn)
 	defer stop()
 
@@ -336,7 +353,8 @@ func (f *eventReader) stream(view *state.View) (any, error) {
 	return reply{sent: true}, nil
 }
 
-// send writes events, then the cursor. So a client that was sent no event can continue from there, too.
+// send writes events followed by the current cursor, so that a client which received no events can also resume from
+// there.
 func (f *eventReader) send(docs []spec.Event) error {
 	f.c.extendConnection(2 * streamIdle)
 	var b strings.Builder
@@ -349,7 +367,7 @@ func (f *eventReader) send(docs []spec.Event) error {
 		fmt.Fprintf(&b, "id: %s\nevent: %s\ndata: %s\n\n", e.Cursor, e.Kind, data)
 	}
 
-	fmt.Fprintf(&b, "id: %s\n: so far\n\n", f.at)
+	fmt.Fprintf(&b, "id: %s\n: so far\n\n", f.cursor)
 	if _, err := f.c.writer.Write([]byte(b.String())); err != nil {
 		return err
 	}

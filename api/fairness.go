@@ -13,7 +13,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// shares are what callers share at this node.
+// shares are this node's limited resources, which callers and organizations use in turns. The field comments say who
+// competes for each.
 type shares struct {
 	renderings turns          // by organization: requests that render templates, or read much
 	transfers  turns          // by organization: requests that hold a large content in memory
@@ -28,7 +29,7 @@ type shares struct {
 	errors     *limits.Rates  // by caller: responses with errors
 }
 
-// turns are turns with the name of their limit, one of LimitNames.
+// turns is a fair semaphore together with the name of its limit, which is one of LimitNames.
 type turns struct {
 	*limits.Turns
 	limit string
@@ -56,8 +57,8 @@ func limitReached(limit string, e *model.Error) error {
 	return &limitError{&statusError{http.StatusTooManyRequests, e}, limit}
 }
 
-// held is what a request has of the shares.
-type held struct {
+// heldShares is the part of the shares that a request currently holds.
+type heldShares struct {
 	turns   []func() // end the turns that last until the response is sent
 	rated   bool     // counted in the rate of its account
 	content bool     // one of them is for a large content
@@ -83,7 +84,8 @@ func newShares(l limits.Limits) shares {
 	}
 }
 
-// admitRequest counts the request among those of its caller.
+// admitRequest counts a request among the concurrent requests of its caller, or of its IP address on a public route.
+// Requests that wait for changes have a separate limit, so that they don't crowd out others.
 func admitRequest(c *call) error {
 	if c.route.Public {
 		return c.take(c.srv.shares.requests, c.party(), "requests from this address")
@@ -96,8 +98,8 @@ func admitRequest(c *call) error {
 	return c.take(c.srv.shares.requests, c.caller.party(), "requests with these credentials")
 }
 
-// take waits for a turn of a party at something shared, and keeps it until the response is sent. what describes the
-// request in the error.
+// take waits for a party's turn at a shared resource, and holds it until the response is sent. what describes such
+// requests in the error.
 func (c *call) take(of turns, party, what string) error {
 	release, err := c.turn(c.req.Context(), of, party, what)
 	if err == nil {
@@ -107,7 +109,8 @@ func (c *call) take(of turns, party, what string) error {
 	return err
 }
 
-// turn waits for a turn of a party at something shared. It ends the request's computation first.
+// turn waits for a party's turn at a shared resource, and returns the function that releases it. It first ends the
+// request's computing turn, because holding one turn while waiting for another could deadlock.
 func (c *call) turn(ctx context.Context, of turns, party, what string) (release func(), err error) {
 	c.endComputation()
 	return acquire(ctx, of, party, what)
@@ -116,30 +119,31 @@ func (c *call) turn(ctx context.Context, of turns, party, what string) (release 
 func acquire(ctx context.Context, of turns, party, what string) (release func(), err error) {
 	release, err = of.Acquire(ctx, party)
 	if errors.Is(err, limits.ErrBusy) || errors.Is(err, context.DeadlineExceeded) {
-		return nil, tooMany(of.limit, what)
+		return nil, errTooMany(of.limit, what)
 	}
 
 	return release, err
 }
 
-// tooMany returns the error for a request that gets no turn.
-func tooMany(limit, what string) error {
+// errTooMany returns the error for a request that gets no turn.
+func errTooMany(limit, what string) error {
 	e := model.Errorf(model.Unavailable, "too many %s run at the same time; nothing was done: "+
 		"wait for the responses to some of them, and try again after the time in Retry-After", what)
 	e.RetryAfter = time.Second
 	return limitReached(limit, e)
 }
 
-// isTooMany reports whether a request got no turn, or has used up a quota.
+// isTooMany reports whether err means that a request was refused a turn or has used up a quota.
 func isTooMany(err error) bool {
 	e, ok := errors.AsType[*statusError](err)
 	return ok && e.status == http.StatusTooManyRequests
 }
 
-// chargeAccount counts a write outside of organizations, which no quota covers. Each route has its own rate, and
-// sessions have another than the password, so a stolen session cannot keep the owner from ending it.
+// chargeAccount rate-limits a user's changes outside of organizations, which no quota covers. Each route has its own
+// rate, and sessions are counted separately from the password, so that a stolen session cannot keep the owner from
+// ending it.
 func chargeAccount(c *call) error {
-	if c.rated || c.caller.user == nil || c.caller.admin() {
+	if c.rated || c.caller.user == nil || c.caller.isAdmin() {
 		return nil
 	}
 
@@ -157,12 +161,12 @@ func chargeAccount(c *call) error {
 
 // Sizes of bodies and responses in bytes.
 const (
-	smallContent = 64 << 10 // up to which the bound on requests suffices
-	largeAnswer  = 1 << 20  // above which a response needs a turn
+	smallContent  = 64 << 10 // up to which the bound on requests suffices
+	largeResponse = 1 << 20  // above which a response needs a turn
 )
 
-// party returns whose shares the request uses: those of its organization, or else of its caller, or else of its
-// address.
+// party returns the name under which the request competes for turns: its organization, or else its caller, or else its
+// network.
 func (c *call) party() string {
 	if c.charged != "" {
 		return c.charged
@@ -171,7 +175,7 @@ func (c *call) party() string {
 	return c.sender()
 }
 
-// sender returns the name of the caller for turns, or else that of its address.
+// sender returns the id of the caller, or the client's network if the request is not authenticated.
 func (c *call) sender() string {
 	if c.caller.user != nil || c.caller.key != nil {
 		return c.caller.party()
@@ -183,8 +187,8 @@ func (c *call) sender() string {
 // errorDelay is how long an error waits if its sender causes too many.
 const errorDelay = time.Second
 
-// delayError waits before an error is sent, if its sender causes too many. A refusal is cheap, but hundreds of clients
-// that repeat their requests at once would still take all processors.
+// delayError delays an error response if its sender causes too many errors. A refusal is cheap, but hundreds of clients
+// that retry immediately would still use all CPUs.
 func delayError(c *call) {
 	if c.srv.shares.errors.Take(c.sender(), 1) == 0 {
 		return
@@ -201,7 +205,7 @@ func delayError(c *call) {
 	}
 }
 
-// holdContent waits until the request may hold a large content in memory.
+// holdContent waits for the request's turn to hold a large file in memory. The turn lasts until the response is sent.
 func (c *call) holdContent() error {
 	if c.content {
 		return nil
@@ -212,8 +216,8 @@ func (c *call) holdContent() error {
 	return err
 }
 
-// holdBytes counts bytes that stay in memory until the response is sent. It does not wait, since they are there
-// already.
+// holdBytes counts n bytes of memory against the request's party until the response is sent. It fails instead of
+// waiting, because the memory is already in use.
 func (c *call) holdBytes(n int) error {
 	path := []string{c.party()}
 	if c.charged == "" { // addresses are plentiful, so all that is outside of organizations has the share of one
@@ -222,22 +226,22 @@ func (c *call) holdBytes(n int) error {
 
 	bytes := c.srv.shares.bytes
 	if !bytes.Take(n, path...) {
-		return tooMany("requestBytes", "large requests and responses of this organization or caller")
+		return errTooMany("requestBytes", "large requests and responses of this organization or caller")
 	}
 
 	c.turns = append(c.turns, func() { bytes.Add(-n, path...) })
 	return nil
 }
 
-// holdResponse waits until a response may be sent, if it is large: its reader may be slow. The response to a change is
-// never refused.
+// holdResponse accounts for a large response, which stays in memory while a slow client reads it. The response to a
+// committed change is never refused.
 func holdResponse(c *call, size int) error {
 	if size <= smallContent {
 		return nil
 	}
 
 	err := c.holdBytes(size)
-	if err == nil && size > largeAnswer {
+	if err == nil && size > largeResponse {
 		err = c.holdContent()
 	}
 
@@ -248,8 +252,8 @@ func holdResponse(c *call, size int) error {
 	return err
 }
 
-// admit waits until the request may compute something expensive for an organization. The turn lasts until
-// endComputation, which is called before anything else is waited for.
+// admit waits for the organization's turn to compute something expensive. The turn lasts until endComputation, which
+// must be called before waiting for anything else.
 func (c *call) admit(orgID string) error { return c.admitWithin(c.req.Context(), orgID) }
 
 func (c *call) admitWithin(ctx context.Context, orgID string) (err error) {
@@ -267,8 +271,8 @@ func (c *call) admitWithin(ctx context.Context, orgID string) (err error) {
 // shortComputation is how long a computation may take without a pause after it.
 const shortComputation = 50 * time.Millisecond
 
-// endComputation lets the next request compute. After a long computation the organization pauses for as long as it
-// took, so that one which always computes leaves half of a processor to others.
+// endComputation ends the request's computing turn, if it has one. After a long computation, the turn is released only
+// after the same time again, so that an organization which computes constantly leaves half of a CPU to others.
 func (c *call) endComputation() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -286,7 +290,7 @@ func (c *call) endComputation() {
 	c.computing = nil
 }
 
-// endTurns returns everything that the request has taken.
+// endTurns releases everything that the request holds.
 func (c *call) endTurns() {
 	c.endComputation()
 	for _, release := range c.turns {
@@ -296,7 +300,7 @@ func (c *call) endTurns() {
 	c.turns = nil
 }
 
-// party returns the name of the caller for turns.
+// party returns the id of the user or API key.
 func (c caller) party() string {
 	if c.user != nil {
 		return c.user.ID

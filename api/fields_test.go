@@ -68,7 +68,7 @@ func (w *hostileSite) document(r spec.Route, path string) map[string]any {
 	doc := map[string]any{}
 	var list struct{ Items []map[string]any }
 	if a := w.send("GET", path, ""); a.Code == http.StatusOK {
-		_ = json.Unmarshal(a.Body.Bytes(), &doc) // what is no document is not there, as for routes without a GET
+		_ = json.Unmarshal(a.Body.Bytes(), &doc) // anything but a document counts as missing, as without a GET
 		if json.Unmarshal(a.Body.Bytes(), &list) == nil && len(list.Items) > 0 {
 			doc = list.Items[0]
 		}

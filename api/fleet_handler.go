@@ -32,7 +32,7 @@ func fleetEndpoints() map[string]endpoint {
 	}
 }
 
-// unpaged is a short list whose items have no identifiers, so that it has no pages.
+// unpaged is a short list that cannot be paginated, because its items have no identifiers.
 type unpaged[T any] spec.List[T]
 
 func unpagedList[T any](items []T) unpaged[T] {
@@ -48,7 +48,7 @@ func parsePageRequest(c *call, r state.Reader, limit int) (req fleet.PageRequest
 
 	if text := c.query.Get("offset"); text != "" && req.After == "" { // a cursor is already past the offset
 		if req.Offset, err = strconv.Atoi(text); err != nil || req.Offset < 0 {
-			return req, model.Errorf(model.Invalid, "offset: give the number of items to skip, not %.40q", text)
+			return req, model.Errorf(model.Invalid, "offset: specify the number of items to skip, not %.40q", text)
 		}
 	}
 
@@ -64,6 +64,8 @@ func nextCursor(c *call, r state.Reader, position string) string {
 	return encodeListCursor(c, r.Epoch(), position)
 }
 
+// listFleet returns one page of summaries of the hosts that match the selector q, across all environments. The facets,
+// and the groups that the query parameter group asks for, count the whole selection and not only the page.
 func listFleet(c *call, r state.Reader, at scope) (any, error) {
 	req, err := parsePageRequest(c, r, defaultPage)
 	if err != nil {
@@ -139,7 +141,7 @@ func listHostCounts(c *call, r state.Reader, at scope) (any, error) {
 		since = r.Now().AddDate(0, 0, -int(days))
 	} else if err != nil {
 		return nil, model.Errorf(model.Invalid,
-			"since: give an age like 24h or 7d, or a time like 2026-03-01T12:00:00Z, not %.40q", text)
+			"since: specify an age like 24h or 7d, or a time like 2026-03-01T12:00:00Z, not %.40q", text)
 	}
 
 	return unpagedList(c.fleet(r, at).History(since, c.fleetAccess(r, at))), nil

@@ -22,19 +22,20 @@ import (
 // maxEmergency is the longest reason for an emergency in bytes.
 const maxEmergency = 200
 
-// gating is what a request has to do with the gates of environments.
+// gating is a request's state with regard to the gates of environments.
 type gating struct {
-	continued *model.PipelineRunRow   // the run that the write continues
-	stored    *model.StoredRequestRow // that the call runs or reviews; nil for a request from a client
-	notes     []string                // for the plan of a dry run, or the warnings of a write
-	audited   string                  // is added to the audit record
+	continued *model.PipelineRunRow   // the pipeline run that the request resumes
+	stored    *model.StoredRequestRow // the stored request that the call runs or reviews, or nil
+	notes     []string                // shown in the plan of a dry run, or sent as warnings
+	audited   string                  // appended to the message of the audit record
 
-	// Found by the dry run of a stored request.
-	binding string
-	command *model.HostCommand
+	// The dry run of a stored request sets these for its reviewer.
+	binding string             // see gate.Binding
+	command *model.HostCommand // the command that the request would run on hosts
 }
 
-// heldError ends the transaction of a write that must wait.
+// heldError aborts the transaction of a change that must wait, for a gate or for its scheduled time. It has what is
+// needed to store the request.
 type heldError struct {
 	refusal *model.Error // for a caller who does not want it stored
 	verdict gate.Verdict
@@ -45,8 +46,8 @@ type heldError struct {
 func (e *heldError) Error() string { return e.refusal.Error() }
 func (e *heldError) Unwrap() error { return e.refusal }
 
-// validateGateParameters returns Invalid if at or emergency cannot have their effect. Ignoring at would run the request
-// now.
+// validateGateParameters returns Invalid if the query parameter at or emergency cannot take effect. Ignoring at would
+// make the change immediately.
 func validateGateParameters(c *call) error {
 	for _, name := range []string{spec.ParamAt, spec.ParamEmergency} {
 		given := c.query[name]
@@ -56,11 +57,11 @@ func validateGateParameters(c *call) error {
 			return model.Errorf(model.Invalid, "%s: only writes within an organization take this parameter; nothing was done",
 				name)
 		case len(given) > 1:
-			return model.Errorf(model.Invalid, "%s is given %d times: give it once; nothing was done", name, len(given))
+			return model.Errorf(model.Invalid, "%s is given %d times: specify it once; nothing was done", name, len(given))
 		case name == spec.ParamAt && (c.endpoint.secrets == holdsSecrets || c.endpoint.decides):
 			return model.Errorf(model.Invalid, "at: this request cannot run later; nothing was done")
 		case name == spec.ParamEmergency && !isOneLine(given[0], maxEmergency):
-			return model.Errorf(model.Invalid, "emergency: give the reason in one line of at most %d bytes; nothing was done",
+			return model.Errorf(model.Invalid, "emergency: specify the reason in one line of at most %d bytes; nothing was done",
 				maxEmergency)
 		}
 	}
@@ -73,13 +74,20 @@ func isOneLine(text string, most int) bool {
 		!strings.ContainsFunc(text, unicode.IsControl)
 }
 
-// checkGates decides from what a transaction has written whether it may be committed now. It is the last step of every
-// write. Errors: *heldError, Forbidden, Invalid, and Conflict for a stored request.
+// checkGates decides whether a transaction may be committed now. A gate is an environment's rule that changes need
+// approval or must wait for a maintenance window. Gates judge the rows that were written, so this is the last step of
+// every transaction.
+//
+// If the change must wait, for a gate or because the query has the parameter at, checkGates returns a *heldError. Other
+// errors are Forbidden, Invalid, and Conflict for a stored request that would now do something else. A dry run is never
+// held, but collects notes for its plan.
 func checkGates(c *call, tx *state.Tx, at scope) error {
+	// The changes within a site are judged together, by the request that applies it.
 	if at.org == nil || c.partOfSite {
 		return nil
 	}
 
+	// The path of a stored request has a name, which may belong to another organization by now.
 	stored := c.gates.stored
 	if stored != nil && stored.OrgID != at.org.ID {
 		return gate.ErrOutdated()
@@ -92,64 +100,82 @@ func checkGates(c *call, tx *state.Tx, at scope) error {
 		Emergency: c.query.Get(spec.ParamEmergency),
 	}
 
-	v, err := gate.Examine(tx, req)
-	if err := cmp.Or(err, checkGatePermissions(c, tx, at, v)); err != nil {
+	verdict, runAt, err := examineGates(c, tx, at, req)
+	if err != nil {
 		return err
 	}
 
-	if !at.mayInAll(v.Gated, auth.SeeName) {
-		v.Notes = nil
-		if v.Holds() {
-			v.Reasons = []string{"it must wait for the gates of an environment that its author may not see"}
-		}
-	}
-
-	var later time.Time
-	if c.query.Has(spec.ParamAt) {
-		if later, err = model.ParseAt(c.query.Get(spec.ParamAt), tx.Now(), time.UTC); err != nil {
-			return err
-		}
-
-		v.Reasons = append(v.Reasons, "it is to run at "+model.FormatTime(later))
-		v.Notes = nil
-	}
-
-	c.gates.notes = slices.Concat(v.Reasons, v.Notes)
+	c.gates.notes = slices.Concat(verdict.Reasons, verdict.Notes)
 	c.gates.audited = ""
 	switch {
 	case tx.IsDryRun() && stored != nil:
 		return reviewWrite(c, tx)
 	case tx.IsDryRun():
 		return nil
-	case v.Holds() || !later.IsZero():
-		return newHeldError(c, tx, at, v, later)
+	case verdict.Holds() || !runAt.IsZero():
+		return newHeldError(c, tx, at, verdict, runAt)
 	case stored != nil:
+		// Ending the stored request in the same transaction ensures that it runs only once.
 		c.gates.audited = "; stored as request " + stored.ID
 		if err := gate.Finish(tx, stored.Key(), rolloutID(c), c.gates.continued); err != nil {
 			return err
 		}
 	}
 
-	noteClearance(c, req, v)
-	return gate.Clear(tx, req, v, describeWrite(c, at))
+	noteClearance(c, req, verdict)
+	return gate.Clear(tx, req, verdict, describeWrite(c, at))
 }
 
-// noteClearance adds to the audit record and to the warnings how a write has passed the gates.
+// examineGates returns the gates' verdict on a transaction, with only the explanations that the caller may see. runAt
+// is the time in the query parameter at, or zero.
+func examineGates(
+	c *call, tx *state.Tx, at scope, req gate.Request,
+) (verdict gate.Verdict, runAt time.Time, err error) {
+	if verdict, err = gate.Examine(tx, req); err != nil {
+		return verdict, runAt, err
+	}
+
+	if err := checkGatePermissions(c, tx, at, verdict); err != nil {
+		return verdict, runAt, err
+	}
+
+	// The explanations name environments.
+	if !at.mayInAll(verdict.Gated, auth.SeeName) {
+		verdict.Notes = nil
+		if verdict.Holds() {
+			verdict.Reasons = []string{"it must wait for the gates of an environment that its author may not see"}
+		}
+	}
+
+	if c.query.Has(spec.ParamAt) {
+		if runAt, err = model.ParseAt(c.query.Get(spec.ParamAt), tx.Now(), time.UTC); err != nil {
+			return verdict, runAt, err
+		}
+
+		verdict.Reasons = append(verdict.Reasons, "it is to run at "+model.FormatTime(runAt))
+		verdict.Notes = nil
+	}
+
+	return verdict, runAt, nil
+}
+
+// noteClearance notes in the audit record and the warnings how a change passed the gates: with an approval or as an
+// emergency.
 func noteClearance(c *call, req gate.Request, v gate.Verdict) {
 	if req.Approved {
 		c.gates.audited += ", approved by " + c.gates.stored.Approver
 	}
 
 	if req.Emergency != "" && len(v.Gated) == 0 {
-		c.gates.notes = []string{"no gate applies to this write, so it is no emergency"}
+		c.gates.notes = []string{"no gate applies to this write, so it is not an emergency"}
 	} else if req.Emergency != "" {
 		c.gates.audited += "; emergency: " + req.Emergency
 		c.gates.notes = []string{"this write has passed the gates as an emergency, which is audited and notified"}
 	}
 }
 
-// checkGatePermissions returns Forbidden unless the caller administers the environments whose gates a write changes or
-// passes in an emergency.
+// checkGatePermissions returns Forbidden unless the caller administers the environments whose gates the transaction
+// edits, or bypasses as an emergency.
 func checkGatePermissions(c *call, tx *state.Tx, at scope, v gate.Verdict) error {
 	for _, e := range state.Changed[model.EnvironmentRow](tx) {
 		var old model.Gates
@@ -171,12 +197,13 @@ func checkGatePermissions(c *call, tx *state.Tx, at scope, v gate.Verdict) error
 	return nil
 }
 
-// mayInAll reports whether the caller is allowed an action in each of some environments.
+// mayInAll reports whether the caller is allowed an action in all of the specified environments.
 func (at scope) mayInAll(envIDs []string, action auth.Action) bool {
 	return !slices.ContainsFunc(envIDs, func(id string) bool { return !at.grants.role(id, "").May(action) })
 }
 
-// describeWrite returns what a write does, without its values.
+// describeWrite returns a short description of a change for approvers and notifications. It has none of the body's
+// values.
 func describeWrite(c *call, at scope) string {
 	what := c.summary
 	switch {
@@ -189,7 +216,7 @@ func describeWrite(c *call, at scope) string {
 	case c.rollout != nil:
 		what = c.rollout.Title
 	case what == "":
-		return c.req.Method + " " + trimOrganization(strings.Join(c.segs, "/"))
+		return c.req.Method + " " + trimOrganization(strings.Join(c.segments, "/"))
 	}
 
 	if at.host != nil {
@@ -199,7 +226,7 @@ func describeWrite(c *call, at scope) string {
 	return what
 }
 
-// describeRest returns what a run of a pipeline does when it continues.
+// describeRest describes the steps that remain when a pipeline run continues.
 func describeRest(run *model.PipelineRunRow) string {
 	var steps []string
 	for _, s := range run.Steps[min(run.At, len(run.Steps)):] {
@@ -209,8 +236,11 @@ func describeRest(run *model.PipelineRunRow) string {
 	return "Continue run " + run.ID + " of pipeline " + run.Name + " with " + strings.Join(steps, ", ")
 }
 
-// newHeldError returns the *heldError for a write that must wait.
+// newHeldError returns the *heldError for a change that must wait. The error has a row with the request as it will be
+// replayed later, and a digest of its effects, so that an approval only covers exactly this change. later is the time
+// for which the change is scheduled, or zero.
 func newHeldError(c *call, tx *state.Tx, at scope, v gate.Verdict, later time.Time) error {
+	// These parameters apply only to this request, and the plan id is stored in a field of its own.
 	query := maps.Clone(c.query)
 	for _, name := range []string{spec.ParamAt, spec.ParamPlan, "wait"} {
 		query.Del(name)
@@ -225,7 +255,7 @@ func newHeldError(c *call, tx *state.Tx, at scope, v gate.Verdict, later time.Ti
 
 	row.Write = model.StoredWrite{
 		Method:  c.req.Method,
-		Path:    c.segs,
+		Path:    c.segments,
 		Query:   query.Encode(),
 		IfMatch: c.req.Header.Get("If-Match"),
 		Plan:    c.query.Get(spec.ParamPlan),
@@ -234,7 +264,7 @@ func newHeldError(c *call, tx *state.Tx, at scope, v gate.Verdict, later time.Ti
 	if at.env != nil {
 		row.EnvID = at.env.ID
 	} else if c.rollout != nil && c.rollout.Action != nil && len(v.Gated) > 0 {
-		// Its path needs no right in the organization.
+		// An action on a selection needs no permission at the organization, so the request belongs to a gated environment.
 		row.EnvID = v.Gated[0]
 	}
 
@@ -253,7 +283,9 @@ func newHeldError(c *call, tx *state.Tx, at scope, v gate.Verdict, later time.Ti
 	return &heldError{refusal, v, row, at}
 }
 
-// storeHeldWrite stores a write that must wait, if the caller can tell that from a success.
+// storeHeldWrite stores a change that must wait, and responds with status 202 and the stored request. It does so only
+// if the client sent "Prefer: respond-async". Other clients would mistake 202 for success, so they receive the Conflict
+// in held. A stored request that is held again is not stored a second time.
 func storeHeldWrite(c *call, held *heldError, key *idempotencyKey) (response reply, err error) {
 	wanted := slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
 		return strings.Contains(v, spec.PreferAsync)
@@ -271,8 +303,15 @@ func storeHeldWrite(c *call, held *heldError, key *idempotencyKey) (response rep
 			return err
 		}
 
-		response, err = storeHeldWriteOnce(c, tx, held)
-		return cmp.Or(err, c.caller.checkStillValid(tx), key.keep(tx, response, c, held.at))
+		if response, err = storeHeldWriteOnce(c, tx, held); err != nil {
+			return err
+		}
+
+		if err := c.caller.checkStillValid(tx); err != nil {
+			return err
+		}
+
+		return key.store(tx, response, c, held.at)
 	})
 	if err != nil {
 		return reply{}, err
@@ -283,6 +322,8 @@ func storeHeldWrite(c *call, held *heldError, key *idempotencyKey) (response rep
 	return response, nil
 }
 
+// storeHeldWriteOnce is one run of storeHeldWrite's transaction. Unless the client specified a plan id, it computes
+// one, so that the request later runs only if its plan is unchanged.
 func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 	row := held.row
 	if row.Write.Plan == "" {
@@ -295,7 +336,11 @@ func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 	}
 
 	stored, err := gate.Store(tx, row, c.body, held.verdict)
-	if err := cmp.Or(err, orchestrate.CheckQuota(tx)); err != nil {
+	if err != nil {
+		return reply{}, err
+	}
+
+	if err := orchestrate.CheckQuota(tx); err != nil {
 		return reply{}, err
 	}
 
@@ -303,11 +348,16 @@ func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 	c.showsSecret = false
 	c.summary = "stored request " + stored.ID + ", which has not run yet: " + stored.Description
 	response, err := encode(http.StatusAccepted, describeRequest(c, tx.Untracked(), held.at, stored))
-	return response, cmp.Or(err, c.audit(tx, held.at, reply{}))
+	if err != nil {
+		return reply{}, err
+	}
+
+	return response, c.audit(tx, held.at, reply{})
 }
 
-// declareNewPlan makes the gates count the hosts for which a write that lets ro go on accepts another plan. An earlier
-// approval does not cover that. c.rollout is ro after the write.
+// declareNewPlan handles a request that resumes the rollout ro and accepts a changed plan for its remaining hosts. An
+// earlier approval does not cover the new plan, so the hosts that differ must pass the gates again. c.rollout is ro as
+// the request has left it.
 func declareNewPlan(c *call, tx *state.Tx, ro *model.RolloutRow) error {
 	accepts := ro.Plan != "" && c.rollout.Halt == "" && (tx.IsDryRun() || c.query.Has(spec.ParamPlan))
 	if !accepts || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
@@ -327,7 +377,8 @@ func declareNewPlan(c *call, tx *state.Tx, ro *model.RolloutRow) error {
 	return nil
 }
 
-// reviewWrite notes what the approver of a stored request must see beside its plan.
+// reviewWrite collects what the approver of a stored request needs besides its plan: the command that it would run, and
+// the digest of its effects.
 func reviewWrite(c *call, tx *state.Tx) (err error) {
 	for _, ro := range gate.Rollouts(tx) {
 		if a := ro.Action; a != nil && (a.Argv != nil || a.Script != "") {

@@ -159,7 +159,11 @@ func (s *site) seedForGates() map[string]exchange {
 func TestNoRouteGoesAroundAGate(t *testing.T) {
 	t.Parallel()
 	p := &probe{}
-	s, routes := siteForEveryWrite(t, withMachines, func(c *api.Config) { p.Store, c.Store = c.Store, p })
+	s, routes := siteForEveryWrite(t, withMachines, func(c *api.Config) {
+		p.Store = c.Store
+		c.Store = p
+	})
+
 	hosts := []string{"web1", "running", "stopped", "paused", "blank"}
 	for i, power := range []model.InstanceState{model.InstanceRunning, model.InstanceStopped, model.InstancePaused, ""} {
 		s.machine(hosts[i+1], power)
@@ -200,7 +204,7 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 		})
 
 		if !covered {
-			t.Errorf("%s %s (%s) is not covered: give it a sample that succeeds: %d %s",
+			t.Errorf("%s %s (%s) is not covered: add a sample that succeeds: %d %s",
 				r.Method, r.Pattern, r.Name, a.status, a.body)
 		}
 	}

@@ -192,7 +192,7 @@ func TestScheduledRequestRunsOnceWithTheRightsOfThatTime(t *testing.T) {
 		"Content-Type", kind, "Prefer", spec.PreferAsync)
 	_, err := state.Inspect(bytes.NewReader(g.db.Save(t)), func(r state.RawRow) error {
 		if bytes.Contains(r.Value, []byte("s3cret ")) || bytes.Contains(r.Value, []byte(`"_run"`)) {
-			return fmt.Errorf("table %s has a request in clear", r.Table)
+			return fmt.Errorf("table %s has a request in plaintext", r.Table)
 		}
 
 		return nil
@@ -329,7 +329,7 @@ func TestEmergencyPassesTheWindowAndIsReported(t *testing.T) {
 
 	restart := waveEnv + "/hosts/h00/applications/web/services/nginx/_restart?emergency="
 	g.ask("ann", "PUT", restart+"outage", "", 403, "only an administrator")
-	g.ask("admin", "PUT", restart, "", 400, "give the reason")
+	g.ask("admin", "PUT", restart, "", 400, "specify the reason")
 	g.expect(g.write("PUT", restart+"outage+17", ""), "succeeded", hostCounts{Succeeded: 1})
 	g.expect(waiting, "running", hostCounts{Succeeded: 1, Pending: 1}) // it was before the emergency on that host
 	g.ask("admin", "GET", inAcme+"/audit/", "", 200, "emergency: outage 17")

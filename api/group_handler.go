@@ -8,6 +8,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// groupEndpoints returns the endpoints for the permission groups of an organization, an environment and a host. All
+// three levels use the same handlers, which find the level in the scope.
 func groupEndpoints() map[string]endpoint {
 	listed := reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 		return list(account.Groups(r, at.owner)), nil
@@ -16,7 +18,7 @@ func groupEndpoints() map[string]endpoint {
 		return account.GetGroup(r, at.owner, c.params["group"])
 	})
 	update := changing(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-		return account.UpdateGroup(tx, at.owner, c.params["group"], c.body, c.caller.admin())
+		return account.UpdateGroup(tx, at.owner, c.params["group"], c.body, c.caller.isAdmin())
 	})
 
 	// The tree shows environments and hosts that a reader may not see.
@@ -34,6 +36,8 @@ func groupEndpoints() map[string]endpoint {
 	return all
 }
 
+// keyEndpoints returns the endpoints for an organization's API keys. Whoever creates or resets a key sees its secret,
+// so gates treat the key as that person.
 func keyEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"applicationkeys.list": reading(auth.Read, holdsSecrets, func(_ *call, r state.Reader, at scope) (any, error) {

@@ -10,6 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// hostEndpoints returns the endpoints for the hosts of an environment. In addition to the generic ones, the list
+// accepts a selector in q, and a host can be cloned.
 func hostEndpoints() map[string]endpoint {
 	doc := func(c *call, r state.Reader, at scope, row *model.HostRow) model.Host {
 		host := document.Host(r, row, c.show(at.grants.role(row.EnvID(), row.ID)))
@@ -76,22 +78,24 @@ func hostEndpoints() map[string]endpoint {
 	return all
 }
 
-// checkMove checks the target of a move: the caller must be allowed to create a host there. An environment that does
-// not exist or is hidden is an invalid value, not a 404, which the published client would report as a missing host.
+// checkMove checks whether an update may move a host to the environment in the body. The caller must be allowed to
+// create hosts there. A missing or hidden environment returns Invalid, because the published client would report
+// NotFound as a missing host.
 func checkMove(c *call, r state.Reader, at scope) error {
 	doc, err := model.Decode[struct {
 		Environment string `json:"environment"`
 	}](c.body)
 	to := doc.Environment
 	if err != nil || to == "" || to == at.env.Name {
-		return nil // a value of the wrong type is refused with the rest of the document
+		return nil //nolint:nilerr // a value of the wrong type is refused with the rest of the document
 	}
 
-	return at.mayMoveTo(r, at.host, to)
+	return at.checkMayMoveTo(r, at.host, to)
 }
 
-// mayMoveTo is mayMove for a host and the name of an environment.
-func (at scope) mayMoveTo(r state.Reader, h *model.HostRow, to string) error {
+// checkMayMoveTo checks that the caller may move a host to the environment named to, and would not gain access to its
+// secrets by that.
+func (at scope) checkMayMoveTo(r state.Reader, h *model.HostRow, to string) error {
 	var role, after auth.Role
 	if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, to); err == nil {
 		role = at.grants.role(env.ID, "")
@@ -102,7 +106,7 @@ func (at scope) mayMoveTo(r state.Reader, h *model.HostRow, to string) error {
 	case !role.May(auth.SeeName):
 		return model.Errorf(model.Invalid, "environment %q does not exist: the host cannot move there", to)
 	case !role.May(auth.Operate):
-		return forbidden()
+		return errForbidden()
 	case after.May(auth.ReadSecret) && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret):
 		return model.Errorf(model.Forbidden, "in environment %q you would see the secrets of host %q, "+
 			"which you may not see here: ask an administrator of the organization", to, h.Name)
@@ -111,6 +115,8 @@ func (at scope) mayMoveTo(r state.Reader, h *model.HostRow, to string) error {
 	return nil
 }
 
+// contextEndpoints returns the endpoints for the applications that are installed on a host. ComodIT calls such an
+// installation, together with its settings, an application context.
 func contextEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.applications.list": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
@@ -121,16 +127,7 @@ func contextEndpoints() map[string]endpoint {
 
 			return list(docs), nil
 		}),
-		"host.applications.create": creating(auth.Operate, marksSecrets,
-			withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationContext) (any, error) {
-				doc.ByRole = false
-				if err := addIfMissing(c, tx, at, doc.Application); err != nil {
-					return nil, err
-				}
-
-				row, err := orchestrate.InstallApplication(tx, at.org.ID, at.host.ID, doc)
-				return contextResponse(c, tx, at, row, err)
-			})),
+		"host.applications.create": creating(auth.Operate, marksSecrets, withBody(installApplication)),
 		"host.applications.show": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			row, _, err := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"])
 			return contextResponse(c, r, at, row, err)
@@ -139,51 +136,71 @@ func contextEndpoints() map[string]endpoint {
 			row, err := orchestrate.UpdateContext(tx, at.org.ID, at.host.ID, c.params["app"], c.body, c.trigger())
 			return contextResponse(c, tx, at, row, err)
 		}),
-		"host.applications.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			t := c.trigger()
-			t.Purge = c.flag("purge", false)
-			if c.query.Has("purge") && t.Purge != c.flag("purge", true) {
-				return nil, model.Errorf(model.Invalid, "purge: give true or false, not %.40q; nothing was done",
-					c.query.Get("purge"))
-			}
-
-			return nil, orchestrate.UninstallApplication(tx, at.org.ID, at.host.ID, c.params["app"], t)
-		}),
-		// A rendered file has masks for what the caller may not see.
-		"host.applications.files.show": reading(auth.ReadSecret, marksSecrets,
-			func(c *call, r state.Reader, at scope) (any, error) {
-				b, err := plan.RenderHostFile(r, at.org.ID, at.host.ID, c.params["app"], c.params["file"], c.sees(r, at))
-				c.showsSecret = true
-				return raw(b), err
-			}),
-		"host.applications.origin-settings.show": reading(auth.Read, marksSecrets,
-			func(c *call, r state.Reader, at scope) (any, error) {
-				o, err := plan.Origin(r, at.org.ID, at.host.ID, c.params["app"], c.params["key"])
-				if err != nil {
-					return nil, err
-				}
-
-				see := c.sees(r, at)
-				switch from := o.Source; {
-				case from.Owner.ID != "" && !see(from.Owner, false):
-					o.Value = nil
-				case from.Owner.ID == "": // a default, which may be a template
-					ctx, _, _ := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"]) // Origin has found it
-					e, err := plan.Explain(r, lookup.OwnerOf(ctx), o.Key, see)
-					o.Value = e.Value
-					return o, err
-				case !from.Secret:
-				case see(from.Owner, true):
-					c.showsSecret = true
-				case o.Secrecy.Whole() && !c.flag("obfuscate", false):
-					return nil, forbidden()
-				default:
-					o.Value = o.Secrecy.Mask(o.Value)
-				}
-
-				return o, nil
-			}),
+		"host.applications.delete":               acting(auth.Operate, noSecrets, uninstallApplication),
+		"host.applications.files.show":           reading(auth.ReadSecret, marksSecrets, showRenderedFile),
+		"host.applications.origin-settings.show": reading(auth.Read, marksSecrets, showSettingOrigin),
 	}
+}
+
+func installApplication(c *call, tx *state.Tx, at scope, doc model.ApplicationContext) (any, error) {
+	doc.ByRole = false
+	if err := addIfMissing(c, tx, at, doc.Application); err != nil {
+		return nil, err
+	}
+
+	row, err := orchestrate.InstallApplication(tx, at.org.ID, at.host.ID, doc)
+	return contextResponse(c, tx, at, row, err)
+}
+
+func uninstallApplication(c *call, tx *state.Tx, at scope) (any, error) {
+	trigger := c.trigger()
+	trigger.Purge = c.flag("purge", false)
+
+	// If the result of flag depends on its default, the value is invalid.
+	if c.query.Has("purge") && trigger.Purge != c.flag("purge", true) {
+		return nil, model.Errorf(model.Invalid, "purge: specify true or false, not %.40q; nothing was done",
+			c.query.Get("purge"))
+	}
+
+	return nil, orchestrate.UninstallApplication(tx, at.org.ID, at.host.ID, c.params["app"], trigger)
+}
+
+// showRenderedFile renders an application's file for a host. Values that the caller may not see are masked.
+func showRenderedFile(c *call, r state.Reader, at scope) (any, error) {
+	content, err := plan.RenderHostFile(r, at.org.ID, at.host.ID, c.params["app"], c.params["file"], c.sees(r, at))
+	c.showsSecret = true
+	return raw(content), err
+}
+
+// showSettingOrigin returns the value that a key has for an application on a host, and where that value is set. The
+// value is omitted or masked as far as the caller may not see it.
+func showSettingOrigin(c *call, r state.Reader, at scope) (any, error) {
+	origin, err := plan.Origin(r, at.org.ID, at.host.ID, c.params["app"], c.params["key"])
+	if err != nil {
+		return nil, err
+	}
+
+	see := c.sees(r, at)
+	switch source := origin.Source; {
+	case source.Owner.ID == "":
+		// The value is a parameter's default. That may be a template over other settings, so let Explain mask it.
+		installed, _, _ := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"]) // Origin has found it
+		explanation, err := plan.Explain(r, lookup.OwnerOf(installed), origin.Key, see)
+		origin.Value = explanation.Value
+		return origin, err
+	case !see(source.Owner, false):
+		origin.Value = nil
+	case !source.Secret:
+		// There is nothing to hide.
+	case see(source.Owner, true):
+		c.showsSecret = true
+	case origin.Secrecy.Whole() && !c.flag("obfuscate", false):
+		return nil, errForbidden()
+	default:
+		origin.Value = origin.Secrecy.Mask(origin.Value)
+	}
+
+	return origin, nil
 }
 
 func contextResponse(c *call, r state.Reader, at scope, row *model.ContextRow, err error) (any, error) {

@@ -107,7 +107,7 @@ func takes(r spec.Route) string {
 	return "object"
 }
 
-// hostileSite is a site with one object of every type, and an administrator with all rights.
+// hostileSite is a site with one object of every type, and an administrator with all permissions.
 type hostileSite struct {
 	*twoOrganizations
 	admin testCaller
@@ -129,7 +129,7 @@ func (w *hostileSite) path(r spec.Route, change func(key, value string) string) 
 	for _, key := range placeholders(r.Pattern) {
 		v, ok := w.acme.value(r, key)
 		if !ok {
-			w.t.Fatalf("%s has {%s}: give it a name in newTwoOrganizations", r.Pattern, key)
+			w.t.Fatalf("%s has {%s}: add a name for it in newTwoOrganizations", r.Pattern, key)
 		}
 
 		values[key] = change(key, v)

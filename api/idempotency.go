@@ -22,8 +22,8 @@ import (
 // maxReplay is the largest response in bytes that is stored for an idempotency key.
 const maxReplay = 32 << 10
 
-// idempotencyKey is the key that a write was sent with. A write that is sent again with the same key is not repeated,
-// but gets the stored response. The methods do nothing on nil, which is a write without a key.
+// idempotencyKey is the key that a client sent with a change. If the change is sent again with the same key, it is not
+// repeated, and the client receives the stored response. A nil *idempotencyKey stands for a request without a key.
 //
 // The key itself is not stored. The id of its row and the digest of the request are derived from it, and the response
 // is encrypted with it. So neither a disk nor a snapshot reveals a token in a response, or helps to guess a password in
@@ -38,7 +38,8 @@ type idempotencyKey struct {
 	rollout  string // id of the write's rollout
 }
 
-// parseIdempotencyKey reads the request's key; nil without one.
+// parseIdempotencyKey returns the request's idempotency key, or nil if it has none. It returns Invalid for a malformed
+// key.
 func parseIdempotencyKey(c *call) (*idempotencyKey, error) {
 	values := c.req.Header.Values(spec.HeaderIdempotencyKey)
 	if len(values) == 0 {
@@ -49,9 +50,10 @@ func parseIdempotencyKey(c *call) (*idempotencyKey, error) {
 	invisible := func(r rune) bool { return r <= ' ' || r > '~' }
 	if len(values) > 1 || len(key) < 16 || len(key) > 128 || strings.ContainsFunc(key, invisible) {
 		return nil, model.Errorf(model.Invalid,
-			"%s: give one random text of 16 to 128 visible ASCII characters, such as a UUID", spec.HeaderIdempotencyKey)
+			"%s: specify one random string of 16 to 128 visible ASCII characters, such as a UUID", spec.HeaderIdempotencyKey)
 	}
 
+	// The row's id includes the caller, so that two callers who choose the same key don't affect each other.
 	sender := ""
 	if c.caller.user != nil {
 		sender = "user\x00" + c.caller.user.ID
@@ -66,7 +68,7 @@ func parseIdempotencyKey(c *call) (*idempotencyKey, error) {
 	}
 
 	k := &idempotencyKey{row: hex.EncodeToString(row[:]), secret: secret}
-	k.target = k.digest(append([]string{c.req.Method, c.query.Encode()}, c.segs...)...)
+	k.target = k.digest(append([]string{c.req.Method, c.query.Encode()}, c.segments...)...)
 	return k, nil
 }
 
@@ -75,15 +77,15 @@ func (k *idempotencyKey) digest(texts ...string) string {
 	return hex.EncodeToString(keyedHash(k.secret[32:], texts...))
 }
 
-// setRequest computes the digest of the request: method, path, query and body. Of an upload only the content counts,
-// since the form around it differs each time.
+// setRequest computes the digest of the method, path, query and body. For an upload only the file's content counts,
+// because the form around it differs each time.
 func (k *idempotencyKey) setRequest(c *call) {
 	if k != nil {
 		k.request = k.target + k.digest(string(c.body))
 	}
 }
 
-// stored returns the write that was done with the key, or nil.
+// stored returns the record of the request that used the key, or nil.
 func (k *idempotencyKey) stored(r state.Reader) *model.RequestRow {
 	if k == nil {
 		return nil
@@ -93,7 +95,8 @@ func (k *idempotencyKey) stored(r state.Reader) *model.RequestRow {
 	return row
 }
 
-// beginReplay restricts the request to the response of a stored write. It refuses another method, path or query.
+// beginReplay restricts the request to receiving the stored response in row. It fails if the method, path or query
+// differs from the first request's.
 func (k *idempotencyKey) beginReplay(row *model.RequestRow) error {
 	if !strings.HasPrefix(row.Digest, k.target) {
 		return errOtherRequest()
@@ -103,8 +106,8 @@ func (k *idempotencyKey) beginReplay(row *model.RequestRow) error {
 	return nil
 }
 
-// repeats reports whether the request may only get a stored response.
-func (k *idempotencyKey) repeats() bool { return k != nil && k.repeated }
+// isRepeat reports whether the request may only get a stored response.
+func (k *idempotencyKey) isRepeat() bool { return k != nil && k.repeated }
 
 func errOtherRequest() error {
 	return &statusError{http.StatusUnprocessableEntity, model.Errorf(model.Invalid,
@@ -112,7 +115,9 @@ func errOtherRequest() error {
 			"method, path and body", spec.HeaderIdempotencyKey)}
 }
 
-// replayResponse returns the stored response; false if no write was done with the key.
+// replayResponse looks for an earlier request with the same idempotency key. If it returns true, the change must not
+// run, and the result is the stored response or an error: the key was used for a different request, the response was
+// not kept, or the caller may no longer see it.
 func replayResponse(c *call, r state.Reader, k *idempotencyKey) (reply, bool, error) {
 	if k == nil {
 		return reply{}, false, nil
@@ -154,10 +159,10 @@ func replayResponse(c *call, r state.Reader, k *idempotencyKey) (reply, bool, er
 	return response, true, nil
 }
 
-// checkMayReplay refuses the response if its sender's rights have changed since, as the sender may not be allowed to
-// see it any more. It does not matter whether the object was deleted or renamed.
+// checkMayReplay refuses to replay a response if the caller's groups have changed, because the caller may no longer be
+// allowed to see it. It does not matter whether the object has been deleted or renamed.
 func checkMayReplay(c *call, r state.Reader, k *idempotencyKey, row *model.RequestRow) error {
-	if row.Rights != "" && row.Rights == k.rights(r, c.caller, row.OrgID) {
+	if row.Rights != "" && row.Rights == k.permissionDigest(r, c.caller, row.OrgID) {
 		return nil
 	}
 
@@ -169,8 +174,9 @@ func checkMayReplay(c *call, r state.Reader, k *idempotencyKey, row *model.Reque
 		"this request was done before; your groups have changed since, so its response is not sent again: read the result")
 }
 
-// keep stores the response and the sender's rights in the transaction of the write.
-func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) error {
+// store stores the encrypted response in the request's transaction, with a digest of the caller's groups for
+// checkMayReplay. If the response is too large or is made after the commit, it records only that the request was done.
+func (k *idempotencyKey) store(tx *state.Tx, response reply, c *call, at scope) error {
 	if k == nil {
 		return nil
 	}
@@ -187,9 +193,9 @@ func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) e
 		row.OrgID = at.org.ID
 	}
 
-	row.Rights = k.rights(tx, c.caller, row.OrgID)
+	row.Rights = k.permissionDigest(tx, c.caller, row.OrgID)
 	switch {
-	case len(response.body) > maxReplay, c.endpoint.answersLater:
+	case len(response.body) > maxReplay, c.endpoint.respondsLater:
 		row.Large = true
 	case response.kind != "":
 		aead, err := k.aead()
@@ -203,9 +209,9 @@ func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) e
 	return orchestrate.PutRequest(tx, row)
 }
 
-// rights returns a digest of the caller's groups in an organization, or else on the site. It uses ids, so a rename
-// changes nothing.
-func (k *idempotencyKey) rights(r state.Reader, who caller, orgID string) string {
+// permissionDigest returns a digest of the caller's groups in an organization, or for an empty orgID, of whether the
+// caller is a cluster administrator. It uses ids, so a rename does not change it.
+func (k *idempotencyKey) permissionDigest(r state.Reader, who caller, orgID string) string {
 	if orgID == "" {
 		admin := false
 		if who.user != nil {
@@ -228,7 +234,7 @@ func (k *idempotencyKey) rights(r state.Reader, who caller, orgID string) string
 func (k *idempotencyKey) aead() (cipher.AEAD, error) {
 	block, err := aes.NewCipher(k.secret[:32])
 	if err != nil {
-		return nil, fmt.Errorf("the cipher of kept responses: %w", err)
+		return nil, fmt.Errorf("create the cipher for stored responses: %w", err)
 	}
 
 	return cipher.NewGCMWithRandomNonce(block)
@@ -242,7 +248,7 @@ func (k *idempotencyKey) open(sealed []byte) ([]byte, error) {
 
 	plain, err := aead.Open(nil, nil, sealed, []byte(k.request))
 	if err != nil {
-		return nil, fmt.Errorf("a kept response does not open: %w", err)
+		return nil, fmt.Errorf("decrypt a stored response: %w", err)
 	}
 
 	return plain, nil

@@ -29,8 +29,9 @@ func settingTree(c *call, r state.Reader, at scope) (any, error) {
 	})
 }
 
-// settingImpact returns what a change of a setting would affect. It leaves out what the caller may not read, and says
-// so.
+// settingImpact returns what a change of the setting in the path would affect, including the orchestrations that it
+// would trigger. The response has only names and no values. It omits what the caller may not read, and says that it
+// does.
 func settingImpact(c *call, r state.Reader, at scope) (any, error) {
 	// For a caller who may not see secret settings, they do not exist.
 	if _, err := lookup.GetSetting(r, at.owner, c.params["key"], masked(c.show(at.role))); err != nil {
@@ -60,7 +61,7 @@ func settingImpact(c *call, r state.Reader, at scope) (any, error) {
 	return impact, err
 }
 
-// masked masks all values, since the response only needs names.
+// masked returns s with all secret values masked.
 func masked(s lookup.Show) lookup.Show {
 	s.Obfuscate = true
 	return s

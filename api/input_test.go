@@ -87,7 +87,7 @@ func TestBadInput(t *testing.T) {
 		{"token without life", "POST", "/organizations/acme/environments/Dev/enrolltokens/",
 			`{"expires": "soon"}`, 400, `not "soon"`},
 		{"token with too many uses", "POST", "/organizations/acme/environments/Dev/enrolltokens/",
-			`{"uses": -1}`, 400, "uses: give a number"},
+			`{"uses": -1}`, 400, "uses: specify a number"},
 		{"upload as JSON", "POST", "/organizations/acme/applications/web/files/site.conf/content",
 			`{}`, 400, "multipart/form-data"},
 		{"cluster", "GET", "/cluster", ``, 501, "cluster.show"},

@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Machines asks the drivers that create machines. It changes nothing: work on machines is stored in rows, and the
-// leader does it.
+// Machines gives access to the drivers that create machines. It changes nothing: work on machines is stored in rows,
+// and the leader carries it out.
 type Machines interface {
 	// Driver returns the description of a class's driver; false if there is none.
 	Driver(class string) (machines.DriverInfo, bool)
@@ -73,7 +73,7 @@ func (noMachines) Boot(state.Reader, string, string) (plan.Boot, error) { return
 // driverTimeout is how long a request waits for a driver.
 const driverTimeout = 10 * time.Second
 
-// instanceResponse returns the document of a host's machine, or err.
+// instanceResponse returns err if it is not nil, and otherwise the document of the host's machine.
 func instanceResponse(r state.Reader, at scope, err error) (any, error) {
 	if err != nil {
 		return nil, err
@@ -82,6 +82,8 @@ func instanceResponse(r state.Reader, at scope, err error) (any, error) {
 	return document.Instance(r, at.org.ID, at.host.ID)
 }
 
+// instanceEndpoints returns the endpoints for a host's machine, which ComodIT calls its instance, and for the
+// organization's queue of pending work on machines.
 func instanceEndpoints() map[string]endpoint {
 	replace := func(revoke revokeFunc) endpoint {
 		// The machine that enrolls with the token gets the secrets of the host.
@@ -107,7 +109,7 @@ func instanceEndpoints() map[string]endpoint {
 			withBody(func(c *call, tx *state.Tx, at scope, image model.Image) (any, error) {
 				// distributions belong to the organization
 				if bool(image.CreateDistribution) && !at.grants.role("", "").May(auth.Design) {
-					return nil, forbidden()
+					return nil, errForbidden()
 				}
 
 				return nil, machines.CreateImage(tx, at.org.ID, at.host.ID, image, c.srv.cfg.Machines.Driver)
@@ -154,24 +156,24 @@ func instanceEndpoints() map[string]endpoint {
 	}
 }
 
-// machineRole returns the caller's role at a machine with pending work: that at its host, or if that was deleted, at
-// its environment.
-func (s scope) machineRole(r state.Reader, id string) auth.Role {
+// machineRole returns the caller's role for the pending work with an id: the role at its host, or if the host was
+// deleted, at its environment.
+func (at scope) machineRole(r state.Reader, id string) auth.Role {
 	w, ok := state.Get[model.MachineWork](r, id)
 	if !ok {
-		return s.grants.role("", "")
+		return at.grants.role("", "")
 	}
 
 	if h, ok := state.Get[model.HostRow](r, w.HostID); ok {
-		return s.grants.role(h.EnvID(), h.ID)
+		return at.grants.role(h.EnvID(), h.ID)
 	}
 
 	name, _, _ := strings.Cut(w.Name, "/")
-	if e, err := lookup.ByName[model.EnvironmentRow](r, s.org.ID, name); err == nil {
-		return s.grants.role(e.ID, "")
+	if e, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, name); err == nil {
+		return at.grants.role(e.ID, "")
 	}
 
-	return s.grants.role("", "")
+	return at.grants.role("", "")
 }
 
 // checkMayChangeWork refuses callers who may not change the machine's host. Errors: NotFound, Forbidden.
@@ -180,14 +182,14 @@ func checkMayChangeWork(c *call, r state.Reader, at scope) error {
 	case !role.May(auth.Read):
 		return model.Errorf(model.NotFound, "there is no work on a machine %q", c.params["id"])
 	case !role.May(auth.Operate):
-		return forbidden()
+		return errForbidden()
 	}
 
 	return nil
 }
 
-// showConsole always answers an object, since the published client requests it with every instance (contract section
-// 2.1).
+// showConsole returns the VNC address of a host's machine. If the driver fails, the address is empty instead of an
+// error, because the published client requests it for every instance (contract section 2.1).
 func showConsole(c *call, r state.Reader, at scope) (any, error) {
 	if _, err := document.Instance(r, at.org.ID, at.host.ID); err != nil {
 		return nil, err
@@ -201,7 +203,7 @@ func showConsole(c *call, r state.Reader, at scope) (any, error) {
 		if host, port, err = c.srv.cfg.Machines.Console(ctx, r, i); isTooMany(err) {
 			return nil, err
 		} else if err != nil {
-			c.srv.cfg.Log.Warn("a driver did not give the console", "id", c.id, "error", err)
+			c.srv.cfg.Log.Warn("a driver failed to return the console's address", "id", c.id, "error", err)
 			host = ""
 			port = ""
 		}
@@ -210,13 +212,13 @@ func showConsole(c *call, r state.Reader, at scope) (any, error) {
 	return spec.VNCAddress{Hostname: host, Port: port}, nil
 }
 
-// separateLife is how long the token of a separated or reinstalled machine is valid.
+// separateLife is the lifetime of the token with which a machine enrolls again after its agent was revoked.
 const separateLife = 24 * time.Hour
 
 // revokeFunc deletes the agent of a host, and binds a token to the host.
 type revokeFunc func(tx *state.Tx, orgID, hostID, tokenID string) error
 
-// replaceAgent refuses the keys of a host's agent, and returns the token with which the machine enrolls again.
+// replaceAgent revokes the keys of a host's agent, and returns the token with which the machine can enroll again.
 func replaceAgent(c *call, tx *state.Tx, at scope, revoke revokeFunc) (any, error) {
 	if c.srv.cfg.EnrollToken == nil {
 		return nil, notImplemented(c.route)

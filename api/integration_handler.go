@@ -22,8 +22,8 @@ var (
 	plainForAnsible = regexp.MustCompile(`^[\w .:/+-]*$`)
 )
 
-// selectForTool returns the hosts of the parameter q. The formats of other tools have no place for warnings, so these
-// go into the header.
+// selectForTool returns the hosts that match the selector q. The formats of other tools have no place for warnings, so
+// it sends them as headers.
 func selectForTool(c *call, r state.Reader, at scope) (*fleet.Selection, error) {
 	selection, err := c.selectHosts(r, at, c.query.Get("q"))
 	if err != nil {
@@ -38,14 +38,14 @@ func selectForTool(c *call, r state.Reader, at scope) (*fleet.Selection, error) 
 	return selection, nil
 }
 
-// listPrometheusTargets leaves out hosts without a valid address: one invalid target would show as a failure of the
-// whole discovery.
+// listPrometheusTargets returns the selected hosts in the format of Prometheus's HTTP service discovery. It skips hosts
+// without a valid address, because one invalid target would make the whole discovery fail.
 func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 	port := uint64(spec.DefaultTargetPort)
 	if c.query.Has("port") {
 		var err error
 		if port, err = strconv.ParseUint(c.query.Get("port"), 10, 16); err != nil || port == 0 {
-			return nil, model.Errorf(model.Invalid, "port: give a number from 1 to 65535, not %.40q", c.query.Get("port"))
+			return nil, model.Errorf(model.Invalid, "port: specify a number from 1 to 65535, not %.40q", c.query.Get("port"))
 		}
 	}
 
@@ -68,8 +68,8 @@ func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 	return targets, nil
 }
 
-// validAddress returns the address of a host if it is an IP address or a DNS name, and else "". The machine reports it,
-// and ssh would take one that begins with a hyphen for an option.
+// validAddress returns a host's address if it is an IP address or a DNS name, and otherwise "". The machine reports the
+// address itself, and ssh would treat one that starts with a hyphen as an option.
 func validAddress(h *model.HostSummary) string {
 	if ip, err := netip.ParseAddr(h.Address); (err == nil && ip.Zone() == "") || dnsName.MatchString(h.Address) {
 		return h.Address
@@ -78,8 +78,8 @@ func validAddress(h *model.HostSummary) string {
 	return ""
 }
 
-// hostProperties returns what other tools get of a host, besides its applications and labels. It has no settings, and
-// so no secrets.
+// hostProperties returns the properties of a host that Prometheus and Ansible receive besides its applications and
+// labels. They include no settings, and therefore no secrets.
 func hostProperties(org string, h *model.HostSummary) map[string]string {
 	return map[string]string{
 		"id":           h.UUID,
@@ -114,6 +114,9 @@ func targetLabels(org string, h *model.HostSummary) map[string]string {
 	return labels
 }
 
+// showAnsibleInventory returns the selected hosts as an Ansible inventory, with a group for each environment, agent
+// state, application and label. Group names allow few characters, so two different values can map to one name. That
+// returns Conflict instead of silently merging their hosts.
 func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
 	selection, err := selectForTool(c, r, at)
 	if err != nil {

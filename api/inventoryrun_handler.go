@@ -13,14 +13,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// How many hosts without a response the progress of a run names.
+// Limits on the hosts that a run's progress lists as not having reported yet.
 const (
 	maxWaitingHosts  = 1000
 	maxWaitingOnline = 100
 )
 
-// runEndpoints returns the endpoints of runs. They check the rights at each host.
-func runEndpoints() map[string]endpoint {
+// inventoryRunEndpoints returns the endpoints for inventory runs, which ask the selected hosts to run an inventory
+// command now. Permissions are checked on each host.
+func inventoryRunEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"inventory.runs.create": creating(auth.SeeName, noSecrets, withBody(createRun)),
 		"inventory.runs.list":   reading(auth.SeeName, noSecrets, listRuns),
@@ -30,10 +31,12 @@ func runEndpoints() map[string]endpoint {
 }
 
 // hostRole returns the caller's role at a host. A deleted host counts as the organization's.
-func (s scope) hostRole(r state.Reader, hostID string) auth.Role {
-	return s.roleAt(r, model.Owner{OrgID: s.org.ID, Level: model.LevelHost, ID: hostID})
+func (at scope) hostRole(r state.Reader, hostID string) auth.Role {
+	return at.roleAt(r, model.Owner{OrgID: at.org.ID, Level: model.LevelHost, ID: hostID})
 }
 
+// createRun starts an inventory run on the hosts that match a selector. The caller must be allowed to operate all of
+// them. Hosts without an agent are skipped and counted in the response.
 func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error) {
 	if strings.TrimSpace(req.Q) == "" {
 		return nil, model.Errorf(model.Invalid, "q: select the hosts, for example env:prod, or * for all")
@@ -74,7 +77,8 @@ func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error
 	return out, nil
 }
 
-// describeRun returns a run as if it had only the hosts that the caller may see.
+// describeRun returns a run's document as if the run had only the hosts that the caller may read, so that the counts
+// and the state reveal nothing about hidden hosts.
 func describeRun(r state.Reader, at scope, run inventory.Run) spec.Run {
 	out := spec.Run{
 		ID:      run.ID,
@@ -154,7 +158,7 @@ func cancelRun(c *call, tx *state.Tx, at scope) (any, error) {
 	}
 
 	if slices.ContainsFunc(run.HostIDs(), func(id string) bool { return !at.hostRole(r, id).May(auth.Operate) }) {
-		return nil, forbidden()
+		return nil, errForbidden()
 	}
 
 	if run.State != model.RunOpen {
@@ -166,6 +170,9 @@ func cancelRun(c *call, tx *state.Tx, at scope) (any, error) {
 	return out, inventory.EndRun(tx, run.ID, out.State)
 }
 
+// showRun returns the progress of an inventory run: the results since the position in the query parameter after, and a
+// limited list of the hosts that have not reported yet. Offline hosts come first, because they explain why a run does
+// not finish.
 func showRun(c *call, r state.Reader, at scope) (any, error) {
 	run, err := visibleRun(c, r, at)
 	if err != nil {
@@ -174,7 +181,7 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 
 	after, err := strconv.Atoi(cmp.Or(c.query.Get("after"), "0"))
 	if err != nil || after < 0 {
-		return nil, model.Errorf(model.Invalid, "after: give the field next of an earlier response")
+		return nil, model.Errorf(model.Invalid, "after: specify the field next of an earlier response")
 	}
 
 	out := spec.RunProgress{
@@ -201,50 +208,61 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 	return out, nil
 }
 
-// runResults returns the responses of visible hosts, from a batch on.
+// runResults returns the results that hosts have reported for a run, starting at the batch with the number after. It
+// omits hosts that the caller may not read. With values=true it includes the commands' output, until that reaches a
+// size limit.
 func runResults(c *call, r state.Reader, at scope, run inventory.Run, after int) []spec.RunAnswer {
-	answers := []spec.RunAnswer{}
-	room := 0
+	bytesLeft := 0
 	if c.flag("values", false) {
-		room = maxValueBytes / 4
+		bytesLeft = maxValueBytes / 4
 	}
 
-	for _, a := range run.Answers(r, after) {
-		h, ok := state.Get[model.HostRow](r, a.HostID)
-		if !ok || !at.grants.role(h.EnvID(), h.ID).May(auth.Read) {
+	results := []spec.RunAnswer{}
+	for _, reported := range run.Answers(r, after) {
+		h, ok := state.Get[model.HostRow](r, reported.HostID)
+		if !ok || !at.mayRead(h) {
 			continue
 		}
 
-		out := spec.RunAnswer{
+		result := spec.RunAnswer{
 			HostName:   nameOfHost(r, h),
-			Command:    cmp.Or(a.Command, run.Command),
+			Command:    cmp.Or(reported.Command, run.Command),
 			Status:     "unchanged",
-			Version:    a.Version,
-			DurationMS: a.DurationMS,
-			ExitStatus: a.ExitStatus,
+			Version:    reported.Version,
+			DurationMS: reported.DurationMS,
+			ExitStatus: reported.ExitStatus,
 		}
 
-		out.Hidden = !canSeeOutput(c, r, at, h, out.Command)
-		out.Error = commandError(c, out.Command, a.Error, out.Hidden)
-		if out.Error != "" {
-			out.Status = "failed"
-		} else if a.Changed {
-			out.Status = "changed"
+		result.Hidden = !canSeeOutput(c, r, at, h, result.Command)
+		result.Error = commandError(c, result.Command, reported.Error, result.Hidden)
+		if result.Error != "" {
+			result.Status = "failed"
+		} else if reported.Changed {
+			result.Status = "changed"
 		}
 
-		if room > 0 && !out.Hidden {
-			if v, err := inventory.FindVersion(r, h, out.Command, strconv.Itoa(a.Version)); err == nil { // it may be deleted
-				noteOutputShown(c, out.Command)
-				if out.Value, err = inventory.Content(r, h.ID, out.Command, v.Version); err != nil {
-					out.Error = "the stored value cannot be read"
-				}
-
-				room -= v.Size
-			}
+		if bytesLeft > 0 && !result.Hidden {
+			bytesLeft -= addRunValue(c, r, h, &result)
 		}
 
-		answers = append(answers, out)
+		results = append(results, result)
 	}
 
-	return answers
+	return results
+}
+
+// addRunValue adds the command's stored output to a result, and returns its size. It adds nothing if that version has
+// been deleted.
+func addRunValue(c *call, r state.Reader, h *model.HostRow, result *spec.RunAnswer) int {
+	version, err := inventory.FindVersion(r, h, result.Command, strconv.Itoa(result.Version))
+	if err != nil {
+		return 0
+	}
+
+	noteOutputShown(c, result.Command)
+	if result.Value, err = inventory.Content(r, h.ID, result.Command, version.Version); err != nil {
+		result.Error = "the stored value cannot be read"
+	}
+
+	return version.Size
 }

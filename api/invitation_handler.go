@@ -8,13 +8,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// invitationEndpoints returns the endpoints for invitations to an organization's groups. Administrators manage them in
+// the organization, and the invited user accepts or declines them in their account.
 func invitationEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"invitations.list": reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			return list(account.Invitations(r, at.org.ID)), nil
 		}),
 		"invitations.confirm": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			return account.ConfirmInvitation(tx, at.org.ID, c.params["id"], c.caller.admin())
+			return account.ConfirmInvitation(tx, at.org.ID, c.params["id"], c.caller.isAdmin())
 		}),
 		"invitations.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, account.DeleteInvitation(tx, at.org.ID, c.params["id"])

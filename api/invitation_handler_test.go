@@ -108,7 +108,7 @@ func TestInvitationRevealsNothingUntilAccepted(t *testing.T) {
 	}
 }
 
-// A key may have the name of an administrator of the site.
+// A key may have the name of a cluster administrator.
 func TestApplicationKeyCannotAddUsersLikeSiteAdministrator(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

@@ -46,9 +46,9 @@ func commonNames() names {
 type testCaller struct {
 	role    string
 	headers []string
-	org     string // where it has rights: "" nowhere, "rival" in the other organization, "acme" in another part of acme
-	blind   string // in acme: the path parameter at which its rights end
-	site    bool   // administrator of the site
+	org     string // where it has permissions: "" nowhere, "rival" in the other organization, "acme" in another part of acme
+	blind   string // in acme: the path parameter at which its permissions end
+	site    bool   // cluster administrator
 }
 
 // twoOrganizations is a site with two organizations: acme has one object of every type, and rival has others.
@@ -274,7 +274,7 @@ func (w *twoOrganizations) seedRival() {
 }
 
 // people returns all callers: every group at every level of the other organization, keys for each group, a session,
-// users without groups, and users of acme whose rights do not include the requested object.
+// users without groups, and users of acme whose permissions do not include the requested object.
 func (w *twoOrganizations) people() []testCaller {
 	w.t.Helper()
 	basic := func(name string) []string { return []string{"Authorization", basicAuth(name, callerPassword)} }
@@ -285,13 +285,13 @@ func (w *twoOrganizations) people() []testCaller {
 	w.play([]exchange{{
 		"POST", "/users/", `{"username": "root2", "password": "` + callerPassword + `", "admin": true}`, 201, `"admin":true`,
 	}})
-	list = append(list, testCaller{role: "an administrator of the site", headers: basic("root2"), site: true})
+	list = append(list, testCaller{role: "a cluster administrator", headers: basic("root2"), site: true})
 	for _, at := range []struct{ where, level string }{
 		{"rival", "organization"},
 		{"rival/Lab", "environment"},
 		{"rival/Lab/box1", "host"},
 	} {
-		for _, group := range append(rightsGroups(), model.GroupNoAccess) {
+		for _, group := range append(accessGroups(), model.GroupNoAccess) {
 			name := "r-" + at.level + "-" + strings.ReplaceAll(group, " ", "")
 			w.person(name, hash)
 			w.join(name, group, at.where)
@@ -309,7 +309,7 @@ func (w *twoOrganizations) people() []testCaller {
 		{"acme/Side/web9", "env"},
 		{"acme/Dev/web2", "host"},
 	} {
-		for _, group := range rightsGroups() {
+		for _, group := range accessGroups() {
 			name := "s-" + strings.ReplaceAll(at.where, "/", "-") + "-" + group
 			w.person(name, hash)
 			w.join(name, group, at.where)
@@ -317,7 +317,7 @@ func (w *twoOrganizations) people() []testCaller {
 		}
 	}
 
-	for _, group := range rightsGroups() {
+	for _, group := range accessGroups() {
 		var key model.ApplicationKey
 		w.call(w.admin, client.Op{
 			Name:   "applicationkeys.create",
@@ -357,8 +357,8 @@ func (w *twoOrganizations) person(name, hash string) {
 	})
 }
 
-// rightsGroups returns the groups that give rights.
-func rightsGroups() []string {
+// accessGroups returns the groups that grant access.
+func accessGroups() []string {
 	return []string{model.GroupAdmin, model.GroupUsers, model.GroupAuditors, model.GroupArchitects, model.GroupReadonly}
 }
 
@@ -435,7 +435,7 @@ func (w *twoOrganizations) ask(p testCaller, method, path, body string) *httptes
 	return a
 }
 
-// used uses an application key, and waits until that is stored, so that later requests do not write it.
+// used uses an API key, and waits until that is stored, so that later requests do not write it.
 func (s *site) used(org, name, token string) {
 	s.t.Helper()
 	s.raw("GET", "/organizations/", "", "Authorization", "", "X-ComodIT-AppKey", token)

@@ -58,8 +58,8 @@ type pair struct {
 
 // dry returns the pair as dry runs.
 func (p pair) dry() pair {
-	p.there = p.there + "?dry_run=true"
-	p.absent = p.absent + "?dry_run=true"
+	p.there += "?dry_run=true"
+	p.absent += "?dry_run=true"
 	return p
 }
 
@@ -91,7 +91,7 @@ func (w *twoOrganizations) pairs(r spec.Route, p testCaller) ([]pair, error) {
 
 			v, ok := from.value(r, key)
 			if !ok {
-				return "", fmt.Errorf("%s %s has {%s}: give it a name in newTwoOrganizations, and make what it names there",
+				return "", fmt.Errorf("%s %s has {%s}: add a name for it in newTwoOrganizations, and make what it names there",
 					r.Method, r.Pattern, key)
 			}
 
@@ -137,7 +137,7 @@ func (w *twoOrganizations) varied(p testCaller, keys []string, k int) bool {
 	switch {
 	case keys[0] != "org":
 		return true
-	case p.org == "acme": // outside of its rights
+	case p.org == "acme": // outside of its permissions
 		if i := slices.Index(keys, p.blind); i >= 0 {
 			return k == i
 		}
@@ -419,7 +419,7 @@ func (w *twoOrganizations) references(t *testing.T) {
 	}
 }
 
-// Only administrators of the site may name organizations, since that reveals which names are taken.
+// Only cluster administrators may name organizations, since that reveals which names are taken.
 func TestOnlySiteNamesOrganizations(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

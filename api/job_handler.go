@@ -25,7 +25,8 @@ func (c caller) jobActor() model.JobActor {
 	return m
 }
 
-// callerOfActor returns an actor as if it had just logged in, or false if it was deleted or has expired.
+// callerOfActor returns the caller for a stored actor, as if it had just logged in. It returns false if the user or key
+// was deleted or has expired.
 func callerOfActor(r state.Reader, m model.JobActor) (caller, bool) {
 	if user, ok := state.Get[model.UserRow](r, m.UserID); ok {
 		return caller{name: user.Username, user: user, hasCodes: true}, true
@@ -38,8 +39,8 @@ func callerOfActor(r state.Reader, m model.JobActor) (caller, bool) {
 	return caller{}, false
 }
 
-// scopeOfActor returns the current rights of a job's actor. A user that was deleted, or a key that has expired, has
-// none.
+// scopeOfActor returns a stored actor's current scope in an organization. It returns false if the actor no longer
+// exists or has no access there.
 func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok bool) {
 	c, exists := callerOfActor(r, m)
 	org, ok := state.Get[model.OrganizationRow](r, orgID)
@@ -51,13 +52,14 @@ func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok 
 	return at, at.grants.any
 }
 
-// ActorMay reports whether a user or key has a right at a host now, for work that outlasts its request.
+// ActorMay reports whether a user or API key currently has a permission on a host. It is for work that outlasts its
+// request.
 func ActorMay(r state.Reader, m model.JobActor, h *model.HostRow, right model.Right) bool {
 	at, ok := scopeOfActor(r, m, h.OrgID)
 	return ok && at.mayAt(r, h, right)
 }
 
-// JobWorld returns the world in which jobs run with the rights that their actors have in the API.
+// JobWorld returns the services with which jobs run under the permissions that their actors have in the API.
 func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
 	actions.Select = selectFor(hosts)
 	return jobs.World{
@@ -68,8 +70,8 @@ func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
 	}
 }
 
-// compareActors implements jobs.World.Compare. Roles differ only where one of the two is in a group, and no action
-// needs more than User.
+// compareActors implements jobs.World.Compare. Two actors' roles can differ only at levels where one of them is in a
+// group, so only those levels are compared. No action needs more than the role User.
 func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
 	own, _ := scopeOfActor(r, editor, orgID)
 	other, _ := scopeOfActor(r, actor, orgID)
@@ -95,12 +97,14 @@ func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) j
 	return c
 }
 
-// selectForJob implements jobs.World.Select, with the checks of runAction.
+// selectForJob implements jobs.World.Select. It returns the hosts on which a job acts now, with the same checks as
+// runAction but for the job's stored actor. A selector that would need a confirmation is refused, because nobody is
+// there to confirm it.
 func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.Selection, err error) {
 	at, ok := scopeOfActor(tx, req.Actor, req.OrgID)
 	if !ok {
 		return out, model.Errorf(model.Forbidden,
-			"%s has no rights in the organization any more: an administrator can save the job again to take it over",
+			"%s has no permissions in the organization anymore: an administrator can save the job again to take it over",
 			req.Actor.Name)
 	}
 
@@ -131,7 +135,7 @@ func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.
 		out.CanaryID = canary.ID
 	}
 
-	return out, at.mayActOnAll(view, out.Hosts, &req.Action)
+	return out, at.checkMayActOnAll(view, out.Hosts, &req.Action)
 }
 
 func jobWorld(c *call) jobs.World { return JobWorld(c.world(), c.srv.cfg.Fleet) }
@@ -158,7 +162,7 @@ func jobEndpoints() map[string]endpoint {
 	return all
 }
 
-// checkedJob returns a job that was written, if the caller could run it now.
+// checkedJob returns a job that was just written, or an error if the caller could not run it now.
 func checkedJob(c *call, tx *state.Tx, j *model.JobRow, err error) (*model.JobRow, error) {
 	if err != nil {
 		return nil, err

@@ -202,7 +202,7 @@ func TestJobOnASelectionHasOnlyTheRightsOfItsActor(t *testing.T) {
 	ask("PUT", acmeJobs+"j", `{"description": "it can still be edited"}`, 200, "")
 	w.write("DELETE", "/users/ann", "")
 	w.runDueJobs()
-	w.expectJob("has no rights")
+	w.expectJob("has no permissions")
 }
 
 func TestJobKeepsItsRightsWhenOthersEditIt(t *testing.T) {

@@ -15,8 +15,9 @@ import (
 // maxDepth is how deep a document may nest. The documents of the contract need less than ten levels.
 const maxDepth = 64
 
-// checkJSON checks that a body is one JSON value of the kind '{' or '[', in UTF-8, with nothing after it and no
-// duplicate keys. Errors are Invalid and name the position. The fields are checked by the handler that decodes them.
+// checkJSON checks that a body is exactly one JSON object (want is '{') or list ('['). The body must be UTF-8, without
+// duplicate keys, excessive nesting, or numbers that overflow a double. Errors are Invalid and say where the problem
+// is. The fields are checked later, by the handler that decodes them.
 func checkJSON(body []byte, want jsontext.Kind) error {
 	expected := "a JSON object"
 	if want == '[' {

@@ -12,15 +12,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// recentIDs remembers for a minute what this node has written, to avoid a write for each request. It is safe for
-// concurrent use.
+// recentIDs is a set whose entries expire after a minute. It remembers what this node has recently stored, so that not
+// every request causes a commit. It is safe for concurrent use.
 type recentIDs struct {
 	mu   sync.Mutex
 	seen *simplelru.LRU[string, time.Time]
 }
 
 func newRecentIDs() *recentIDs {
-	seen, _ := simplelru.NewLRU[string, time.Time](4096, nil) // the only error is that of a size below 1
+	seen, _ := simplelru.NewLRU[string, time.Time](4096, nil) // it fails only for a size below 1
 	return &recentIDs{seen: seen}
 }
 
@@ -37,8 +37,9 @@ func (r *recentIDs) add(id string) {
 	r.seen.Add(id, time.Now())
 }
 
-// recordUse stores, in the background, that a key or a session is in use, unless that was stored recently. Errors are
-// ignored, since a later request tries again.
+// recordUse stores when and from where the caller's API key or session was last used, unless that was stored recently.
+// It commits in the background, so that a read does not wait for the leader. If too many such commits are running or
+// one fails, a later request tries again.
 func (s *Server) recordUse(c *call, r state.Reader) {
 	id := ""
 	switch {

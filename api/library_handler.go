@@ -14,20 +14,20 @@ import (
 	"github.com/muster-hq/muster/library"
 )
 
-// libraryEndpoints serves the library as ComodIT's store. A purchase is an application with CopyOf, and has no row of
-// its own.
+// libraryEndpoints serves Muster's built-in library of applications under the routes of ComodIT's store. A "purchase"
+// is a copy of a library application in the organization, marked by CopyOf, and has no row of its own.
 func libraryEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		// Some parameters are secret, but their defaults are public.
 		"store.list": {secrets: marksSecrets, read: listLibrary},
 		"store.show": {
 			secrets: marksSecrets,
-			read:    func(c *call, _ state.Reader, _ scope) (any, error) { return published(c.params["uuid"]) },
+			read:    func(c *call, _ state.Reader, _ scope) (any, error) { return libraryDoc(c.params["uuid"]) },
 		},
 		"purchased.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			var docs []spec.Purchased
 			for _, row := range lookup.All[model.ApplicationRow](r, at.org.ID) {
-				if doc, err := purchased(r, at, row); err == nil {
+				if doc, err := libraryCopyDoc(r, at, row); err == nil {
 					docs = append(docs, doc)
 				}
 			}
@@ -40,7 +40,7 @@ func libraryEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
-			return purchased(r, at, row)
+			return libraryCopyDoc(r, at, row)
 		}),
 		"purchased.create": creating(auth.Design, noSecrets,
 			withBody(func(_ *call, tx *state.Tx, at scope, doc spec.Purchased) (any, error) {
@@ -54,7 +54,7 @@ func libraryEndpoints() map[string]endpoint {
 					return nil, err
 				}
 
-				return purchased(tx, at, row)
+				return libraryCopyDoc(tx, at, row)
 			})),
 		"purchased.update": changing(auth.Design, noSecrets, withBody(pullFromLibrary)),
 	}
@@ -70,7 +70,7 @@ func listLibrary(c *call, _ state.Reader, _ scope) (any, error) {
 	}
 
 	for _, name := range library.Names() {
-		doc, err := published(name)
+		doc, err := libraryDoc(name)
 		if err != nil {
 			return nil, err
 		}
@@ -82,7 +82,7 @@ func listLibrary(c *call, _ state.Reader, _ scope) (any, error) {
 	return list(docs), nil
 }
 
-func published(name string) (spec.Published, error) {
+func libraryDoc(name string) (spec.Published, error) {
 	app, err := library.Get(name)
 	if err != nil {
 		return spec.Published{}, err
@@ -101,8 +101,8 @@ func published(name string) (spec.Published, error) {
 	}, err
 }
 
-// purchased describes a copy from the library. Error: NotFound for other applications.
-func purchased(r state.Reader, at scope, row *model.ApplicationRow) (spec.Purchased, error) {
+// libraryCopyDoc describes a copy from the library. Error: NotFound for other applications.
+func libraryCopyDoc(r state.Reader, at scope, row *model.ApplicationRow) (spec.Purchased, error) {
 	app, outdated, err := library.Origin(&row.Document)
 	if err != nil {
 		return spec.Purchased{}, err
@@ -145,7 +145,8 @@ func isOnlyInLibrary(r state.Reader, at scope, name string) bool {
 	return err != nil && slices.Contains(library.Names(), name)
 }
 
-// addIfMissing copies an application that only the library has into the organization, if the request asks for that.
+// addIfMissing copies the named application from the library if the organization lacks it and the query has
+// library=true.
 func addIfMissing(c *call, tx *state.Tx, at scope, name string) error {
 	if !c.flag("library", false) || !isOnlyInLibrary(tx, at, name) {
 		return nil
@@ -164,21 +165,22 @@ func addIfMissing(c *call, tx *state.Tx, at scope, name string) error {
 	return err
 }
 
-// pullFromLibrary replaces a copy with the library's version. Its name and its drift mode stay.
+// pullFromLibrary updates an organization's copy of a library application to the library's version. The copy keeps its
+// name and its drift rule. If it was edited, the update returns Conflict unless it is forced.
 func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, error) {
 	row, err := libraryCopy(c, tx, at)
 	if err != nil {
 		return nil, err
 	}
 
-	old, err := purchased(tx, at, row)
+	old, err := libraryCopyDoc(tx, at, row)
 	if err != nil || (!old.Edited && !old.CanPull) {
 		return old, err
 	}
 
 	if old.Edited && !pull.ForceUpdate {
 		return nil, model.Errorf(model.Conflict, "application %q was edited, and an update would overwrite that: "+
-			"move the edits into settings, or give --force (forceUpdate)", row.Name)
+			"move the edits into settings, or pass --force (forceUpdate)", row.Name)
 	}
 
 	app, _ := library.Get(old.Library) // purchased has found it
@@ -194,5 +196,5 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 		return nil, err
 	}
 
-	return purchased(tx, at, row)
+	return libraryCopyDoc(tx, at, row)
 }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"crypto/rand"
 	"net/http"
 	"net/url"
@@ -19,6 +18,8 @@ import (
 // linkPath is the path of one-time links to rendered files, below the root. A secret token follows it.
 const linkPath = "/links/"
 
+// linkEndpoints returns the endpoints for one-time links, with which a rendered file can be downloaded once without
+// credentials.
 func linkEndpoints() map[string]endpoint {
 	// This GET writes: the link is a row, so that it works once, on any node.
 	link := func(level string) endpoint {
@@ -81,8 +82,8 @@ func ownerOfLink(c *call, r state.Reader) (string, error) {
 	return link.OrgID, nil
 }
 
-// useLink returns the file of a one-time link. It needs no credentials, since the link is a secret. An error of the
-// template uses the link up, too; a HEAD request does not.
+// useLink returns the rendered file of a one-time link, and uses the link up in the same transaction. It needs no
+// credentials, because the link is a secret. A HEAD request leaves the link valid.
 func useLink(c *call, _ *state.View, _ scope) (any, error) {
 	if c.req.Method == http.MethodHead {
 		return reply{status: http.StatusOK}, nil
@@ -90,7 +91,7 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 
 	digest := linkDigest(c)
 
-	// So only the first renders the file.
+	// Requests for the same link take turns, so that only the first one renders the file.
 	if err := c.take(c.srv.shares.links, digest, "requests for this address"); err != nil {
 		return nil, err
 	}
@@ -99,6 +100,7 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, err
 	}
 
+	// A template error is kept apart from the transaction's error, so that it uses the link up too.
 	var content []byte
 	var failure error
 	_, err := c.srv.cfg.Store.UpdateIndex(c.req.Context(), func(tx *state.Tx) (err error) {
@@ -127,14 +129,18 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 	})
 
 	c.committed = err == nil
-	return raw(content), cmp.Or(err, failure)
+	if err != nil {
+		return nil, err
+	}
+
+	return raw(content), failure
 }
 
-// maxLoggedPath is how many bytes of a path are logged, since everybody can send long ones.
+// maxLoggedPath limits how many bytes of a path are logged, because anyone can send a long one.
 const maxLoggedPath = 1000
 
-// loggedPath returns the beginning of the path of a request, without the secret of a one-time link or of an address for
-// installers.
+// loggedPath returns a request's path for the log: shortened, and without the secret of a one-time link or an
+// installer's URL.
 func loggedPath(root, path string) string {
 	path = model.CutText(path, maxLoggedPath)
 

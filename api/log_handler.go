@@ -25,6 +25,8 @@ const (
 	maxLogScanned = 50_000 // records read for one request; the next page continues from there
 )
 
+// auditEndpoints returns the endpoints that read logs: the audit logs of the cluster and of organizations, and an
+// organization's notification, agent and other logs. Most exist for the organization, an environment and a host.
 func auditEndpoints() map[string]endpoint {
 	lines := func(logs ...func(orgID string) string) endpoint {
 		return reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
@@ -34,8 +36,8 @@ func auditEndpoints() map[string]endpoint {
 
 	site := func(c *call, r state.Reader, at scope) (any, error) { return listAudit(c, r, at) }
 	all := map[string]endpoint{
-		"site.audit.list":   {site: true, secrets: marksSecrets, read: site},
-		"site.audit.export": {site: true, secrets: marksSecrets, run: exportAudit},
+		"site.audit.list":   {clusterAdmin: true, secrets: marksSecrets, read: site},
+		"site.audit.export": {clusterAdmin: true, secrets: marksSecrets, run: exportAudit},
 		"audit.export":      {need: auth.Read, secrets: marksSecrets, run: exportAudit},
 	}
 
@@ -53,12 +55,12 @@ func auditEndpoints() map[string]endpoint {
 	return all
 }
 
-// logQuery selects records of a log.
+// logQuery holds the filters and the page that a request for a log specifies.
 type logQuery struct {
 	rng     state.LogRange
 	newest  bool // newest first
 	limited bool // the request has a limit
-	most    int  // items in the response
+	limit   int  // items in the response
 	text    []byte
 	epoch   uint64
 
@@ -66,11 +68,12 @@ type logQuery struct {
 	read                        *bool
 }
 
-// parseLogQuery reads the parameters. A cursor of another epoch is refused, since other records may follow it now.
+// parseLogQuery parses the query parameters that filter and paginate a log. It returns Invalid for a bad value, and
+// Gone for a cursor from before the cluster was restored.
 func parseLogQuery(c *call, r state.Reader) (logQuery, error) {
 	q := logQuery{
 		epoch:  r.Epoch(),
-		most:   allLogItems,
+		limit:  allLogItems,
 		actor:  c.query.Get("actor"),
 		kind:   c.query.Get("kind"),
 		action: c.query.Get("action"),
@@ -78,9 +81,10 @@ func parseLogQuery(c *call, r state.Reader) (logQuery, error) {
 	}
 
 	if text := c.query.Get("text"); text != "" {
+		// Records are searched in their stored JSON form, so escape the text the same way and drop the quotes.
 		b, err := json.Marshal(text)
 		if err != nil {
-			return q, model.Errorf(model.Invalid, "text: give one in UTF-8")
+			return q, model.Errorf(model.Invalid, "text: it must be UTF-8")
 		}
 
 		q.text = bytes.ToLower(b[1 : len(b)-1])
@@ -97,8 +101,8 @@ func parseLogQuery(c *call, r state.Reader) (logQuery, error) {
 
 	if text := c.query.Get("read"); text != "" {
 		read := c.flag("read", true)
-		if read != c.flag("read", false) {
-			return q, model.Errorf(model.Invalid, "read: give true or false, not %q", text)
+		if read != c.flag("read", false) { // flag has used its default, so the value is invalid
+			return q, model.Errorf(model.Invalid, "read: specify true or false, not %q", text)
 		}
 
 		q.read = &read
@@ -109,12 +113,12 @@ func parseLogQuery(c *call, r state.Reader) (logQuery, error) {
 	case "newest":
 		q.newest = true
 	default:
-		return q, model.Errorf(model.Invalid, "order: give oldest, which is the default, or newest, not %q", order)
+		return q, model.Errorf(model.Invalid, "order: specify oldest, which is the default, or newest, not %q", order)
 	}
 
 	if text := c.query.Get("limit"); text != "" {
-		if q.most, err = strconv.Atoi(text); err != nil || q.most < 1 || q.most > maxLogItems {
-			return q, model.Errorf(model.Invalid, "limit: give a number from 1 to %d, not %q", maxLogItems, text)
+		if q.limit, err = strconv.Atoi(text); err != nil || q.limit < 1 || q.limit > maxLogItems {
+			return q, model.Errorf(model.Invalid, "limit: specify a number from 1 to %d, not %q", maxLogItems, text)
 		}
 
 		q.limited = true
@@ -123,16 +127,19 @@ func parseLogQuery(c *call, r state.Reader) (logQuery, error) {
 	return q, parseLogCursor(c, &q, r)
 }
 
-// parseLogCursor reads the parameter cursor.
+// parseLogCursor narrows q to the records that follow the query's cursor in the requested order. A cursor is
+// "EPOCH-SEQUENCE". A restore starts a new epoch, in which sequence numbers can name other records, so a cursor from
+// another epoch returns Gone.
 func parseLogCursor(c *call, q *logQuery, r state.Reader) error {
 	text := c.query.Get("cursor")
 	if text == "" {
 		return nil
 	}
 
-	n := numbers(text)
+	n := parseNumbers(text)
 	if len(n) != 2 || n[0] == 0 || n[1] > math.MaxInt64 {
-		return model.Errorf(model.Invalid, "cursor: give that of a record or of a response, like 1700000000000-42, not %q",
+		return model.Errorf(model.Invalid,
+			"cursor: specify the cursor of a record or a response, like 1700000000000-42, not %q",
 			text)
 	}
 
@@ -154,7 +161,8 @@ func parseLogCursor(c *call, q *logQuery, r state.Reader) error {
 	return nil
 }
 
-// timeParameter reads a time, or a duration before now.
+// timeParameter parses a query parameter that is either a time or a duration before now. It returns the zero time if
+// the parameter is missing.
 func timeParameter(c *call, r state.Reader, name string) (time.Time, error) {
 	text := c.query.Get(name)
 	if text == "" {
@@ -172,13 +180,14 @@ func timeParameter(c *call, r state.Reader, name string) (time.Time, error) {
 	}
 
 	return time.Time{}, model.Errorf(model.Invalid,
-		"%s: give a time like 2026-01-31T12:00:00Z, a day like 2026-01-31, or how long ago like 24h, not %q", name, text)
+		"%s: specify a time like 2026-01-31T12:00:00Z, a day like 2026-01-31, or how long ago like 24h, not %q", name, text)
 }
 
 func (q *logQuery) cursor(seq uint64) string { return fmt.Sprintf("%d-%d", q.epoch, seq) }
 
-// scan calls take with the records that may match, in the requested order, until take returns false or most records
-// were read. It returns the cursor of the next page, "" at the end.
+// scan calls take for each record of a log that is in the query's range and contains its text, in the requested order.
+// It stops when take returns false or after reading most records, where -1 means no limit. It returns the cursor of the
+// next page, or "" at the end of the log.
 func (q *logQuery) scan(r state.Reader, log string, most int, take func(l state.LogRecord) bool) (next string) {
 	read := state.ReadLog
 	looked := 0
@@ -206,7 +215,7 @@ func (q *logQuery) scan(r state.Reader, log string, most int, take func(l state.
 	return next
 }
 
-// listAudit lists the records of a log that the caller may see.
+// listAudit returns one page of the audit records that match the query and that the caller may see.
 func listAudit(c *call, r state.Reader, at scope) (any, error) {
 	q, err := parseLogQuery(c, r)
 	if err != nil {
@@ -230,7 +239,7 @@ func listAudit(c *call, r state.Reader, at scope) (any, error) {
 			out.Items = append(out.Items, see.doc(&q, l, rec))
 		}
 
-		return len(out.Items) < q.most
+		return len(out.Items) < q.limit
 	})
 
 	if reversed {
@@ -250,25 +259,29 @@ func auditLog(at scope) string {
 	return model.AuditLogOf(at.org.ID)
 }
 
+// matches reports whether an audit record passes the query's filters.
 func (q *logQuery) matches(rec *model.AuditRecord) bool {
-	if (q.read != nil && rec.Read != *q.read) || (q.actor != "" && !strings.EqualFold(rec.Actor, q.actor)) ||
-		(q.action != "" && rec.Action != q.action && !strings.HasPrefix(rec.Action, q.action+".")) {
+	hasKind := func(change model.AuditChange) bool { return change.Kind == q.kind }
+	switch {
+	case q.read != nil && rec.Read != *q.read:
 		return false
-	}
-
-	if q.kind != "" && !slices.ContainsFunc(rec.Changes, func(ch model.AuditChange) bool { return ch.Kind == q.kind }) {
+	case q.actor != "" && !strings.EqualFold(rec.Actor, q.actor):
 		return false
-	}
-
-	if q.object == "" || below(rec.Object, q.object) || below(trimOrganization(rec.Object), q.object) {
+	case q.action != "" && rec.Action != q.action && !strings.HasPrefix(rec.Action, q.action+"."):
+		return false
+	case q.kind != "" && !slices.ContainsFunc(rec.Changes, hasKind):
+		return false
+	case q.object == "" || isBelow(rec.Object, q.object) || isBelow(trimOrganization(rec.Object), q.object):
 		return true
 	}
 
-	return slices.ContainsFunc(rec.Changes, func(ch model.AuditChange) bool { return below(ch.Object, q.object) })
+	return slices.ContainsFunc(rec.Changes, func(change model.AuditChange) bool {
+		return isBelow(change.Object, q.object)
+	})
 }
 
-// below reports whether a path is top or inside it.
-func below(path, top string) bool {
+// isBelow reports whether a path is top or inside it.
+func isBelow(path, top string) bool {
 	rest, ok := strings.CutPrefix(path, top)
 	return ok && (rest == "" || rest[0] == '/')
 }
@@ -284,8 +297,8 @@ func newLogFilter(at scope) logFilter {
 	return logFilter{at: at, address: at.org == nil || at.role.May(auth.Operate)}
 }
 
-// newAuditFilter is logFilter for audit records. Those of a host include what was done elsewhere and changed the host:
-// to settings of its environment, to its applications and so on.
+// newAuditFilter is newLogFilter for audit records. A host's records include requests that edited something else and
+// thereby changed the host, such as a setting of its environment.
 func newAuditFilter(c *call, r state.Reader, at scope) logFilter {
 	f := newLogFilter(at)
 	if at.host != nil {
@@ -298,7 +311,8 @@ func newAuditFilter(c *call, r state.Reader, at scope) logFilter {
 	return f
 }
 
-// matches reports whether the caller may see records of an environment and a host, and asked for them.
+// matches reports whether a record about an environment and a host lies within the request's path, and the caller may
+// see it.
 func (s logFilter) matches(envID, hostID string) bool {
 	return (s.at.host == nil || s.at.host.ID == hostID) &&
 		(s.at.env == nil || s.at.env.ID == envID) && s.may(envID, hostID)
@@ -312,7 +326,8 @@ func (s logFilter) record(rec *model.AuditRecord) bool {
 	return s.matches(rec.EnvID, rec.HostID) || (s.caused[rec.Request] && s.may(rec.EnvID, rec.HostID))
 }
 
-// doc returns the document of a record, without what the caller may not see.
+// doc converts an audit record for the response. It omits changes to hidden environments and hosts, and the client's IP
+// address unless the caller may operate there.
 func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) spec.AuditLog {
 	d := spec.AuditLog{
 		Timestamp:    model.FormatTime(l.Time),
@@ -356,7 +371,8 @@ func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) sp
 	return d
 }
 
-// listLines lists lines of logs other than the audit log.
+// listLines returns the lines of logs other than the audit log that match the query and that the caller may see.
+// Several logs are merged by time. A cursor is a position in one log, so a merged list has none.
 func listLines(c *call, r state.Reader, at scope, logs ...func(orgID string) string) (any, error) {
 	q, err := parseLogQuery(c, r)
 	if err != nil {
@@ -385,7 +401,7 @@ func listLines(c *call, r state.Reader, at scope, logs ...func(orgID string) str
 			})
 
 			n++
-			return n < q.most
+			return n < q.limit
 		})
 
 		if len(logs) == 1 {
@@ -401,7 +417,7 @@ func listLines(c *call, r state.Reader, at scope, logs ...func(orgID string) str
 		return a.at.Compare(b.at)
 	})
 
-	for _, l := range found[:min(q.most, len(found))] {
+	for _, l := range found[:min(q.limit, len(found))] {
 		out.Items = append(out.Items, l.doc)
 	}
 
@@ -409,8 +425,9 @@ func listLines(c *call, r state.Reader, at scope, logs ...func(orgID string) str
 	return out, nil
 }
 
-// exportAudit streams all matching records as JSON lines, oldest first, from one view of the state. If the stream
-// breaks, the client continues from the cursor of the last complete line.
+// exportAudit streams all matching audit records as JSON lines, oldest first, from one view of the state. If the stream
+// breaks, the client can continue from the cursor of the last complete line. The status has been sent by the time a
+// record turns out to be unreadable, so that closes the connection.
 func exportAudit(c *call, view *state.View, at scope) (any, error) {
 	q, err := parseLogQuery(c, view)
 	if err != nil {
@@ -418,7 +435,8 @@ func exportAudit(c *call, view *state.View, at scope) (any, error) {
 	}
 
 	if q.newest || q.limited {
-		return nil, model.Errorf(model.Invalid, "order, limit: an export is of all, the oldest first: leave them out")
+		return nil, model.Errorf(model.Invalid,
+			"order, limit: an export always has all records, oldest first: omit these parameters")
 	}
 
 	see := newAuditFilter(c, view, at)
@@ -430,6 +448,7 @@ func exportAudit(c *call, view *state.View, at scope) (any, error) {
 		return reply{sent: true}, nil
 	}
 
+	// send writes the buffer once it has at least the specified size, and reports whether the client is still there.
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	send := func(least int) bool {
@@ -474,7 +493,8 @@ func listDeliveries(c *call, r state.Reader, at scope) (any, error) {
 	return deliveryList(c, r, at, health)
 }
 
-// deliveryList lists the attempts to call a webhook or channel. They name the objects that were reported.
+// deliveryList returns the delivery attempts of a webhook or notification channel, together with its health. The
+// attempts name objects anywhere in the organization, so the caller must be allowed to read its events.
 func deliveryList(c *call, r state.Reader, at scope, health notify.Health) (any, error) {
 	if err := at.checkMayReadEvents(); err != nil {
 		return nil, err
@@ -512,7 +532,7 @@ func deliveryList(c *call, r state.Reader, at scope, health notify.Health) (any,
 			Cursor:    q.cursor(l.Seq),
 		})
 
-		return len(out.Items) < q.most
+		return len(out.Items) < q.limit
 	})
 
 	out.Count = len(out.Items)

@@ -462,7 +462,7 @@ func TestReadingSecretsIsRecorded(t *testing.T) {
 	}
 }
 
-// TestAuditOfKeys checks that the actor of a request with an application key is the key's name.
+// TestAuditOfKeys checks that the actor of a request with an API key is the key's name.
 func TestAuditOfKeys(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

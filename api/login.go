@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 )
 
-// Login configures how people log in, besides passwords and application keys.
+// Login configures how people log in, apart from passwords and API keys.
 type Login struct {
 	// Proxies are the trusted proxies, whose X-Forwarded-For is used.
 	Proxies auth.Proxies
@@ -41,13 +41,13 @@ const (
 	loginCookie   = "muster_login"
 )
 
-func (s *Server) secure() bool {
+func (s *Server) usesTLS() bool {
 	return s.cfg.Login.TLS || strings.HasPrefix(s.cfg.Login.PublicURL, "https://")
 }
 
 // cookieName adds the prefix that makes browsers accept a cookie only over TLS and from this host.
 func (s *Server) cookieName(name string) string {
-	if s.secure() {
+	if s.usesTLS() {
 		return "__Host-" + name
 	}
 
@@ -68,7 +68,7 @@ func (c *call) setCookie(name, value string, life time.Duration) {
 		Path:     "/",
 		MaxAge:   seconds,
 		HttpOnly: true,
-		Secure:   c.srv.secure(),
+		Secure:   c.srv.usesTLS(),
 		SameSite: http.SameSiteLaxMode,
 	})
 }

@@ -59,15 +59,16 @@ func checkHasMachine(c *call, r state.Reader, at scope) error {
 	return nil
 }
 
-// checkStillAllowed checks the caller's rights again after the agent has answered.
-func checkStillAllowed(c *call, was scope) error {
+// checkStillAllowed checks the caller's credentials and permissions again after the request has waited for a machine.
+// It returns Conflict if the path now names a different host.
+func checkStillAllowed(c *call, before scope) error {
 	view := c.srv.cfg.Store.Local()
 	if err := c.caller.checkStillValid(view); err != nil {
 		return err
 	}
 
 	at, err := c.scope(view)
-	if err == nil && at.host.ID != was.host.ID {
+	if err == nil && at.host.ID != before.host.ID {
 		err = model.Errorf(model.Conflict, "another host has this name now: ask again")
 	}
 
@@ -80,7 +81,7 @@ func machinePath(c *call) (string, error) {
 	switch {
 	case name == "":
 		return "", model.Errorf(model.Invalid,
-			"path: give the absolute path of a file of the machine, as ?path=/etc/hostname")
+			"path: specify the absolute path of a file of the machine, as ?path=/etc/hostname")
 	case !strings.HasPrefix(name, "/"):
 		return "", model.Errorf(model.Invalid, "path: it must be absolute, and %.200q does not begin with /", name)
 	case strings.ContainsRune(name, 0) || !utf8.ValidString(name):
@@ -94,7 +95,8 @@ func machinePath(c *call) (string, error) {
 	return name, nil
 }
 
-// showMachineFile returns a file of a machine. The audit log records it first.
+// showMachineFile returns the file at the query parameter path from a host's machine. Any file may contain secrets, so
+// the caller must be allowed to see all of the machine's secrets, and the read is audited before the response is sent.
 func showMachineFile(c *call, view *state.View, at scope) (any, error) {
 	if err := checkHasMachine(c, view, at); err != nil {
 		return nil, err
@@ -124,14 +126,16 @@ func showMachineFile(c *call, view *state.View, at scope) (any, error) {
 
 	c.at = at
 	c.showsSecret = true
-	if err := c.auditSecretRead(strings.Join(c.segs, "/") + name); err != nil {
+	if err := c.auditSecretRead(strings.Join(c.segments, "/") + name); err != nil {
 		return nil, err
 	}
 
 	return raw(content), nil
 }
 
-// readMachineFile reads a file in parts, so that neither the agent nor the message bus holds all of a large one.
+// readMachineFile reads a file from a host's machine through its agent. It reads in parts, so that neither the agent
+// nor the message bus holds all of a large file. It returns TooLarge above Config.MaxContent, and Conflict if the file
+// is replaced between two parts.
 func readMachineFile(c *call, at scope, name string) ([]byte, error) {
 	var out []byte
 	var tag string
@@ -159,7 +163,9 @@ func readMachineFile(c *call, at scope, name string) ([]byte, error) {
 	}
 }
 
-// showSensor returns the value of a sensor of a machine.
+// showSensor asks a host's agent for the current state of one resource, which ComodIT calls a sensor. The path has the
+// resource's type (coll) and name. Secrets in the state are masked, and a file's digest is removed for callers who may
+// not see the machine's secrets.
 func showSensor(c *call, view *state.View, at scope) (any, error) {
 	if err := checkHasMachine(c, view, at); err != nil {
 		return nil, err
@@ -194,14 +200,14 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 	return spec.SensorStatus{Status: map[string]json.RawMessage{name: value}}, nil
 }
 
-// showsContents reports whether the state of a collection's resources may have parts of files. The collection hosts has
-// the sensors of the machine, which all readers may see.
+// showsContents reports whether the state of a resource type can include parts of files. The type hosts is exempt,
+// because it has the machine's general sensors, which every reader may see.
 func showsContents(collection string) bool {
 	return model.IsEntryType(collection) && collection != "hosts"
 }
 
-// sensorID returns the id on the machine for the name of a sensor, which may be the name of an entry. Errors:
-// Forbidden, NotFound.
+// sensorID returns the id by which the agent knows the resource with a name. For resource types whose state can include
+// parts of files, it first requires permission to see the machine's secrets. It returns Forbidden or NotFound.
 func sensorID(c *call, view *state.View, at scope, collection, name string) (string, error) {
 	if !showsContents(collection) {
 		return name, nil

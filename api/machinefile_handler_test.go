@@ -134,7 +134,7 @@ func TestFilesOfMachines(t *testing.T) {
 		{"GET", at + "/etc/motd%00", "", 400, "NUL"},
 		{"GET", at + "/%ff", "", 400, "UTF-8"},
 		{"GET", at + "/" + strings.Repeat("x", 4095), "", 400, "the limit is 4095"},
-		{"GET", web1 + "/instance/files", "", 400, "give the absolute path"},
+		{"GET", web1 + "/instance/files", "", 400, "specify the absolute path"},
 		{"GET", at + "/etc/motd&wait=1s&index=1", "", 400, "leave them out"},
 	})
 
@@ -176,7 +176,7 @@ func TestCancelChanges(t *testing.T) {
 	})
 }
 
-// Callers without the right to see secrets cannot read files. Readers see sensors, but no digests of files.
+// Callers without permission to see secrets cannot read files. Readers see sensors, but no digests of files.
 func TestMachineFileAccess(t *testing.T) {
 	t.Parallel()
 	agents := &fakeAgents{files: map[string]string{"/f": "content"}}
@@ -227,7 +227,7 @@ func TestSensorsOfMachines(t *testing.T) {
 	plain.play([]exchange{{"GET", web1 + "/instance/status/hosts/cpu", "", 501, "not built"}})
 }
 
-// Changes during a read cause an error: a replaced file, a file that becomes too large, lost rights.
+// Changes during a read cause an error: a replaced file, a file that becomes too large, lost permissions.
 func TestMachineFileChangesDuringRead(t *testing.T) {
 	t.Parallel()
 	agents := &fakeAgents{files: map[string]string{"/f": strings.Repeat("x", 25), "/large": strings.Repeat("x", 101)}}
@@ -291,7 +291,7 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 	at := web1 + "/applications/web"
 	s.play([]exchange{
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
-		{"DELETE", at + "?purge=perhaps", "", 400, "give true or false"},
+		{"DELETE", at + "?purge=perhaps", "", 400, "specify true or false"},
 		{"DELETE", at + "?dry_run=true", "", 200, `"effect":"removed"`},
 		{"DELETE", at + "?dry_run=true", "", 200, "earlier changes are not done yet"},
 		{"DELETE", at + "?dry_run=true&purge=true", "", 200, "Purge file /etc/nginx/site.conf"},

@@ -12,11 +12,12 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxEnvironmentsWithZeros is the number of environments up to which each has a series for every status. Above it, the
-// series are at most as many as the hosts.
+// maxEnvironmentsWithZeros is the number of environments up to which each has a series for every host status. With more
+// environments, series with the value 0 are omitted, so there are no more series than hosts.
 const maxEnvironmentsWithZeros = 200
 
-// organizationMetrics returns gauges of what the caller may see of an organization, in the text format of Prometheus.
+// organizationMetrics returns an organization's gauges in the Prometheus text format: hosts by environment and status,
+// open changes, active rollouts, and quota usage. It counts only what the caller may see.
 func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.org.ID)
 	visible, err := c.fleet(r, at).Select("", c.fleetAccess(r, at))

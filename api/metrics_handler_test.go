@@ -27,8 +27,8 @@ func (f seededFleet) gauge(org, prefix string) (sum, series int) {
 
 	for _, m := range regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(prefix)+`.* (\d+)$`).FindAllStringSubmatch(a.body, -1) {
 		n, _ := strconv.Atoi(m[1])
-		sum = sum + n
-		series = series + 1
+		sum += n
+		series++
 	}
 
 	return sum, series

@@ -109,7 +109,7 @@ func logRequest(c *call, status int) {
 	line.AddAttrs(slog.String("id", c.id), slog.String("method", c.req.Method),
 		slog.String("path", loggedPath(c.srv.cfg.Root, c.req.URL.Path)),
 		slog.String("route", c.route.Name), slog.Int("status", status), slog.String("caller", c.caller.name),
-		slog.String("address", c.address.String()), slog.Duration("took", now.Sub(c.began)))
+		slog.String("address", c.address.String()), slog.Duration("took", now.Sub(c.start)))
 	if name := organizationName(c); name != "" {
 		line.AddAttrs(slog.String("organization", name))
 	}
@@ -194,12 +194,12 @@ func panicError(c *call, p any) error {
 func routeMiddleware(pattern *routePattern) gin.HandlerFunc {
 	return func(g *gin.Context) {
 		c := callFrom(g)
-		if c.segs == nil { // splitPath refused the path, and Gin matched it as it was sent
+		if c.segments == nil { // splitPath refused the path, and Gin matched it as it was sent
 			handleNoRoute(g)
 			return
 		}
 
-		if err := bindRoute(c, pattern.Route, pattern.paramValues(c.segs)); err != nil {
+		if err := bindRoute(c, pattern.Route, pattern.paramValues(c.segments)); err != nil {
 			abort(g, err)
 		}
 	}
@@ -277,8 +277,8 @@ func scopeMiddleware(g *gin.Context) {
 	switch {
 	case !c.route.Built():
 		err = notImplemented(c.route)
-	case c.endpoint.site && !c.caller.admin():
-		err = model.Errorf(model.Forbidden, "only an administrator of the site may do this")
+	case c.endpoint.clusterAdmin && !c.caller.isAdmin():
+		err = model.Errorf(model.Forbidden, "only a cluster administrator may do this")
 	case c.isDryRun:
 		c.view, err = authorizeDryRun(c)
 	case c.endpoint.read != nil:

@@ -7,7 +7,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// objects describes the endpoints of a type that belongs to an organization. T is its row, and D its document.
+// objects describes the standard endpoints for a type of object in an organization. T is the type's row, and D is its
+// document in the API.
 type objects[T, D any, P interface {
 	*T
 	state.Row
@@ -28,92 +29,115 @@ type objects[T, D any, P interface {
 	lock    func(tx *state.Tx, orgID, id string, locked bool) error
 }
 
-// endpoints returns the endpoints of the type's routes.
+// endpoints returns the endpoints that list, show, create, update and delete objects of the type, by route name. It
+// adds those for cloning and locking if the type supports them.
 func (o objects[T, D, P]) endpoints() map[string]endpoint {
 	t, _ := model.TypeNamed(P(nil).Table())
-	owner := func(at scope) string {
-		if o.inEnv {
-			return at.env.ID
-		}
 
-		return at.org.ID
-	}
-
-	listing := o.read
+	// If the list is filtered by object, anyone who can see the owner may request it.
+	listNeed := o.read
 	if o.sees != nil {
-		listing = auth.SeeName
-	}
-
-	// on calls f with the object that the path names, and returns its document.
-	on := func(f func(c *call, tx *state.Tx, at scope, id string) (*T, error)) writeFunc {
-		return func(c *call, tx *state.Tx, at scope) (any, error) {
-			row, err := lookup.ByName[T, P](tx, owner(at), c.params[t.Param])
-			if err == nil {
-				row, err = f(c, tx, at, P(row).Key())
-			}
-
-			if err != nil || row == nil {
-				return nil, err
-			}
-
-			return o.doc(c, tx, at, row), nil
-		}
+		listNeed = auth.SeeName
 	}
 
 	all := map[string]endpoint{
-		t.Route + ".list": reading(listing, o.secrets, func(c *call, r state.Reader, at scope) (any, error) {
-			docs := []D{}
-			for _, row := range lookup.All[T, P](r, owner(at)) {
-				if o.sees == nil || o.sees(at, row) {
-					docs = append(docs, o.doc(c, r, at, row))
-				}
-			}
-
-			return list(docs), nil
-		}),
-		t.Route + ".show": reading(o.read, o.secrets, func(c *call, r state.Reader, at scope) (any, error) {
-			row, err := lookup.ByName[T, P](r, owner(at), c.params[t.Param])
-			if err != nil {
-				return nil, err
-			}
-
-			return o.doc(c, r, at, row), nil
-		}),
-		t.Route + ".create": creating(o.change, o.secrets,
-			withBody(func(c *call, tx *state.Tx, at scope, doc D) (any, error) {
-				row, err := o.create(c, tx, at, doc)
-				if err != nil {
-					return nil, err
-				}
-
-				return o.doc(c, tx, at, row), nil
-			})),
-		t.Route + ".update": changing(o.change, o.secrets, on(o.update)),
-		t.Route + ".delete": acting(o.change, noSecrets, on(func(_ *call, tx *state.Tx, at scope, id string) (*T, error) {
-			return nil, o.remove(tx, at.org.ID, id)
-		})),
+		t.Route + ".list":   reading(listNeed, o.secrets, o.handleList),
+		t.Route + ".show":   reading(o.read, o.secrets, o.showHandler(t)),
+		t.Route + ".create": creating(o.change, o.secrets, withBody(o.handleCreate)),
+		t.Route + ".update": changing(o.change, o.secrets, o.writeHandler(t, o.update)),
+		t.Route + ".delete": acting(o.change, noSecrets, o.writeHandler(t, o.deleteByID)),
 	}
 
 	if o.clone != nil {
-		all[t.Route+".clone"] = copying(o.copying, on(func(c *call, tx *state.Tx, at scope, id string) (*T, error) {
-			name := c.query.Get("name")
-			if name == "" {
-				return nil, model.Errorf(model.Invalid, "the name of the clone is missing: give it in the query, as ?name=")
-			}
-
-			return o.clone(tx, at.org.ID, id, name)
-		}))
+		all[t.Route+".clone"] = copying(o.copying, o.writeHandler(t, o.cloneByID))
 	}
 
 	if o.lock != nil {
-		for verb, locked := range map[string]bool{".lock": true, ".unlock": false} {
-			all[t.Route+verb] = acting(o.change, noSecrets, on(func(_ *call, tx *state.Tx, at scope, id string) (*T, error) {
-				return nil, o.lock(tx, at.org.ID, id, locked)
-			}))
-		}
+		all[t.Route+".lock"] = acting(o.change, noSecrets, o.writeHandler(t, o.setLocked(true)))
+		all[t.Route+".unlock"] = acting(o.change, noSecrets, o.writeHandler(t, o.setLocked(false)))
 	}
 
 	return all
+}
+
+// ownerID returns the id of the environment or organization that owns the objects in a scope.
+func (o objects[T, D, P]) ownerID(at scope) string {
+	if o.inEnv {
+		return at.env.ID
+	}
+
+	return at.org.ID
+}
+
+func (o objects[T, D, P]) handleList(c *call, r state.Reader, at scope) (any, error) {
+	docs := []D{}
+	for _, row := range lookup.All[T, P](r, o.ownerID(at)) {
+		if o.sees == nil || o.sees(at, row) {
+			docs = append(docs, o.doc(c, r, at, row))
+		}
+	}
+
+	return list(docs), nil
+}
+
+func (o objects[T, D, P]) showHandler(t model.Type) readFunc {
+	return func(c *call, r state.Reader, at scope) (any, error) {
+		row, err := lookup.ByName[T, P](r, o.ownerID(at), c.params[t.Param])
+		if err != nil {
+			return nil, err
+		}
+
+		return o.doc(c, r, at, row), nil
+	}
+}
+
+func (o objects[T, D, P]) handleCreate(c *call, tx *state.Tx, at scope, doc D) (any, error) {
+	row, err := o.create(c, tx, at, doc)
+	if err != nil {
+		return nil, err
+	}
+
+	return o.doc(c, tx, at, row), nil
+}
+
+// writeHandler returns a handler that calls change with the id of the object in the path. If change returns a row, the
+// response is that row's document.
+func (o objects[T, D, P]) writeHandler(t model.Type, change objectChange[T]) writeFunc {
+	return func(c *call, tx *state.Tx, at scope) (any, error) {
+		row, err := lookup.ByName[T, P](tx, o.ownerID(at), c.params[t.Param])
+		if err != nil {
+			return nil, err
+		}
+
+		row, err = change(c, tx, at, P(row).Key())
+		if err != nil || row == nil {
+			return nil, err
+		}
+
+		return o.doc(c, tx, at, row), nil
+	}
+}
+
+// objectChange changes the object with an id. It returns the row for the response, or nil for an empty response.
+type objectChange[T any] = func(c *call, tx *state.Tx, at scope, id string) (*T, error)
+
+func (o objects[T, D, P]) deleteByID(_ *call, tx *state.Tx, at scope, id string) (*T, error) {
+	return nil, o.remove(tx, at.org.ID, id)
+}
+
+func (o objects[T, D, P]) cloneByID(c *call, tx *state.Tx, at scope, id string) (*T, error) {
+	name := c.query.Get("name")
+	if name == "" {
+		return nil, model.Errorf(model.Invalid, "the name of the clone is missing: specify it in the query, as ?name=")
+	}
+
+	return o.clone(tx, at.org.ID, id, name)
+}
+
+func (o objects[T, D, P]) setLocked(locked bool) objectChange[T] {
+	return func(_ *call, tx *state.Tx, at scope, id string) (*T, error) {
+		return nil, o.lock(tx, at.org.ID, id, locked)
+	}
 }
 
 // created adapts a function that creates an object from its organization and document.

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Observer counts requests. It must return at once, and be safe for concurrent use.
+// Observer receives a report of each request, for metrics. It must not block, and must be safe for concurrent use.
 type Observer interface {
 	// Answered is called once for each request, after its response was sent.
 	Answered(r Answered)
@@ -28,7 +28,8 @@ type Answered struct {
 	Abandoned   bool          // the client disconnected before the response
 }
 
-// observeRequest reports the request to the Observer, if there is one.
+// observeRequest reports a finished request to the Observer, if there is one. The report has nothing that the client
+// chose, so the number of distinct metric labels stays bounded.
 func observeRequest(c *call, status int, err error) {
 	to := c.srv.cfg.Observer
 	if to == nil {
@@ -39,7 +40,7 @@ func observeRequest(c *call, status int, err error) {
 		Group:       "none",
 		Status:      status,
 		Read:        c.isRead(),
-		Took:        time.Since(c.began),
+		Took:        time.Since(c.start),
 		Unsupported: status == http.StatusNotImplemented,
 		Waited:      c.wait > 0 || c.endpoint.webSocket || c.endpoint.ownWait || c.route.Response.Stream || c.wantsStream(),
 		Abandoned:   err != nil && c.conn.Err() != nil,

@@ -72,8 +72,8 @@ func beginLogin(c *call, _ *state.View, _ scope) (any, error) {
 	return reply{status: http.StatusFound}, nil
 }
 
-// beginLink returns the provider's address for linking a login to the user of this session. It is no redirect, since a
-// page of another site could send the browser to one.
+// beginLink starts linking an identity at the OpenID provider to the session's user, and returns the provider's URL. It
+// does not redirect, because a page of another origin could send the browser to a redirecting URL.
 func beginLink(c *call, _ *state.View, _ scope) (any, error) {
 	if _, err := c.requireUser(); err != nil {
 		return nil, err
@@ -96,7 +96,10 @@ func beginLink(c *call, _ *state.View, _ scope) (any, error) {
 	return spec.IdentityLink{Return: doc.Return, Address: address}, err
 }
 
-// beginFlow sets the cookie for a login at the provider, and returns the provider's address for it.
+// beginFlow starts a login at the OpenID provider and returns the URL to send the browser to. back is the local path to
+// return to afterward. link is the id of a session whose user wants to link the identity, or "" for a login.
+//
+// The flow's state is kept in a signed cookie instead of the store, so any node can finish it.
 func beginFlow(c *call, back, link string) (string, error) {
 	p, redirect, err := oidcProvider(c)
 	if err != nil {
@@ -110,7 +113,7 @@ func beginFlow(c *call, back, link string) (string, error) {
 	// Browsers take "//host" and "/\host" for other sites.
 	if len(back) > 500 || back[0] != '/' || strings.HasPrefix(back, "//") || strings.ContainsAny(back, "\\\r\n\t\x00") {
 		return "", model.Errorf(model.Invalid,
-			"return: give a path of this site that begins with one slash, at most 500 bytes")
+			"return: specify a path of this site that begins with one slash, at most 500 bytes")
 	}
 
 	f := auth.Flow{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Return: back, Link: link}
@@ -119,6 +122,7 @@ func beginFlow(c *call, back, link string) (string, error) {
 		return "", logProviderError(c, err)
 	}
 
+	// Anyone can start a login, so commit only if a new signing key is needed.
 	local := c.srv.cfg.Store.Local()
 	key, ok := account.YoungLoginKey(local)
 	now := local.Now()
@@ -143,13 +147,15 @@ func beginFlow(c *call, back, link string) (string, error) {
 	return address, err
 }
 
-// logProviderError logs an error of the provider, and returns one without the cause.
+// logProviderError logs an error from the OpenID provider and returns it.
 func logProviderError(c *call, err error) error {
 	c.srv.cfg.Log.Warn("a login at the OpenID provider failed", "id", c.id, "error", err)
 	return err
 }
 
-// finishLogin answers a browser that returns from the provider.
+// finishLogin handles a browser that returns from the OpenID provider. It checks that this browser started the flow,
+// exchanges the code for the person's identity, and either opens a session or links the identity. Then it redirects to
+// the page where the flow started.
 func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
 	p, redirect, err := oidcProvider(c)
 	if err != nil {
@@ -192,7 +198,8 @@ func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
 	return reply{status: http.StatusFound}, nil
 }
 
-// flowFromCookie returns the login that this browser began. Error: Unauthenticated.
+// flowFromCookie returns the OpenID flow that this browser started. The state in the query must match the signed
+// cookie, so that an attacker cannot make a browser finish the attacker's login. Otherwise it returns Unauthenticated.
 func flowFromCookie(c *call) (f auth.Flow, err error) {
 	notBegun := model.Errorf(model.Unauthenticated,
 		"this login was not started in this browser, or took too long: start again")
@@ -220,8 +227,8 @@ func flowFromCookie(c *call) (f auth.Flow, err error) {
 	return f, nil
 }
 
-// providerCode returns an error code of RFC 6749 section 4.1.2.1 for the error text; "" for any other text, since it
-// comes from the address of the request.
+// providerCode formats an error code of RFC 6749 section 4.1.2.1 for a message. It returns "" for anything that does
+// not look like such a code, because an attacker can choose the text in the URL.
 func providerCode(code string) string {
 	if len(code) > 40 || strings.Trim(code, "abcdefghijklmnopqrstuvwxyz_") != "" || code == "" {
 		return ""
@@ -230,7 +237,9 @@ func providerCode(code string) string {
 	return " (" + code + ")"
 }
 
-// completeLogin creates a session for the person who logged in, or links the login to the session that asked for that.
+// completeLogin commits the result of an OpenID flow with its audit record. For a login it creates a session for who
+// and returns the session's token. If the flow was started to link an identity, it links who to that session's user and
+// returns "".
 func completeLogin(c *call, who auth.Subject, f auth.Flow) (token string, err error) {
 	var row *model.SessionRow
 	var key model.LoginKey
@@ -276,7 +285,7 @@ func userOfSubject(c *call, tx *state.Tx, who auth.Subject) (*model.UserRow, err
 
 	if !c.srv.cfg.Login.OIDCRegister {
 		return nil, model.Errorf(model.Forbidden, "no account is linked to this login of the provider: "+
-			"log in with your password and link it, or ask the administrator of the site")
+			"log in with your password and link it, or ask a cluster administrator")
 	}
 
 	tx.SetActor("registration")

@@ -115,7 +115,7 @@ func pointer(parts ...string) string {
 func (c *contract) check(method, path string, request []byte, a answer) error {
 	segs, err := spec.SplitPath(path)
 	if err != nil {
-		return nil
+		return nil //nolint:nilerr // a malformed path has no route whose schema could be checked
 	}
 
 	if method == http.MethodHead || method == http.MethodOptions {

@@ -12,8 +12,9 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// orchestrationRunEndpoints returns the endpoints that run orchestrations. The rules check the rights at each host, so
-// the caller needs none at the organization to follow or control a run.
+// orchestrationRunEndpoints returns the endpoints that start, show and control runs of orchestrations, which ComodIT
+// calls contexts. The rules check permissions on each host, so a caller can follow or control a run without a role at
+// the organization.
 func orchestrationRunEndpoints() map[string]endpoint {
 	all := map[string]endpoint{
 		"orchestrations.run":      acting(auth.Operate, noSecrets, runOrchestration),
@@ -99,6 +100,8 @@ func orchestrationRun(c *call, r state.Reader, at scope) (*model.RolloutRow, err
 	return c.rollouts(r, at).GetRun(id, c.params["ctx"])
 }
 
+// controlOrchestration applies a verb, such as pause or resume, to the orchestration run in the path, and returns the
+// run's document.
 func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 	ro, err := orchestrationRun(c, tx.Before(), at)
 	if err != nil {
@@ -106,7 +109,7 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 	}
 
 	if !c.rollouts(tx.Before(), at).May(ro, verb) {
-		return nil, forbidden()
+		return nil, errForbidden()
 	}
 
 	if c.rollout, err = rollout.ControlRun(tx, ro, verb); err != nil {
@@ -125,12 +128,13 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 	return c.rollouts(tx.Untracked(), at).Context(c.rollout), err
 }
 
-// selectFor returns rollout.World.Select.
+// selectFor returns an implementation of rollout.World.Select, which evaluates a selector with the current permissions
+// of a stored actor. It refuses a selector that would need a confirmation, because nobody is there to confirm it.
 func selectFor(index *fleet.Index) func(state.Reader, string, model.JobActor, string) ([]*model.HostRow, error) {
 	return func(r state.Reader, orgID string, actor model.JobActor, query string) (hosts []*model.HostRow, err error) {
 		at, ok := scopeOfActor(r, actor, orgID)
 		if !ok {
-			return nil, model.Errorf(model.Forbidden, "%s has no rights in the organization any more", actor.Name)
+			return nil, model.Errorf(model.Forbidden, "%s has no permissions in the organization anymore", actor.Name)
 		}
 
 		selected, err := index.Get(r, orgID).Select(query, at.fleetAccess(r, at.sees(r, false)))
@@ -153,52 +157,55 @@ func selectFor(index *fleet.Index) func(state.Reader, string, model.JobActor, st
 	}
 }
 
-// checkProcedures checks the orchestrations and pipelines that a transaction has written. Jobs and triggers run them
-// with the rights of others, on hosts that are not known yet, so their editor needs those rights everywhere. Errors:
-// Invalid, Forbidden.
+// checkProcedures validates the orchestrations and pipelines that a transaction has written, and checks that the caller
+// may edit them. It returns Invalid or Forbidden.
 func (at scope) checkProcedures(tx *state.Tx) error {
-	may := func(o *model.OrchestrationRow) error {
-		if at.grants.mayEverywhere(needOf(o.Right())) {
-			return nil
-		}
-
-		what := "change hosts"
-		if o.Right() == model.RightExecute {
-			what = "run commands, and so to see secrets,"
-		}
-
-		return model.Errorf(model.Forbidden, "orchestration %q may run with the rights of others, "+
-			"so you need the right to %s in the whole organization: ask a member of its group users", o.Name, what)
-	}
-
-	for _, c := range state.Changed[model.OrchestrationRow](tx) {
-		if c.New == nil {
+	for _, change := range state.Changed[model.OrchestrationRow](tx) {
+		if change.New == nil {
 			continue
 		}
 
-		if err := may(c.New); err != nil {
-			return err
-		}
-
-		if _, err := selector.Parse(c.New.Query); err != nil {
-			return model.Errorf(model.Invalid, "query: %s", err.Error())
-		}
-
-		if err := rollout.ValidateOperations(tx, c.New); err != nil {
+		if err := at.checkOrchestration(tx, change.New); err != nil {
 			return err
 		}
 	}
 
-	for _, c := range state.Changed[model.PipelineRow](tx) {
-		if c.New == nil {
+	for _, change := range state.Changed[model.PipelineRow](tx) {
+		if change.New == nil {
 			continue
 		}
 
-		for _, stage := range c.New.Stages {
-			for _, step := range stage.Steps {
-				if o, ok := state.Get[model.OrchestrationRow](tx, step.OrchestrationID); ok && may(o) != nil {
-					return may(o)
-				}
+		if err := at.checkPipeline(tx, change.New); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (at scope) checkOrchestration(tx *state.Tx, o *model.OrchestrationRow) error {
+	if err := at.checkMayEditOrchestration(o); err != nil {
+		return err
+	}
+
+	if _, err := selector.Parse(o.Query); err != nil {
+		return model.Errorf(model.Invalid, "query: %s", err.Error())
+	}
+
+	return rollout.ValidateOperations(tx, o)
+}
+
+// checkPipeline requires that the caller may edit every orchestration that the pipeline runs.
+func (at scope) checkPipeline(tx *state.Tx, p *model.PipelineRow) error {
+	for _, stage := range p.Stages {
+		for _, step := range stage.Steps {
+			o, ok := state.Get[model.OrchestrationRow](tx, step.OrchestrationID)
+			if !ok {
+				continue
+			}
+
+			if err := at.checkMayEditOrchestration(o); err != nil {
+				return err
 			}
 		}
 	}
@@ -206,13 +213,31 @@ func (at scope) checkProcedures(tx *state.Tx) error {
 	return nil
 }
 
-// triggered is what a write has started through settings.
+// checkMayEditOrchestration returns Forbidden unless the caller has the permission that an orchestration needs
+// everywhere in the organization. Jobs and triggers run it with somebody else's permissions, on hosts that are not
+// known yet.
+func (at scope) checkMayEditOrchestration(o *model.OrchestrationRow) error {
+	if at.grants.mayEverywhere(needOf(o.Right())) {
+		return nil
+	}
+
+	what := "change hosts"
+	if o.Right() == model.RightExecute {
+		what = "run commands, which can reveal secrets,"
+	}
+
+	return model.Errorf(model.Forbidden, "orchestration %q may run with the permissions of others, "+
+		"so you need permission to %s in the whole organization: ask a member of its group users", o.Name, what)
+}
+
+// triggered holds the orchestration runs that a transaction has started by changing settings.
 type triggered struct {
 	runs       []*model.RolloutRow
 	operations []model.PlanOperations // only in a dry run
 }
 
-// triggerRuns starts the orchestrations whose settings a write has changed. Call it after beginRollout.
+// triggerRuns starts the orchestrations that are triggered by the settings which a transaction has changed. If one
+// cannot run, the whole request fails. It must be called after beginRollout.
 func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 	if at.org == nil || c.partOfSite || !c.flag("trigger_orchestration_handler", true) {
 		return nil

@@ -19,7 +19,7 @@ const (
 	orchestrations = inAcme + "/orchestrations/"
 	pipelines      = inAcme + "/pipelines/"
 
-	// reloading needs only the right to change its hosts, and draining also the right to run commands on h00.
+	// reloading needs only permission to change its hosts, and draining also permission to run commands on h00.
 	reloading = `{"name": "reload", "query": "name:h01 or name:h02", "applicationsOperations": [{"application": "web", "handler": "reload"}]}`
 	draining  = `{"name": "drain", "query": "name:h01 or name:h02", "applicationsOperations": [
 		{"action": "command", "argv": ["drain", "${_host.name}"], "host": "Dev/h00"}, {"application": "web", "handler": "reload"}]}`
@@ -134,13 +134,13 @@ func TestOrchestrationNeedsTheRightsOfAllItsOperations(t *testing.T) {
 		{"audra", "POST", waveEnv + "/settings/", setPort, 403, "triggers an orchestration that cannot run", "-"},
 		{"audra", "POST", waveEnv + "/settings/?trigger_orchestration_handler=false", setPort, 201, "81", "-"},
 		{"audra", "PUT", orchestrations + "reload", `{"applicationsOperations": [{"action": "command", "argv": ["id"]}]}`,
-			403, "rights of others", "-"},
-		{"audra", "PUT", orchestrations + "drain", `{"query": "*"}`, 403, "rights of others", "-"},
-		{"audra", "PUT", pipelines + "both", `{"description": "mine"}`, 403, "rights of others", "-"},
+			403, "permissions of others", "-"},
+		{"audra", "PUT", orchestrations + "drain", `{"query": "*"}`, 403, "permissions of others", "-"},
+		{"audra", "PUT", pipelines + "both", `{"description": "mine"}`, 403, "permissions of others", "-"},
 		{"audra", "PUT", run + "/_restart", `{}`, 403, "", "-"},
 		{"audra", "GET", run, "", 200, `"actions":["cancel"]`, "printed"},
 		{"nina", "PUT", orchestrations + "reload/_run", "", 403, "may not change 1 of the 2 hosts", "-"},
-		{"nina", "PUT", orchestrations + "reload", `{"description": "mine"}`, 403, "rights of others", "-"},
+		{"nina", "PUT", orchestrations + "reload", `{"description": "mine"}`, 403, "permissions of others", "-"},
 		{"hugo", "PUT", waveEnv + "/hosts/h01/orchestrations/reload/_run", "", 200, "Dev/h01", "h02"},
 		{"hugo", "PUT", waveEnv + "/hosts/h01/orchestrations/drain/_run", "", 403, "on which hugo may run commands", "-"},
 		{"hugo", "GET", run, "", 200, `"status":"ERROR"`, "h02"},

@@ -10,15 +10,17 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// organizationEndpoints returns the endpoints for organizations, which are the tenants of a cluster, and for their
+// access credentials and encryption keys.
 func organizationEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"organizations.list": reading(auth.SeeName, marksSecrets, listOrganizations),
 		"organizations.create": {
-			need:    auth.SeeName,
-			site:    true,
-			body:    objectBody,
-			secrets: marksSecrets,
-			creates: true,
+			need:         auth.SeeName,
+			clusterAdmin: true,
+			body:         objectBody,
+			secrets:      marksSecrets,
+			creates:      true,
 			write: withBody(func(c *call, tx *state.Tx, _ scope, doc model.Organization) (any, error) {
 				row, err := orchestrate.CreateOrganization(tx, doc, c.caller.user.ID, c.flag("populate", false))
 				if err != nil {
@@ -44,10 +46,10 @@ func organizationEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
-			// Who may choose a name can find out which names are taken.
-			if doc.Name != nil && *doc.Name != at.org.Name && !c.caller.admin() {
+			// Renaming reveals which names other tenants have taken.
+			if doc.Name != nil && *doc.Name != at.org.Name && !c.caller.isAdmin() {
 				return nil, model.Errorf(model.Forbidden,
-					"name: only an administrator of the site gives an organization another name")
+					"name: only a cluster administrator may rename an organization")
 			}
 
 			row, err := orchestrate.UpdateOrganization(tx, at.org.ID, c.body)
@@ -60,7 +62,7 @@ func organizationEndpoints() map[string]endpoint {
 		"organizations.delete": {
 			need:           auth.Manage,
 			secrets:        noSecrets,
-			siteLog:        true,
+			clusterLog:     true,
 			whileSuspended: true,
 			markDeleted:    markOrganizationDeleted,
 			write: func(_ *call, tx *state.Tx, at scope) (any, error) {
@@ -89,9 +91,9 @@ func organizationEndpoints() map[string]endpoint {
 	}
 }
 
-// organizationDoc returns the document of an organization as the caller may see it. Without the right, it has no hidden
-// environments, secret settings or access keys. Callers with rights only further down see little more than the name,
-// and so do all while it is suspended.
+// organizationDoc returns an organization's document as the caller may see it. Only its administrators see the access
+// credentials and all environments. A caller whose groups are all at inner levels sees little more than the name, and
+// so does everyone while the organization is suspended.
 func organizationDoc(c *call, r state.Reader, row *model.OrganizationRow) model.Organization {
 	if row.Suspended != nil {
 		return model.Organization{
@@ -134,6 +136,8 @@ func organizationDoc(c *call, r state.Reader, row *model.OrganizationRow) model.
 	return doc
 }
 
+// listOrganizations lists the organizations that the caller may see. It notes which of them show secrets, so that the
+// read is audited in each of their logs.
 func listOrganizations(c *call, r state.Reader, _ scope) (any, error) {
 	docs := []model.Organization{}
 	for _, row := range c.caller.organizations(r) {

@@ -22,11 +22,11 @@ type pager interface {
 	Page(after string, limit int) (page any, last string, more bool)
 }
 
-// paginate returns one page of a list if the parameter limit or cursor is given. Without them a list is complete
-// (contract section 1.3). Values that are no list are returned unchanged.
+// paginate returns one page of a list if the query has limit or cursor. Without them, a list is complete (contract
+// section 1.3). A value that is not a list is returned unchanged.
 //
-// A page begins after the identifier of the last item, not after a number of items. So no item is returned twice or
-// left out when others create and delete items.
+// A page starts after the identifier of the previous page's last item, not after a number of items. So no item is
+// repeated or skipped when others create and delete items in between.
 func paginate(c *call, epoch uint64, value any) (any, error) {
 	if !c.query.Has("limit") && !c.query.Has("cursor") {
 		return value, nil
@@ -50,12 +50,14 @@ func paginate(c *call, epoch uint64, value any) (any, error) {
 	return part.(interface{ WithCursor(string) any }).WithCursor(encodeListCursor(c, epoch, last)), nil
 }
 
-// parsePageBounds returns the size of the page that the parameters ask for, and the identifier after which it begins.
+// parsePageBounds returns the page size that the query asks for, between 1 and most with the default usual, and the
+// identifier after which the page starts. It returns Invalid for a cursor of another list, and Gone for one from before
+// the cluster was restored.
 func parsePageBounds(c *call, epoch uint64, usual, most int) (limit int, after string, err error) {
 	limit = usual
 	if text := c.query.Get("limit"); c.query.Has("limit") {
 		if limit, err = strconv.Atoi(text); err != nil || limit < 1 || limit > most {
-			return 0, "", model.Errorf(model.Invalid, "limit: give a number from 1 to %d, not %q", most, text)
+			return 0, "", model.Errorf(model.Invalid, "limit: specify a number from 1 to %d, not %q", most, text)
 		}
 	}
 
@@ -77,9 +79,9 @@ func parsePageBounds(c *call, epoch uint64, usual, most int) (limit int, after s
 	return limit, after, nil
 }
 
-// encodeListCursor returns the cursor for the items after an identifier. It has a digest of the path and of the
-// parameters that select items, so that it is not mistaken for another list's. The digest need not stop forgery, since
-// a cursor shows no more than the list does.
+// encodeListCursor returns the cursor for the items after an identifier. The cursor includes a digest of the path and
+// of the parameters that select items, so that it cannot be mistaken for another list's. The digest does not need to
+// prevent forgery, because a cursor reveals no more than the list does.
 func encodeListCursor(c *call, epoch uint64, after string) string {
 	q := url.Values{}
 	for k, v := range c.query {
@@ -92,7 +94,7 @@ func encodeListCursor(c *call, epoch uint64, after string) string {
 
 	place := append(binary.BigEndian.AppendUint64(nil, epoch), after...)
 	var of []byte
-	for _, text := range append(slices.Clip(c.segs), "?"+q.Encode(), string(place)) {
+	for _, text := range append(slices.Clip(c.segments), "?"+q.Encode(), string(place)) {
 		of = append(binary.AppendUvarint(of, uint64(len(text))), text...)
 	}
 
@@ -100,7 +102,7 @@ func encodeListCursor(c *call, epoch uint64, after string) string {
 	return base64.RawURLEncoding.EncodeToString(append(digest[:8], place...))
 }
 
-// parseListCursor parses a cursor of the same list.
+// parseListCursor decodes a cursor. It returns false unless the cursor was made for the same path and query.
 func parseListCursor(c *call, text string) (epoch uint64, after string, ok bool) {
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) < 16 {

@@ -105,9 +105,9 @@ func TestBadCursors(t *testing.T) {
 		query, want string
 		status      int
 	}{
-		{"limit=0", "limit: give a number from 1 to 1000", 400},
-		{"limit=-1", "limit: give a number", 400},
-		{"limit=1001", "limit: give a number", 400},
+		{"limit=0", "limit: specify a number from 1 to 1000", 400},
+		{"limit=-1", "limit: specify a number", 400},
+		{"limit=1001", "limit: specify a number", 400},
 		{"limit=x", `not "x"`, 400},
 		{"cursor=x", "cursor: it belongs to another list", 400},
 		{"cursor=" + changed, "cursor: it belongs to another list", 400},

@@ -11,9 +11,10 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// rights lists what the caller may do in each organization, and in each environment and host where it is in a group.
-// It leaves out what is hidden from the caller, and suspended organizations.
-func (c caller) rights(r state.Reader) []spec.Right {
+// permissions lists the caller's permissions, so that a client can hide what would be refused. There is an entry for
+// each organization, and for each environment and host at which the caller is in a group. Hidden objects and suspended
+// organizations are omitted.
+func (c caller) permissions(r state.Reader) []spec.Right {
 	all := []spec.Right{}
 	for _, org := range c.organizations(r) {
 		g := c.grantsOf(r, org.ID)
@@ -28,6 +29,8 @@ func (c caller) rights(r state.Reader) []spec.Right {
 		}
 
 		all = append(all, right)
+
+		// id names a host, an environment, or the organization. The lookup of an environment fails for the last.
 		for id := range g.groups {
 			envID := id
 			hostID := ""

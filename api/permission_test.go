@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Copies, moves and deletions need rights for all affected
+// Copies, moves and deletions need permissions for all affected
 // objects. The errors do not name hidden ones.
 func TestWritesStayWithinRights(t *testing.T) {
 	t.Parallel()
@@ -24,7 +24,7 @@ func TestWritesStayWithinRights(t *testing.T) {
 	s.join("rita", "readonly", "acme/Prod/vault")
 	s.user("otto", "auditors", "acme") // sees secrets in one environment only
 	s.join("otto", "users", "acme/Lab")
-	s.user("emil", "users", "acme/Prod") // no rights at the organization
+	s.user("emil", "users", "acme/Prod") // no permissions at the organization
 	s.user("ella", "users", "acme/Prod/front")
 	s.user("uwe", "users", "acme")
 	const prod = inAcme + "/environments/Prod"

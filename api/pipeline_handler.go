@@ -13,6 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// pipelineEndpoints returns the endpoints that define, run and control pipelines. A pipeline runs orchestrations and
+// webhooks in stages. ComodIT calls its runs contexts.
 func pipelineEndpoints() map[string]endpoint {
 	all := objects[model.PipelineRow, model.Pipeline, *model.PipelineRow]{
 		read:    auth.Read,
@@ -81,6 +83,8 @@ func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, er
 	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
 }
 
+// controlPipeline applies a verb, such as pause or resume, to the pipeline run in the path, and returns the run's
+// document.
 func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 	p, err := lookup.ByName[model.PipelineRow](tx, at.org.ID, c.params["pipe"])
 	if err != nil {
@@ -94,13 +98,14 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 	}
 
 	if !v.MayPipeline(run, verb) {
-		return nil, forbidden()
+		return nil, errForbidden()
 	}
 
 	if run, err = rollout.ControlPipeline(tx, run, verb); err != nil {
 		return nil, err
 	}
 
+	// The run goes on, so a gate that holds this request must describe the remaining steps.
 	if verb != rollout.VerbPause && verb != rollout.VerbCancel {
 		c.gates.continued = run
 	}
@@ -186,7 +191,8 @@ func (k pipelineParts[D]) show(c *call, r state.Reader, p *model.PipelineRow, na
 	return parts[i], nil
 }
 
-// editing returns a write that changes the parts. edit returns the name of the part for the response, or "".
+// editing returns a handler that applies edit to the stages or steps in the path and stores the pipeline. edit returns
+// the name of the part to respond with, or "" for an empty response.
 func (k pipelineParts[D]) editing(edit func(c *call, parts *[]D) (string, error)) writeFunc {
 	return withPipeline(func(c *call, tx *state.Tx, _ scope, p *model.PipelineRow) (any, error) {
 		var name string

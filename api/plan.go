@@ -18,13 +18,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// unplannedParams returns the parameters that do not change what a write does, so that they may differ from those of
-// its dry run.
+// unplannedParams returns the query parameters that do not affect what a request does, and so may differ between the
+// request and its dry run.
 func unplannedParams() []string {
 	return []string{"dry_run", spec.ParamPlan, "wait", "obfuscate", "at", "emergency"}
 }
 
-// triedPlan is what binds of a dry run.
+// triedPlan is the part of a dry run's result that a later request can be bound to.
 type triedPlan struct {
 	ID    string
 	Hosts orchestrate.Digests
@@ -33,8 +33,8 @@ type triedPlan struct {
 	at  scope
 }
 
-// validatePlanParameter returns Invalid if the parameter plan cannot bind the request. Ignoring it would execute a
-// write that nobody has seen.
+// validatePlanParameter returns Invalid if the query parameter plan cannot bind the request. Ignoring it would make a
+// change that nobody has reviewed.
 func validatePlanParameter(c *call) error {
 	given := c.query[spec.ParamPlan]
 	if len(given) == 0 || !c.route.Built() || !c.endpoint.changes(c.req.Method) {
@@ -47,17 +47,18 @@ func validatePlanParameter(c *call) error {
 
 	if _, ok := parsePlanID(given[0]); !ok || len(given) > 1 {
 		return model.Errorf(model.Invalid,
-			"plan: %.100q is not the id of a plan: give the whole id that a dry run has returned, once; nothing was done",
+			"plan: %.100q is not the id of a plan: specify the whole id that a dry run has returned, once; nothing was done",
 			given[0])
 	}
 
 	return nil
 }
 
-// checkPlan returns the digests of the write's hosts if its plan is still the one in the parameter plan, and nil
-// without the parameter. Errors: Conflict, and those of the write.
+// checkPlan verifies that a request still does what its reviewed dry run showed, and returns the digests of its hosts.
+// It returns Conflict if the plan's id differs from the query parameter plan, and nil without that parameter.
 //
-// The reads of the dry run are not tracked. The write itself reads the same rows, or leaves its hosts to a rollout.
+// The dry run's reads are not tracked for conflicts. The real transaction reads the same rows, or leaves its hosts to a
+// rollout, which bindRollout binds.
 func checkPlan(c *call, tx *state.Tx) (orchestrate.Digests, error) {
 	if !c.query.Has(spec.ParamPlan) {
 		return nil, nil
@@ -71,8 +72,8 @@ func checkPlan(c *call, tx *state.Tx) (orchestrate.Digests, error) {
 	return now.Hosts, comparePlan(c, tx.Before(), now)
 }
 
-// bindRollout makes the write's rollout, and those of its pipeline or triggers, compare each host with the result of
-// checkPlan.
+// bindRollout makes the request's rollout compare each host with its digest from checkPlan when it reaches the host. It
+// also binds the rollouts of a pipeline or of triggers.
 func bindRollout(c *call, tx *state.Tx, hosts orchestrate.Digests) error {
 	if hosts == nil {
 		return nil
@@ -85,8 +86,8 @@ func bindRollout(c *call, tx *state.Tx, hosts orchestrate.Digests) error {
 	return rollout.Bind(tx, c.rollout.Key(), hosts)
 }
 
-// tryPlan does a dry run of the write on a view, and renders all its hosts. The body must be read and prepared. It
-// leaves c as it was.
+// tryPlan does a dry run of the request on a view, rendering all of its hosts. The body must already be read and
+// prepared. It works on a copy of c.
 func tryPlan(c *call, view *state.View) (p triedPlan, err error) {
 	trial := *c
 	trial.header = http.Header{}
@@ -99,7 +100,7 @@ func tryPlan(c *call, view *state.View) (p triedPlan, err error) {
 	return p, err
 }
 
-// planOf returns the plan of a dry run that has done the write.
+// planOf computes the plan of a dry run whose transaction has run.
 func planOf(ctx context.Context, c *call, tx *state.Tx, at scope) (p triedPlan, err error) {
 	if p.Hosts, err = c.world().Digests(ctx, tx, c.rollout); err != nil {
 		return p, err
@@ -116,8 +117,8 @@ func planOf(ctx context.Context, c *call, tx *state.Tx, at scope) (p triedPlan, 
 	return p, nil
 }
 
-// dryRunPlanID returns the id for the response to a dry run, after comparing it with the parameter plan. It is "" if
-// the hosts take too long.
+// dryRunPlanID returns the plan id for a dry run's response, or "" if rendering all hosts takes too long. If the query
+// has the parameter plan, it returns Conflict unless the ids are equal.
 func dryRunPlanID(c *call, tx *state.Tx, at scope) (string, error) {
 	// The write needs this time again, besides its own.
 	ctx, cancel := context.WithTimeout(c.req.Context(), c.srv.cfg.Timeout/3)
@@ -139,7 +140,7 @@ func dryRunPlanID(c *call, tx *state.Tx, at scope) (string, error) {
 	return p.ID, err
 }
 
-// planSecret returns the secret of plan ids, which all nodes have. That of an organization never changes.
+// planSecret returns the key for plan ids, which is the same on all nodes. An organization's key never changes.
 func planSecret(r state.Reader, at scope) []byte {
 	const purpose = "plan ids of Muster 1"
 	if at.org != nil {
@@ -162,10 +163,12 @@ func plannedRequest(c *call) []string {
 		query.Del(name)
 	}
 
-	return append([]string{c.req.Method, query.Encode(), state.Digest(plannedBody(c))}, c.segs...)
+	return append([]string{c.req.Method, query.Encode(), state.Digest(plannedBody(c))}, c.segments...)
 }
 
-// plannedBody returns the body without its spacing, and without the fields that do not change what is written.
+// plannedBody returns the body in a canonical form for the plan id. It drops whitespace and the fields that do not
+// affect what is written, so that these may differ between a dry run and the real request. A body that is not a JSON
+// object is returned unchanged.
 func plannedBody(c *call) []byte {
 	var site model.SiteWrites
 	if c.site != "" && json.Unmarshal(c.body, &site) == nil {
@@ -192,8 +195,9 @@ func plannedBody(c *call) []byte {
 	return model.ToJSON(fields)
 }
 
-// comparePlan returns Conflict unless the parameter plan is the id of now. The error names hosts that the caller may
-// read.
+// comparePlan returns Conflict unless the query parameter plan equals the id of the current plan now. The error says
+// whether the request itself or its effect on hosts has changed. It lists the hosts that differ if the id can locate
+// them, and otherwise all hosts of the plan. Only hosts that the caller may read are named.
 func comparePlan(c *call, view *state.View, now triedPlan) error {
 	const again = "; nothing was done: review a new dry run"
 	given, _ := parsePlanID(c.query.Get(spec.ParamPlan)) // it was validated

@@ -28,7 +28,7 @@ func (w *waveSite) plan(method, path, body string) (p model.Plan) {
 	return p
 }
 
-// refused checks that a write gets 409 with a text and exactly these hosts, and writes nothing.
+// refused checks that a write gets 409 with a message and exactly these hosts, and writes nothing.
 func (w *waveSite) refused(method, path, body, text string, hosts ...string) {
 	w.t.Helper()
 	before := w.db.Local().Index()

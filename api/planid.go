@@ -30,7 +30,7 @@ const (
 // planID is a parsed plan id.
 type planID []uint64
 
-// parsePlanID returns false for a string that is no plan id.
+// parsePlanID parses a plan id, and returns false if text is not one.
 func parsePlanID(text string) (id planID, ok bool) {
 	if n := len(text) / planDigits; len(text)%planDigits != 0 ||
 		n < planHashes+minChecksums || n > planHashes+maxChecksums {
@@ -59,8 +59,8 @@ func (id planID) String() string {
 	return b.String()
 }
 
-// planKey is the secret for the plans of one request. The ids of two requests are unrelated, so comparing them tests no
-// guess at a secret.
+// planKey is the secret key for the plan ids of one request. Each request has its own, so comparing the ids of two
+// requests cannot confirm a guess at a secret value.
 type planKey []byte
 
 // keyedHash returns the HMAC of a list of strings.
@@ -112,15 +112,19 @@ func (k planKey) checksums(hosts orchestrate.Digests, n int) []uint64 {
 	return sums
 }
 
-// differences returns the hosts that differ between an earlier plan of the request and hosts, and how many there are.
-// others are the hosts that only the earlier plan may have had; one that is in neither is only counted. The count is 0
-// if too many differ to locate them.
+// differences finds the hosts whose plan differs between an earlier plan id and the current digests in hosts. others
+// lists hosts that may have been only in the earlier plan. count is the number of differences, which can exceed
+// len(found) if a host is in neither list. It is 0 if there are too many differences to locate.
+//
+// Subtracting the earlier checksums from the current ones cancels every unchanged host. What remains is decoded like
+// the syndromes of a Reed-Solomon code.
 func (k planKey) differences(earlier planID, hosts orchestrate.Digests, others []string) (found []string, count int) {
 	sums := k.checksums(hosts, len(earlier)-planHashes) // only the hosts that differ remain in them
 	for j := range sums {
 		sums[j] = (sums[j] + planPrime - earlier[planHashes+j]) % planPrime
 	}
 
+	// If fewer than half as many hosts differ as there are checksums, they are the roots of the locator polynomial.
 	all := slices.Sorted(maps.Keys(hosts))
 	if locator := locatorOf(sums); 2*(len(locator)-1) < len(sums) {
 		taken := map[uint64]bool{}
@@ -134,6 +138,7 @@ func (k planKey) differences(earlier planID, hosts orchestrate.Digests, others [
 		return found, len(locator) - 1
 	}
 
+	// A small plan has more checksums than hosts. Then a host differs if the other hosts cannot explain the remainder.
 	if !k.explain(sums, all) {
 		return nil, 0
 	}
@@ -147,7 +152,8 @@ func (k planKey) differences(earlier planID, hosts orchestrate.Digests, others [
 	return found, len(found)
 }
 
-// explain reports whether checksums are known to contain no hosts but these. Removing a host uses up one checksum.
+// explain reports whether checksums provably contain no hosts other than these. It eliminates the hosts one by one,
+// each of which uses up one checksum, and tests whether the rest is zero.
 func (k planKey) explain(sums []uint64, hosts []string) bool {
 	if len(hosts) >= len(sums) {
 		return false
@@ -166,8 +172,12 @@ func (k planKey) explain(sums []uint64, hosts []string) bool {
 	return slices.Max(sums) == 0
 }
 
-// locatorOf returns the polynomial, highest power first, whose roots are the positions of the hosts in checksums. It is
-// right if these are less than half as many as the checksums. This is the Berlekamp-Massey algorithm without divisions.
+// locatorOf returns the error locator polynomial of checksums, highest power first. Its roots are the positions of the
+// hosts that contribute to the checksums, provided that there are fewer than half as many such hosts as checksums.
+//
+// This is the Berlekamp-Massey algorithm modulo planPrime, in the variant without divisions. It finds the shortest
+// linear recurrence that generates sums. miss is the discrepancy between the recurrence so far and the next sum, and
+// previous is the polynomial from before the degree last grew.
 func locatorOf(sums []uint64) []uint64 {
 	locator := make([]uint64, len(sums)+1)
 	previous := make([]uint64, len(sums)+1)

@@ -26,15 +26,15 @@ func namedTemplated(c *call, r state.Reader, at scope) (model.TemplatedRow, erro
 	return namedApplication(c, r, at)
 }
 
-// part is the owner of files, parameters and a picture: an application, a platform or a distribution.
-type part struct {
+// fileOwner identifies the owner of files, parameters and a picture: an application, a platform or a distribution.
+type fileOwner struct {
 	orgID, ofID string
 	show        lookup.Show // whether to show secrets
 }
 
 // withTemplated calls f with the application, platform or distribution that the path names.
 func withTemplated[R state.Reader](
-	f func(c *call, r R, of part) (any, error),
+	f func(c *call, r R, of fileOwner) (any, error),
 ) func(c *call, r R, at scope) (any, error) {
 	return func(c *call, r R, at scope) (any, error) {
 		k, err := namedTemplated(c, r, at)
@@ -42,7 +42,7 @@ func withTemplated[R state.Reader](
 			return nil, err
 		}
 
-		return f(c, r, part{at.org.ID, k.Base().ID, c.show(at.role)})
+		return f(c, r, fileOwner{at.org.ID, k.Base().ID, c.show(at.role)})
 	}
 }
 
@@ -70,7 +70,8 @@ func namedPlatform(c *call, r state.Reader, at scope) (*model.PlatformRow, error
 	return lookup.ByName[model.PlatformRow](r, at.org.ID, c.params["plat"])
 }
 
-// imageEndpoints returns the endpoints that ask a platform's driver about images.
+// imageEndpoints returns the endpoints that ask a platform's driver for its images, and for the parameters with which
+// an image is created. A driver's failure is reported as Conflict, because it is not a bug in this server.
 func imageEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"platforms.images.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
@@ -174,8 +175,8 @@ func attachmentEndpoints() map[string]endpoint {
 	return all
 }
 
-// attachment describes the endpoints of an object that a host has one of. T is the attachment's row, Of the object's
-// row, and D the document.
+// attachment describes the endpoints for a host's platform or distribution, of which it has at most one each. T is the
+// row that attaches the object to the host, Of is the object's row, and D is the attachment's document.
 type attachment[T, Of, D any] struct {
 	find   func(r state.Reader, orgID, hostID string) (*T, *Of, error)
 	set    func(tx *state.Tx, orgID, hostID string, doc D) (*T, error)
@@ -184,6 +185,8 @@ type attachment[T, Of, D any] struct {
 	render plan.RenderFunc
 }
 
+// endpoints returns the endpoints that show, set and remove the attachment, and that render its files for the host.
+// route is the prefix of their names.
 func (a attachment[T, Of, D]) endpoints(route string) map[string]endpoint {
 	return map[string]endpoint{
 		route + ".show": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {

@@ -14,7 +14,7 @@ import (
 
 // Platforms asks platforms what they have and can do.
 type Platforms interface {
-	// Test checks the settings of a new platform. admin is set for an administrator of the site. Errors: Forbidden,
+	// Test checks the settings of a new platform. admin is set for a cluster administrator. Errors: Forbidden,
 	// Invalid (with one message per problem).
 	Test(
 		ctx context.Context,
@@ -66,8 +66,8 @@ func platformObjectEndpoints() map[string]endpoint {
 	}
 }
 
-// askPlatform runs ask before a write. The write returns its error, so that a repeated request with an
-// idempotency key gets its first response.
+// askPlatform calls ask with a timeout, as the prepare step of an endpoint. It leaves an error from ask in c.refusal
+// instead of returning it, so that a repeated request with an idempotency key still receives its first response.
 func askPlatform(c *call, ask func(ctx context.Context, view *state.View, at scope) error) error {
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err != nil {
@@ -97,7 +97,7 @@ func testPlatform(c *call) error {
 	}
 
 	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
-		return c.srv.cfg.Platforms.Test(ctx, view, at.org.ID, doc, c.caller.admin(), at.manages)
+		return c.srv.cfg.Platforms.Test(ctx, view, at.org.ID, doc, c.caller.isAdmin(), at.manages)
 	})
 }
 
@@ -113,13 +113,14 @@ func checkPlatformWrites(c *call, tx *state.Tx, at scope) (err error) {
 	}
 
 	if c.srv.cfg.Platforms != nil {
-		c.machineWarnings, err = c.srv.cfg.Platforms.CheckWrite(tx, c.caller.admin())
+		c.machineWarnings, err = c.srv.cfg.Platforms.CheckWrite(tx, c.caller.isAdmin())
 	}
 
 	return err
 }
 
-// checkMachineAction asks the platform whether a host's machine can be created or destroyed.
+// checkMachineAction asks the platform whether a host's machine can be created or destroyed, by trying the action in a
+// dry run. Only a Conflict refuses the request.
 func checkMachineAction(c *call, action string) error {
 	if c.srv.cfg.Platforms == nil {
 		return nil
@@ -149,11 +150,11 @@ func findOrphan(c *call) (orphan model.InstanceRow, err error) {
 		_, p, err := lookup.PlatformOf(view, at.org.ID, at.host.ID)
 		switch {
 		case !at.grants.role("", "").May(auth.Operate): // the machine may come from any environment
-			return forbidden()
+			return errForbidden()
 		case c.query.Get("machine") == "":
-			return model.Errorf(model.Invalid, "machine: give the id of a machine from the platform's list")
+			return model.Errorf(model.Invalid, "machine: specify the id of a machine from the platform's list")
 		case err != nil || c.srv.cfg.Platforms == nil:
-			return model.Errorf(model.Conflict, "host %q has no platform: give it that of the machine first", at.host.Name)
+			return model.Errorf(model.Conflict, "host %q has no platform: set the machine's platform on it first", at.host.Name)
 		}
 
 		orphan, err = c.srv.cfg.Platforms.Orphan(ctx, view, p, at.host.ID, c.query.Get("machine"))
@@ -163,7 +164,8 @@ func findOrphan(c *call) (orphan model.InstanceRow, err error) {
 	return orphan, err
 }
 
-// listPlatformObjects leaves out the objects of hosts that the caller may not read.
+// listPlatformObjects lists the machines, disks and images on a platform, except for objects of hosts that the caller
+// may not read.
 func listPlatformObjects(c *call, r state.Reader, at scope) (any, error) {
 	p, err := namedPlatform(c, r, at)
 	if err != nil || c.srv.cfg.Platforms == nil {
@@ -215,7 +217,8 @@ func hasDryRunParameter(c *call) bool {
 	return c.query.Has("dry_run") && !strings.EqualFold(c.query.Get("dry_run"), "false")
 }
 
-// showMachineTimeline adds the end of the console to a failure, for those who may read the console.
+// showMachineTimeline returns the provisioning steps of a host's machine, even if the host has been deleted. For
+// callers who may read the console, it adds the console's last lines to the most recent failed step.
 func showMachineTimeline(c *call, r state.Reader, at scope) (any, error) {
 	if at.host == nil {
 		return list(slices.Clone(lookup.DeletedHostTimeline(r, at.env.ID, c.params["host"]).Entries)), nil

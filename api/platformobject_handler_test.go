@@ -17,7 +17,7 @@ func TestAdoptedMachineIsOperatedAndNotAdoptedTwice(t *testing.T) {
 	s := newSite(t, withMachines).seed().seedMachines()
 	at := inAcme + "/environments/Dev/hosts/"
 	s.play([]exchange{
-		{"PUT", at + "new/machine/_adopt", "", 400, "give the id"},
+		{"PUT", at + "new/machine/_adopt", "", 400, "specify the id"},
 		{"PUT", at + "new/machine/_adopt?machine=x", "", 409, "not an orphan"},
 		{"PUT", at + "idle/machine/_adopt?machine=" + orphanID, "", 409, "has an instance already"},
 		{"PUT", at + "new/machine/_adopt?machine=" + orphanID, "", 200, "muster machine reenroll"},

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Limits of the questions of one dry run.
+// Limits on the predictions that one dry run requests from agents.
 const (
 	previewTimeout = 25 * time.Second // for all agents together; they run their package managers
 	previewsAtOnce = 16
@@ -24,8 +24,9 @@ const (
 // Prediction says what a task would do to a machine, with the fields of model.PlanTask.
 type Prediction struct{ Effect, Detail, Error string }
 
-// addPredictions asks agents what the tasks of a dry run would remove, restore and refuse. Only they know what was
-// there before.
+// addPredictions asks the agents what the tasks of a dry run would remove, restore or refuse, and adds that to the
+// plan. Only an agent knows what was on its machine before Muster managed it. Agents are asked concurrently. A host
+// whose agent cannot be asked receives a warning, and the dry run still succeeds.
 func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 	ctx, cancel := context.WithTimeout(c.req.Context(), previewTimeout)
 	defer cancel()
@@ -68,6 +69,8 @@ func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 	}
 }
 
+// predict asks a host's agent what tasks would do, and writes the prediction for tasks[i] to shown[i]. The machine is
+// not trusted, so its response is checked for size, and the host's secrets are masked in it.
 func predict(
 	ctx context.Context, c *call, r state.Reader, hostID string, tasks []model.Task, shown []*model.PlanTask,
 ) error {

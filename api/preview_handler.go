@@ -20,9 +20,10 @@ func previewEndpoints() map[string]endpoint {
 	}}
 }
 
-// previewTemplate renders a template for a host and stores nothing. Callers who may not see secrets see a mask, which
-// conditions and loops in the template get, too.
+// previewTemplate renders a template for a host and stores nothing. Secrets that the caller may not see are replaced by
+// a mask before rendering, so conditions and loops in the template cannot reveal them either.
 func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
+	// The route has a body, but otherwise works like a read, including the audit of secrets. c.endpoint is a copy.
 	c.endpoint.read = withBody(func(c *call, r state.Reader, at scope, doc spec.Preview) (any, error) {
 		if doc.Expand || doc.Document != nil {
 			return previewApplication(c, r, at, doc)
@@ -48,11 +49,13 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 	return response, err
 }
 
-// previewApplication returns an application as JSON, as a host would get it. Secrets are masks for everybody.
+// previewApplication returns an application as JSON, expanded as a host would receive it. Secrets are masked for
+// everyone.
 func previewApplication(c *call, r state.Reader, at scope, doc spec.Preview) (any, error) {
-	if doc.Template != "" || doc.Context != "" || doc.Delimiter != nil || (doc.Application == "" && doc.Document == nil) {
+	hasTemplateFields := doc.Template != "" || doc.Context != "" || doc.Delimiter != nil
+	if hasTemplateFields || (doc.Application == "" && doc.Document == nil) {
 		return nil, model.Errorf(model.Invalid,
-			"to expand an application, give application or document, and no template, context or delimiter")
+			"to expand an application, specify application or document, and no template, context or delimiter")
 	}
 
 	sees := c.sees(r, at)

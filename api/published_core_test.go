@@ -252,7 +252,7 @@ func rowOf(t *testing.T, e exchange) spec.Route {
 
 	r, _, ok := api.FindRoute(e.method, segs)
 	if !ok {
-		t.Fatalf("%s %s is no route", e.method, e.path)
+		t.Fatalf("%s %s is not a route", e.method, e.path)
 	}
 
 	if noun, is := strings.CutSuffix(r.Name, ".update"); is && e.method == "PUT" && strings.HasSuffix(path, "/") {

@@ -149,7 +149,7 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 	})
 }
 
-// settings of platforms, distributions, their contexts and host groups; secrets need a right.
+// settings of platforms, distributions, their contexts and host groups; secrets need a permission.
 func TestPublishedSettingsOfContexts(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed().seedTypes()

@@ -13,9 +13,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// usageStep is the precision of the stored bytes for callers who may not see secrets.
+// usageStep is the multiple to which the stored bytes are rounded up for callers who may not see secrets.
 const usageStep = 1 << 20
 
+// quotaEndpoints returns the endpoints for quotas. Members can see their organization's quota and metrics, and cluster
+// administrators manage the quotas of all organizations.
 func quotaEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"quota.show": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
@@ -23,8 +25,8 @@ func quotaEndpoints() map[string]endpoint {
 		}),
 		"metrics.show": reading(auth.SeeName, noSecrets, organizationMetrics),
 		"quotas.list": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			read: func(_ *call, r state.Reader, _ scope) (any, error) {
 				docs := []model.QuotaUse{}
 				for _, o := range lookup.Organizations(r) {
@@ -35,8 +37,8 @@ func quotaEndpoints() map[string]endpoint {
 			},
 		},
 		"quotas.show": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			read: func(c *call, r state.Reader, _ scope) (any, error) {
 				o, err := lookup.OrganizationByName(r, c.params["name"])
 				if err != nil {
@@ -47,9 +49,9 @@ func quotaEndpoints() map[string]endpoint {
 			},
 		},
 		"quotas.update": {
-			site:    true,
-			body:    objectBody,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			body:         objectBody,
+			secrets:      noSecrets,
 			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
 				o, err := lookup.OrganizationByName(tx, c.params["name"])
 				if err == nil {
@@ -64,8 +66,8 @@ func quotaEndpoints() map[string]endpoint {
 			},
 		},
 		"quotas.delete": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
 				o, err := lookup.OrganizationByName(tx, c.params["name"])
 				if err == nil {
@@ -88,14 +90,15 @@ func quotaSeenAt(r state.Reader, at scope) model.QuotaUse {
 	return doc
 }
 
-// charge counts a request once in its organization's quota. If the quota is used up, the error says when to try again.
+// charge counts the request toward its organization's rate limits. Repeated calls count it only once. If a limit is
+// reached, the error has status 429 and says when to try again.
 func (c *call) charge(r state.Reader, orgID string) error {
 	if c.charged != "" {
 		return nil
 	}
 
 	q := orchestrate.QuotaOf(r, orgID)
-	name, limit, wait := c.srv.rates.take(orgID, q, c.began)
+	name, limit, wait := c.srv.rates.take(orgID, q, c.start)
 	if wait > 0 {
 		e := model.Errorf(model.Unavailable,
 			"the organization's quota for %s is %d, and is used up for now: try again after the time in Retry-After",
@@ -129,11 +132,12 @@ type bucket struct {
 }
 
 func newRates() *rates {
-	of, _ := simplelru.NewLRU[string, *bucket](10_000, nil) // the only error is that of a size below 1
+	of, _ := simplelru.NewLRU[string, *bucket](10_000, nil) // it fails only for a size below 1
 	return &rates{of: of}
 }
 
-// take counts a request. If a quota is used up, it returns its name and how long to wait.
+// take refills an organization's bucket for the time that has passed, and takes one request from it. If the bucket has
+// no requests left or owes bytes, it instead returns the name and value of that quota, and how long to wait.
 func (l *rates) take(orgID string, q model.Quota, now time.Time) (name string, limit int, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,8 +152,8 @@ func (l *rates) take(orgID string, q model.Quota, now time.Time) (name string, l
 
 	if past := now.Sub(b.at).Seconds(); past > 0 { // a later request may have come first
 		b.at = now
-		b.requests = b.requests + past*requests
-		b.bytes = b.bytes + past*bytes
+		b.requests += past * requests
+		b.bytes += past * bytes
 	}
 
 	b.requests = min(b.requests, requests)

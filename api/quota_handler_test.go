@@ -163,7 +163,7 @@ func TestByteQuotaIsExact(t *testing.T) {
 	s.quota(`{"bytes": ` + strconv.FormatInt(used()+300_000, 10) + `}`)
 	limit = used() + 300_000
 	if a := upload(); a.status != 403 || !strings.Contains(a.body, "quota for bytes") {
-		t.Errorf("a content that does not fit: %d %.300s", a.status, a.body)
+		t.Errorf("content that does not fit: %d %.300s", a.status, a.body)
 	}
 
 	if now := used(); now > limit+1000 {
@@ -173,11 +173,11 @@ func TestByteQuotaIsExact(t *testing.T) {
 	s.quota(`{"bytes": 100000000}`)
 	before := used()
 	if a := upload(); a.status != 200 {
-		t.Errorf("a content that fits: %d %.300s", a.status, a.body)
+		t.Errorf("content that fits: %d %.300s", a.status, a.body)
 	}
 
 	if grown := used() - before; grown < int64(len(random)) || grown > int64(len(text))+5000 {
-		t.Errorf("a content of %d random bytes as Base64 counts %d", len(random), grown)
+		t.Errorf("content of %d random bytes as Base64 counts %d", len(random), grown)
 	}
 }
 
@@ -221,7 +221,7 @@ func TestOnlySiteSetsQuotas(t *testing.T) {
 }
 
 // The error for too many requests names the quota and when to try again. Other organizations, and callers without
-// rights, are not affected.
+// permissions, are not affected.
 func TestRateQuotas(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

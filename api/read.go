@@ -22,7 +22,7 @@ func authorizeRead(c *call, view *state.View) (*state.View, error) {
 	}
 
 	if c.query.Has("wait") && !hasIndex {
-		return nil, model.Errorf(model.Invalid, "wait: give index too, the %s of the response that you have",
+		return nil, model.Errorf(model.Invalid, "wait: also specify index, the %s of the response that you have",
 			spec.HeaderIndex)
 	}
 
@@ -62,9 +62,10 @@ func runRead(c *call, view *state.View) (reply, error) {
 	return withNotModified(c, response), err
 }
 
-// awaitPosition returns a view of the same epoch that is at least as new as the caller's index.
+// awaitPosition waits until this node has reached the position that the client has seen, and returns a view from there
+// on. It returns Gone for a position from another epoch, and Unavailable if the node does not catch up in time.
 func awaitPosition(c *call, view *state.View, p position) (*state.View, error) {
-	if p.epoch > view.Epoch() && c.stale() {
+	if p.epoch > view.Epoch() && c.acceptsStale() {
 		return nil, model.Errorf(model.Unavailable, "this node has not reached epoch %d yet: try again", p.epoch)
 	}
 
@@ -86,7 +87,8 @@ func awaitPosition(c *call, view *state.View, p position) (*state.View, error) {
 	return later, checkEpoch(c, later, p.epoch)
 }
 
-// checkEpoch refuses an index of another epoch.
+// checkEpoch returns Gone if the client's epoch is not the view's, which means that the cluster was restored in
+// between. The epoch 0 always passes.
 func checkEpoch(c *call, view *state.View, epoch uint64) error {
 	if epoch == 0 || epoch == view.Epoch() {
 		return nil
@@ -98,9 +100,9 @@ func checkEpoch(c *call, view *state.View, epoch uint64) error {
 		epoch, view.Epoch(), view.Epoch(), view.Index())
 }
 
-// missingError is a handler's NotFound error: the object may still be created, so a request can wait for it. Errors of
-// scope are not wrapped. They also hide what the caller may not see, and the time of the response would reveal which it
-// is.
+// missingError wraps a handler's NotFound error. The object may still be created, so a blocking read can wait for it.
+// Errors from scope are not wrapped: they also stand for hidden objects, and the time at which the wait ended would
+// tell the two apart.
 type missingError struct{ error }
 
 func (e missingError) Unwrap() error { return e.error }
@@ -144,8 +146,8 @@ func readResponse(c *call, view *state.View) (reply, error) {
 	return response, err
 }
 
-// sameAnswer reports whether two responses look the same to the caller.
-func sameAnswer(a reply, aErr error, b reply, bErr error) bool {
+// isSameResponse reports whether two responses look the same to the caller.
+func isSameResponse(a reply, aErr error, b reply, bErr error) bool {
 	if aErr != nil && bErr != nil {
 		return isMissing(aErr) && isMissing(bErr) && aErr.Error() == bErr.Error()
 	}
@@ -155,30 +157,35 @@ func sameAnswer(a reply, aErr error, b reply, bErr error) bool {
 
 func isMissing(err error) bool { return errors.As(err, new(missingError)) }
 
-// waitForNewer returns a response once the data that it shows has changed since index, at the latest after c.wait.
-// Changes that the caller cannot see do not end the wait. If-None-Match says what the caller has already.
+// waitForNewer implements a blocking read. The caller has the response as of index, and receives a new one as soon as
+// it differs, or at the latest after c.wait. Changes that the caller cannot see do not end the wait.
+//
+// Each read records the rows that it used in a watch set. When one of them changes, the handler runs again and its
+// response is compared with the previous one.
 func waitForNewer(c *call, view *state.View, index uint64) (reply, error) {
 	start := time.Now()
 	first := view
 
-	// The leader's time is estimated with this node's clock.
+	// A view's time only advances with commits, so estimate the leader's time with this node's clock.
 	now := func() *state.View { return c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(start))) }
 	ctx, cancel := c.waitContext(view, c.wait)
 	defer cancel()
 
 	ws := state.NewWatchSetSince(index)
 	response, err := readOnce(c, view.Watched(ws))
-	news := ws.Changed()
-	if news { // the change may be newer than the view
+	finished := false
+	if ws.Changed() {
+		// The change may be newer than the view, so read again. If-None-Match can tell that it made no difference.
 		ws = state.NewWatchSet()
 		response, err = readOnce(c, now().Watched(ws))
+		finished = !clientHasResponse(c, response)
 	}
 
-	for news = news && !clientHasResponse(c, response); !news && (err == nil || isMissing(err)); {
-		response.body = nil // thousands may wait, and only the tag is compared
-		ended := ctx.Err()
-		if ended == nil && !ws.Changed() {
-			ended = ws.Wait(ctx)
+	for !finished && (err == nil || isMissing(err)) {
+		response.body = nil // thousands of requests may be waiting, and only the ETag is compared
+		waitErr := ctx.Err()
+		if waitErr == nil && !ws.Changed() {
+			waitErr = ws.Wait(ctx)
 		}
 
 		if err := c.req.Context().Err(); err != nil {
@@ -191,17 +198,17 @@ func waitForNewer(c *call, view *state.View, index uint64) (reply, error) {
 		}
 
 		ws = state.NewWatchSet()
-		had := response
-		hadErr := err
+		previous := response
+		previousErr := err
 		response, err = readOnce(c, view.Watched(ws))
-		news = ended != nil || !sameAnswer(had, hadErr, response, err)
+		finished = waitErr != nil || !isSameResponse(previous, previousErr, response, err)
 	}
 
 	return withNotModified(c, response), err
 }
 
-// waitContext returns a context that ends after wait, with the request, with the server, and when the caller's key or
-// session expires.
+// waitContext ends the request's computing turn and returns a context for waiting. The context ends after wait, or
+// earlier if the request ends, the server stops, or the caller's key or session expires.
 func (c *call) waitContext(view *state.View, wait time.Duration) (context.Context, context.CancelFunc) {
 	c.endComputation()
 	if key := c.caller.key; key != nil && !key.Expires.IsZero() {

@@ -181,7 +181,12 @@ func (r *busyStore) Local() *state.View {
 func TestBlockingReadEndsAmongHiddenWrites(t *testing.T) {
 	t.Parallel()
 	r := &busyStore{}
-	s := newSite(t, func(c *api.Config) { r.Store, c.Store, c.Timeout = c.Store, r, 5*time.Second }).seed()
+	s := newSite(t, func(c *api.Config) {
+		r.Store = c.Store
+		c.Store = r
+		c.Timeout = 5 * time.Second
+	}).seed()
+
 	s.user("eve", "readonly", "acme")
 	s.do("POST", settings, `{"key": "secret", "value": "x", "schema": {"type": "string", "secret": true}}`)
 	eve := []string{"Authorization", basicAuth("eve", "eve-password")}
@@ -319,10 +324,10 @@ func TestBadWaits(t *testing.T) {
 		status int
 		text   string
 	}{
-		"?wait=1s":                   {400, "give index too"},
+		"?wait=1s":                   {400, "also specify index"},
 		"?wait=6m&index=1":           {400, "up to 5m"},
-		"?wait=-1s&index=1":          {400, "give a time like 30s"},
-		"?wait=soon&index=1":         {400, "give a time like 30s"},
+		"?wait=-1s&index=1":          {400, "specify a time like 30s"},
+		"?wait=soon&index=1":         {400, "specify a time like 30s"},
 		"?index=x":                   {400, "EPOCH-INDEX"},
 		"?index=":                    {400, "EPOCH-INDEX"},
 		"?index=-1":                  {400, "EPOCH-INDEX"},
@@ -433,7 +438,7 @@ func TestStaleReads(t *testing.T) {
 	}
 }
 
-// Every response to an authenticated caller has epoch and index. For a write, they are those of its commit.
+// Every response to an authenticated caller has epoch and index. For a write, they identify its commit.
 func TestEpochAndIndexHeaders(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// register stores a registration until it is confirmed. If the name is taken, the response and its time are the same;
-// only the mail says so.
+// register stores a self-registration and emails the token that confirms it. To avoid revealing which usernames exist,
+// the response and its timing are the same if the name is taken. Only the email says so.
 func register(c *call, _ *state.View, _ scope) (any, error) {
 	if !c.srv.cfg.Login.Register {
 		return nil, model.Errorf(model.Forbidden,
@@ -33,7 +33,7 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 	}
 
 	if a, err := mail.ParseAddress(doc.Email); err != nil || a.Address != doc.Email {
-		return nil, model.Errorf(model.Invalid, "email: give an address like anna@example.org")
+		return nil, model.Errorf(model.Invalid, "email: specify an address like anna@example.org")
 	}
 
 	hash, err := c.srv.passwords.Hash(c.req.Context(), c.address, doc.Password)
@@ -63,8 +63,8 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 	return done{true}, sendToken(c, user, token, taken)
 }
 
-// sendToken mails the token that confirms a registration, or logs it if there is no mailer. Anybody can give any
-// address, so the mail has no text of the request.
+// sendToken emails the token that confirms a registration, or logs it if there is no mailer. If the username is taken,
+// the email says that instead. Anyone can register any address, so the email has no text from the request.
 func sendToken(c *call, user model.User, token string, taken bool) error {
 	l := c.srv.cfg.Login
 	if l.Mail == nil {
@@ -76,12 +76,12 @@ func sendToken(c *call, user model.User, token string, taken bool) error {
 		return nil
 	}
 
-	text := "Somebody, probably you, asked for an account of Muster" + at(l.PublicURL) + ".\n\n" +
+	text := "Somebody, probably you, asked for an account of Muster" + atURL(l.PublicURL) + ".\n\n" +
 		"To confirm it within " + account.RegistrationLife.String() +
 		", run \"muster account confirm\" and type this token:\n\n  " + token + "\n\n" +
 		"If it was not you, do nothing: there will be no such account.\n"
 	if taken {
-		text = "Somebody, probably you, asked for an account of Muster" + at(l.PublicURL) + ".\n\n" +
+		text = "Somebody, probably you, asked for an account of Muster" + atURL(l.PublicURL) + ".\n\n" +
 			"The name that you chose is taken already: log in if it is yours, or register under another one.\n"
 	}
 
@@ -93,7 +93,7 @@ func sendToken(c *call, user model.User, token string, taken bool) error {
 	return nil
 }
 
-func at(url string) string {
+func atURL(url string) string {
 	if url == "" {
 		return ""
 	}
@@ -101,7 +101,8 @@ func at(url string) string {
 	return " at " + url
 }
 
-// confirmAccount creates the account of a registration.
+// confirmAccount creates the account for a registration token. A wrong token counts as a failed attempt from the
+// client's address, which slows down guessing.
 func confirmAccount(c *call, _ *state.View, _ scope, doc spec.Confirmation) (any, error) {
 	guarded, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {
@@ -131,7 +132,8 @@ func confirmAccount(c *call, _ *state.View, _ scope, doc spec.Confirmation) (any
 	return account.MemberDoc(user), nil
 }
 
-// limitAddress delays an address that often sends requests which are expensive for this server.
+// limitAddress rate-limits requests that need no login but are expensive, by counting each as a failed attempt from the
+// client's address.
 func limitAddress(c *call) error {
 	a, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {

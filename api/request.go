@@ -24,14 +24,14 @@ type request struct {
 	route    spec.Route
 	endpoint endpoint
 	params   map[string]string // path parameters, by their names in the route
-	segs     []string          // decoded path segments below the root
+	segments []string          // decoded path segments below the root
 	query    url.Values
 	isDryRun bool          // the query asks for a dry run
 	body     []byte        // set by readBody, and valid for the endpoint's bodyKind
 	unread   io.ReadCloser // the body as it arrives; only readBody uses it
 
 	wait   time.Duration // how long a read waits for changes, or a change for its rollout
-	began  time.Time
+	start  time.Time
 	conn   context.Context    // ends when the client disconnects; req's context also has the timeout
 	cancel context.CancelFunc // cancels req's context
 }
@@ -41,11 +41,11 @@ func isRead(method string) bool { return method == http.MethodGet || method == h
 
 func (r *request) isRead() bool { return isRead(r.req.Method) }
 
-// stale reports whether the caller accepts this node's state, which may be old.
-func (r *request) stale() bool { return r.isRead() && r.query.Get("consistency") == "stale" }
+// acceptsStale reports whether the caller accepts this node's state, which may be old.
+func (r *request) acceptsStale() bool { return r.isRead() && r.query.Get("consistency") == "stale" }
 
-// flag reads a boolean parameter, ignoring case, since the published client sends True and False. Other values count as
-// missing.
+// flag returns the value of a boolean query parameter, or missing if it is absent or invalid. Case is ignored, because
+// the published client sends True and False.
 func (r *request) flag(name string, missing bool) bool {
 	switch strings.ToLower(r.query.Get(name)) {
 	case "true", "1", "yes":
@@ -63,10 +63,11 @@ const (
 	maxWait     = 5 * time.Minute
 )
 
-// setDeadlines reads the parameter wait and sets the request's deadlines, which include it.
+// setDeadlines validates the query parameters consistency and wait, and sets the request's timeout, which is extended
+// by the time to wait.
 func setDeadlines(c *call) error {
 	if word := c.query.Get("consistency"); c.isRead() && word != "" && word != "stale" && word != "linearizable" {
-		return model.Errorf(model.Invalid, "consistency: give linearizable, which is the default, or stale, not %q", word)
+		return model.Errorf(model.Invalid, "consistency: specify linearizable, which is the default, or stale, not %q", word)
 	}
 
 	var err error
@@ -86,7 +87,8 @@ func setDeadlines(c *call) error {
 	return nil
 }
 
-// readWait reads the parameter wait. A read waits for changes after its index, a write for its rollout.
+// readWait parses the query parameter wait. A read waits for changes after its index, and a change waits for its
+// rollout.
 func (r *request) readWait() (time.Duration, error) {
 	if !r.query.Has("wait") || (!r.isRead() && r.endpoint.ownWait) {
 		return 0, nil
@@ -102,7 +104,7 @@ func (r *request) readWait() (time.Duration, error) {
 
 	wait, err := time.ParseDuration(text)
 	if err != nil || wait < 0 || wait > maxWait {
-		return 0, model.Errorf(model.Invalid, "wait: give a time like 30s, up to %s, not %q", maxWait, text)
+		return 0, model.Errorf(model.Invalid, "wait: specify a time like 30s, up to %s, not %q", maxWait, text)
 	}
 
 	return wait, nil
@@ -146,7 +148,7 @@ func parsePosition(query url.Values) (position, bool, error) {
 	}
 
 	text := query.Get("index")
-	switch n := numbers(text); {
+	switch n := parseNumbers(text); {
 	case len(n) == 1:
 		return position{index: n[0]}, true, nil
 	case len(n) == 2 && n[0] > 0:
@@ -154,11 +156,12 @@ func parsePosition(query url.Values) (position, bool, error) {
 	}
 
 	return position{}, false, model.Errorf(model.Invalid,
-		"index: give EPOCH-INDEX or INDEX, as %s and %s of a response say, not %q", spec.HeaderEpoch, spec.HeaderIndex, text)
+		"index: specify EPOCH-INDEX or INDEX, as %s and %s of a response say, not %q",
+		spec.HeaderEpoch, spec.HeaderIndex, text)
 }
 
-// numbers parses numbers that are joined by "-"; nil if the text is anything else.
-func numbers(text string) (all []uint64) {
+// parseNumbers parses numbers that are joined by "-"; nil if the text is anything else.
+func parseNumbers(text string) (all []uint64) {
 	for part := range strings.SplitSeq(text, "-") {
 		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil {

@@ -65,7 +65,7 @@ const (
 	kindRaw  = "application/octet-stream"
 )
 
-// encode returns the response with its route's status.
+// encode converts a handler's result to a response with the route's status. A reply is passed through unchanged.
 func (c *call) encode(value any) (reply, error) {
 	if r, ok := value.(reply); ok {
 		return r, nil
@@ -119,7 +119,7 @@ func (c *call) setStateHeaders(epoch, index uint64) {
 	c.header.Set(spec.HeaderEpoch, strconv.FormatUint(epoch, 10))
 }
 
-// statusError is an error with another status than its code's.
+// statusError is an error whose HTTP status differs from the usual one for its code.
 type statusError struct {
 	status int
 	err    *model.Error
@@ -128,7 +128,8 @@ type statusError struct {
 func (e *statusError) Error() string { return e.err.Error() }
 func (e *statusError) Unwrap() error { return e.err }
 
-// problem returns the document of an error. The text of an Internal error is only logged.
+// problem returns the response document for an error. The text of an Internal error is not included, and appears only
+// in the log.
 func problem(err error, requestID string) spec.Problem {
 	code := model.CodeOf(err)
 	status := spec.StatusOf(code)
@@ -163,12 +164,12 @@ func problem(err error, requestID string) spec.Problem {
 	return p
 }
 
-// writeError sends an error. All errors are answered here.
+// writeError sends an error response with the headers that its code needs.
 func writeError(w http.ResponseWriter, r *http.Request, err error, requestID string) {
 	p := problem(err, requestID)
 	switch p.Code {
 	case model.Unauthenticated:
-		if !fromScript(r) { // else the browser opens its password dialog over the page
+		if !isFromScript(r) { // else the browser opens its password dialog over the page
 			w.Header().Set("WWW-Authenticate", `Basic realm="muster", charset="UTF-8"`)
 		}
 	case model.Unavailable:
@@ -187,9 +188,9 @@ func writeError(w http.ResponseWriter, r *http.Request, err error, requestID str
 	_ = reply{status: p.Status, kind: spec.ContentTypeProblem, body: append(b, '\n')}.send(w)
 }
 
-// fromScript reports whether a page's script sent a request. Browsers send Sec-Fetch-Mode only over TLS and to
+// isFromScript reports whether a page's script sent a request. Browsers send Sec-Fetch-Mode only over TLS and to
 // localhost; elsewhere the Referer shows it.
-func fromScript(r *http.Request) bool {
+func isFromScript(r *http.Request) bool {
 	if mode := r.Header.Get("Sec-Fetch-Mode"); mode != "" {
 		return mode != "navigate"
 	}
@@ -211,10 +212,10 @@ func shorten(text string) string {
 	return fmt.Sprintf("%s ... (%d bytes are left out) ... %s", head, len(text)-len(head)-len(tail), tail)
 }
 
-// done is a spec.Done that needs no field names.
+// done is spec.Done under a local name, so that it can be written as done{true}.
 type done spec.Done
 
-// notNil returns an empty list for nil, since JSON lists must not be null.
+// notNil returns an empty list for nil, because JSON lists must not be null.
 func notNil(texts []string) []string {
 	if texts == nil {
 		return []string{}
@@ -222,4 +223,3 @@ func notNil(texts []string) []string {
 
 	return texts
 }
-

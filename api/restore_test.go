@@ -40,7 +40,7 @@ func TestRestoreInvalidatesCursors(t *testing.T) {
 	}
 
 	now := s.do("GET", settings+"a", "")
-	if string(now.body) != string(same.body) || now.header.Get(spec.HeaderEpoch) != "2" ||
+	if now.body != same.body || now.header.Get(spec.HeaderEpoch) != "2" ||
 		!strings.HasPrefix(now.header.Get("ETag"), `"2-`) {
 		t.Errorf("after: %s, tag %s", now.body, now.header.Get("ETag"))
 	}
@@ -76,7 +76,7 @@ func TestRestoreInvalidatesCursors(t *testing.T) {
 
 	cursor := strings.FieldsFunc(hint, func(r rune) bool { return r != '-' && (r < '0' || r > '9') })[0]
 	s.do("PUT", settings+"a", `{"value": 5}`)
-	if a := s.do("GET", acmeEvents+"?after="+cursor, ""); !strings.Contains(string(a.body), "setting.updated") {
+	if a := s.do("GET", acmeEvents+"?after="+cursor, ""); !strings.Contains(a.body, "setting.updated") {
 		t.Errorf("events after %s, as the hint says: %s", cursor, a.body)
 	}
 }

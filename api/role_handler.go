@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"maps"
 
 	"github.com/muster-hq/muster/api/auth"
@@ -22,26 +21,33 @@ func roleEndpoints() map[string]endpoint {
 		},
 		create: func(c *call, tx *state.Tx, at scope, doc model.Role) (*model.RoleRow, error) {
 			if len(doc.Labels)+len(doc.Applications)+len(doc.Settings) > 0 && !at.grants.mayEverywhere(auth.ReadSecret) {
-				return nil, errRoleRights() // before an error can name a hidden host
+				return nil, errRolePermission() // before an error can name a hidden host
 			}
 
 			return orchestrate.CreateRole(tx, at.org.ID, doc)
 		},
 		update: func(c *call, tx *state.Tx, at scope, id string) (*model.RoleRow, error) {
 			row, err := orchestrate.UpdateRole(tx, at.org.ID, id, c.body)
-			return row, cmp.Or(at.checkMayWriteRoles(tx), err)
+
+			// A missing permission takes precedence over err, which could name a hidden host.
+			if denied := at.checkMayWriteRoles(tx); denied != nil {
+				return row, denied
+			}
+
+			return row, err
 		},
 		remove: orchestrate.DeleteRole,
 	}.endpoints()
 }
 
-func errRoleRights() error {
+func errRolePermission() error {
 	return model.Errorf(model.Forbidden,
-		"a role that gives labels, applications or settings reads and changes all hosts, "+
+		"a role that assigns labels, applications or settings reads and changes all hosts, "+
 			"which needs the group users or admin everywhere: ask an administrator of the organization")
 }
 
-// checkMayWriteRoles checks the caller's rights for the roles that a transaction writes.
+// checkMayWriteRoles checks that the caller may make a transaction's changes to roles. These are host roles, which
+// assign labels, applications and settings to the hosts that match a selector, so they can affect any host.
 func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 	gives := func(row *model.RoleRow) bool { return row != nil && (len(row.Labels) > 0 || row.Assigned) }
 	needed := false
@@ -50,19 +56,21 @@ func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 	}
 
 	if needed && !at.grants.mayEverywhere(auth.ReadSecret) {
-		return errRoleRights()
+		return errRolePermission()
 	}
 
 	if at.owner.Level == model.LevelRole && len(state.Changed[model.SettingRow](tx)) > 0 &&
 		!at.grants.mayEverywhere(auth.Operate) {
-		return model.Errorf(model.Forbidden, "the settings of a role override those of all environments, "+
+		return model.Errorf(model.Forbidden, "a role's settings override the settings of all environments, "+
 			"so you must be allowed to change settings everywhere: ask an administrator of the organization")
 	}
 
 	return nil
 }
 
-// checkRoles checks what any write means for the roles of its organization.
+// checkRoles checks what a transaction means for the organization's host roles. The caller must be allowed to edit the
+// changed roles, and the roles must still be valid. A host that the transaction changes must not join a role with
+// secrets that the caller may not see, because the caller could then read them on that host.
 func checkRoles(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || !lookup.OrgKept(tx.Untracked(), at.org.ID) {
 		return nil
@@ -105,7 +113,8 @@ func checkRoles(c *call, tx *state.Tx, at scope) error {
 	return nil
 }
 
-// roleGuard returns nil if the caller may see all secrets.
+// roleGuard returns a guard that keeps hosts from joining roles with secrets that the caller may not see. It returns
+// nil if the caller may see all secrets.
 func (at scope) roleGuard(r state.Reader) *orchestrate.RoleGuard {
 	if at.grants.mayEverywhere(auth.ReadSecret) {
 		return nil
@@ -114,8 +123,10 @@ func (at scope) roleGuard(r state.Reader) *orchestrate.RoleGuard {
 	return orchestrate.NewRoleGuard(r, at.org.ID, at.sees(r, false))
 }
 
-// mayJoinRoles checks the roles into which an action would put hosts, since the leader carries it out later.
-func (at scope) mayJoinRoles(r state.Reader, hosts []*model.HostRow, a *model.HostAction) error {
+// checkMayJoinRoles checks that a label or move action would not put hosts into roles with secrets that the caller may
+// not see. The leader carries out the action later, without checkRoles, so this function simulates its effect on each
+// host now.
+func (at scope) checkMayJoinRoles(r state.Reader, hosts []*model.HostRow, a *model.HostAction) error {
 	if a.Action != "label" && a.Action != "move" {
 		return nil
 	}

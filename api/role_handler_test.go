@@ -136,11 +136,11 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 
 			depth := min(strings.Count(r.Pattern, "{org}")+strings.Count(r.Pattern, "{env}")+strings.Count(r.Pattern, "{host}"),
 				3) - 1
-			if depth > 0 && work(r) == "copy" { // the copy needs rights at the parent
+			if depth > 0 && work(r) == "copy" { // the copy needs permissions at the parent
 				depth--
 			}
 
-			// The rights at their hosts count.
+			// The permissions at their hosts count.
 			if slices.ContainsFunc([]string{"rollouts.", "inventory.runs.", "orchestrations.contexts.", "requests."},
 				func(p string) bool {
 					return strings.HasPrefix(r.Name, p)
@@ -161,11 +161,12 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 				want = "refused"
 			case r.Name == "host.machine.adopt" && m.depth > 0: // the machine may come from any environment
 				want = "refused"
-			case r.Name == "jobs.update" && m.group == model.GroupAuditors: // the job runs with the rights of an administrator
+			case r.Name == "jobs.update" && m.group == model.GroupAuditors:
+				// The job runs with the permissions of an administrator.
 				want = "refused"
 			case (r.Name == "roles.delete" || r.Name == "roles.update" || r.Name == "roles.rename") &&
 				m.group == model.GroupAuditors:
-				// The role gives a setting.
+				// The role assigns a setting.
 				want = "refused"
 			case depth < m.depth, !slices.Contains(mayWork()[m.group], work(r)):
 				want = "refused"
@@ -176,7 +177,7 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			case a.Code == http.StatusForbidden:
 				got = "refused"
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "no work on a machine"):
-				// The rights were sufficient, but there is no work.
+				// The permissions were sufficient, but there is no work.
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "the platform has no objects"): // likewise
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "has no waiver"): // likewise
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "no machine with the code"): // likewise

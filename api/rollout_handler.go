@@ -16,7 +16,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// rolloutEndpoints check the rights at each host, so the caller needs none at the organization.
+// rolloutEndpoints returns the endpoints that show and control rollouts. A rollout tracks the changes that one request
+// causes on hosts, and can release them in waves. Permissions are checked on each host, so the caller needs no role at
+// the organization.
 func rolloutEndpoints() map[string]endpoint {
 	all := map[string]endpoint{
 		"rollouts.list":       reading(auth.SeeName, noSecrets, listRollouts),
@@ -46,7 +48,7 @@ func rolloutEndpoints() map[string]endpoint {
 	return all
 }
 
-// rollouts returns the caller's view of the rollouts.
+// rollouts returns a viewer that shows an organization's rollouts as far as the caller may see them.
 func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 	may := func(action auth.Action) func(envID, hostID string) bool {
 		return func(envID, hostID string) bool { return at.grants.role(envID, hostID).May(action) }
@@ -70,7 +72,9 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 	}
 }
 
-// parseWaves reads the parameters batch, max_failures, canary, check and soak. Error: Invalid.
+// parseWaves parses the query parameters that divide a rollout into waves: batch, max_failures, canary, check and soak.
+// It returns Invalid for a misspelled, repeated or empty parameter instead of ignoring it, because the rollout would
+// then reach more hosts than the caller intended.
 func parseWaves(c *call, r state.Reader, at scope) (w model.Waves, err error) {
 	if c.query.Has("max-failures") || c.query.Has("maxFailures") {
 		return w, model.Errorf(model.Invalid, "the limit of failed hosts is the parameter max_failures; nothing was done")
@@ -78,7 +82,7 @@ func parseWaves(c *call, r state.Reader, at scope) (w model.Waves, err error) {
 
 	for _, name := range []string{"batch", "max_failures", "canary", "check", "soak"} {
 		if n := len(c.query[name]); n > 1 {
-			return w, model.Errorf(model.Invalid, "%s is given %d times: give it once; nothing was done", name, n)
+			return w, model.Errorf(model.Invalid, "%s is given %d times: specify it once; nothing was done", name, n)
 		}
 	}
 
@@ -87,7 +91,7 @@ func parseWaves(c *call, r state.Reader, at scope) (w model.Waves, err error) {
 	w.Soak = c.query.Get("soak")
 	if c.query.Has("check") && w.Check == "" {
 		return w, model.Errorf(model.Invalid,
-			"check is empty: give a shell command, or leave the parameter out; nothing was done")
+			"check is empty: specify a shell command, or leave the parameter out; nothing was done")
 	} else if w.Check != "" {
 		w.Author = c.caller.jobActor()
 	}
@@ -96,10 +100,10 @@ func parseWaves(c *call, r state.Reader, at scope) (w model.Waves, err error) {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 0 {
 			return w, model.Errorf(model.Invalid,
-				"max_failures is %.40q: give the number of failed hosts at which the rollout stops", text)
+				"max_failures is %.40q: specify the number of failed hosts at which the rollout stops", text)
 		}
 
-		w.MaxFailures = max(n, 1) // 0 tolerates none, too
+		w.MaxFailures = max(n, 1) // both 0 and 1 stop at the first failure
 	}
 
 	if name := c.query.Get("canary"); name != "" {
@@ -114,7 +118,8 @@ func parseWaves(c *call, r state.Reader, at scope) (w model.Waves, err error) {
 	return w, w.Validate()
 }
 
-// checkMayRunHealthCheck returns Forbidden if the check of a request cannot run on one of the hosts.
+// checkMayRunHealthCheck returns Forbidden if the rollout's health check, which is a shell command, may not run on one
+// of the hosts.
 func checkMayRunHealthCheck(c *call, r state.Reader, at scope, w model.Waves, hosts []*model.HostRow) error {
 	if w.Check == "" {
 		return nil
@@ -132,8 +137,9 @@ func checkMayRunHealthCheck(c *call, r state.Reader, at scope, w model.Waves, ho
 	return nil
 }
 
-// findHost returns the host with an id, a name, or a name like ENVIRONMENT/HOST, among those that the caller may read.
-// Error: Invalid.
+// findHost returns the host with an id, a name, or a name like ENVIRONMENT/HOST, among the hosts that the caller may
+// read. A host in the scope's environment takes precedence. If there is no match or several, it returns Invalid with
+// field as the name of the parameter.
 func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, error) {
 	if h, err := lookup.ByID[model.HostRow](r, at.org.ID, name); err == nil && at.mayRead(h) {
 		return h, nil
@@ -164,7 +170,9 @@ func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, er
 		field, name)
 }
 
-// beginRollout records the changes that a write causes as a rollout, unless the endpoint has set one.
+// beginRollout groups the changes that a transaction has queued for hosts into a rollout, with the waves that the query
+// specifies, and stores it in c.rollout. It does nothing if the handler has started a rollout itself, or if the call is
+// part of a site.
 func beginRollout(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || c.rollout != nil || c.partOfSite {
 		return nil
@@ -200,12 +208,12 @@ func beginRollout(c *call, tx *state.Tx, at scope) error {
 	return err
 }
 
-// rolloutToControl returns the rollout in the path, if the caller has the right to a verb.
+// rolloutToControl returns the rollout in the path, or Forbidden if the caller may not apply a verb to it.
 func rolloutToControl(c *call, tx *state.Tx, at scope, verb string) (*model.RolloutRow, error) {
 	v := c.rollouts(tx.Before(), at)
 	ro, err := v.Get(c.params["rollout"])
 	if err == nil && !v.May(ro, verb) {
-		err = forbidden()
+		err = errForbidden()
 	}
 
 	return ro, err
@@ -226,6 +234,8 @@ func hostParameter(c *call, r state.Reader, at scope) (string, error) {
 	return h.ID, nil
 }
 
+// controlRollout pauses, resumes, cancels or retries the rollout in the path, and returns its document. The query
+// parameter host restricts the verb to one host, and kill makes a cancellation end running commands too.
 func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 	ro, err := rolloutToControl(c, tx, at, verb)
 	if err != nil {
@@ -254,6 +264,8 @@ func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 		}
 	}
 
+	// A rollout that is bound to a plan may resume only if that plan still holds, or if the caller accepts a new one by
+	// its id. A dry run shows what the remaining hosts would receive.
 	bound := verb == rollout.VerbResume && ro.Plan != ""
 	switch {
 	case bound && tx.IsDryRun():
@@ -267,6 +279,8 @@ func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), err
 }
 
+// revertRollout starts a new rollout that undoes the one in the path, and returns its document. For each host, the
+// caller needs the permissions that the reverting action would need on its own.
 func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 	of, err := rolloutToControl(c, tx, at, rollout.VerbRevert)
 	if err != nil {
@@ -279,13 +293,17 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 	}
 
 	may := func(h *model.HostRow, a *model.HostAction) error {
-		// Their parameters may no longer hide them.
+		// The restored settings may have been secret, and their parameters may no longer say so.
 		if len(a.Settings) > 0 && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret) {
 			return model.Errorf(model.Forbidden,
 				"the earlier settings of host %q may be secret: ask a member of its group users to revert", h.Name)
 		}
 
-		return cmp.Or(at.mayAct(tx.Before(), h, a), at.mayJoinRoles(tx.Untracked(), []*model.HostRow{h}, a))
+		if err := at.checkMayAct(tx.Before(), h, a); err != nil {
+			return err
+		}
+
+		return at.checkMayJoinRoles(tx.Untracked(), []*model.HostRow{h}, a)
 	}
 
 	if c.rollout, c.selection, err = c.world().Revert(tx, of, waves, may); err != nil {
@@ -301,7 +319,7 @@ func stateParameter(c *call, allowed ...model.RolloutState) (model.RolloutState,
 	want := model.RolloutState(strings.ToLower(c.query.Get("state")))
 	allowed = append(allowed, model.RolloutRunning, model.RolloutSucceeded, model.RolloutFailed, model.RolloutCanceled)
 	if want != "" && !slices.Contains(allowed, want) {
-		return "", model.Errorf(model.Invalid, "state is %.40q: give one of %s", want, allowed)
+		return "", model.Errorf(model.Invalid, "state is %.40q: specify one of %s", want, allowed)
 	}
 
 	return want, nil
@@ -322,7 +340,7 @@ func listRolloutHosts(c *call, r state.Reader, at scope) (any, error) {
 	return list(v.Hosts(ro, want)), nil
 }
 
-// rolloutPages describes only the rollouts of the page that is asked for.
+// rolloutPages is a pager that builds documents only for the rollouts on the requested page.
 type rolloutPages struct {
 	viewer rollout.Viewer
 	filter rollout.Filter
@@ -366,7 +384,8 @@ func rolloutID(c *call) string {
 	return c.rollout.ID
 }
 
-// setRolloutHeader names the rollout of a write, so that a client can follow it.
+// setRolloutHeader sets the response headers that let a client follow the rollout with an id, and warns if the query's
+// options for the rollout have no effect.
 func setRolloutHeader(c *call, id string) {
 	if id != "" {
 		c.header.Set(spec.HeaderRollout, id)
@@ -386,7 +405,8 @@ func setRolloutHeader(c *call, id string) {
 	}
 }
 
-// restoreResponse returns the response to a restore that has succeeded.
+// restoreResponse returns the response to a successful restore of a snapshot. It lists the rollouts that were open in
+// the snapshot and are now paused.
 func restoreResponse(ctx context.Context, c *call) (spec.Restored, error) {
 	out := spec.Restored{Done: true, Paused: []spec.PausedRollout{}}
 	view, err := c.srv.cfg.Store.View(ctx)

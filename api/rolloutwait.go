@@ -9,15 +9,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// rolloutPause returns the shortest time between two reads of the pending changes, as thousands of hosts may report at
-// once.
+// rolloutPause returns the minimum time between two counts of a rollout's pending changes.
 func rolloutPause(pending int) time.Duration {
 	return time.Duration(min(pending, 50)) * time.Millisecond
 }
 
-// awaitRollout waits up to c.wait until the changes that the write caused are processed, and sets a header with their
-// progress. It ignores hosts that the caller may not read. Since the write is done, an error only leaves out the
-// header.
+// awaitRollout waits up to c.wait until the hosts have processed the changes of a rollout, and reports the progress in
+// a response header. index is the commit that created the rollout. Hosts that the caller may not read are not counted.
+// The commit has already succeeded, so an error only ends the wait.
 func awaitRollout(c *call, id string, index uint64) {
 	view, err := c.srv.cfg.Store.Local().Await(c.req.Context(), index)
 	if err != nil {
@@ -26,46 +25,58 @@ func awaitRollout(c *call, id string, index uint64) {
 
 	ctx, cancel := c.waitContext(view, c.wait)
 	defer cancel()
+
 	epoch := view.Epoch()
 	for {
 		start := time.Now()
 		ws := state.NewWatchSet()
-		watched := c.srv.cfg.Store.Local().Watched(ws)
-		if watched.Epoch() != epoch || c.caller.checkStillValid(watched) != nil {
+		progress, ok := rolloutProgress(c, c.srv.cfg.Store.Local().Watched(ws), epoch, id)
+		if !ok {
 			return
 		}
 
-		at, err := c.scope(watched)
-		if err != nil {
-			return
-		}
-
-		s := model.RolloutProgress{}
-		if at.org != nil {
-			v := c.rollouts(watched, at)
-			if ro, err := v.Get(id); err == nil {
-				s = v.Progress(ro)
-			}
-		}
-
-		c.header.Set(spec.HeaderChanges, fmt.Sprintf("processed=%d, failed=%d, pending=%d", s.Processed, s.Failed, s.Pending))
-		if s.Pending == 0 || s.State == model.RolloutStopped || ctx.Err() != nil {
+		c.header.Set(spec.HeaderChanges,
+			fmt.Sprintf("processed=%d, failed=%d, pending=%d", progress.Processed, progress.Failed, progress.Pending))
+		if progress.Pending == 0 || progress.State == model.RolloutStopped || ctx.Err() != nil {
 			return
 		}
 
 		if ws.Wait(ctx) != nil {
-			continue // read the final progress
+			continue // the time is up, but report the latest progress
 		}
 
+		// Thousands of hosts may report at the same time, so don't count again after each of them.
 		select {
-		case <-time.After(min(max(rolloutPause(s.Pending), 4*time.Since(start)), time.Second)):
+		case <-time.After(min(max(rolloutPause(progress.Pending), 4*time.Since(start)), time.Second)):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// awaitReplayedRollout waits for the rollout of a write whose response is sent again, since the client did not get the
-// first one.
+// rolloutProgress returns the progress of a rollout as the caller may see it, which is zero if there is no such
+// rollout. It returns false if the caller is no longer authorized, or if the cluster was restored and has left epoch.
+func rolloutProgress(c *call, view *state.View, epoch uint64, id string) (progress model.RolloutProgress, ok bool) {
+	if view.Epoch() != epoch || c.caller.checkStillValid(view) != nil {
+		return progress, false
+	}
+
+	at, err := c.scope(view)
+	if err != nil {
+		return progress, false
+	}
+
+	if at.org != nil {
+		viewer := c.rollouts(view, at)
+		if ro, err := viewer.Get(id); err == nil {
+			progress = viewer.Progress(ro)
+		}
+	}
+
+	return progress, true
+}
+
+// awaitReplayedRollout is awaitRollout for a response that is replayed for an idempotency key. The client never
+// received the first response, so it still wants to wait.
 func awaitReplayedRollout(c *call, id string, index uint64) {
 	setRolloutHeader(c, id)
 	if id != "" && c.wait > 0 && c.endpoint.after == nil {

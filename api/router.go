@@ -76,7 +76,7 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	c := s.newCall(r)
 	routed := r.WithContext(c.conn)
 	if segments, err := splitPath(s.cfg.Root, r.URL); err == nil {
-		c.segs = segments
+		c.segments = segments
 		routed.URL = &url.URL{Path: routingPath(s.cfg.Root, segments)}
 	}
 
@@ -268,7 +268,7 @@ func findEndpoint(c *call) error {
 	}
 
 	if route, params, ok := FindRoute(c.req.Method, segments); ok {
-		c.segs = segments
+		c.segments = segments
 		return bindRoute(c, route, params)
 	}
 

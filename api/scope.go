@@ -18,7 +18,7 @@ type scope struct {
 	grants grants      // in the organization
 }
 
-// grants are the groups of a caller in one organization.
+// grants holds a caller's groups in one organization, from which its role at each level follows.
 type grants struct {
 	orgID  string
 	groups map[string][]string // by id of the organization, environment or host
@@ -47,7 +47,8 @@ func (c caller) organizations(r state.Reader) (all []*model.OrganizationRow) {
 	return lookup.SortedByName(all, func(o *model.OrganizationRow) string { return o.Name })
 }
 
-// grantsOf returns the caller's groups in an organization.
+// grantsOf returns the caller's groups in an organization. An API key has exactly one, at the level of its own
+// organization.
 func (c caller) grantsOf(r state.Reader, orgID string) grants {
 	g := grants{orgID: orgID, groups: map[string][]string{}, inEnv: map[string]bool{}, hosts: map[string]string{}}
 	if c.key != nil {
@@ -74,7 +75,8 @@ func (c caller) grantsOf(r state.Reader, orgID string) grants {
 	return g
 }
 
-// role returns the caller's role at an environment, or at a host in it; without both, at the organization.
+// role returns the caller's role at a host, at an environment if hostID is empty, or at the organization if both are
+// empty. A caller who has access only to something inside is a visitor.
 func (g grants) role(envID, hostID string) auth.Role {
 	if hostID != "" {
 		return auth.Resolve(g.groups[g.orgID], g.groups[envID], g.groups[hostID])
@@ -94,8 +96,11 @@ func (g grants) role(envID, hostID string) auth.Role {
 	return role
 }
 
-// scope returns the objects that the path names, and checks the rights that the endpoint needs. An object that the
-// caller may not see is answered like one that does not exist.
+// scope looks up the organization, environment and host in the path, and checks that the caller has the permissions
+// that the endpoint needs there. It also counts the request toward the organization's rate limits.
+//
+// A hidden object returns the same NotFound as a missing one. Visibility is checked first, so that errors about quotas,
+// suspension and permissions reveal nothing to outsiders.
 func (c *call) scope(r state.Reader) (at scope, err error) {
 	name, ok := c.params["org"]
 	if !ok {
@@ -126,7 +131,7 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 	}
 
 	if !at.role.May(requiredAction(c)) {
-		return at, forbidden()
+		return at, errForbidden()
 	}
 
 	if err := checkOtherPermissions(c, at); err != nil {
@@ -146,7 +151,9 @@ func checkVisible(err error, role auth.Role, text string, names ...any) error {
 	return model.Errorf(model.NotFound, text, names...)
 }
 
-// addEnvironmentScope adds the environment and the host in the path.
+// addEnvironmentScope adds the path's environment and host to at, with the caller's role at the innermost one. It
+// returns NotFound if either is missing or hidden. For an endpoint that outlives its host, a deleted host leaves
+// at.host nil.
 func addEnvironmentScope(c *call, r state.Reader, at *scope) (err error) {
 	name, ok := c.params["env"]
 	if !ok {
@@ -182,7 +189,8 @@ func addEnvironmentScope(c *call, r state.Reader, at *scope) (err error) {
 	return checkVisible(err, at.role, "there is no host %q in environment %q", name, at.env.Name)
 }
 
-// addHostScopeByID adds the host of the parameter host_id, and its environment. The path has their earlier names.
+// addHostScopeByID adds the host in the query parameter host_id and its environment to at. This lets a client follow a
+// host that was renamed or moved, so the names in the path are replaced.
 func addHostScopeByID(c *call, r state.Reader, at *scope) (err error) {
 	id := c.query.Get("host_id")
 	if at.host, err = lookup.ByID[model.HostRow](r, at.org.ID, id); err == nil {
@@ -213,7 +221,9 @@ func requiredAction(c *call) auth.Action {
 	return c.endpoint.need
 }
 
-// checkOtherPermissions checks the rights at the parent and at all hosts, if the endpoint needs them.
+// checkOtherPermissions checks the permissions that an endpoint needs outside of its own object: at the parent, where a
+// clone is created, and at every host of the environment. A host's role differs from its environment's only if the
+// caller is in one of the host's groups, so only those hosts are checked.
 func checkOtherPermissions(c *call, at scope) error {
 	if need := c.endpoint.parentNeed; need != 0 {
 		parentID := ""
@@ -240,7 +250,9 @@ func checkOtherPermissions(c *call, at scope) error {
 	return nil
 }
 
-// addOwnerScope sets the owner of settings if it is not the organization, environment or host.
+// addOwnerScope sets at.owner for routes whose settings belong to something other than the organization, environment or
+// host: a platform, a distribution, a role, a host group, or a host's use of an application, platform or distribution.
+// It returns NotFound if that object does not exist.
 func addOwnerScope(c *call, r state.Reader, at *scope) (err error) {
 	switch c.route.Level {
 	case "context", "platformcontext", "distributioncontext":
@@ -271,7 +283,8 @@ func addOwnerScope(c *call, r state.Reader, at *scope) (err error) {
 	return err
 }
 
-// contextOwner returns the host's application, platform or distribution as an owner of settings and files.
+// contextOwner returns a context as an owner of settings and files. A context is a host's use of an application, a
+// platform or a distribution, and level says which. It returns NotFound if the host has no such context.
 func contextOwner(c *call, r state.Reader, at scope, level string) (model.Owner, error) {
 	hostID := ""
 	if at.host != nil {
@@ -303,6 +316,6 @@ func contextOwner(c *call, r state.Reader, at scope, level string) (model.Owner,
 	return lookup.OwnerOf(row), nil
 }
 
-func forbidden() error {
+func errForbidden() error {
 	return model.Errorf(model.Forbidden, "your groups do not allow this: ask an administrator of the organization")
 }

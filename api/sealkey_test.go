@@ -28,7 +28,7 @@ func TestSealKey(t *testing.T) {
 		}
 
 		if err := outsider.Call(t.Context(), op, nil); model.CodeOf(err) != model.NotFound {
-			t.Errorf("%s by a user without rights: %v", op.Name, err)
+			t.Errorf("%s by a user without permissions: %v", op.Name, err)
 		}
 	}
 

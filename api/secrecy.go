@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"slices"
@@ -16,17 +17,17 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// checkSecrecy refuses a write that would later show its caller a secret: a link to settings that are hidden from the
-// caller, or a parameter that stops being secret while settings have its key. A caller who may see secrets gets a
-// warning about the parameter.
+// checkSecrecy refuses a transaction that would let its caller read a secret afterward. There are two ways: making a
+// secret parameter public while settings still have its key, and linking a visible setting to a hidden one. A caller
+// who may see secrets only receives a warning about the parameter.
 func checkSecrecy(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil {
 		return nil
 	}
 
-	top := at.grants.role("", "")
+	orgRole := at.grants.role("", "")
 	if key := orchestrate.ExposedSetting(tx, at.org.ID); key != "" {
-		if !top.May(auth.ReadSecret) {
+		if !orgRole.May(auth.ReadSecret) {
 			return model.Errorf(model.Forbidden,
 				"%s would no longer be secret, and you may not see secrets: ask an administrator of the organization", key)
 		}
@@ -35,72 +36,101 @@ func checkSecrecy(c *call, tx *state.Tx, at scope) error {
 			" stops being secret, like other settings with this key: delete them, or give them a schema with \"secret\": true"})
 	}
 
-	_, ofAll := at.grants.groups[at.org.ID]
-	if top == auth.Admin || c.endpoint.copies || (len(at.grants.groups) == 1 && ofAll) {
-		return nil // the caller has the same rights everywhere, or copies what it can read
+	// A link reveals nothing to a caller with the same role everywhere, and a clone only copies what its caller can read.
+	_, hasOrgGroup := at.grants.groups[at.org.ID]
+	hasUniformRole := orgRole == auth.Admin || (hasOrgGroup && len(at.grants.groups) == 1)
+	if hasUniformRole || c.endpoint.copies {
+		return nil
 	}
 
-	for _, l := range orchestrate.AddedLinks(tx) {
-		if l.Old != nil && !c.endpoint.setsLinks {
-			continue // its target was renamed or moved
+	return checkAddedLinks(c, tx, at)
+}
+
+// checkAddedLinks returns Forbidden if a transaction links a setting to a target that is less visible to the caller
+// than the setting itself.
+func checkAddedLinks(c *call, tx *state.Tx, at scope) error {
+	for _, link := range orchestrate.AddedLinks(tx) {
+		if link.Old != nil && !c.endpoint.setsLinks {
+			continue // the link changed only because its target was renamed or moved
 		}
 
-		there, err := linkRole(tx.Untracked(), at, l.New.Link)
+		targetRole, err := linkRole(tx.Untracked(), at, link.New.Link)
 		if err != nil {
 			return err
 		}
 
-		if !there.May(auth.Read) || (at.role.May(auth.ReadSecret) && !there.May(auth.ReadSecret)) {
+		exposesSecret := at.role.May(auth.ReadSecret) && !targetRole.May(auth.ReadSecret)
+		if !targetRole.May(auth.Read) || exposesSecret {
 			return model.Errorf(model.Forbidden,
-				"setting %q: you may not read the target %s: link to a setting that you may read", l.New.Name, l.New.Link)
+				"setting %q: you may not read the target %s: link to a setting that you may read", link.New.Name, link.New.Link)
 		}
 	}
 
 	return nil
 }
 
-// checkPowerWrites refuses a write that would send a secret which its caller may not see to a BMC of the caller's
-// choice. Passwords above the level of the address are left to machines.PowerSettings.
+// checkPowerWrites protects the settings for a machine's baseboard management controller (BMC). Muster sends the BMC
+// password to the BMC address, so a caller who may not see a secret could learn it by pointing the address at their own
+// server, or by linking a power setting to the secret. Such changes return Forbidden.
+//
+// Passwords that are set at a higher level than the address are handled by machines.PowerSettings.
 func checkPowerWrites(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || c.endpoint.copies || at.grants.mayEverywhere(auth.ReadSecret) {
 		return nil
 	}
 
-	r := tx.Untracked()
-	for _, e := range state.Changed[model.SettingRow](tx) {
-		row := cmp.Or(e.New, e.Old)
-		same := e.Old != nil && e.New != nil && e.Old.Link == e.New.Link && e.Old.Property == e.New.Property &&
-			string(e.Old.Value) == string(e.New.Value)
-		if !strings.HasPrefix(row.Name, model.PowerPrefix) || same || (machines.IsMovedLink(e) && !c.endpoint.setsLinks) {
+	for _, change := range state.Changed[model.SettingRow](tx) {
+		row := cmp.Or(change.New, change.Old)
+		if !strings.HasPrefix(row.Name, model.PowerPrefix) || !isEditedByCaller(c, change) {
 			continue
 		}
 
-		if e.New != nil && e.New.Kind() == model.SettingLink { // its target could be linked to any secret later
+		// Even if the link's target is harmless now, it could itself be linked to any secret later.
+		if change.New != nil && change.New.Kind() == model.SettingLink {
 			return model.Errorf(model.Forbidden,
-				"%s: only users who may see all secrets of the organization may link this: give a value", row.Name)
+				"%s: only users who may see all secrets of the organization may link this: specify a value", row.Name)
 		}
 
-		if row.Name != model.PowerAddress {
-			continue
-		}
-
-		for _, o := range machines.PowerOwners(r, row.Owner) {
-			if _, set := state.Get[model.SettingRow](r, model.SettingKey(o.ID, model.PowerPassword)); !set {
-				continue
-			}
-
-			if password, ok := plan.ResolveKey(r, o, model.PowerPassword); ok && !at.sees(r, false)(password.Owner, true) {
-				return model.Errorf(model.Forbidden,
-					"%s: that address gets %s, which you may not see: ask a member of the organization's group users",
-					model.PowerAddress, model.PowerPassword)
-			}
+		if row.Name == model.PowerAddress && at.hasHiddenPowerPassword(tx.Untracked(), row.Owner) {
+			return model.Errorf(model.Forbidden,
+				"%s: that address gets %s, which you may not see: ask a member of the organization's group users",
+				model.PowerAddress, model.PowerPassword)
 		}
 	}
 
 	return nil
 }
 
-// checkHostLists refuses a write that breaks a list of hosts, or adds one that may show its caller hidden hosts.
+// isEditedByCaller reports whether a request changed a setting's value on purpose. A link that only follows its renamed
+// or moved target does not count.
+func isEditedByCaller(c *call, change state.RowChange[model.SettingRow]) bool {
+	if old := change.Old; old != nil && change.New != nil {
+		if old.Link == change.New.Link && old.Property == change.New.Property && bytes.Equal(old.Value, change.New.Value) {
+			return false
+		}
+	}
+
+	return !machines.IsMovedLink(change) || c.endpoint.setsLinks
+}
+
+// hasHiddenPowerPassword reports whether a BMC address that is set at addressOwner could receive a password that the
+// caller may not see.
+func (at scope) hasHiddenPowerPassword(r state.Reader, addressOwner model.Owner) bool {
+	for _, owner := range machines.PowerOwners(r, addressOwner) {
+		if _, isSet := state.Get[model.SettingRow](r, model.SettingKey(owner.ID, model.PowerPassword)); !isSet {
+			continue
+		}
+
+		if password, ok := plan.ResolveKey(r, owner, model.PowerPassword); ok && !at.sees(r, false)(password.Owner, true) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// checkHostLists checks the settings whose value is a list of hosts, which a selector computes. It refuses a
+// transaction that breaks such a list, or that adds one which could reveal hosts that the caller may not read.
 func (at scope) checkHostLists(tx *state.Tx) error {
 	if at.org == nil {
 		return nil
@@ -113,19 +143,27 @@ func (at scope) checkHostLists(tx *state.Tx) error {
 		}
 
 		environments := fleet.ListedEnvironments(r, at.org.ID, row.Hosts)
-		if len(environments) == 0 || slices.ContainsFunc(environments, func(env *model.EnvironmentRow) bool {
-			return !at.grants.role(env.ID, "").May(auth.Read) ||
-				slices.ContainsFunc(state.List[model.HostRow](r, model.ObjectsOf(env.ID)),
-					func(h *model.HostRow) bool { return !at.mayRead(h) })
-		}) {
-			return errHostListRights()
+		hasHiddenHosts := func(env *model.EnvironmentRow) bool { return !at.mayReadAllHosts(r, env) }
+		if len(environments) == 0 || slices.ContainsFunc(environments, hasHiddenHosts) {
+			return errHostListPermission()
 		}
 	}
 
 	return at.hideHostList(orchestrate.CheckHostLists(tx, at.org.ID))
 }
 
-// hideHostList replaces an error about a list of hosts for callers from whom the names in it may be hidden.
+// mayReadAllHosts reports whether the caller may read an environment and every host in it.
+func (at scope) mayReadAllHosts(r state.Reader, env *model.EnvironmentRow) bool {
+	if !at.grants.role(env.ID, "").May(auth.Read) {
+		return false
+	}
+
+	hosts := state.List[model.HostRow](r, model.ObjectsOf(env.ID))
+	return !slices.ContainsFunc(hosts, func(h *model.HostRow) bool { return !at.mayRead(h) })
+}
+
+// hideHostList replaces an error about a list of hosts with a generic one if the caller may not read every host,
+// because the error could name hidden hosts.
 func (at scope) hideHostList(err error) error {
 	switch {
 	case !errors.Is(err, orchestrate.ErrHostList) || at.grants.mayEverywhere(auth.Read):
@@ -134,16 +172,16 @@ func (at scope) hideHostList(err error) error {
 		return model.Errorf(model.Conflict, "a list of hosts would no longer work: ask an administrator of the organization")
 	}
 
-	return errHostListRights()
+	return errHostListPermission()
 }
 
-func errHostListRights() error {
+func errHostListPermission() error {
 	return model.Errorf(model.Forbidden, "hosts: select with env:NAME an environment whose hosts you may all read, "+
 		"and beside it only by label.KEY:, role: and app:")
 }
 
-// linkRole returns the caller's role at the target of a link. If the target does not exist, its parent counts, since it
-// may be created later.
+// linkRole returns the caller's role at the target of a setting's link. If the target does not exist, the role at its
+// parent applies, because the target may be created later.
 func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 	t, err := model.ParseLink(link)
 	if err != nil {
@@ -173,14 +211,15 @@ func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 	return at.grants.role(envID, hostID), nil
 }
 
-// sees returns what the caller may see of settings. Everything that shows values, or strings in which some may be, asks
-// it.
+// sees returns a function that reports which settings the caller may see. All code that shows values, or text that may
+// contain them, uses it.
 func (c *call) sees(r state.Reader, at scope) plan.See {
 	// A response without secrets has nothing to obfuscate; it would only lose the errors and outputs of tasks.
 	return at.sees(r, c.maskSecrets || (c.endpoint.secrets != noSecrets && c.flag("obfuscate", false)))
 }
 
-// sees returns which settings the rights allow to see. If masked, they include no secrets.
+// sees returns a function that reports which settings the caller's permissions allow it to see. If masked is true, no
+// secret is visible.
 func (at scope) sees(r state.Reader, masked bool) plan.See {
 	return func(o model.Owner, secret bool) bool {
 		role := at.roleAt(r, o)
@@ -188,17 +227,17 @@ func (at scope) sees(r state.Reader, masked bool) plan.See {
 	}
 }
 
-// roleAt returns the caller's role at an owner of settings in the organization. What no longer exists counts as the
-// organization's.
-func (s scope) roleAt(r state.Reader, o model.Owner) auth.Role {
-	if s.org == nil || o.OrgID != s.org.ID {
+// roleAt returns the caller's role at an owner of settings. A host's contexts have the host's role. Any other owner,
+// including one that no longer exists, has the organization's role, and an owner in another organization has none.
+func (at scope) roleAt(r state.Reader, o model.Owner) auth.Role {
+	if at.org == nil || o.OrgID != at.org.ID {
 		return auth.NoRole
 	}
 
 	hostID := ""
 	switch o.Level {
 	case model.LevelEnvironment:
-		return s.grants.role(o.ID, "")
+		return at.grants.role(o.ID, "")
 	case model.LevelHost:
 		hostID = o.ID
 	case model.LevelContext:
@@ -210,10 +249,10 @@ func (s scope) roleAt(r state.Reader, o model.Owner) auth.Role {
 	}
 
 	if host, ok := state.Get[model.HostRow](r, hostID); ok {
-		return s.grants.role(host.EnvID(), host.ID)
+		return at.grants.role(host.EnvID(), host.ID)
 	}
 
-	return s.grants.role("", "")
+	return at.grants.role("", "")
 }
 
 // checkSeesMachine refuses callers who may not see all secrets that files of the host may contain.

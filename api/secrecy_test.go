@@ -260,7 +260,7 @@ func TestPasswordOfABMCGoesToNoAddressOfAUserWhoMayNotSeeIt(t *testing.T) {
 	}{
 		{"dora", "PUT", own + "power.address", evil, true},
 		{"otto", "PUT", own + "power.address", evil, true},
-		{"dora", "DELETE", own + "power.address", "", true}, // that of the environment would apply
+		{"dora", "DELETE", own + "power.address", "", true}, // the environment's would apply
 		{"dora", "POST", inAcme + "/environments/Dev/settings/", evil, true},
 		{"otto", "POST", inAcme + "/settings/", evil, true},
 		{"otto", "POST", own, `{"key": "power.user", "link": "organizations/acme/settings/shared"}`, true},

@@ -126,7 +126,7 @@ func TestOutputOfProgramsIsHiddenFromWhoSeesNoSecrets(t *testing.T) {
 	}
 }
 
-// transcript is what somebody without a right to see secrets reads while an architect tries to find one out.
+// transcript is what somebody without permission to see secrets reads while an architect tries to find one out.
 func transcript(t *testing.T, secret string) []string {
 	s := newSite(t).seed()
 	s.user("arne", "architects", "acme")
@@ -258,7 +258,8 @@ func TestTemplatesTellTheirAuthorNothingOfASecret(t *testing.T) {
 	}
 }
 
-// Who has rights on one host gets no secret of the organization there, whichever way a file that contains it is read.
+// A user with access to one host gets no secret of the organization there, whichever way a file that contains it is
+// read.
 func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 	t.Parallel()
 	machines := &fakeAgents{files: map[string]string{"/etc/db.conf": "password=s3cret"}}

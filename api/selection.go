@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// selectHosts returns the hosts that a selector matches among those that the caller may read, by name. An empty
-// selector matches all. In a transaction, it reads the state before it and causes no conflicts.
+// selectHosts returns the hosts that match a selector and that the caller may read, sorted by name. An empty selector
+// matches all. In a transaction it reads the committed state, so it causes no conflicts.
 func (c *call) selectHosts(r state.Reader, at scope, text string) (*fleet.Selection, error) {
 	selection, err := c.fleet(r, at).Select(text, c.fleetAccess(r, at))
 	if err == nil {
@@ -56,7 +56,7 @@ func (at scope) fleetAccess(r state.Reader, see plan.See) fleet.Access {
 	}
 }
 
-// mayEverywhere reports whether an action is allowed at the organization and at everything in it.
+// mayEverywhere reports whether an action is allowed at the organization and at every environment and host in it.
 func (g grants) mayEverywhere(action auth.Action) bool {
 	for _, groups := range g.groups {
 		if !auth.Resolve(g.groups[g.orgID], groups).May(action) {

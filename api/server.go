@@ -1,6 +1,4 @@
-// Package api is Muster's REST API. It has one wrapper around every handler, one mapping of errors to responses, and
-// the route table of api/spec. It reaches the cluster and the message bus through the small interfaces below. See
-// DESIGN.md.
+// package Package api serves Muster's REST API over HTTP.
 package api
 
 import (
@@ -25,19 +23,19 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// Store reads and writes the state: a node of the cluster.
+// Store reads and writes the cluster's state through one node.
 type Store interface {
 	// Update commits the writes of fn, which may run many times. It returns errors of fn unchanged.
 	Update(ctx context.Context, fn func(tx *state.Tx) error) error
-	// UpdateIndex is like Update, and returns the index of the commit, or that of the view if fn wrote nothing.
+	// UpdateIndex is like Update, and returns the commit's index, or the view's index if fn wrote nothing.
 	UpdateIndex(ctx context.Context, fn func(tx *state.Tx) error) (uint64, error)
-	// View returns a state that is at least as new as the call.
+	// View returns a state that includes every commit from before the call. It may have to ask the leader.
 	View(ctx context.Context) (*state.View, error)
 	// Local returns this node's state without waiting.
 	Local() *state.View
 }
 
-// Cluster manages the cluster.
+// Cluster manages the cluster's members and keys.
 type Cluster interface {
 	Diagnostics
 	// Status returns what this node knows about the cluster.
@@ -48,7 +46,7 @@ type Cluster interface {
 	Tokens(ctx context.Context) ([]spec.JoinToken, error)
 	// RevokeToken deletes a join token.
 	RevokeToken(ctx context.Context, id string) error
-	// Transfer makes the voter named to the leader, or any voter for "".
+	// Transfer hands leadership to the voter with the name to, or to any voter if to is empty.
 	Transfer(ctx context.Context, to string) error
 	// RotateClusterKey replaces the cluster key, and waits until all data keys are encrypted with it.
 	RotateClusterKey(ctx context.Context) error
@@ -63,9 +61,9 @@ type Cluster interface {
 	// Leave removes this node from its cluster. Unless force is true, it returns Conflict if that would leave no majority
 	// of live voters.
 	Leave(ctx context.Context, force bool) error
-	// Remove removes another member, even if it has failed; force is that of Leave.
+	// Remove removes another member, even one that has failed. force works as for Leave.
 	Remove(ctx context.Context, name string, force bool) error
-	// Join makes this node a member of another cluster. It must be new and empty.
+	// Join makes this node a member of another cluster. The node must be new and empty.
 	Join(ctx context.Context, address, token string) error
 }
 
@@ -147,7 +145,7 @@ type Config struct {
 	Views views.Runner
 }
 
-// Server answers the API's requests. It is safe for concurrent use.
+// Server serves the API. It is safe for concurrent use.
 type Server struct {
 	cfg       Config
 	router    *gin.Engine
@@ -166,7 +164,8 @@ type Server struct {
 	handler http.Handler
 }
 
-// New returns a server. The error says what the configuration lacks, or which endpoint is incomplete.
+// New returns a server for a configuration, with defaults for the optional fields. It returns an error if a required
+// field is missing, an origin is invalid, or the endpoint of a route is incomplete.
 func New(cfg Config) (*Server, error) {
 	if cfg.Store == nil || cfg.Log == nil {
 		return nil, errors.New("api: a store and a logger are needed")
@@ -199,8 +198,8 @@ func New(cfg Config) (*Server, error) {
 	}
 
 	for _, r := range spec.Routes() {
-		if fault := s.endpoints[r.Name].missing(r); fault != "" {
-			return nil, fmt.Errorf("api: endpoint %s %s", r.Name, fault)
+		if reason := s.endpoints[r.Name].incompleteReason(r); reason != "" {
+			return nil, fmt.Errorf("api: endpoint %s %s", r.Name, reason)
 		}
 	}
 
@@ -235,7 +234,8 @@ func NewHTTPServer(h http.Handler, log *slog.Logger) *http.Server {
 // notBuiltPage lists the parts of ComodIT that Muster lacks.
 const notBuiltPage = "docs/reference/compatibility.md"
 
-// notImplemented returns the error for a route that is not built, or that needs a part which this server lacks.
+// notImplemented returns the error for a route of ComodIT that Muster does not implement, or for one that needs a
+// component which this server lacks.
 func notImplemented(r spec.Route) error {
 	if r.Built() {
 		return model.Errorf(model.Unimplemented, "%s is not built into this server: %s %s", r.Name, r.Method, r.ShortPath())

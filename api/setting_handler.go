@@ -13,6 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// settingEndpoints returns the endpoints for settings. The same handlers serve every kind of owner, which they find in
+// the scope.
 func settingEndpoints() map[string]endpoint {
 	all := map[string]endpoint{
 		"settings.impact.show":  reading(auth.Read, marksSecrets, settingImpact),
@@ -39,33 +41,7 @@ func settingEndpoints() map[string]endpoint {
 		"settings.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, orchestrate.DeleteSetting(tx, at.owner, c.params["key"], c.trigger())
 		}),
-		"settings.bulk": changing(auth.Operate, marksSecrets,
-			withBody(func(c *call, tx *state.Tx, at scope, doc model.SettingBulk) (any, error) {
-				if doc.Settings == nil {
-					return nil, model.Errorf(model.Invalid,
-						"newOrUpdatedSettings is missing: give the list of settings, [] to delete all")
-				}
-
-				// A caller who cannot see secret settings would delete them by mistake.
-				noDelete := c.flag("no_delete", false)
-				if !noDelete && !at.role.May(auth.ReadSecret) {
-					return nil, model.Errorf(model.Forbidden,
-						"you do not see secret settings, so you may not replace the whole list: use no_delete=true")
-				}
-
-				for i, s := range *doc.Settings { // as in a PUT of one setting, a missing schema stays; null removes it
-					if old, ok := state.Get[model.SettingRow](tx, model.SettingKey(at.owner.ID, s.Key)); ok && len(s.Schema) == 0 {
-						(*doc.Settings)[i].Schema = old.Schema
-					}
-				}
-
-				if err := orchestrate.BulkSettings(tx, at.owner, *doc.Settings, noDelete, c.trigger()); err != nil {
-					return nil, err
-				}
-
-				// The response also has settings that were not sent. Concurrent writes to them are no conflict.
-				return list(lookup.Settings(tx.Untracked(), at.owner, c.show(at.role))), nil
-			})),
+		"settings.bulk": changing(auth.Operate, marksSecrets, withBody(replaceSettings)),
 	}
 
 	for name, end := range all {
@@ -76,7 +52,38 @@ func settingEndpoints() map[string]endpoint {
 	return all
 }
 
-// settingResponse returns the response to a change of a setting. Callers who may not see secret values get a mask.
+// replaceSettings replaces all settings of the owner in the path with those in the body, and returns the resulting
+// list. With no_delete=true, settings that the body does not mention are kept.
+func replaceSettings(c *call, tx *state.Tx, at scope, doc model.SettingBulk) (any, error) {
+	if doc.Settings == nil {
+		return nil, model.Errorf(model.Invalid,
+			"newOrUpdatedSettings is missing: specify the list of settings, [] to delete all")
+	}
+
+	// A caller who cannot see secret settings would delete them by mistake.
+	noDelete := c.flag("no_delete", false)
+	if !noDelete && !at.role.May(auth.ReadSecret) {
+		return nil, model.Errorf(model.Forbidden,
+			"you do not see secret settings, so you may not replace the whole list: use no_delete=true")
+	}
+
+	for i, s := range *doc.Settings { // as in a PUT of one setting, a missing schema stays; null removes it
+		if old, ok := state.Get[model.SettingRow](tx, model.SettingKey(at.owner.ID, s.Key)); ok && len(s.Schema) == 0 {
+			(*doc.Settings)[i].Schema = old.Schema
+		}
+	}
+
+	if err := orchestrate.BulkSettings(tx, at.owner, *doc.Settings, noDelete, c.trigger()); err != nil {
+		return nil, err
+	}
+
+	// The response also has settings that were not sent. Concurrent changes to them must not cause a conflict.
+	return list(lookup.Settings(tx.Untracked(), at.owner, c.show(at.role))), nil
+}
+
+// settingResponse returns the response to a change of a setting, or err if that is not nil. The stored value may be a
+// secret that the caller did not send. Callers who may not see secrets receive a mask, and for others the read is
+// audited.
 func settingResponse(c *call, r state.Reader, at scope, doc model.Setting, err error) (any, error) {
 	if err != nil || len(doc.Value) == 0 {
 		return doc, err
@@ -141,8 +148,9 @@ func explainSettings(c *call, r state.Reader, at scope) (any, error) {
 	return list(all), nil
 }
 
-// visibleKeys returns the sorted keys that apply at an owner, as far as the caller may list them. For an owner with
-// parameters these are the parameters and its own settings; for others its own settings and those of the levels above.
+// visibleKeys returns the sorted keys that apply at an owner, as far as the caller may list them. An owner with
+// parameters has the keys of those parameters and of its own settings. Any other owner has the keys of its own settings
+// and of all levels above it.
 func visibleKeys(r state.Reader, at scope) []string {
 	var keys []string
 	chain := plan.ChainOf(r, at.owner)
@@ -168,7 +176,8 @@ func visibleKeys(r state.Reader, at scope) []string {
 	return slices.Compact(keys)
 }
 
-// show returns which settings the caller asked for and may see. Secret settings need a right.
+// show returns the options for showing settings: those that the query asks for, without secret settings unless role may
+// see them.
 func (c *call) show(role auth.Role) lookup.Show {
 	s := lookup.Show{
 		SecretOnly: c.flag("secret_only", false),
@@ -185,7 +194,7 @@ func (c *call) show(role auth.Role) lookup.Show {
 	return s
 }
 
-// trigger returns what a change of a setting should cause, as the request asks.
+// trigger returns what a change of a setting should trigger, as the query specifies.
 func (c *call) trigger() orchestrate.Trigger {
 	return orchestrate.Trigger{Handlers: c.flag("trigger_application_handler", true), Force: c.flag("force", false)}
 }

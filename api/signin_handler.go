@@ -28,8 +28,9 @@ func showLoginMethods(c *call, _ *state.View, _ scope) (any, error) {
 	}, nil
 }
 
-// createSignInCode returns a code for a browser. The session that it opens does not outlast the caller's, so a stolen
-// token cannot renew itself. Browsers get no code, since a script could carry it away, unlike the cookie.
+// createSignInCode returns a one-time code with which the CLI signs a browser in. The new session does not outlast the
+// caller's, so a stolen token cannot renew itself. A browser cannot request a code, because a script could steal the
+// code although it cannot read the cookie.
 func createSignInCode(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 	ends := tx.Now().Add(sessionLife)
 	if own := c.caller.session; own != nil {
@@ -46,8 +47,9 @@ func createSignInCode(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 	return spec.SignInCode{Code: code}, err
 }
 
-// redeemSignInCode exchanges a code for the cookie of a new session. A page first asks for a preview, since anybody can
-// send a link into their own account.
+// redeemSignInCode exchanges a one-time sign-in code for the cookie of a new session. With preview, it only names the
+// code's account. The page asks for that first, because anyone can send a victim a link that signs in to the sender's
+// account.
 func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, error) {
 	attempt, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {

@@ -112,7 +112,7 @@ func TestSessionAloneCannotChangeHowAccountLogsIn(t *testing.T) {
 		last = r
 	}
 
-	if got := send(last, "root", "another password"); !strings.Contains(got, "not your present password") {
+	if got := send(last, "root", "another password"); !strings.Contains(got, "not your current password") {
 		t.Errorf("%s with a wrong password: %s", last.Name, got)
 	}
 }

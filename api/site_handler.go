@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,7 +20,7 @@ import (
 // maxSiteWrites is how many writes one transaction of a site may have.
 const maxSiteWrites = 1000
 
-// siteUse says what an endpoint does as a write of a site.
+// siteUse says whether and how an endpoint can be used within a site.
 type siteUse int
 
 const (
@@ -42,7 +43,8 @@ func siteEndpoints() map[string]endpoint {
 	}
 }
 
-// allowInSites marks the endpoints that describe what a folder can hold.
+// allowInSites marks the endpoints that a site may use, which are those for the objects that its directory can
+// describe.
 func allowInSites(all map[string]endpoint) {
 	mark := func(use siteUse, names ...string) {
 		for _, name := range names {
@@ -69,7 +71,9 @@ func allowInSites(all map[string]endpoint) {
 	}
 }
 
-// applySite runs each write through its own endpoint, with its rights and checks.
+// applySite applies a site, which is a user's directory of configuration files. The client has turned the directory
+// into a list of ordinary API requests. Each runs through its own endpoint, with its permissions and checks, but all
+// share one transaction and one rollout. The response describes the site's record.
 func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, error) {
 	if err := model.CheckName("site", doc.Site); err != nil {
 		return nil, err
@@ -80,37 +84,19 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 			len(doc.Writes), maxSiteWrites)
 	}
 
+	// Build all calls first, so that each If-Match is compared with the state before the first change.
 	calls := make([]*call, len(doc.Writes))
 	for i, w := range doc.Writes {
 		var err error
 		if calls[i], err = siteCall(c, tx, w); err != nil {
-			return nil, titled(i, w, err)
+			return nil, withWriteTitle(i, w, err)
 		}
 	}
 
 	var created []string
-	unpacked := 0
-	err := orchestrate.Together(tx, at.org.ID, doc.Site, func() error {
-		for i, sub := range calls {
-			if err := c.req.Context().Err(); err != nil {
-				return err
-			}
-
-			where, result, err := checkedWrite(sub, tx, sub.endpoint.write)
-			if err != nil {
-				return titled(i, doc.Writes[i], err)
-			}
-
-			unpacked += sub.unpackedBytes
-			if unpacked > filetree.MaxArchive {
-				return model.Errorf(model.TooLarge, "the trees have more than %d bytes together: apply the site in parts",
-					filetree.MaxArchive)
-			}
-
-			created = append(created, createdIDs(sub, tx, where, result)...)
-		}
-
-		return nil
+	err := orchestrate.Together(tx, at.org.ID, doc.Site, func() (err error) {
+		created, err = runSiteCalls(c.req.Context(), tx, calls, doc.Writes)
+		return err
 	})
 	if err != nil {
 		return nil, err
@@ -122,20 +108,48 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 	return orchestrate.RecordSite(tx, at.org.ID, doc.Site, created, doc.Forget)
 }
 
-// siteCall returns the call for a write of a site. It checks the body, and the condition against the state before the
-// first write.
+// runSiteCalls runs the calls for a site's requests in order, and returns the ids of the objects that they created.
+func runSiteCalls(
+	ctx context.Context, tx *state.Tx, calls []*call, writes []model.SiteWrite,
+) (created []string, err error) {
+	unpackedBytes := 0
+	for i, sub := range calls {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+
+		at, result, err := checkedWrite(sub, tx, sub.endpoint.write)
+		if err != nil {
+			return nil, withWriteTitle(i, writes[i], err)
+		}
+
+		// Small archives can unpack to a lot of memory, so the limit for one also applies to their sum.
+		unpackedBytes += sub.unpackedBytes
+		if unpackedBytes > filetree.MaxArchive {
+			return nil, model.Errorf(model.TooLarge, "the trees have more than %d bytes together: apply the site in parts",
+				filetree.MaxArchive)
+		}
+
+		created = append(created, createdIDs(sub, tx, at, result)...)
+	}
+
+	return created, nil
+}
+
+// siteCall returns the call for one of a site's requests. The call has the same caller and turns as c. siteCall checks
+// that the route is allowed in a site, validates the body, and evaluates the request's If-Match condition.
 func siteCall(c *call, tx *state.Tx, w model.SiteWrite) (*call, error) {
 	path, query, _ := strings.Cut(w.Path, "?")
 	target, err := url.ParseRequestURI(c.srv.cfg.Root + path)
 	if err != nil || isRead(w.Method) {
-		return nil, model.Errorf(model.Invalid, "give a method that writes, and a path below the root of the API")
+		return nil, model.Errorf(model.Invalid, "specify a method that writes, and a path below the root of the API")
 	}
 
 	target.RawQuery = query
-	sub := &call{srv: c.srv, request: c.request, caller: c.caller, held: c.held}
+	sub := &call{srv: c.srv, request: c.request, caller: c.caller, heldShares: c.heldShares}
 	sub.partOfSite = true
 	sub.outcome = outcome{writer: c.writer, header: c.header, charged: c.charged}
-	sub.req = c.req.WithContext(c.req.Context())
+	sub.req = c.req.WithContext(c.req.Context()) // a shallow copy
 	sub.req.Method = w.Method
 	sub.req.URL = target
 	sub.req.Header = http.Header{"Prefer": c.req.Header.Values("Prefer")}
@@ -154,25 +168,15 @@ func siteCall(c *call, tx *state.Tx, w model.SiteWrite) (*call, error) {
 		}
 	}
 
-	kind := sub.endpoint.body
-	sub.body = w.Body
-	if kind.isUpload() {
-		sub.body = w.Content
+	if err := setSiteBody(sub, w); err != nil {
+		return nil, err
 	}
 
-	switch limit := kind.limit(&c.srv.cfg); {
-	case len(w.Body)+len(w.Content) > len(sub.body), kind == noBody && len(sub.body) > 0:
-		return nil, model.Errorf(model.Invalid, "give content for an upload, neither for a deletion, and else body")
-	case int64(len(sub.body)) > limit:
-		return nil, model.Errorf(model.TooLarge, "the body is larger than %d bytes", limit)
-	case kind != noBody && !kind.isUpload():
-		err = checkDocument(sub, '{')
+	if w.IfMatch == "" {
+		return sub, nil
 	}
 
-	if err != nil || w.IfMatch == "" {
-		return sub, err
-	}
-
+	// Remove the header afterward, or checkedWrite would evaluate it again after the site's earlier changes.
 	sub.req.Header.Set("If-Match", w.IfMatch)
 	defer sub.req.Header.Del("If-Match")
 	if _, err := sub.scope(tx); err != nil {
@@ -182,8 +186,30 @@ func siteCall(c *call, tx *state.Tx, w model.SiteWrite) (*call, error) {
 	return sub, checkConditions(sub, tx)
 }
 
-// createdIDs returns the ids of the object and the settings that a write has stated and created. What follows from it,
-// such as the applications of a role on its hosts, does not count.
+// setSiteBody does what readBody does for a request from a client: it stores and validates the body of sub.
+func setSiteBody(sub *call, w model.SiteWrite) error {
+	kind := sub.endpoint.body
+	sub.body = w.Body
+	if kind.isUpload() {
+		sub.body = w.Content
+	}
+
+	usesWrongField := len(w.Body)+len(w.Content) > len(sub.body)
+	switch limit := kind.limit(&sub.srv.cfg); {
+	case usesWrongField, kind == noBody && len(sub.body) > 0:
+		return model.Errorf(model.Invalid, "specify content for an upload, neither for a deletion, and otherwise body")
+	case int64(len(sub.body)) > limit:
+		return model.Errorf(model.TooLarge, "the body is larger than %d bytes", limit)
+	case kind != noBody && !kind.isUpload():
+		return checkDocument(sub, '{')
+	}
+
+	return nil
+}
+
+// createdIDs returns the ids of the object and the settings that one of a site's requests has explicitly created, so
+// that the site can record them as its own. Indirect effects, such as the applications that a role installs on hosts,
+// do not count. result is the value of the request's response.
 func createdIDs(c *call, tx *state.Tx, at scope, result any) (ids []string) {
 	type keyed struct{ Key string }
 	var doc struct {
@@ -214,8 +240,8 @@ func createdIDs(c *call, tx *state.Tx, at scope, result any) (ids []string) {
 	return slices.DeleteFunc(ids, func(id string) bool { return id == "" })
 }
 
-// titled begins the error of a write with its title.
-func titled(i int, w model.SiteWrite, err error) error {
+// withWriteTitle prefixes the error from a site's request with that request's title, or with its index if it has none.
+func withWriteTitle(i int, w model.SiteWrite, err error) error {
 	var e *model.Error
 	if !errors.As(err, &e) || len(e.Messages) == 0 {
 		return err

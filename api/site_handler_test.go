@@ -24,7 +24,7 @@ func TestWritesOfASiteStayWithinOrganizationAndRights(t *testing.T) {
 		{`"method": "DELETE", "path": "/organizations/acme"`, 400, elsewhere},
 		{`"method": "POST", "path": "/organizations/acme/applicationkeys/", "body": {"name": "k"}`, 400, elsewhere},
 		{`"method": "POST", "path": "/organizations/acme/_apply", "body": {"site": "s"}`, 400, elsewhere},
-		{`"method": "GET", "path": "/organizations/acme"`, 400, "give a method that writes"},
+		{`"method": "GET", "path": "/organizations/acme"`, 400, "specify a method that writes"},
 		{`"method": "PUT", "path": "/organizations/acme/environments/Dev?dry_run=true", "body": {}`,
 			400, "the query may have only"},
 		{`"method": "PUT", "path": "/organizations/acme/environments/Dev", "body": {}, "ifMatch": "\"1-0\""`,

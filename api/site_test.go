@@ -187,7 +187,7 @@ func (a answer) errors(t testing.TB) string {
 		Error []string `json:"error"`
 	}
 	if err := json.Unmarshal([]byte(a.body), &p); err != nil || len(p.Error) == 0 {
-		t.Fatalf("the response %d %q is no error body: %v", a.status, a.body, err)
+		t.Fatalf("the response %d %q is not an error body: %v", a.status, a.body, err)
 	}
 
 	return strings.Join(p.Error, ", ")
@@ -227,7 +227,7 @@ func (s *site) raw(method, path, body string, headers ...string) answer {
 	return answer{resp.StatusCode, resp.Header, string(b)}
 }
 
-// webApplication is an application like those of the demo.
+// webApplication is an application like the demo's applications.
 const webApplication = rulestest.NginxApp
 
 // host returns the path parameters of the test host.
@@ -300,13 +300,13 @@ func (s *site) join(name, group, where string) {
 		Users []map[string]any `json:"users"`
 	}
 	s.call(s.admin, client.Op{Name: rows + "groups.show", Params: p}, &g)
-	users := append(g.Users, map[string]any{"username": name})
-	s.call(s.admin, client.Op{Name: rows + "groups.update", Params: p, Body: map[string]any{"users": users}}, nil)
+	g.Users = append(g.Users, map[string]any{"username": name})
+	s.call(s.admin, client.Op{Name: rows + "groups.update", Params: p, Body: map[string]any{"users": g.Users}}, nil)
 }
 
 func newLog() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
-// rowsLeft counts the rows of tables with documents, except those of the site.
+// rowsLeft counts the rows of tables with documents, except for the cluster's own rows.
 func (s *site) rowsLeft() map[string]int {
 	s.t.Helper()
 	out := map[string]int{}

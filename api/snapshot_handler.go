@@ -30,10 +30,10 @@ const (
 func snapshotEndpoints() map[string]endpoint {
 	of := func(audit auditing, body bodyKind, f func(c *call, s Snapshots) (any, error)) endpoint {
 		return endpoint{
-			site:    true,
-			secrets: holdsSecrets,
-			audit:   audit,
-			body:    body,
+			clusterAdmin: true,
+			secrets:      holdsSecrets,
+			audit:        audit,
+			body:         body,
 			run: func(c *call, _ *state.View, _ scope) (any, error) {
 				if c.srv.cfg.Snapshots == nil {
 					return nil, notImplemented(c.route)
@@ -62,8 +62,8 @@ func saveSnapshot(c *call, s Snapshots) (any, error) {
 
 	w := &streamWriter{c: c, name: "muster.snapshot"}
 	if err := s.Save(context.WithoutCancel(c.req.Context()), w); err != nil {
-		if w.begun {
-			c.srv.cfg.Log.Warn("a snapshot was not sent whole", "id", c.id, "error", err)
+		if w.started {
+			c.srv.cfg.Log.Warn("sending a snapshot failed partway", "id", c.id, "error", err)
 			panic(http.ErrAbortHandler)
 		}
 
@@ -75,16 +75,16 @@ func saveSnapshot(c *call, s Snapshots) (any, error) {
 
 // streamWriter writes a response without a total timeout, as long as the client keeps reading.
 type streamWriter struct {
-	c     *call
-	name  string // file name for the download
-	kind  string // Content-Type; "" is kindRaw
-	begun bool
+	c       *call
+	name    string // file name for the download
+	kind    string // Content-Type; "" is kindRaw
+	started bool
 }
 
 // Write sends p, and extends the timeout.
 func (w *streamWriter) Write(p []byte) (int, error) {
-	if !w.begun {
-		w.begun = true
+	if !w.started {
+		w.started = true
 		h := w.c.writer.Header()
 		h.Set("Content-Type", cmp.Or(w.kind, kindRaw))
 		h.Set("Content-Disposition", `attachment; filename="`+w.name+`"`)
@@ -144,7 +144,7 @@ func readKeys(size string, body io.Reader) ([]byte, error) {
 	n, err := strconv.Atoi(size)
 	if err != nil || n < 1 || n > maxKeyFile {
 		return nil, model.Errorf(model.Invalid,
-			"keys: give the size in bytes of the file of cluster keys that the body begins with, up to %d", maxKeyFile)
+			"keys: specify the size in bytes of the file of cluster keys that the body begins with, up to %d", maxKeyFile)
 	}
 
 	keys := make([]byte, n)

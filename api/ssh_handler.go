@@ -88,7 +88,9 @@ func showHostKey(_ *call, r state.Reader, at scope) (any, error) {
 
 var accountName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,254}$`)
 
-// checkSession returns why the caller gets no session on the host in the path. It has no effect.
+// checkSession returns an error if the caller cannot open an SSH session as account on the host in the path. It checks
+// the page's origin, the caller's permissions, and that the machine has an agent which allows sessions. It has no side
+// effects.
 func checkSession(c *call, view *state.View, at scope, account string) error {
 	if err := checkOrigin(c); err != nil {
 		return err
@@ -99,7 +101,7 @@ func checkSession(c *call, view *state.View, at scope, account string) error {
 	}
 
 	if !accountName.MatchString(account) {
-		return model.Errorf(model.Invalid, "account: give the name of an account on the machine, such as root, not %.40q",
+		return model.Errorf(model.Invalid, "account: specify the name of an account on the machine, such as root, not %.40q",
 			account)
 	}
 
@@ -118,8 +120,8 @@ func checkSession(c *call, view *state.View, at scope, account string) error {
 	return nil
 }
 
-// checkMayUseHost checks the caller's login, and the right to a session. It finds the host by id, so that a new name
-// ends no session.
+// checkMayUseHost checks that the caller is still logged in and may have a session on a host. It finds the host by id,
+// so that renaming the host does not end a session.
 func checkMayUseHost(c *call, r state.Reader, orgID, hostID string) error {
 	if err := c.caller.checkStillValid(r); err != nil {
 		return err
@@ -131,17 +133,22 @@ func checkMayUseHost(c *call, r state.Reader, orgID, hostID string) error {
 	}
 
 	if !at.role.May(auth.ReadSecret) {
-		return forbidden()
+		return errForbidden()
 	}
 
 	if err := checkNotSuspended(c, at.org); err != nil {
 		return err
 	}
 
-	return cmp.Or(checkSeesMachine(c, r, at), gate.CheckSession(r, at.host, c.caller.jobActor()))
+	if err := checkSeesMachine(c, r, at); err != nil {
+		return err
+	}
+
+	return gate.CheckSession(r, at.host, c.caller.jobActor())
 }
 
-// scopeOfHost returns the scope of a host, without checking rights. Error: NotFound.
+// scopeOfHost returns the scope of the host with an id, without checking permissions. It returns NotFound if the host
+// was deleted.
 func scopeOfHost(c *call, r state.Reader, orgID, hostID string) (at scope, err error) {
 	if at.org, err = lookup.OrganizationByID(r, orgID); err != nil {
 		return at, err
@@ -168,8 +175,8 @@ type hostSession struct {
 	HostKey ssh.PublicKey
 }
 
-// openHostSession opens a session on the host in the path. It is audited and recorded, and ends with the caller's
-// right. Close it.
+// openHostSession opens an SSH session as account on the host in the path. The session is audited and recorded, and
+// ends when the caller loses permission. The result must be closed.
 func openHostSession(
 	c *call, view *state.View, at scope, account string, client model.ClientKind,
 ) (*hostSession, error) {
@@ -200,11 +207,15 @@ func openHostSession(
 
 	c.at = at
 	c.showsSecret = true
-	rec := c.record(at, strings.Join(c.segs, "/"))
+	rec := c.record(at, strings.Join(c.segments, "/"))
 	rec.Message = fmt.Sprintf("asked for session %s as %s on %s/%s", row.ID, account, row.Environment, row.Host)
 	audit := func(tx *state.Tx) error {
 		tx.SetActor(c.caller.name)
-		return cmp.Or(orchestrate.CheckQuota(tx), notify.AuditRead(tx, row.OrgID, rec))
+		if err := orchestrate.CheckQuota(tx); err != nil {
+			return err
+		}
+
+		return notify.AuditRead(tx, row.OrgID, rec)
 	}
 
 	c.endComputation()
@@ -218,7 +229,8 @@ func openHostSession(
 	return &hostSession{conn, row.ID, key}, nil
 }
 
-// relaySSH copies between a WebSocket and a session until one of them ends. The reason is in the close frame.
+// relaySSH opens a session on a host and copies raw SSH traffic between it and a WebSocket, until either side ends. The
+// WebSocket's close frame says why the session ended.
 func relaySSH(c *call, view *state.View, at scope) (any, error) {
 	account := c.query.Get("account")
 	if err := checkSession(c, view, at, account); err != nil {
@@ -237,7 +249,7 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 
 	socket, err := acceptWebSocket(c)
 	if err != nil {
-		return reply{sent: true}, nil //nolint:nilerr // it has answered
+		return reply{sent: true}, nil // acceptWebSocket has sent the error
 	}
 
 	var wg sync.WaitGroup
@@ -266,9 +278,9 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 // sshBuffer holds the largest packet that OpenSSH sends.
 const sshBuffer = 64 << 10
 
-// administers reports whether the caller is an administrator of a session's host: where it was then, and where it is
-// now.
-func administers(r state.Reader, at scope, row *model.HostSessionRow) bool {
+// isSessionAdmin reports whether the caller is an administrator of a session's host, both in the environment where the
+// host was during the session and in its current one.
+func isSessionAdmin(r state.Reader, at scope, row *model.HostSessionRow) bool {
 	if host, ok := state.Get[model.HostRow](r, row.HostID); ok && !at.grants.role(host.EnvID(), host.ID).May(auth.Manage) {
 		return false
 	}
@@ -282,12 +294,13 @@ func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
 	open := c.flag("open", false)
 	var docs []model.HostSession
 	for _, row := range state.List[model.HostSessionRow](r, model.ObjectsOf(at.org.ID)) {
-		if (env != "" && env != row.Environment) || (host != "" && host != row.Host) || (open && !row.Ended.IsZero()) {
+		isElsewhere := (env != "" && env != row.Environment) || (host != "" && host != row.Host)
+		if isElsewhere || (open && !row.Ended.IsZero()) {
 			continue
 		}
 
 		doc := row.HostSession
-		doc.MayPlay = administers(r, at, row)
+		doc.MayPlay = isSessionAdmin(r, at, row)
 		if doc.MayPlay || row.CallerID == c.caller.party() {
 			docs = append(docs, doc)
 		}
@@ -303,7 +316,7 @@ func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
 // Error: NotFound.
 func visibleSession(c *call, r state.Reader, at scope) (*model.HostSessionRow, error) {
 	row, ok := state.Get[model.HostSessionRow](r, c.params["id"])
-	if !ok || row.OrgID != at.org.ID || (row.CallerID != c.caller.party() && !administers(r, at, row)) {
+	if !ok || row.OrgID != at.org.ID || (row.CallerID != c.caller.party() && !isSessionAdmin(r, at, row)) {
 		return nil, model.Errorf(model.NotFound, "there is no session %.40q: see muster host session list", c.params["id"])
 	}
 
@@ -325,23 +338,24 @@ func killHostSession(c *call, tx *state.Tx, at scope) (any, error) {
 	return nil, state.Put(tx, &row)
 }
 
-// showRecording streams a recording. The audit log records that first.
+// showRecording streams the recording of an SSH session. A recording can show any secret of the machine, so the caller
+// must administer the host and be allowed to see those secrets. The read is audited before the first byte is sent.
 func showRecording(c *call, view *state.View, at scope) (any, error) {
 	row, err := visibleSession(c, view, at)
 	if err != nil {
 		return nil, err
 	}
 
-	if !administers(view, at, row) {
+	if !isSessionAdmin(view, at, row) {
 		return nil, model.Errorf(model.Forbidden,
 			"recordings need the group admin at their host: ask an administrator of the organization")
 	}
 
 	c.at = at
 	c.showsSecret = true
-	if ofHost, gone := scopeOfHost(c, view, row.OrgID, row.HostID); gone == nil {
-		err = checkSeesMachine(c, view, ofHost)
-		c.at = ofHost
+	if hostScope, lookupErr := scopeOfHost(c, view, row.OrgID, row.HostID); lookupErr == nil {
+		err = checkSeesMachine(c, view, hostScope)
+		c.at = hostScope
 	} else if !at.role.May(auth.ReadSecret) { // it is no longer known which secrets the machine had
 		err = model.Errorf(model.Forbidden, "the host was deleted, and its recordings may contain secrets that you may "+
 			"not see: ask an administrator of the organization")
@@ -359,12 +373,12 @@ func showRecording(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
-	if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
+	if err := c.auditSecretRead(strings.Join(c.segments, "/")); err != nil {
 		return nil, err
 	}
 
 	w := &streamWriter{c: c, name: row.ID + ".cast", kind: spec.MediaCast}
-	if err = c.srv.cfg.Sessions.WriteRecording(c.conn, w, row); err != nil && w.begun {
+	if err = c.srv.cfg.Sessions.WriteRecording(c.conn, w, row); err != nil && w.started {
 		panic(http.ErrAbortHandler) // so that the client notices
 	}
 

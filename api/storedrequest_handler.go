@@ -19,7 +19,9 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// storedRequestEndpoints check the rights at the place of each request, so the caller needs none at the organization.
+// storedRequestEndpoints returns the endpoints for stored requests, which are changes that wait for an approval, a
+// maintenance window or a scheduled time. Permissions are checked where each request applies, so the caller needs no
+// role at the organization.
 func storedRequestEndpoints() map[string]endpoint {
 	deciding := func(write writeFunc) endpoint {
 		return endpoint{need: auth.SeeName, secrets: noSecrets, overQuota: true, decides: true, write: write}
@@ -40,8 +42,8 @@ func ownsRequest(c *call, r state.Reader, row *model.StoredRequestRow) bool {
 	return gate.Person(r, c.caller.jobActor()) == row.Person
 }
 
-// mayAtRequest reports whether the caller is allowed an action where a request was made, and in all environments whose
-// gates hold it.
+// mayAtRequest reports whether the caller is allowed an action on the object of a stored request, and in all
+// environments whose gates hold the request.
 func (at scope) mayAtRequest(row *model.StoredRequestRow, action auth.Action) bool {
 	return at.grants.role(row.EnvID, row.HostID).May(action) &&
 		((row.HostID != "" && len(row.Gated) == 1 && row.Gated[0] == row.EnvID) || at.mayInAll(row.Gated, action))
@@ -57,7 +59,7 @@ func visibleRequest(c *call, r state.Reader, at scope) (*model.StoredRequestRow,
 	return row, nil
 }
 
-// describeRequest returns the document of a request with what the caller can do.
+// describeRequest returns a stored request's document, including the actions that the caller can take on it.
 func describeRequest(c *call, r state.Reader, at scope, row *model.StoredRequestRow) model.StoredRequest {
 	shown := *row
 	shown.Gated = slices.DeleteFunc(slices.Clone(row.Gated), func(id string) bool {
@@ -81,14 +83,14 @@ func describeRequest(c *call, r state.Reader, at scope, row *model.StoredRequest
 func listRequests(c *call, r state.Reader, at scope) (any, error) {
 	want := model.RequestState(c.query.Get("state"))
 	if states := spec.RequestStates(); want != "" && !slices.Contains(states, string(want)) {
-		return nil, model.Errorf(model.Invalid, "state is %.40q: give one of %s", want, strings.Join(states, ", "))
+		return nil, model.Errorf(model.Invalid, "state is %.40q: specify one of %s", want, strings.Join(states, ", "))
 	}
 
 	var docs []model.StoredRequest
 	for _, row := range gate.List(r, at.org.ID) {
-		now, _ := gate.StateOf(r, row)
-		if (want == "" || want == now || (want == "open" && now.Open())) &&
-			(ownsRequest(c, r, row) || at.mayAtRequest(row, auth.Read)) {
+		current, _ := gate.StateOf(r, row)
+		isWanted := want == "" || want == current || (want == "open" && current.Open())
+		if isWanted && (ownsRequest(c, r, row) || at.mayAtRequest(row, auth.Read)) {
 			docs = append(docs, describeRequest(c, r, at, row))
 		}
 	}
@@ -120,13 +122,15 @@ func showRequest(c *call, view *state.View, at scope) (any, error) {
 	return doc, nil
 }
 
-// reviewStoredWrite does a dry run of a stored write with the caller's rights. It fails unless that is exactly what the
-// request would do.
+// reviewStoredWrite does a dry run of a stored request with the caller's permissions, and returns its plan and the
+// command that it would run, if any. It returns Forbidden if the caller could not make the change, and Conflict if the
+// request would no longer do what it did when it was stored.
 func reviewStoredWrite(
 	c *call, view *state.View, row *model.StoredRequestRow,
 ) (plan *model.Plan, command *model.HostCommand, err error) {
 	c.endComputation()
 	err = c.srv.asCall(c.req.Context(), view, row, c.caller, func(sub *call) error {
+		// The review is part of c, so it is not charged again. It must not need the permission for an emergency.
 		sub.charged = c.charged
 		sub.query.Del(spec.ParamEmergency)
 		response, err := dryRun(sub)
@@ -192,7 +196,8 @@ func reviewToApprove(c *call) (planID string, err error) {
 	return plan.ID, nil
 }
 
-// requestToApprove is visibleRequest for a caller who needs the right to make the write. Errors: NotFound, Forbidden.
+// requestToApprove is visibleRequest for an approver, who must be allowed to operate wherever the request applies. It
+// returns NotFound or Forbidden.
 func requestToApprove(c *call, r state.Reader, at scope) (*model.StoredRequestRow, error) {
 	row, err := visibleRequest(c, r, at)
 	if err == nil && !at.mayAtRequest(row, auth.Operate) {
@@ -217,8 +222,9 @@ func approveRequest(c *call, tx *state.Tx, at scope, planID string) (any, error)
 	return describeRequest(c, tx, at, row), nil
 }
 
-// runApproved runs an approved request if it is due, and returns its document. The leader does the same, in case this
-// node fails.
+// runApproved runs a request that was just approved if it is due, and returns its document as it is afterward. The loop
+// runs at most twice: once to run the request, and once to read the result. The leader also runs due requests, in case
+// this node fails.
 func runApproved(c *call) (any, error) {
 	ctx := c.req.Context()
 	for tried := false; ; tried = true {
@@ -257,12 +263,12 @@ func rejectRequest(c *call, tx *state.Tx, at scope) (any, error) {
 	}
 
 	if !at.mayAtRequest(row, auth.Operate) {
-		return nil, forbidden()
+		return nil, errForbidden()
 	}
 
 	why := "by " + c.caller.name
 	if reason := c.query.Get("reason"); c.query.Has("reason") && !isOneLine(reason, maxEmergency) {
-		return nil, model.Errorf(model.Invalid, "reason: give one line of at most %d bytes", maxEmergency)
+		return nil, model.Errorf(model.Invalid, "reason: specify one line of at most %d bytes", maxEmergency)
 	} else if reason != "" {
 		why += ": " + reason
 	}
@@ -305,7 +311,7 @@ func (s *Server) asCall(
 	who caller,
 	f func(*call) error,
 ) (err error) {
-	c := &call{srv: s, caller: who, outcome: outcome{header: http.Header{}}, held: &held{}}
+	c := &call{srv: s, caller: who, outcome: outcome{header: http.Header{}}, heldShares: &heldShares{}}
 	c.gates.stored = row
 
 	conn := context.WithValue(ctx, callKey{}, c)
@@ -320,7 +326,7 @@ func (s *Server) asCall(
 	}
 
 	// The body is not nil, which tells a dry run that it does not have to be read.
-	c.request = request{req: req, id: row.ID, began: time.Now(), conn: conn, body: []byte{}}
+	c.request = request{req: req, id: row.ID, start: time.Now(), conn: conn, body: []byte{}}
 	c.setTimeout(s.cfg.Timeout)
 	defer c.end()
 	defer c.endTurns()
@@ -347,7 +353,7 @@ func (s *Server) asCall(
 	return f(c)
 }
 
-// loadBody reads the body of a stored write, in the turns that its size needs.
+// loadBody loads the body of a stored request into c.body, after waiting for its organization's turn to hold content.
 func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 	if row.Write.Body == "" {
 		return nil
@@ -368,9 +374,10 @@ func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 	return nil
 }
 
-// runStored makes the write of a request that is due, with the present rights of its actor. It records the result, and
-// returns only errors of the store. Any number of nodes may call it at once, since the transaction of the write also
-// ends the request.
+// runStored runs a stored request that is due, with its author's current permissions. If a gate holds it again, it is
+// postponed, and any other failure is recorded in the request. Only errors from the store or ctx are returned.
+//
+// Several nodes may call runStored concurrently, because the transaction that makes the change also ends the request.
 func (s *Server) runStored(ctx context.Context, view *state.View, row *model.StoredRequestRow) error {
 	failed := error(model.Errorf(model.Forbidden, "%s no longer exists, or has expired", row.Actor.Name))
 	if who, ok := callerOfActor(view, row.Actor); ok {
@@ -402,8 +409,8 @@ func (s *Server) runStored(ctx context.Context, view *state.View, row *model.Sto
 	})
 }
 
-// RunStoredRequests runs stored requests when they are due, and ends those that are too old, until ctx ends. It is a
-// duty of the leader.
+// RunStoredRequests runs stored requests when they are due and expires old ones, until ctx ends. Only the cluster's
+// leader should run it.
 func (s *Server) RunStoredRequests(ctx context.Context) {
 	slow := &limits.Background{}
 	defer slow.Wait()
@@ -422,7 +429,8 @@ func (s *Server) RunStoredRequests(ctx context.Context) {
 	}
 }
 
-// stepStored serves one request of each organization, and returns how long there is nothing to do unless something in
+// stepStored runs or expires at most one pending request for each organization, so that no organization can starve the
+// others. A slow request continues in the background. It returns how long there is nothing more to do, unless a row in
 // ws changes.
 func (s *Server) stepStored(
 	ctx context.Context, ws *state.WatchSet, slow *limits.Background,

@@ -19,16 +19,24 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// usualDays is the length of a period without a first day.
-const usualDays = 31
+// defaultUsageDays is the length in days of a usage period whose first day is not specified.
+const defaultUsageDays = 31
 
+// tenantEndpoints returns the endpoints with which cluster administrators suspend and resume organizations, and those
+// that report usage.
 func tenantEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"suspensions.set": {site: true, body: objectBody, secrets: noSecrets, overQuota: true, write: withBody(suspend)},
+		"suspensions.set": {
+			clusterAdmin: true,
+			body:         objectBody,
+			secrets:      noSecrets,
+			overQuota:    true,
+			write:        withBody(suspend),
+		},
 		"suspensions.delete": {
-			site:      true,
-			secrets:   noSecrets,
-			overQuota: true,
+			clusterAdmin: true,
+			secrets:      noSecrets,
+			overQuota:    true,
 			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
 				o, err := lookup.OrganizationByName(tx, c.params["name"])
 				if err != nil {
@@ -40,8 +48,8 @@ func tenantEndpoints() map[string]endpoint {
 			},
 		},
 		"usage.list": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			read: reportUsage(func(c *call, r state.Reader, _ scope, p usage.Period) ([]model.Usage, error) {
 				return usage.All(r, c.query.Get("organization"), p)
 			}),
@@ -66,14 +74,15 @@ func suspend(c *call, tx *state.Tx, _ scope, doc model.Suspension) (any, error) 
 // checkNotSuspended returns Forbidden with the reason if an organization is suspended. Call it only for callers who may
 // see the organization.
 func checkNotSuspended(c *call, o *model.OrganizationRow) error {
-	if o.Suspended == nil || (c.endpoint.whileSuspended && c.caller.admin()) {
+	if o.Suspended == nil || (c.endpoint.whileSuspended && c.caller.isAdmin()) {
 		return nil
 	}
 
 	return suspendedError{model.Errorf(model.Forbidden, "organization %q is suspended: %s", o.Name, o.Suspended.Reason)}
 }
 
-// errSuspended is the error for callers who are no members, and may not know the reason.
+// errSuspended returns the error for callers who are not members of a suspended organization, and so may not learn the
+// reason.
 func errSuspended() error {
 	return suspendedError{model.Errorf(model.Forbidden, "the organization is suspended: try again once it is resumed")}
 }
@@ -96,7 +105,8 @@ func (c caller) suspensions(r state.Reader) (all []model.SuspendedOrganization) 
 	return all
 }
 
-// reportUsage answers the days that find returns for the period of the request, as JSON or as CSV.
+// reportUsage returns a handler that responds with the daily usage that find returns for the query's period, as JSON or
+// CSV.
 func reportUsage(find func(c *call, r state.Reader, at scope, p usage.Period) ([]model.Usage, error)) readFunc {
 	return func(c *call, r state.Reader, at scope) (any, error) {
 		p, err := parsePeriod(c, r.Now())
@@ -117,7 +127,9 @@ func reportUsage(find func(c *call, r state.Reader, at scope, p usage.Period) ([
 	}
 }
 
-// parsePeriod returns the days that the parameters from and to select. Error: Invalid.
+// parsePeriod parses the query parameters from and to, which are the first and last day of a usage period. By default
+// it ends today (UTC) and has defaultUsageDays days. It returns Invalid for a period that is reversed or longer than
+// usage is kept.
 func parsePeriod(c *call, now time.Time) (p usage.Period, err error) {
 	day := func(name string, otherwise time.Time) (time.Time, error) {
 		if !c.query.Has(name) {
@@ -126,7 +138,7 @@ func parsePeriod(c *call, now time.Time) (p usage.Period, err error) {
 
 		t, err := time.Parse(time.DateOnly, c.query.Get(name))
 		if err != nil {
-			return t, model.Errorf(model.Invalid, "%s: give a day like 2026-01-31, not %.40q", name, c.query.Get(name))
+			return t, model.Errorf(model.Invalid, "%s: specify a day like 2026-01-31, not %.40q", name, c.query.Get(name))
 		}
 
 		return t, nil
@@ -136,20 +148,20 @@ func parsePeriod(c *call, now time.Time) (p usage.Period, err error) {
 		return p, err
 	}
 
-	p.From, err = day("from", p.To.AddDate(0, 0, 1-usualDays))
+	p.From, err = day("from", p.To.AddDate(0, 0, 1-defaultUsageDays))
 	switch {
 	case err != nil:
 	case p.From.After(p.To):
-		err = model.Errorf(model.Invalid, "from: give a day that is not after %s", p.To.Format(time.DateOnly))
+		err = model.Errorf(model.Invalid, "from: specify a day that is not after %s", p.To.Format(time.DateOnly))
 	case p.To.Sub(p.From) >= usage.KeptDays*usage.Day:
-		err = model.Errorf(model.Invalid, "from, to: give a period of at most %d days", usage.KeptDays)
+		err = model.Errorf(model.Invalid, "from, to: specify a period of at most %d days", usage.KeptDays)
 	}
 
 	return p, err
 }
 
-// formulaStart matches what a spreadsheet would run as a formula. In many languages, it also begins a cell at a
-// semicolon.
+// formulaStart matches text that a spreadsheet would run as a formula. In many locales a spreadsheet also starts a new
+// cell at a semicolon.
 var formulaStart = regexp.MustCompile(`(^|;)([ "]*[=+@-])`)
 
 // usageCSV returns usage as CSV, with the names of its JSON fields as the heading.

@@ -289,7 +289,7 @@ func TestUsageIsForAdministratorsOfTheOrganizationAndTheSite(t *testing.T) {
 	}
 
 	s.play([]exchange{
-		{"GET", "/usage/?from=yesterday", "", 400, "from: give a day like"},
+		{"GET", "/usage/?from=yesterday", "", 400, "from: specify a day like"},
 		{"GET", "/usage/?from=2020-01-02&to=2020-01-01", "", 400, "not after 2020-01-01"},
 		{"GET", "/usage/?from=0001-01-01", "", 400, "at most 400 days"},
 		{"GET", "/usage/?to=2020-01-01", "", 200, `"count":0`},

@@ -25,14 +25,16 @@ const (
 	shellTimeout    = 30 * time.Second
 )
 
-// terminalRequest is a text message of the page: a new size, or the confirmation of one message of output.
+// terminalRequest is a text message from the web page: a new window size, or the confirmation that one message of
+// output was shown.
 type terminalRequest struct {
 	Columns int  `json:"columns"`
 	Rows    int  `json:"rows"`
 	Shown   bool `json:"shown"`
 }
 
-// terminalStatus is a text message to the page: first that the shell runs, and last why the session has ended.
+// terminalStatus is a text message to the web page. The first says that the shell is running, and the last says why the
+// session ended.
 type terminalStatus struct {
 	Ready  bool   `json:"ready,omitempty"`
 	Text   string `json:"text,omitempty"`
@@ -52,7 +54,9 @@ func (r terminalRequest) hasSize() bool {
 	return min(r.Columns, r.Rows) >= 1 && max(r.Columns, r.Rows) <= maxTerminalSize
 }
 
-// relayTerminal is the SSH client of a page. Binary messages are the input and the output of a shell.
+// relayTerminal runs a shell on a host for the terminal in the web interface. A browser cannot speak SSH, so this
+// server is the SSH client. Binary WebSocket messages carry the shell's input and output, and text messages carry
+// terminalRequest and terminalStatus.
 func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 	account := cmp.Or(c.query.Get("account"), "root")
 	if err := checkSession(c, view, at, account); err != nil {
@@ -63,7 +67,7 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 	size.Columns, _ = strconv.Atoi(cmp.Or(c.query.Get("columns"), "80")) // an error gives no valid size
 	size.Rows, _ = strconv.Atoi(cmp.Or(c.query.Get("rows"), "24"))
 	if !size.hasSize() {
-		return nil, model.Errorf(model.Invalid, "columns, rows: give numbers from 1 to %d", maxTerminalSize)
+		return nil, model.Errorf(model.Invalid, "columns, rows: specify numbers from 1 to %d", maxTerminalSize)
 	}
 
 	if !wantsWebSocket(c.req) {
@@ -73,7 +77,7 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 	// Browsers do not show a page why a WebSocket was refused, so the machine's refusal is a message.
 	socket, err := acceptWebSocket(c)
 	if err != nil {
-		return reply{sent: true}, nil //nolint:nilerr // it has answered
+		return reply{sent: true}, nil // acceptWebSocket has sent the error
 	}
 
 	var wg sync.WaitGroup
@@ -107,7 +111,8 @@ type terminal struct {
 	unshown chan struct{} // has an element for each message that the page has not confirmed
 }
 
-// run relays a shell until it ends, and closes the session. It leaves goroutines in wg, which end with the socket.
+// run starts a shell, relays its input and output until it ends, and closes the session. It returns the final status
+// for the page. The goroutines that it adds to wg end when the socket is closed.
 func (t *terminal) run(ctx context.Context, wg *sync.WaitGroup, account string, size terminalRequest) terminalStatus {
 	defer t.session.Close()
 
@@ -120,6 +125,7 @@ func (t *terminal) run(ctx context.Context, wg *sync.WaitGroup, account string, 
 
 	_ = wsjson.Write(ctx, t.socket, terminalStatus{Ready: true}) // reading fails, too
 
+	// open ends when the SSH connection is lost, so that relayOutput stops waiting for the page's confirmations.
 	open, lost := context.WithCancel(ctx)
 	defer lost()
 
@@ -139,13 +145,14 @@ func (t *terminal) run(ctx context.Context, wg *sync.WaitGroup, account string, 
 	case err == nil:
 		return terminalStatus{Text: "the shell has ended"}
 	case errors.As(err, &exit):
-		return terminalStatus{Text: fmt.Sprintf("the shell has ended with status %d", exit.ExitStatus())}
+		return terminalStatus{Text: fmt.Sprintf("the shell exited with status %d", exit.ExitStatus())}
 	}
 
 	return terminalStatus{Text: cmp.Or(t.session.Reason(), "the connection to the machine was lost"), Failed: true}
 }
 
-// relayInput ends when the page closes the socket or sends an invalid message.
+// relayInput passes the page's keystrokes and window sizes to the shell, and counts its confirmations of output. It
+// returns when the page closes the socket or sends an invalid message.
 func (t *terminal) relayInput(ctx context.Context, sh *shell) {
 	for {
 		kind, message, err := t.socket.Read(ctx)
@@ -172,8 +179,8 @@ func (t *terminal) relayInput(ctx context.Context, sh *shell) {
 	}
 }
 
-// relayOutput sends output no faster than the page shows it, since a browser would buffer all of it. Once open has
-// ended, it sends the rest at once.
+// relayOutput sends the shell's output no faster than the page shows it, because a browser would otherwise buffer all
+// of it. Once open has ended, it sends the rest without waiting.
 func (t *terminal) relayOutput(ctx, open context.Context, output io.Reader) {
 	buffer := make([]byte, 16<<10)
 	for {

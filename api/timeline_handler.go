@@ -31,6 +31,9 @@ type timeline struct {
 	entries []spec.TimelineEntry
 }
 
+// showTimeline returns the most recent events in a host's history, oldest first: edits, actions, provisioning steps,
+// changes, drift and notifications. The query can filter them by kind and time. For a deleted host, only the
+// provisioning steps remain.
 func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 	q, err := parseLogQuery(c, r)
 	if err != nil {
@@ -41,12 +44,12 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 		spec.TimelineProvisioning, spec.TimelineEdit, spec.TimelineChange, spec.TimelineDrift, spec.TimelineNotice,
 	}
 	if q.kind != "" && !slices.Contains(kinds, q.kind) {
-		return nil, model.Errorf(model.Invalid, "kind is %.40q: give one of %s", q.kind, strings.Join(kinds, ", "))
+		return nil, model.Errorf(model.Invalid, "kind is %.40q: specify one of %s", q.kind, strings.Join(kinds, ", "))
 	}
 
 	q.newest = true
 	if !q.limited {
-		q.most = timelineEntries
+		q.limit = timelineEntries
 	}
 
 	t := &timeline{c: c, r: r, at: at, q: q, entries: []spec.TimelineEntry{}}
@@ -64,7 +67,7 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	slices.SortStableFunc(t.entries, func(a, b spec.TimelineEntry) int { return cmp.Compare(a.Time, b.Time) })
-	newest := t.entries[max(len(t.entries)-q.most, 0):]
+	newest := t.entries[max(len(t.entries)-q.limit, 0):]
 	return spec.Timeline{Count: len(newest), Items: newest}, nil
 }
 
@@ -82,43 +85,44 @@ func (t *timeline) scan(log string, f func(l state.LogRecord)) {
 	from := len(t.entries)
 	t.q.scan(t.r, log, maxLogScanned, func(l state.LogRecord) bool {
 		f(l)
-		return len(t.entries)-from < t.q.most
+		return len(t.entries)-from < t.q.limit
 	})
 
 	slices.Reverse(t.entries[from:])
 }
 
-// addEdits adds the audited writes to the host, and those elsewhere that changed it.
+// addEdits adds the audited requests that edited the host, and those that edited something else and thereby changed the
+// host, such as a setting of its environment.
 func (t *timeline) addEdits() {
-	// By request.
 	filter := newLogFilter(t.at)
-	rollouts := map[string]*model.RolloutRow{}
-	t.eachRollout(func(ro *model.RolloutRow, _ *model.RolloutHostRow) { rollouts[ro.Cause.Request] = ro })
+	rolloutOfRequest := map[string]*model.RolloutRow{}
+	t.eachRollout(func(ro *model.RolloutRow, _ *model.RolloutHostRow) { rolloutOfRequest[ro.Cause.Request] = ro })
 	t.scan(auditLog(t.at), func(l state.LogRecord) {
 		rec, err := model.DecodeAudit(l.Data)
-		ro := rollouts[rec.Request]
-		if err != nil || rec.Read || (rec.HostID != t.at.host.ID && (ro == nil || ro.Action != nil)) ||
-			!filter.may(rec.EnvID, rec.HostID) {
+		if err != nil || rec.Read || !filter.may(rec.EnvID, rec.HostID) {
 			return
 		}
 
-		if strings.HasPrefix(rec.Message, installerAudit) { // its reports are entries of the provisioning
+		// Actions on selections are added by addActions, and an installer's reports by addMachine.
+		ro := rolloutOfRequest[rec.Request]
+		concernsHost := rec.HostID == t.at.host.ID || (ro != nil && ro.Action == nil)
+		if !concernsHost || strings.HasPrefix(rec.Message, installerAudit) {
 			return
 		}
 
-		at := l.Time
-		e := spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: rec.Message}
+		when := l.Time
+		entry := spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: rec.Message}
 		if ro != nil {
-			at = ro.Created
-			e.Rollout = ro.ID
+			when = ro.Created
+			entry.Rollout = ro.ID
 		}
 
 		if ro != nil && ro.Edit != nil && !ro.Reverts {
-			e.Message = ro.Title
+			entry.Message = ro.Title
 		}
 
-		e.Message += changedValues(filter.doc(&t.q, l, rec))
-		t.add(at, e)
+		entry.Message += changedValues(filter.doc(&t.q, l, rec))
+		t.add(when, entry)
 	})
 }
 
@@ -179,12 +183,14 @@ func (t *timeline) addMachine(machine *model.MachineTimeline) {
 	}
 }
 
+// addChanges adds the host's most recent changes with their results. It reads them newest first so that it can stop at
+// the limit, and then reverses them.
 func (t *timeline) addChanges() {
 	first := agents.FirstOpen(t.r, t.at.host.ID)
 	from := len(t.entries)
 	defer func() { slices.Reverse(t.entries[from:]) }()
 	for c := range agents.NewestChanges(t.r, t.at.host.ID, 0) {
-		if len(t.entries)-from == t.q.most || (t.q.kind != "" && t.q.kind != spec.TimelineChange) {
+		if len(t.entries)-from == t.q.limit || (t.q.kind != "" && t.q.kind != spec.TimelineChange) {
 			return
 		}
 
@@ -197,12 +203,12 @@ func (t *timeline) addChanges() {
 		switch {
 		case !c.Done:
 			e.Result = "pending"
-			e.Message = e.Message + "; " + agents.ChangeWaits(t.r, first, c)
+			e.Message += "; " + agents.ChangeWaits(t.r, first, c)
 		case c.Failed() && c.Canceled:
 			e.Result = "canceled"
 		case c.Failed():
 			e.Result = "failed"
-			e.Message = e.Message + t.failure(c)
+			e.Message += t.failure(c)
 		}
 
 		if c.Done && !c.Started.IsZero() {

@@ -31,19 +31,20 @@ func transferEndpoints() map[string]endpoint {
 			run:     withBody(exportOrganization),
 		},
 		"organizations.import": {
-			site:    true,
-			secrets: noSecrets,
-			audit:   auditsItself,
-			body:    streamBody,
-			run:     importOrganization,
+			clusterAdmin: true,
+			secrets:      noSecrets,
+			audit:        auditsItself,
+			body:         streamBody,
+			run:          importOrganization,
 		},
 	}
 }
 
-// exportOrganization streams a file. An error after the first byte closes the connection, and the file lacks its
-// checksum, so that an incomplete file is noticed.
+// exportOrganization streams an organization as a file. seal specifies the passphrase or recipients for which its
+// secrets are encrypted. The export is audited before it starts. An error after the first byte closes the connection
+// and leaves the file without its checksum, so that an incomplete file is noticed.
 func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal) (any, error) {
-	if err := transfer.Seal(seal).Check(); err != nil {
+	if err := seal.Check(); err != nil {
 		return nil, err
 	}
 
@@ -68,7 +69,7 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 
 	w := &streamWriter{c: c, name: "organization.muster"}
 	if err := transfer.Export(context.WithoutCancel(c.req.Context()), view, at.org.ID, seal, w); err != nil {
-		if w.begun {
+		if w.started {
 			c.srv.cfg.Log.Warn("the export of an organization failed after it had begun", "id", c.id, "error", err)
 			panic(http.ErrAbortHandler)
 		}
@@ -79,7 +80,9 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 	return reply{sent: true}, nil
 }
 
-// importOrganization creates an organization from a file while it is received.
+// importOrganization creates an organization from an exported file, reading it as it arrives. The caller becomes the
+// organization's administrator. An import can take much longer than a request, so it has a timeout of its own. The
+// audit record is part of its last transaction.
 func importOrganization(c *call, _ *state.View, _ scope) (any, error) {
 	user, err := c.requireUser()
 	if err != nil {
@@ -122,12 +125,12 @@ func importOrganization(c *call, _ *state.View, _ scope) (any, error) {
 	return result, err
 }
 
-// unsealKey decodes the key for the secrets in a file. The header is in Base64, since a passphrase may have any
+// unsealKey decodes the key for the secrets in a file. The header is in Base64, because a passphrase may have any
 // character.
 func unsealKey(text string) (string, error) {
 	b, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
-		return "", model.Errorf(model.Invalid, "%s: give the passphrase, or the key of age, in Base64", spec.HeaderUnseal)
+		return "", model.Errorf(model.Invalid, "%s: specify the passphrase, or the key of age, in Base64", spec.HeaderUnseal)
 	}
 
 	return string(b), nil

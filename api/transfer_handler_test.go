@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -53,7 +54,7 @@ func files(t *testing.T, file []byte) (names []string, contents map[string]strin
 	contents = map[string]string{}
 	for {
 		f, err := r.Next()
-		if err == io.EOF {
+		if errors.Is(err, io.EOF) {
 			return names, contents
 		}
 
@@ -216,7 +217,7 @@ func inFile() map[string]string {
 		"role": "", "membership": work, "hoststate": work, "hostcounts": work, "usage": work, "backup": own,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,
 		"document": machine, "facts": machine, "documenthistory": machine, "documentversion": machine, "run": work,
-		"runanswers": work, "design": "loaded from a folder of their own",
+		"runanswers": work, "design": "loaded from a separate directory",
 		"enrolltoken": own, "discovery": own, "applicationkey": own, "orgkey": own, "lastuse": own,
 		"user": people, "session": people, "loginkeys": people, "totp": people, "registration": people, "identity": people,
 	}
@@ -369,7 +370,7 @@ func TestExportSealsSecrets(t *testing.T) {
 	}
 }
 
-// Administrators of an organization may export it, administrators of the site may import.
+// Administrators of an organization may export it, and cluster administrators may import.
 func TestExportImportRights(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

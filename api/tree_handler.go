@@ -10,7 +10,7 @@ import (
 func treeEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"trees.content.show": reading(auth.Read, noSecrets,
-			withTemplated(func(c *call, r state.Reader, of part) (any, error) {
+			withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
 				tree, err := orchestrate.TreeContent(r, of.orgID, of.ofID, c.params["tree"])
 				if err != nil {
 					return nil, err

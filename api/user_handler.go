@@ -21,7 +21,7 @@ const (
 // ValidatePassword returns Invalid if a password is too short or too long.
 func ValidatePassword(p string) error {
 	if utf8.RuneCountInString(p) < minPassword || len(p) > maxPassword {
-		return model.Errorf(model.Invalid, "password: give at least %d characters, and at most %d bytes",
+		return model.Errorf(model.Invalid, "password: specify at least %d characters, and at most %d bytes",
 			minPassword, maxPassword)
 	}
 
@@ -99,11 +99,12 @@ func setPassword(c *call, tx *state.Tx, _ scope, passwordHash string) (any, erro
 	return done{true}, account.SetPassword(tx, user.ID, passwordHash)
 }
 
-// freshSession is for how long after its start a session stands in for the password of an account that has none.
+// freshSession is how long a new session counts as proof of identity for an account without a password.
 const freshSession = 10 * time.Minute
 
-// confirmPassword prepares each change of how an account logs in. A session must send its user's password, so that
-// nobody who finds an open browser or a token can lock the owner out, or keep a way in. Error: Forbidden.
+// confirmPassword is the prepare step of every change to how an account logs in. A caller with a session must also send
+// their password, so that someone who finds an open browser or a token cannot lock the owner out or keep a way in. An
+// account without a password must have signed in recently instead. Otherwise it returns Forbidden.
 func confirmPassword(c *call) error {
 	session := c.caller.session
 	if session == nil { // the request has the password, or a key that the route refuses
@@ -150,19 +151,19 @@ func verifyPassword(c *call, password string) error {
 
 	a.Done(right)
 	if !right {
-		return model.Errorf(model.Forbidden, "that is not your present password")
+		return model.Errorf(model.Forbidden, "that is not your current password")
 	}
 
 	return nil
 }
 
-// checkMaySetPassword refuses callers other than the user in the path and administrators of the site.
+// checkMaySetPassword refuses callers other than the user in the path and cluster administrators.
 func checkMaySetPassword(c *call) error {
-	if c.caller.admin() || (c.caller.user != nil && c.caller.user.Username == c.params["name"]) {
+	if c.caller.isAdmin() || (c.caller.user != nil && c.caller.user.Username == c.params["name"]) {
 		return nil
 	}
 
-	return model.Errorf(model.Forbidden, "only an administrator of the site may set another user's password")
+	return model.Errorf(model.Forbidden, "only a cluster administrator may set another user's password")
 }
 
 // withUser calls f with the user that the path names.
@@ -179,7 +180,7 @@ func withUser[R state.Reader](
 	}
 }
 
-// withCaller calls f with the user who sent the request. Error: Forbidden for application keys.
+// withCaller returns a handler that calls f with the user who sent the request. It returns Forbidden for an API key.
 func withCaller[R state.Reader](
 	f func(c *call, r R, user *model.UserRow) (any, error),
 ) func(c *call, r R, _ scope) (any, error) {
@@ -193,11 +194,13 @@ func withCaller[R state.Reader](
 	}
 }
 
+// userEndpoints returns the endpoints with which cluster administrators manage users, their sessions and their OpenID
+// identities. Users can also set their own password.
 func userEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"users.list": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			read: func(_ *call, r state.Reader, _ scope) (any, error) {
 				docs := []model.User{}
 				for _, row := range account.Users(r) {
@@ -208,23 +211,23 @@ func userEndpoints() map[string]endpoint {
 			},
 		},
 		"users.create": {
-			site:     true,
-			body:     smallBody,
-			secrets:  noSecrets,
-			creates:  true,
-			newSteps: prepared(hashPassword, createUser),
+			clusterAdmin: true,
+			body:         smallBody,
+			secrets:      noSecrets,
+			creates:      true,
+			newSteps:     prepared(hashPassword, createUser),
 		},
 		"users.show": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			read: withUser(func(_ *call, _ state.Reader, user *model.UserRow) (any, error) {
 				return account.UserDoc(user), nil
 			}),
 		},
 		"users.update": {
-			site:    true,
-			body:    smallBody,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			body:         smallBody,
+			secrets:      noSecrets,
 			write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 				row, err := account.UpdateUser(tx, user.ID, c.body)
 				if err != nil {
@@ -235,23 +238,23 @@ func userEndpoints() map[string]endpoint {
 			}),
 		},
 		"users.totp.delete": {
-			site:    true,
-			secrets: noSecrets,
-			prepare: confirmPassword,
+			clusterAdmin: true,
+			secrets:      noSecrets,
+			prepare:      confirmPassword,
 			write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
 				return nil, account.EndTOTP(tx, user.ID)
 			}),
 		},
 		"users.sessions.list": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			read: withUser(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
 				return list(account.Sessions(r, user.ID)), nil
 			}),
 		},
 		"users.sessions.delete": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
 				account.DeleteSessions(tx, user.ID, "")
 				return nil, nil
@@ -263,8 +266,8 @@ func userEndpoints() map[string]endpoint {
 			newSteps: prepared(hashNewPassword, setPassword),
 		},
 		"users.delete": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 				if user.ID == c.caller.user.ID {
 					return nil, model.Errorf(model.Conflict, "you cannot delete yourself: let another administrator do it")
@@ -274,26 +277,26 @@ func userEndpoints() map[string]endpoint {
 			}),
 		},
 		"users.identities.list": {
-			site:    true,
-			secrets: noSecrets,
+			clusterAdmin: true,
+			secrets:      noSecrets,
 			read: withUser(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
 				return list(account.Identities(r, user.ID)), nil
 			}),
 		},
 		"users.identities.create": {
-			site:    true,
-			body:    smallBody,
-			secrets: noSecrets,
-			creates: true,
-			prepare: confirmPassword,
+			clusterAdmin: true,
+			body:         smallBody,
+			secrets:      noSecrets,
+			creates:      true,
+			prepare:      confirmPassword,
 			write: withUser(withBody(func(c *call, tx *state.Tx, user *model.UserRow, doc model.Identity) (any, error) {
 				return account.LinkIdentity(tx, user.ID, doc.Issuer, doc.Subject)
 			})),
 		},
 		"users.identities.delete": {
-			site:    true,
-			secrets: noSecrets,
-			prepare: confirmPassword,
+			clusterAdmin: true,
+			secrets:      noSecrets,
+			prepare:      confirmPassword,
 			write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 				return nil, account.DeleteIdentity(tx, user.ID, c.params["id"])
 			}),

@@ -15,15 +15,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// isStrict reports whether the caller wants a body refused if a part of it has no effect.
+// isStrict reports whether the client asked, with the header Prefer, that a body be refused if part of it has no
+// effect.
 func isStrict(c *call) bool {
 	return slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
 		return strings.Contains(v, spec.PreferStrict)
 	})
 }
 
-// checkDocument checks the JSON of the body. Parts that can have no effect are refused only if the caller is strict,
-// since the published client sends such fields.
+// checkDocument validates the body's JSON. Fields that can have no effect cause a warning, because the published client
+// sends such fields. They are an error only for a strict client.
 func checkDocument(c *call, want jsontext.Kind) error {
 	if err := checkJSON(c.body, want); err != nil {
 		return err
@@ -38,7 +39,8 @@ func checkDocument(c *call, want jsontext.Kind) error {
 	return nil
 }
 
-// warnOfUnappliedTypes adds a warning to the writes of the parts of an application that are only stored.
+// warnOfUnappliedTypes adds a warning to the endpoints for those parts of an application that Muster stores but does
+// not apply to hosts.
 func warnOfUnappliedTypes(all map[string]endpoint) {
 	for _, name := range []string{
 		"applications.rpmmodules.create",
@@ -71,15 +73,16 @@ func (c *call) addWarnings(warnings []string) {
 	}
 }
 
-// checkIgnoredFields compares the fields of the body that a write ignores with its result. A document that is sent back
-// unchanged passes. Of a difference it warns, or it refuses the write if the caller is strict and another route could
-// make the change.
+// checkIgnoredFields warns about fields in the body that the route ignores, if their values differ from result, which
+// is the object as it is now stored. A client that sends a document back unchanged therefore sees no warning. For a
+// strict client, it returns Invalid instead if another route could make the change.
 func checkIgnoredFields(c *call, result any) error {
 	ignored := c.route.IgnoredFields()
 	if len(ignored) == 0 || result == nil || c.route.Response.Type != c.route.Body.Type {
 		return nil
 	}
 
+	// With parts=true, the update also writes the fields that otherwise need a route of their own.
 	if c.route.HasQuery("parts") && c.flag("parts", false) {
 		ignored = slices.DeleteFunc(ignored, func(f spec.IgnoredField) bool { return f.Remedy != "" })
 	}
@@ -120,8 +123,8 @@ func checkIgnoredFields(c *call, result any) error {
 	return nil
 }
 
-// describes reports whether a stored JSON value has all that a given one says. The order of named items, ids and masks
-// do not count.
+// describes reports whether a stored JSON value has everything that a sent one specifies. Ids, versions, masked values
+// and the order of named items are ignored.
 func describes(given, stored any) bool {
 	switch given := given.(type) {
 	case map[string]any:

@@ -51,8 +51,8 @@ func TestWavesThatAreInvalidChangeNothing(t *testing.T) {
 		"batch=x":                "batch is",
 		"max_failures=-1":        "max_failures is",
 		"max-failures=1":         "parameter max_failures",
-		"canary=h00&canary=web1": "give it once",
-		"batch=1&batch=all":      "give it once",
+		"canary=h00&canary=web1": "specify it once",
+		"batch=1&batch=all":      "specify it once",
 		"canary=nobody":          "there is no host",
 		"canary=web1":            "does not change that host",
 	} {

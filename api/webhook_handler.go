@@ -39,10 +39,10 @@ func takeWebhookTurn(c *call) error {
 func webhookEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"webhooks.run": {
-			need:         auth.Operate,
-			secrets:      noSecrets,
-			answersLater: true,
-			newSteps:     webhookRunSteps,
+			need:          auth.Operate,
+			secrets:       noSecrets,
+			respondsLater: true,
+			newSteps:      webhookRunSteps,
 		},
 		"notifications.run": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return done{true}, notify.TestChannel(tx, at.org.ID, c.params["chan"])

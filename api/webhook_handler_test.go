@@ -59,7 +59,7 @@ func TestWebhookRun(t *testing.T) {
 		t.Errorf("it was sent %q, signed %q", body, signature)
 	}
 
-	if a := s.raw("GET", hooks+"go/deliveries/", ""); strings.Contains(string(a.body), "s3cret-parameter") {
+	if a := s.raw("GET", hooks+"go/deliveries/", ""); strings.Contains(a.body, "s3cret-parameter") {
 		t.Errorf("deliveries show a secret: %s", a.body)
 	}
 
@@ -80,7 +80,7 @@ func TestWebhookRun(t *testing.T) {
 	})
 }
 
-// Headers whose names mean credentials are masked without the right to see secrets, even if they are not marked.
+// Headers whose names mean credentials are masked without permission to see secrets, even if they are not marked.
 // Sending the mask keeps them.
 func TestCredentialsByName(t *testing.T) {
 	t.Parallel()
@@ -103,7 +103,7 @@ func TestCredentialsByName(t *testing.T) {
 	}
 
 	if a := s.raw("GET", hook, "", "Authorization", ann); !strings.Contains(a.body, "plain") {
-		t.Errorf("what is no credential is masked: %s", a.body)
+		t.Errorf("a header that is not a credential is masked: %s", a.body)
 	}
 
 	s.play([]exchange{

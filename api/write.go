@@ -45,12 +45,12 @@ func runWrite(c *call) (reply, error) {
 		return reply{}, err
 	}
 
-	if !c.key.repeats() && bodyWantsDryRun(c) {
+	if !c.key.isRepeat() && bodyWantsDryRun(c) {
 		return dryRun(c)
 	}
 
 	c.key.setRequest(c)
-	if c.endpoint.prepare != nil && !c.key.repeats() {
+	if c.endpoint.prepare != nil && !c.key.isRepeat() {
 		if err := c.endpoint.prepare(c); err != nil {
 			return reply{}, err
 		}
@@ -118,7 +118,8 @@ func commitWrite(c *call) (result writeResult, err error) {
 	return result, err
 }
 
-// canDeferChanges reports whether a write failed that may fit a commit without its changes.
+// canDeferChanges reports whether a transaction that was too large might fit in a commit if the changes for its hosts
+// were planned later.
 func canDeferChanges(c *call, err error) bool {
 	return model.CodeOf(err) == model.TooLarge && c.rollout != nil && !c.deferChanges
 }
@@ -203,10 +204,10 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 	}
 
 	c.warnings = slices.Concat(changeWarnings(tx, at), c.machineWarnings, triggerWarnings(c, false), c.gates.notes)
-	return response, c.key.keep(tx, response, c, at)
+	return response, c.key.store(tx, response, c, at)
 }
 
-// maxWarnings is how many warnings the header of a response has.
+// maxWarnings limits how many warnings about changes a response has.
 const maxWarnings = 3
 
 // changeWarnings returns the first warnings of the changes that a write has queued on hosts which the caller may read.
@@ -317,8 +318,8 @@ func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 // maxNamed is how many hosts an error lists.
 const maxNamed = 50
 
-// withHostNames adds the hosts that block a write to its error, as ENVIRONMENT/HOST. Hosts that the caller may not read
-// are only counted.
+// withHostNames adds the hosts of an orchestrate.InUseError to its messages, as ENVIRONMENT/HOST. Hosts that the caller
+// may not read, and those beyond maxNamed, are only counted. Other errors are returned unchanged.
 func withHostNames(r state.Reader, at scope, err error) error {
 	var used *orchestrate.InUseError
 	if !errors.As(err, &used) || at.org == nil {

@@ -99,11 +99,11 @@ func TestKeyBelongsToOneRequest(t *testing.T) {
 	}
 
 	if a := s.keyed("POST", "/cluster/leave", "", aKey); a.status != 400 && a.status != 501 {
-		t.Errorf("what is no transaction takes a key: %d %s", a.status, a.body)
+		t.Errorf("a request without a transaction accepts a key: %d %s", a.status, a.body)
 	}
 }
 
-// A stored response is not sent again if its sender's rights have changed.
+// A stored response is not sent again if its sender's permissions have changed.
 func TestReplayNeedsRights(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -161,7 +161,7 @@ func TestReplayNeedsRights(t *testing.T) {
 		}
 	}
 
-	// Renaming or deleting the object does not change the sender's rights.
+	// Renaming or deleting the object does not change the sender's permissions.
 	s.play([]exchange{{"POST", "/organizations/acme/environments/", `{"name": "Old"}`, 201, ""}})
 	first := s.keyed("PUT", "/organizations/acme/environments/Old", `{"name": "New"}`, aKey+"-r")
 	again := s.keyed("PUT", "/organizations/acme/environments/Old", `{"name": "New"}`, aKey+"-r")
@@ -390,7 +390,7 @@ func TestIfMatch(t *testing.T) {
 		t.Errorf("where nothing can be read: %d %s", a.status, a.body)
 	}
 
-	// Of two writes with the same tag, one succeeds.
+	// When two writes have the same tag, one succeeds.
 	tag := s.do("GET", settings+"a", "").header.Get("ETag")
 	var once atomic.Bool
 	s.db.BeforeCommit(func(*state.Commit) {

@@ -83,7 +83,7 @@ func TestTerminalIsRecordedAndPlayed(t *testing.T) {
 	p.See("harmless")
 	checkUnharmed(p)
 	enter(p, "echo last-$((6*7)); exit 3")
-	p.See("last-42", "The shell has ended with status 3")
+	p.See("last-42", "The shell exited with status 3")
 
 	p.Eval("window.sameDocument = true")
 	p.Click("Sessions")

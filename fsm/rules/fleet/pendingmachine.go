@@ -22,7 +22,7 @@ type PendingMachine struct {
 // but only bare words and the keys name, code, env, address and os are supported. Anything else returns Invalid.
 func CompilePendingSelector(text string) (func(PendingMachine) bool, error) {
 	if len(text) > maxPendingSelector {
-		return nil, model.Errorf(model.Invalid, "q: give a selector of at most %d bytes", maxPendingSelector)
+		return nil, model.Errorf(model.Invalid, "q: specify a selector of at most %d bytes", maxPendingSelector)
 	}
 
 	tree, err := selector.Parse(text)
