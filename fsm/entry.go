@@ -1,5 +1,5 @@
-// Package fsm implements the state machine of the raft log. It decodes log entries, lets fsm/state verify and apply
-// their commits, and writes snapshots. See DESIGN.md.
+// Package fsm implements the Raft state machine. It decodes log entries, passes their commits to fsm/state to be
+// verified and applied, and connects Raft's snapshots to the store. See DESIGN.md.
 package fsm
 
 import (
@@ -15,7 +15,7 @@ const entryFormat = 1
 // ErrDecode is wrapped by all errors of DecodeEntry.
 var ErrDecode = errors.New("cannot decode a log entry")
 
-// Kind says what an entry does.
+// Kind identifies the type of a log entry.
 type Kind uint8
 
 // The kinds of entries.
@@ -25,10 +25,10 @@ const (
 	KindEpoch    Kind = 3 // starts an epoch: after bootstrap, restore or recovery without quorum
 )
 
-// Entry is a log entry, made by the leader. Fields that its kind does not use are zero.
+// Entry is a Raft log entry, as created by the leader. Fields that its kind doesn't use are zero.
 type Entry struct {
 	Kind   Kind
-	Time   time.Time // the leader's; ignored if it is before that of the state
+	Time   time.Time // the leader's clock; ignored if it is earlier than the state's time
 	Commit []byte    // encoded by its proposer
 	Term   uint64    // the term to open
 	Node   string    // the leader of that term
@@ -53,8 +53,10 @@ func (e *Entry) Encode(buf []byte) []byte {
 	return buf
 }
 
-// DecodeEntry decodes an entry. The commit refers to data.
+// DecodeEntry decodes a log entry in the format written by Entry.Encode. The returned Commit field aliases data. All
+// errors wrap ErrDecode, including those for a format or kind from a newer version.
 func DecodeEntry(data []byte) (*Entry, error) {
+	// The header has a format byte, a kind byte and an 8-byte timestamp.
 	if len(data) < 10 {
 		return nil, fmt.Errorf("%w: %d bytes are too short", ErrDecode, len(data))
 	}

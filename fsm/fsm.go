@@ -11,15 +11,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// ErrStopped is the response to every entry after one that this node could not apply.
+// ErrStopped is the response to a log entry that this node could not apply, and to every later entry.
 var ErrStopped = errors.New("the state machine has stopped")
 
 // Options configure an FSM. All fields are required.
 type Options struct {
 	Store *state.Store
 	Log   *slog.Logger
-	// Fatal is called once, from raft's goroutine, when an entry cannot be applied. The node must then stop, because
-	// its state would differ from that of the others. The FSM applies nothing more.
+	// Fatal is called once, from Raft's goroutine, when an entry cannot be applied. The node must then shut down, because
+	// its state would diverge from the other nodes. The FSM applies no more entries.
 	Fatal func(error)
 }
 
@@ -42,8 +42,10 @@ func New(o Options) *FSM { return &FSM{st: o.Store, log: o.Log, fatal: o.Fatal} 
 // Apply applies one entry; see ApplyBatch.
 func (f *FSM) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch applies entries, whose changes become visible together. The response to a command is a state.Result, or an
-// error if the FSM has stopped. The response to any other entry is nil.
+// ApplyBatch applies log entries and makes their changes visible together. It returns one response per entry: a
+// state.Result for a command, an error wrapping ErrStopped if the FSM has stopped, and nil for other entry types.
+//
+// An entry that can't be applied stops the FSM permanently. Skipping it would make this node diverge from the others.
 func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	if f.stopped != nil {
@@ -70,14 +72,15 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	return out
 }
 
-// apply applies one entry. If it returns an error, the entry had no effect, unless broken is true: then the batch is
-// half applied.
+// apply adds one command entry to the batch. If it returns an error and broken is false, the entry had no effect and
+// the batch can still be published. If broken is true, the entry may be partly applied and the batch must be discarded.
 func apply(b *state.Batch, l *raft.Log) (res state.Result, broken bool, err error) {
 	e, err := DecodeEntry(l.Data)
 	if err != nil {
 		return res, false, err
 	}
 
+	// Decode everything before touching the batch, so that a decoding error leaves it intact.
 	var c *state.Commit
 	if e.Kind == KindCommit {
 		if c, err = state.DecodeCommit(e.Commit); err != nil {
@@ -108,12 +111,14 @@ func (f *FSM) stop(b *state.Batch, broken bool, err error) {
 	f.halt(err)
 }
 
+// halt marks the FSM as stopped and tells the node to shut down.
 func (f *FSM) halt(err error) {
 	f.stopped = fmt.Errorf("%w: %w", ErrStopped, err)
 	f.log.Error("this node cannot apply the log and stops", "error", err)
 	f.fatal(err)
 }
 
+// refuse sets the response of every command in logs[from:] to the error that stopped the FSM, and returns out.
 func (f *FSM) refuse(out []any, logs []*raft.Log, from int) []any {
 	for i := from; i < len(logs); i++ {
 		if logs[i].Type == raft.LogCommand {
@@ -133,7 +138,8 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	return NewSnapshot(f.st.Snapshot()), nil
 }
 
-// Checkpoint is like Snapshot, but for a sink with the method CheckpointDir, in which it creates a checkpoint.
+// Checkpoint is like Snapshot, but the result saves a checkpoint directory instead of writing a stream. The sink passed
+// to its Persist method must have a CheckpointDir method.
 func (f *FSM) Checkpoint() (raft.FSMSnapshot, error) {
 	if f.stopped != nil {
 		return nil, f.stopped
@@ -142,13 +148,15 @@ func (f *FSM) Checkpoint() (raft.FSMSnapshot, error) {
 	return checkpoint{f.st.Checkpoint()}, nil
 }
 
-// checkpointHolder is a sink or a reader of raft that has a checkpoint in place of a stream.
+// checkpointHolder is a Raft snapshot sink or reader that is backed by a checkpoint directory instead of a stream.
 type checkpointHolder interface{ CheckpointDir() string }
 
-// Restore replaces the state by that of a snapshot, or of a checkpoint if r has the method CheckpointDir. If the
-// snapshot is damaged, it returns an error and changes nothing, so that raft can try an older one at a start.
-// If this node does not know the snapshot's schema, or cannot write its rows, the FSM stops, as an older snapshot would
-// not help.
+// Restore replaces the state with a snapshot, and closes r. If r has a CheckpointDir method, Restore loads that
+// checkpoint instead of reading the stream.
+//
+// If the snapshot is damaged, Restore returns an error and changes nothing, so that Raft can try an older snapshot at
+// startup. If the snapshot has a newer schema than this node supports, or the rows can't be written to disk, the FSM
+// stops, because an older snapshot wouldn't help.
 func (f *FSM) Restore(r io.ReadCloser) error {
 	if f.stopped != nil {
 		return errors.Join(f.stopped, r.Close())

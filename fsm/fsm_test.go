@@ -360,8 +360,10 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	}
 
 	n.index = m.index
-	if a, b := statetest.Digest(t, m.st), statetest.Digest(t, n.st); a != b {
-		t.Fatalf("the restored state differs: %s and %s", a, b)
+	original := statetest.Digest(t, m.st)
+	restored := statetest.Digest(t, n.st)
+	if original != restored {
+		t.Fatalf("the restored state differs: %s and %s", original, restored)
 	}
 
 	if n.st.Epoch() != 7 || n.st.Term() != 2 || n.st.AppliedIndex() != m.index || !n.st.Now().Equal(m.st.Now()) {

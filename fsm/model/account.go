@@ -102,8 +102,8 @@ func (*TOTPRow) Ranges() []string { return nil }
 // Parent returns the user.
 func (t *TOTPRow) Parent() (table, key string) { return "user", t.UserID }
 
-// LastUseRow records when an application key or session was last used. It is a separate row, so that using a key does
-// not conflict with editing it.
+// LastUseRow records when an API key or session was last used. It is a separate row so that using a key doesn't
+// conflict with editing it.
 type LastUseRow struct {
 	ID      string    `json:"id"` // of the key or session
 	Time    time.Time `json:"time"`
@@ -125,7 +125,7 @@ func (*LastUseRow) Ranges() []string { return nil }
 // Parent returns none: the row is deleted together with the key or session.
 func (*LastUseRow) Parent() (table, key string) { return "", "" }
 
-// RegistrationRow is a registration that was not confirmed. It is no user and reserves no name.
+// RegistrationRow is a sign-up that has not been confirmed yet. It is not a user, and it doesn't reserve the username.
 type RegistrationRow struct {
 	ID           string    `json:"id"`
 	Username     string    `json:"username"`
@@ -199,13 +199,15 @@ func IdentitiesOf(userID string) string { return "user/" + userID }
 // InvitationRow is a group membership that a user has to accept. It grants nothing, and it is the same whether there is
 // an account with this name or not.
 type InvitationRow struct {
-	ID         string    `json:"id"`
-	Owner      Owner     `json:"owner"`
-	Group      string    `json:"group"`
-	Username   string    `json:"username"`
-	By         string    `json:"by"`
-	Created    time.Time `json:"created"`
-	AcceptedBy string    `json:"acceptedBy,omitempty"` // id of a user whose account is newer than the invitation: an administrator has to confirm it
+	ID       string    `json:"id"`
+	Owner    Owner     `json:"owner"`
+	Group    string    `json:"group"`
+	Username string    `json:"username"`
+	By       string    `json:"by"`
+	Created  time.Time `json:"created"`
+	// AcceptedBy is the ID of a user who accepted with an account that is newer than the invitation. An administrator must
+	// confirm such an acceptance.
+	AcceptedBy string `json:"acceptedBy,omitempty"`
 }
 
 // Table names the table of invitations.

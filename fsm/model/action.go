@@ -22,17 +22,18 @@ type HostAction struct {
 	Verb        string             `json:"verb,omitempty"`     // what to do with the service, package or machine
 	Release     string             `json:"release,omitempty"`  // version of the package
 	Environment string             `json:"environment,omitempty"`
-	Labels      map[string]*string `json:"labels,omitempty"`   // null removes one
-	For         string             `json:"for,omitempty"`      // length of a pause, of a waiver, of the trial of a new agent, or of a reboot
-	Reason      string             `json:"reason,omitempty"`   // for a pause or a waiver
-	Until       string             `json:"until,omitempty"`    // end of a waiver: a date or a time
-	Any         bool               `json:"any,omitempty"`      // the waiver covers every deviation
-	To          string             `json:"to,omitempty"`       // who should answer a question
-	Message     string             `json:"message,omitempty"`  // of a question
-	Remind      string             `json:"remind,omitempty"`   // time between its reminders
-	Security    bool               `json:"security,omitempty"` // patching installs only security updates
-	Reboot      string             `json:"reboot,omitempty"`   // after patching: never, if-needed or always
-	Restart     bool               `json:"restart,omitempty"`  // patching restarts stale services
+	Labels      map[string]*string `json:"labels,omitempty"` // null removes one
+	// For is the duration of a pause or waiver, or the time allowed for a new agent's trial or for a reboot.
+	For      string `json:"for,omitempty"`
+	Reason   string `json:"reason,omitempty"`   // for a pause or a waiver
+	Until    string `json:"until,omitempty"`    // end of a waiver: a date or a time
+	Any      bool   `json:"any,omitempty"`      // the waiver covers every deviation
+	To       string `json:"to,omitempty"`       // who should answer a question
+	Message  string `json:"message,omitempty"`  // of a question
+	Remind   string `json:"remind,omitempty"`   // time between its reminders
+	Security bool   `json:"security,omitempty"` // patching installs only security updates
+	Reboot   string `json:"reboot,omitempty"`   // after patching: never, if-needed or always
+	Restart  bool   `json:"restart,omitempty"`  // patching restarts stale services
 	HostCommand
 }
 
@@ -45,8 +46,9 @@ const (
 	SubjectLock        = "lock"
 )
 
-// Subjects returns what the action writes in the description of a host. Of two writes with a common subject, the later
-// one holds.
+// Subjects returns the parts of a host's desired state that the action changes, such as "setting/APP/KEY" or
+// "label/KEY". If two requests have a subject in common, the later request wins. The result is empty for actions that
+// change nothing lasting, such as restarting a service.
 func (a *HostAction) Subjects() (all []string) {
 	switch a.Action {
 	case "set", "unset":
@@ -99,7 +101,7 @@ type ActionDefinition struct {
 // Right is what a caller must be allowed to do.
 type Right string
 
-// The rights that actions need.
+// The permissions that actions require.
 const (
 	RightOperate Right = "operate" // to change a host
 	RightExecute Right = "execute" // to run any program there, which can read its secrets
@@ -141,7 +143,7 @@ type Pause struct {
 	By     string    `json:"by,omitempty"`     // who paused it
 }
 
-// String describes the pause for people.
+// String returns a human-readable description of the pause.
 func (p *Pause) String() string {
 	text := "paused by " + p.By + " until " + p.Until.UTC().Format(time.RFC3339)
 	if p.Reason != "" {

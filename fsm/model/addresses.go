@@ -38,31 +38,59 @@ func (a *Application) Addresses(ref ResourceRef) []string {
 	return nil
 }
 
-// validateReactions refuses the handlers and commands of a document that would never have an effect. The document may
-// be a template.
+// validateReactions reports handler actions and commands that could never have an effect. It also works on an
+// application that has not been expanded yet.
 func (a *Application) validateReactions(c *checker) {
+	for i := range a.Handlers {
+		handler := &a.Handlers[i]
+		for j, do := range handler.Do {
+			if do.Action == "update" && handler.FollowsResources() {
+				c.fail("handlers[%d].do[%d]: update has no effect after a resource has changed, because all resources are "+
+					"already kept in their desired state: remove it", i, j)
+			}
+		}
+	}
+
+	// Expansion may drop the handler that runs a command, so only the application as written can be judged.
+	if !a.expanded {
+		a.validateCommandsCanRun(c)
+	}
+}
+
+// validateCommandsCanRun reports each command resource that has neither a check nor a handler that runs it.
+func (a *Application) validateCommandsCanRun(c *checker) {
+	if slices.ContainsFunc(a.Handlers, hasTemplatedTargets) {
+		return // the template could name any command
+	}
+
 	executed := map[string]bool{}
-	anyExecuted := false
-	for i, h := range a.Handlers {
-		for j, do := range h.Do {
-			if do.Action == "update" && h.FollowsResources() {
-				c.fail("handlers[%d].do[%d]: update has no effect after a resource has changed, since all resources are kept as "+
-					"described: remove it", i, j)
-			}
-
-			executed[do.Resource] = executed[do.Resource] || do.Action != "update"
-			anyExecuted = anyExecuted || collection.IsTemplate(do.Resource)
-		}
-
-		anyExecuted = anyExecuted || (len(h.Do) == 0 && len(h.fields["do"]) > len("null")) // a template gives its actions
-	}
-
-	for i := 0; !a.expanded && !anyExecuted && i < len(a.Entries); i++ {
-		e := &a.Entries[i]
-		if address := "resource://" + e.Collection + "/" + e.Name; e.Collection == collection.Commands && !executed[address] {
-			if check, _ := e.attributes()["check"].(string); check == "" {
-				c.fail("%s would never run: give it a check, or a handler with the action execute on %s", e.Label(), address)
+	for _, handler := range a.Handlers {
+		for _, do := range handler.Do {
+			if do.Action != "update" {
+				executed[do.Resource] = true
 			}
 		}
 	}
+
+	for i := range a.Entries {
+		entry := &a.Entries[i]
+		address := "resource://" + entry.Collection + "/" + entry.Name
+		if entry.Collection != collection.Commands || executed[address] {
+			continue
+		}
+
+		if check, _ := entry.attributes()["check"].(string); check == "" {
+			c.fail("%s would never run: add a check, or a handler with the action execute on %s", entry.Label(), address)
+		}
+	}
+}
+
+// hasTemplatedTargets reports whether a template decides which resources the handler acts on.
+func hasTemplatedTargets(h Handler) bool {
+	// If the whole list of actions is a template, the decoder leaves Do empty and preserves the template string.
+	if len(h.Do) == 0 {
+		return len(h.fields["do"]) > len("null")
+	}
+
+	return slices.ContainsFunc(h.Do, func(do Action) bool { return collection.IsTemplate(do.Resource) })
 }

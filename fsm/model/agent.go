@@ -21,7 +21,8 @@ type Agent struct {
 
 	KeyReplaced time.Time `json:"keyReplaced,omitzero"` // when PublicKey last changed
 	KeyRound    uint64    `json:"keyRound,omitempty"`   // OrgKey.AgentRound when PublicKey was recorded
-	CA          string    `json:"ca,omitempty"`         // fingerprint of the CA that it pins; recorded only after a rotation of the CA
+	// CA is the fingerprint of the CA that the agent pins. It is recorded only after the CA has been rotated.
+	CA string `json:"ca,omitempty"`
 }
 
 // BusCA is the public part of the certificate authority that agents pin.
@@ -37,7 +38,7 @@ func (*Agent) Table() string { return "agent" }
 // Key returns the agent's id.
 func (a *Agent) Key() string { return a.ID }
 
-// Ranges returns all agents, those of the organization, and the one of the host.
+// Ranges lists the agent among all agents, under its organization, and under its host.
 func (a *Agent) Ranges() []string {
 	return []string{AllAgents, AgentsOf(a.OrgID), AgentOfHost(a.HostID)}
 }
@@ -60,7 +61,9 @@ type AgentSync struct {
 	AgentID      string `json:"agentId"`
 	LastSequence uint64 `json:"lastSequence"` // of the newest order
 
-	Epoch   uint64 `json:"epoch,omitempty"`   // in which the agent enrolled or last reported its sync state; 0: written by an older version
+	// Epoch is the epoch in which the agent enrolled or last reported its sync state. It is 0 in rows written by older
+	// versions.
+	Epoch   uint64 `json:"epoch,omitempty"`
 	Journal string `json:"journal,omitempty"` // id of the agent's journal; "": not reported yet
 	Digest  string `json:"digest,omitempty"`  // of the orders that were done when it reported its sync state
 }
@@ -144,7 +147,8 @@ type EnrollToken struct {
 
 	TakeOver bool `json:"takeOver,omitempty"` // machines may become hosts that have secrets or other labels, by their name
 
-	HostID     string `json:"hostId,omitempty"`     // only for the machine of this host; "": for any host of the environment
+	// HostID restricts the token to one host's machine. If it is empty, any host in the environment can use the token.
+	HostID     string `json:"hostId,omitempty"`
 	InstanceID string `json:"instanceId,omitempty"` // that machine; "": the host has none yet
 }
 
@@ -166,11 +170,13 @@ func EnrollTokensOf(envID string) string { return ObjectsOf(envID) }
 // OrgKey is the row of the keys with which an organization talks to its agents. All but Public is secret: never shown,
 // logged or exported.
 type OrgKey struct {
-	OrgID       string        `json:"orgId"`
-	Public      OrgPublicKeys `json:"public"`
-	Seed        []byte        `json:"seed"`        // never changes; salts, tokens of machines and Secrets are derived from it
-	Secrets     [][]byte      `json:"secrets"`     // of signing keys, one for each cluster key; the first is the current one
-	SealingKeys [][]byte      `json:"sealingKeys"` // X25519, newest first
+	OrgID  string        `json:"orgId"`
+	Public OrgPublicKeys `json:"public"`
+	// Seed never changes. Salts, machine tokens and Secrets are derived from it.
+	Seed []byte `json:"seed"`
+	// Secrets are the secrets for the signing keys, one per cluster key. The first is the current one.
+	Secrets     [][]byte `json:"secrets"`
+	SealingKeys [][]byte `json:"sealingKeys"` // X25519, newest first
 
 	AgentRound uint64 `json:"agentRound,omitempty"` // how often all agents were asked to replace their own keys
 }

@@ -23,7 +23,7 @@ type Waiver struct {
 	Since  time.Time `json:"since"`         // when it was granted
 }
 
-// String describes the waiver for people.
+// String returns a human-readable description of the waiver.
 func (w *Waiver) String() string {
 	return "waived by " + w.By + " until " + w.Until.UTC().Format(time.RFC3339) + ": " + w.Reason
 }
@@ -45,17 +45,18 @@ const (
 
 // Question asks what to do about the drift of a resource.
 type Question struct {
-	To         string    `json:"to,omitempty"` // who should answer
-	Message    string    `json:"message,omitempty"`
-	By         string    `json:"by"`                                               // who asked
-	Since      time.Time `json:"since"`                                            // when it was asked
-	Reminders  int       `json:"reminders"`                                        // how many were sent
-	Answer     string    `json:"answer,omitempty" enum:"reapply,adopt,waive,none"` // reapply, adopt, waive or none; absent while it is open
-	AnsweredBy string    `json:"answeredBy,omitempty"`                             // who answered
-	Closed     time.Time `json:"closed,omitzero"`                                  // when it was closed
+	To        string    `json:"to,omitempty"` // who should answer
+	Message   string    `json:"message,omitempty"`
+	By        string    `json:"by"`        // who asked
+	Since     time.Time `json:"since"`     // when it was asked
+	Reminders int       `json:"reminders"` // how many were sent
+	// Answer is reapply, adopt, waive or none. It is omitted while the question is open.
+	Answer     string    `json:"answer,omitempty" enum:"reapply,adopt,waive,none"`
+	AnsweredBy string    `json:"answeredBy,omitempty"` // who answered
+	Closed     time.Time `json:"closed,omitzero"`      // when it was closed
 }
 
-// String describes the question for people.
+// String returns a human-readable description of the question, or of its answer once it is closed.
 func (q *Question) String() string {
 	switch {
 	case q.Answer == AnswerNone:
@@ -100,7 +101,7 @@ func (h *HostResource) Ranges() []string {
 // Parent returns the host.
 func (h *HostResource) Parent() (table, key string) { return "host", h.HostID }
 
-// AllAnswers is the range of all waivers, and that of all questions.
+// AllAnswers is the range of all rows, in both the waiver table and the question table.
 const AllAnswers = "all"
 
 // WaiverRow is the row of a waiver until it expires or is revoked.
@@ -124,13 +125,13 @@ type QuestionRow struct {
 // Table names the table of questions.
 func (*QuestionRow) Table() string { return "question" }
 
-// Adoption is an edit of the description that makes the actual state of a resource the described one.
+// Adoption is a proposed edit to the desired state that makes it match a drifted resource's actual state.
 type Adoption struct {
-	Proposal string   `json:"proposal"` // identifies the edit, the description and the state of the machine
+	Proposal string   `json:"proposal"` // identifies the edit, the desired state and the machine's state
 	Resource string   `json:"resource"` // applications/APPLICATION/COLLECTION/NAME
 	Scope    string   `json:"scope"`    // what is edited: application or host
-	Edits    []string `json:"edits"`    // in words
-	Diff     string   `json:"diff"`     // of the description
+	Edits    []string `json:"edits"`    // human-readable list of the edits
+	Diff     string   `json:"diff"`     // the edit as a diff of the desired state
 }
 
 // AdoptRequest asks for the proposal of an adoption, or accepts it.

@@ -10,26 +10,33 @@ import (
 // Application is the document of contract section 3.5. It is returned as it was given, except for the fields that the
 // server sets.
 type Application struct {
-	UUID          string          `json:"uuid"`
-	Version       int             `json:"version"`
-	Format        int             `json:"format,omitempty"` // 2: strings are templates, and resources may have `when` and `each`; default 1
-	Name          string          `json:"name"`             // unique in the organization; required
-	Description   string          `json:"description"`      // for people
-	Organization  string          `json:"organization"`
-	Locked        bool            `json:"locked" readonly:"true"`                   // it cannot be changed
-	Packages      []Package       `json:"packages"`                                 // packages to install
-	Services      []Service       `json:"services"`                                 // services to run, or to stop
-	Files         []File          `json:"files" createonly:"muster file"`           // files to write; their contents are uploaded with `muster file upload`
-	Directories   []Directory     `json:"directories"`                              // directories to create
-	Trees         []Tree          `json:"trees"`                                    // directories with everything in them; their contents are uploaded with `muster application tree upload`
-	Users         []UserResource  `json:"users"`                                    // users of the machine
-	Groups        []GroupResource `json:"groups"`                                   // groups of the machine
-	Repositories  []Repository    `json:"repositories"`                             // sources of packages
-	Entries       []Entry         `json:"resources"`                                // resources of all other collections and of plugins, applied in this order
-	Parameters    []Parameter     `json:"parameters" createonly:"muster parameter"` // settings that the templates use
-	Handlers      []Handler       `json:"handlers"`                                 // what to do when a setting changes, and when the application is installed or uninstalled
-	Compatibility []Compatibility `json:"compatibility"`                            // operating systems that the application is made for; only format 2 enforces it
-	CopyOf        string          `json:"copyOf,omitempty"`                         // the application of the library that this was copied from, with a digest of that version
+	UUID    string `json:"uuid"`
+	Version int    `json:"version"`
+	// Format is 2 if strings are templates and resources may have `when` and `each`; default 1
+	Format       int       `json:"format,omitempty"`
+	Name         string    `json:"name"`        // unique in the organization; required
+	Description  string    `json:"description"` // for people
+	Organization string    `json:"organization"`
+	Locked       bool      `json:"locked" readonly:"true"` // it cannot be changed
+	Packages     []Package `json:"packages"`               // packages to install
+	Services     []Service `json:"services"`               // services to run, or to stop
+	// Files is the list of files to write. Upload their contents with `muster file upload`
+	Files       []File      `json:"files" createonly:"muster file"`
+	Directories []Directory `json:"directories"` // directories to create
+	// Trees is the list of directory trees to copy. Upload their contents with `muster application tree upload`
+	Trees        []Tree          `json:"trees"`
+	Users        []UserResource  `json:"users"`        // users of the machine
+	Groups       []GroupResource `json:"groups"`       // groups of the machine
+	Repositories []Repository    `json:"repositories"` // sources of packages
+	// Entries is the list of resources of all other types, including plugins. They are applied in this order
+	Entries    []Entry     `json:"resources"`
+	Parameters []Parameter `json:"parameters" createonly:"muster parameter"` // settings that the templates use
+	// Handlers is the list of actions to run when a setting changes, or when the application is installed or uninstalled
+	Handlers []Handler `json:"handlers"`
+	// Compatibility is the list of operating systems that the application supports. Only format 2 enforces it
+	Compatibility []Compatibility `json:"compatibility"`
+	// CopyOf is the library application that this one was copied from, with a digest of the copied version
+	CopyOf string `json:"copyOf,omitempty"`
 	Handling
 
 	expanded bool // it is the result of Expand
@@ -108,14 +115,15 @@ func (a *Application) ClearServerFields() {
 	clearParts(a.Files, a.Parameters)
 }
 
-// find returns the first element for which is returns true, or nil.
-// SetPurchased sets the fields by which the published client knows a copy from the store.
+// SetPurchased sets the fields by which the ComodIT client recognizes an application that was copied from the store.
+// canPull means that the library has a different version.
 func (a *Application) SetPurchased(canPull bool) {
-	a.fields = maps.Clone(a.fields) // they may be those of a row
+	a.fields = maps.Clone(a.fields) // the map may be shared with a stored row
 	a.keep("purchasedAs", ToJSON(a.UUID))
 	a.canPull = canPull
 }
 
+// find returns a pointer to the first element of list for which is returns true, or nil.
 func find[T any](list []T, is func(*T) bool) *T {
 	for i := range list {
 		if is(&list[i]) {
@@ -213,7 +221,8 @@ type ApplicationRow struct {
 // MaxFiles is how many files an application may have, including the files and directories in its trees.
 const MaxFiles = 10_000
 
-// FilePage is a part of an application's files, stored as a content.
+// FilePage is a batch of an application's files. Pages are kept in the content store, so that editing one file doesn't
+// rewrite all of them.
 type FilePage struct {
 	Files  []File      `json:"files"`
 	States []FileState `json:"states"` // in the same order

@@ -25,25 +25,33 @@ type Template struct {
 // File is a file of an application (contract section 3.5), a platform or a distribution (section 3.4): the last two
 // give name and delimiter only.
 type File struct {
-	UUID      string     `json:"uuid"`
-	Version   int        `json:"version"`
-	Name      string     `json:"name"`      // unique in the application; required
-	Path      string     `json:"path"`      // absolute path on the machine; required
-	Owner     string     `json:"owner"`     // name or number; default root for new files
-	Group     string     `json:"group"`     // name or number; default root for new files
-	Mode      string     `json:"mode"`      // octal digits as text, such as "644"; default 644 for new files
-	Template  *Template  `json:"template"`  // how to render the content
-	Delimiter *Delimiter `json:"delimiter"` // what encloses interpolations in a file of a platform or distribution, which has no template
+	UUID     string    `json:"uuid"`
+	Version  int       `json:"version"`
+	Name     string    `json:"name"`     // unique in the application; required
+	Path     string    `json:"path"`     // absolute path on the machine; required
+	Owner    string    `json:"owner"`    // name or number; default root for new files
+	Group    string    `json:"group"`    // name or number; default root for new files
+	Mode     string    `json:"mode"`     // octal digits as text, such as "644"; default 644 for new files
+	Template *Template `json:"template"` // how to render the content
+	// Delimiter is the pair of markers around interpolations in a platform's or distribution's file, which has no template
+	// field
+	Delimiter *Delimiter `json:"delimiter"`
 	Handling
 	Declaration
 
 	Content *string `json:"content,omitempty"`  // format 2: the template; it is stored as an upload, and not returned here
 	Literal bool    `json:"verbatim,omitempty"` // format 2: write the content as it is, not as a template; default false
 
-	Ensure      string   `json:"ensure,omitempty"`      // format 2: `present`, or `absent` to remove it until the application is uninstalled; default present
-	KeepContent bool     `json:"keepContent,omitempty"` // format 2: write the content only if the file is missing, and never compare it; default false
-	Validator   []string `json:"validate,omitempty"`    // format 2: a program and its arguments that must accept a new content, whose file is %s
-	Place       Place    `json:"place,omitempty"`       // format 2: `before-packages`, `before-files`, `before-services` or `after-services`; default before-services
+	// Ensure is `present`, or `absent` to remove the file until the application is uninstalled (format 2); default present
+	Ensure string `json:"ensure,omitempty"`
+	// KeepContent is true to write the content only if the file is missing, and never compare it (format 2); default false
+	KeepContent bool `json:"keepContent,omitempty"`
+	// Validator is a program and its arguments that must accept new content before it is installed. %s stands for the file
+	// to check (format 2)
+	Validator []string `json:"validate,omitempty"`
+	// Place is when the file is applied: `before-packages`, `before-files`, `before-services` or `after-services` (format
+	// 2); default before-services
+	Place Place `json:"place,omitempty"`
 
 	verbatim bool
 	preserved
@@ -57,14 +65,24 @@ func (f File) MarshalJSON() ([]byte, error) { return marshalPreserved(&f, nil) }
 
 // Package is a package of an application.
 type Package struct {
-	Name    string            `json:"name"`              // name of the package; required
-	Names   map[string]string `json:"names,omitempty"`   // other names by package manager: `apt`, `dnf` (also for yum), `zypper`, `pacman`, `apk`
-	Ensure  string            `json:"ensure,omitempty"`  // `present`, `absent` or, in format 2, `latest`: the newest version in the index of the machine; default present
-	Version string            `json:"version,omitempty"` // as the package manager writes it; another version is upgraded or downgraded; default any
-	Hold    *bool             `json:"hold,omitempty"`    // true: upgrades of the machine skip the package; false: they do not; default left as it is
+	Name string `json:"name"` // name of the package; required
+	// Names is the package's name for package managers that use a different one: `apt`, `dnf` (also for yum), `zypper`,
+	// `pacman`, `apk`
+	Names map[string]string `json:"names,omitempty"`
+	// Ensure is `present`, `absent` or, in format 2, `latest` for the newest version in the machine's package index;
+	// default present
+	Ensure string `json:"ensure,omitempty"`
+	// Version is the version in the package manager's notation. Any other version is upgraded or downgraded; default any
+	Version string `json:"version,omitempty"`
+	// Hold is true to exclude the package from system upgrades, or false to include it; default left as it is
+	Hold *bool `json:"hold,omitempty"`
 
-	Recommends *bool  `json:"recommends,omitempty"` // format 2: whether apt, dnf or zypper also installs the packages that it recommends; default as the machine is set up
-	Repository string `json:"repository,omitempty"` // format 2: the release that apt prefers, the repositories that dnf also enables, or the one that zypper installs from
+	// Recommends is whether apt, dnf or zypper also installs recommended packages (format 2); default as the machine is
+	// set up
+	Recommends *bool `json:"recommends,omitempty"`
+	// Repository is the release that apt prefers, the repositories that dnf also enables, or the repository that zypper
+	// installs from (format 2)
+	Repository string `json:"repository,omitempty"`
 	Handling
 	Declaration
 
@@ -73,10 +91,13 @@ type Package struct {
 
 // Service is a service of an application.
 type Service struct {
-	Name    string `json:"name"`    // name of the systemd unit, with or without .service, or of the script in /etc/init.d; required
+	// Name is the name of the systemd unit, with or without .service, or of the script in /etc/init.d; required
+	Name    string `json:"name"`
 	Enabled *bool  `json:"enabled"` // true: runs now and at boot; false: neither; default left as it is
 
-	Running *bool `json:"running,omitempty"` // format 2: whether it runs now, so that enabled is only about the boot; default as enabled
+	// Running is whether the service runs now. If it is set, enabled only controls starting at boot (format 2); default as
+	// enabled
+	Running *bool `json:"running,omitempty"`
 	Handling
 	Declaration
 
@@ -91,8 +112,12 @@ type Directory struct {
 	Group string `json:"group"` // name or number; default root for new directories
 	Mode  string `json:"mode"`  // octal digits as text, such as "755"; default 755 for new directories
 
-	Ensure string `json:"ensure,omitempty"` // format 2: `present`, or `absent` to remove it until the application is uninstalled; default present
-	Place  Place  `json:"place,omitempty"`  // format 2: `before-packages`, `before-files`, `before-services` or `after-services`; default before-services
+	// Ensure is `present`, or `absent` to remove the directory until the application is uninstalled (format 2); default
+	// present
+	Ensure string `json:"ensure,omitempty"`
+	// Place is when the directory is applied: `before-packages`, `before-files`, `before-services` or `after-services`
+	// (format 2); default before-services
+	Place Place `json:"place,omitempty"`
 	Handling
 	Declaration
 
@@ -111,9 +136,11 @@ type UserResource struct {
 	FullName   string   `json:"fullName"`   // for people
 	Shell      string   `json:"shell"`      // path of the login shell; default chosen by the machine
 	System     bool     `json:"system"`     // create a system user; default false
-	CreateHome *bool    `json:"createHome"` // create the home directory, and move it when home changes; default true, unless system
+	// CreateHome is whether to create the home directory, and to move it when home changes; default true, unless system
+	CreateHome *bool `json:"createHome"`
 
-	Ensure string `json:"ensure,omitempty"` // format 2: `present`, or `absent` to remove it until the application is uninstalled; default present
+	// Ensure is `present`, or `absent` to remove the user until the application is uninstalled (format 2); default present
+	Ensure string `json:"ensure,omitempty"`
 	Handling
 	Declaration
 
@@ -125,7 +152,9 @@ type GroupResource struct {
 	Name string `json:"name"` // name of the group; required
 	GID  *int   `json:"gid"`  // number; default chosen by the machine
 
-	Ensure string `json:"ensure,omitempty"` // format 2: `present`, or `absent` to remove it until the application is uninstalled; default present
+	// Ensure is `present`, or `absent` to remove the group until the application is uninstalled (format 2); default
+	// present
+	Ensure string `json:"ensure,omitempty"`
 	Handling
 	Declaration
 
@@ -134,10 +163,14 @@ type GroupResource struct {
 
 // Repository is a package repository of an application.
 type Repository struct {
-	Name       string   `json:"name"`               // unique in the application; required
-	Location   string   `json:"location"`           // a URL, or for apt "URL SUITE COMPONENT..." as in sources.list(5), with options in square brackets before it; required
-	Components []string `json:"components"`         // components in addition to those of location
-	Managers   []string `json:"managers,omitempty"` // machines with another package manager skip the repository: `apt`, `dnf`, `zypper`, `pacman`, `apk`; default all
+	Name string `json:"name"` // unique in the application; required
+	// Location is a URL or, for apt, "URL SUITE COMPONENT..." as in sources.list(5), optionally preceded by options in
+	// square brackets; required
+	Location   string   `json:"location"`
+	Components []string `json:"components"` // components to use in addition to the ones in location
+	// Managers is the list of package managers that use the repository: `apt`, `dnf`, `zypper`, `pacman`, `apk`. Other
+	// machines skip it; default all
+	Managers []string `json:"managers,omitempty"`
 	Handling
 	Declaration
 
@@ -146,8 +179,13 @@ type Repository struct {
 
 // Action is one step of a handler.
 type Action struct {
-	Action   string `json:"action"`   // `update`, `execute`, `restart` or `reload`; the last two do not start a service that should be stopped; required
-	Resource string `json:"resource"` // `file://NAME` or `file://TREE/PATH` for update and execute, `tree://NAME` and `resource://COLLECTION/NAME` for update, `resource://commands/NAME` also for execute, `service://NAME` for update, restart and reload; required
+	// Action is `update`, `execute`, `restart` or `reload`. The last two don't start a service that should be stopped;
+	// required
+	Action string `json:"action"`
+	// Resource is the target: `file://NAME` or `file://TREE/PATH` for update and execute, `tree://NAME` and
+	// `resource://COLLECTION/NAME` for update, `resource://commands/NAME` also for execute, `service://NAME` for update,
+	// restart and reload; required
+	Resource string `json:"resource"`
 
 	preserved
 }
@@ -155,9 +193,11 @@ type Action struct {
 // Handler runs its actions in order when a setting or a resource in its on list changes, and for _install and
 // _uninstall.
 type Handler struct {
-	Name string   `json:"name"` // needed to run it by hand with `muster host run-handler`
-	On   []string `json:"on"`   // keys of settings, `_install` and `_uninstall`; in format 2 also `file://NAME`, `tree://NAME`, `package://NAME` and `resource://COLLECTION/NAME`
-	Do   []Action `json:"do"`   // actions, done in this order
+	Name string `json:"name"` // needed to run it by hand with `muster host run-handler`
+	// On is the list of triggers: setting keys, `_install` and `_uninstall`. Format 2 also accepts `file://NAME`,
+	// `tree://NAME`, `package://NAME` and `resource://COLLECTION/NAME`
+	On []string `json:"on"`
+	Do []Action `json:"do"` // actions, done in this order
 
 	Risky *Risky `json:"risky,omitempty"` // undo the change unless the machine still works after these actions
 
@@ -174,8 +214,12 @@ type Parameter struct {
 	Description string          `json:"description"` // for people
 	Key         string          `json:"key"`         // key of the setting; required
 	Value       json.RawMessage `json:"value"`       // value without a setting; default none
-	Schema      json.RawMessage `json:"schema"`      // JSON schema of valid values; with `secret: true` the value is hidden from those who may not see secrets
-	Generate    int             `json:"generate"`    // format 2: a host without a setting gets a secret of so many random letters and digits
+	// Schema is the JSON schema of valid values. With `secret: true`, the value is hidden from users who may not see
+	// secrets
+	Schema json.RawMessage `json:"schema"`
+	// Generate is the length of a random secret of letters and digits, which is generated for each host that has no
+	// setting (format 2)
+	Generate int `json:"generate"`
 
 	preserved
 }

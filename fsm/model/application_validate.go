@@ -100,7 +100,7 @@ const accountLetters = "a letter, then letters, digits and _ . - (32 at most)"
 func (c *checker) onMachine(kind, name string, form *regexp.Regexp, letters string) {
 	switch {
 	case name == "":
-		c.fail("%s: name is missing: give one", kind)
+		c.fail("%s: name is missing: specify one", kind)
 	case !form.MatchString(name):
 		c.fail("%s: name %q cannot be used on a machine: use %s", kind, name, letters)
 	}
@@ -175,7 +175,8 @@ const maxID = 1<<32 - 2
 // number checks the id of a user or group; -1 means unset.
 func (c *checker) number(kind, name, field string, v *int) {
 	if v != nil && (*v < -1 || *v > maxID) {
-		c.fail("%s %q: %s is %d: give a number from 0 to %d, or -1 to leave it to the machine", kind, name, field, *v, maxID)
+		c.fail("%s %q: %s is %d: specify a number from 0 to %d, or -1 to leave it to the machine",
+			kind, name, field, *v, maxID)
 	}
 }
 
@@ -183,13 +184,13 @@ func (c *checker) number(kind, name, field string, v *int) {
 // also contain the given punctuation.
 func (c *checker) system(kind, name, punctuation, last string) {
 	if name == "" {
-		c.fail("%s: name is missing: give one", kind)
+		c.fail("%s: name is missing: specify one", kind)
 		return
 	}
 
 	for i, r := range strings.TrimSuffix(name, last) {
-		word := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '_'
-		if !word && (i == 0 || !strings.ContainsRune(punctuation, r)) {
+		isWordCharacter := isASCIIAlphanumeric(r) || r == '_'
+		if !isWordCharacter && (i == 0 || !strings.ContainsRune(punctuation, r)) {
 			c.fail("%s: name %q cannot contain %q there: use letters, digits and %s", kind, name, r,
 				strings.Join(strings.Split(punctuation, ""), " "))
 			return
@@ -237,7 +238,7 @@ func checkPlaced(kind, name, where, mode, owner, group string) error {
 func checkPath(kind, name, field, where string) error {
 	switch {
 	case where == "":
-		return Errorf(Invalid, "%s %q: %s is missing: give an absolute path", kind, name, field)
+		return Errorf(Invalid, "%s %q: %s is missing: specify an absolute path", kind, name, field)
 	case !path.IsAbs(where):
 		return Errorf(Invalid, "%s %q: %s is %q: it must be absolute, beginning with /", kind, name, field, where)
 	case path.Clean(where) != where && path.Clean(where)+"/" != where:
@@ -307,7 +308,7 @@ func (a *Application) validateHandler(c *checker, i int) {
 	c.risky(label, h.Risky)
 	for _, on := range h.On {
 		if on == "" {
-			c.fail("%s: on holds an empty text: name a setting key, _install or _uninstall", label)
+			c.fail("%s: on contains an empty string: name a setting key, _install or _uninstall", label)
 		}
 	}
 
@@ -324,6 +325,7 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 		return
 	}
 
+	// The kinds of targets that each action accepts. The phrases serve both the check and the error message.
 	allowed := map[string]string{
 		"execute": "file or command",
 		"update":  "file, tree, resource or service",
@@ -332,13 +334,13 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 	}
 
 	tree, inTree := TreeOf(name)
-	with, known := allowed[do.Action]
+	targets, known := allowed[do.Action]
+	executesCommand := do.Action == "execute" && strings.HasPrefix(do.Resource, "resource://commands/")
 	switch {
 	case !known:
 		c.fail("%s: action is %q: use execute, update, restart or reload", label, do.Action)
-	case !strings.Contains(with, kind) &&
-		(do.Action != "execute" || !strings.HasPrefix(do.Resource, "resource://commands/")):
-		c.fail("%s: action %s goes with a %s, not with %s", label, do.Action, with, do.Resource)
+	case !strings.Contains(targets, kind) && !executesCommand:
+		c.fail("%s: action %s goes with a %s, not with %s", label, do.Action, targets, do.Resource)
 	case kind == "resource" && a.Entry(name) == nil:
 		c.fail("%s names the resource %q, which the application does not have: write resource://COLLECTION/NAME", label, name)
 	case kind == "tree" && a.Tree(name) == nil:

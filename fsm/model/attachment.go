@@ -18,7 +18,7 @@ func (a *Attachment) Base() *Attachment { return a }
 // Key returns the context's id.
 func (a *Attachment) Key() string { return a.ID }
 
-// Ranges returns the one of the host, and those of the platform or distribution.
+// Ranges lists the context under its host, and under its platform or distribution.
 func (a *Attachment) Ranges() []string { return []string{AttachedTo(a.HostID), AttachmentsOf(a.OfID)} }
 
 // Parent returns the host.
@@ -73,8 +73,10 @@ type FileLinkRow struct {
 	File    string    `json:"file"`  // name of the file when the URL was created
 	Made    time.Time `json:"made"`
 	Expires time.Time `json:"expires"`
-	Actor   string    `json:"actor"`             // user who requested it
-	Sources []Source  `json:"sources,omitempty"` // of the settings that the file read then: the user may see these, and no others
+	Actor   string    `json:"actor"` // user who requested it
+	// Sources are the origins of the settings that the file read when the URL was created. The URL may reveal only these
+	// settings.
+	Sources []Source `json:"sources,omitempty"`
 }
 
 // Table names the table of one-time URLs.
@@ -83,7 +85,7 @@ func (*FileLinkRow) Table() string { return "filelink" }
 // Key returns the digest of the token.
 func (l *FileLinkRow) Key() string { return l.Digest }
 
-// Ranges returns those of the host.
+// Ranges lists the URL under its host.
 func (l *FileLinkRow) Ranges() []string { return []string{FileLinksOf(l.HostID)} }
 
 // Parent returns the host.

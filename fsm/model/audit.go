@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// AuditLogOf returns the name of an organization's audit log; that of the site is AuditSite.
+// AuditLogOf returns the name of an organization's audit log. The cluster-wide log is AuditSite.
 func AuditLogOf(orgID string) string { return auditLogs + orgID }
 
 // AuditSite is the audit log of what belongs to no organization: users, sessions, the cluster, and the creation and
@@ -43,7 +43,7 @@ func LogOwner(log string) (kind, orgID, hookID string) {
 // The kinds of actors in an AuditRecord.
 const (
 	ActorUser = "user"
-	ActorKey  = "key"    // an application key
+	ActorKey  = "key"    // an API key
 	ActorOpen = "nobody" // a request that needs no credentials
 )
 

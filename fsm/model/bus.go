@@ -8,8 +8,9 @@ type BrokerFault string
 // The faults of a broker.
 const (
 	BrokerUnreachable BrokerFault = "unreachable"
-	BrokerBlocked     BrokerFault = "blocked" // it accepts no messages, for instance because its memory or disk is nearly full
-	BrokerSilent      BrokerFault = "silent"  // it is connected and does not answer
+	// BrokerBlocked means that the broker accepts no messages, for example because its memory or disk is nearly full.
+	BrokerBlocked BrokerFault = "blocked"
+	BrokerSilent  BrokerFault = "silent" // it is connected and does not answer
 )
 
 // BrokerProblem is a broker that does not work.

@@ -27,15 +27,18 @@ type Task struct {
 	Resolved    bool       `json:"resolved,omitempty"` // it failed, and a later change, which may be deleted, repaired it
 	Changed     bool       `json:"changed,omitempty"`
 	Output      string     `json:"output,omitempty"`
-	Reported    bool       `json:"reported,omitempty"` // Error and Output come from the machine, so they may contain secrets
+	// Reported is true if Error and Output come from the machine, and therefore may contain secrets.
+	Reported bool `json:"reported,omitempty"`
 
-	// What the agent gets: see dispatch/wire.Step.
+	// The following fields are sent to the agent. See dispatch/wire.Step.
 	Collection string          `json:"collection"`
 	Resource   string          `json:"resource"`
 	Verb       string          `json:"verb"`
 	Want       json.RawMessage `json:"want,omitempty"`
 	Content    string          `json:"content,omitempty"` // digest of the rendered file
-	Inputs     string          `json:"inputs,omitempty"`  // for a file that may contain the time of its rendering: digest of all else that it depends on
+	// Inputs is set for a file that may contain the time at which it was rendered. It is a digest of everything else that
+	// the file depends on.
+	Inputs     string          `json:"inputs,omitempty"`
 	Action     string          `json:"action,omitempty"`
 	Args       json.RawMessage `json:"args,omitempty"`
 	Restart    []int           `json:"restart,omitempty"`
@@ -49,11 +52,12 @@ type Task struct {
 	Successor  string          `json:"successor,omitempty"`
 	Risky      *Risky          `json:"risky,omitempty"` // with a timeout
 	Origin     Origin          `json:"origin"`
-	AppID      string          `json:"appId,omitempty"`  // of the application, whose name may change
-	Fail       string          `json:"fail,omitempty"`   // planning failed, for instance a template: the task ends with this error
-	Secret     bool            `json:"secret,omitempty"` // Fail, Want or the content depends on secrets
-	Place      Place           `json:"place,omitempty"`  // of the entry that it applies
-	Placed     Place           `json:"placed,omitempty"` // as the file or directory that it applies states it
+	AppID      string          `json:"appId,omitempty"` // of the application, whose name may change
+	// Fail is the error from planning the task, for example from a template. The task fails with this error.
+	Fail   string `json:"fail,omitempty"`
+	Secret bool   `json:"secret,omitempty"` // Fail, Want or the content depends on secrets
+	Place  Place  `json:"place,omitempty"`  // of the entry that it applies
+	Placed Place  `json:"placed,omitempty"` // as the file or directory that it applies states it
 }
 
 // Origin says which part of which application a task comes from (contract section 4.4).
@@ -83,7 +87,8 @@ func (t *Task) Attempted() bool {
 	return t.Status == TaskError && t.Fail == "" && !t.Undone && (t.Reported || t.Interrupted)
 }
 
-// Catalog is a list of planned tasks, stored as a content: a JSON array of Task.
+// Catalog refers to a list of planned tasks, which is kept in the content store as a JSON array of Task. Hosts with
+// identical tasks share one copy.
 type Catalog struct {
 	Digest string `json:"digest"`
 	Tasks  int    `json:"tasks"` // their number
@@ -125,13 +130,15 @@ type Change struct {
 	Held        bool         `json:"held,omitempty"`     // it waits for its wave, and so do all later changes of the host
 	Retries     string       `json:"retries,omitempty"`  // id of the change whose failed tasks it repeats
 	Canceled    bool         `json:"canceled,omitempty"` // cancellation was requested; the agent may not know yet
-	Secrets     []Owner      `json:"secrets,omitempty"`  // owners of the secrets that files of the host had read when it was planned
-	Warnings    []string     `json:"warnings,omitempty"` // about resources that other applications describe differently
-	Keys        []string     `json:"keys,omitempty"`     // what its write changed: keys of settings, and KeyResource with resources
-	Cause       Cause        `json:"cause,omitzero"`
-	Started     time.Time    `json:"started,omitzero"` // when its order was created
-	Ended       time.Time    `json:"ended,omitzero"`
-	Times       []TaskTime   `json:"times,omitempty"` // of the first tasks that changed something or failed
+	// Secrets are the owners of the secrets that the host's files had read when the change was planned.
+	Secrets  []Owner  `json:"secrets,omitempty"`
+	Warnings []string `json:"warnings,omitempty"` // about resources that other applications describe differently
+	// Keys lists what the originating request changed: setting keys, and resource names prefixed with KeyResource.
+	Keys    []string   `json:"keys,omitempty"`
+	Cause   Cause      `json:"cause,omitzero"`
+	Started time.Time  `json:"started,omitzero"` // when its order was created
+	Ended   time.Time  `json:"ended,omitzero"`
+	Times   []TaskTime `json:"times,omitempty"` // of the first tasks that changed something or failed
 
 	// Tasks are the tasks with their results, or nil. They are not part of the row: see lookup.WithTasks.
 	Tasks []Task `json:"-"`

@@ -11,8 +11,8 @@ func (*Change) Table() string { return "change" }
 // Key returns the change's id.
 func (c *Change) Key() string { return c.ID }
 
-// Ranges returns the changes of the host and the unique number there; for an open change also all open ones and those
-// of the host; for a failed one those of the host that failed.
+// Ranges lists the change under its host and its number. An open change is also listed among the open changes of the
+// cluster and of the host. A finished change with a failed task is listed among the host's failed changes.
 func (c *Change) Ranges() []string {
 	r := []string{ChangesOf(c.HostID), ChangeNumbered(c.HostID, c.OrderNum)}
 	if !c.Done {
@@ -71,27 +71,29 @@ func (c *ChangeCounter) Parent() (table, key string) { return "host", c.HostID }
 
 // ChangeView is the document of a change (contract section 3.3).
 type ChangeView struct {
-	UUID         string     `json:"uuid"`
-	OrderNum     int        `json:"orderNum"`
-	Key          string     `json:"key"` // identifies it in the response that queued it
-	Description  string     `json:"description"`
-	Organization string     `json:"organization"`
-	Environment  string     `json:"environment"`
-	Host         string     `json:"host"`
-	Created      string     `json:"created"`
-	Started      string     `json:"started,omitempty"`
-	Ended        string     `json:"ended,omitempty"`
-	Rollout      string     `json:"rollout,omitempty"` // id of its rollout
-	Actor        string     `json:"actor,omitempty"`
-	Cause        string     `json:"cause,omitempty"`    // the message of the audit record of the request that caused it
-	Request      string     `json:"request,omitempty"`  // id of this request, as in the audit record
-	From         Cause      `json:"-"`                  // from which Cause and Request are set for callers who may see them
-	Done         bool       `json:"done"`               // all its tasks have ended
-	Waiting      string     `json:"waiting,omitempty"`  // while it is open: why it is not done yet
-	Canceled     bool       `json:"canceled,omitempty"` // while it is open: it ends as soon as the agent knows
-	Warnings     []string   `json:"warnings,omitempty"` // about resources that other applications describe differently
-	Tasks        []TaskView `json:"tasks"`              // in the order in which they run
-	Abridged     bool       `json:"abridged,omitempty"` // in a long list: Tasks has only the first failed and the first pending task
+	UUID         string `json:"uuid"`
+	OrderNum     int    `json:"orderNum"`
+	Key          string `json:"key"` // identifies it in the response that queued it
+	Description  string `json:"description"`
+	Organization string `json:"organization"`
+	Environment  string `json:"environment"`
+	Host         string `json:"host"`
+	Created      string `json:"created"`
+	Started      string `json:"started,omitempty"`
+	Ended        string `json:"ended,omitempty"`
+	Rollout      string `json:"rollout,omitempty"` // id of its rollout
+	Actor        string `json:"actor,omitempty"`
+	Cause        string `json:"cause,omitempty"`   // the message of the audit record of the request that caused it
+	Request      string `json:"request,omitempty"` // id of this request, as in the audit record
+	// From is the source of Cause and Request, which are filled in only for callers who may see them.
+	From     Cause      `json:"-"`
+	Done     bool       `json:"done"`               // all its tasks have ended
+	Waiting  string     `json:"waiting,omitempty"`  // while it is open: why it is not done yet
+	Canceled bool       `json:"canceled,omitempty"` // while it is open: it ends as soon as the agent knows
+	Warnings []string   `json:"warnings,omitempty"` // about resources that other applications describe differently
+	Tasks    []TaskView `json:"tasks"`              // in the order in which they run
+	// Abridged is true in long lists, where only the first failed task and the first pending task are included.
+	Abridged bool `json:"abridged,omitempty"`
 }
 
 // Pending reports whether a task is not done yet.

@@ -43,10 +43,11 @@ type ComplianceRow struct {
 	Message     string          `json:"message"`
 	Cause       string          `json:"cause,omitempty"`    // the likely one
 	Sequence    uint64          `json:"sequence,omitempty"` // of the alert that last reported it
-	Resource    string          `json:"resource,omitempty"` // as in AlertMark: identifies the resource even if it is renamed
-	Correction  Correction      `json:"correction,omitzero"`
-	Adopted     bool            `json:"adopted,omitempty"` // the description now has the observed state
-	Output      DriftOutput     `json:"output,omitzero"`
+	// Resource identifies the resource even after it is renamed. See AlertMark.Resource.
+	Resource   string      `json:"resource,omitempty"`
+	Correction Correction  `json:"correction,omitzero"`
+	Adopted    bool        `json:"adopted,omitempty"` // the description now has the observed state
+	Output     DriftOutput `json:"output,omitzero"`
 }
 
 // DriftOutput has the errors of a host with secrets, in which its programs may have printed some. The other fields of

@@ -17,12 +17,12 @@ const (
 // schedule returns the zero time if no such minute follows.
 func ParseCron(text string) (cron.Schedule, error) {
 	if len(text) > maxCron {
-		return nil, Errorf(Invalid, "cron has %d bytes: give at most %d", len(text), maxCron)
+		return nil, Errorf(Invalid, "cron has %d bytes: specify at most %d", len(text), maxCron)
 	}
 
 	parts := strings.Fields(text)
 	if len(parts) != 5 {
-		return nil, Errorf(Invalid, "cron is %q, which has %d fields: give five, minute, hour, day of the month, "+
+		return nil, Errorf(Invalid, "cron is %q, which has %d fields: specify five, minute, hour, day of the month, "+
 			"month and day of the week, such as \"30 4 * * mon\"", text, len(parts))
 	}
 
@@ -35,7 +35,7 @@ func ParseCron(text string) (cron.Schedule, error) {
 	} {
 		if _, err := cron.MustNewParser(field.option).Parse(parts[i]); err != nil {
 			return nil, Errorf(Invalid,
-				"cron: the %s %q is invalid: give numbers from %s, ranges as 1-5, lists as 1,3, steps as */10, or *",
+				"cron: the %s %q is invalid: specify numbers from %s, ranges as 1-5, lists as 1,3, steps as */10, or *",
 				field.name, parts[i], field.values)
 		}
 	}

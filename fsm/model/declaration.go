@@ -15,7 +15,8 @@ const Format2 = 2
 // removes both fields.
 type Declaration struct {
 	When json.RawMessage `json:"when,omitempty"` // format 2: the resource is declared only if this gives true
-	Each json.RawMessage `json:"each,omitempty"` // format 2: a list or an object; the resource is declared once for each `item`
+	// Each is a list or an object. The resource is declared once for each `item` in it (format 2)
+	Each json.RawMessage `json:"each,omitempty"`
 
 	binding Binding
 }
@@ -83,7 +84,7 @@ const maxPlainKey = 24
 func plainName(instance string) string {
 	declared, key, _ := strings.Cut(strings.TrimSuffix(instance, "]"), "[")
 	simple := strings.Map(func(r rune) rune {
-		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' {
+		if isASCIIAlphanumeric(r) || r == '-' {
 			return r
 		}
 
@@ -95,4 +96,9 @@ func plainName(instance string) string {
 	}
 
 	return declared + "-" + key
+}
+
+func isASCIIAlphanumeric(r rune) bool {
+	isLetter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+	return isLetter || (r >= '0' && r <= '9')
 }

@@ -49,7 +49,7 @@ func (p part) place() string { return fmt.Sprintf("%s[%d]", p.list, p.index) }
 
 func (p part) name() string { return reflect.ValueOf(p.value).Elem().FieldByName("Name").String() }
 
-// label names a part for people: "file site".
+// label returns the part's name for error messages, such as "file site".
 func (p part) label() string {
 	switch v := p.value.(type) {
 	case *Entry:
@@ -90,7 +90,8 @@ func (p part) fields() map[string]any {
 	return fields
 }
 
-// expands reports whether Expand evaluates the templates of a field. Of attributes it evaluates only the ids.
+// expands reports whether Expand evaluates the templates in the named field. It is false for attributes, although
+// Expand does evaluate the attributes that identify an entry.
 func (p part) expands(field string) bool {
 	if e, ok := p.value.(*Entry); ok && e.Verbatim {
 		return false
@@ -243,7 +244,8 @@ func (c *checker) refuseFormat2(p part) {
 	}
 }
 
-// validateFormat checks the format of a document that is no template.
+// validateFormat checks the format number of an application that doesn't need expanding. Unless the application is the
+// result of Expand, it also rejects the fields that require format 2.
 func (a *Application) validateFormat(c *checker) {
 	if a.Format < 0 || a.Format > Format2 {
 		c.fail("format is %d: use 2, or leave it out", a.Format)
@@ -286,37 +288,42 @@ func (a *Application) validateTemplate(c *checker) {
 	}
 }
 
-// unknownFields refuses the unknown fields of a document and of its parts.
-func (c *checker) unknownFields(place string, doc reflect.Value) {
+// unknownFields reports every unknown field in the struct doc and, recursively, in the structs that it contains. prefix
+// is the path to doc for error messages, such as "files[0].". It relies on the decoder, which preserves unknown fields.
+func (c *checker) unknownFields(prefix string, doc reflect.Value) {
 	v, ok := doc.Addr().Interface().(preserver)
-	if _, entry := v.(*Entry); !ok || entry { // checkFields has a better message
+	if _, isEntry := v.(*Entry); !ok || isEntry { // Entry.checkFields has a better message
 		return
 	}
 
-	var names []string
+	var known []string
 	for _, f := range fieldsOf(nil, doc) {
-		names = append(names, f.name)
+		known = append(known, f.name)
 		switch value := reflect.Indirect(f.value); {
 		case value.Kind() == reflect.Struct:
-			c.unknownFields(place+f.name+".", value)
+			c.unknownFields(prefix+f.name+".", value)
 		case value.Kind() == reflect.Slice && value.Type().Elem().Kind() == reflect.Struct:
 			for i := range value.Len() {
-				c.unknownFields(fmt.Sprintf("%s%s[%d].", place, f.name, i), value.Index(i))
+				c.unknownFields(fmt.Sprintf("%s%s[%d].", prefix, f.name, i), value.Index(i))
 			}
 		}
 	}
 
+	// The preserved fields also include known fields that are empty or hold a template.
 	for _, name := range slices.Sorted(maps.Keys(v.preservedFields().fields)) {
-		if slices.Contains(names, name) || isOriginalField(doc.Type(), name) {
-			continue
+		if !slices.Contains(known, name) && !isComodITField(doc.Type(), name) {
+			c.failUnknownField(prefix, name, known)
 		}
+	}
+}
 
-		name = fmt.Sprintf("%.40s", name)
-		if near := typo.Nearest(name, names); near != "" {
-			c.fail("%s%s: unknown field: did you mean %q?", place, name, near)
-		} else {
-			c.fail("%s%s: unknown field: use one of %s", place, name, strings.Join(names, ", "))
-		}
+// failUnknownField reports an unknown field, and suggests a similar known field or else lists them all.
+func (c *checker) failUnknownField(prefix, name string, known []string) {
+	name = fmt.Sprintf("%.40s", name)
+	if near := typo.Nearest(name, known); near != "" {
+		c.fail("%s%s: unknown field: did you mean %q?", prefix, name, near)
+	} else {
+		c.fail("%s%s: unknown field: use one of %s", prefix, name, strings.Join(known, ", "))
 	}
 }
 
@@ -351,8 +358,9 @@ func hasInstances(p part) bool {
 	return p.list == "files" || p.list == "resources" || (p.list == "directories" && !collection.IsTemplate(p.name()))
 }
 
-// declaredPart validates the fields of a resource or tree that are no templates. Valid values stand in for the required
-// ones.
+// declaredPart validates a resource or tree before expansion, as far as that is possible. It works on a copy in which
+// each templated field is removed or, if the field is required, replaced with a valid placeholder. The real values are
+// validated for each host after expansion.
 func (c *checker) declaredPart(p part) {
 	fields := p.fields()
 	for field, value := range fields {
@@ -371,10 +379,10 @@ func (c *checker) declaredPart(p part) {
 		return
 	}
 
+	// The full validation of an entry needs its ID, which isn't known yet if it is a template.
 	if e, ok := v.(*Entry); ok && len(e.templatedIDs()) > 0 {
-		d, _ := collection.Get(e.Collection)
 		c.check(CheckName("resource", e.Name))
-		if err := cmp.Or(e.checkFields(), d.CheckShape(e.attributes())); err != nil {
+		if err := e.checkShape(); err != nil {
 			c.fail("%s: %v", e.Label(), err)
 		}
 
@@ -418,16 +426,21 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 	for _, on := range h.On {
 		kind, _, _ := strings.Cut(on, "://")
 		watched := slices.Contains([]string{"file", "tree", "resource", "package"}, kind) || collection.IsTemplate(kind)
-		if (!watched || !exists(on)) && on != "_install" && on != "_uninstall" && a.Parameter(on) == nil {
-			c.fail("%s.on: %.80q is no parameter or resource: write a key, _install, _uninstall, file://NAME, tree://NAME, "+
-				"package://NAME or resource://COLLECTION/NAME", p.place(), on)
+		isResource := watched && exists(on)
+		isLifecycleEvent := on == "_install" || on == "_uninstall"
+		if !isResource && !isLifecycleEvent && a.Parameter(on) == nil {
+			c.fail("%s.on: %.80q is not a parameter or resource: write a key, _install, _uninstall, file://NAME, "+
+				"tree://NAME, package://NAME or resource://COLLECTION/NAME", p.place(), on)
 		}
 	}
 
 	for i, do := range h.Do {
 		label := fmt.Sprintf("%s.do[%d]", p.place(), i)
-		if !exists(do.Resource) ||
-			(len(TemplatesIn(ToJSON([]string{do.Action, do.Resource}))) == 0 && addresses[do.Resource]) {
+
+		// Validate the action now if its target can't exist, or if no template affects it. Any other action is validated
+		// after expansion.
+		isLiteral := len(TemplatesIn(ToJSON([]string{do.Action, do.Resource}))) == 0
+		if !exists(do.Resource) || (isLiteral && addresses[do.Resource]) {
 			a.validateAction(c, label, do)
 		}
 	}
@@ -444,8 +457,8 @@ func (a *Application) MayHaveService(name string) bool {
 	})
 }
 
-// IsPlain reports whether a resource of format 2 is the same resource on all hosts that have it: it has no each, and
-// its fields are no templates. It returns false for nil.
+// IsPlain reports whether a resource in a format 2 application is identical on all hosts that have it: it has no "each"
+// field, and no field other than "when" is a template. It returns false for nil.
 func IsPlain(r Resource) bool {
 	d, ok := r.(declared)
 	return ok && len(d.declaration().Each) == 0 &&

@@ -10,7 +10,9 @@ type DeferredKind string
 
 // The kinds of deferred plans.
 const (
-	DeferredSettings    DeferredKind = "settings"    // settings changed: files are written and handlers run where effective values differ
+	// DeferredSettings means that settings changed. Files are rewritten and handlers run on the hosts whose effective
+	// values changed.
+	DeferredSettings    DeferredKind = "settings"
 	DeferredApplication DeferredKind = "application" // an application was edited: its hosts get the differences
 	DeferredRole        DeferredKind = "role"        // a role was written: hosts join and leave it
 	DeferredSite        DeferredKind = "site"        // a site wrote settings of any owners, and any applications
@@ -34,16 +36,19 @@ type DeferredPlan struct {
 	AppID     string       `json:"appId,omitempty"`     // of the application
 	Force     bool         `json:"force,omitempty"`     // apply everything, even without a difference
 	Hosts     int          `json:"hosts,omitempty"`     // hosts with an instance that it may affect, for the quota
-	Reselect  bool         `json:"reselect,omitempty"`  // the selector of the role changed, so hosts that do not match it lose its applications
-	HostIDs   []string     `json:"hostIds,omitempty"`   // sorted: the hosts whose roles were to change when the role was written
-	ManyHosts bool         `json:"manyHosts,omitempty"` // they are too many to list
-	Undo      []byte       `json:"undo,omitempty"`
-	Content   string       `json:"content,omitempty"` // digest of the undo, if it is too long for a row
+	// Reselect is true if the role's selector changed, so that hosts that no longer match lose its applications.
+	Reselect bool `json:"reselect,omitempty"`
+	// HostIDs lists, in sorted order, the hosts whose roles were due to change when the role was saved.
+	HostIDs   []string `json:"hostIds,omitempty"`
+	ManyHosts bool     `json:"manyHosts,omitempty"` // they are too many to list
+	Undo      []byte   `json:"undo,omitempty"`
+	Content   string   `json:"content,omitempty"` // digest of the undo, if it is too long for a row
 
 	Site     string      `json:"site,omitempty"`     // name of the site
 	Settings []OwnerKeys `json:"settings,omitempty"` // that the site wrote
 	AppIDs   []string    `json:"appIds,omitempty"`   // of the applications that the site edited
-	Unused   []string    `json:"unused,omitempty"`   // ids of the applications to delete at the end, when earlier plans have uninstalled them
+	// Unused lists the IDs of applications to delete at the end, after earlier plans have uninstalled them.
+	Unused []string `json:"unused,omitempty"`
 }
 
 // OwnerKeys names settings of one owner.
@@ -67,7 +72,7 @@ func (*DeferredPlan) Table() string { return "deferredplan" }
 // Key sorts the deferred plans of an organization by sequence.
 func (p *DeferredPlan) Key() string { return fmt.Sprintf("%s/%016x", p.OrgID, p.Sequence) }
 
-// Ranges returns all deferred plans and those of the organization.
+// Ranges lists the plan among all deferred plans and under its organization.
 func (p *DeferredPlan) Ranges() []string { return []string{AllDeferredPlans, DeferredPlansOf(p.OrgID)} }
 
 // Parent returns the organization.

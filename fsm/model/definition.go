@@ -21,23 +21,26 @@ type JSONProperty struct {
 
 // Webhook is the document of contract section 3.7.
 type Webhook struct {
-	UUID                 string         `json:"uuid,omitempty"`
-	Version              int            `json:"version,omitempty"`
-	Name                 string         `json:"name"`
-	Description          string         `json:"description"`
-	Organization         string         `json:"organization"`
-	Method               string         `json:"method" enum:"GET,POST,PUT"`                     // of the request
-	Protocol             string         `json:"protocol" enum:"HTTP,HTTPS"`                     // scheme of the URL
-	ServerName           string         `json:"serverName"`                                     // name or address of the server
-	Port                 *int           `json:"port"`                                           // null for that of the protocol
-	Path                 string         `json:"path"`                                           // of the URL
-	AuthenticationMethod string         `json:"authenticationMethod" enum:"BASIC_AUTH,NO_AUTH"` // how it logs in
-	Username             string         `json:"username"`                                       // for BASIC_AUTH
-	Token                string         `json:"token"`                                          // secret
-	Body                 string         `json:"body"`                                           // of the request
-	Headers              []Pair         `json:"headers"`                                        // of the request
-	Parameters           []Pair         `json:"parameters"`                                     // of the query
-	Properties           []JSONProperty `json:"properties"`                                     // values to read from the response
+	UUID         string `json:"uuid,omitempty"`
+	Version      int    `json:"version,omitempty"`
+	Name         string `json:"name"`
+	Description  string `json:"description"`
+	Organization string `json:"organization"`
+	Method       string `json:"method" enum:"GET,POST,PUT"` // of the request
+	Protocol     string `json:"protocol" enum:"HTTP,HTTPS"` // scheme of the URL
+	// ServerName is the host name or IP address of the server.
+	ServerName string `json:"serverName"`
+	// Port is the server's port, or null for the protocol's default port.
+	Port                 *int   `json:"port"`
+	Path                 string `json:"path"`                                           // of the URL
+	AuthenticationMethod string `json:"authenticationMethod" enum:"BASIC_AUTH,NO_AUTH"` // how it logs in
+	Username             string `json:"username"`                                       // for BASIC_AUTH
+	Token                string `json:"token"`                                          // secret
+	Body                 string `json:"body"`                                           // of the request
+	Headers              []Pair `json:"headers"`                                        // of the request
+	Parameters           []Pair `json:"parameters"`                                     // of the query
+	// Properties are the values to extract from the response.
+	Properties []JSONProperty `json:"properties"`
 	// Events are the kinds of events that the webhook gets: host.created, host.*, *. Not in the contract.
 	Events []string `json:"events,omitempty"`
 	// SigningSecret signs the events (Standard Webhooks): whsec_ and base64. The server generates it if it is
@@ -54,11 +57,11 @@ func (w *Webhook) Validate() error {
 	c.oneOf("protocol", w.Protocol, "HTTP", "HTTPS")
 	c.oneOf("authenticationMethod", w.AuthenticationMethod, "BASIC_AUTH", "NO_AUTH")
 	if w.ServerName == "" || strings.ContainsAny(w.ServerName, "/@?# \t\r\n") {
-		c.fail("serverName is %q: give the name or address of the server alone", w.ServerName)
+		c.fail("serverName is %q: specify only the name or address of the server", w.ServerName)
 	}
 
 	if w.Port != nil && (*w.Port < 1 || *w.Port > 65535) {
-		c.fail("port is %d: give a number from 1 to 65535, or null", *w.Port)
+		c.fail("port is %d: specify a number from 1 to 65535, or null", *w.Port)
 	}
 
 	if w.Path != "" && !strings.HasPrefix(w.Path, "/") {
@@ -67,13 +70,13 @@ func (w *Webhook) Validate() error {
 
 	for _, h := range w.Headers {
 		if h.Name == "" || strings.ContainsAny(h.Name+h.Value, "\r\n\x00") {
-			c.fail("header %q: give a name, and no line breaks", h.Name)
+			c.fail("header %q: a header needs a name and cannot contain line breaks", h.Name)
 		}
 	}
 
 	for _, p := range w.Parameters {
 		if p.Name == "" {
-			c.fail("a parameter has no name: give one")
+			c.fail("a parameter has no name: specify one")
 		}
 	}
 
@@ -99,7 +102,7 @@ type WebhookRow struct {
 	Since uint64 `json:"since,omitempty"`
 }
 
-// Ranges returns those of every object, and the range of webhooks with events.
+// Ranges extends Object.Ranges with EventWebhooks if the webhook subscribes to events.
 func (w *WebhookRow) Ranges() []string {
 	r := w.Object.Ranges()
 	if len(w.Document.Events) > 0 {
@@ -132,7 +135,7 @@ type NotificationChannel struct {
 	Paused          bool             `json:"paused,omitempty"` // it gets no notices; not in the contract
 }
 
-// Normalize sets defaults: the name is that of the channel.
+// Normalize fills in defaults. An empty name defaults to the kind of channel.
 func (n *NotificationChannel) Normalize() {
 	n.Name = orElse(n.Name, n.Channel)
 	n.NotifiableViews = list(n.NotifiableViews)
@@ -152,7 +155,7 @@ func (n *NotificationChannel) Validate() error {
 
 	for _, v := range n.NotifiableViews {
 		if v.ActionType == "" {
-			c.fail("notifiableViews has an element without an actionType: give one")
+			c.fail("notifiableViews has an element without an actionType: specify one")
 		}
 
 		c.unique("action type", v.ActionType)
@@ -223,11 +226,11 @@ func (g *Git) Validate() error {
 	var c checker
 	c.check(CheckName("git repository", g.Name))
 	if g.Endpoint == "" || strings.HasPrefix(g.Endpoint, "-") || strings.ContainsAny(g.Endpoint, " \t\r\n\x00") {
-		c.fail("endpoint is missing or invalid: give the URL of the repository")
+		c.fail("endpoint is missing or invalid: specify the URL of the repository")
 	}
 
 	if strings.HasPrefix(g.Branch, "-") || strings.ContainsAny(g.Branch, " \t\r\n\x00") {
-		c.fail("branch is %q: give the name of a branch", g.Branch)
+		c.fail("branch is %q: specify the name of a branch", g.Branch)
 	}
 
 	if g.AuthenticationMethod != "" {

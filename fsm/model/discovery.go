@@ -12,7 +12,7 @@ type DiscoveryRow struct {
 	OrgID string `json:"orgId"`
 	Name  string `json:"name"` // ORGANIZATION/ENVIRONMENT when it was turned on; it outlasts renames
 
-	// The token with which machines log in. It is derived from Name, so its private key is no secret.
+	// Machines log in with this token. It is derived from Name, so its private key is not secret.
 	TokenID   string `json:"tokenId"`
 	PublicKey []byte `json:"publicKey"`
 

@@ -20,8 +20,8 @@ func Decode[T any](data []byte) (T, error) {
 	return v, err
 }
 
-// Merge applies a patch to a copy of doc: fields in the patch replace those of doc as a whole, others keep their values
-// (contract section 1.6). The errors are those of Decode.
+// Merge returns a copy of doc with a JSON patch applied. Each field in the patch replaces the whole field in doc, and
+// other fields keep their values (contract section 1.6). An invalid patch causes the same errors as in Decode.
 func Merge[T any](doc T, patch []byte) (T, error) {
 	var out T
 	if jsontext.Value(patch).Kind() == 'n' {
@@ -72,13 +72,16 @@ func (c *preserved) drop(names ...string) {
 // package.
 func readStruct(dec *jsontext.Decoder, v any) error {
 	s := reflect.ValueOf(v).Elem()
-	_, readsItself := v.(json.Unmarshaler)
-	carrier, carries := v.(preserver)
-	if s.Kind() != reflect.Struct || (!carries && (readsItself || dec.PeekKind() != '{')) {
+	if s.Kind() != reflect.Struct {
 		return errors.ErrUnsupported
 	}
 
-	if !carries {
+	document, preservesFields := v.(preserver)
+	if !preservesFields {
+		if _, hasUnmarshaler := v.(json.Unmarshaler); hasUnmarshaler || dec.PeekKind() != '{' {
+			return errors.ErrUnsupported
+		}
+
 		return readFields(dec, fieldsOf(nil, s), nil, false)
 	}
 
@@ -87,7 +90,7 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 			defer a.nameParameters()
 		}
 
-		return readFields(dec, fieldsOf(nil, s), carrier.preservedFields(), isPart(v))
+		return readFields(dec, fieldsOf(nil, s), document.preservedFields(), isPart(v))
 	}
 
 	if f, ok := v.(*File); ok && dec.PeekKind() == '"' { // old exports list only the names of files
@@ -95,6 +98,8 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 		return jsonv2.UnmarshalDecode(dec, &f.Name)
 	}
 
+	// The only other valid value is null, which clears the struct. Build the type error here, because the JSON package
+	// might call the type's UnmarshalJSON, which leads back to this function.
 	raw, err := dec.ReadValue()
 	if err == nil && raw.Kind() != 'n' {
 		err = &jsonv2.SemanticError{JSONKind: raw.Kind(), GoType: s.Type()}
@@ -106,7 +111,7 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 
 // readFields decodes an object. Each field is replaced as a whole, without parts of a previous value. Unknown fields
 // are added to c, if it is not nil; with templates, also those that have a template in place of a value of their type.
-func readFields(dec *jsontext.Decoder, fields []field, c *preserved, templates bool) error {
+func readFields(dec *jsontext.Decoder, fields []field, extra *preserved, templates bool) error {
 	if _, err := dec.ReadToken(); err != nil {
 		return err
 	}
@@ -123,15 +128,16 @@ func readFields(dec *jsontext.Decoder, fields []field, c *preserved, templates b
 			return err
 		}
 
-		var unknown json.RawMessage
+		// raw receives the value if it can't be stored in a field.
+		var raw json.RawMessage
 		if !into.IsValid() {
-			into = reflect.ValueOf(&unknown).Elem()
+			into = reflect.ValueOf(&raw).Elem()
 		}
 
 		kind := dec.PeekKind()
 		into.SetZero()
 		if templates && mayBeUntyped(into.Type(), kind) {
-			unknown, err = readOrKeep(dec, into)
+			raw, err = readOrKeep(dec, into)
 		} else {
 			err = jsonv2.UnmarshalDecode(dec, into.Addr().Interface())
 		}
@@ -141,13 +147,15 @@ func readFields(dec *jsontext.Decoder, fields []field, c *preserved, templates b
 		}
 
 		switch {
-		case c == nil:
-		case unknown != nil:
-			c.keep(name, unknown)
+		case extra == nil:
+		case raw != nil:
+			extra.keep(name, raw)
 		case into.IsZero():
-			c.keep(name, emptyOf(kind))
+			// Remember that the field was sent, because a zero value looks the same as a missing field.
+			extra.keep(name, emptyOf(kind))
 		default:
-			c.drop(name)
+			// The field has a value now, so forget what was preserved before a merge.
+			extra.drop(name)
 		}
 	}
 

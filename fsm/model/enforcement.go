@@ -8,7 +8,8 @@ import (
 // EffectiveDrift is a DriftRule with everything that it inherits.
 type EffectiveDrift struct {
 	DriftRule
-	From string `json:"from" enum:"resource,application,host,environment,organization,default"` // level that states the mode: resource, application, host, environment, organization or default
+	// From is the level that sets the mode: resource, application, host, environment, organization or default.
+	From string `json:"from" enum:"resource,application,host,environment,organization,default"`
 }
 
 // DefaultDrift returns the rule that applies if no level states one.
@@ -31,11 +32,12 @@ func (e EffectiveDrift) With(level string, r DriftRule) EffectiveDrift {
 // Enforcement is the document that says which drift the agent of a host corrects.
 type Enforcement struct {
 	EffectiveDrift
-	Agent          string             `json:"agent" enum:"connected,disconnected,none"` // connected, disconnected or none
-	Pause          *Pause             `json:"pause,omitempty"`                          // the maintenance window
-	PauseConfirmed bool               `json:"pauseConfirmed"`                           // the agent knows of the window
-	LocalPause     string             `json:"localPause,omitempty"`                     // describes a window that was begun on the machine
-	Resources      []EnforcedResource `json:"resources"`                                // the mode of each resource
+	Agent          string `json:"agent" enum:"connected,disconnected,none"` // connected, disconnected or none
+	Pause          *Pause `json:"pause,omitempty"`                          // the maintenance window
+	PauseConfirmed bool   `json:"pauseConfirmed"`                           // the agent knows of the window
+	// LocalPause describes a pause that was started on the machine itself.
+	LocalPause string             `json:"localPause,omitempty"`
+	Resources  []EnforcedResource `json:"resources"` // the mode of each resource
 }
 
 // EnforcedResource is the rule of one resource on a host.
@@ -55,7 +57,7 @@ type Correction struct {
 // Hindered reports whether an attempt has failed, or the agent waits for something before it makes one.
 func (c Correction) Hindered() bool { return c.Attempts > 0 || (c.Attempts == 0 && c.Error != "") }
 
-// String describes the attempts for people.
+// String returns a human-readable description of the attempts.
 func (c Correction) String() string {
 	if c.Attempts == 0 {
 		return "the correction waits: " + c.Error

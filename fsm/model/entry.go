@@ -19,12 +19,18 @@ import (
 // Entry is an entry of an application's list "resources": a resource of a plugin, or of a collection without a list of
 // its own.
 type Entry struct {
-	Collection string          `json:"collection"` // as `muster application collection list` names it, or `plugin.NAME`; required
-	Name       string          `json:"name"`       // unique among the application's resources of the collection; required
-	Attributes json.RawMessage `json:"attributes"` // as `muster application collection show` describes them; their strings are templates
-	Verbatim   bool            `json:"verbatim"`   // use the strings as they are, not as templates; default false
-	Place      Place           `json:"place"`      // `before-packages`, `before-files`, `before-services` or `after-services`; default by collection
-	Restart    *bool           `json:"restart"`    // restart the application's services when it changes; default true for lines, blocks, ini, links, archives and git
+	// Collection is the resource type as shown by `muster application collection list`, or `plugin.NAME`; required
+	Collection string `json:"collection"`
+	Name       string `json:"name"` // unique among the application's resources of the collection; required
+	// Attributes is the object of attributes described by `muster application collection show`. Its strings are templates
+	Attributes json.RawMessage `json:"attributes"`
+	Verbatim   bool            `json:"verbatim"` // use the strings as they are, not as templates; default false
+	// Place is when the resource is applied: `before-packages`, `before-files`, `before-services` or `after-services`;
+	// default by collection
+	Place Place `json:"place"`
+	// Restart is whether to restart the application's services when the resource changes; default true for lines, blocks,
+	// ini, links, archives and git
+	Restart *bool `json:"restart"`
 	Handling
 	Declaration
 
@@ -96,7 +102,7 @@ func (e *Entry) attributes() map[string]any {
 	return given
 }
 
-// Placed returns the stated place, or else that of the collection.
+// Placed returns when the entry is applied: its Place field, or else the default for its resource type.
 func (e *Entry) Placed() Place {
 	if d, _ := collection.Get(e.Collection); d.Early {
 		return cmp.Or(e.Place, BeforePackages)
@@ -199,7 +205,7 @@ func (a *Application) appendEntries(out []Resource, place Place) []Resource {
 func (e *Entry) validate(c *checker) {
 	c.check(CheckName("resource", e.Name))
 	c.unique("resource", e.Collection+"/"+e.Name)
-	if err := cmp.Or(e.checkCollection(), e.checkFields(), e.checkAttributes()); err != nil {
+	if err := e.check(); err != nil {
 		c.fail("%s: %v", e.Label(), err)
 		return
 	}
@@ -208,6 +214,29 @@ func (e *Entry) validate(c *checker) {
 	if e.Collection == "links" {
 		c.unique("path", path.Clean(e.path()))
 	}
+}
+
+// check returns the first problem with the entry's collection, fields or attributes.
+func (e *Entry) check() error {
+	if err := e.checkCollection(); err != nil {
+		return err
+	}
+
+	if err := e.checkFields(); err != nil {
+		return err
+	}
+
+	return e.checkAttributes()
+}
+
+// checkShape does the checks that are possible while the entry's ID is still a template.
+func (e *Entry) checkShape() error {
+	if err := e.checkFields(); err != nil {
+		return err
+	}
+
+	definition, _ := collection.Get(e.Collection)
+	return definition.CheckShape(e.attributes())
 }
 
 var pluginCollection = regexp.MustCompile(`^plugin\.[a-z][a-z0-9_-]{0,62}$`)

@@ -31,7 +31,7 @@ const (
 func (c *HostCommand) Validate() error {
 	switch {
 	case c.Script == "" && (len(c.Argv) == 0 || c.Argv[0] == ""):
-		return Errorf(Invalid, "argv is missing: give the program and its arguments, or a script")
+		return Errorf(Invalid, "argv is missing: specify the program and its arguments, or a script")
 	case len(c.Script) > MaxScript:
 		return Errorf(Invalid, "the script has %d bytes: at most %d are possible", len(c.Script), MaxScript)
 	case c.Script != "" && !strings.HasPrefix(c.Script, "#!"):
@@ -39,18 +39,23 @@ func (c *HostCommand) Validate() error {
 	case slices.ContainsFunc(c.Argv, func(arg string) bool { return strings.Contains(arg, "\x00") }):
 		return Errorf(Invalid, "argv contains a zero byte, which no program can get")
 	case c.As != "" && !regexp.MustCompile(`^\w[\w.@$-]{0,63}$`).MatchString(c.As):
-		return Errorf(Invalid, "as is %.80q: give the name of an account", c.As)
+		return Errorf(Invalid, "as is %.80q: specify the name of an account", c.As)
 	}
 
 	_, _, err := c.Times()
 	return err
 }
 
-// Times returns Limit and Expires, or their defaults. Error: Invalid.
+// Times parses Limit and Expires, which default to 30 and 10 minutes. It returns an Invalid error if either is
+// malformed or out of range.
 func (c *HostCommand) Times() (limit, expires time.Duration, err error) {
-	limit, err1 := commandTime("limit", cmp.Or(c.Limit, "30m"))
-	expires, err2 := commandTime("expires", cmp.Or(c.Expires, "10m"))
-	return limit, expires, cmp.Or(err1, err2)
+	limit, limitErr := commandTime("limit", cmp.Or(c.Limit, "30m"))
+	expires, err = commandTime("expires", cmp.Or(c.Expires, "10m"))
+	if limitErr != nil {
+		err = limitErr
+	}
+
+	return limit, expires, err
 }
 
 func commandTime(field, text string) (time.Duration, error) {
@@ -62,7 +67,7 @@ func commandTime(field, text string) (time.Duration, error) {
 	}
 
 	if err != nil || d < time.Second || d > maxCommandTime {
-		return 0, Errorf(Invalid, "%s is %.40q: give a time from 1s to 7d", field, text)
+		return 0, Errorf(Invalid, "%s is %.40q: specify a time from 1s to 7d", field, text)
 	}
 
 	return d, nil
@@ -108,13 +113,13 @@ type ExecutionSpec struct {
 	Name    string          `json:"name"`              // unique in the turn
 	Kind    string          `json:"kind"`              // selects the agent's executor
 	Payload json.RawMessage `json:"-"`                 // for the executor
-	Content string          `json:"content,omitempty"` // digest of a content for the executor
+	Content string          `json:"content,omitempty"` // digest of stored content that the executor needs
 	On      string          `json:"on,omitempty"`      // id of the host that runs it, if the turn is another's
 	Limit   time.Duration   `json:"limit"`             // how long it may run
 	Expires time.Duration   `json:"expires"`           // how long the agent has to begin it, and to report after Limit
 
 	BeginsTurn bool `json:"beginsTurn,omitempty"` // it does not begin while its rollout is paused or canceled
-	EndsTurn   bool `json:"endsTurn,omitempty"`   // its result is that of the host
+	EndsTurn   bool `json:"endsTurn,omitempty"`   // its result becomes the host's result
 }
 
 // ExecutionRow is the row of an execution.
@@ -199,14 +204,16 @@ type RolloutOutput struct {
 
 // OutputGroup is a result that hosts have in common.
 type OutputGroup struct {
-	ID         string       `json:"id"`             // the same for equal results
-	Step       string       `json:"step,omitempty"` // what ran: command or check; in an orchestration with the number of the operation
+	ID string `json:"id"` // the same for equal results
+	// Step is what ran: command or check. In an orchestration, it includes the number of the operation.
+	Step       string       `json:"step,omitempty"`
 	State      RolloutState `json:"state"`
 	ExitStatus *int         `json:"exitStatus,omitempty"` // absent unless the program has ended by itself
 	Reason     string       `json:"reason,omitempty"`     // why it failed, waits or did not run
 	Offline    bool         `json:"offline,omitempty"`    // the hosts have not begun, and cannot at present
-	Output     string       `json:"output"`               // standard output and error, with secrets masked and control characters escaped
-	Hosts      []string     `json:"hosts"`                // as ENVIRONMENT/HOST
+	// Output is the standard output and standard error, with secrets masked and control characters escaped.
+	Output string   `json:"output"`
+	Hosts  []string `json:"hosts"` // as ENVIRONMENT/HOST
 }
 
 // LiveOutput is what running commands have printed recently.

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Limits of an expansion, beyond those of every application.
+// These limits apply to an expansion, in addition to the limits for all applications.
 const (
 	maxItems         = 2 * MaxFiles // of all lists together, including those that when leaves out
 	maxExpandedBytes = 4 << 20      // of the parts that templates make
@@ -148,52 +148,77 @@ type expander struct {
 	items, bytes int
 }
 
-// part adds the instances of a part.
+// part expands one declared resource, tree or handler and adds the results to the output application. A part with an
+// "each" field yields one instance per item, and any other part yields one. Instances whose "when" condition is false
+// are skipped.
 func (x *expander) part(p part) error {
-	d := p.declaration()
-	items := []Item{{}}
+	declaration := p.declaration()
+
+	// Register the part even if it yields no instances. Handlers that refer to it then drop the action, instead of failing
+	// validation with an unknown resource.
 	if address := p.address(p.name()); x.instances[address] == nil {
 		x.instances[address] = []string{}
 	}
 
+	items, err := x.itemsOf(declaration)
+	if err != nil {
+		return fmt.Errorf("each: %w", err)
+	}
+
+	fields := p.fields()
+	indexOfKey := map[string]int{}
+	for i, item := range items {
+		wanted, err := x.when(declaration.When, item.Value)
+		if err != nil {
+			return itemError(item, err)
+		}
+
+		if !wanted {
+			continue
+		}
+
+		// The key becomes part of the instance's name, so it has to be unique.
+		if other, duplicate := indexOfKey[item.Key]; duplicate && hasInstances(p) {
+			return fmt.Errorf("each: items %d and %d are both named %.80q", other, i, item.Key)
+		}
+
+		indexOfKey[item.Key] = i
+
+		binding := Binding{Expanded: true, Each: string(declaration.Each), Index: i, Count: len(items)}
+		if err := x.instance(p, maps.Clone(fields), item, binding); err != nil {
+			return itemError(item, err)
+		}
+	}
+
+	return nil
+}
+
+// itemsOf evaluates a declaration's "each" field and counts the items toward maxItems. Without that field, it returns a
+// single empty item.
+func (x *expander) itemsOf(d Declaration) ([]Item, error) {
+	items := []Item{{}}
 	if len(d.Each) > 0 {
 		var err error
 		if items, err = Items(d.Each, x.with(nil)); err != nil {
-			return fmt.Errorf("each: %w", err)
+			return nil, err
 		}
 	}
 
 	x.items += len(items)
 	if x.items > maxItems {
-		return fmt.Errorf("each: the application would have more than %d items", maxItems)
+		return nil, fmt.Errorf("the application would have more than %d items", maxItems)
 	}
 
-	fields := p.fields()
-	first := map[string]int{}
-	for i, item := range items {
-		wanted, err := x.when(d.When, item.Value)
-		if other, twice := first[item.Key]; wanted && twice && hasInstances(p) {
-			return fmt.Errorf("each: items %d and %d are both named %.80q", other, i, item.Key)
-		}
+	return items, nil
+}
 
-		if wanted {
-			first[item.Key] = i
-			err = x.instance(p, maps.Clone(fields), item, Binding{
-				Expanded: true,
-				Each:     string(d.Each),
-				Index:    i,
-				Count:    len(items),
-			})
-		}
-
-		if err != nil && item.Value != nil {
-			return fmt.Errorf("item %.80q: %w", item.Key, err)
-		} else if err != nil {
-			return err
-		}
+// itemError adds the item's key to err, unless the item is the empty one of a part without "each".
+func itemError(item Item, err error) error {
+	if item.Value == nil {
+		return err
 	}
 
-	return nil
+	return fmt.Errorf("item %.80q: %w", item.Key, err)
 }
 
 func (x *expander) with(item json.RawMessage) collection.Evaluator {
@@ -219,18 +244,19 @@ func (x *expander) when(condition, item json.RawMessage) (bool, error) {
 
 // errSecret refuses a value that was made from a mask.
 var errSecret = errors.New(
-	"it reads a secret, which only contents, attributes that are no ids, passwords and locations of repositories may")
+	"it reads a secret, which is allowed only in file contents, passwords, repository locations, " +
+		"and attributes that don't identify the resource")
 
 // field evaluates the value of a field. late says that it is evaluated again with the secrets.
-func (x *expander) field(value any, t reflect.Type, item json.RawMessage, late bool) (any, error) {
+func (x *expander) field(value any, t reflect.Type, item json.RawMessage, allowSecrets bool) (any, error) {
 	if len(templatesIn(value)) == 0 {
 		return value, nil
 	}
 
-	return collection.Evaluate(value, t, x.withoutSecrets(item, late))
+	return collection.Evaluate(value, t, x.withoutSecrets(item, allowSecrets))
 }
 
-func (x *expander) withoutSecrets(item json.RawMessage, late bool) collection.Evaluator {
+func (x *expander) withoutSecrets(item json.RawMessage, allowSecrets bool) collection.Evaluator {
 	return func(template string) (json.RawMessage, error) {
 		value, err := x.evaluate(template, item)
 		x.bytes += len(value)
@@ -238,7 +264,7 @@ func (x *expander) withoutSecrets(item json.RawMessage, late bool) collection.Ev
 			return nil, errExpansionTooLarge
 		}
 
-		if !late && bytes.Contains(value, []byte(MaskText)) && !strings.Contains(template, MaskText) {
+		if !allowSecrets && bytes.Contains(value, []byte(MaskText)) && !strings.Contains(template, MaskText) {
 			return nil, errSecret
 		}
 
@@ -248,61 +274,78 @@ func (x *expander) withoutSecrets(item json.RawMessage, late bool) collection.Ev
 
 var errExpansionTooLarge = fmt.Errorf("the expanded application would have more than %d bytes", maxExpandedBytes)
 
-// instance adds a part for one item.
-func (x *expander) instance(p part, fields map[string]any, item Item, b Binding) (err error) {
+// instance builds the instance of the declared part p for one item, and adds it to the output application. fields is p
+// as decoded JSON, and is modified: its templates are replaced with their values. The binding is attached to the new
+// resource, so that templates that need secrets can be rendered for the same item later.
+func (x *expander) instance(p part, fields map[string]any, item Item, binding Binding) (err error) {
 	delete(fields, "when")
 	delete(fields, "each")
 	if p.list == "handlers" {
 		x.nameInstances(fields)
 	}
 
+	if binding.Secret, err = x.evaluateFields(p, fields, item); err != nil {
+		return err
+	}
+
+	if binding.Each != "" && hasInstances(p) {
+		fields["name"] = InstanceName(p.name(), item.Key)
+	}
+
+	encoded := string(ToJSON(fields))
+	x.bytes += len(encoded)
+	if x.bytes > maxExpandedBytes {
+		return errExpansionTooLarge
+	}
+
+	// Two declarations may yield the same resource, such as a package that is in two lists, so keep only the first. A
+	// resource with a secret is never merged, because different secrets look the same while they are masked.
+	if p.list != "handlers" && binding.Secret == "" && x.seen[p.list+encoded] {
+		return nil
+	}
+
+	x.seen[p.list+encoded] = true
+
+	expanded, err := decodePart(p, fields)
+	if err != nil {
+		return err
+	}
+
+	if resource, ok := expanded.(declared); ok {
+		resource.declaration().binding = binding
+	}
+
+	return x.add(p, expanded)
+}
+
+// evaluateFields replaces the templates in fields, which is p as decoded JSON, with their values for item.
+//
+// A user's password and a repository's location may read secrets, which are masked during expansion. If p has a
+// template in such a field, evaluateFields returns it so that it can be rendered again with the real values.
+func (x *expander) evaluateFields(p part, fields map[string]any, item Item) (secretTemplate string, err error) {
 	for _, f := range fieldsOf(nil, reflect.ValueOf(p.value).Elem()) {
 		if fields[f.name] == nil || !p.expands(f.name) {
 			continue
 		}
 
 		text, _ := fields[f.name].(string)
-		late := (f.name == "password" || f.name == "location") && collection.IsTemplate(text)
-		if late {
-			b.Secret = text
+		allowSecrets := (f.name == "password" || f.name == "location") && collection.IsTemplate(text)
+		if allowSecrets {
+			secretTemplate = text
 		}
 
-		if fields[f.name], err = x.field(fields[f.name], f.value.Type(), item.Value, late); err != nil {
-			return fmt.Errorf("%s: %w", f.name, err)
-		}
-	}
-
-	if e, ok := p.value.(*Entry); ok {
-		if fields["attributes"], err = x.ids(e, item.Value); err != nil {
-			return err
+		if fields[f.name], err = x.field(fields[f.name], f.value.Type(), item.Value, allowSecrets); err != nil {
+			return "", fmt.Errorf("%s: %w", f.name, err)
 		}
 	}
 
-	if b.Each != "" && hasInstances(p) {
-		fields["name"] = InstanceName(p.name(), item.Key)
+	if entry, ok := p.value.(*Entry); ok {
+		if fields["attributes"], err = x.ids(entry, item.Value); err != nil {
+			return "", err
+		}
 	}
 
-	text := string(ToJSON(fields))
-	x.bytes += len(text)
-	if x.bytes > maxExpandedBytes {
-		return errExpansionTooLarge
-	}
-
-	if p.list != "handlers" && b.Secret == "" && x.seen[p.list+text] { // two lists may name one package
-		return nil
-	}
-
-	x.seen[p.list+text] = true
-	v, err := decodePart(p, fields)
-	if err != nil {
-		return err
-	}
-
-	if d, ok := v.(declared); ok {
-		d.declaration().binding = b
-	}
-
-	return x.add(p, v)
+	return secretTemplate, nil
 }
 
 // ids returns the attributes of an entry with the values of those that identify it.
@@ -324,7 +367,7 @@ func (x *expander) add(p part, v preserver) error {
 	case *File:
 		stored := x.from.Files[p.name()]
 		if stored.Content == "" && v.NeedsContent() {
-			return errors.New("it has no content: give or upload one, or state keepContent")
+			return errors.New("it has no content: add or upload the content, or set keepContent")
 		}
 
 		x.to.Files[v.Name] = stored
@@ -347,8 +390,10 @@ func (x *expander) add(p part, v preserver) error {
 	return nil
 }
 
-// nameInstances replaces the addresses in a handler that repeat the templated name of a package or service, such as
-// service://${item}, by those of its instances.
+// nameInstances rewrites the "on" and "do" lists of a handler, which is passed as decoded JSON and modified in place. A
+// handler can refer to a package or service with a templated name by repeating the template, as in service://${item}.
+// That template can't be evaluated for the handler, which has no item, so each such address is replaced with the
+// addresses of all instances of the resource.
 func (x *expander) nameInstances(handler map[string]any) {
 	instances := func(address any) []any {
 		text, _ := address.(string)
@@ -482,26 +527,37 @@ func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.Ra
 			return nil, err
 		}
 
-		in, length := dec.StackIndex(dec.StackDepth())
-		if isKey := in == '{' && length%2 == 1; token.Kind() != '"' || isKey || !collection.IsTemplate(token.String()) {
-			err = enc.WriteToken(token)
-		} else if result, failure := evaluate(token.String()); failure != nil {
-			err = failure
+		// Within an object, every odd-numbered token is a key.
+		container, length := dec.StackIndex(dec.StackDepth())
+		isKey := container == '{' && length%2 == 1
+		if token.Kind() == '"' && !isKey && collection.IsTemplate(token.String()) {
+			err = writeEvaluated(enc, token.String(), evaluate)
 		} else {
-			err = enc.WriteValue(jsontext.Value(result))
-		}
-
-		if enc.OutputOffset() > maxExpandedBytes {
-			err = cmp.Or(err, errExpansionTooLarge)
+			err = enc.WriteToken(token)
 		}
 
 		if err != nil {
 			return nil, err
 		}
+
+		if enc.OutputOffset() > maxExpandedBytes {
+			return nil, errExpansionTooLarge
+		}
 	}
 }
 
-// NeedsContent reports whether a file of format 2 is incomplete without a content.
+// writeEvaluated writes the value of a template to enc.
+func writeEvaluated(enc *jsontext.Encoder, template string, evaluate collection.Evaluator) error {
+	result, err := evaluate(template)
+	if err != nil {
+		return err
+	}
+
+	return enc.WriteValue(jsontext.Value(result))
+}
+
+// NeedsContent reports whether a file in a format 2 application must have content. A file that is absent or has
+// KeepContent set doesn't need any.
 func (f *File) NeedsContent() bool {
 	return f.Ensure != Absent && !f.KeepContent
 }

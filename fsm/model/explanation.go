@@ -10,7 +10,8 @@ type Explanation struct {
 	Schema json.RawMessage `json:"schema,omitempty"` // JSON Schema of the value
 	Secret bool            `json:"secret"`           // the value is secret
 	Hidden bool            `json:"hidden,omitempty"` // the caller may not read the owner
-	// Problem says why a default that is a template has no value, or why the value is not that of its property.
+	// Problem explains why a templated default has no value, or why the value differs from the property that the setting
+	// refers to.
 	Problem string `json:"problem,omitempty"`
 	// Candidates are all settings of the key that may apply, nearest first, and the parameter's default.
 	Candidates []Candidate `json:"candidates"`

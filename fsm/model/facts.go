@@ -18,7 +18,8 @@ type FactsRow struct {
 type HeldFacts struct {
 	Digest string `json:"digest"`
 	Why    string `json:"why"`
-	// Values has the JSON of settings that read properties of machines, by key and property; "" is no value.
+	// Values holds the JSON values of settings that read machine properties, by key and property. An empty string means
+	// that the setting had no value.
 	Values map[string]string `json:"values,omitempty"`
 }
 

@@ -44,7 +44,7 @@ type PathOrigin int
 const (
 	PathFromElsewhere     PathOrigin = iota // from another level, also through a link or a variable
 	PathFromDistribution                    // from the distribution itself
-	PathFromAdministrator                   // from the distribution, where an administrator of the site has set it
+	PathFromAdministrator                   // from the distribution, where a cluster administrator set it
 )
 
 // Spellings returns all keys that mean the same setting of a distribution as key, the current one first.

@@ -50,7 +50,7 @@ type DriftGroup struct {
 	Errors       int                `json:"errors"`       // number of drifted resources
 	Environments []string           `json:"environments"` // names of the environments of these hosts
 	Since        string             `json:"since"`        // when the drift began
-	Query        string             `json:"q"`            // selects the hosts among those of the list
+	Query        string             `json:"q"`            // narrows the list's selector to these hosts
 	Differences  []*DriftDifference `json:"differences"`  // the most frequent ones
 }
 

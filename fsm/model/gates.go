@@ -10,9 +10,10 @@ import (
 // Gates restrict the changes to the hosts of an environment. The zero value restricts nothing.
 type Gates struct {
 	// ApprovalAbove is how many hosts one person may change in an hour without approval. At 0, sessions need approval too.
-	ApprovalAbove *int     `json:"approvalAbove,omitempty"`
-	MaxHosts      string   `json:"maxHosts,omitempty"` // hosts in progress across all rollouts: "5" or "25%"
-	Windows       []string `json:"windows,omitempty"`  // in which changes may begin, like "sat 02:00-06:00 Europe/Brussels"
+	ApprovalAbove *int   `json:"approvalAbove,omitempty"`
+	MaxHosts      string `json:"maxHosts,omitempty"` // hosts in progress across all rollouts: "5" or "25%"
+	// Windows are the maintenance windows in which changes may start, such as "sat 02:00-06:00 Europe/Brussels".
+	Windows []string `json:"windows,omitempty"`
 }
 
 // Limits of Gates.
@@ -30,12 +31,12 @@ func (g Gates) Paces() bool { return g.MaxHosts != "" || len(g.Windows) > 0 }
 // Validate returns Invalid if a gate is impossible.
 func (g Gates) Validate() error {
 	if n := g.ApprovalAbove; n != nil && (*n < 0 || *n > maxApprovalAbove) {
-		return Errorf(Invalid, "gates: approvalAbove is %d: give a number of hosts from 0 to %d", *n, maxApprovalAbove)
+		return Errorf(Invalid, "gates: approvalAbove is %d: specify a number of hosts from 0 to %d", *n, maxApprovalAbove)
 	}
 
 	if g.MaxHosts == BatchAll || (Waves{Batch: g.MaxHosts}).Validate() != nil {
 		return Errorf(Invalid,
-			"gates: maxHosts is %.40q: give a number of hosts like 5, or a share from 1%% to 100%%", g.MaxHosts)
+			"gates: maxHosts is %.40q: specify a number of hosts like 5, or a share from 1%% to 100%%", g.MaxHosts)
 	}
 
 	if len(g.Windows) > maxWindows {
@@ -51,15 +52,20 @@ func (g Gates) Validate() error {
 	return nil
 }
 
-// Weakens reports whether g may let a change pass that old holds back. Each window that old lacks counts, even one
-// within another.
+// Weakens reports whether g might allow a change that the old gates would hold back. The comparison is conservative:
+// any window that old doesn't list weakens the gates, even if it lies within an old window.
 func (g Gates) Weakens(old Gates) bool {
-	previous, wasShare := Waves{Batch: old.MaxHosts}.batch()
-	is, isShare := Waves{Batch: g.MaxHosts}.batch()
-	added := func(window string) bool { return !slices.Contains(old.Windows, window) }
-	return (old.ApprovalAbove != nil && (g.ApprovalAbove == nil || *g.ApprovalAbove > *old.ApprovalAbove)) ||
-		(previous > 0 && (is == 0 || is > previous || isShare != wasShare)) ||
-		(len(old.Windows) > 0 && (len(g.Windows) == 0 || slices.ContainsFunc(g.Windows, added)))
+	looserApproval := old.ApprovalAbove != nil && (g.ApprovalAbove == nil || *g.ApprovalAbove > *old.ApprovalAbove)
+
+	// A number of hosts can't be compared with a percentage, so switching between them is assumed to raise the limit.
+	oldLimit, wasPercent := Waves{Batch: old.MaxHosts}.batch()
+	limit, isPercent := Waves{Batch: g.MaxHosts}.batch()
+	looserLimit := oldLimit > 0 && (limit == 0 || limit > oldLimit || isPercent != wasPercent)
+
+	isNew := func(window string) bool { return !slices.Contains(old.Windows, window) }
+	looserWindows := len(old.Windows) > 0 && (len(g.Windows) == 0 || slices.ContainsFunc(g.Windows, isNew))
+
+	return looserApproval || looserLimit || looserWindows
 }
 
 // Opens returns the first time from now on at which a change may begin. That is now while a window is open, or without
@@ -80,7 +86,7 @@ func (g Gates) Opens(now time.Time) (first time.Time) {
 	return first
 }
 
-// String describes the gates for people.
+// String returns a human-readable description of the gates.
 func (g Gates) String() string {
 	var parts []string
 	if g.ApprovalAbove != nil {
@@ -117,11 +123,14 @@ func parseWindow(text string) (window, error) {
 	from, to, _ := strings.Cut(clock, "-")
 	w.from = parseClock(from)
 	w.to = parseClock(to)
-	if !ok || w.from < 0 || w.from == minutesInDay || w.to < 0 || w.from == w.to {
-		return w, Errorf(Invalid, "gates: a window is %.100q: give days, times and a time zone, "+
+	validStart := w.from >= 0 && w.from != minutesInDay
+	validEnd := w.to >= 0 && w.to != w.from
+	if !ok || !validStart || !validEnd {
+		return w, Errorf(Invalid, "gates: a window is %.100q: specify days, times and a time zone, "+
 			"like \"sat 02:00-06:00 Europe/Brussels\" or \"mon-fri 22:00-02:00\"", text)
 	}
 
+	// A window such as 22:00-02:00 ends on the next day.
 	if w.to < w.from {
 		w.to += minutesInDay
 	}
@@ -129,7 +138,9 @@ func parseWindow(text string) (window, error) {
 	return w, nil
 }
 
-// parseWeekly parses the days and the zone of "[DAYS] CLOCK [ZONE]", and returns the word between them.
+// parseWeekly parses a weekly time of the form "[DAYS] CLOCK [ZONE]", such as "mon-fri 22:00 Europe/Brussels". It
+// returns a window with only the days and the time zone set, and leaves CLOCK for the caller to parse. DAYS defaults to
+// every day, and ZONE defaults to zone.
 func parseWeekly(text string, zone *time.Location) (w window, clock string, ok bool) {
 	words := strings.Split(text, " ")
 	if strings.Contains(words[0], ":") {
@@ -143,33 +154,45 @@ func parseWeekly(text string, zone *time.Location) (w window, clock string, ok b
 	w.zone = zone
 	if len(words) == 3 {
 		var err error
-
-		// nodes differ in that
 		w.zone, err = time.LoadLocation(words[2])
+
+		// Reject "Local" and "localtime", which can mean a different zone on each node.
 		if err != nil || words[2] == "" || strings.HasPrefix(strings.ToLower(words[2]), "local") {
 			return w, "", false
 		}
 	}
 
+	if w.days, ok = parseDays(words[0]); !ok {
+		return w, "", false
+	}
+
+	return w, words[1], true
+}
+
+// parseDays parses a list of weekdays and ranges, such as "mon,wed-fri", into a set indexed by time.Weekday. A range
+// may wrap around the end of the week.
+func parseDays(text string) (days [7]bool, ok bool) {
 	names := []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
-	for part := range strings.SplitSeq(strings.ToLower(words[0]), ",") {
+	for part := range strings.SplitSeq(strings.ToLower(text), ",") {
 		first, last, isRange := strings.Cut(part, "-")
 		if !isRange {
 			last = first
 		}
 
-		day := slices.Index(names, first)
+		start := slices.Index(names, first)
 		end := slices.Index(names, last)
-		if day < 0 || end < 0 {
-			return w, "", false
+		if start < 0 || end < 0 {
+			return days, false
 		}
 
-		for w.days[end] = true; day != end; day = (day + 1) % len(names) {
-			w.days[day] = true
+		for day := start; day != end; day = (day + 1) % len(names) {
+			days[day] = true
 		}
+
+		days[end] = true
 	}
 
-	return w, words[1], true
+	return days, true
 }
 
 // parseClock returns the minutes of a time from 00:00 to 24:00, or -1.
@@ -206,6 +229,15 @@ func (w window) opens(now time.Time) time.Time {
 	}
 }
 
+// nextStart returns the first start of the window after now. If the window is open now, that is the following one.
+func (w window) nextStart(now time.Time) time.Time {
+	for from := now; ; from = from.Add(time.Minute) {
+		if next := w.opens(from); next.After(from) {
+			return next
+		}
+	}
+}
+
 // reached returns when the clocks of the zone first reach a minute of a day. For a time that summer time skips or
 // repeats, time.Date may be an hour earlier or later.
 func (w window) reached(year int, month time.Month, day, minute int) time.Time {
@@ -232,24 +264,20 @@ func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error)
 	}
 
 	if w, clock, ok := parseWeekly(text, zone); ok && parseClock(clock) >= 0 {
-		// longer than the hour that summer time skips
+		// Treat the weekly time as the start of a window. The window lasts two hours, so that it still opens on a day when
+		// daylight saving time skips an hour.
 		w.from = parseClock(clock)
-		w.to = parseClock(clock) + 2*60
-		at = now
+		w.to = w.from + 2*60
+		at = w.nextStart(now)
 		err = nil
-		for from := now; !at.After(now); from = from.Add(time.Minute) {
-			if next := w.opens(from); next.After(from) {
-				at = next
-			}
-		}
 	}
 
 	switch {
 	case err != nil || at.IsZero():
 		return at, Errorf(Invalid,
-			"at is %.100q: give a time like \"sat 02:00\", \"sat 02:00 Europe/Brussels\" or 2026-01-31T02:00:00Z", text)
+			"at is %.100q: specify a time like \"sat 02:00\", \"sat 02:00 Europe/Brussels\" or 2026-01-31T02:00:00Z", text)
 	case !at.After(now) || at.Sub(now) > RequestLife+time.Hour: // a week may have another hour
-		return at, Errorf(Invalid, "at is %s: give a time within the next 7 days", FormatTime(at))
+		return at, Errorf(Invalid, "at is %s: specify a time within the next 7 days", FormatTime(at))
 	}
 
 	return at.UTC(), nil

@@ -20,12 +20,17 @@ const (
 	maxDriftWait         = 3600
 )
 
-// DriftRule is what a resource, application, host, environment or organization states about drift. Each field that is
-// not stated is inherited from the next of these levels.
+// DriftRule configures how the agent responds to drift. It can be set on a resource, application, host, environment or
+// organization. Each unset field is inherited from the next level in that list.
 type DriftRule struct {
-	Drift         DriftMode `json:"drift,omitempty"`         // `report`, `enforce`, or `report-only`, which overrides enforce on all levels; default inherited, else report
-	DriftAttempts int       `json:"driftAttempts,omitempty"` // corrections in a row after which the agent gives up; default inherited, else 5
-	DriftWait     int       `json:"driftWait,omitempty"`     // seconds between the first two corrections, doubled for each further one; default inherited, else 5
+	// Drift is `report`, `enforce`, or `report-only`, which overrides enforce at all levels; default inherited, else
+	// report
+	Drift DriftMode `json:"drift,omitempty"`
+	// DriftAttempts is the number of consecutive corrections after which the agent gives up; default inherited, else 5
+	DriftAttempts int `json:"driftAttempts,omitempty"`
+	// DriftWait is the number of seconds between the first two corrections. The wait doubles after each correction;
+	// default inherited, else 5
+	DriftWait int `json:"driftWait,omitempty"`
 }
 
 // CheckDrift returns Invalid for an unknown mode or a number that is out of range.
@@ -33,12 +38,12 @@ func (r DriftRule) CheckDrift() error {
 	switch {
 	case r.Drift != "" && r.Drift != DriftReport && r.Drift != DriftEnforce && r.Drift != DriftReportOnly:
 		return Errorf(Invalid,
-			"drift is %q: use report, enforce or report-only, or an empty text to inherit the mode", r.Drift)
+			"drift is %q: use report, enforce or report-only, or an empty string to inherit the mode", r.Drift)
 	case r.DriftAttempts < 0 || r.DriftAttempts > maxDriftAttempts:
-		return Errorf(Invalid, "driftAttempts is %d: give a number from 1 to %d, or 0 to inherit it",
+		return Errorf(Invalid, "driftAttempts is %d: specify a number from 1 to %d, or 0 to inherit it",
 			r.DriftAttempts, maxDriftAttempts)
 	case r.DriftWait < 0 || r.DriftWait > maxDriftWait:
-		return Errorf(Invalid, "driftWait is %d: give 1 to %d seconds, or 0 to inherit it", r.DriftWait, maxDriftWait)
+		return Errorf(Invalid, "driftWait is %d: specify 1 to %d seconds, or 0 to inherit it", r.DriftWait, maxDriftWait)
 	}
 
 	return nil

@@ -16,24 +16,29 @@ const (
 
 // Host is the document of contract section 3.3.
 type Host struct {
-	UUID         string    `json:"uuid,omitempty"`
-	Version      int       `json:"version,omitempty"`
-	Name         string    `json:"name"`
-	Description  string    `json:"description"`
-	Organization string    `json:"organization"`
-	Environment  string    `json:"environment"`
-	Platform     *string   `json:"platform" createonly:"muster host platform set"`
-	Distribution *string   `json:"distribution" createonly:"muster host distribution set"`
-	Labels       Labels    `json:"labels,omitempty"`                                            // for selectors
-	RuleLabels   Labels    `json:"ruleLabels,omitempty" readonly:"true"`                        // labels that rules add
-	Roles        []string  `json:"roles,omitempty" readonly:"true"`                             // the roles that give it applications or settings
-	Applications []string  `json:"applications" createonly:"muster host install and uninstall"` // names of its applications; an update ignores them
+	UUID         string  `json:"uuid,omitempty"`
+	Version      int     `json:"version,omitempty"`
+	Name         string  `json:"name"`
+	Description  string  `json:"description"`
+	Organization string  `json:"organization"`
+	Environment  string  `json:"environment"`
+	Platform     *string `json:"platform" createonly:"muster host platform set"`
+	Distribution *string `json:"distribution" createonly:"muster host distribution set"`
+	Labels       Labels  `json:"labels,omitempty"`                     // for selectors
+	RuleLabels   Labels  `json:"ruleLabels,omitempty" readonly:"true"` // labels that rules add
+	// Roles are the roles that assign applications or settings to the host.
+	Roles []string `json:"roles,omitempty" readonly:"true"`
+	// Applications are the names of the installed applications. Updates ignore this field.
+	Applications []string  `json:"applications" createonly:"muster host install and uninstall"`
 	Settings     []Setting `json:"settings" createonly:"muster setting"`
 	State        HostState `json:"state,omitempty" readonly:"true"`
-	Sync         Sync      `json:"sync,omitempty" readonly:"true"`          // absent without a machine
-	Reason       string    `json:"reason,omitempty" readonly:"true"`        // why it is in this state, or READY but without its agent; "" if there is nothing to say
-	Failed       []int     `json:"failedChanges,omitempty" readonly:"true"` // changes with failures that nothing has resolved yet
-	Pause        *Pause    `json:"pause,omitempty" readonly:"true"`
+	Sync         Sync      `json:"sync,omitempty" readonly:"true"` // absent without a machine
+	// Reason explains why the host is in this state, or why it is READY although its agent is missing. It is empty if
+	// there is nothing to explain.
+	Reason string `json:"reason,omitempty" readonly:"true"`
+	// Failed are the numbers of the changes with unresolved failures.
+	Failed []int  `json:"failedChanges,omitempty" readonly:"true"`
+	Pause  *Pause `json:"pause,omitempty" readonly:"true"`
 	DriftRule
 }
 
@@ -52,7 +57,7 @@ func (*HostRow) Table() string { return "host" }
 // EnvID returns the id of the host's environment.
 func (h *HostRow) EnvID() string { return h.OwnerID }
 
-// Ranges returns those of every object, the hosts of the organization, and the paused hosts.
+// Ranges extends Object.Ranges with the organization's hosts and, for a paused host, PausedHosts.
 func (h *HostRow) Ranges() []string {
 	r := append(h.Object.Ranges(), HostsOfOrganization(h.OrgID))
 	if h.Pause != nil {
@@ -68,8 +73,8 @@ func (h *HostRow) Parent() (table, key string) { return "environment", h.OwnerID
 // HostsOfOrganization returns the range of an organization's hosts.
 func HostsOfOrganization(orgID string) string { return "org/" + orgID }
 
-// ServiceSwitch overrides on one host whether a service of an application is enabled. A nil Enabled overrides nothing:
-// the published client sends null for services whose application does not state it.
+// ServiceSwitch overrides, on one host, whether an application's service is enabled. A null value overrides nothing.
+// The ComodIT client sends null if the application doesn't set the field.
 type ServiceSwitch struct {
 	Name    string `json:"name"`
 	Enabled *bool  `json:"enabled"` // overrides what the application says
@@ -77,16 +82,17 @@ type ServiceSwitch struct {
 
 // ApplicationContext is an application on a host: the document of contract section 3.3.
 type ApplicationContext struct {
-	UUID         string          `json:"uuid,omitempty"`
-	Version      int             `json:"version,omitempty"`
-	Application  string          `json:"application"`
-	Enabled      json.RawMessage `json:"enabled,omitempty"` // a string or boolean, stored as given
-	Services     []ServiceSwitch `json:"services"`          // overrides for the application's services
-	Settings     []Setting       `json:"settings" createonly:"muster setting"`
-	ByRole       bool            `json:"byRole,omitempty" readonly:"true"` // only roles give it, so it goes when the host leaves them
-	Organization string          `json:"organization"`
-	Environment  string          `json:"environment" readonly:"true"`
-	Host         string          `json:"host" readonly:"true"`
+	UUID        string          `json:"uuid,omitempty"`
+	Version     int             `json:"version,omitempty"`
+	Application string          `json:"application"`
+	Enabled     json.RawMessage `json:"enabled,omitempty"` // a string or boolean, stored as given
+	Services    []ServiceSwitch `json:"services"`          // overrides for the application's services
+	Settings    []Setting       `json:"settings" createonly:"muster setting"`
+	// ByRole is true if only roles assign the application. It is then uninstalled when the host leaves those roles.
+	ByRole       bool   `json:"byRole,omitempty" readonly:"true"`
+	Organization string `json:"organization"`
+	Environment  string `json:"environment" readonly:"true"`
+	Host         string `json:"host" readonly:"true"`
 }
 
 // ContextRow is the row of an application on a host.
@@ -108,7 +114,7 @@ func (*ContextRow) Table() string { return "context" }
 // Key returns the context's id.
 func (c *ContextRow) Key() string { return c.ID }
 
-// Ranges returns the contexts of the host, those of the application, and the unique one of both.
+// Ranges lists the context under its host, under its application, and under the unique pair of both.
 func (c *ContextRow) Ranges() []string {
 	return []string{ContextsOf(c.HostID), ContextsOfApplication(c.AppID), ContextOf(c.HostID, c.AppID)}
 }

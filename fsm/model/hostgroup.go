@@ -30,7 +30,7 @@ type HostgroupRow struct {
 // Table names the table of host groups.
 func (*HostgroupRow) Table() string { return string(LevelHostgroup) }
 
-// Ranges returns those of every object, and the groups of each host.
+// Ranges extends Object.Ranges with one range per member, so that a host's groups can be found.
 func (h *HostgroupRow) Ranges() []string {
 	r := h.Object.Ranges()
 	for _, id := range h.Hosts {

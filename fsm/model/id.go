@@ -33,7 +33,7 @@ const maxName = 255
 func CheckName(kind, name string) error {
 	switch {
 	case name == "":
-		return Errorf(Invalid, "%s: name is missing: give one", kind)
+		return Errorf(Invalid, "%s: name is missing: specify one", kind)
 	case !utf8.ValidString(name):
 		return Errorf(Invalid, "%s: name is not valid UTF-8", kind)
 	case len(name) > maxName:
@@ -105,7 +105,7 @@ func ParseTime(field, s string) (time.Time, error) {
 
 		t = t.UTC()
 		if t.Year() < 1970 || t.Year() > 9999 {
-			return time.Time{}, Errorf(Invalid, "%s is %q: give a time between 1970 and 9999", field, s)
+			return time.Time{}, Errorf(Invalid, "%s is %q: specify a time between 1970 and 9999", field, s)
 		}
 
 		return t, nil

@@ -44,10 +44,11 @@ type Instance struct {
 	Locked       bool          `json:"locked"`                 // it cannot be destroyed
 	Properties   []Property    `json:"properties"`             // what is known about the machine, such as its addresses
 	AgentVersion string        `json:"agentVersion,omitempty"` // as last reported
-	Waiting      string        `json:"waiting,omitempty"`      // why the agent gets no orders, or what provisioning waits for
-	Step         string        `json:"step,omitempty"`         // of the work on the machine, while there is any
-	Reason       string        `json:"reason,omitempty"`       // why the platform has paused or stopped the machine
-	Error        string        `json:"error,omitempty"`        // last error of the machine, if any
+	// Waiting explains why the agent receives no orders, or what provisioning is waiting for.
+	Waiting string `json:"waiting,omitempty"`
+	Step    string `json:"step,omitempty"`   // of the work on the machine, while there is any
+	Reason  string `json:"reason,omitempty"` // why the platform has paused or stopped the machine
+	Error   string `json:"error,omitempty"`  // last error of the machine, if any
 }
 
 // InstanceRow is the row of a host's machine. Its key is the host's id.

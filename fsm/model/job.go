@@ -45,20 +45,23 @@ type Job struct {
 	Operation    json.RawMessage `json:"operation"` // an object, stored as given
 
 	// A job with a selector has no input. It runs an action of ActionDefinition as a rollout. Not in the contract.
-	Query       string                     `json:"q,omitempty"`           // selector of its hosts
-	Arguments   map[string]json.RawMessage `json:"arguments,omitempty"`   // fields of HostAction
-	Batch       string                     `json:"batch,omitempty"`       // size of the waves
-	MaxFailures int                        `json:"maxFailures,omitempty"` // its rollout stops when this many hosts have failed
-	Canary      string                     `json:"canary,omitempty"`      // HOST or ENVIRONMENT/HOST
-	Check       string                     `json:"check,omitempty"`       // shell command that must succeed on each host
-	Soak        string                     `json:"soak,omitempty"`        // how long each host is watched after that
+	Query     string                     `json:"q,omitempty"`         // selector of its hosts
+	Arguments map[string]json.RawMessage `json:"arguments,omitempty"` // fields of HostAction
+	Batch     string                     `json:"batch,omitempty"`     // size of the waves
+	// MaxFailures is the number of failed hosts at which the job's rollout stops.
+	MaxFailures int    `json:"maxFailures,omitempty"`
+	Canary      string `json:"canary,omitempty"` // HOST or ENVIRONMENT/HOST
+	Check       string `json:"check,omitempty"`  // shell command that must succeed on each host
+	Soak        string `json:"soak,omitempty"`   // how long each host is watched after that
 
 	// Results. Not in the contract.
-	Next        string       `json:"nextRun,omitempty" readonly:"true"`     // when it runs next
-	LastRun     string       `json:"lastRun,omitempty" readonly:"true"`     // when it last ran
-	LastError   string       `json:"lastError,omitempty" readonly:"true"`   // why its last run failed
-	LastRollout string       `json:"lastRollout,omitempty" readonly:"true"` // id of the rollout of its last run
-	LastResult  RolloutState `json:"lastResult,omitempty" readonly:"true"`  // the state of that rollout; failed if none could begin; skipped if no host matched
+	Next        string `json:"nextRun,omitempty" readonly:"true"`     // when it runs next
+	LastRun     string `json:"lastRun,omitempty" readonly:"true"`     // when it last ran
+	LastError   string `json:"lastError,omitempty" readonly:"true"`   // why its last run failed
+	LastRollout string `json:"lastRollout,omitempty" readonly:"true"` // id of the rollout of its last run
+	// LastResult is the state of the last run's rollout. It is failed if the rollout could not start, and skipped if no
+	// host matched.
+	LastResult RolloutState `json:"lastResult,omitempty" readonly:"true"`
 
 	preserved
 }
@@ -150,7 +153,7 @@ func (j *Job) Validate() error {
 	var c checker
 	c.check(CheckName("job", j.Name))
 	if _, ok := j.On(); !ok {
-		c.fail("enabled is %s: give true or false", j.Enabled)
+		c.fail("enabled is %s: specify true or false", j.Enabled)
 	}
 
 	if j.Cron != "" {
@@ -161,12 +164,12 @@ func (j *Job) Validate() error {
 	_, err := ParseTime("date", j.Date)
 	c.check(err)
 	if op := bytes.TrimSpace(j.Operation); len(op) > 0 && string(op) != "null" && op[0] != '{' {
-		c.fail("operation is not an object: give one, such as {\"operation\": \"NONE\"}, or leave it out")
+		c.fail("operation is not an object: specify one, such as {\"operation\": \"NONE\"}, or leave it out")
 	}
 
 	switch {
 	case j.Action == "":
-		c.fail("action is missing: give one, such as %s", JobDeleteHost)
+		c.fail("action is missing: specify one, such as %s", JobDeleteHost)
 	case CheckName("action", j.Action) != nil:
 		c.check(CheckName("action", j.Action))
 	}
@@ -199,11 +202,11 @@ func (j *Job) validateSelection(c *checker) {
 	}
 
 	if strings.TrimSpace(j.Query) == "" {
-		c.fail(`q is blank: give a selector; "*" selects all hosts`)
+		c.fail(`q is blank: specify a selector; "*" selects all hosts`)
 	}
 
 	if j.Input != "" {
-		c.fail("give the hosts in q or in input, not in both")
+		c.fail("specify the hosts in q or in input, not in both")
 	}
 
 	c.check(j.Waves().Validate())
@@ -249,7 +252,7 @@ func ParseJobInput(input string) (JobTarget, error) {
 	}
 
 	if !ok {
-		return JobTarget{}, Errorf(Invalid, "input is %q: give the path of a host, "+
+		return JobTarget{}, Errorf(Invalid, "input is %q: specify the path of a host, "+
 			"organizations/ORG/environments/ENV/hosts/HOST, followed by /applications/APP/handlers/NAME for %s",
 			input, JobRunHandler)
 	}
@@ -274,10 +277,10 @@ func (t JobTarget) String() string {
 	return s + "/applications/" + t.Application + "/handlers/" + t.Handler
 }
 
-// JobActor is the user or key that last wrote a job. The job runs with its rights.
+// JobActor is the user or API key that last saved a job. The job runs with the actor's permissions.
 type JobActor struct {
 	UserID string `json:"userId,omitempty"`
-	KeyID  string `json:"keyId,omitempty"` // of an application key
+	KeyID  string `json:"keyId,omitempty"` // set for an API key
 	Name   string `json:"name"`
 }
 
@@ -300,7 +303,7 @@ type JobRow struct {
 // Table names the table of jobs.
 func (*JobRow) Table() string { return "job" }
 
-// Ranges returns those of every object, and the range of scheduled jobs.
+// Ranges extends Object.Ranges with ScheduledJobs if the job has a next run.
 func (j *JobRow) Ranges() []string {
 	rs := j.Object.Ranges()
 	if !j.Next.IsZero() {

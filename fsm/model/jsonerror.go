@@ -33,7 +33,8 @@ func decodeError(data []byte, err error) error {
 	return Errorf(Invalid, "%s must be %s, not %s", place, kindFor(wrong.GoType), given)
 }
 
-// SyntaxError returns an Invalid error that says where data is no valid JSON. err comes from a jsontext.Decoder.
+// SyntaxError converts err, which a jsontext.Decoder returned for data, to an Invalid error that says where the JSON is
+// malformed.
 func SyntaxError(data []byte, err error) error {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return Errorf(Invalid, "the document is empty")

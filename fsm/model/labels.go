@@ -18,10 +18,10 @@ func (l Labels) Validate() error {
 	}
 
 	if len(l) > maxLabels {
-		return Errorf(Invalid, "labels: there are %d: give at most %d", len(l), maxLabels)
+		return Errorf(Invalid, "labels: there are %d: specify at most %d", len(l), maxLabels)
 	}
 
-	const rule = "give up to 63 letters, digits and . _ / -, with a letter or digit at both ends"
+	const rule = "specify up to 63 letters, digits and . _ / -, with a letter or digit at both ends"
 	word := regexp.MustCompile(`^[A-Za-z0-9]([\w./-]{0,61}[A-Za-z0-9])?$`)
 	for _, key := range slices.Sorted(maps.Keys(l)) {
 		if !word.MatchString(key) {

@@ -55,14 +55,18 @@ type MachineWork struct {
 	Next     time.Time `json:"next,omitzero"`      // next attempt after an error
 	Error    string    `json:"error,omitempty"`    // of the last attempt
 	Failed   bool      `json:"failed,omitempty"`   // it is not retried
-	Inputs   string    `json:"inputs,omitempty"`   // digest of the settings and templates with which the last attempt failed
-	Retries  int       `json:"retries,omitempty"`  // how often it was started again after it had failed
+	// Inputs is a digest of the settings and templates with which the last attempt failed.
+	Inputs  string `json:"inputs,omitempty"`
+	Retries int    `json:"retries,omitempty"` // how often it was started again after it had failed
 
 	Stage    string    `json:"stage,omitempty"`    // the current step of the timeline
 	Progress string    `json:"progress,omitempty"` // its text
 	Since    time.Time `json:"since,omitzero"`     // when the machine was started; the time limit counts from here
-	Console  string    `json:"console,omitempty"`  // the end of the console output or the installer's log, after a failure or a question
-	Boots    []string  `json:"boots,omitempty"`    // ids of the network boots that got the installer since a person's request
+	// Console is the end of the console output or installer log. It is set after a failure, or when the installer asks a
+	// question.
+	Console string `json:"console,omitempty"`
+	// Boots lists the IDs of the network boots that were served the installer since a user last requested it.
+	Boots []string `json:"boots,omitempty"`
 	InstallerState
 
 	Remains
@@ -230,7 +234,7 @@ func (b *LooseBool) UnmarshalJSON(data []byte) error {
 		return nil
 	}
 
-	return Errorf(Invalid, "createDistribution: give true or false, not %s", data)
+	return Errorf(Invalid, "createDistribution: specify true or false, not %s", data)
 }
 
 // Hostname turns the name of a host into one that a machine accepts: at most 63 lower-case letters, digits, dashes and

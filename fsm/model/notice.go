@@ -44,33 +44,28 @@ func (n *NotificationChannel) Target() (ChannelTarget, error) {
 
 	if json.Unmarshal([]byte(n.Value), &v) != nil || (len(v.To) == 0 && v.WebHookURL == "") {
 		return ChannelTarget{}, Errorf(Conflict,
-			`the value of channel %q has no target: give {"to": "ops@example.org"} for mail, or {"webHookUrl": "https://..."}`,
-			n.Name)
+			`the value of channel %q has no target: specify {"to": "ops@example.org"} for mail, `+
+				`or {"webHookUrl": "https://..."}`, n.Name)
 	}
 
 	if v.WebHookURL != "" {
 		u, err := url.Parse(v.WebHookURL)
-		if err != nil || (u.Scheme != "https" && u.Scheme != "http") || u.Hostname() == "" || u.User != nil {
+		if err != nil || !isPlainHTTPURL(u) {
 			return ChannelTarget{}, Errorf(Conflict,
-				"webHookUrl in the value of channel %q is not a valid URL: give one like https://chat.example.org/in/...", n.Name)
+				"webHookUrl in the value of channel %q is not a valid URL: specify one like https://chat.example.org/in/...",
+				n.Name)
 		}
 
 		return ChannelTarget{URL: u}, nil
 	}
 
-	var one string
-	var to []string
-	if json.Unmarshal(v.To, &one) == nil {
-		to = []string{one}
-	} else if json.Unmarshal(v.To, &to) != nil {
-		to = nil
-	}
-
+	to := stringOrList(v.To)
 	if len(to) == 0 || len(to) > maxNoticeMails {
-		return ChannelTarget{}, Errorf(Conflict, "to in the value of channel %q: give an address, or a list of up to %d",
+		return ChannelTarget{}, Errorf(Conflict, "to in the value of channel %q: specify an address, or a list of up to %d",
 			n.Name, maxNoticeMails)
 	}
 
+	// Accept only bare addresses, without display names or line breaks that could inject mail headers.
 	for i, text := range to {
 		if a, err := mail.ParseAddress(text); err != nil || a.Address != text || strings.ContainsAny(text, "\r\n") {
 			return ChannelTarget{}, Errorf(Conflict,
@@ -79,6 +74,26 @@ func (n *NotificationChannel) Target() (ChannelTarget, error) {
 	}
 
 	return ChannelTarget{Mail: to, Codes: v.Codes}, nil
+}
+
+// isPlainHTTPURL reports whether u is an HTTP or HTTPS URL with a host and without credentials.
+func isPlainHTTPURL(u *url.URL) bool {
+	return (u.Scheme == "https" || u.Scheme == "http") && u.Hostname() != "" && u.User == nil
+}
+
+// stringOrList decodes a JSON string or list of strings. It returns nil for other types.
+func stringOrList(value json.RawMessage) []string {
+	var one string
+	if json.Unmarshal(value, &one) == nil {
+		return []string{one}
+	}
+
+	var list []string
+	if json.Unmarshal(value, &list) != nil {
+		return nil
+	}
+
+	return list
 }
 
 // MailRow is the mail that an organization has sent on one day.

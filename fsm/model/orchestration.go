@@ -19,7 +19,9 @@ type Orchestration struct {
 	Operations   []Operation        `json:"applicationsOperations"` // what it does on each host
 	Hostgroups   []OrderedHostgroup `json:"orderedHostGroup"`       // the host groups that it acts on
 	Query        string             `json:"query,omitempty"`        // selector of its hosts, in place of host groups
-	Waves        Waves              `json:"waves,omitzero"`         // without it, one host at a time, and the first failure stops the run
+	// Waves controls how many hosts run concurrently. By default, hosts run one at a time and the first failure stops the
+	// run.
+	Waves Waves `json:"waves,omitzero"`
 }
 
 // OrderedHostgroup is a host group of an orchestration. In requests only the name of the group is needed.
@@ -46,9 +48,11 @@ type ServiceAction struct {
 
 // OperationAction is an operation without an application. It is not in ComodIT's contract.
 type OperationAction struct {
-	Action string `json:"action,omitempty" enum:"command,check,patch,reboot"` // a check is a command that repeats until it succeeds
+	// Action is the built-in action to run. A check is a command that is repeated until it succeeds.
+	Action string `json:"action,omitempty" enum:"command,check,patch,reboot"`
 	HostCommand
-	Host     string `json:"host,omitempty"`     // ENVIRONMENT/HOST that runs the command, instead of the host whose turn it is
+	// Host is the ENVIRONMENT/HOST on which the command runs, instead of the host whose turn it is.
+	Host     string `json:"host,omitempty"`
 	Security bool   `json:"security,omitempty"` // patching installs only security updates
 	Reboot   string `json:"reboot,omitempty"`   // after patching: never, if-needed or always
 	Restart  bool   `json:"restart,omitempty"`  // patching restarts stale services
@@ -77,15 +81,16 @@ func (o *Orchestration) Validate() error {
 	c.check(CheckName("orchestration", o.Name))
 	switch {
 	case o.Query != "" && len(o.Hostgroups) > 0:
-		c.fail("give the hosts in query or in orderedHostGroup, not in both")
+		c.fail("specify the hosts in query or in orderedHostGroup, not in both")
 	case (o.Query != "" && strings.TrimSpace(o.Query) == "") || len(o.Query) > maxRunQuery:
-		c.fail(`query: give a selector of at most %d bytes; "*" selects all hosts`, maxRunQuery)
+		c.fail(`query: specify a selector of at most %d bytes; "*" selects all hosts`, maxRunQuery)
 	}
 
 	c.orderedGroups(o.Hostgroups)
 	c.check(o.Waves.Validate())
 	if o.Waves.Canary != "" {
-		c.fail("waves: an orchestration has no canary: put that host first in its host group, or name it when you start a run")
+		c.fail("waves: an orchestration has no canary: " +
+			"put that host first in its host group, or name it when you start a run")
 	}
 
 	if len(o.Operations) > maxOperations || len(ToJSON(o.Operations)) > maxOperationsBytes {
@@ -126,9 +131,41 @@ func (o *Orchestration) OrderedOperations() []Operation {
 	})
 }
 
+// validate returns an Invalid error for the first problem with the operation. An operation must be exactly one of three
+// things: a built-in action (command, check, patch or reboot), an application's handler, or an action on an
+// application's service.
 func (op *Operation) validate() error {
-	handler := op.Handler != nil && *op.Handler != ""
-	takes := map[string][]string{
+	if err := op.validateActionFields(); err != nil {
+		return err
+	}
+
+	hasHandler := op.Handler != nil && *op.Handler != ""
+	hasService := op.ServiceAction != nil
+	serviceActions := []string{"START", "STOP", "RESTART", "RELOAD", "ENABLE", "DISABLE", "UPDATE"}
+	switch {
+	case op.Action != "" && (op.Application != "" || hasHandler || hasService):
+		return Errorf(Invalid, "specify either an action, or an application with a handler or serviceAction")
+	case op.Executes():
+		return op.validateCommand()
+	case !slices.Contains([]string{"", "never", "if-needed", "always"}, op.Reboot):
+		return Errorf(Invalid, "reboot is %.40q: specify never, if-needed or always", op.Reboot)
+	case op.Action != "":
+		return nil
+	case hasHandler == hasService:
+		return Errorf(Invalid, "specify either handler or serviceAction, with an application; or an action")
+	case hasService && op.ServiceAction.Action == "":
+		return Errorf(Invalid, "serviceAction has no action: specify one, such as STOP")
+	case hasService && !slices.Contains(serviceActions, strings.ToUpper(op.ServiceAction.Action)):
+		return Errorf(Invalid, "the action of serviceAction is %.40q: specify one of %s",
+			op.ServiceAction.Action, strings.Join(serviceActions, ", "))
+	}
+
+	return nil
+}
+
+// validateActionFields checks that the action is known, and that only the fields it uses are set.
+func (a *OperationAction) validateActionFields() error {
+	fieldsByAction := map[string][]string{
 		"":               nil,
 		OperationCommand: {"argv", "script", "as", "limit", "expires", "host"},
 		OperationCheck:   {"argv", "script", "as", "limit", "expires", "host"},
@@ -136,41 +173,40 @@ func (op *Operation) validate() error {
 		OperationReboot:  {"for"},
 	}
 
-	fields, known := takes[op.Action]
+	allowed, known := fieldsByAction[a.Action]
 	if !known {
-		return Errorf(Invalid, "action is %.40q: give command, check, patch or reboot", op.Action)
+		return Errorf(Invalid, "action is %.40q: specify command, check, patch or reboot", a.Action)
 	}
 
-	var given map[string]json.RawMessage
-	_ = json.Unmarshal(ToJSON(op.OperationAction), &given) // it is an object
-	for _, name := range slices.Sorted(maps.Keys(given)) {
-		if name != "action" && op.Action == "" {
-			return Errorf(Invalid, "%s needs an action: give command, check, patch or reboot", name)
-		} else if name != "action" && !slices.Contains(fields, name) {
-			return Errorf(Invalid, "the action %s has no field %s: it takes %s", op.Action, name, strings.Join(fields, ", "))
+	// All fields are omitempty, so the JSON encoding lists exactly the ones that are set.
+	var set map[string]json.RawMessage
+	_ = json.Unmarshal(ToJSON(*a), &set) // a struct always encodes as an object
+	delete(set, "action")
+	for _, name := range slices.Sorted(maps.Keys(set)) {
+		if a.Action == "" {
+			return Errorf(Invalid, "%s needs an action: specify command, check, patch or reboot", name)
+		}
+
+		if !slices.Contains(allowed, name) {
+			return Errorf(Invalid, "the action %s has no field %s: it takes %s", a.Action, name, strings.Join(allowed, ", "))
 		}
 	}
 
-	services := []string{"START", "STOP", "RESTART", "RELOAD", "ENABLE", "DISABLE", "UPDATE"}
-	switch {
-	case op.Action != "" && (op.Application != "" || handler || op.ServiceAction != nil):
-		return Errorf(Invalid, "give either an action, or an application with a handler or serviceAction")
-	case op.Executes():
-		_, err := Interpolate(op.Argv, func(string) (string, bool) { return "x", true })
-		return cmp.Or(op.HostCommand.Validate(), err, op.validateLiterals())
-	case !slices.Contains([]string{"", "never", "if-needed", "always"}, op.Reboot):
-		return Errorf(Invalid, "reboot is %.40q: give never, if-needed or always", op.Reboot)
-	case op.Action != "":
-	case handler == (op.ServiceAction != nil):
-		return Errorf(Invalid, "give either handler or serviceAction, with an application; or an action")
-	case !handler && op.ServiceAction.Action == "":
-		return Errorf(Invalid, "serviceAction has no action: give one, such as STOP")
-	case !handler && !slices.Contains(services, strings.ToUpper(op.ServiceAction.Action)):
-		return Errorf(Invalid, "the action of serviceAction is %.40q: give one of %s",
-			op.ServiceAction.Action, strings.Join(services, ", "))
+	return nil
+}
+
+// validateCommand checks the arguments of a command or check action.
+func (a *OperationAction) validateCommand() error {
+	if err := a.Validate(); err != nil {
+		return err
 	}
 
-	return nil
+	// The hosts aren't known yet, so check the placeholders with a dummy value.
+	if _, err := Interpolate(a.Argv, func(string) (string, bool) { return "x", true }); err != nil {
+		return err
+	}
+
+	return a.validateLiterals()
 }
 
 // validateLiterals checks the host, and refuses placeholders where they would stay as they are.
@@ -187,14 +223,17 @@ func (a *OperationAction) validateLiterals() error {
 	return nil
 }
 
-// Executes reports whether the operation runs a program of its own, which needs the right to see secrets.
+// Executes reports whether the operation runs an arbitrary program, which requires permission to see secrets.
 func (a *OperationAction) Executes() bool {
 	return a.Action == OperationCommand || a.Action == OperationCheck
 }
 
-// Interpolate replaces ${_host.name}, ${_host.environment} and ${_host.labels.KEY} in arguments. value gets the part
-// after "_host.". It refuses a value that a shell or a program could take for more than a word, since those who name a
-// host may lack the right to run commands on another. Error: Invalid.
+// Interpolate replaces the placeholders ${_host.name}, ${_host.environment} and ${_host.labels.KEY} in a command's
+// arguments. It calls value with the part after "_host." to look each one up. It returns an Invalid error for an
+// unknown placeholder, a missing value or an unsafe value.
+//
+// A value is unsafe if a shell or program could take it for anything but a plain word, such as an option. The command
+// may run on a different host, where the user who chose the name or label may not be allowed to run commands.
 func Interpolate(argv []string, value func(name string) (string, bool)) (out []string, err error) {
 	if !slices.ContainsFunc(argv, func(arg string) bool { return strings.Contains(arg, "${_host") }) {
 		return argv, nil
@@ -205,8 +244,9 @@ func Interpolate(argv []string, value func(name string) (string, bool)) (out []s
 	for _, arg := range argv {
 		out = append(out, placeholder.ReplaceAllStringFunc(arg, func(found string) string {
 			name, closed := strings.CutSuffix(strings.TrimPrefix(found, "${_host."), "}")
-			if key, isLabel := strings.CutPrefix(name, "labels."); !closed ||
-				(name != "name" && name != "environment" && (!isLabel || key == "")) {
+			key, isLabel := strings.CutPrefix(name, "labels.")
+			isKnown := name == "name" || name == "environment" || (isLabel && key != "")
+			if !closed || !isKnown {
 				err = Errorf(Invalid,
 					"%.60s is unknown: use ${_host.name}, ${_host.environment} or ${_host.labels.KEY}; facts are not trusted", found)
 				return ""
@@ -214,7 +254,7 @@ func Interpolate(argv []string, value func(name string) (string, bool)) (out []s
 
 			text, ok := value(name)
 			if !ok {
-				err = Errorf(Invalid, "%.100s has no value: give the host that label", found)
+				err = Errorf(Invalid, "%.100s has no value: add that label to the host", found)
 			} else if !word.MatchString(text) {
 				err = Errorf(Invalid,
 					"%.100s is %.80q: a value in a command begins with a letter or digit, and has only those and _.:@+/-", found, text)
@@ -269,8 +309,8 @@ type OrchestrationRow struct {
 // Table names the table of orchestrations.
 func (*OrchestrationRow) Table() string { return "orchestration" }
 
-// Ranges returns those of every object, and the orchestrations that name each of its applications and host groups, or
-// have triggers.
+// Ranges extends Object.Ranges with one range for each application and host group that the orchestration refers to, and
+// with TriggeredOf if settings can trigger it.
 func (o *OrchestrationRow) Ranges() []string {
 	r := o.Object.Ranges()
 	for _, op := range o.Operations {

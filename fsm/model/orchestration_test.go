@@ -12,7 +12,7 @@ func TestOrchestrationNamesEachMistake(t *testing.T) {
 	t.Parallel()
 	for fields, want := range map[string]string{
 		`"query": "a:b", "orderedHostGroup": [{}]`: "not in both",
-		`"query": " "`:                            "query: give a selector",
+		`"query": " "`:                            "query: specify a selector",
 		`"waves": {"canary": "web1"}`:             "has no canary",
 		`"waves": {"batch": "0"}`:                 "batch is",
 		`{"action": "delete"}`:                    "give command, check, patch or reboot",

@@ -12,9 +12,10 @@ type OrchestrationRun struct {
 	Name       string         `json:"name"`
 	Version    int            `json:"version"`
 	Operations []RunOperation `json:"operations"`
-	Author     JobActor       `json:"author"` // whose present rights each operation needs
+	Author     JobActor       `json:"author"` // each operation requires this actor's current permissions
 
-	After     string `json:"after,omitempty"`     // id of the rollout of the write that has triggered it, until that has ended
+	// After is the ID of the rollout that triggered the run. It is cleared when that rollout ends.
+	After     string `json:"after,omitempty"`
 	Triggered bool   `json:"triggered,omitempty"` // a setting has started it
 	// Pipeline is the id of the run of a pipeline, until the turn of this step comes.
 	Pipeline string `json:"pipeline,omitempty"`

@@ -21,7 +21,8 @@ type Organization struct {
 	Waves        Waves     `json:"waves,omitzero"` // default for writes that change several hosts
 	DriftRule
 
-	Suspended *Suspension `json:"suspended,omitempty" readonly:"true"` // set while it is suspended; the document then has little else
+	// Suspended is set while the organization is suspended. Most other fields are then empty.
+	Suspended *Suspension `json:"suspended,omitempty" readonly:"true"`
 }
 
 // OrganizationRow is the row of an organization.
@@ -112,8 +113,12 @@ type Environment struct {
 	Organization string    `json:"organization"`
 	Hosts        []string  `json:"hosts" readonly:"true"` // names of its hosts
 	Settings     []Setting `json:"settings" createonly:"muster setting"`
-	Waves        Waves     `json:"waves,omitzero"` // for its hosts in writes that change several; default those of the organization
-	Gates        Gates     `json:"gates,omitzero"` // approval, cap and windows for changes to its hosts; an update replaces all three
+	// Waves controls how changes that affect several hosts are rolled out in this environment. It defaults to the
+	// organization's waves.
+	Waves Waves `json:"waves,omitzero"`
+	// Gates restricts changes to the environment's hosts with approvals, a host limit and maintenance windows. An update
+	// replaces all three.
+	Gates Gates `json:"gates,omitzero"`
 	DriftRule
 }
 
@@ -135,8 +140,8 @@ func (e *EnvironmentRow) BeingDeleted() bool { return e.Deleting != nil }
 // Table names the table of environments.
 func (*EnvironmentRow) Table() string { return "environment" }
 
-// Ranges returns those of every object, and the environments with gates; for an environment that is being deleted only
-// those of deletions.
+// Ranges extends Object.Ranges with GatedIn if the environment has gates. An environment that is being deleted is
+// listed only among the deletions, which hides it and frees its name.
 func (e *EnvironmentRow) Ranges() []string {
 	if e.Deleting != nil {
 		return []string{AllDeleting, DeletingIn(e.OrgID)}

@@ -16,8 +16,9 @@ const (
 // Default errors of tasks, which the outcome implies.
 const (
 	SkippedText     = "skipped: an earlier task failed"
-	InterruptedText = "interrupted: the agent stopped while this ran, and the result is unknown; check the machine, then retry"
-	FailedText      = "failed; the agent gave no reason"
+	InterruptedText = "interrupted: the agent stopped while this ran, and the result is unknown; " +
+		"check the machine, then retry"
+	FailedText = "failed; the agent gave no reason"
 )
 
 // outcome returns the letter of a task's result, and the error that it implies.
@@ -40,7 +41,9 @@ func (t *Task) outcome() (letter byte, text string) {
 	return taskError, FailedText
 }
 
-// StoreResults sets Outcomes and Results from Tasks, unless these are not loaded.
+// StoreResults encodes the results in c.Tasks into the compact form that is stored in the row: one letter per task in
+// c.Outcomes, and entries in c.Results only for tasks that have more to report. It does nothing if the tasks are not
+// loaded. ApplyResults is the inverse.
 func (c *Change) StoreResults() {
 	if c.Tasks == nil {
 		return
@@ -49,31 +52,46 @@ func (c *Change) StoreResults() {
 	letters := make([]byte, len(c.Tasks))
 	c.Results = nil
 	for i := range c.Tasks {
-		t := &c.Tasks[i]
-		letter, text := t.outcome()
+		task := &c.Tasks[i]
+		letter, impliedError := task.outcome()
 		letters[i] = letter
-		r := TaskResult{From: i, Error: t.Error, Output: t.Output, Resolved: t.Resolved, Reported: t.Reported}
-		if r.Error == text {
-			r.Error = ""
+
+		result := TaskResult{
+			From:     i,
+			Error:    task.Error,
+			Output:   task.Output,
+			Resolved: task.Resolved,
+			Reported: task.Reported,
 		}
 
-		if r == (TaskResult{From: i}) {
-			continue
+		if result.Error == impliedError {
+			result.Error = ""
 		}
 
-		if n := len(c.Results); n > 0 {
-			last := &c.Results[n-1]
-			if next := last.From + max(last.Count, 1); next == i && last.Error == r.Error && last.Output == r.Output &&
-				last.Resolved == r.Resolved && last.Reported == r.Reported {
-				last.Count = i - last.From + 1
-				continue
-			}
+		if result != (TaskResult{From: i}) {
+			c.appendResult(result)
 		}
-
-		c.Results = append(c.Results, r)
 	}
 
+	// Tasks without a letter are pending.
 	c.Outcomes = strings.TrimRight(string(letters), string(taskPending))
+}
+
+// appendResult adds the result of a single task to c.Results. If the task just before it has the same result, the two
+// share one entry.
+func (c *Change) appendResult(result TaskResult) {
+	if n := len(c.Results); n > 0 {
+		last := &c.Results[n-1]
+		isNext := last.From+max(last.Count, 1) == result.From
+		sameText := last.Error == result.Error && last.Output == result.Output
+		sameFlags := last.Resolved == result.Resolved && last.Reported == result.Reported
+		if isNext && sameText && sameFlags {
+			last.Count = result.From - last.From + 1
+			return
+		}
+	}
+
+	c.Results = append(c.Results, result)
 }
 
 // ApplyResults sets the results of Tasks from Outcomes and Results.

@@ -53,55 +53,83 @@ func (a *Application) Footprint() *Footprint {
 	return f
 }
 
+// add records the files and host names that an entry manages.
 func (f *Footprint) add(e *Entry) {
-	given := e.attributes()
-	text := func(name string) string {
-		s, _ := given[name].(string)
-		return s
-	}
-
-	list := func(name string) (items []string, known bool) {
-		collection.MapTexts(given[name], func(item string) any {
-			items = append(items, item)
-			return item
-		})
-
-		return items, e.Verbatim || !slices.ContainsFunc(items, collection.IsTemplate)
-	}
-
-	present := text("ensure") != "absent"
+	attributes := e.attributes()
+	target := stringAttribute(attributes, "path")
 	switch e.Collection {
 	case "archives", "git":
-		if file := text("file"); present && file != "" { // it leaves the rest of the directory alone
-			f.writes = append(f.writes, write{label: e.Label(), path: path.Join(text("path"), file)})
-		} else if exclude, known := list("exclude"); present && known {
-			f.holders = append(f.holders, holder{e, text("path") + "/", text("source"), exclude})
-		}
+		f.addUnpacked(e, attributes)
 	case "links":
-		f.writes = append(f.writes, write{label: e.Label(), path: text("path")})
-		if target := text("target"); path.IsAbs(target) {
-			f.links[text("path")] = path.Clean(target)
-		} else {
-			f.links[text("path")] = path.Join(path.Dir(text("path")), target)
-		}
+		f.writes = append(f.writes, write{label: e.Label(), path: target})
+		f.addLink(target, stringAttribute(attributes, "target"))
 	case "lines", "blocks", "ini":
-		f.writes = append(f.writes, write{e.Label(), text("path"), given["create"] != true})
+		f.writes = append(f.writes, write{label: e.Label(), path: target, edits: attributes["create"] != true})
 	case "hosts":
-		aliases, known := list("aliases")
-		if !present || !known {
-			aliases = nil
-		}
-
-		id := strings.ToLower(text("name"))
-		for _, name := range append(aliases, id) {
-			name = strings.ToLower(name)
-			if other := f.names[name]; other != "" && other != id {
-				f.twice = describeSharedName(name, other, id)
-			}
-
-			f.names[name] = id
-		}
+		f.addHostNames(e, attributes)
 	}
+}
+
+// addUnpacked records an archive or a git checkout.
+func (f *Footprint) addUnpacked(e *Entry, attributes map[string]any) {
+	if stringAttribute(attributes, "ensure") == Absent {
+		return
+	}
+
+	// An entry that extracts a single file leaves the rest of the directory alone.
+	dir := stringAttribute(attributes, "path")
+	if file := stringAttribute(attributes, "file"); file != "" {
+		f.writes = append(f.writes, write{label: e.Label(), path: path.Join(dir, file)})
+		return
+	}
+
+	if exclude, known := e.literalStrings(attributes["exclude"]); known {
+		f.holders = append(f.holders, holder{e, dir + "/", stringAttribute(attributes, "source"), exclude})
+	}
+}
+
+// addLink records a symbolic link, with its target made absolute.
+func (f *Footprint) addLink(link, target string) {
+	if path.IsAbs(target) {
+		f.links[link] = path.Clean(target)
+	} else {
+		f.links[link] = path.Join(path.Dir(link), target)
+	}
+}
+
+// addHostNames records the name and aliases of an /etc/hosts entry, and notes if another entry already uses one.
+func (f *Footprint) addHostNames(e *Entry, attributes map[string]any) {
+	aliases, known := e.literalStrings(attributes["aliases"])
+	if !known || stringAttribute(attributes, "ensure") == Absent {
+		aliases = nil
+	}
+
+	id := strings.ToLower(stringAttribute(attributes, "name"))
+	for _, name := range append(aliases, id) {
+		name = strings.ToLower(name)
+		if other := f.names[name]; other != "" && other != id {
+			f.twice = describeSharedName(name, other, id)
+		}
+
+		f.names[name] = id
+	}
+}
+
+// stringAttribute returns the named attribute, or "" if it is missing or not a string.
+func stringAttribute(attributes map[string]any, name string) string {
+	s, _ := attributes[name].(string)
+	return s
+}
+
+// literalStrings returns the strings in the value of one of the entry's attributes. known is false if any of them is a
+// template, whose result depends on the host.
+func (e *Entry) literalStrings(value any) (items []string, known bool) {
+	collection.MapTexts(value, func(item string) any {
+		items = append(items, item)
+		return item
+	})
+
+	return items, e.Verbatim || !slices.ContainsFunc(items, collection.IsTemplate)
 }
 
 func describeSharedName(name, first, second string) string {
@@ -110,8 +138,9 @@ func describeSharedName(name, first, second string) string {
 		first, second, name)
 }
 
-// Overlap describes two resources with different ids that would undo each other, or returns "". One is of f, and the
-// other of other, which may be f too. Call it in both directions for two applications.
+// Overlap looks for a resource in f and a different resource in other that would keep undoing each other's changes. It
+// returns a message about the first such pair, or "" if it finds none. other may be f itself. The check is not
+// symmetric, so call it in both directions for two applications.
 func (f *Footprint) Overlap(other *Footprint) string {
 	if f == other && f.twice != "" {
 		return f.twice
@@ -123,38 +152,65 @@ func (f *Footprint) Overlap(other *Footprint) string {
 		}
 	}
 
+	return f.fileOverlap(other)
+}
+
+// fileOverlap returns a message about the first file that other writes inside one of f's archives or checkouts, or "".
+// It gives up and returns "" after maxPatternMatches comparisons.
+func (f *Footprint) fileOverlap(other *Footprint) string {
 	if len(f.holders) == 0 {
 		return ""
 	}
 
-	left := maxPatternMatches
+	budget := maxPatternMatches
 	for _, w := range other.writes {
-		real := f.follow(other.follow(w.path))
+		resolved := f.follow(other.follow(w.path))
 		for _, h := range f.holders {
-			left--
-			if left < 0 {
+			budget--
+			if budget < 0 {
 				return ""
 			}
 
-			member, inside := strings.CutPrefix(real, h.real)
-			switch {
-			case !inside || w.path == h.source:
-			case h.entry.Collection == "git" && w.edits && !strings.HasPrefix(member, ".git/"):
-				return fmt.Sprintf(
-					`%s edits %.200s in the checkout of %s, so each would undo the other: change it in the repository, `+
-						`or state "create": true if git does not track it`, w.label, w.path, h.entry.Label())
-			case h.entry.Collection == "git":
-			case !collection.Excludes(h.exclude, member):
-				return fmt.Sprintf(
-					"%s writes %.200s, which may be a member of %s, so each would undo the other: add %.200q to its exclude, "+
-						"and describe the whole file if the archive has it", w.label, w.path, h.entry.Label(), member)
-			default:
-				left -= len(h.exclude)
+			// The archive file itself may be stored in the directory that it is unpacked into.
+			member, inside := strings.CutPrefix(resolved, h.real)
+			if !inside || w.path == h.source {
+				continue
 			}
+
+			reason, patterns := h.conflictReason(w, member)
+			if reason != "" {
+				return reason
+			}
+
+			budget -= patterns
 		}
 	}
 
 	return ""
+}
+
+// conflictReason explains why the write w conflicts with the archive or checkout, or returns "" if it doesn't. member
+// is the written file's path relative to the holder's directory. If there is no conflict, patterns is the number of
+// exclude patterns that may have been tried.
+func (h holder) conflictReason(w write, member string) (reason string, patterns int) {
+	if h.entry.Collection == "git" {
+		// Only an edit implies that the file comes from the repository. Other writes may be to untracked files.
+		if !w.edits || strings.HasPrefix(member, ".git/") {
+			return "", 0
+		}
+
+		return fmt.Sprintf(
+			`%s edits %.200s in the checkout of %s, so each would undo the other: change it in the repository, `+
+				`or state "create": true if git does not track it`, w.label, w.path, h.entry.Label()), 0
+	}
+
+	if collection.Excludes(h.exclude, member) {
+		return "", len(h.exclude)
+	}
+
+	return fmt.Sprintf(
+		"%s writes %.200s, which may be a member of %s, so each would undo the other: add %.200q to its exclude, "+
+			"and describe the whole file if the archive has it", w.label, w.path, h.entry.Label(), member), 0
 }
 
 // follow replaces the nearest described link above a path by its target.

@@ -72,7 +72,7 @@ func (p *Package) validate(c *checker) {
 
 	switch {
 	case p.Latest() && p.Version != "":
-		c.fail("package %q: ensure is latest, but a version is stated: remove one of them", p.Name)
+		c.fail("package %q: ensure is latest, but a version is specified: remove one of them", p.Name)
 	case p.Absent() && (p.Version != "" || (p.Hold != nil && *p.Hold)):
 		c.fail("package %q: an absent package has no version and no hold: remove them", p.Name)
 	case !p.Absent() && !p.Latest() && p.Ensure != "" && p.Ensure != "present":
@@ -83,7 +83,7 @@ func (p *Package) validate(c *checker) {
 func (c *checker) packageName(name string) {
 	switch {
 	case name == "":
-		c.fail("package: name is missing: give one")
+		c.fail("package: name is missing: specify one")
 	case !pkgname.Valid(name):
 		c.fail("package: name %q cannot be used on a machine: use letters, digits and + - . _", name)
 	}

@@ -20,20 +20,24 @@ type Pipeline struct {
 type Stage struct {
 	Name        string `json:"name"`
 	Description string `json:"description"`
-	Order       int    `json:"order"`                              // the lowest runs first; of equal ones, the first in the list
-	Pipeline    string `json:"pipeline,omitempty" readonly:"true"` // its name; only where the stage is shown alone
-	Steps       []Step `json:"steps"`                              // by their order
+	// Order determines when the stage runs, lowest first. Stages with the same order run as listed.
+	Order    int    `json:"order"`
+	Pipeline string `json:"pipeline,omitempty" readonly:"true"` // its name; only where the stage is shown alone
+	Steps    []Step `json:"steps"`                              // by their order
 }
 
 // Step runs an orchestration or calls a webhook.
 type Step struct {
-	Name          string             `json:"name"`
-	Description   string             `json:"description"`
-	Order         int                `json:"order"`                           // the lowest runs first; of equal ones, the first in the list
-	Stage         string             `json:"stage,omitempty" readonly:"true"` // its name; only where the step is shown alone
-	Webhook       string             `json:"webhook,omitempty"`               // its name; the step fails unless it answers 2xx
-	Orchestration string             `json:"orchestration,omitempty"`         // its name
-	Hostgroups    []OrderedHostgroup `json:"orderedHostGroups,omitempty"`     // in place of the hosts of the orchestration
+	Name        string `json:"name"`
+	Description string `json:"description"`
+	// Order determines when the step runs, lowest first. Steps with the same order run as listed.
+	Order int `json:"order"`
+	// Stage is the name of the step's stage. It is set only when the step is returned on its own.
+	Stage string `json:"stage,omitempty" readonly:"true"`
+	// Webhook is the name of the webhook to call. The step fails unless the response has a 2xx status.
+	Webhook       string             `json:"webhook,omitempty"`
+	Orchestration string             `json:"orchestration,omitempty"`     // its name
+	Hostgroups    []OrderedHostgroup `json:"orderedHostGroups,omitempty"` // in place of the hosts of the orchestration
 }
 
 // maxPipelineSteps limits the stages of a pipeline, and their steps in all. A run creates a rollout for each step at
@@ -62,7 +66,7 @@ func (p *Pipeline) Validate() error {
 			c.unique("step name", stage.Name+"/"+step.Name)
 			switch {
 			case (step.Webhook == "") == (step.Orchestration == ""):
-				c.fail("step %.80q: give either orchestration or webhook", step.Name)
+				c.fail("step %.80q: specify either orchestration or webhook", step.Name)
 			case step.Webhook != "" && len(step.Hostgroups) > 0:
 				c.fail("step %.80q: a webhook has no hosts: leave out orderedHostGroups", step.Name)
 			}
@@ -111,8 +115,8 @@ func (p *PipelineRow) Sort() {
 // Table names the table of pipelines.
 func (*PipelineRow) Table() string { return "pipeline" }
 
-// Ranges returns those of every object, and the pipelines that name each of its orchestrations, webhooks and host
-// groups.
+// Ranges extends Object.Ranges with one range for each orchestration, webhook and host group that the pipeline refers
+// to.
 func (p *PipelineRow) Ranges() []string {
 	var named []string
 	for _, stage := range p.Stages {
@@ -163,7 +167,7 @@ type RunStep struct {
 // Table names the table of runs of pipelines.
 func (*PipelineRunRow) Table() string { return "pipelinerun" }
 
-// Key returns a key like that of a rollout.
+// Key returns a key in the format of RolloutKey.
 func (p *PipelineRunRow) Key() string { return RolloutKey(p.OrgID, p.ID) }
 
 // Ranges returns the runs of the organization and of the pipeline, and the open ones under the names for active
@@ -204,7 +208,8 @@ type StepContext struct {
 	Position int    `json:"position"` // place in its stage
 	Name     string `json:"name"`
 	Progress
-	Webhook              string `json:"webhook,omitempty"`              // its name
-	Orchestration        string `json:"orchestration,omitempty"`        // its name
-	OrchestrationContext string `json:"orchestrationContext,omitempty"` // id of the run of the orchestration, and of its rollout
+	Webhook       string `json:"webhook,omitempty"`       // its name
+	Orchestration string `json:"orchestration,omitempty"` // its name
+	// OrchestrationContext is the ID of the orchestration run, which is also the ID of its rollout.
+	OrchestrationContext string `json:"orchestrationContext,omitempty"`
 }

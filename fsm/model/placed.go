@@ -95,10 +95,11 @@ func (c *checker) validator(f *File) {
 	}
 }
 
-// stateField returns the name of a field of a part that needs format 2 but is no template, or "".
+// stateField returns the name of the first field of a resource or handler that uses a feature added in format 2, such
+// as "ensure" on a file, or "" if there is none. checker.refuseFormat2 detects templates separately.
 func stateField(v preserver) string {
-	stated := func(field string, is bool) string {
-		if is {
+	nameIf := func(field string, isSet bool) string {
+		if isSet {
 			return field
 		}
 
@@ -107,21 +108,21 @@ func stateField(v preserver) string {
 
 	switch v := v.(type) {
 	case *File:
-		return cmp.Or(stated("ensure", v.Ensure != ""), stated("keepContent", v.KeepContent),
-			stated("validate", len(v.Validator) > 0), stated("place", v.Place != ""))
+		return cmp.Or(nameIf("ensure", v.Ensure != ""), nameIf("keepContent", v.KeepContent),
+			nameIf("validate", len(v.Validator) > 0), nameIf("place", v.Place != ""))
 	case *Directory:
-		return cmp.Or(stated("ensure", v.Ensure != ""), stated("place", v.Place != ""))
+		return cmp.Or(nameIf("ensure", v.Ensure != ""), nameIf("place", v.Place != ""))
 	case *Package:
-		return cmp.Or(stated("ensure", v.Latest()), stated("recommends", v.Recommends != nil),
-			stated("repository", v.Repository != ""))
+		return cmp.Or(nameIf("ensure", v.Latest()), nameIf("recommends", v.Recommends != nil),
+			nameIf("repository", v.Repository != ""))
 	case *Service:
-		return stated("running", v.Running != nil)
+		return nameIf("running", v.Running != nil)
 	case *UserResource:
-		return stated("ensure", v.Ensure != "")
+		return nameIf("ensure", v.Ensure != "")
 	case *GroupResource:
-		return stated("ensure", v.Ensure != "")
+		return nameIf("ensure", v.Ensure != "")
 	case *Handler:
-		return stated("on", v.FollowsResources())
+		return nameIf("on", v.FollowsResources())
 	}
 
 	return ""

@@ -86,10 +86,11 @@ type PlanTask struct {
 	OrderNum    int    `json:"orderNum"`
 	Description string `json:"description"`
 	Application string `json:"application,omitempty"`
-	Collection  string `json:"collection"`      // of the resource
-	Resource    string `json:"resource"`        // id of the resource in its collection
-	Action      string `json:"action"`          // apply, release, forget, render, or an action: stop, restart, reload, run
-	Error       string `json:"error,omitempty"` // why the step would fail: its file cannot be rendered, or the agent would refuse it
+	Collection  string `json:"collection"` // of the resource
+	Resource    string `json:"resource"`   // id of the resource in its collection
+	Action      string `json:"action"`     // apply, release, forget, render, or an action: stop, restart, reload, run
+	// Error explains why the step would fail: its file cannot be rendered, or the agent would reject it.
+	Error string `json:"error,omitempty"`
 	// Effect is what happens to a resource that is no longer declared, as the agent predicts: removed, restored, stopped,
 	// stays or absent. For an entry that is applied it is created, changed, removed, unchanged or unknown.
 	Effect string `json:"effect,omitempty"`

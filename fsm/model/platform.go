@@ -51,7 +51,7 @@ func (p *Platform) Validate() error {
 	c.check(CheckName("platform", p.Name))
 	switch {
 	case p.Driver.ClassName == "":
-		c.fail("driver: className is missing: give the class of the driver, such as %s", FreeDriver)
+		c.fail("driver: className is missing: specify the class of the driver, such as %s", FreeDriver)
 	case CheckName("driver class", p.Driver.ClassName) != nil:
 		c.check(CheckName("driver class", p.Driver.ClassName))
 	}
@@ -64,8 +64,8 @@ func (p *Platform) Validate() error {
 type PlatformRow struct {
 	Templated
 	Document Platform `json:"document"`
-	// Approved marks a platform on the node itself. An administrator of the site has set it up, and nobody else may change
-	// it.
+	// Approved marks a platform that runs on the node itself. A cluster administrator set it up, and only cluster
+	// administrators may change it.
 	Approved bool `json:"approved,omitempty"`
 	// Hypervisor is set on a platform of AgentDriver once an administrator of its host has written to it. Nobody else may
 	// change it.

@@ -38,7 +38,7 @@ func (q Quota) Validate() error {
 		{"bytes", q.Bytes, 1}, {"requestsPerSecond", q.RequestsPerSecond, 1}, {"bytesPerSecond", q.BytesPerSecond, 1},
 	} {
 		if f.n < f.least || f.n > maxQuota {
-			return Errorf(Invalid, "%s: give a number from %d to %d, not %d", f.name, f.least, maxQuota, f.n)
+			return Errorf(Invalid, "%s: specify a number from %d to %d, not %d", f.name, f.least, maxQuota, f.n)
 		}
 	}
 

@@ -8,16 +8,17 @@ import (
 // RequestRow stores a write with an idempotency key, in the commit of the write. The key itself is not stored: only who
 // has it can find the row, decrypt the response, and check whether a request is the same.
 type RequestRow struct {
-	ID      string    `json:"id"`                // derived from the sender and the key
-	Digest  string    `json:"digest"`            // HMAC of the request with the key
-	Status  int       `json:"status"`            // of the response
-	Answer  []byte    `json:"answer,omitempty"`  // encrypted with the key; absent if it is too large
-	Large   bool      `json:"large,omitempty"`   // the response was too large to be stored
-	Rollout string    `json:"rollout,omitempty"` // token of the changes that it caused
-	OrgID   string    `json:"orgId,omitempty"`   // organization of the request; "" for the site and the sender's own account
-	Rights  string    `json:"rights,omitempty"`  // digest of the sender's groups there
-	Sender  string    `json:"sender,omitempty"`  // id of the user or key, if the response is long
-	Made    time.Time `json:"made"`
+	ID      string `json:"id"`                // derived from the sender and the key
+	Digest  string `json:"digest"`            // HMAC of the request with the key
+	Status  int    `json:"status"`            // of the response
+	Answer  []byte `json:"answer,omitempty"`  // encrypted with the key; absent if it is too large
+	Large   bool   `json:"large,omitempty"`   // the response was too large to be stored
+	Rollout string `json:"rollout,omitempty"` // token of the changes that it caused
+	// OrgID is the request's organization. It is empty for requests about the cluster or the sender's own account.
+	OrgID  string    `json:"orgId,omitempty"`
+	Rights string    `json:"rights,omitempty"` // digest of the sender's groups there
+	Sender string    `json:"sender,omitempty"` // id of the user or key, if the response is long
+	Made   time.Time `json:"made"`
 }
 
 // Table names the table of requests.
@@ -26,8 +27,8 @@ func (*RequestRow) Table() string { return "request" }
 // Key returns the row's id.
 func (r *RequestRow) Key() string { return r.ID }
 
-// Ranges returns the requests of the same hour, which are deleted together, and those of the sender with long
-// responses.
+// Ranges lists the request under the hour in which it was made, because requests are deleted an hour at a time. A
+// request with a long response is also listed under its sender.
 func (r *RequestRow) Ranges() []string {
 	out := []string{RequestsOf(HourOf(r.Made))}
 	if r.Sender != "" {

@@ -23,41 +23,43 @@ type Resource interface {
 // ResourceRef names a resource: its collection, its key there, and its name in the application.
 type ResourceRef struct{ Type, Key, Name string }
 
-// present returns the attributes of an existing resource without those that are not stated.
+// present returns the desired attributes of a resource that should exist: "ensure": "present", and the attributes that
+// are set. Unset attributes are omitted so that the agent leaves them alone.
 func present(attributes map[string]any) map[string]any {
 	want := map[string]any{"ensure": "present"}
-	for key, value := range attributes {
-		switch v := value.(type) {
-		case string:
-			if v == "" {
-				continue
-			}
-		case *int: // a numeric id; -1 means unset (contract section 3.5)
-			if v == nil || *v < 0 {
-				continue
-			}
-
-			value = *v
-		case *bool: // false is stated, too
-			if v == nil {
-				continue
-			}
-
-			value = *v
-		case bool:
-			if !v {
-				continue
-			}
-		case []string:
-			if len(v) == 0 {
-				continue
-			}
+	for key, attribute := range attributes {
+		if value, isSet := attributeValue(attribute); isSet {
+			want[key] = value
 		}
-
-		want[key] = value
 	}
 
 	return want
+}
+
+// attributeValue dereferences an optional attribute and reports whether it is set.
+func attributeValue(attribute any) (value any, isSet bool) {
+	switch v := attribute.(type) {
+	case string:
+		return v, v != ""
+	case bool:
+		return v, v
+	case []string:
+		return v, len(v) > 0
+	case *int: // a user or group ID, for which ComodIT uses -1 to mean unset
+		if v == nil || *v < 0 {
+			return nil, false
+		}
+
+		return *v, true
+	case *bool: // unlike a plain bool, this can be set to false
+		if v == nil {
+			return nil, false
+		}
+
+		return *v, true
+	}
+
+	return attribute, true
 }
 
 func (g *GroupResource) Ref() ResourceRef { return ResourceRef{TypeGroups, g.Name, g.Name} }
@@ -154,7 +156,8 @@ func (s *Service) Switched(on bool) bool {
 	return s.Enabled != nil && *s.Enabled == on && *s.Runs() == on
 }
 
-// Apply implements Resource. What is not stated stays as it is.
+// Apply implements Resource. If Enabled or Running leaves something unspecified, it is omitted from the attributes so
+// that the agent doesn't change it. The task's title names the combination, such as "Enable and start service nginx".
 func (s *Service) Apply() (string, map[string]any) {
 	runs := s.Runs()
 	if runs == nil {

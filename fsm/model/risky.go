@@ -21,9 +21,10 @@ const (
 // defaults, and `false` turns an inherited mark off.
 type Risky struct {
 	Timeout int      `json:"timeout,omitempty"` // seconds for the check and the bus, from 5 to 3600; default 60
-	Check   []string `json:"check,omitempty"`   // program and arguments; repeated until it ends with status 0
-	Undo    []string `json:"undo,omitempty"`    // program and arguments; runs after the resources were put back, to undo what scripts did
-	Off     bool     `json:"-"`
+	Check   []string `json:"check,omitempty"`   // program and arguments; repeated until it exits with status 0
+	// Undo is a program and its arguments that reverts what scripts did. It runs after the resources have been restored
+	Undo []string `json:"undo,omitempty"`
+	Off  bool     `json:"-"`
 }
 
 // riskyFields is Risky without its methods.
@@ -47,7 +48,8 @@ func (r *Risky) UnmarshalJSON(data []byte) error {
 	}
 
 	return Errorf(Invalid,
-		`risky must be true, false, or an object with only timeout (seconds), check and undo (lists): {"timeout": 60, "check": ["sshd", "-t"]}`)
+		`risky must be true, false, or an object with only timeout (seconds), check and undo (lists): `+
+			`{"timeout": 60, "check": ["sshd", "-t"]}`)
 }
 
 // risky checks a mark, which may be nil.
@@ -57,7 +59,7 @@ func (c *checker) risky(label string, r *Risky) {
 	}
 
 	if r.Timeout != 0 && (r.Timeout < minRiskyTimeout || r.Timeout > maxRiskyTimeout) {
-		c.fail("%s: risky.timeout is %d: give %d to %d seconds", label, r.Timeout, minRiskyTimeout, maxRiskyTimeout)
+		c.fail("%s: risky.timeout is %d: specify %d to %d seconds", label, r.Timeout, minRiskyTimeout, maxRiskyTimeout)
 	}
 
 	c.command(label+": risky.check", r.Check)

@@ -13,15 +13,17 @@ const (
 
 // Role is the document of a role: a selector with a name, and what the hosts that it matches get.
 type Role struct {
-	UUID         string    `json:"uuid,omitempty"`
-	Version      int       `json:"version,omitempty"`
-	Name         string    `json:"name"`
-	Description  string    `json:"description"`
-	Organization string    `json:"organization"`
-	Query        string    `json:"q"`                                    // the selector
-	Labels       Labels    `json:"labels,omitempty"`                     // that matching hosts get
-	Applications []string  `json:"applications"`                         // that matching hosts get, in this order
-	Settings     []Setting `json:"settings" createonly:"muster setting"` // between those of host groups and of the environment
+	UUID         string   `json:"uuid,omitempty"`
+	Version      int      `json:"version,omitempty"`
+	Name         string   `json:"name"`
+	Description  string   `json:"description"`
+	Organization string   `json:"organization"`
+	Query        string   `json:"q"`                // the selector
+	Labels       Labels   `json:"labels,omitempty"` // that matching hosts get
+	Applications []string `json:"applications"`     // that matching hosts get, in this order
+	// Settings are the settings for matching hosts. They override the environment's settings, and host groups override
+	// them.
+	Settings []Setting `json:"settings" createonly:"muster setting"`
 }
 
 // Validate returns Invalid for a bad name, label or list of applications, and for a query that is empty or too long. It
@@ -32,12 +34,12 @@ func (s *Role) Validate() error {
 	}
 
 	if strings.TrimSpace(s.Query) == "" || len(s.Query) > maxRoleSelector {
-		return Errorf(Invalid, "q: give a selector of at most %d bytes, like label.tier:web env:prod, or * for all hosts",
+		return Errorf(Invalid, "q: specify a selector of at most %d bytes, like label.tier:web env:prod, or * for all hosts",
 			maxRoleSelector)
 	}
 
 	if len(s.Applications) > maxRoleApplications {
-		return Errorf(Invalid, "applications: give at most %d", maxRoleApplications)
+		return Errorf(Invalid, "applications: specify at most %d", maxRoleApplications)
 	}
 
 	for i, name := range s.Applications {
@@ -63,7 +65,8 @@ type RoleRow struct {
 // Table names the table of roles.
 func (*RoleRow) Table() string { return string(LevelRole) }
 
-// Ranges returns those of every object, and the assigned roles. A role that is being deleted is in none of these.
+// Ranges extends Object.Ranges with AssignedRolesOf if the role assigns anything. A role that is being deleted is
+// listed only among the deletions.
 func (r *RoleRow) Ranges() []string {
 	switch {
 	case r.Deleting:
@@ -80,10 +83,12 @@ func AssignedRolesOf(orgID string) string { return "assigned/" + orgID }
 
 // MembershipRow has the assigned roles of a host. A host without any has no row.
 type MembershipRow struct {
-	OrgID   string   `json:"orgId"`
-	HostID  string   `json:"hostId"`
-	Roles   []string `json:"roles,omitempty"`   // ids, sorted
-	Kept    []string `json:"kept,omitempty"`    // those of Roles that the host no longer matches, although no person changed that
+	OrgID  string   `json:"orgId"`
+	HostID string   `json:"hostId"`
+	Roles  []string `json:"roles,omitempty"` // ids, sorted
+	// Kept lists the roles in Roles that the host keeps although it no longer matches them, because no user caused the
+	// mismatch.
+	Kept    []string `json:"kept,omitempty"`
 	AppIDs  []string `json:"appIds,omitempty"`  // the applications that Roles give, in the order of installation
 	Problem string   `json:"problem,omitempty"` // why the host lacks a role that it matches, or the reverse
 }
@@ -131,7 +136,8 @@ func roleType() Type {
 			Noun:     "role",
 			Argument: "ROLE",
 			Summary:  "Roles: applications, settings and labels for all hosts that match, now and later",
-			Example: "  muster host role create web -q label.role:web --install nginx\n  muster setting set port 8080 --role web\n" +
+			Example: "  muster host role create web -q label.role:web --install nginx\n" +
+				"  muster setting set port 8080 --role web\n" +
 				"  muster host list role:web\n  muster host role create debian -q fact.os:debian --label family=deb",
 			Columns: []Column{
 				{"NAME", "name"},

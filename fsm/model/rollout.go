@@ -44,10 +44,11 @@ type RolloutRow struct {
 	Cause    Cause     `json:"cause,omitzero"`
 	Waves    Waves     `json:"waves,omitzero"`
 	LastPlan string    `json:"lastPlan,omitempty"` // key of its last deferred plan
-	Edit     *Edit     `json:"edit,omitempty"`     // nil if the write is no edit that can be reverted
+	Edit     *Edit     `json:"edit,omitempty"`     // nil unless the request was an edit that can be reverted
 	Site     string    `json:"site,omitempty"`     // whose writes it carries; each host then has one change
 
-	// Author is who wrote its command or Waves.Check. Both run with the rights that the author has in each host's turn.
+	// Author is the actor who supplied the command or Waves.Check. Both run with the permissions that the author has when
+	// each host's turn comes.
 	Author JobActor `json:"author,omitzero"`
 
 	Clearance Clearance `json:"clearance,omitzero"`
@@ -62,7 +63,9 @@ type RolloutRow struct {
 	Selected string      `json:"selected,omitempty"` // digest of the JSON list of host ids
 	Unlisted int         `json:"unlisted,omitempty"` // how many of them have no row yet
 	Subjects []string    `json:"subjects,omitempty"` // what it writes on each host: see HostAction.Subjects
-	Plan     string      `json:"plan,omitempty"`     // digest of the JSON object of what each host may get, if it is bound to a plan
+	// Plan is set if the rollout is bound to a plan. It is the digest of a JSON object that says what each host may
+	// receive.
+	Plan string `json:"plan,omitempty"`
 
 	Orchestration *OrchestrationRun `json:"orchestration,omitempty"` // if its action is the run of one
 
@@ -153,7 +156,11 @@ type Edit struct {
 
 // Overlaps reports whether two edits changed the same application or setting.
 func (e *Edit) Overlaps(other *Edit) bool {
-	if e == nil || other == nil || e.AppID != other.AppID || e.Owner != other.Owner || e.ContextID != other.ContextID {
+	if e == nil || other == nil {
+		return false
+	}
+
+	if e.AppID != other.AppID || e.Owner != other.Owner || e.ContextID != other.ContextID {
 		return false
 	}
 
@@ -173,19 +180,21 @@ type RolloutHostRow struct {
 	First   int          `json:"first,omitempty"`   // number of its first change
 	Changes []int        `json:"changes,omitempty"` // numbers of the changes that decide its state
 	Wave    int          `json:"wave,omitempty"`
-	Attempt int          `json:"attempt,omitempty"` // of the rollout when the host failed; a lower one than the rollout's is retried
-	Started time.Time    `json:"started,omitzero"`
-	Ended   time.Time    `json:"ended,omitzero"`
-	Reason  string       `json:"reason,omitempty"` // of a result that no change explains
-	Undo    *HostAction  `json:"undo,omitempty"`   // reverts the rollout's action on this host
-	Awaits  string       `json:"awaits,omitempty"` // name of the execution for which its turn waits
+	// Attempt is the value of RolloutRow.Attempt when the host failed. The host is retried once the rollout's value is
+	// higher.
+	Attempt int         `json:"attempt,omitempty"`
+	Started time.Time   `json:"started,omitzero"`
+	Ended   time.Time   `json:"ended,omitzero"`
+	Reason  string      `json:"reason,omitempty"` // of a result that no change explains
+	Undo    *HostAction `json:"undo,omitempty"`   // reverts the rollout's action on this host
+	Awaits  string      `json:"awaits,omitempty"` // name of the execution for which its turn waits
 
 	// Only if the rollout has a check or a soak, after the work of the host.
 	Check    CheckState `json:"check,omitempty"`
 	SoakEnds time.Time  `json:"soakEnds,omitzero"` // zero before the soak
 
-	// Only in the rollout of an action.
-	Idle     bool   `json:"idle,omitempty"`     // it had nothing to do when it was listed, so a share of hosts does not count it
+	// Idle is true if the host had nothing to do when it was listed. Percentages of hosts don't include it.
+	Idle     bool   `json:"idle,omitempty"`
 	Linked   bool   `json:"linked,omitempty"`   // it was not selected, but its settings link to a selected host
 	Follows  bool   `json:"follows,omitempty"`  // its turn only releases the changes that links have caused
 	Destroys string `json:"destroys,omitempty"` // id of the instance whose machine its turn destroys
@@ -198,8 +207,8 @@ func (*RolloutHostRow) Table() string { return "rollouthost" }
 // Key returns RolloutHostKey.
 func (h *RolloutHostRow) Key() string { return RolloutHostKey(h.Rollout, h.HostID) }
 
-// Ranges returns the hosts of the rollout, those of the organization that have not ended, and the running ones of the
-// environment.
+// Ranges lists the host under its rollout. Until it finishes, it is also listed among the organization's open hosts
+// and, while it runs, among the environment's running hosts.
 func (h *RolloutHostRow) Ranges() []string {
 	if h.State == RolloutRunning {
 		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID), RunningIn(h.EnvID)}
@@ -240,7 +249,8 @@ type Rollout struct {
 	Wave        int           `json:"wave,omitempty"`       // number of the current wave
 	Reverts     string        `json:"reverts,omitempty"`    // id of the rollout that it undoes
 	ReplacedBy  string        `json:"replacedBy,omitempty"` // id of the rollout that replaced it
-	Actions     []string      `json:"actions"`              // what the reader can do now: pause, resume, cancel, retry, revert
+	// Actions are the actions that the caller can take now: pause, resume, cancel, retry or revert.
+	Actions []string `json:"actions"`
 
 	Orchestration string `json:"orchestration,omitempty"` // name of the orchestration of which it is a run
 }
@@ -288,8 +298,10 @@ type RebootOutcome string
 const (
 	RebootDone      RebootOutcome = "done"
 	RebootNotNeeded RebootOutcome = "not needed"
-	RebootPending   RebootOutcome = "pending" // it is needed, and was not requested, has not ended, or would have followed a failed installation
-	RebootFailed    RebootOutcome = "failed"
+	// RebootPending means that a reboot is needed, but it wasn't requested, hasn't finished, or would have followed a
+	// failed installation.
+	RebootPending RebootOutcome = "pending"
+	RebootFailed  RebootOutcome = "failed"
 )
 
 // RolloutError is an error that some hosts of a rollout share.

@@ -183,7 +183,7 @@ func fill(v reflect.Value, depth int) {
 	}
 }
 
-// Rows of two organizations with the same names share no key, and no range except those of the whole cluster.
+// Rows of two organizations with the same names share no key, and share only cluster-wide ranges.
 func TestRangesKeepTenantsApart(t *testing.T) {
 	whole := []string{model.AllAgents, model.AllUsers, model.OpenChanges, model.OpenOrders, model.InvitationsFor("same")}
 	a := rows("O1", "E1", "H1", "I1", "same")

@@ -7,6 +7,9 @@ type SealKey struct {
 	ClusterKey string `json:"clusterKey"` // id of the cluster key that wraps it
 	Rotating   bool   `json:"rotating"`   // rows with the previous key are being sealed again
 
-	Generation        uint64 `json:"generation"`        // how often the keys for the messages to and from agents were replaced
-	AgentsWithOldKeys int    `json:"agentsWithOldKeys"` // have not confirmed the current ones or replaced their own yet, usually because they are offline
+	// Generation is the number of times that the keys for messages to and from agents have been rotated.
+	Generation uint64 `json:"generation"`
+	// AgentsWithOldKeys is the number of agents that have not yet confirmed the current keys or replaced their own,
+	// usually because they are offline.
+	AgentsWithOldKeys int `json:"agentsWithOldKeys"`
 }

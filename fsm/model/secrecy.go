@@ -36,58 +36,71 @@ func ParseSecrecy(schema json.RawMessage) *Secrecy {
 	return secrecyOf(doc)
 }
 
+// secrecyOf returns the parts of a value that a decoded JSON schema marks as secret, or nil if there are none.
+//
+// It doesn't know the value, so it errs on the side of secrecy: a part is secret if any subschema marks it, whether or
+// not that subschema would apply.
 func secrecyOf(schema any) *Secrecy {
-	s, ok := schema.(map[string]any)
+	keywords, ok := schema.(map[string]any)
 	if !ok {
 		return nil
 	}
 
-	if s["secret"] == true || s["password"] == true {
+	if keywords["secret"] == true || keywords["password"] == true {
 		return &Secrecy{all: true}
 	}
 
-	out := &Secrecy{fields: map[string]*Secrecy{}}
-	named, _ := s["properties"].(map[string]any)
-	for name, field := range named {
-		out.fields[name] = secrecyOf(field)
-	}
+	secrecy := secrecyOfChildren(keywords)
 
-	for word, v := range s {
-		switch word {
-		case "items", "prefixItems", "additionalItems", "unevaluatedItems", "contains":
-			for _, one := range oneOrMore(v) {
-				out.items = out.items.Or(secrecyOf(one))
-			}
-		case "additionalProperties", "unevaluatedProperties":
-			out.rest = out.rest.Or(secrecyOf(v))
+	// These keywords hold subschemas for the value itself.
+	for _, keyword := range []string{"allOf", "anyOf", "oneOf", "if", "then", "else", "not", "contentSchema"} {
+		for _, subschema := range oneOrMore(keywords[keyword]) {
+			secrecy = secrecy.Or(secrecyOf(subschema))
 		}
 	}
 
-	patterns, _ := s["patternProperties"].(map[string]any)
-	for _, v := range patterns {
-		part := secrecyOf(v)
-		out.rest = out.rest.Or(part)
-		for name := range out.fields {
-			out.fields[name] = out.fields[name].Or(part)
+	dependent, _ := keywords["dependentSchemas"].(map[string]any)
+	for _, subschema := range dependent {
+		secrecy = secrecy.Or(secrecyOf(subschema))
+	}
+
+	return secrecy
+}
+
+// secrecyOfChildren handles the schema keywords that describe the fields of an object or the elements of a list. It
+// returns nil if they mark nothing as secret.
+func secrecyOfChildren(keywords map[string]any) *Secrecy {
+	secrecy := &Secrecy{fields: map[string]*Secrecy{}}
+	properties, _ := keywords["properties"].(map[string]any)
+	for name, subschema := range properties {
+		secrecy.fields[name] = secrecyOf(subschema)
+	}
+
+	for _, keyword := range []string{"items", "prefixItems", "additionalItems", "unevaluatedItems", "contains"} {
+		for _, subschema := range oneOrMore(keywords[keyword]) {
+			secrecy.items = secrecy.items.Or(secrecyOf(subschema))
 		}
 	}
 
-	if !out.marks() {
-		out = nil
+	for _, keyword := range []string{"additionalProperties", "unevaluatedProperties"} {
+		secrecy.rest = secrecy.rest.Or(secrecyOf(keywords[keyword]))
 	}
 
-	for _, word := range []string{"allOf", "anyOf", "oneOf", "if", "then", "else", "not", "contentSchema"} {
-		for _, one := range oneOrMore(s[word]) {
-			out = out.Or(secrecyOf(one))
+	// Patterns are not evaluated. Each one is assumed to match every field.
+	patterns, _ := keywords["patternProperties"].(map[string]any)
+	for _, subschema := range patterns {
+		matched := secrecyOf(subschema)
+		secrecy.rest = secrecy.rest.Or(matched)
+		for name := range secrecy.fields {
+			secrecy.fields[name] = secrecy.fields[name].Or(matched)
 		}
 	}
 
-	dependent, _ := s["dependentSchemas"].(map[string]any)
-	for _, v := range dependent {
-		out = out.Or(secrecyOf(v))
+	if !secrecy.marks() {
+		return nil
 	}
 
-	return out
+	return secrecy
 }
 
 func oneOrMore(v any) []any {
@@ -199,9 +212,9 @@ func (s *Secrecy) Mask(value json.RawMessage) json.RawMessage {
 	return json.RawMessage(mask)
 }
 
-// Unmask puts back the secrets of old where value has a mask, and reports whether there was one. An element of a list
-// gets those of the old element that is otherwise equal, or else of the one at its place. Error: Invalid, if there is
-// no old value for a mask.
+// Unmask reverses Mask, so that a client can send back a value that it read without seeing the secrets. It replaces
+// each mask in a secret part of value with the corresponding part of old, the stored value, and reports whether it
+// replaced any. It returns an Invalid error if old has nothing in the place of a mask.
 func (s *Secrecy) Unmask(value, old json.RawMessage) (json.RawMessage, bool, error) {
 	value = bytes.TrimSpace(value)
 	if s == nil || !bytes.Contains(value, []byte(mask)) {
@@ -210,82 +223,102 @@ func (s *Secrecy) Unmask(value, old json.RawMessage) (json.RawMessage, bool, err
 
 	if string(value) == mask {
 		if len(old) == 0 {
-			return nil, false, Errorf(Invalid, "a mask stands for a secret that was not there before: give its value")
+			return nil, false, Errorf(Invalid, "a mask stands for a secret that was not there before: specify its value")
 		}
 
 		return old, true, nil
 	}
 
 	if fields, ok := objectIn(value); ok {
-		had, _ := objectIn(old)
-		any := false
-		for name, v := range fields {
-			previous, one, err := s.field(name).Unmask(v, had[name])
-			if err != nil {
-				return nil, false, err
-			}
-
-			fields[name] = previous
-			any = any || one
-		}
-
-		if !any {
-			return value, false, nil
-		}
-
-		return ToJSON(fields), true, nil
+		return s.unmaskObject(value, fields, old)
 	}
 
-	list, ok := listIn(value)
-	if !ok {
-		return value, false, nil
+	if list, ok := listIn(value); ok {
+		return s.unmaskList(value, list, old)
 	}
 
-	return s.unmaskList(value, list, old)
+	return value, false, nil
 }
 
-func (s *Secrecy) unmaskList(
-	value json.RawMessage, list []json.RawMessage, old json.RawMessage,
+// unmaskObject implements Unmask for an object. fields is value in decoded form, and is modified.
+func (s *Secrecy) unmaskObject(
+	value json.RawMessage, fields map[string]json.RawMessage, old json.RawMessage,
 ) (json.RawMessage, bool, error) {
-	had, _ := listIn(old)
-	used := make([]bool, len(had))
-	from := make([]int, len(list))
-	for i, v := range list { // elements that were not edited
-		from[i] = slices.IndexFunc(had, func(o json.RawMessage) bool {
-			return bytes.Equal(s.item().Mask(o), s.item().Mask(v))
-		})
-		if from[i] >= 0 {
-			if i < len(had) && bytes.Equal(s.item().Mask(had[i]), s.item().Mask(v)) {
-				from[i] = i // several may be equal but for their secrets
-			}
-
-			used[from[i]] = true
-		}
-	}
-
-	any := false
-	for i, v := range list {
-		var previous json.RawMessage
-		if from[i] >= 0 {
-			previous = had[from[i]]
-		} else if i < len(had) && !used[i] {
-			previous = had[i]
-		}
-
-		is, one, err := s.item().Unmask(v, previous)
+	oldFields, _ := objectIn(old)
+	changed := false
+	for name, field := range fields {
+		unmasked, replaced, err := s.field(name).Unmask(field, oldFields[name])
 		if err != nil {
 			return nil, false, err
 		}
 
-		list[i] = is
-		any = any || one
+		fields[name] = unmasked
+		changed = changed || replaced
 	}
 
-	if !any {
+	if !changed {
+		return value, false, nil
+	}
+
+	return ToJSON(fields), true, nil
+}
+
+// unmaskList implements Unmask for a list. list is value in decoded form, and is modified.
+func (s *Secrecy) unmaskList(
+	value json.RawMessage, list []json.RawMessage, old json.RawMessage,
+) (json.RawMessage, bool, error) {
+	oldList, _ := listIn(old)
+	previous := s.matchElements(list, oldList)
+
+	changed := false
+	for i, element := range list {
+		unmasked, replaced, err := s.item().Unmask(element, previous[i])
+		if err != nil {
+			return nil, false, err
+		}
+
+		list[i] = unmasked
+		changed = changed || replaced
+	}
+
+	if !changed {
 		return value, false, nil
 	}
 
 	return ToJSON(list), true, nil
+}
+
+// matchElements returns, for each element of list, the element of oldList that supplies its secrets, or nil if there is
+// none. The client may have reordered, inserted or edited elements, so positions alone are not enough.
+func (s *Secrecy) matchElements(list, oldList []json.RawMessage) []json.RawMessage {
+	previous := make([]json.RawMessage, len(list))
+	used := make([]bool, len(oldList))
+
+	// An element that wasn't edited equals an old element once both are masked.
+	for i, element := range list {
+		masked := s.item().Mask(element)
+		isSame := func(old json.RawMessage) bool { return bytes.Equal(s.item().Mask(old), masked) }
+
+		// Several elements may differ only in their secrets, so prefer the one at the same position.
+		match := i
+		if i >= len(oldList) || !isSame(oldList[i]) {
+			match = slices.IndexFunc(oldList, isSame)
+		}
+
+		if match >= 0 {
+			previous[i] = oldList[match]
+			used[match] = true
+		}
+	}
+
+	// Assume that any other element was edited in place, unless the old element at its position has moved.
+	for i := range min(len(list), len(oldList)) {
+		if previous[i] == nil && !used[i] {
+			previous[i] = oldList[i]
+		}
+	}
+
+	return previous
 }
 
 // Texts returns the secret strings and numbers in a value.

@@ -14,11 +14,16 @@ type Setting struct {
 	Value    json.RawMessage `json:"value,omitempty"`    // any JSON; for a link the default
 	Link     string          `json:"link,omitempty"`     // the setting from which it takes its value
 	Property string          `json:"property,omitempty"` // the property from which it takes its value
-	Schema   json.RawMessage `json:"schema,omitempty"`   // as given; else that of the parameter with the key
+	// Schema is the JSON Schema of the value. It defaults to the schema of the parameter with the same key.
+	Schema json.RawMessage `json:"schema,omitempty"`
 
-	Hosts     string `json:"hosts,omitempty"`                     // a selector: Muster keeps the value a list of the hosts that it matches
-	Sealed    string `json:"sealed,omitempty"`                    // the secret value as muster setting seal encrypts it; a value replaces it
-	Generate  int    `json:"generate,omitempty"`                  // in place of a value: store so many random letters and digits as a secret; never returned
+	// Hosts is a host selector. Muster keeps the value up to date as the list of matching hosts.
+	Hosts string `json:"hosts,omitempty"`
+	// Sealed is a secret value encrypted with muster setting seal. Setting a value replaces it.
+	Sealed string `json:"sealed,omitempty"`
+	// Generate is the length of a random secret of letters and digits to store instead of a value. The field is never
+	// returned.
+	Generate  int    `json:"generate,omitempty"`
 	Generated bool   `json:"generated,omitempty" readonly:"true"` // Muster made the value for a parameter with generate
 	Problem   string `json:"problem,omitempty" readonly:"true"`   // why the list of hosts is out of date
 }
@@ -73,7 +78,7 @@ func (s *Setting) Validate() error {
 
 func checkKey(kind, key string) error {
 	if key == "" {
-		return Errorf(Invalid, "%s: key is missing: give one", kind)
+		return Errorf(Invalid, "%s: key is missing: specify one", kind)
 	}
 
 	if strings.HasPrefix(key, "_") {
@@ -242,8 +247,8 @@ type SettingRow struct {
 	Link     string          `json:"link,omitempty"`
 	Property string          `json:"property,omitempty"`
 	Schema   json.RawMessage `json:"schema,omitempty"`
-	// Approved marks an address or path that an administrator of the site has written, and that may therefore lead to the
-	// node itself.
+	// Approved marks an address or path that a cluster administrator wrote, and that may therefore point to the node
+	// itself.
 	Approved bool `json:"approved,omitempty"`
 
 	// See Setting. Value is always the result, so planning reads none of these.
@@ -259,8 +264,8 @@ func (*SettingRow) Table() string { return "setting" }
 // Key is made of the owner's id and the setting's key.
 func (s *SettingRow) Key() string { return SettingKey(s.Owner.ID, s.Name) }
 
-// Ranges returns the settings of the owner; for links, properties and lists of hosts also those of the organization,
-// since their values depend on others.
+// Ranges lists the setting under its owner. Links, properties and host lists are also listed under the organization, so
+// that they can be found when the values they depend on change.
 func (s *SettingRow) Ranges() []string {
 	r := []string{SettingsOf(s.Owner.ID)}
 	if s.Hosts != "" {
@@ -357,20 +362,25 @@ type ApplicationSetting struct {
 
 // SettingImpact lists what a change of a setting would affect (contract section 3.2).
 type SettingImpact struct {
-	SettingHandlerContexts         []SettingHandlerContext `json:"settingHandlerContexts"`        // the handlers that would run, by application
-	OtherResources                 []string                `json:"otherResources"`                // paths, such as organizations/o/settings/k, or those of rendered files
-	OrchestrationHandlerExecutions []OrchestrationImpact   `json:"orchestrationHandlerExecution"` // the orchestrations that would start
-	PackageResources               []string                `json:"packageResources"`              // always empty
-	ModuleResources                []string                `json:"rpmModuleResources"`            // always empty
-	NoAccessToAllResources         bool                    `json:"noAccessToAllResources"`        // something is hidden from the caller; not in the contract
+	// SettingHandlerContexts are the handlers that would run, grouped by application.
+	SettingHandlerContexts []SettingHandlerContext `json:"settingHandlerContexts"`
+	// OtherResources are the paths of other affected settings, such as organizations/o/settings/k, and of rendered files.
+	OtherResources []string `json:"otherResources"`
+	// OrchestrationHandlerExecutions are the orchestrations that would start.
+	OrchestrationHandlerExecutions []OrchestrationImpact `json:"orchestrationHandlerExecution"`
+	PackageResources               []string              `json:"packageResources"`   // always empty
+	ModuleResources                []string              `json:"rpmModuleResources"` // always empty
+	// NoAccessToAllResources is true if something is hidden from the caller. ComodIT doesn't have this field.
+	NoAccessToAllResources bool `json:"noAccessToAllResources"`
 }
 
 // SettingHandlerContext is the part of a SettingImpact at one application.
 type SettingHandlerContext struct {
-	Application            string            `json:"application"`
-	Hosts                  []ImpactedHost    `json:"hosts"`                  // on which the handlers would run
-	Handlers               []ImpactedHandler `json:"handlers"`               // that the setting triggers
-	NoAccessToAllResources bool              `json:"noAccessToAllResources"` // hosts that the caller may not see are left out
+	Application string            `json:"application"`
+	Hosts       []ImpactedHost    `json:"hosts"`    // on which the handlers would run
+	Handlers    []ImpactedHandler `json:"handlers"` // that the setting triggers
+	// NoAccessToAllResources is true if hosts that the caller may not see were omitted.
+	NoAccessToAllResources bool `json:"noAccessToAllResources"`
 }
 
 // ImpactedHost names a host of a SettingImpact.

@@ -2,8 +2,8 @@ package model
 
 import "encoding/json"
 
-// SiteWrites are the writes that apply a site folder. They are one transaction, with one rollout and one change for
-// each host.
+// SiteWrites is a batch of requests that applies a site directory. The requests run in one transaction, which causes
+// one rollout and one change per host.
 type SiteWrites struct {
 	Site   string      `json:"site"`             // name of the site, which records what the writes create
 	Writes []SiteWrite `json:"writes"`           // in order
@@ -13,15 +13,16 @@ type SiteWrites struct {
 // SiteWrite is a request that creates, updates or deletes an object of the organization, a setting, a parameter or a
 // file.
 type SiteWrite struct {
-	Title   string          `json:"title,omitempty"`   // begins its errors
-	Method  string          `json:"method"`            // POST, PUT or DELETE
-	Path    string          `json:"path"`              // below the root of the API, percent-encoded; the query may have parts and no_delete
+	Title  string `json:"title,omitempty"` // begins its errors
+	Method string `json:"method"`          // POST, PUT or DELETE
+	// Path is the percent-encoded path relative to the API root. Its query may contain parts and no_delete.
+	Path    string          `json:"path"`
 	IfMatch string          `json:"ifMatch,omitempty"` // ETag that the path must have before the first write
 	Body    json.RawMessage `json:"body,omitempty"`    // the document
 	Content []byte          `json:"content,omitempty"` // the file of an upload
 }
 
-// Site is what the writes of a site folder have created. Only that may be pruned.
+// Site lists the objects that were created by applying a site directory. Only these objects may be pruned.
 type Site struct {
 	Name    string   `json:"name"`
 	Objects []string `json:"objects"` // ids of objects and settings, sorted

@@ -33,15 +33,16 @@ type StatusCounts map[HostStatus]int
 
 // HostSummary is a host in the list of an organization. All who may read the host may see all of it.
 type HostSummary struct {
-	UUID         string        `json:"uuid"`
-	Name         string        `json:"name"`
-	Description  string        `json:"description,omitempty"`
-	Environment  string        `json:"environment"`
-	Path         string        `json:"path"` // below the root of the API
-	Status       HostStatus    `json:"status"`
-	State        HostState     `json:"state"`
-	Sync         Sync          `json:"sync,omitempty"`
-	Reason       string        `json:"reason,omitempty"`                 // for the status; hosts with the same cause have the same text
+	UUID        string     `json:"uuid"`
+	Name        string     `json:"name"`
+	Description string     `json:"description,omitempty"`
+	Environment string     `json:"environment"`
+	Path        string     `json:"path"` // below the root of the API
+	Status      HostStatus `json:"status"`
+	State       HostState  `json:"state"`
+	Sync        Sync       `json:"sync,omitempty"`
+	// Reason explains the status. Hosts with the same cause have the same text.
+	Reason       string        `json:"reason,omitempty"`
 	Since        string        `json:"since,omitempty"`                  // when the cause began
 	Agent        string        `json:"agent" enum:"online,offline,none"` // online, offline or none
 	AgentVersion string        `json:"agentVersion,omitempty"`           // version of its agent
@@ -53,7 +54,7 @@ type HostSummary struct {
 	Power        InstanceState `json:"power,omitempty"`
 	Locked       bool          `json:"locked,omitempty"`  // its machine cannot be destroyed
 	Applications []string      `json:"applications"`      // names of its applications
-	Labels       Labels        `json:"labels,omitempty"`  // its own, and those of rules
+	Labels       Labels        `json:"labels,omitempty"`  // its own labels and the labels that roles add
 	Drift        int           `json:"drift"`             // number of compliance errors
 	Updates      *HostUpdates  `json:"updates,omitempty"` // missing without a machine
 	LastChange   *LastChange   `json:"lastChange,omitempty"`

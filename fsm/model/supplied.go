@@ -28,7 +28,7 @@ func GenerateSecret(n int) json.RawMessage {
 	return ToJSON(string(text))
 }
 
-// SampleSecret returns a value like those of GenerateSecret, for checking a schema. It is always the same.
+// SampleSecret returns a fixed value with the same form as GenerateSecret's, for checking a schema.
 func SampleSecret(n int) json.RawMessage {
 	return ToJSON(strings.Repeat(secretAlphabet, n/len(secretAlphabet)+1)[:n])
 }
@@ -60,7 +60,7 @@ func (p *Parameter) SettingSchema() json.RawMessage {
 
 func checkGenerate(kind, name string, n int) error {
 	if n != 0 && (n < minGenerated || n > maxGenerated) {
-		return Errorf(Invalid, "%s %q: generate is %d: give a length from %d to %d",
+		return Errorf(Invalid, "%s %q: generate is %d: specify a length from %d to %d",
 			kind, name, n, minGenerated, maxGenerated)
 	}
 
@@ -96,9 +96,9 @@ func (s *Setting) validateSource() error {
 	case len(given) > 1 && given[0] != "link":
 		return Errorf(Invalid, "setting %q has %s: keep one", s.Key, strings.Join(given, " and "))
 	case s.Sealed != "" && !looksSealed(s.Sealed):
-		return Errorf(Invalid, "setting %q: this is no sealed value: write what muster setting seal prints", s.Key)
+		return Errorf(Invalid, "setting %q: this is not a sealed value: use the output of muster setting seal", s.Key)
 	case len(s.Hosts) > maxRoleSelector || (s.Hosts != "" && strings.TrimSpace(s.Hosts) == ""):
-		return Errorf(Invalid, "setting %q: hosts: give a selector of at most %d bytes, like role:web env:Prod",
+		return Errorf(Invalid, "setting %q: hosts: specify a selector of at most %d bytes, like role:web env:Prod",
 			s.Key, maxRoleSelector)
 	}
 

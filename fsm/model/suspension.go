@@ -22,7 +22,7 @@ func (s Suspension) Validate() error {
 	case len(s.Reason) > maxSuspensionReason:
 		return Errorf(Invalid, "reason has %d bytes: shorten it to %d", len(s.Reason), maxSuspensionReason)
 	case PlainText(s.Reason) != s.Reason:
-		return Errorf(Invalid, "reason contains a control character: give one line of text")
+		return Errorf(Invalid, "reason contains a control character: use a single line of text")
 	}
 
 	return nil

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Sync says whether a machine matches its description, or why not (contract section 4.2).
+// Sync says whether a machine matches its desired state, or why it doesn't (contract section 4.2).
 type Sync string
 
 // The values of Sync. A host has the first that applies.
@@ -40,7 +40,7 @@ type SyncResource struct {
 // ID returns the identifier of a resource in contract section 4.4.
 func (o Origin) ID() string { return "applications/" + o.Application + "/" + o.Type + "/" + o.Name }
 
-// AppliedRow records what a host's machine has got. It outlives the changes.
+// AppliedRow records which tasks have reached a host's machine. It remains after the changes are deleted.
 type AppliedRow struct {
 	OrgID  string `json:"orgId"`
 	HostID string `json:"hostId"`
@@ -54,7 +54,8 @@ type AppliedRow struct {
 	// Expansions has the digests of the last expansions of applications that cannot be expanded any more, by the id of
 	// their context.
 	Expansions map[string]string `json:"expansions,omitempty"`
-	// Withdrawn has the edits that are in the description, although their rollouts were canceled before this host's turn.
+	// Withdrawn lists the edits that are part of the desired state, although their rollouts were canceled before they
+	// reached this host.
 	Withdrawn []Withdrawn `json:"withdrawn,omitempty"`
 }
 
@@ -136,7 +137,7 @@ type EventNote struct {
 	Sync        Sync   `json:"sync,omitempty"`
 	Message     string `json:"message,omitempty"`
 
-	// Of the event host.state.
+	// These fields are set only for the host.state event.
 	Summary  *HostSummary `json:"summary,omitempty"`
 	Previous HostStatus   `json:"previous,omitempty"` // absent for a new host
 }

@@ -106,7 +106,7 @@ func (c *checker) checkLists(files []File, parameters []Parameter) {
 // delimiter refuses an incomplete delimiter.
 func (c *checker) delimiter(f *File) {
 	if d := f.Delimiter; d != nil && (d.Start == "") != (d.End == "") {
-		c.fail("file %q: delimiter needs both start and end: give both, or leave it out for ${ and }", f.Name)
+		c.fail("file %q: delimiter needs both start and end: set both, or omit it to use ${ and }", f.Name)
 	}
 }
 

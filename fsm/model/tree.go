@@ -15,14 +15,17 @@ import (
 // Tree is a directory of an application with everything in it. Hosts get its entries as ordinary files and directories,
 // which are named TREE/PATH.
 type Tree struct {
-	Name          string     `json:"name"`          // unique among the trees and directories of the application; required
-	Path          string     `json:"path"`          // absolute path of the top directory on the machine; required
-	Owner         string     `json:"owner"`         // name or number, for everything in it; default root for new files
-	Group         string     `json:"group"`         // name or number, for everything in it; default root for new files
-	Mode          string     `json:"mode"`          // of all files, such as "640", which gives executable ones 750; default as uploaded
-	DirectoryMode string     `json:"directoryMode"` // of all directories, such as "750"; default as uploaded
-	Templates     []string   `json:"templates"`     // patterns of the files to render, such as `*.conf` (any directory) or `etc/*.ini`; default none
-	Delimiter     *Delimiter `json:"delimiter"`     // what encloses interpolations in the templates
+	Name  string `json:"name"`  // unique among the trees and directories of the application; required
+	Path  string `json:"path"`  // absolute path of the top directory on the machine; required
+	Owner string `json:"owner"` // name or number, for everything in it; default root for new files
+	Group string `json:"group"` // name or number, for everything in it; default root for new files
+	// Mode is the mode of all files, such as "640". Executable files would then get 750; default as uploaded
+	Mode          string `json:"mode"`
+	DirectoryMode string `json:"directoryMode"` // of all directories, such as "750"; default as uploaded
+	// Templates is the list of patterns for the files to render, such as `*.conf` (in any directory) or `etc/*.ini`;
+	// default none
+	Templates []string   `json:"templates"`
+	Delimiter *Delimiter `json:"delimiter"` // what encloses interpolations in the templates
 	Handling
 
 	When json.RawMessage `json:"when,omitempty"` // format 2: the tree is declared only if this gives true
@@ -126,7 +129,7 @@ func octal(mode fs.FileMode) string { return fmt.Sprintf("%03o", uint32(mode)) }
 // execute it.
 func (t *Tree) fileMode(uploaded fs.FileMode) string {
 	mode, err := strconv.ParseUint(t.Mode, 8, 12)
-	if err != nil { // not stated
+	if err != nil { // the tree sets no mode
 		return octal(uploaded)
 	}
 
@@ -146,9 +149,12 @@ func (t *Tree) isTemplate(file string) bool {
 }
 
 func (t *Tree) validate(c *checker) {
-	err := cmp.Or(checkPlaced("tree", t.Name, t.Path, t.Mode, t.Owner, t.Group),
-		checkPlaced("directories of tree", t.Name, t.Path, t.DirectoryMode, "", ""))
-	if err != nil {
+	if err := checkPlaced("tree", t.Name, t.Path, t.Mode, t.Owner, t.Group); err != nil {
+		c.check(err)
+		return
+	}
+
+	if err := checkPlaced("directories of tree", t.Name, t.Path, t.DirectoryMode, "", ""); err != nil {
 		c.check(err)
 		return
 	}
@@ -175,7 +181,7 @@ func (a *Application) Tree(name string) *Tree {
 	return find(a.Trees, func(t *Tree) bool { return t.Name == name })
 }
 
-// AllFiles returns the files of the application and those of its trees.
+// AllFiles returns the application's files, including the files in its trees.
 func (a *Application) AllFiles() []*File {
 	all := appendPointers(nil, a.Files)
 	for i := range a.Trees {

@@ -1,12 +1,14 @@
 package model
 
-// Type describes an object type: the names of its routes, its place in folders and exports, and its noun on the command
-// line follow from it.
+// Type describes a type of object. Its routes, its location in site directories and exports, and its CLI commands are
+// all derived from this description.
 type Type struct {
-	Name      string     // name of the table, and of the kind in events and audit records: "rpmmodule"
-	Title     string     // name in messages: "rpm module"
-	Owner     string     // Name of the owner's type; "": the site
-	Path      string     // last segment of the collection's path, and name of the folder: "rpmmodules"; for a Single that of the object's path
+	Name  string // name of the table, and of the kind in events and audit records: "rpmmodule"
+	Title string // name in messages: "rpm module"
+	Owner string // Name of the owner's type; "": the site
+	// Path is the last segment of the collection's URL path, and the name of its directory, such as "rpmmodules". For a
+	// Single type, it is the last segment of the object's path.
+	Path      string
 	Route     string     // prefix of the route names: "applications.rpmmodules"
 	Param     string     // placeholder of the object's name in paths: "mod"; "" for a Single
 	NameField string     // field of the document with the name
@@ -18,7 +20,7 @@ type Type struct {
 	Settings bool // it has settings
 	Files    bool // it has files and parameters
 	Picture  bool // it may have a picture
-	Local    bool // it is specific to this cluster: folders and exports omit it
+	Local    bool // it is specific to this cluster, so site directories and exports omit it
 
 	// Computed lists fields that an update ignores: the server sets them, or they have their own collections. Fields of
 	// all types, like uuid, are not listed.
@@ -97,7 +99,7 @@ func userType() Type {
 		Command: Command{
 			Noun:     "user",
 			Argument: "NAME",
-			Summary:  "Users of the site (for its administrators)",
+			Summary:  "User accounts (for cluster administrators)",
 			Example: "  muster user create anna --new-password-file /run/anna.pw\n" +
 				"  muster user password anna --new-password-file /run/anna.pw\n" +
 				"  muster group add users anna -O acme",
@@ -141,7 +143,7 @@ func organizationType() Type {
 func applicationKeyType() Type {
 	return Type{
 		Name:      "applicationkey",
-		Title:     "application key",
+		Title:     "API key",
 		Owner:     "organization",
 		Path:      "applicationkeys",
 		Route:     "applicationkeys",
@@ -154,7 +156,7 @@ func applicationKeyType() Type {
 		Command: Command{
 			Noun:     "key",
 			Argument: "KEY",
-			Summary:  "Application keys: credentials for programs, with the rights of a group",
+			Summary:  "API keys: credentials for programs, with the permissions of a group",
 			Example:  "  muster key create ci --group users -O acme -o json\n  muster key reset ci -O acme",
 			Columns: []Column{
 				{"NAME", "name"},
@@ -165,7 +167,7 @@ func applicationKeyType() Type {
 				{"TOKEN", "token"},
 			},
 			Flags: []Flag{
-				descriptionFlag(), {Name: "group", Field: "group", Help: "group whose rights the key has"},
+				descriptionFlag(), {Name: "group", Field: "group", Help: "group whose permissions the key has"},
 				{Name: "method", Field: "method", Help: "TOKEN (the default) or BASIC_AUTH"},
 				{Name: "expires", Field: "expirationDate", Help: "when it ends, like 2018-04-04T15:37:30.612+0200"},
 			},
@@ -189,7 +191,8 @@ func applicationType() Type {
 			Noun:     "application",
 			Argument: "APPLICATION",
 			Summary:  "Applications: packages, files and services that belong together",
-			Example: "  muster application create -f nginx.yaml -O acme\n  muster application show nginx -o yaml > nginx.yaml\n" +
+			Example: "  muster application create -f nginx.yaml -O acme\n" +
+				"  muster application show nginx -o yaml > nginx.yaml\n" +
 				"  muster file upload nginx.conf ./nginx.conf.ftl --application nginx",
 			Columns: []Column{
 				{"NAME", "name"},
@@ -308,7 +311,8 @@ func platformType() Type {
 			Noun:     "platform",
 			Argument: "PLATFORM",
 			Summary:  "Platforms: where machines can be made, with driver, settings, parameters and files",
-			Example: "  muster platform create cloud -f cloud.yaml -O acme\n  muster setting set zone eu-1 --platform cloud -O acme\n" +
+			Example: "  muster platform create cloud -f cloud.yaml -O acme\n" +
+				"  muster setting set zone eu-1 --platform cloud -O acme\n" +
 				"  muster file upload boot.ipxe ./boot.ipxe --platform cloud",
 			Columns: []Column{
 				{"NAME", "name"},
@@ -453,7 +457,7 @@ func hostgroupType() Type {
 		Command: Command{
 			Noun:     "hostgroup",
 			Argument: "HOSTGROUP",
-			Summary:  "Host groups: hosts in an order, with settings between those of host and environment",
+			Summary:  "Host groups: ordered lists of hosts, with settings that override the environment's",
 			Example: "  muster host group create frontends -f frontends.yaml -O acme\n" +
 				"  muster setting set port 8080 --hostgroup frontends -O acme",
 			Columns: []Column{{"NAME", "name"}, {"HOSTS", "hosts"}, {"SETTINGS", "settings"}, {"DESCRIPTION", "description"}},
@@ -527,9 +531,10 @@ func pipelineType() Type {
 			Noun:     "pipeline",
 			Argument: "PIPELINE",
 			Summary:  "Pipelines: orchestrations and webhooks, one after the other",
-			Example:  "  muster rollout pipeline create release -f release.yaml -O acme\n  muster rollout pipeline run release --wait",
-			Columns:  []Column{{"NAME", "name"}, {"STAGES", "stages"}, {"DESCRIPTION", "description"}},
-			Flags:    []Flag{descriptionFlag()},
+			Example: "  muster rollout pipeline create release -f release.yaml -O acme\n" +
+				"  muster rollout pipeline run release --wait",
+			Columns: []Column{{"NAME", "name"}, {"STAGES", "stages"}, {"DESCRIPTION", "description"}},
+			Flags:   []Flag{descriptionFlag()},
 		},
 	}
 }
@@ -549,7 +554,8 @@ func jobType() Type {
 			Noun:     "job",
 			Argument: "JOB",
 			Summary:  "Jobs: actions on hosts at a date, or by a cron expression",
-			Example: "  muster job create repair --action reapply-drift -q 'env:Prod state:drifted' --batch 10% --cron '0 3 * * *'\n" +
+			Example: "  muster job create repair --action reapply-drift -q 'env:Prod state:drifted' " +
+				"--batch 10% --cron '0 3 * * *'\n" +
 				"  muster job create restart --action service --arg application=web --arg name=nginx --arg verb=restart -q " +
 				"app:web --canary web1\n" +
 				"  muster job create nightly-stop --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 " +

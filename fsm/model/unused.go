@@ -69,13 +69,14 @@ func (w *unusedFinder) value(t reflect.Type) error {
 	return w.dec.SkipValue()
 }
 
+// object reads the JSON object that is next in the stream and checks it against the struct type t. Problems go to
+// w.report. The error is only for invalid JSON.
 func (w *unusedFinder) object(t reflect.Type) error {
 	if w.fields[t] == nil {
 		w.fields[t] = fieldsOf(nil, reflect.New(t).Elem())
 	}
 
-	known := w.fields[t]
-	sources := 0
+	sources := 0 // how many of a setting's link and property fields are set
 	_, err := w.dec.ReadToken()
 	for err == nil && w.dec.PeekKind() != '}' {
 		var token jsontext.Token
@@ -84,41 +85,51 @@ func (w *unusedFinder) object(t reflect.Type) error {
 		}
 
 		name := token.String()
-		at := slices.IndexFunc(known, func(f field) bool { return f.name == name })
-		switch {
-		case at < 0:
-			if len(w.found) < maxUnused && !isOriginalField(t, name) {
-				w.report(w.dec.StackPointer().Parent(), unknownField(name, known))
-			}
+		isSource := t == reflect.TypeFor[Setting]() && (name == "link" || name == "property")
+		if !isSource || w.dec.PeekKind() != '"' {
+			err = w.member(t, name)
+			continue
+		}
 
-			err = w.dec.SkipValue()
-		case t == reflect.TypeFor[Handler]() && name == "on":
-			err = w.triggers()
-		case name == "schema" && w.dec.PeekKind() == '{':
-			err = w.schema()
-		case t == reflect.TypeFor[Setting]() && (name == "link" || name == "property") && w.dec.PeekKind() == '"':
-			if token, err = w.dec.ReadToken(); err == nil && token.String() != "" {
-				sources++
-			}
-		default:
-			err = w.value(known[at].value.Type())
+		if token, err = w.dec.ReadToken(); err == nil && token.String() != "" {
+			sources++
 		}
 	}
 
 	if err == nil {
-		_, err = w.dec.ReadToken()
+		_, err = w.dec.ReadToken() // the closing brace
 	}
 
 	if sources == 2 {
-		w.report(w.dec.StackPointer(), "with both link and property, neither counts: give one")
+		w.report(w.dec.StackPointer(), "with both link and property, neither counts: keep one")
 	}
 
 	return err
 }
 
-// isOriginalField reports whether ComodIT has a field that Muster only keeps: those about its store, and the parameters
+// member reads and checks the value of the named member of an object that has the struct type t.
+func (w *unusedFinder) member(t reflect.Type, name string) error {
+	known := w.fields[t]
+	i := slices.IndexFunc(known, func(f field) bool { return f.name == name })
+	switch {
+	case i < 0:
+		if len(w.found) < maxUnused && !isComodITField(t, name) {
+			w.report(w.dec.StackPointer().Parent(), unknownField(name, known))
+		}
+
+		return w.dec.SkipValue()
+	case t == reflect.TypeFor[Handler]() && name == "on":
+		return w.triggers()
+	case name == "schema" && w.dec.PeekKind() == '{':
+		return w.schema()
+	}
+
+	return w.value(known[i].value.Type())
+}
+
+// isComodITField reports whether ComodIT has a field that Muster only keeps: those about its store, and the parameters
 // of a file. Exports of the published client have them.
-func isOriginalField(t reflect.Type, name string) bool {
+func isComodITField(t reflect.Type, name string) bool {
 	if t == reflect.TypeFor[File]() {
 		return name == "parameters"
 	}
@@ -133,8 +144,10 @@ func isOriginalField(t reflect.Type, name string) bool {
 func unknownField(name string, known []field) string {
 	var names []string
 	for _, f := range known {
-		if !f.readOnly && f.name != "uuid" && f.name != "organization" &&
-			(f.name != "version" || f.value.Kind() == reflect.String) {
+		// A numeric version is the object's revision. A string version, such as a package's, is up to the user.
+		isRevision := f.name == "version" && f.value.Kind() != reflect.String
+		setByServer := f.readOnly || f.name == "uuid" || f.name == "organization" || isRevision
+		if !setByServer {
 			names = append(names, f.name)
 		}
 	}
@@ -162,11 +175,12 @@ func (w *unusedFinder) triggers() error {
 		switch key := token.String(); {
 		case len(w.found) == maxUnused:
 		case strings.ContainsAny(key, "*?"):
-			w.report(w.dec.StackPointer(), fmt.Sprintf("%.40q is no pattern, so the handler would not run: list each key", key))
+			w.report(w.dec.StackPointer(),
+				fmt.Sprintf("%.40q is not expanded as a pattern, so the handler would not run: list each key", key))
 		case strings.HasPrefix(key, "_") && key != "_install" && key != "_uninstall" &&
 			!strings.HasPrefix(key, "_application["):
 			w.report(w.dec.StackPointer(),
-				fmt.Sprintf("no setting is named %.40q, so the handler would not run: give a key, _install or _uninstall", key))
+				fmt.Sprintf("no setting is named %.40q, so the handler would not run: use a key, _install or _uninstall", key))
 		}
 	}
 

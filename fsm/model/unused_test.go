@@ -20,7 +20,7 @@ func TestUnusedPartsOfADocumentAreNamed(t *testing.T) {
 		{app, `{"users": [{"name": "a"}, {"name": "b", "state": "absent"}]}`, `users[1]: there is no field "state"`},
 		{app, `{"files": ["old", {"template": {"delimitr": {}}}]}`,
 			`files[1].template: there is no field "delimitr": is "delimiter" meant?`},
-		{app, `{"handlers": [{"on": ["port", "backend_*"]}]}`, `handlers[0].on[1]: "backend_*" is no pattern`},
+		{app, `{"handlers": [{"on": ["port", "backend_*"]}]}`, `handlers[0].on[1]: "backend_*" is not expanded as a pattern`},
 		{app, `{"handlers": [{"on": ["_instal"]}]}`, `no setting is named "_instal"`},
 		{app, `{"handlers": [{"on": ["_install"], "risky": true}], "license": "MIT", "canPull": false}`, ""},
 		{setting, `{"key": "a", "value": {"valu": 1}, "link": "", "property": "p", "schema": {"secret": true, "title": "x"}}`,
@@ -41,7 +41,7 @@ func FuzzUnusedParts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, doc []byte) {
 		found := UnusedParts(reflect.TypeFor[Application](), doc)
 		if text := strings.Join(found, ""); len(found) > maxUnused || strings.ContainsAny(text, "\r\n") {
-			t.Errorf("%q is no value for a header", found)
+			t.Errorf("%q is not a valid header value", found)
 		}
 	})
 }

@@ -14,7 +14,7 @@ type User struct {
 	Username string `json:"username"`
 	Fullname string `json:"fullname"`          // the person's name
 	Email    string `json:"email"`             // mail address
-	Admin    bool   `json:"admin,omitempty"`   // administrator of the site; not in the contract
+	Admin    bool   `json:"admin,omitempty"`   // the user is a cluster administrator; not in the contract
 	Invited  bool   `json:"invited,omitempty"` // in groups: not a member yet; not in the contract
 }
 
@@ -71,7 +71,7 @@ type Group struct {
 	Description     string           `json:"description" readonly:"true"`
 	Organization    string           `json:"organization"`
 	Users           []User           `json:"users"`                           // its members
-	ApplicationKeys []ApplicationKey `json:"applicationKeys" readonly:"true"` // keys that have its rights
+	ApplicationKeys []ApplicationKey `json:"applicationKeys" readonly:"true"` // API keys that have its permissions
 }
 
 // GroupTree is the document of contract section 3.1, for all three levels.
@@ -108,7 +108,7 @@ func (*GroupRow) Table() string { return "group" }
 // Key is made of the owner's id and the group's name.
 func (g *GroupRow) Key() string { return GroupKey(g.Owner.ID, g.Name) }
 
-// Ranges returns the groups of the owner, those of the organization, and those of each member.
+// Ranges lists the group under its owner, its organization and each of its members.
 func (g *GroupRow) Ranges() []string {
 	r := []string{GroupsOf(g.Owner.ID), GroupsOfOrganization(g.Owner.OrgID)}
 	for _, u := range g.Users {
@@ -139,7 +139,7 @@ func GroupUUID(ownerID, name string) string {
 	return strings.ToUpper(hex.EncodeToString(sum[:16]))
 }
 
-// The methods of an application key (contract section 1.2).
+// The authentication methods of an API key (contract section 1.2).
 const (
 	KeyToken     = "TOKEN"
 	KeyBasicAuth = "BASIC_AUTH"
@@ -156,15 +156,16 @@ type ApplicationKey struct {
 	Creator        string `json:"creator" readonly:"true"` // who created it
 	Created        string `json:"created" readonly:"true"`
 	Method         string `json:"method" enum:"TOKEN,BASIC_AUTH"`      // how it authenticates
-	Group          string `json:"group"`                               // name of the group whose rights it has
+	Group          string `json:"group"`                               // name of the group whose permissions it has
 	ExpirationDate string `json:"expirationDate,omitempty"`            // when it stops working
 	LastUsed       string `json:"lastUsed,omitempty" readonly:"true"`  // accurate to about an hour; not in the contract
 	Token          string `json:"token,omitempty" readonly:"true"`     // for TOKEN; only shown when it is created or reset
 	AccessKey      string `json:"accessKey,omitempty" readonly:"true"` // for BASIC_AUTH: the user name
-	SecretKey      string `json:"secretKey,omitempty" readonly:"true"` // for BASIC_AUTH: the password; only shown when it is created or reset
+	// SecretKey is the password for BASIC_AUTH. It is returned only when the key is created or reset.
+	SecretKey string `json:"secretKey,omitempty" readonly:"true"`
 }
 
-// ApplicationKeyRow is the row of an application key. It contains SHA-256 digests of the random secrets.
+// ApplicationKeyRow is the stored form of an API key. It contains only SHA-256 digests of the random secrets.
 type ApplicationKeyRow struct {
 	Object
 	Description string    `json:"description,omitempty"`
@@ -179,10 +180,10 @@ type ApplicationKeyRow struct {
 	SecretHash  string    `json:"secretHash,omitempty"`
 }
 
-// Table names the table of application keys.
+// Table names the table of API keys.
 func (*ApplicationKeyRow) Table() string { return "applicationkey" }
 
-// Ranges returns those of every object, and the unique token or access key.
+// Ranges extends Object.Ranges with the unique ranges for looking up the key by its token or access key.
 func (k *ApplicationKeyRow) Ranges() []string {
 	r := k.Object.Ranges()
 	if k.TokenHash != "" {

@@ -16,10 +16,12 @@ const BatchAll = "all"
 // Waves say how a write reaches its hosts. With the zero value it reaches all at once.
 type Waves struct {
 	Batch       string `json:"batch,omitempty"`       // hosts in one wave: "5", "10%" or BatchAll
-	MaxFailures int    `json:"maxFailures,omitempty"` // no wave begins once so many hosts have failed
-	Canary      string `json:"canary,omitempty"`      // the host that goes first: its id in rows, ENVIRONMENT/HOST in documents
-	Check       string `json:"check,omitempty"`       // shell command that must succeed on each host after its work
-	Soak        string `json:"soak,omitempty"`        // how long each host is watched after that, like "10m"; then it is checked again
+	MaxFailures int    `json:"maxFailures,omitempty"` // no new wave starts once this many hosts have failed
+	// Canary is the host that goes first, as ENVIRONMENT/HOST. Stored rows have its ID instead.
+	Canary string `json:"canary,omitempty"`
+	Check  string `json:"check,omitempty"` // shell command that must succeed on each host after its work
+	// Soak is how long to watch each host after its check, such as "10m". The host is then checked again.
+	Soak string `json:"soak,omitempty"`
 
 	// Author is who asks for Check or a command in a request. It moves to RolloutRow.Author.
 	Author JobActor `json:"-"`
@@ -56,18 +58,17 @@ func (w Waves) SoakTime() time.Duration {
 // Validate returns Invalid if a field is impossible.
 func (w Waves) Validate() error {
 	if d := w.SoakTime(); w.Soak != "" && (d < time.Second || d > maxSoak || len(w.Soak) > 20) {
-		return Errorf(Invalid, "soak is %.40q: give a duration from 1s to 24h, like 10m", w.Soak)
+		return Errorf(Invalid, "soak is %.40q: specify a duration from 1s to 24h, like 10m", w.Soak)
 	}
 
-	if w.Check != "" && (strings.TrimSpace(w.Check) == "" || len(w.Check) > maxCheck ||
-		strings.ContainsFunc(w.Check, unicode.IsControl) || !utf8.ValidString(w.Check)) {
+	if w.Check != "" && !isValidCheck(w.Check) {
 		return Errorf(Invalid,
-			"check: give a shell command of one line and at most %d bytes, like curl -fsS localhost/health", maxCheck)
+			"check: specify a shell command of one line and at most %d bytes, like curl -fsS localhost/health", maxCheck)
 	}
 
 	if w.MaxFailures < 0 {
 		return Errorf(Invalid,
-			"max failures is %d: give the number of failed hosts at which the rollout stops", w.MaxFailures)
+			"max failures is %d: specify the number of failed hosts at which the rollout stops", w.MaxFailures)
 	}
 
 	if w.Batch == "" || w.Batch == BatchAll {
@@ -75,13 +76,19 @@ func (w Waves) Validate() error {
 	}
 
 	if n, percent := w.batch(); n < 1 || (percent && n > 100) {
-		return Errorf(Invalid, "batch is %.40q: give a number of hosts like 5, a share from 1%% to 100%%, or all", w.Batch)
+		return Errorf(Invalid, "batch is %.40q: specify a number of hosts like 5, a share from 1%% to 100%%, or all", w.Batch)
 	}
 
 	return nil
 }
 
-// batch returns the number in Batch, or 0.
+// isValidCheck reports whether a health check command is a single non-blank line of at most maxCheck bytes.
+func isValidCheck(command string) bool {
+	isOneLine := utf8.ValidString(command) && !strings.ContainsFunc(command, unicode.IsControl)
+	return isOneLine && strings.TrimSpace(command) != "" && len(command) <= maxCheck
+}
+
+// batch parses Batch as a number of hosts or a percentage. It returns 0 if Batch is neither.
 func (w Waves) batch() (n int, percent bool) {
 	text, percent := strings.CutSuffix(w.Batch, "%")
 	n, err := strconv.Atoi(strings.TrimSpace(text))
@@ -131,7 +138,7 @@ func (w Waves) Stricter(other Waves, hosts int) Waves {
 	return w
 }
 
-// String describes the waves for people.
+// String returns a human-readable description of the waves.
 func (w Waves) String() string {
 	text := fmt.Sprintf("batches of %s, max failures %d", w.Batch, w.MaxFailures)
 	if w.Batch == BatchAll {

@@ -23,13 +23,13 @@ const (
 
 func (w *Webhook) validateEvents(c *checker) {
 	if len(w.Events) > maxWebhookEvents {
-		c.fail("events: there are %d patterns: give at most %d, or *", len(w.Events), maxWebhookEvents)
+		c.fail("events: there are %d patterns: specify at most %d, or *", len(w.Events), maxWebhookEvents)
 	}
 
 	kind := regexp.MustCompile(`^(\*|[a-z]+\.(\*|created|updated|deleted))$`)
 	for _, e := range w.Events {
 		if !kind.MatchString(e) {
-			c.fail("events: %q is no kind of event: write like host.created, host.* or *", e)
+			c.fail("events: %q is not a kind of event: use a pattern such as host.created, host.* or *", e)
 		}
 	}
 
@@ -49,7 +49,7 @@ func (w *Webhook) SigningKey() ([]byte, error) {
 	text, ok := strings.CutPrefix(w.SigningSecret, SigningPrefix)
 	key, err := base64.StdEncoding.DecodeString(text)
 	if !ok || err != nil || len(key) < leastSigning || len(key) > mostSigning {
-		return nil, fmt.Errorf("give %s and %d to %d bytes in base64, or leave it out to have one made",
+		return nil, fmt.Errorf("specify %s and %d to %d bytes in base64, or omit it to have one generated",
 			SigningPrefix, leastSigning, mostSigning)
 	}
 
@@ -85,8 +85,9 @@ type Delivery struct {
 	Cursor   string    `json:"cursor"` // epoch and index of the event
 	Time     time.Time `json:"time"`   // of the event
 	Attempts int       `json:"attempts,omitempty"`
-	Next     time.Time `json:"next"`           // time of the next attempt
-	Text     string    `json:"text,omitempty"` // of a notice, whose Kind is an action type and whose Object is a readable name
+	Next     time.Time `json:"next"` // time of the next attempt
+	// Text is the text of a notice. For a notice, Kind is an action type and Object is a human-readable name.
+	Text string `json:"text,omitempty"`
 }
 
 // Table names the table of deliveries.
@@ -95,7 +96,7 @@ func (*Delivery) Table() string { return "delivery" }
 // Key returns the delivery's id.
 func (d *Delivery) Key() string { return d.ID }
 
-// Ranges returns all deliveries, and those of the webhook or channel.
+// Ranges lists the delivery among all deliveries and under its webhook or channel.
 func (d *Delivery) Ranges() []string { return []string{AllDeliveries, DeliveriesOf(d.HookID)} }
 
 // Parent returns none: the webhook may be deleted earlier.
@@ -163,7 +164,8 @@ type DeliveryRecord struct {
 	Next    string `json:"next,omitempty"` // time of the next attempt; "": none
 }
 
-// DeliveryRun is the kind in the log for a call that a user requested; otherwise it is that of the event.
+// DeliveryRun is the kind that is logged for a call that a user requested. Other deliveries are logged with the kind of
+// their event.
 const DeliveryRun = "run"
 
 // WebhookResult is the result of running a webhook (contract section 3.7).

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Read reads the directory or archive with a name in a file system. It follows no links. If there is none, the error
-// wraps fs.ErrNotExist; other errors are those of Unpack.
+// Read reads a tree from the named directory or archive in fsys, without following symbolic links. If name doesn't
+// exist, the error wraps fs.ErrNotExist. Invalid content causes the same errors as in Unpack.
 func Read(fsys fs.FS, name string) (*Tree, error) {
 	info, err := fs.Lstat(fsys, name)
 	switch {
@@ -60,9 +60,9 @@ func readDir(fsys fs.FS, top string) (*Tree, error) {
 }
 
 // Write writes the tree into an empty directory below root, with its modes whatever the umask is.
-func (t *Tree) Write(root *os.Root, folder string) error {
+func (t *Tree) Write(root *os.Root, dir string) error {
 	for _, e := range t.Entries {
-		name := path.Join(folder, e.Path)
+		name := path.Join(dir, e.Path)
 		err := t.create(root, name, e)
 		if err == nil {
 			err = root.Chmod(name, e.Mode)

@@ -60,7 +60,7 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 	case name == "." && mode.IsDir(), slices.Contains(strings.Split(name, "/"), gitDir):
 		return nil
 	case name == ".":
-		return model.Errorf(model.Invalid, "a file has no name: give it one")
+		return model.Errorf(model.Invalid, "the archive contains a file without a name")
 	case mode&fs.ModeSymlink != 0:
 		return model.Errorf(model.Invalid,
 			"%q is a symbolic link, but a tree has only files and directories: replace it by a copy, "+

@@ -120,6 +120,8 @@ func DecodeObject(doc []byte) (*Object, error) {
 	return o, nil
 }
 
+// decode reads the next JSON value from dec, as one of the types listed at Object. It limits the nesting depth because
+// it is recursive.
 func decode(dec *jsontext.Decoder) (any, error) {
 	token, err := dec.ReadToken()
 	if err != nil {
@@ -132,37 +134,9 @@ func decode(dec *jsontext.Decoder) (any, error) {
 
 	switch token.Kind() {
 	case '{':
-		o := New()
-		for dec.PeekKind() != '}' {
-			name, err := dec.ReadToken()
-			if err != nil {
-				return nil, err
-			}
-
-			key := name.String()
-			v, err := decode(dec)
-			if err != nil {
-				return nil, err
-			}
-
-			o.SetValueForKey(key, v)
-		}
-
-		_, err = dec.ReadToken()
-		return o, err
+		return decodeMembers(dec)
 	case '[':
-		list := []any{}
-		for dec.PeekKind() != ']' {
-			v, err := decode(dec)
-			if err != nil {
-				return nil, err
-			}
-
-			list = append(list, v)
-		}
-
-		_, err = dec.ReadToken()
-		return list, err
+		return decodeElements(dec)
 	case '"':
 		return token.String(), nil
 	case '0':
@@ -172,4 +146,42 @@ func decode(dec *jsontext.Decoder) (any, error) {
 	}
 
 	return token.Bool(), nil
+}
+
+// decodeMembers reads the rest of an object after its opening brace, and returns an *Object.
+func decodeMembers(dec *jsontext.Decoder) (any, error) {
+	object := New()
+	for dec.PeekKind() != '}' {
+		name, err := dec.ReadToken()
+		if err != nil {
+			return nil, err
+		}
+
+		key := name.String() // the next read invalidates the token
+		v, err := decode(dec)
+		if err != nil {
+			return nil, err
+		}
+
+		object.SetValueForKey(key, v)
+	}
+
+	_, err := dec.ReadToken()
+	return object, err
+}
+
+// decodeElements reads the rest of a list after its opening bracket, and returns a []any.
+func decodeElements(dec *jsontext.Decoder) (any, error) {
+	list := []any{}
+	for dec.PeekKind() != ']' {
+		v, err := decode(dec)
+		if err != nil {
+			return nil, err
+		}
+
+		list = append(list, v)
+	}
+
+	_, err := dec.ReadToken()
+	return list, err
 }

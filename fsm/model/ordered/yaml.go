@@ -39,7 +39,7 @@ func UnmarshalYAML(r io.Reader, into any) error {
 		}
 
 		if first := next.Content[0]; first.Kind != yaml.ScalarNode || first.Value != "" {
-			return fmt.Errorf("line %d: there is a second document: give only one", first.Line)
+			return fmt.Errorf("line %d: there is a second document: keep only one", first.Line)
 		}
 	}
 
@@ -50,7 +50,8 @@ func UnmarshalYAML(r io.Reader, into any) error {
 	return err
 }
 
-// DecodeText decodes JSON or YAML. For text that is neither, the error is that of the format which it looks like.
+// DecodeText decodes JSON or YAML. If the text is neither, DecodeText returns the JSON error for text that starts like
+// a JSON object, and the YAML error otherwise.
 func DecodeText(text []byte) (any, error) {
 	rest, braced := bytes.CutPrefix(bytes.TrimSpace(text), []byte("{"))
 	if !braced {
@@ -125,57 +126,65 @@ func UnknownTag(n *yaml.Node) string {
 	return n.ShortTag()
 }
 
+// objectFromYAML converts a YAML mapping to an *Object, keeping the order of its keys. It returns an error for a
+// duplicate key and for a key that is not a scalar. left and depth are the limits described at fromYAML.
 func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
-	o := New()
+	object := New()
 	var merged []*yaml.Node
+
+	// Content alternates between keys and values.
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		key := n.Content[i]
 		value := n.Content[i+1]
-		if key.ShortTag() == "!!merge" {
-			if value.Kind == yaml.SequenceNode {
-				merged = append(merged, value.Content...)
-			} else {
-				merged = append(merged, value)
-			}
-
-			continue
-		}
-
-		if key.Kind != yaml.ScalarNode {
+		isMerge := key.ShortTag() == "!!merge"
+		switch {
+		case isMerge && value.Kind == yaml.SequenceNode:
+			merged = append(merged, value.Content...)
+		case isMerge:
+			merged = append(merged, value)
+		case key.Kind != yaml.ScalarNode:
 			return nil, fmt.Errorf("line %d: a key must be a string", key.Line)
-		}
-
-		if o.Has(key.Value) {
+		case object.Has(key.Value):
 			return nil, fmt.Errorf("line %d: the key %q is a duplicate", key.Line, key.Value)
-		}
-
-		v, err := fromYAML(value, left, depth+1)
-		if err != nil {
-			return nil, err
-		}
-
-		o.SetValueForKey(key.Value, v)
-	}
-
-	for _, value := range merged { // "<<" adds the keys that are missing
-		v, err := fromYAML(value, left, depth+1)
-		if err != nil {
-			return nil, err
-		}
-
-		from, ok := v.(*Object)
-		if !ok {
-			return nil, fmt.Errorf("line %d: << must refer to an object", value.Line)
-		}
-
-		for _, k := range from.Keys() {
-			if !o.Has(k) {
-				o.SetValueForKey(k, from.Get(k))
+		default:
+			v, err := fromYAML(value, left, depth+1)
+			if err != nil {
+				return nil, err
 			}
+
+			object.SetValueForKey(key.Value, v)
 		}
 	}
 
-	return o, nil
+	// Apply merge keys ("<<") last, because the mapping's own keys take precedence wherever they appear.
+	for _, source := range merged {
+		if err := mergeFromYAML(object, source, left, depth+1); err != nil {
+			return nil, err
+		}
+	}
+
+	return object, nil
+}
+
+// mergeFromYAML copies the keys that object doesn't have yet from source, which is the value of a "<<" key.
+func mergeFromYAML(object *Object, source *yaml.Node, left *int, depth int) error {
+	v, err := fromYAML(source, left, depth)
+	if err != nil {
+		return err
+	}
+
+	from, ok := v.(*Object)
+	if !ok {
+		return fmt.Errorf("line %d: << must refer to an object", source.Line)
+	}
+
+	for _, key := range from.Keys() {
+		if !object.Has(key) {
+			object.SetValueForKey(key, from.Get(key))
+		}
+	}
+
+	return nil
 }
 
 // plainNumber matches the numbers that templates print as they are written.
@@ -200,7 +209,7 @@ func ScalarFromYAML(n *yaml.Node) (any, error) {
 		case plainNumber().MatchString(n.Value), isJSON && n.Style&yaml.TaggedStyle != 0:
 			return json.Number(n.Value), nil
 		case !isJSON && strings.HasPrefix(strings.TrimLeft(n.Value, "+-"), "0") && !strings.ContainsAny(n.Value, "xob"):
-			return n.Value, nil // 0644 is no number of JSON, and other programs read different numbers
+			return n.Value, nil // keep 0644 as a string: JSON has no such number, and YAML parsers disagree on it
 		}
 
 		return nil, errors.New("this number would be printed in another form, as 1.10 becomes 1.1: " +

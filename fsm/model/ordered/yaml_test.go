@@ -103,7 +103,7 @@ func FuzzDecodeYAML(f *testing.F) {
 		}
 
 		if _, err := json.Marshal(v); err != nil {
-			t.Errorf("%q became what is no JSON: %v", text, err)
+			t.Errorf("%q was converted to invalid JSON: %v", text, err)
 		}
 	})
 }
