@@ -14,7 +14,7 @@ func TestCheckIsRefusedWhereItCannotRun(t *testing.T) {
 		{"POST", hosts + "web2/applications/",
 			`{"application": "web", "settings": [{"key": "port", "link": "organizations/acme/environments/Dev/hosts/web1/settings/port"}]}`, 201, ""},
 		{"POST", hosts + "web1/applications/?check=", `{"application": "web"}`, 400, "check is empty"},
-		{"POST", hosts + "web1/applications/?soak=10", `{"application": "web"}`, 400, "give a duration"},
+		{"POST", hosts + "web1/applications/?soak=10", `{"application": "web"}`, 400, "specify a duration"},
 		{"PUT", inAcme, `{"waves": {"batch": "1", "check": "true"}}`, 400, "cannot be the default"},
 	})
 

@@ -204,7 +204,7 @@ func TestScheduledRequestRunsOnceWithTheRightsOfThatTime(t *testing.T) {
 	g.play([]exchange{
 		{"PUT", portOf + "&" + at, port("81"), 409, "respond-async"},
 		{"PUT", portOf + "&at=2020-01-01T00:00:00Z", port("81"), 400, "within the next 7 days"},
-		{"PUT", portOf + "&at=soon", port("81"), 400, "give a time like"},
+		{"PUT", portOf + "&at=soon", port("81"), 400, "specify a time like"},
 		{"POST", "/users/?" + at, `{"username": "x"}`, 400, "only writes within an organization"},
 		{"POST", inAcme + "/applicationkeys/?" + at, `{"name": "k", "group": "users"}`, 400, "cannot run later"},
 	})
@@ -260,7 +260,7 @@ func TestWeakeningAGateNeedsAnAdministratorAndApproval(t *testing.T) {
 	g.ask("ann", "PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`, 403, "only an administrator")
 	g.ask("ann", "PUT", waveEnv, `{"description": "x", "gates": `+gates+`}`, 200, "")
 	g.play([]exchange{
-		{"PUT", waveEnv, `{"gates": {"windows": ["sat 2-6"]}}`, 400, "give days, times and a time zone"},
+		{"PUT", waveEnv, `{"gates": {"windows": ["sat 2-6"]}}`, 400, "specify days, times and a time zone"},
 		{"PUT", waveEnv, `{"gates": ` + strings.Replace(gates, "5", "6", 1) + `}`, 409, "weakens the gates"},
 		{"PUT", waveEnv, `{"gates": null}`, 409, "weakens the gates"},
 		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "PUT", "path": "` + waveEnv +

@@ -251,7 +251,7 @@ func TestInstancesRefuse(t *testing.T) {
 			`[{"key": "a", "value": "1"}, {"key": "a", "value": "2"}]`, 400, "is given twice"},
 		{"POST", at + "new/instance/properties",
 			`[{"key": "a", "value": "` + strings.Repeat("x", 1025) + `"}]`, 400, "the maximum is 1024"},
-		{"PUT", at + "idle/instance/_create_image", `{"createDistribution": "perhaps"}`, 400, "give true or false"},
+		{"PUT", at + "idle/instance/_create_image", `{"createDistribution": "perhaps"}`, 400, "specify true or false"},
 		{"PUT", at + "idle/instance/_create_image", `{"name": "a/b"}`, 400, "image"},
 		{"GET", at + "new/instance/vnc", "", 404, "has no instance"},
 		{"PUT", at + "new/instance/_off", "", 404, "has no instance"},

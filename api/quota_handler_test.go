@@ -187,9 +187,9 @@ func TestOnlySiteSetsQuotas(t *testing.T) {
 	s.play([]exchange{
 		{"GET", "/quotas/", "", 200, `"default":true`},
 		{"GET", "/quotas/nope", "", 404, "nope"},
-		{"PUT", "/quotas/acme", `{"hosts": -1}`, 400, "hosts: give a number from 0 to"},
-		{"PUT", "/quotas/acme", `{"requestsPerSecond": 0}`, 400, "requestsPerSecond: give a number from 1"},
-		{"PUT", "/quotas/acme", `{"hosts": 9007199254740993}`, 400, "hosts: give a number"},
+		{"PUT", "/quotas/acme", `{"hosts": -1}`, 400, "hosts: specify a number from 0 to"},
+		{"PUT", "/quotas/acme", `{"requestsPerSecond": 0}`, 400, "requestsPerSecond: specify a number from 1"},
+		{"PUT", "/quotas/acme", `{"hosts": 9007199254740993}`, 400, "hosts: specify a number"},
 		{"PUT", "/quotas/acme", `{"hosts": 1.5}`, 400, "hosts must be a whole number"},
 		{"POST", "/users/", `{"username": "anna", "password": "long enough"}`, 201, ""},
 		{"PUT", "/organizations/acme/groups/admin", `{"users": [{"username": "admin"}, {"username": "anna"}]}`, 200, "anna"},

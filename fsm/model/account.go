@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// SessionRow is a login session: of a browser, which sends a cookie, or of a client, which sends a JWT. Both are signed
-// with a login key and name the row, so deleting the row ends the session.
+// SessionRow is a login session. A browser identifies its session with a cookie, and other clients use a JWT. Both are
+// signed with a login key and refer to this row, so deleting the row ends the session.
 type SessionRow struct {
 	ID          string    `json:"id"`
 	UserID      string    `json:"userId"`
@@ -41,12 +41,12 @@ func (s *SessionRow) Parent() (table, key string) { return "user", s.UserID }
 // SessionsOf returns the range of a user's sessions.
 func SessionsOf(userID string) string { return "user/" + userID }
 
-// Session is the document of a session. Only the response to its creation contains Token.
+// Session is a login session. The token is returned only when the session is created.
 type Session struct {
 	UUID        string `json:"uuid"`
 	Kind        string `json:"kind" enum:"browser,client"` // the kind of program that opened it
 	Description string `json:"description"`
-	Address     string `json:"address"` // of the client that opened it
+	Address     string `json:"address"` // address of the client that opened the session
 	Created     string `json:"created"`
 	Expires     string `json:"expires"`
 	LastUsed    string `json:"lastUsed,omitempty"` // accurate to about an hour
@@ -54,14 +54,15 @@ type Session struct {
 	Token       string `json:"token,omitempty"`    // only in the response to its creation
 }
 
-// LoginKey signs what sessions send.
+// LoginKey is a key that signs session cookies and tokens.
 type LoginKey struct {
 	ID      string    `json:"id"`
 	Secret  []byte    `json:"secret"` // 32 random bytes, for HMAC-SHA-256
 	Created time.Time `json:"created"`
 }
 
-// LoginKeys are the keys of all sessions, newest first. Older ones only verify. There is one row.
+// LoginKeys is the single row that holds the signing keys for sessions, newest first. Older keys are used only for
+// verification.
 type LoginKeys struct {
 	Keys []LoginKey `json:"keys"`
 }
@@ -86,7 +87,7 @@ type TOTPRow struct {
 	UserID    string    `json:"userId"`
 	Secret    []byte    `json:"secret"`
 	Confirmed bool      `json:"confirmed"` // until then logins do not ask for a code
-	LastStep  int64     `json:"lastStep"`  // of the last accepted code, since codes are valid once
+	LastStep  int64     `json:"lastStep"`  // time step of the last accepted code, so that no code works twice
 	Created   time.Time `json:"created"`
 }
 
@@ -179,7 +180,7 @@ func (i *IdentityRow) Ranges() []string { return []string{IdentitiesOf(i.UserID)
 // Parent returns the user.
 func (i *IdentityRow) Parent() (table, key string) { return "user", i.UserID }
 
-// Identity is the document of a user's login at an OpenID provider.
+// Identity links a user to an account at an OpenID provider.
 type Identity struct {
 	UUID    string `json:"uuid"`
 	Issuer  string `json:"issuer"`  // URL of the OpenID provider
@@ -196,8 +197,8 @@ func IdentityKey(issuer, subject string) string {
 // IdentitiesOf returns the range of a user's identities.
 func IdentitiesOf(userID string) string { return "user/" + userID }
 
-// InvitationRow is a group membership that a user has to accept. It grants nothing, and it is the same whether there is
-// an account with this name or not.
+// InvitationRow is a group membership that the user has yet to accept. It grants no permissions, and it looks the same
+// whether or not an account with that name exists.
 type InvitationRow struct {
 	ID       string    `json:"id"`
 	Owner    Owner     `json:"owner"`
@@ -241,7 +242,7 @@ func InvitationsOf(orgID string) string { return "org/" + orgID }
 // InvitationsFor returns the range of the invitations of a user name, to all organizations.
 func InvitationsFor(username string) string { return "name/" + username }
 
-// Invitation is the document of an invitation.
+// Invitation is an invitation for a user to join a group.
 type Invitation struct {
 	UUID         string `json:"uuid"`
 	Organization string `json:"organization"`

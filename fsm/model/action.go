@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// HostAction is what is done to each host of a selection. Which fields it needs depends on Action.
+// HostAction is an action to perform on each selected host. The action determines which other fields are used.
 type HostAction struct {
 	Action      string             `json:"action"` // name of the action
 	Application string             `json:"application,omitempty"`
@@ -16,20 +16,20 @@ type HostAction struct {
 	Purge       bool               `json:"purge,omitempty"`    // uninstalling also removes what it keeps by default
 	Resource    string             `json:"resource,omitempty"` // applications/APPLICATION/COLLECTION/NAME
 	Handler     string             `json:"handler,omitempty"`  // name of the handler to run
-	Key         string             `json:"key,omitempty"`      // of a setting
-	Value       json.RawMessage    `json:"value,omitempty"`    // of that setting
-	Name        string             `json:"name,omitempty"`     // of a service or package
+	Key         string             `json:"key,omitempty"`      // key of the setting
+	Value       json.RawMessage    `json:"value,omitempty"`    // value of the setting
+	Name        string             `json:"name,omitempty"`     // name of the service or package
 	Verb        string             `json:"verb,omitempty"`     // what to do with the service, package or machine
 	Release     string             `json:"release,omitempty"`  // version of the package
 	Environment string             `json:"environment,omitempty"`
-	Labels      map[string]*string `json:"labels,omitempty"` // null removes one
+	Labels      map[string]*string `json:"labels,omitempty"` // labels to set; null removes a label
 	// For is the duration of a pause or waiver, or the time allowed for a new agent's trial or for a reboot.
 	For      string `json:"for,omitempty"`
-	Reason   string `json:"reason,omitempty"`   // for a pause or a waiver
+	Reason   string `json:"reason,omitempty"`   // reason for the pause or waiver
 	Until    string `json:"until,omitempty"`    // end of a waiver: a date or a time
 	Any      bool   `json:"any,omitempty"`      // the waiver covers every deviation
 	To       string `json:"to,omitempty"`       // who should answer a question
-	Message  string `json:"message,omitempty"`  // of a question
+	Message  string `json:"message,omitempty"`  // text of the question
 	Remind   string `json:"remind,omitempty"`   // time between its reminders
 	Security bool   `json:"security,omitempty"` // patching installs only security updates
 	Reboot   string `json:"reboot,omitempty"`   // after patching: never, if-needed or always
@@ -85,7 +85,8 @@ func (a *HostAction) Subjects() (all []string) {
 	return all
 }
 
-// Replaces reports whether the action, which may be nil, writes the only setting in the Keys of a change.
+// Replaces reports whether the action sets or unsets the one setting that keys, a Change.Keys list, consists of. It
+// returns false for a nil action.
 func (a *HostAction) Replaces(keys []string) bool {
 	return a != nil && a.Key != "" && slices.Equal(keys, []string{a.Key})
 }
@@ -94,11 +95,11 @@ func (a *HostAction) Replaces(keys []string) bool {
 type ActionDefinition struct {
 	Name      string           `json:"name"`
 	Help      string           `json:"help"`                // what the action does
-	Right     Right            `json:"right"`               // that the caller needs at each host
+	Right     Right            `json:"right"`               // permission required on each host
 	Arguments []ActionArgument `json:"arguments,omitempty"` // the fields that it reads
 }
 
-// Right is what a caller must be allowed to do.
+// Right is a permission that an action requires.
 type Right string
 
 // The permissions that actions require.
@@ -112,8 +113,8 @@ type ActionArgument struct {
 	Name     string       `json:"name"`
 	Help     string       `json:"help"` // what the argument means
 	Type     ArgumentType `json:"type"`
-	Required bool         `json:"required,omitempty"` // it must be given
-	Values   []string     `json:"values,omitempty"`   // all that are allowed, if they are few
+	Required bool         `json:"required,omitempty"` // the argument is required
+	Values   []string     `json:"values,omitempty"`   // the allowed values, if there are only a few
 }
 
 // ArgumentType is the type of an action's argument.
@@ -126,8 +127,8 @@ const (
 	ArgumentJSON    ArgumentType = "json"
 )
 
-// ActionRequest asks for an action on the hosts that match a selector, or on the named ones, or on the named ones that
-// match.
+// ActionRequest requests an action on a set of hosts. The hosts are specified with a selector, by name, or both. With
+// both, only the named hosts that match the selector are included.
 type ActionRequest struct {
 	HostAction
 	Q      string   `json:"q,omitempty"`       // selector of the hosts
@@ -136,7 +137,7 @@ type ActionRequest struct {
 	DryRun bool     `json:"dry_run,omitempty"` // return the plan, and change nothing
 }
 
-// Pause is a maintenance window of a host: its changes wait.
+// Pause means that a host is paused. Its changes wait until the pause ends.
 type Pause struct {
 	Until  time.Time `json:"until"`            // when it ends
 	Reason string    `json:"reason,omitempty"` // why the host is paused

@@ -16,8 +16,8 @@ func IsAddress(on string) bool {
 // FollowsResources reports whether a handler runs when a resource changes on the machine.
 func (h *Handler) FollowsResources() bool { return slices.ContainsFunc(h.On, IsAddress) }
 
-// Addresses returns what the handlers of an expanded application may call a resource, also one that it no longer
-// declares.
+// Addresses returns the addresses, such as "file://NAME", by which the handlers of an expanded application can refer to
+// a resource. It also works for a resource that the application no longer declares.
 func (a *Application) Addresses(ref ResourceRef) []string {
 	tree, inTree := TreeOf(ref.Name)
 	declared := InstanceOf(ref.Name)

@@ -55,8 +55,8 @@ func AgentsOf(orgID string) string { return "org/" + orgID }
 // AgentOfHost returns the unique range of a host's agent.
 func AgentOfHost(hostID string) string { return "host/" + hostID }
 
-// AgentSync is the row that says how far an agent has come with its orders. It is apart from Agent because it changes
-// with each order.
+// AgentSync is the row that tracks an agent's progress through its orders. It is separate from Agent because it changes
+// with every order.
 type AgentSync struct {
 	AgentID      string `json:"agentId"`
 	LastSequence uint64 `json:"lastSequence"` // of the newest order
@@ -167,8 +167,8 @@ func (t *EnrollToken) Parent() (table, key string) { return "environment", t.Env
 // EnrollTokensOf returns the range of an environment's enrollment tokens.
 func EnrollTokensOf(envID string) string { return ObjectsOf(envID) }
 
-// OrgKey is the row of the keys with which an organization talks to its agents. All but Public is secret: never shown,
-// logged or exported.
+// OrgKey is the row with the keys that an organization uses to communicate with its agents. All keys except Public are
+// secret and must never be shown, logged or exported.
 type OrgKey struct {
 	OrgID  string        `json:"orgId"`
 	Public OrgPublicKeys `json:"public"`
@@ -238,7 +238,8 @@ func (*Order) Table() string { return "order" }
 // Key returns the order's id.
 func (o *Order) Key() string { return o.ID }
 
-// Ranges returns those that are out, and the one that is out to the host.
+// Ranges lists the order under its host. Until it is done, it is also listed among the open orders of the cluster and
+// of the host.
 func (o *Order) Ranges() []string {
 	if o.Done {
 		return []string{OrdersOf(o.HostID)}

@@ -7,15 +7,15 @@ import (
 	"sync"
 )
 
-// Application is the document of contract section 3.5. It is returned as it was given, except for the fields that the
-// server sets.
+// Application is a set of packages, files, services and other resources that are installed on hosts together. The
+// server returns it as it was submitted, except for the fields that the server sets (contract section 3.5).
 type Application struct {
 	UUID    string `json:"uuid"`
 	Version int    `json:"version"`
 	// Format is 2 if strings are templates and resources may have `when` and `each`; default 1
 	Format       int       `json:"format,omitempty"`
 	Name         string    `json:"name"`        // unique in the organization; required
-	Description  string    `json:"description"` // for people
+	Description  string    `json:"description"` // human-readable description
 	Organization string    `json:"organization"`
 	Locked       bool      `json:"locked" readonly:"true"` // it cannot be changed
 	Packages     []Package `json:"packages"`               // packages to install
@@ -58,8 +58,8 @@ func (a Application) MarshalJSON() ([]byte, error) {
 	})
 }
 
-// Resources returns everything that an application declares, with the entries of expanded trees. Each collection comes
-// after those that it may need.
+// Resources returns all resources that the application declares, including the contents of expanded trees, in the order
+// in which they are applied. Each type of resource comes after the types that it may depend on.
 func (a *Application) Resources() []Resource {
 	out := make([]Resource, 0,
 		len(a.Groups)+len(a.Users)+len(a.Repositories)+len(a.Packages)+len(a.Directories)+len(a.Files)+len(a.Services))
@@ -88,7 +88,7 @@ func appendResources[T any, P interface {
 
 // Resource returns a resource by its collection and its name in the application, or nil.
 func (a *Application) Resource(collection, name string) Resource {
-	if f := a.File(name); f != nil && collection == TypeFiles { // without listing thousands
+	if f := a.File(name); f != nil && collection == TypeFiles { // avoid listing what may be thousands of files
 		return f
 	}
 
@@ -195,7 +195,7 @@ func (f *File) Marks() (start, end string) {
 	return start, end
 }
 
-// FileState is the stored state of a file, tree or parameter besides its document.
+// FileState is what the server stores about a file, tree or parameter in addition to its document.
 type FileState struct {
 	ID      string `json:"id,omitempty"`     // of a parameter
 	Number  int    `json:"number,omitempty"` // of a file; never reused by its owner

@@ -5,25 +5,25 @@ import "encoding/json"
 // Documents of these types are returned as they were given, including unknown fields and empty values
 // (contract section 3.5), so they embed preserved.
 
-// Delimiter encloses what a template replaces; the default is ${ and }.
+// Delimiter is the pair of markers around an interpolation in a template. The default is ${ and }.
 type Delimiter struct {
-	Start string `json:"start"` // text before it; default `${`
-	End   string `json:"end"`   // text behind it; default `}`
+	Start string `json:"start"` // text that starts an interpolation; default `${`
+	End   string `json:"end"`   // text that ends an interpolation; default `}`
 
 	preserved
 }
 
 // Template says how to render the content of a file.
 type Template struct {
-	Name       string      `json:"name"`       // name of the template, for people
+	Name       string      `json:"name"`       // human-readable name of the template
 	Delimiter  *Delimiter  `json:"delimiter"`  // what encloses interpolations
-	Parameters []Parameter `json:"parameters"` // kept, without a meaning
+	Parameters []Parameter `json:"parameters"` // stored, but not used
 
 	preserved
 }
 
-// File is a file of an application (contract section 3.5), a platform or a distribution (section 3.4): the last two
-// give name and delimiter only.
+// File is a file that an application, platform or distribution provides. The files of platforms and distributions have
+// only a name and a delimiter (contract sections 3.4 and 3.5).
 type File struct {
 	UUID     string    `json:"uuid"`
 	Version  int       `json:"version"`
@@ -129,11 +129,11 @@ type UserResource struct {
 	Name       string   `json:"name"`       // login name; required
 	Password   string   `json:"password"`   // hash of the password, as in shadow(5)
 	LoginGroup string   `json:"loginGroup"` // name or number of the primary group; default chosen by the machine
-	Groups     []string `json:"groups"`     // names of further groups
+	Groups     []string `json:"groups"`     // names of additional groups
 	UID        *int     `json:"uid"`        // number; default chosen by the machine
 	GID        *int     `json:"gid"`        // number of the primary group, if loginGroup is empty
 	Home       string   `json:"home"`       // absolute path of the home directory; default chosen by the machine
-	FullName   string   `json:"fullName"`   // for people
+	FullName   string   `json:"fullName"`   // the user's full name
 	Shell      string   `json:"shell"`      // path of the login shell; default chosen by the machine
 	System     bool     `json:"system"`     // create a system user; default false
 	// CreateHome is whether to create the home directory, and to move it when home changes; default true, unless system
@@ -201,7 +201,7 @@ type Handler struct {
 
 	Risky *Risky `json:"risky,omitempty"` // undo the change unless the machine still works after these actions
 
-	When json.RawMessage `json:"when,omitempty"` // format 2: the handler is declared only if this gives true
+	When json.RawMessage `json:"when,omitempty"` // format 2: the handler is declared only if this is true
 
 	preserved
 }
@@ -211,9 +211,9 @@ type Parameter struct {
 	UUID        string          `json:"uuid"`
 	Version     int             `json:"version"`
 	Name        string          `json:"name"`        // unique in the application; required
-	Description string          `json:"description"` // for people
+	Description string          `json:"description"` // human-readable description
 	Key         string          `json:"key"`         // key of the setting; required
-	Value       json.RawMessage `json:"value"`       // value without a setting; default none
+	Value       json.RawMessage `json:"value"`       // value to use if there is no setting; default none
 	// Schema is the JSON schema of valid values. With `secret: true`, the value is hidden from users who may not see
 	// secrets
 	Schema json.RawMessage `json:"schema"`

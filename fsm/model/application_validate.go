@@ -11,7 +11,11 @@ import (
 	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
-// Validate returns Invalid with one message per mistake, or TooLarge beyond MaxFiles or MaxEntries.
+// Validate checks the whole application. It returns a TooLarge error if the application exceeds MaxFiles or MaxEntries,
+// and otherwise an Invalid error with one message per problem.
+//
+// For a format 2 application that has not been expanded, it checks only what doesn't depend on a host. Expand validates
+// each host's result again.
 func (a *Application) Validate() error {
 	files := len(a.Files)
 	for _, t := range a.Trees {
@@ -39,7 +43,7 @@ func (a *Application) Validate() error {
 	a.validateFormat(&c)
 	c.handling("application", a.Name, a.Handling)
 	declared := *a
-	declared.Trees = nil // the names of their entries follow other rules
+	declared.Trees = nil // trees are validated below, because their files have different naming rules
 	for _, r := range declared.Resources() {
 		r.validate(&c)
 		c.handling(r.Ref().Type, r.Ref().Name, r.Handled())
@@ -59,23 +63,25 @@ func (a *Application) Validate() error {
 	return c.err()
 }
 
-// checker collects errors and finds duplicates.
+// checker collects validation errors, so that users see all problems together. It also detects duplicate names. The
+// zero value is ready to use.
 type checker struct {
-	texts []string
-	seen  map[[2]string]bool
+	messages []string
+	seen     map[[2]string]bool
 }
 
 func (c *checker) fail(format string, args ...any) {
-	c.texts = append(c.texts, Errorf(Invalid, format, args...).Messages...)
+	c.messages = append(c.messages, Errorf(Invalid, format, args...).Messages...)
 }
 
 func (c *checker) check(err error) {
 	if err != nil {
-		c.texts = append(c.texts, err.Error())
+		c.messages = append(c.messages, err.Error())
 	}
 }
 
-// unique reports the second use of a value; what describes it in the error: "file name".
+// unique reports an error if it was called with the same arguments before. what names the kind of value, such as "file
+// name".
 func (c *checker) unique(what, value string) {
 	if c.seen == nil {
 		c.seen = map[[2]string]bool{}
@@ -96,8 +102,8 @@ var (
 
 const accountLetters = "a letter, then letters, digits and _ . - (32 at most)"
 
-// onMachine checks a name that is used in commands and system files.
-func (c *checker) onMachine(kind, name string, form *regexp.Regexp, letters string) {
+// machineName checks a name that is used in commands and system files.
+func (c *checker) machineName(kind, name string, form *regexp.Regexp, letters string) {
 	switch {
 	case name == "":
 		c.fail("%s: name is missing: specify one", kind)
@@ -107,7 +113,7 @@ func (c *checker) onMachine(kind, name string, form *regexp.Regexp, letters stri
 }
 
 func (s *Service) validate(c *checker) {
-	c.onMachine("service", s.Name, serviceName, "letters, digits and - . _ : @ \\")
+	c.machineName("service", s.Name, serviceName, "letters, digits and - . _ : @ \\")
 	c.unique("service", s.Name)
 }
 
@@ -121,7 +127,7 @@ func (f *File) validate(c *checker) {
 }
 
 func (d *Directory) validate(c *checker) {
-	c.check(checkPlaced("directory", d.Name, d.Path, d.Mode, d.Owner, d.Group))
+	c.check(checkFileFields("directory", d.Name, d.Path, d.Mode, d.Owner, d.Group))
 	c.ensure("directory", d.Name, d.Ensure)
 	c.place("directory", d.Name, d.Place)
 	c.unique("directory name", d.Name)
@@ -129,10 +135,10 @@ func (d *Directory) validate(c *checker) {
 }
 
 func (u *UserResource) validate(c *checker) {
-	c.onMachine("user", u.Name, accountName, accountLetters)
+	c.machineName("user", u.Name, accountName, accountLetters)
 	for _, group := range append([]string{u.LoginGroup}, u.Groups...) {
 		if _, err := strconv.ParseUint(group, 10, 32); group != "" && err != nil {
-			c.onMachine("group of user "+u.Name, group, accountName, accountLetters)
+			c.machineName("group of user "+u.Name, group, accountName, accountLetters)
 		}
 	}
 
@@ -151,7 +157,7 @@ func (u *UserResource) validate(c *checker) {
 }
 
 func (g *GroupResource) validate(c *checker) {
-	c.onMachine("group", g.Name, accountName, accountLetters)
+	c.machineName("group", g.Name, accountName, accountLetters)
 	c.unique("group", g.Name)
 	c.ensure("group", g.Name, g.Ensure)
 	c.number("group", g.Name, "gid", g.GID)
@@ -180,9 +186,9 @@ func (c *checker) number(kind, name, field string, v *int) {
 	}
 }
 
-// system checks a name that is used in commands and system files: it begins with a letter, digit or underscore, and may
-// also contain the given punctuation.
-func (c *checker) system(kind, name, punctuation, last string) {
+// systemName checks a name that ends up in commands and system files. It must start with a letter, digit or underscore,
+// and may also contain the characters in punctuation. The suffix last is ignored.
+func (c *checker) systemName(kind, name, punctuation, last string) {
 	if name == "" {
 		c.fail("%s: name is missing: specify one", kind)
 		return
@@ -204,10 +210,12 @@ func (f *File) Validate() error {
 		return Errorf(Invalid, "file %q: path is %q, which is a directory: name the file in it", f.Name, f.Path)
 	}
 
-	return checkPlaced("file", f.Name, f.Path, f.Mode, f.Owner, f.Group)
+	return checkFileFields("file", f.Name, f.Path, f.Mode, f.Owner, f.Group)
 }
 
-func checkPlaced(kind, name, where, mode, owner, group string) error {
+// checkFileFields validates the name, path, mode, owner and group of a file, directory or tree, and returns an Invalid
+// error for the first problem. kind names the type of resource in messages. Mode, owner and group may be empty.
+func checkFileFields(kind, name, where, mode, owner, group string) error {
 	if err := CheckName(kind, name); err != nil {
 		return err
 	}
@@ -235,6 +243,8 @@ func checkPlaced(kind, name, where, mode, owner, group string) error {
 	return nil
 }
 
+// checkPath returns an Invalid error unless where is a clean absolute path that Linux accepts. A trailing slash is
+// allowed. kind, name and field identify the path in messages.
 func checkPath(kind, name, field, where string) error {
 	switch {
 	case where == "":
@@ -317,6 +327,8 @@ func (a *Application) validateHandler(c *checker, i int) {
 	}
 }
 
+// validateAction checks one action of a handler. The action must be known, must suit the kind of its target, and the
+// application must declare that target. label identifies the handler in messages.
 func (a *Application) validateAction(c *checker, label string, do Action) {
 	kind, name, ok := do.Target()
 	if !ok {

@@ -42,7 +42,7 @@ type DistributionContextRow struct{ Attachment }
 // Table names the table of distribution contexts.
 func (*DistributionContextRow) Table() string { return string(LevelDistributionContext) }
 
-// PlatformContext is the document of a host's platform (contract section 3.3).
+// PlatformContext assigns a platform to a host, with settings for that host (contract section 3.3).
 type PlatformContext struct {
 	UUID         string    `json:"uuid,omitempty"`
 	Version      int       `json:"version,omitempty"`
@@ -53,7 +53,7 @@ type PlatformContext struct {
 	Host         string    `json:"host" readonly:"true"`
 }
 
-// DistributionContext is the document of a host's distribution (contract section 3.3).
+// DistributionContext assigns a distribution to a host, with settings for that host (contract section 3.3).
 type DistributionContext struct {
 	UUID         string    `json:"uuid,omitempty"`
 	Version      int       `json:"version,omitempty"`

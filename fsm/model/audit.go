@@ -84,12 +84,14 @@ type AuditField struct {
 	After  json.RawMessage `json:"after,omitempty"`
 }
 
-// Encode encodes the record in at most max bytes, leaving out fields and then objects if necessary.
+// Encode returns the record as JSON of at most the given number of bytes. If the record is too large, Encode drops
+// fields of the changed objects and then whole objects, and notes that in AuditChange.Cut and More.
 func (a AuditRecord) Encode(most int) []byte {
 	if all := ToJSON(a); len(all) <= most {
 		return all
 	}
 
+	// Start without any changes, and shorten the long strings if even that doesn't fit.
 	changes := a.Changes
 	a.Changes = nil
 	if len(ToJSON(a)) > most {
@@ -98,6 +100,7 @@ func (a AuditRecord) Encode(most int) []byte {
 		a.Fullname = cutText(a.Fullname, most/8)
 	}
 
+	// Add the changes back while they fit, reserving space for the JSON keys that they need.
 	room := most - len(ToJSON(a)) - len(`"changes":[],"more":1000000,`)
 	for i, c := range changes {
 		size := len(ToJSON(c)) + len(",")

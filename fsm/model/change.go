@@ -16,7 +16,7 @@ const (
 	TaskError   TaskStatus = "ERROR"
 )
 
-// Task is one step of a change: what the user sees, and what the agent gets.
+// Task is one step of a change. It holds both the status that users see and the instructions for the agent.
 type Task struct {
 	OrderNum    int        `json:"orderNum,omitempty"` // from 0 without gaps
 	Description string     `json:"description"`
@@ -94,7 +94,7 @@ type Catalog struct {
 	Tasks  int    `json:"tasks"` // their number
 }
 
-// TaskResult is what was reported of consecutive tasks, beside their outcomes.
+// TaskResult holds the error and output shared by one or more consecutive tasks. Their statuses are in Change.Outcomes.
 type TaskResult struct {
 	From     int    `json:"from"`            // orderNum of the first
 	Count    int    `json:"count,omitempty"` // number of tasks; 0 means 1
@@ -111,7 +111,7 @@ type TaskTime struct {
 	Ended   int64 `json:"ended"`
 }
 
-// Change is a numbered piece of work for one host (contract sections 3.3 and 4.2). It is a row.
+// Change is the row for a numbered list of tasks that one host has to run (contract sections 3.3 and 4.2).
 type Change struct {
 	ID          string       `json:"id"` // also its key in the contract's sense
 	OrgID       string       `json:"orgId"`
@@ -150,7 +150,8 @@ const (
 	KeySettings = "?" // stands for too many settings to name
 )
 
-// Cause is the request that caused a change, as in its audit record. It is empty for what the cluster does by itself.
+// Cause identifies the request that caused a change, with the values from its audit record. It is empty for changes
+// that the cluster starts on its own.
 type Cause struct {
 	Request string `json:"request,omitempty"`
 	Message string `json:"message,omitempty"`

@@ -69,7 +69,7 @@ func (*ChangeCounter) Ranges() []string { return nil }
 // Parent returns the host.
 func (c *ChangeCounter) Parent() (table, key string) { return "host", c.HostID }
 
-// ChangeView is the document of a change (contract section 3.3).
+// ChangeView is a change: a numbered list of tasks that one host has to run (contract section 3.3).
 type ChangeView struct {
 	UUID         string `json:"uuid"`
 	OrderNum     int    `json:"orderNum"`
@@ -106,7 +106,7 @@ func (c ChangeView) Failed() bool {
 	return slices.ContainsFunc(c.Tasks, func(t TaskView) bool { return t.Status == TaskError })
 }
 
-// TaskView is the document of a task (contract section 3.3).
+// TaskView is one step of a change (contract section 3.3).
 type TaskView struct {
 	OrderNum    int        `json:"orderNum"`
 	Description string     `json:"description"`

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// ComplianceError is the document of contract section 3.6.
+// ComplianceError describes a resource whose actual state differs from its desired state (contract section 3.6).
 type ComplianceError struct {
 	Application   string          `json:"application"`
 	Type          string          `json:"type"` // serviceResource, fileResource, ...
@@ -50,8 +50,8 @@ type ComplianceRow struct {
 	Output     DriftOutput `json:"output,omitzero"`
 }
 
-// DriftOutput has the errors of a host with secrets, in which its programs may have printed some. The other fields of
-// the row have a placeholder instead.
+// DriftOutput holds the error output for a host with secrets, because programs may have printed those secrets. The
+// row's other fields contain a placeholder instead.
 type DriftOutput struct {
 	Check      string `json:"check,omitempty"`
 	Correction string `json:"correction,omitempty"`
@@ -118,10 +118,10 @@ func ResourceType(word string) string {
 	return "fileResource"
 }
 
-// MonitoringAlert is the document of contract section 3.3.
+// MonitoringAlert reports that a sensor's value crossed a threshold (contract section 3.3).
 type MonitoringAlert struct {
 	Timestamp     string `json:"timestamp"`
-	Collection    string `json:"collection"`     // of the sensor
+	Collection    string `json:"collection"`     // type of the sensor
 	Property      string `json:"property"`       // name of the sensor
 	Output        string `json:"output"`         // the measured value
 	Threshold     string `json:"threshold"`      // the limit that it crossed

@@ -9,8 +9,8 @@ import (
 // its name suggests it.
 func (p Pair) Hidden() bool { return p.Secret || CredentialName(p.Name) }
 
-// CredentialName reports whether the name of a header or query parameter suggests credentials: Authorization, Cookie,
-// X-Api-Key, and names that contain token, secret or password. It ignores case and dashes.
+// CredentialName reports whether the name of a header or query parameter suggests that it carries credentials, such as
+// Authorization, Cookie, X-Api-Key, or any name that contains "token" or "secret". It ignores case and separators.
 func CredentialName(name string) bool {
 	name = strings.Map(func(r rune) rune {
 		if r == '-' || r == '_' || r == '.' || r == ' ' {
@@ -20,6 +20,7 @@ func CredentialName(name string) bool {
 		return r
 	}, strings.ToLower(name))
 
+	// These words must match the whole name, because they also occur inside harmless names.
 	if slices.Contains([]string{"auth", "key", "sig", "signature", "sid", "pw", "pwd"}, name) {
 		return true
 	}
@@ -36,7 +37,8 @@ func CredentialName(name string) bool {
 	return false
 }
 
-// MaskedAddresses returns text with the passwords in its URLs masked: scheme://user:password@host.
+// MaskedAddresses returns text with the password in each URL of the form scheme://user:password@host replaced by mask.
+// The text may contain any number of URLs, and they don't have to be valid.
 func MaskedAddresses(text, mask string) string {
 	var out strings.Builder
 	for {
@@ -46,6 +48,8 @@ func MaskedAddresses(text, mask string) string {
 		}
 
 		out.WriteString(text[:len(text)-len(rest)])
+
+		// Find the end of the URL's authority. The credentials extend to its last @, because a password may contain one.
 		end := strings.IndexAny(rest, "/?#\"'<> \t\r\n\\")
 		if end < 0 {
 			end = len(rest)

@@ -12,9 +12,11 @@ const (
 	cronYears = 9   // how far ahead Next searches: there can be eight years between two 29ths of February
 )
 
-// ParseCron parses a cron expression with the five fields of crontab(5), in UTC: minute, hour, day of the month, month
-// and day of the week. If both days are given, either matches. Errors are Invalid and name the field. Next of the
-// schedule returns the zero time if no such minute follows.
+// ParseCron parses a cron expression with the five fields of crontab(5): minute, hour, day of the month, month and day
+// of the week. Times are in UTC. If both day fields are restricted, a day that matches either one qualifies.
+//
+// It returns an Invalid error that names the bad field, and also rejects a date that never occurs, such as February 30.
+// The schedule's Next method returns the zero time if it finds no further match.
 func ParseCron(text string) (cron.Schedule, error) {
 	if len(text) > maxCron {
 		return nil, Errorf(Invalid, "cron has %d bytes: specify at most %d", len(text), maxCron)
@@ -26,6 +28,7 @@ func ParseCron(text string) (cron.Schedule, error) {
 			"month and day of the week, such as \"30 4 * * mon\"", text, len(parts))
 	}
 
+	// Parse each field on its own first, so that the error can name the field and its valid values.
 	for i, field := range []struct {
 		name, values string
 		option       cron.ParseOption

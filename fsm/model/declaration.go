@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// Format2 is the Format of an application that is a template: Expand makes the application of a host from it. The
-// result keeps the format.
+// Format2 is the Format of an application that is a template. Expand turns it into an ordinary application for one
+// host. The result still has this format.
 const Format2 = 2
 
-// Declaration says for which hosts, and how often, an application of format 2 declares a resource. Expand evaluates and
-// removes both fields.
+// Declaration controls on which hosts, and how many times, a format 2 application declares a resource. Expand evaluates
+// and removes both fields.
 type Declaration struct {
-	When json.RawMessage `json:"when,omitempty"` // format 2: the resource is declared only if this gives true
+	When json.RawMessage `json:"when,omitempty"` // format 2: the resource is declared only if this is true
 	// Each is a list or an object. The resource is declared once for each `item` in it (format 2)
 	Each json.RawMessage `json:"each,omitempty"`
 
@@ -26,7 +26,8 @@ type declared interface{ declaration() *Declaration }
 
 func (d *Declaration) declaration() *Declaration { return d }
 
-// Binding is what remains to be evaluated of an expanded resource, since Expand sees no secrets.
+// Binding records where an expanded resource came from. Expansion doesn't see secrets, so templates that may need them
+// are rendered later, and the binding identifies the item to render them for.
 type Binding struct {
 	Expanded bool   // Expand made the resource
 	Each     string // JSON of the declaration's each; "": it has none

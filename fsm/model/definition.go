@@ -19,26 +19,32 @@ type JSONProperty struct {
 	JSONPath string `json:"jsonPath"` // where the value is in the response
 }
 
-// Webhook is the document of contract section 3.7.
+// Webhook is an HTTP request that Muster sends on demand or when events occur (contract section 3.7).
 type Webhook struct {
 	UUID         string `json:"uuid,omitempty"`
 	Version      int    `json:"version,omitempty"`
 	Name         string `json:"name"`
 	Description  string `json:"description"`
 	Organization string `json:"organization"`
-	Method       string `json:"method" enum:"GET,POST,PUT"` // of the request
-	Protocol     string `json:"protocol" enum:"HTTP,HTTPS"` // scheme of the URL
+	// Method is the HTTP method.
+	Method   string `json:"method" enum:"GET,POST,PUT"`
+	Protocol string `json:"protocol" enum:"HTTP,HTTPS"` // scheme of the URL
 	// ServerName is the host name or IP address of the server.
 	ServerName string `json:"serverName"`
 	// Port is the server's port, or null for the protocol's default port.
-	Port                 *int   `json:"port"`
-	Path                 string `json:"path"`                                           // of the URL
+	Port *int `json:"port"`
+	// Path is the path of the URL.
+	Path                 string `json:"path"`
 	AuthenticationMethod string `json:"authenticationMethod" enum:"BASIC_AUTH,NO_AUTH"` // how it logs in
-	Username             string `json:"username"`                                       // for BASIC_AUTH
-	Token                string `json:"token"`                                          // secret
-	Body                 string `json:"body"`                                           // of the request
-	Headers              []Pair `json:"headers"`                                        // of the request
-	Parameters           []Pair `json:"parameters"`                                     // of the query
+	// Username is the user name for BASIC_AUTH.
+	Username string `json:"username"`
+	Token    string `json:"token"` // secret
+	// Body is the request body.
+	Body string `json:"body"`
+	// Headers are the request headers.
+	Headers []Pair `json:"headers"`
+	// Parameters are the query parameters.
+	Parameters []Pair `json:"parameters"`
 	// Properties are the values to extract from the response.
 	Properties []JSONProperty `json:"properties"`
 	// Events are the kinds of events that the webhook gets: host.created, host.*, *. Not in the contract.
@@ -49,7 +55,8 @@ type Webhook struct {
 	Paused        bool   `json:"paused,omitempty"` // it gets no events; not in the contract
 }
 
-// Validate returns Invalid with one message per mistake.
+// Validate checks the webhook's name, request and event subscription. It returns an Invalid error with one message per
+// problem. Call Normalize first, because the fields that have defaults must not be empty.
 func (w *Webhook) Validate() error {
 	var c checker
 	c.check(CheckName("webhook", w.Name))
@@ -115,14 +122,14 @@ func (w *WebhookRow) Ranges() []string {
 // Table names the table of webhooks.
 func (*WebhookRow) Table() string { return "webhook" }
 
-// NotifiableView says whether a channel gets notices of an action type.
+// NotifiableView says whether a channel receives one kind of notification.
 type NotifiableView struct {
 	ActionType  string `json:"actionType"` // kind of notice
 	Active      bool   `json:"active"`     // the channel gets these notices
 	Description string `json:"description"`
 }
 
-// NotificationChannel is the document of contract section 3.7.
+// NotificationChannel sends notifications by email or to a URL (contract section 3.7).
 type NotificationChannel struct {
 	UUID            string           `json:"uuid,omitempty"`
 	Version         int              `json:"version,omitempty"`
@@ -178,18 +185,18 @@ type RpmModule struct {
 	UUID    string `json:"uuid,omitempty"`
 	Version int    `json:"version,omitempty"`
 	Name    string `json:"name"`
-	Stream  string `json:"stream"`  // of the module
-	Profile string `json:"profile"` // of the module
+	Stream  string `json:"stream"`  // module stream
+	Profile string `json:"profile"` // module profile
 	Enabled bool   `json:"enabled"` // the module is enabled
 }
 
 // Validate returns Invalid with one message per mistake.
 func (m *RpmModule) Validate() error {
 	var c checker
-	c.system("rpm module", m.Name, "+-._", "")
+	c.systemName("rpm module", m.Name, "+-._", "")
 	for _, f := range [][2]string{{"stream", m.Stream}, {"profile", m.Profile}} {
 		if f[1] != "" {
-			c.system("rpm module "+f[0], f[1], "+-._", "")
+			c.systemName("rpm module "+f[0], f[1], "+-._", "")
 		}
 	}
 
@@ -214,8 +221,8 @@ type Git struct {
 	Version              int    `json:"version,omitempty"`
 	Name                 string `json:"name"`
 	Endpoint             string `json:"endpoint"`             // address of the repository
-	Branch               string `json:"branch"`               // to check out
-	Username             string `json:"username"`             // at the repository
+	Branch               string `json:"branch"`               // branch to check out
+	Username             string `json:"username"`             // user name for the repository
 	Token                string `json:"token"`                // secret
 	KeyName              string `json:"keyName"`              // file with the SSH key
 	AuthenticationMethod string `json:"authenticationMethod"` // HTTPS or SSH

@@ -12,8 +12,8 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// Decode decodes one JSON value from outside. Field names are exact: a name that differs only in case is refused, and
-// so is a duplicate, because programs would disagree on their meaning. Errors are Invalid and name the place.
+// Decode decodes one untrusted JSON value. It rejects duplicate keys, and keys that differ from a field's name only in
+// case, because different programs would interpret them differently. Errors are Invalid and say where the problem is.
 func Decode[T any](data []byte) (T, error) {
 	var v T
 	err := decode(data, &v)
@@ -48,8 +48,8 @@ func decode(data []byte, v any) error {
 	return nil
 }
 
-// preserved is embedded in documents that are returned as they were given. It contains unknown fields, and the empty
-// values of known fields: an absent field stays absent, and "" stays "".
+// preserved is embedded in documents that must be returned as they were submitted. It holds unknown fields and the
+// empty values of known fields, so that a missing field stays missing and "" stays "".
 type preserved struct{ fields map[string]json.RawMessage }
 
 func (c *preserved) preservedFields() *preserved { return c }
@@ -68,8 +68,9 @@ func (c *preserved) drop(names ...string) {
 	}
 }
 
-// readStruct decodes the struct that v points to. Other types, and those with their own decoding, are left to the JSON
-// package.
+// readStruct is the hook that the JSON package calls for every value that it decodes. If v points to a struct,
+// readStruct decodes it with readFields. It returns errors.ErrUnsupported, which makes the JSON package use its default
+// decoding, for other types and for structs that have their own UnmarshalJSON and don't embed preserved.
 func readStruct(dec *jsontext.Decoder, v any) error {
 	s := reflect.ValueOf(v).Elem()
 	if s.Kind() != reflect.Struct {
@@ -109,8 +110,12 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 	return err
 }
 
-// readFields decodes an object. Each field is replaced as a whole, without parts of a previous value. Unknown fields
-// are added to c, if it is not nil; with templates, also those that have a template in place of a value of their type.
+// readFields decodes the next JSON object into the given struct fields. A field that appears in the object is replaced
+// as a whole, and other fields keep their values.
+//
+// If extra is not nil, it receives unknown fields and empty values so that they can be encoded again. If templates is
+// true, a field that holds a template instead of a value of its type, such as "${uid}" for a number, also goes to extra
+// instead of causing an error.
 func readFields(dec *jsontext.Decoder, fields []field, extra *preserved, templates bool) error {
 	if _, err := dec.ReadToken(); err != nil {
 		return err
@@ -174,7 +179,8 @@ func mayBeUntyped(t reflect.Type, kind jsontext.Kind) bool {
 		t != reflect.TypeFor[json.RawMessage]()
 }
 
-// readOrKeep decodes a value. It returns the value instead if it does not fit and has a template.
+// readOrKeep decodes the next value into the field and returns nil. If the value has the wrong type but contains a
+// template, it leaves the field empty and returns the raw value for the caller to preserve.
 func readOrKeep(dec *jsontext.Decoder, into reflect.Value) (json.RawMessage, error) {
 	raw, err := dec.ReadValue()
 	if err != nil {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// EffectiveDrift is a DriftRule with everything that it inherits.
+// EffectiveDrift is the drift rule that results from inheritance.
 type EffectiveDrift struct {
 	DriftRule
 	// From is the level that sets the mode: resource, application, host, environment, organization or default.
@@ -29,7 +29,7 @@ func (e EffectiveDrift) With(level string, r DriftRule) EffectiveDrift {
 	return e
 }
 
-// Enforcement is the document that says which drift the agent of a host corrects.
+// Enforcement describes which drift a host's agent corrects automatically.
 type Enforcement struct {
 	EffectiveDrift
 	Agent          string `json:"agent" enum:"connected,disconnected,none"` // connected, disconnected or none
@@ -47,10 +47,10 @@ type EnforcedResource struct {
 	Note string `json:"note,omitempty"` // why it is not corrected although its mode is enforce
 }
 
-// Correction says why a resource has drifted although the agent enforces it.
+// Correction describes the agent's unsuccessful attempts to correct a drifted resource.
 type Correction struct {
 	Attempts int    `json:"attempts"`         // how often the agent has tried
-	Error    string `json:"error,omitempty"`  // of the last attempt
+	Error    string `json:"error,omitempty"`  // error from the last attempt
 	GaveUp   bool   `json:"gaveUp,omitempty"` // the agent has stopped trying
 }
 

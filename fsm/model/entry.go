@@ -16,8 +16,8 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// Entry is an entry of an application's list "resources": a resource of a plugin, or of a collection without a list of
-// its own.
+// Entry is an element of an application's "resources" list, which holds the resources of plugins and of all types that
+// don't have a list of their own.
 type Entry struct {
 	// Collection is the resource type as shown by `muster application collection list`, or `plugin.NAME`; required
 	Collection string `json:"collection"`
@@ -284,6 +284,9 @@ func (e *Entry) checkFields() error {
 	return nil
 }
 
+// checkAttributes returns the first problem with the entry's attributes. For a plugin it checks only the general
+// limits, because the server doesn't know a plugin's attributes. For a built-in type it also checks them against the
+// type's definition.
 func (e *Entry) checkAttributes() error {
 	if len(e.Attributes) > MaxAttributeBytes {
 		return fmt.Errorf("the attributes have %d bytes, but the maximum is %d: use a file",
@@ -304,6 +307,7 @@ func (e *Entry) checkAttributes() error {
 		return nil
 	}
 
+	// Tell the definition which attributes are templates, because their values aren't known yet.
 	var templated []string
 	for _, t := range e.Templates() {
 		templated = append(templated, t.Attribute)
@@ -312,8 +316,8 @@ func (e *Entry) checkAttributes() error {
 	return d.Check(id, given, slices.Compact(templated))
 }
 
-// validateEntries checks the places of entries, and that they do not overlap with other resources. c has seen all
-// paths.
+// validateEntries checks each entry's place, and that no entry would undo another resource. Call it after the other
+// resources have been validated, because it looks up their paths in c.
 func (a *Application) validateEntries(c *checker) {
 	for i := range a.Entries {
 		e := &a.Entries[i]

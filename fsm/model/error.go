@@ -1,5 +1,12 @@
-// Package model defines Muster's objects, such as organizations, hosts and changes: their documents and rows, how they
-// are normalized and validated, and the error codes.
+// Package model defines Muster's object types, such as organizations, hosts and changes, along with their validation
+// and the error codes.
+//
+// Most objects have two forms. A document, such as Host, is what the API accepts and returns. A row, such as HostRow,
+// is what the store keeps. A row's Table and Key methods identify it, Parent names the row that it belongs to, and
+// Ranges lists the secondary indexes ("ranges") in which it can be found.
+//
+// "The contract" in comments is docs/reference/api-contract.md, which describes the ComodIT API that Muster implements.
+// See DESIGN.md for more.
 package model
 
 import (
@@ -8,7 +15,8 @@ import (
 	"time"
 )
 
-// Code is the kind of an error, for programs. An error without a code is Internal.
+// Code classifies an error for programs, and determines its HTTP status. An error without a code is treated as
+// Internal.
 type Code string
 
 // The codes, with the HTTP status of contract section 1.5.

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// HostCommand has the arguments of the action command.
+// HostCommand is a command or script to run on a host.
 type HostCommand struct {
 	Argv []string `json:"argv,omitempty"` // the program and its arguments, or the arguments of the script
 	// Script is a program that begins with #!. A stored rollout has its digest instead.
@@ -108,7 +108,8 @@ type CommandPayload struct {
 	Repeat bool     `json:"repeat,omitempty"` // run it again until it succeeds
 }
 
-// ExecutionSpec describes work that an agent does at most once, beside its changes, in a host's turn of a rollout.
+// ExecutionSpec describes work, such as a command, that an agent performs during a host's turn in a rollout. An
+// execution is separate from the host's changes and runs at most once.
 type ExecutionSpec struct {
 	Name    string          `json:"name"`              // unique in the turn
 	Kind    string          `json:"kind"`              // selects the agent's executor
@@ -194,15 +195,15 @@ const (
 // execution of another.
 func OpenExecution(agentID, id string) string { return "open/" + agentID + "/" + id }
 
-// RolloutOutput is what the commands of a rollout have printed.
+// RolloutOutput is the output of a rollout's commands, grouped by result.
 type RolloutOutput struct {
 	State   RolloutState  `json:"state"`
 	Command string        `json:"command,omitempty"` // with its arguments
-	Index   uint64        `json:"index"`             // for the parameter after
+	Index   uint64        `json:"index"`             // pass this as the after parameter to continue
 	Groups  []OutputGroup `json:"groups"`            // the largest first
 }
 
-// OutputGroup is a result that hosts have in common.
+// OutputGroup is a result that one or more hosts share.
 type OutputGroup struct {
 	ID string `json:"id"` // the same for equal results
 	// Step is what ran: command or check. In an orchestration, it includes the number of the operation.
@@ -216,9 +217,9 @@ type OutputGroup struct {
 	Hosts  []string `json:"hosts"` // as ENVIRONMENT/HOST
 }
 
-// LiveOutput is what running commands have printed recently.
+// LiveOutput is the recent output of commands that are still running.
 type LiveOutput struct {
-	Cursor string      `json:"cursor"` // for the parameter after
+	Cursor string      `json:"cursor"` // pass this as the after parameter to continue
 	Lines  []LiveLines `json:"lines"`  // the oldest first
 }
 

@@ -27,7 +27,8 @@ const (
 // Evaluator returns the value of a template as JSON. item is the variable of that name, or nil.
 type Evaluator func(template string, item json.RawMessage) (json.RawMessage, error)
 
-// ExpansionError says why an application cannot be expanded. It names no host, since hosts with equal values share it.
+// ExpansionError says why an application can't be expanded. It doesn't name a host, because hosts with the same values
+// share the error.
 type ExpansionError struct {
 	Part string // such as "file site"; "" for the whole application
 	Err  error
@@ -38,9 +39,12 @@ func (e *ExpansionError) Error() string { return strings.TrimPrefix(e.Part+": "+
 // Unwrap returns the cause.
 func (e *ExpansionError) Unwrap() error { return e.Err }
 
-// Expand returns the application that a template of format 2 stands for. It depends only on the row and on what
-// evaluate returns, which must see secrets as masks. Contents, and attributes other than ids, stay templates. The
-// result is valid, and shares memory with the row. Errors are *ExpansionError.
+// Expand turns a format 2 application into the ordinary application for one host. It evaluates "when", "each" and the
+// templates in fields by calling evaluate, which supplies the host's settings and facts and must mask secrets. File
+// contents, and attributes that don't identify a resource, remain templates.
+//
+// The result depends only on the row and on what evaluate returns. It has been validated, and it shares memory with the
+// row. Errors have the type *ExpansionError.
 func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 	x := expander{
 		from:      a,
@@ -50,6 +54,7 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 		seen:      map[string]bool{},
 	}
 
+	// Handlers come last in parts, so the instances that they refer to exist by then.
 	doc := &x.to.Document
 	for _, p := range a.Document.parts() {
 		if err := x.part(p); err != nil {
@@ -58,6 +63,7 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 	}
 
 	if len(TemplatesIn(ToJSON(a.Document.Risky))) > 0 {
+		// The application's own risky field is not in any part. Wrap it in a dummy service to get it as decoded JSON.
 		fields := part{value: &Service{Handling: a.Document.Handling}}.fields()
 		value, err := x.field(fields["risky"], reflect.TypeFor[Risky](), nil, false)
 		doc.Risky = new(Risky)
@@ -77,8 +83,8 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 	return x.to, nil
 }
 
-// Unexpanded returns an application of format 2 without resources and handlers, as it stands for a host on which it
-// cannot be expanded.
+// Unexpanded returns a copy of a format 2 application without its resources and handlers. It is the starting point of
+// an expansion, and stands in for the application on a host where expansion fails.
 func (a *ApplicationRow) Unexpanded() *ApplicationRow {
 	from := &a.Document
 	out := &ApplicationRow{
@@ -106,8 +112,11 @@ func (a *ApplicationRow) EncodeExpansion() []byte {
 	return ToJSON(doc)
 }
 
-// DecodeExpansion returns an earlier expansion with the name, drift rule and entries of trees that the application has
-// now. It names resources, but cannot render them. So its handlers have no action update.
+// DecodeExpansion restores an earlier expansion of the application from the output of EncodeExpansion. The result takes
+// its name, parameters, drift rule and tree contents from the current application a.
+//
+// The result identifies the host's resources, but lacks the data to render them. The "update" actions are therefore
+// removed from its handlers.
 func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 	doc, err := Decode[Application](data)
 	if err != nil {
@@ -119,6 +128,8 @@ func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 	doc.Parameters = a.Document.Parameters
 	doc.DriftRule = a.Document.DriftRule
 	doc.expanded = true
+
+	// Bindings aren't encoded. Restore as much of them as Entry.Ref and Entry.IsData need. Any non-empty Each will do.
 	for i := range doc.Entries {
 		e := &doc.Entries[i]
 		e.binding.Expanded = doc.Format == Format2
@@ -221,10 +232,12 @@ func itemError(item Item, err error) error {
 	return fmt.Errorf("item %.80q: %w", item.Key, err)
 }
 
+// with returns an evaluator in which the template variable "item" is set to item.
 func (x *expander) with(item json.RawMessage) collection.Evaluator {
 	return func(template string) (json.RawMessage, error) { return x.evaluate(template, item) }
 }
 
+// when evaluates a "when" condition for an item. An empty condition is true.
 func (x *expander) when(condition, item json.RawMessage) (bool, error) {
 	if len(condition) == 0 {
 		return true, nil
@@ -247,7 +260,8 @@ var errSecret = errors.New(
 	"it reads a secret, which is allowed only in file contents, passwords, repository locations, " +
 		"and attributes that don't identify the resource")
 
-// field evaluates the value of a field. late says that it is evaluated again with the secrets.
+// field evaluates the templates in the value of a field of type t. Reading a secret is an error unless allowSecrets is
+// true, which means that the field is evaluated again later with the real secrets.
 func (x *expander) field(value any, t reflect.Type, item json.RawMessage, allowSecrets bool) (any, error) {
 	if len(templatesIn(value)) == 0 {
 		return value, nil
@@ -256,6 +270,8 @@ func (x *expander) field(value any, t reflect.Type, item json.RawMessage, allowS
 	return collection.Evaluate(value, t, x.withoutSecrets(item, allowSecrets))
 }
 
+// withoutSecrets returns an evaluator for item that enforces maxExpandedBytes and, unless allowSecrets is true, fails
+// if a result contains a masked secret.
 func (x *expander) withoutSecrets(item json.RawMessage, allowSecrets bool) collection.Evaluator {
 	return func(template string) (json.RawMessage, error) {
 		value, err := x.evaluate(template, item)
@@ -348,7 +364,7 @@ func (x *expander) evaluateFields(p part, fields map[string]any, item Item) (sec
 	return secretTemplate, nil
 }
 
-// ids returns the attributes of an entry with the values of those that identify it.
+// ids returns an entry's attributes, with templates evaluated in only the attributes that identify the entry.
 func (x *expander) ids(e *Entry, item json.RawMessage) (given map[string]any, err error) {
 	d, _ := collection.Get(e.Collection)
 	given = e.attributes()
@@ -361,7 +377,9 @@ func (x *expander) ids(e *Entry, item json.RawMessage) (given map[string]any, er
 	return given, nil
 }
 
-// add appends an expanded part to its list.
+// add appends v, an expanded instance of the declared part p, to the matching list in the output application. It first
+// attaches what the instance needs: a file's stored content, a tree's entries, or a handler's resolved actions. It also
+// records the instance's address for later handlers.
 func (x *expander) add(p part, v preserver) error {
 	switch v := v.(type) {
 	case *File:
@@ -432,12 +450,14 @@ func (x *expander) nameInstances(handler map[string]any) {
 	}
 }
 
-// resolveActions repeats the actions of a handler for all instances of their resources. Those that when has removed
-// have none.
+// resolveActions replaces each action of a handler with one action per instance of the action's target. If "when"
+// removed the target, the action is dropped.
 func (x *expander) resolveActions(h *Handler) error {
 	var actions []Action
 	for _, do := range h.Do {
 		addresses, declared := x.instances[do.Resource]
+
+		// Files in trees have no instances. Keep the action if the tree is in the output, and drop it otherwise.
 		kind, name, _ := do.Target()
 		if tree, inTree := TreeOf(name); kind == "file" && inTree && x.from.Document.Tree(tree) != nil {
 			declared = x.to.Document.Tree(tree) == nil
@@ -461,13 +481,14 @@ func (x *expander) resolveActions(h *Handler) error {
 	return nil
 }
 
-// Item is an element of what each gives.
+// Item is one element of the list or object in an "each" field.
 type Item struct {
 	Key   string          // names its instance
 	Value json.RawMessage // the variable item
 }
 
-// Items evaluates each. The items of an object have key and value, and are sorted by key.
+// Items evaluates an "each" field and returns its items. A list yields its elements in order. An object yields one
+// {"key": ..., "value": ...} item per member, sorted by key. Null yields no items, and any other value is an error.
 func Items(each json.RawMessage, evaluate collection.Evaluator) ([]Item, error) {
 	value, err := EvaluateJSON(each, evaluate)
 	if err != nil {
@@ -496,7 +517,8 @@ func Items(each json.RawMessage, evaluate collection.Evaluator) ([]Item, error) 
 	return items, nil
 }
 
-// keyOf returns the name of an item, or else the item itself: as a digest, if it is a list or an object.
+// keyOf returns the key that names a list item's instance. That is the item's "name" field if it has one, and otherwise
+// the item itself. A list, an object or null is replaced with a short digest.
 func keyOf(item json.RawMessage) string {
 	var decoded any
 	decoder := json.NewDecoder(bytes.NewReader(item))
@@ -514,7 +536,8 @@ func keyOf(item json.RawMessage) string {
 	return fmt.Sprint(decoded)
 }
 
-// EvaluateJSON returns a JSON value with the values of its templates. Objects keep their order.
+// EvaluateJSON returns value with each template string replaced by its result, which can be any JSON value. Object keys
+// are not evaluated, and they keep their order. It returns an error if the output exceeds maxExpandedBytes.
 func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.RawMessage, error) {
 	var out bytes.Buffer
 	dec := jsontext.NewDecoder(bytes.NewReader(value))

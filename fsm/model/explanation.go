@@ -4,7 +4,7 @@ import "encoding/json"
 
 // Explanation explains the effective value of a setting.
 type Explanation struct {
-	Key    string          `json:"key"`              // of the setting
+	Key    string          `json:"key"`              // key of the setting
 	Value  json.RawMessage `json:"value,omitempty"`  // absent if there is none, or if Hidden
 	From   string          `json:"from,omitempty"`   // path of the owner, or of the parameter for a default
 	Schema json.RawMessage `json:"schema,omitempty"` // JSON Schema of the value
@@ -17,8 +17,7 @@ type Explanation struct {
 	Candidates []Candidate `json:"candidates"`
 	// Way lists the paths through which a link leads to the value.
 	Way []string `json:"way"`
-	// Unused says, if that was asked, that nothing else in the organization names the key, and Similar is the most similar
-	// key.
+	// Unused is true if nothing else in the organization refers to the key. It is computed only on request.
 	Unused  bool   `json:"unused,omitempty"`
 	Similar string `json:"similar,omitempty"` // if it is unused: the most similar key
 }

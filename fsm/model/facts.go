@@ -2,8 +2,8 @@ package model
 
 import "time"
 
-// FactsRow is the row of the facts with which a host's applications are expanded. They follow the reported facts when
-// the change has been planned. Without this row, the reported facts count.
+// FactsRow holds the facts that are used to expand a host's applications. They are updated to the agent's latest facts
+// only once the resulting change has been planned. If a host has no such row, the latest facts are used.
 type FactsRow struct {
 	OrgID   string               `json:"orgId"`
 	HostID  string               `json:"hostId"`

@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// Flavor is a kind of distribution: the settings that its installer needs (contract section 3.4). The set is fixed.
+// Flavor is a kind of distribution, with the settings that its installer needs. The set of flavors is fixed (contract
+// section 3.4).
 type Flavor struct {
 	UUID        string      `json:"uuid"`
 	Version     int         `json:"version"`
 	Name        string      `json:"name"`
 	Description string      `json:"description"`
-	Parameters  []Parameter `json:"parameters"` // that its distributions get
+	Parameters  []Parameter `json:"parameters"` // parameters for distributions of this flavor
 }
 
 // The settings of flavors, in their order.
@@ -61,7 +62,9 @@ func Spellings(key string) []string {
 	return []string{key}
 }
 
-// Flavors returns all flavors by name.
+// Flavors returns the built-in flavors, sorted by name. Each has default values for a distribution's settings: the
+// installer's answer file, the paths of its kernel and initial RAM disk on the mirror, the mirror's URL, and the kernel
+// command line. Flavors for disk images have no installer, so they omit most of these.
 func Flavors() []Flavor {
 	const (
 		answers  = "${_urls[kickstartName]}"

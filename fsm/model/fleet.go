@@ -1,6 +1,6 @@
 package model
 
-// Facet is the number of hosts with one value of a key.
+// Facet is the number of hosts that have one value for a selector key.
 type Facet struct {
 	Value string `json:"value"` // a value of the key
 	Count int    `json:"count"` // how many have this value
@@ -22,25 +22,25 @@ type HostCounts struct {
 	States StatusCounts `json:"states"` // number of hosts with each status
 }
 
-// DriftList is a page of the compliance errors of many hosts, in groups.
+// DriftList is a page of compliance errors across many hosts, in groups.
 type DriftList struct {
 	Count     int                `json:"count"`
 	Items     []DriftGroup       `json:"items"`
 	Cursor    string             `json:"cursor,omitempty"`
 	Total     int                `json:"total"`               // groups on all pages
-	Hosts     int                `json:"hosts"`               // that have errors
+	Hosts     int                `json:"hosts"`               // number of hosts with errors
 	Errors    int                `json:"errors"`              // drifted resources in all groups
 	All       int                `json:"all"`                 // hosts that the selector matches
 	LastDrift string             `json:"lastDrift,omitempty"` // without errors: when there last was one
 	Facets    map[string][]Facet `json:"facets"`              // how often each value of a key occurs
-	Warnings  []string           `json:"warnings,omitempty"`  // about the selector
+	Warnings  []string           `json:"warnings,omitempty"`  // warnings about the selector
 }
 
 // DriftGroup is the compliance errors of one resource, host or environment, or a single one.
 type DriftGroup struct {
 	ID           string             `json:"id"`
 	Name         string             `json:"name"`
-	Path         string             `json:"path,omitempty"` // of a file or directory
+	Path         string             `json:"path,omitempty"` // path of the file or directory
 	Application  string             `json:"application,omitempty"`
 	Type         string             `json:"type,omitempty"` // collection of the resource
 	Environment  string             `json:"environment,omitempty"`
@@ -59,7 +59,7 @@ type DriftDifference struct {
 	Resource string     `json:"resource"` // id of the resource
 	Message  string     `json:"message"`
 	Sync     Sync       `json:"sync"`
-	Cause    string     `json:"likelyCause,omitempty"` // on the first host
+	Cause    string     `json:"likelyCause,omitempty"` // likely cause on the first host
 	Count    int        `json:"count"`                 // number of hosts
 	Hosts    []HostName `json:"hosts"`                 // the first ones
 }
@@ -74,12 +74,12 @@ type HostName struct {
 type SearchResult struct {
 	Type   string `json:"type"` // name of the object's type
 	Name   string `json:"name"`
-	Path   string `json:"path"`             // below the root of the API
+	Path   string `json:"path"`             // path relative to the API root
 	Detail string `json:"detail,omitempty"` // the name of its owner
 }
 
 // Suggestion is a replacement for the last term of a selector.
 type Suggestion struct {
 	Value string `json:"value"`           // the suggested word
-	Count int    `json:"count,omitempty"` // of hosts
+	Count int    `json:"count,omitempty"` // number of hosts
 }

@@ -68,8 +68,9 @@ func (g Gates) Weakens(old Gates) bool {
 	return looserApproval || looserLimit || looserWindows
 }
 
-// Opens returns the first time from now on at which a change may begin. That is now while a window is open, or without
-// windows. It is zero if no window can be read, since this node lacks their time zones.
+// Opens returns the earliest time, at or after now, at which a change may start. That is now itself if a window is open
+// or there are no windows. It returns the zero time if no window can be parsed, which happens if this node lacks their
+// time zones.
 func (g Gates) Opens(now time.Time) (first time.Time) {
 	if len(g.Windows) == 0 {
 		return now
@@ -213,8 +214,8 @@ func parseClock(text string) int {
 func (w window) opens(now time.Time) time.Time {
 	year, month, today := now.In(w.zone).Date()
 	for day := today - 1; ; day++ {
-		from := w.reached(year, month, day, w.from)
-		to := w.reached(year, month, day, w.to)
+		from := w.firstInstant(year, month, day, w.from)
+		to := w.firstInstant(year, month, day, w.to)
 
 		// The start of summer time can leave nothing of a window.
 		if !w.days[time.Date(year, month, day, 0, 0, 0, 0, time.UTC).Weekday()] || !now.Before(to) || !from.Before(to) {
@@ -238,9 +239,10 @@ func (w window) nextStart(now time.Time) time.Time {
 	}
 }
 
-// reached returns when the clocks of the zone first reach a minute of a day. For a time that summer time skips or
-// repeats, time.Date may be an hour earlier or later.
-func (w window) reached(year int, month time.Month, day, minute int) time.Time {
+// firstInstant returns the first instant at which the clocks in the window's zone reach the given minute of the given
+// day. time.Date can't be used for this, because it may be off by an hour for a time that daylight saving time skips or
+// repeats.
+func (w window) firstInstant(year int, month time.Month, day, minute int) time.Time {
 	clock := time.Date(year, month, day, 0, minute, 0, 0, time.UTC)
 	_, before := clock.Add(-24 * time.Hour).In(w.zone).Zone()
 	at := clock.Add(-time.Duration(before) * time.Second).In(w.zone)
@@ -249,17 +251,21 @@ func (w window) reached(year int, month time.Month, day, minute int) time.Time {
 		return at
 	}
 
+	// The offset changed in between. Use the new offset, or the moment of the change if the clocks jumped over the time.
 	changed, _ := at.ZoneBounds()
 	return slices.MaxFunc([]time.Time{changed, clock.Add(-time.Duration(after) * time.Second)}, time.Time.Compare)
 }
 
-// ParseAt returns the time at which a write is to run: a date with a time, or the next "[DAYS] HH:MM [ZONE]". zone is
-// the default. Error: Invalid.
+// ParseAt parses the time at which a scheduled request should run. text is a timestamp as for ParseTime, a local
+// "2006-01-02 15:04", or a weekly time "[DAYS] HH:MM [ZONE]", which means its next occurrence. zone is the default time
+// zone.
+//
+// The result is in UTC. It returns an Invalid error unless the time is after now and within RequestLife.
 func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error) {
 	at, err := ParseTime("at", text)
 	if err != nil {
 		if at, err = time.Parse("2006-01-02 15:04", text); err == nil {
-			at = window{zone: zone}.reached(at.Year(), at.Month(), at.Day(), at.Hour()*60+at.Minute())
+			at = window{zone: zone}.firstInstant(at.Year(), at.Month(), at.Day(), at.Hour()*60+at.Minute())
 		}
 	}
 
@@ -276,14 +282,14 @@ func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error)
 	case err != nil || at.IsZero():
 		return at, Errorf(Invalid,
 			"at is %.100q: specify a time like \"sat 02:00\", \"sat 02:00 Europe/Brussels\" or 2026-01-31T02:00:00Z", text)
-	case !at.After(now) || at.Sub(now) > RequestLife+time.Hour: // a week may have another hour
+	case !at.After(now) || at.Sub(now) > RequestLife+time.Hour: // daylight saving time can add an hour
 		return at, Errorf(Invalid, "at is %s: specify a time within the next 7 days", FormatTime(at))
 	}
 
 	return at.UTC(), nil
 }
 
-// Clearance says how a rollout has passed the gates.
+// Clearance records how a rollout passed the gates.
 type Clearance struct {
 	Person    string `json:"person,omitempty"`    // id of the user whose changes it counts as
 	Approved  bool   `json:"approved,omitempty"`  // a second person has approved it
@@ -291,7 +297,7 @@ type Clearance struct {
 	AnyTime   bool   `json:"anyTime,omitempty"`   // it needs no window
 }
 
-// GateUseRow is what one person has recently done in an environment that asks for approval.
+// GateUseRow records one user's recent activity in an environment that requires approval.
 type GateUseRow struct {
 	EnvID    string               `json:"envId"`
 	Person   string               `json:"person"`

@@ -49,7 +49,7 @@ func (r DriftRule) CheckDrift() error {
 	return nil
 }
 
-// Handling is what an application and each of its resources can state about how the agent treats them.
+// Handling holds the options that control how the agent treats an application or one of its resources.
 type Handling struct {
 	DriftRule
 	Risky *Risky `json:"risky,omitempty"` // undo a change unless the machine still works after it

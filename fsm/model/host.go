@@ -14,7 +14,7 @@ const (
 	HostError        HostState = "ERROR"        // a task of the last change failed, or there is a compliance error
 )
 
-// Host is the document of contract section 3.3.
+// Host is a managed server in an environment (contract section 3.3).
 type Host struct {
 	UUID         string  `json:"uuid,omitempty"`
 	Version      int     `json:"version,omitempty"`
@@ -24,7 +24,7 @@ type Host struct {
 	Environment  string  `json:"environment"`
 	Platform     *string `json:"platform" createonly:"muster host platform set"`
 	Distribution *string `json:"distribution" createonly:"muster host distribution set"`
-	Labels       Labels  `json:"labels,omitempty"`                     // for selectors
+	Labels       Labels  `json:"labels,omitempty"`                     // labels that selectors can match
 	RuleLabels   Labels  `json:"ruleLabels,omitempty" readonly:"true"` // labels that rules add
 	// Roles are the roles that assign applications or settings to the host.
 	Roles []string `json:"roles,omitempty" readonly:"true"`
@@ -80,7 +80,7 @@ type ServiceSwitch struct {
 	Enabled *bool  `json:"enabled"` // overrides what the application says
 }
 
-// ApplicationContext is an application on a host: the document of contract section 3.3.
+// ApplicationContext is an application that is installed on a host, with its settings there (contract section 3.3).
 type ApplicationContext struct {
 	UUID        string          `json:"uuid,omitempty"`
 	Version     int             `json:"version,omitempty"`

@@ -9,7 +9,7 @@ type GroupedHost struct {
 	CanonicalName string `json:"canonicalName"` // ENVIRONMENT/HOST; set by the server
 }
 
-// Hostgroup is the document of contract section 3.7: hosts in an order, with settings.
+// Hostgroup is an ordered list of hosts with shared settings (contract section 3.7).
 type Hostgroup struct {
 	UUID         string        `json:"uuid,omitempty"`
 	Version      int           `json:"version,omitempty"`

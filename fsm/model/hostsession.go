@@ -16,15 +16,15 @@ type HostSession struct {
 	ID          string     `json:"id"`
 	Environment string     `json:"environment"` // name when the session began
 	Host        string     `json:"host"`        // name when the session began
-	Account     string     `json:"account"`     // on the machine
+	Account     string     `json:"account"`     // account on the machine
 	User        string     `json:"user"`        // who opened it: a user, or "key NAME"
-	Address     string     `json:"address"`     // of the client
+	Address     string     `json:"address"`     // address of the client
 	Client      ClientKind `json:"client"`
 	Began       time.Time  `json:"began"`            // when it was opened
 	Ended       time.Time  `json:"ended,omitzero"`   // absent while it is open
 	Reason      string     `json:"reason,omitempty"` // why it ended
 	Size        int64      `json:"size"`             // of the stored recording in bytes, once it has ended
-	Node        string     `json:"node"`             // that relays it and has the recording
+	Node        string     `json:"node"`             // node that relays it and stores the recording
 	Copy        string     `json:"copy,omitempty"`   // the second node with the recording
 	MayPlay     bool       `json:"mayPlay"`          // the caller may read the recording
 }

@@ -14,8 +14,9 @@ const (
 // IsAgentDriver reports whether a class is AgentDriver, in any of its packages.
 func IsAgentDriver(class string) bool { return strings.HasSuffix(class, ".SynapseAgentDriver") }
 
-// HypervisorGrant lets a platform use the hypervisor of a host, which equals root on it. It holds for one agent, since
-// others than the administrators of a host may give it another machine, which would get the tokens of new machines.
+// HypervisorGrant allows a platform to use a host's hypervisor, which is equivalent to root access on that host. The
+// grant is tied to one agent, because users other than the host's administrators can attach a different machine to the
+// host, and that machine would receive the enrollment tokens of new machines.
 type HypervisorGrant struct {
 	HostID  string `json:"hostId"`
 	AgentID string `json:"agentId"`

@@ -27,9 +27,10 @@ func NewUUID(random io.Reader) string {
 // maxName is the maximum length of a name in bytes.
 const maxName = 255
 
-// CheckName returns Invalid for a name that cannot be a path segment (contract section 1.1), or that looks like another
-// one: with invisible characters, unusual spaces, or letters that are not in composed form. kind is the type of the
-// object in the message.
+// CheckName returns an Invalid error if name can't be used for an object. kind names the object's type in the message.
+//
+// A name must work as a URL path segment (contract section 1.1). It also must not be able to pass for a different name,
+// so invisible characters, unusual spaces and text that is not in Unicode normal form C are rejected.
 func CheckName(kind, name string) error {
 	switch {
 	case name == "":
@@ -50,7 +51,7 @@ func CheckName(kind, name string) error {
 
 	for _, r := range name {
 		switch {
-		case invisible(r):
+		case isInvisible(r):
 			return Errorf(Invalid, "%s: name %+q contains U+%04X, which is invisible: remove it", kind, name, r)
 		case r != ' ' && unicode.IsSpace(r):
 			return Errorf(Invalid, "%s: name %+q contains U+%04X, which looks like a space: write an ordinary space",
@@ -66,9 +67,9 @@ func CheckName(kind, name string) error {
 	return nil
 }
 
-// invisible reports whether a character is invisible: text direction, zero width, fillers, variation selectors and line
-// separators.
-func invisible(r rune) bool {
+// isInvisible reports whether a character is invisible: text direction, zero width, fillers, variation selectors and
+// line separators.
+func isInvisible(r rune) bool {
 	if r < 0x80 {
 		return false // control characters are checked separately
 	}

@@ -31,7 +31,7 @@ type Property struct {
 	Value string `json:"value"` // its value
 }
 
-// Instance is the document of contract section 3.3.
+// Instance is the machine behind a host (contract section 3.3).
 type Instance struct {
 	UUID         string        `json:"uuid,omitempty"`
 	Version      int           `json:"version,omitempty"`
@@ -40,13 +40,13 @@ type Instance struct {
 	Host         string        `json:"host"`
 	State        InstanceState `json:"state"`
 	SynapseState string        `json:"synapseState"`           // state of the agent, in the contract's words
-	Hostname     string        `json:"hostname"`               // of the machine
+	Hostname     string        `json:"hostname"`               // the machine's host name
 	Locked       bool          `json:"locked"`                 // it cannot be destroyed
 	Properties   []Property    `json:"properties"`             // what is known about the machine, such as its addresses
-	AgentVersion string        `json:"agentVersion,omitempty"` // as last reported
+	AgentVersion string        `json:"agentVersion,omitempty"` // version that the agent last reported
 	// Waiting explains why the agent receives no orders, or what provisioning is waiting for.
 	Waiting string `json:"waiting,omitempty"`
-	Step    string `json:"step,omitempty"`   // of the work on the machine, while there is any
+	Step    string `json:"step,omitempty"`   // current step of any work on the machine
 	Reason  string `json:"reason,omitempty"` // why the platform has paused or stopped the machine
 	Error   string `json:"error,omitempty"`  // last error of the machine, if any
 }

@@ -15,7 +15,7 @@ const (
 	DocumentUpdates  = "updates"
 )
 
-// UpdatesState is the most urgent word for the updates of a host.
+// UpdatesState is the most urgent kind of update that is available for a host.
 type UpdatesState string
 
 // The states of updates.
@@ -26,7 +26,7 @@ const (
 	UpdatesNone     UpdatesState = "none"
 )
 
-// HostUpdates summarizes the document updates of a host. Held packages do not count.
+// HostUpdates summarizes the package updates that are available for a host. Held packages are not counted.
 type HostUpdates struct {
 	State    UpdatesState `json:"state"`
 	Pending  int          `json:"pending"`          // number of packages that patching would upgrade
@@ -80,9 +80,9 @@ func (d *DocumentRow) Parent() (table, key string) { return "host", d.HostID }
 // DocumentKey returns the key of a DocumentRow.
 func DocumentKey(hostID, command string) string { return hostID + "/" + command }
 
-// DocumentHistory is the row that owns the earlier versions of a document. They may be too many for the commit that
-// deletes the document, so they are deleted later: the history is left until then, and a new document of the same key
-// gets another one.
+// DocumentHistory is the row that owns the earlier versions of an inventory document. There may be too many versions to
+// delete in the same commit as the document, so the history remains until they are deleted later. A new document with
+// the same key gets a new history.
 type DocumentHistory struct {
 	ID       string    `json:"id"`
 	OrgID    string    `json:"orgId"`

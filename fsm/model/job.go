@@ -30,7 +30,7 @@ const (
 	JobRunPipeline      JobAction = "RUN_PIPELINE"      // the input is organizations/ORG/pipelines/NAME
 )
 
-// Job is the document of contract section 3.6: an action that runs once at a date, or repeatedly by a cron expression.
+// Job is an action that runs once at a given date, or repeatedly on a cron schedule (contract section 3.6).
 type Job struct {
 	UUID         string          `json:"uuid"`
 	Version      int             `json:"version"`
@@ -66,8 +66,10 @@ type Job struct {
 	preserved
 }
 
-// UnmarshalJSON keeps unknown fields and empty values. A field of the selection that the caller empties afterwards is
-// written as empty, since an update keeps the fields that its body lacks.
+// UnmarshalJSON decodes a job, preserving unknown fields and empty values.
+//
+// It also arranges for a selector-related field to be encoded as empty, rather than omitted, if the caller clears it
+// later. An update keeps the fields that its body omits, so the field couldn't be cleared otherwise.
 func (j *Job) UnmarshalJSON(data []byte) error {
 	if err := decode(data, j); err != nil {
 		return err
@@ -148,7 +150,8 @@ func (j *Job) On() (on, ok bool) {
 	return false, false
 }
 
-// Validate returns Invalid with one message per mistake.
+// Validate checks the job's name, schedule, action and target, and returns an Invalid error with one message per
+// problem. It doesn't check that the target exists or that the action is known.
 func (j *Job) Validate() error {
 	var c checker
 	c.check(CheckName("job", j.Name))
@@ -180,8 +183,11 @@ func (j *Job) Validate() error {
 		c.check(err)
 	}
 
-	if action := JobAction(j.Action); (action == JobRunOrchestration) != (t.Orchestration != "") ||
-		(action == JobRunPipeline) != (t.Pipeline != "") {
+	// The input must name an orchestration or a pipeline exactly when the action runs one.
+	action := JobAction(j.Action)
+	orchestrationMismatch := (action == JobRunOrchestration) != (t.Orchestration != "")
+	pipelineMismatch := (action == JobRunPipeline) != (t.Pipeline != "")
+	if orchestrationMismatch || pipelineMismatch {
 		c.fail("%s takes the input organizations/ORG/orchestrations/NAME, %s takes organizations/ORG/pipelines/NAME, "+
 			"and no other action does", JobRunOrchestration, JobRunPipeline)
 	}
@@ -190,8 +196,9 @@ func (j *Job) Validate() error {
 	return c.err()
 }
 
-// validateSelection checks the fields of a job with a selector. Ignoring a misspelled one could reach all hosts at
-// once.
+// validateSelection checks the fields that only a job with a host selector uses. Such a job may not have unknown
+// fields, although other jobs preserve them: ignoring a misspelled "batch" would run the action on all hosts
+// concurrently.
 func (j *Job) validateSelection(c *checker) {
 	if j.Query == "" {
 		if len(j.Arguments) > 0 || j.Waves() != (Waves{}) {
@@ -232,15 +239,22 @@ func (j *Job) Waves() Waves {
 // JobTarget is the target in a job's input.
 type JobTarget struct{ Organization, Environment, Host, Application, Handler, Orchestration, Pipeline string }
 
-// ParseJobInput parses the path of a job's target: organizations/O/environments/E/hosts/H, optionally followed by
-// applications/A/handlers/N; or organizations/O/orchestrations/N; or organizations/O/pipelines/N. Errors are Invalid.
+// ParseJobInput parses the path of a job's target. It returns an Invalid error unless the path has one of these forms:
+//
+//	organizations/O/environments/E/hosts/H
+//	organizations/O/environments/E/hosts/H/applications/A/handlers/N
+//	organizations/O/orchestrations/N
+//	organizations/O/pipelines/N
 func ParseJobInput(input string) (JobTarget, error) {
 	var t JobTarget
 	parts := strings.Split(strings.Trim(input, "/"), "/")
+
+	// The path alternates between fixed words and names. The name after words[i] is stored in into[i].
 	words := []string{"organizations", "environments", "hosts", "applications", "handlers"}
 	into := []*string{&t.Organization, &t.Environment, &t.Host, &t.Application, &t.Handler}
 	ok := len(parts) == 6 || len(parts) == 10
 	if len(parts) == 4 {
+		// In the short forms, the second word selects the field.
 		words[1] = parts[2]
 		into[1] = map[string]*string{"orchestrations": &t.Orchestration, "pipelines": &t.Pipeline}[parts[2]]
 		ok = into[1] != nil
@@ -316,8 +330,11 @@ func (j *JobRow) Ranges() []string {
 // ScheduledJobs is the range of all jobs with a next run.
 const ScheduledJobs = "scheduled"
 
-// NextRun returns the first run after a time, or zero: with a cron expression its next match from the job's date on,
-// otherwise the date itself, once.
+// NextRun returns the time at which the job should run next, or the zero time if it is disabled, invalid or has no more
+// runs.
+//
+// A job with a cron expression runs at the first match after the given time, but not before the job's date. A job
+// without one runs once at its date, which is returned even if it has passed, until the job has run.
 func (j *JobRow) NextRun(after time.Time) time.Time {
 	if on, _ := j.Document.On(); !on {
 		return time.Time{}
@@ -342,6 +359,7 @@ func (j *JobRow) NextRun(after time.Time) time.Time {
 	}
 
 	if date.After(after) {
+		// Next returns a time strictly after its argument, so step back to let the date itself match.
 		after = date.Add(-time.Minute)
 	}
 

@@ -73,7 +73,7 @@ type MachineWork struct {
 	Image *Image `json:"image,omitempty"` // to be created
 }
 
-// Remains is what the destruction of a machine needs after its instance or its host was deleted.
+// Remains holds what is needed to destroy a machine after its instance or host has been deleted.
 type Remains struct {
 	Handle     string                     `json:"handle,omitempty"` // the driver's id of the machine
 	Properties []Property                 `json:"properties,omitempty"`
@@ -123,7 +123,8 @@ func (w *MachineWork) Ranges() []string {
 // Provisions reports whether the work ends with the enrollment of an agent.
 func (w *MachineWork) Provisions() bool { return w.Do == ActionCreate || w.Do == ActionAttach }
 
-// Blocks reports whether other work on the machine has to wait. Cleaning up gives way, and is repeated afterwards.
+// Blocks reports whether other work on the machine has to wait for this work. Cleanup doesn't block: it yields to the
+// other work and is repeated afterward.
 func (w *MachineWork) Blocks() bool { return !w.Failed && w.Do != ActionCleanUp }
 
 // Parent returns the organization.
@@ -144,9 +145,9 @@ func MachineWorkOfPlatform(platformID string) string { return "platform/" + plat
 // MachineWorkOfHost returns the range of the work on machines that a host has or had.
 func MachineWorkOfHost(hostID string) string { return "host/" + hostID }
 
-// Machine is the document of the work on a machine. Not in the contract.
+// Machine describes a driver's ongoing or failed work on a machine. It is not part of the ComodIT API.
 type Machine struct {
-	ID           string        `json:"id"` // of the instance
+	ID           string        `json:"id"` // ID of the instance
 	Organization string        `json:"organization"`
 	Platform     string        `json:"platform"`
 	Host         string        `json:"host"` // ENVIRONMENT/HOST, when the work began
@@ -159,7 +160,7 @@ type Machine struct {
 	Begun        string        `json:"begun"`  // when the work began
 }
 
-// Image is the document of contract section 3.3: an image of a machine.
+// Image is a disk image of a machine (contract section 3.3).
 type Image struct {
 	ID                 string    `json:"id,omitempty"`
 	Name               string    `json:"name"`
@@ -181,7 +182,7 @@ const (
 	OwnedUnknown Ownership = "unknown" // it has booted from the network, and belongs to no host
 )
 
-// PlatformObject is the document of a machine, disk or image on a platform. Not in the contract.
+// PlatformObject is a machine, disk or image on a platform. It is not part of the ComodIT API.
 type PlatformObject struct {
 	ID        string    `json:"id"`
 	Kind      string    `json:"kind"` // machine, disk or image
@@ -197,20 +198,20 @@ type PlatformObject struct {
 	Boot *UnknownBoot `json:"boot,omitempty"` // of an unknown machine
 }
 
-// UnknownBoot is the last network boot of a machine that belongs to no host. All but the address and the time are its
-// own claims.
+// UnknownBoot describes the last network boot of a machine that belongs to no host. All fields except the IP address
+// and the time are reported by the machine and are not verified.
 type UnknownBoot struct {
-	MAC      string    `json:"mac"`                       // of the card that booted
+	MAC      string    `json:"mac"`                       // MAC address of the card that booted
 	Serial   string    `json:"serial,omitempty"`          // serial number
 	Vendor   string    `json:"vendor,omitempty"`          // manufacturer
 	Product  string    `json:"product,omitempty"`         // name of the model
-	UUID     string    `json:"uuid,omitempty"`            // of its firmware
-	Firmware string    `json:"firmware" enum:"bios,uefi"` // with which it booted
+	UUID     string    `json:"uuid,omitempty"`            // UUID reported by the firmware
+	Firmware string    `json:"firmware" enum:"bios,uefi"` // type of firmware
 	Address  string    `json:"address"`                   // the IP address from which it asked
 	Seen     time.Time `json:"seen"`                      // when it asked
 }
 
-// DHCPConfig is what a site's own DHCP server needs for machines that boot from the network.
+// DHCPConfig is the configuration that your own DHCP server needs for machines that boot from the network.
 type DHCPConfig struct {
 	Nodes   []string    `json:"nodes"`   // the addresses of --pxe-listen; the lines name the first
 	Servers []DHCPLines `json:"servers"` // one for each kind of DHCP server
@@ -218,9 +219,9 @@ type DHCPConfig struct {
 
 // DHCPLines is a part of the configuration of a DHCP server.
 type DHCPLines struct {
-	Name  string `json:"name"`  // of the server
+	Name  string `json:"name"`  // name of the DHCP server
 	Place string `json:"place"` // where the lines belong
-	Lines string `json:"lines"` // to paste
+	Lines string `json:"lines"` // configuration lines to paste
 }
 
 // LooseBool is a boolean that the published client sends as a string.

@@ -208,7 +208,7 @@ func TestValidateApplication(t *testing.T) {
 		{`{"name":"x","handlers":[{"do":[{"action":"reload","resource":"file://f"}]}],` + ok + `}`,
 			"reload goes with a service"},
 		{`{"name":"x","handlers":[{"do":[{"action":"update","resource":"f"}]}],` + ok + `}`, "write file://NAME"},
-		{`{"name":"x","handlers":[{"on":[""],"do":[]}]}`, "on holds an empty text"},
+		{`{"name":"x","handlers":[{"on":[""],"do":[]}]}`, "on contains an empty string"},
 		{`{"name":"x","files":[{"name":"f","path":"etc/f"}]}`, "must be absolute"},
 		{`{"name":"x","files":[{"name":"f"}]}`, "path is missing"},
 		{`{"name":"x","files":[{"name":"f","path":"/etc/../f"}]}`, "as /f"},

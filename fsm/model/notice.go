@@ -33,8 +33,11 @@ type ChannelTarget struct {
 	Codes []string // with which addresses have agreed
 }
 
-// Target parses the value of the channel: {"to": "ops@example.org"}, also with a list and with "codes", or
-// {"webHookUrl": "https://..."}. The error is Conflict and does not contain the value, which is secret.
+// Target parses the channel's Value to find out where to send notifications. The value is either {"webHookUrl":
+// "https://..."} or {"to": "ops@example.org"}, where "to" may also be a list and "codes" may hold the recipients'
+// confirmation codes. A URL takes precedence.
+//
+// If the value is unusable, Target returns a Conflict error. The error never quotes the value, which is secret.
 func (n *NotificationChannel) Target() (ChannelTarget, error) {
 	var v struct {
 		To         json.RawMessage `json:"to"`
@@ -129,8 +132,8 @@ func (t ChannelTarget) Shown() string {
 // GetsEvents reports that a channel may be sent events of the whole organization.
 func (n NotificationChannel) GetsEvents() bool { return true }
 
-// Wants reports whether the channel gets notices of an action type. Questions follow drift, and gates errors, unless
-// the channel lists them.
+// Wants reports whether the channel receives notifications of an action type. Unless the channel lists them explicitly,
+// it receives questions if it receives drift, and gate notifications if it receives errors.
 func (n *NotificationChannel) Wants(action string) bool {
 	for _, v := range n.NotifiableViews {
 		if v.ActionType == action {

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// Orchestration is the document of contract section 3.7: operations that its hosts do, one host after the other.
+// Orchestration is a sequence of operations that runs on a set of hosts, by default one host at a time (contract
+// section 3.7).
 type Orchestration struct {
 	UUID         string             `json:"uuid,omitempty"`
 	Version      int                `json:"version,omitempty"`
@@ -75,7 +76,8 @@ const (
 	maxRunQuery        = 500 // bytes
 )
 
-// Validate returns Invalid with one message per mistake. It does not check the objects that the orchestration names.
+// Validate checks the orchestration's name, host selection, waves and operations, and returns an Invalid error with one
+// message per problem. It doesn't check that the applications and host groups exist.
 func (o *Orchestration) Validate() error {
 	var c checker
 	c.check(CheckName("orchestration", o.Name))
@@ -209,7 +211,8 @@ func (a *OperationAction) validateCommand() error {
 	return a.validateLiterals()
 }
 
-// validateLiterals checks the host, and refuses placeholders where they would stay as they are.
+// validateLiterals checks the format of Host, and rejects placeholders in the fields where Interpolate would not
+// replace them.
 func (a *OperationAction) validateLiterals() error {
 	if strings.Contains(a.Script+a.Host, "${_host.") {
 		return Errorf(Invalid, "${_host...} is only replaced in argv: pass the value to a script as an argument")

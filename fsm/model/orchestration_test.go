@@ -15,9 +15,9 @@ func TestOrchestrationNamesEachMistake(t *testing.T) {
 		`"query": " "`:                            "query: specify a selector",
 		`"waves": {"canary": "web1"}`:             "has no canary",
 		`"waves": {"batch": "0"}`:                 "batch is",
-		`{"action": "delete"}`:                    "give command, check, patch or reboot",
+		`{"action": "delete"}`:                    "specify command, check, patch or reboot",
 		`{"action": "reboot", "host": "Prod/lb"}`: "the action reboot has no field host",
-		`{"action": "patch", "reboot": "often"}`:  "give never, if-needed or always",
+		`{"action": "patch", "reboot": "often"}`:  "specify never, if-needed or always",
 		`{"action": "command"}`:                   "argv is missing",
 		`{"handler": "h", "argv": ["a"]}`:         "argv needs an action",
 		`{"action": "reboot", "handler": "h"}`:    "either an action, or an application",
@@ -26,7 +26,7 @@ func TestOrchestrationNamesEachMistake(t *testing.T) {
 		`{"action": "check", "argv": ["${_host.facts.ip}"]}`:           "facts are not trusted",
 		`{"action": "check", "argv": ["${_host.name"]}`:                "is unknown",
 		`{"action": "check", "script": "#!/bin/sh\n${_host.name}"}`:    "only replaced in argv",
-		`{"serviceAction": {"name": "s", "action": "BOUNCE"}}`:         "give one of START, STOP",
+		`{"serviceAction": {"name": "s", "action": "BOUNCE"}}`:         "specify one of START, STOP",
 		strings.Repeat(`{"action": "reboot"},`, 50) + `{"action": ""}`: "at most 50 operations",
 	} {
 		if strings.HasPrefix(fields, "{") {

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// OrchestrationRun is what the rollout of an orchestration keeps of it. Later edits of the orchestration do not change
-// it.
+// OrchestrationRun is the copy of an orchestration that its rollout keeps, so that later edits don't affect the run.
 type OrchestrationRun struct {
 	ID         string         `json:"id"` // of the orchestration
 	Name       string         `json:"name"`
@@ -46,7 +45,7 @@ func (r *OrchestrationRun) OtherHosts() (ids []string) {
 // RunsOf returns the range of the runs of an orchestration or a pipeline.
 func RunsOf(id string) string { return "runs/" + id }
 
-// Turn is how far a host is with the operations of an orchestration.
+// Turn tracks one host's progress through the operations of an orchestration.
 type Turn struct {
 	Position int               `json:"position"`           // of the host in the run
 	Left     int               `json:"left"`               // operations that have not begun
@@ -72,8 +71,8 @@ type OperationResult struct {
 	Changes []int        `json:"changes,omitempty"` // numbers
 }
 
-// RunStatus is the state of a run in the words of ComodIT. Its client waits while it is RUNNING, and then fails only
-// for ERROR.
+// RunStatus is the state of a run as ComodIT names it. The ComodIT client waits while the status is RUNNING, and then
+// fails only if it is ERROR.
 type RunStatus string
 
 // The statuses of runs and of their parts.
@@ -101,7 +100,7 @@ func (s RolloutState) Status() RunStatus {
 	return RunError
 }
 
-// Progress is how far a run is, or a part of it.
+// Progress describes the state and timing of a run, or of one part of it.
 type Progress struct {
 	Started  string       `json:"started,omitempty"`
 	Finished string       `json:"finished,omitempty"` // when it ended
@@ -116,7 +115,7 @@ type OrchestrationContext struct {
 	UUID                 string `json:"uuid"` // the id of its rollout
 	Organization         string `json:"organization"`
 	Orchestration        string `json:"orchestration"`        // its name when the run began
-	OrchestrationVersion int    `json:"orchestrationVersion"` // that the run keeps
+	OrchestrationVersion int    `json:"orchestrationVersion"` // version of the orchestration that the run uses
 	CreatedBy            string `json:"createdBy"`            // who started it
 	Created              string `json:"created"`
 	Progress
@@ -156,7 +155,7 @@ type RestartRequest struct {
 // OrchestrationImpact is an orchestration that a change of a setting would start.
 type OrchestrationImpact struct {
 	Orchestration ImpactedOrchestration `json:"orchestration"`
-	Hosts         []ImpactedHost        `json:"hosts"` // on which it would run
+	Hosts         []ImpactedHost        `json:"hosts"` // hosts on which it would run
 }
 
 // ImpactedOrchestration is the part of an orchestration that an impact shows.

@@ -8,13 +8,13 @@ type Access struct {
 	SecretKey string `json:"secretKey"` // the secret that belongs to the access key
 }
 
-// Organization is the document of contract section 3.1.
+// Organization is a tenant. It owns environments, applications and groups (contract section 3.1).
 type Organization struct {
 	UUID         string    `json:"uuid,omitempty"`
 	Version      int       `json:"version,omitempty"`
 	Name         string    `json:"name"`
 	Description  string    `json:"description"`
-	Access       *Access   `json:"access,omitempty" readonly:"true"` // nil for callers without the right
+	Access       *Access   `json:"access,omitempty" readonly:"true"` // omitted for callers without permission
 	Environments []string  `json:"environments" readonly:"true"`     // names of its environments
 	Groups       []string  `json:"groups" readonly:"true"`           // names of its groups
 	Settings     []Setting `json:"settings" createonly:"muster setting"`
@@ -104,7 +104,7 @@ func OrganizationNamed(name string) string { return "name/" + name }
 // OrganizationOfAccess returns the unique range of an access key.
 func OrganizationOfAccess(accessKey string) string { return "access/" + accessKey }
 
-// Environment is the document of contract section 3.1.
+// Environment is a set of hosts with shared settings (contract section 3.1).
 type Environment struct {
 	UUID         string    `json:"uuid,omitempty"`
 	Version      int       `json:"version,omitempty"`

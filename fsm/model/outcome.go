@@ -94,8 +94,10 @@ func (c *Change) appendResult(result TaskResult) {
 	c.Results = append(c.Results, result)
 }
 
-// ApplyResults sets the results of Tasks from Outcomes and Results.
+// ApplyResults fills in the status, error and output of c.Tasks from the compact form in c.Outcomes and c.Results. It
+// is the inverse of StoreResults. Tasks beyond the end of c.Outcomes keep their status.
 func (c *Change) ApplyResults() {
+	// Each task's letter determines its status and its default error.
 	for i := range min(len(c.Outcomes), len(c.Tasks)) {
 		t := &c.Tasks[i]
 		switch c.Outcomes[i] {
@@ -119,6 +121,7 @@ func (c *Change) ApplyResults() {
 		}
 	}
 
+	// Each result adds details to a run of consecutive tasks, and overrides their default error.
 	for _, r := range c.Results {
 		for i := r.From; i < min(r.From+max(r.Count, 1), len(c.Tasks)); i++ {
 			t := &c.Tasks[i]

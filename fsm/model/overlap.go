@@ -10,23 +10,24 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// maxPatternMatches bounds the work of one call of Overlap. What lies beyond is not compared.
+// maxPatternMatches limits the work done by one call to Overlap. Files beyond the limit are not checked.
 const maxPatternMatches = 200_000
 
-// Footprint is what the resources of an application claim on a machine beyond their ids.
+// Footprint lists the files and host names that an application's resources manage on a machine. It is used to find
+// resources that have different IDs but would still undo each other.
 type Footprint struct {
-	holders []holder
-	writes  []write
-	links   map[string]string // absolute targets of symbolic links, by path
-	names   map[string]string // ids of hosts entries, by their names and aliases
-	twice   string            // describes a name of two of them, or is ""
+	holders   []holder
+	writes    []write
+	links     map[string]string // absolute targets of symbolic links, by path
+	names     map[string]string // ids of hosts entries, by their names and aliases
+	duplicate string            // message about a name that two hosts entries share, or ""
 }
 
-// holder is an archive or a checkout, which compares files that only the machine knows.
+// holder is an archive or a git checkout. It manages the files in a directory, but only the machine knows which ones.
 type holder struct {
-	entry        *Entry
-	real, source string // real is its directory behind links, and ends with a slash
-	exclude      []string
+	entry       *Entry
+	dir, source string // dir has its links resolved and ends with a slash; source is the archive or repository
+	exclude     []string
 }
 
 // write is a file that a resource edits or replaces.
@@ -47,7 +48,7 @@ func (a *Application) Footprint() *Footprint {
 	}
 
 	for i, h := range f.holders {
-		f.holders[i].real = f.follow(h.real) + "/"
+		f.holders[i].dir = f.follow(h.dir) + "/"
 	}
 
 	return f
@@ -108,7 +109,7 @@ func (f *Footprint) addHostNames(e *Entry, attributes map[string]any) {
 	for _, name := range append(aliases, id) {
 		name = strings.ToLower(name)
 		if other := f.names[name]; other != "" && other != id {
-			f.twice = describeSharedName(name, other, id)
+			f.duplicate = describeSharedName(name, other, id)
 		}
 
 		f.names[name] = id
@@ -142,8 +143,8 @@ func describeSharedName(name, first, second string) string {
 // returns a message about the first such pair, or "" if it finds none. other may be f itself. The check is not
 // symmetric, so call it in both directions for two applications.
 func (f *Footprint) Overlap(other *Footprint) string {
-	if f == other && f.twice != "" {
-		return f.twice
+	if f == other && f.duplicate != "" {
+		return f.duplicate
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(f.names)) {
@@ -172,7 +173,7 @@ func (f *Footprint) fileOverlap(other *Footprint) string {
 			}
 
 			// The archive file itself may be stored in the directory that it is unpacked into.
-			member, inside := strings.CutPrefix(resolved, h.real)
+			member, inside := strings.CutPrefix(resolved, h.dir)
 			if !inside || w.path == h.source {
 				continue
 			}
@@ -213,7 +214,8 @@ func (h holder) conflictReason(w write, member string) (reason string, patterns 
 			"and describe the whole file if the archive has it", w.label, w.path, h.entry.Label(), member), 0
 }
 
-// follow replaces the nearest described link above a path by its target.
+// follow resolves one symbolic link in a path: the deepest parent directory that the application declares as a link. It
+// returns the cleaned path if there is no such link.
 func (f *Footprint) follow(name string) string {
 	for end := strings.LastIndex(name, "/"); end > 0 && len(f.links) > 0; end = strings.LastIndex(name[:end], "/") {
 		if target, ok := f.links[name[:end]]; ok {

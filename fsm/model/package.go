@@ -18,7 +18,8 @@ func (p *Package) Ref() ResourceRef {
 	return ResourceRef{TypePackages, pkgname.ID(p.Name, p.Names), p.Name}
 }
 
-// Apply implements Resource.
+// Apply implements Resource. It returns the task's title and the desired attributes for installing, upgrading or
+// removing the package. Options that only matter for installation are omitted if the package must be absent.
 func (p *Package) Apply() (string, map[string]any) {
 	title := "Install package " + p.Name
 	want := present(nil)
@@ -32,7 +33,7 @@ func (p *Package) Apply() (string, map[string]any) {
 		want["ensure"] = p.Ensure
 	}
 
-	if p.Recommends != nil && !p.Absent() { // a template may decide on ensure
+	if p.Recommends != nil && !p.Absent() { // not an error, because ensure may come from a template
 		want["recommends"] = *p.Recommends
 	}
 
@@ -51,6 +52,7 @@ func (p *Package) Apply() (string, map[string]any) {
 	return title, want
 }
 
+// validate reports invalid names, versions and repositories to c, as well as fields that contradict Ensure.
 func (p *Package) validate(c *checker) {
 	c.packageName(p.Name)
 	c.unique("package", p.Name)

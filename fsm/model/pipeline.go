@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// Pipeline is the document of contract section 3.7: orchestrations and webhooks that run one after the other.
+// Pipeline is a sequence of orchestrations and webhooks that run one after another (contract section 3.7).
 type Pipeline struct {
 	UUID         string  `json:"uuid,omitempty"`
 	Version      int     `json:"version,omitempty"`
 	Name         string  `json:"name"`
 	Description  string  `json:"description"`
 	Organization string  `json:"organization"`
-	Stages       []Stage `json:"stages"` // by their order
+	Stages       []Stage `json:"stages"` // the stages, sorted by order
 }
 
 // Stage is a part of a pipeline.
@@ -23,7 +23,7 @@ type Stage struct {
 	// Order determines when the stage runs, lowest first. Stages with the same order run as listed.
 	Order    int    `json:"order"`
 	Pipeline string `json:"pipeline,omitempty" readonly:"true"` // its name; only where the stage is shown alone
-	Steps    []Step `json:"steps"`                              // by their order
+	Steps    []Step `json:"steps"`                              // the steps, sorted by order
 }
 
 // Step runs an orchestration or calls a webhook.
@@ -44,7 +44,8 @@ type Step struct {
 // once.
 const maxPipelineSteps = 50
 
-// Validate returns Invalid with one message per mistake. It does not check the objects that the pipeline names.
+// Validate checks the pipeline's size and names, and that each step either runs an orchestration or calls a webhook. It
+// returns an Invalid error with one message per problem. It doesn't check that the referenced objects exist.
 func (p *Pipeline) Validate() error {
 	var c checker
 	c.check(CheckName("pipeline", p.Name))

@@ -1,18 +1,18 @@
 package model
 
-// Plan is the response to a dry run: what the write would do.
+// Plan is the response to a dry run. It describes what the request would do.
 type Plan struct {
 	DryRun bool `json:"dryRun"` // always true
-	// ID binds the write to this plan, as its parameter plan. It is missing if the request was not tried, or if rendering
-	// all hosts took too long.
+	// ID identifies the plan. Pass it as the plan parameter to make the request conditional on this plan. It is omitted if
+	// the request was not tried, or if rendering all hosts took too long.
 	ID string `json:"id,omitempty"`
-	// Untried says why the request cannot be run dry, "" if it was.
+	// Untried explains why the request doesn't support a dry run. It is empty if the dry run took place.
 	Untried string `json:"untried,omitempty"`
 	// Objects counts the writes by kind, such as "setting.updated".
 	Objects []PlanObjects `json:"objects"`
 	// Count is how many hosts that the caller may read would get changes.
 	Count int        `json:"count"`
-	Hosts []PlanHost `json:"hosts"` // that would get changes
+	Hosts []PlanHost `json:"hosts"` // hosts that would receive changes
 	// LeftOut is how many of Count are not in Hosts.
 	LeftOut int `json:"leftOut,omitempty"`
 	// Unchecked is, for a site, how many of LeftOut were not checked for steps that are known to fail. Refused has those
@@ -36,13 +36,13 @@ type Plan struct {
 	Skipped     []PlanGroup `json:"skipped,omitempty"`  // hosts with nothing to do
 	Refused     []PlanGroup `json:"refused,omitempty"`  // hosts on which it would fail
 	Confirm     bool        `json:"confirm,omitempty"`  // the selector may match other hosts than meant
-	Warnings    []string    `json:"warnings,omitempty"` // about the selector
+	Warnings    []string    `json:"warnings,omitempty"` // warnings about the selector
 
 	// Operations has what an orchestration or a pipeline would do, for the first hosts of each step.
 	Operations []PlanOperations `json:"operations,omitempty"`
 }
 
-// PlanGroup is what a plan says about several hosts alike.
+// PlanGroup is the part of a plan that is identical for several hosts.
 type PlanGroup struct {
 	Hosts   []string     `json:"hosts"`             // ENVIRONMENT/HOST
 	Changes []PlanChange `json:"changes,omitempty"` // with the numbers of the first host
@@ -55,13 +55,13 @@ type PlanObjects struct {
 	Count int    `json:"count"` // number of objects
 }
 
-// PlanHost is what a host would get.
+// PlanHost lists the changes that one host would receive.
 type PlanHost struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
 	// Machine lists the files of platform and distribution that would be rendered for a new machine.
 	Machine []PlanTask   `json:"machine,omitempty"`
-	Changes []PlanChange `json:"changes"` // that it would get
+	Changes []PlanChange `json:"changes"` // changes that the host would receive
 	// Warning says why the effects of the tasks are unknown or uncertain, for instance because the agent is down.
 	Warning string `json:"warning,omitempty"`
 	// ID is the id of the host.
@@ -86,7 +86,7 @@ type PlanTask struct {
 	OrderNum    int    `json:"orderNum"`
 	Description string `json:"description"`
 	Application string `json:"application,omitempty"`
-	Collection  string `json:"collection"` // of the resource
+	Collection  string `json:"collection"` // type of the resource
 	Resource    string `json:"resource"`   // id of the resource in its collection
 	Action      string `json:"action"`     // apply, release, forget, render, or an action: stop, restart, reload, run
 	// Error explains why the step would fail: its file cannot be rendered, or the agent would reject it.

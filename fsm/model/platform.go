@@ -10,7 +10,7 @@ type Driver struct {
 // FreeDriver is the class for existing machines.
 const FreeDriver = "com.guardis.cortex.server.driver.FreeDriver"
 
-// Platform is the document of contract section 3.4: a place where machines can be created.
+// Platform is a place where machines can be created, such as a hypervisor or a cloud (contract section 3.4).
 type Platform struct {
 	UUID         string      `json:"uuid"`
 	Version      int         `json:"version"`
@@ -84,7 +84,7 @@ func (p *PlatformRow) ParameterList() *[]Parameter { return &p.Document.Paramete
 // Check validates the document.
 func (p *PlatformRow) Check() error { return p.Document.Validate() }
 
-// Distribution is the document of contract section 3.4: an operating system.
+// Distribution is an operating system to install on machines (contract section 3.4).
 type Distribution struct {
 	UUID         string      `json:"uuid"`
 	Version      int         `json:"version"`

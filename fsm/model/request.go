@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// RequestRow stores a write with an idempotency key, in the commit of the write. The key itself is not stored: only who
-// has it can find the row, decrypt the response, and check whether a request is the same.
+// RequestRow records a request that had an idempotency key, and is written in the request's own commit. The key itself
+// is not stored. Only a client that has the key can find the row, decrypt the response, and check whether a request is
+// the same.
 type RequestRow struct {
 	ID      string `json:"id"`                // derived from the sender and the key
 	Digest  string `json:"digest"`            // HMAC of the request with the key

@@ -17,8 +17,8 @@ const (
 	maxRiskyCommand     = 1024 // bytes
 )
 
-// Risky marks a change that the agent undoes unless it reaches the bus again and a check passes. `true` stands for the
-// defaults, and `false` turns an inherited mark off.
+// Risky marks a change as risky. The agent undoes such a change unless it can still reach the bus and the check passes
+// afterward. Use `true` for the defaults, or `false` to turn off an inherited mark.
 type Risky struct {
 	Timeout int      `json:"timeout,omitempty"` // seconds for the check and the bus, from 5 to 3600; default 60
 	Check   []string `json:"check,omitempty"`   // program and arguments; repeated until it exits with status 0
@@ -79,8 +79,9 @@ func (c *checker) command(label string, argv []string) {
 // UndoneText is the error of the tasks of an undone change, except for the first, which says why.
 const UndoneText = "undone with the rest of the risky change"
 
-// UndoneSummary returns a line such as "undone: the bus did not answer", or "" unless the change was undone. All who
-// may read the host may see it. The tasks must be loaded.
+// UndoneSummary returns a one-line explanation such as "undone: the bus did not answer" if the agent undid the change,
+// and "" otherwise. The result contains no secrets, so anyone who may read the host may see it. The tasks must be
+// loaded.
 func (c *Change) UndoneSummary() string {
 	undone := slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Undone && (t.Successor == "" || t.Risky != nil) })
 	if !undone || slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Secret && t.Fail != "" }) {

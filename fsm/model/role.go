@@ -11,7 +11,7 @@ const (
 	maxRoleApplications = 64
 )
 
-// Role is the document of a role: a selector with a name, and what the hosts that it matches get.
+// Role assigns applications, settings and labels to all hosts that match a selector.
 type Role struct {
 	UUID         string   `json:"uuid,omitempty"`
 	Version      int      `json:"version,omitempty"`
@@ -19,8 +19,8 @@ type Role struct {
 	Description  string   `json:"description"`
 	Organization string   `json:"organization"`
 	Query        string   `json:"q"`                // the selector
-	Labels       Labels   `json:"labels,omitempty"` // that matching hosts get
-	Applications []string `json:"applications"`     // that matching hosts get, in this order
+	Labels       Labels   `json:"labels,omitempty"` // labels to add to matching hosts
+	Applications []string `json:"applications"`     // applications to install on them, in this order
 	// Settings are the settings for matching hosts. They override the environment's settings, and host groups override
 	// them.
 	Settings []Setting `json:"settings" createonly:"muster setting"`
@@ -121,6 +121,7 @@ func MembersOf(roleID string) string { return "role/" + roleID }
 // MembershipProblemsOf returns the range of the memberships of an organization that have a problem.
 func MembershipProblemsOf(orgID string) string { return "problem/" + orgID }
 
+// roleType describes roles for Types: their routes, and the columns, flags and help of their CLI commands.
 func roleType() Type {
 	return Type{
 		Name:      "role",

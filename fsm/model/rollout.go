@@ -33,7 +33,7 @@ func (s RolloutState) Open() bool {
 	return s == RolloutPending || s == RolloutRunning || s == RolloutPaused || s == RolloutStopped
 }
 
-// RolloutRow records what one write does on all its hosts. Each host has a RolloutHostRow.
+// RolloutRow tracks the effect of one request on all the hosts that it changes. Each host has a RolloutHostRow.
 type RolloutRow struct {
 	ID       string    `json:"id"`
 	OrgID    string    `json:"orgId"`
@@ -93,8 +93,8 @@ func (r *RolloutRow) InWaves() bool { return r.Waves != Waves{} }
 // WavesIn returns the waves for the hosts of an environment.
 func (r *RolloutRow) WavesIn(envID string) Waves { return cmp.Or(r.Environments[envID], r.Waves) }
 
-// HaltIn returns Halt as it counts in an epoch. A restore pauses all rollouts, since they may have been canceled or
-// reverted after the snapshot.
+// HaltIn returns the effective value of Halt in the given epoch. A restore starts a new epoch and pauses all rollouts,
+// because they may have been canceled or reverted after the snapshot was taken.
 func (r *RolloutRow) HaltIn(epoch uint64) RolloutState {
 	if r.Epoch < epoch && r.Halt != RolloutCanceled {
 		return RolloutPaused
@@ -134,7 +134,8 @@ func RolloutsByPosition(orgID string) string { return "position/" + orgID + "/" 
 // Parent returns the organization.
 func (r *RolloutRow) Parent() (table, key string) { return "organization", r.OrgID }
 
-// RolloutKey returns the key of a rollout. It begins with the organization, so that no id leads to another one.
+// RolloutKey returns the key of a rollout's row. It starts with the organization's ID, so that an ID from a request
+// can't reach another organization's rollout.
 func RolloutKey(orgID, id string) string { return orgID + "/" + id }
 
 // ActiveRollouts is the range of all rollouts for which the leader has work.
@@ -230,7 +231,8 @@ func (h *RolloutHostRow) Parent() (table, key string) { return "rollout", h.Roll
 // RolloutHostKey returns the key of a host in the rollout with the given key.
 func RolloutHostKey(rollout, hostID string) string { return rollout + "/" + hostID }
 
-// Rollout is the document of a rollout. It counts only the hosts that its reader may see.
+// Rollout is the progress of one request across the hosts that it changes. It counts only the hosts that the caller may
+// see.
 type Rollout struct {
 	ID          string        `json:"id"`
 	Description string        `json:"description"`
@@ -265,7 +267,7 @@ type RolloutCounts struct {
 	Skipped   int `json:"skipped"`   // hosts that were left out
 }
 
-// RolloutHost is the document of a host in a rollout.
+// RolloutHost is the progress of one host in a rollout.
 type RolloutHost struct {
 	UUID        string       `json:"uuid"`
 	Environment string       `json:"environment"`

@@ -13,7 +13,7 @@ const MaskText = "********"
 // mask is MaskText as JSON.
 const mask = `"` + MaskText + `"`
 
-// Secrecy says which parts of a value are secret. Nil means none.
+// Secrecy describes which parts of a JSON value are secret. A nil *Secrecy is valid and means that nothing is secret.
 type Secrecy struct {
 	all    bool
 	fields map[string]*Secrecy // of objects; a declared field without secrets is nil
@@ -23,6 +23,7 @@ type Secrecy struct {
 
 // ParseSecrecy returns the parts of a value that a JSON schema marks with "secret" or "password".
 func ParseSecrecy(schema json.RawMessage) *Secrecy {
+	// Most schemas mark nothing, so avoid parsing them. A \u escape could hide one of the keywords.
 	if !bytes.Contains(schema, []byte(`secret`)) && !bytes.Contains(schema, []byte(`password`)) &&
 		!bytes.Contains(schema, []byte(`\u`)) {
 		return nil
@@ -96,7 +97,7 @@ func secrecyOfChildren(keywords map[string]any) *Secrecy {
 		}
 	}
 
-	if !secrecy.marks() {
+	if !secrecy.hasSecrets() {
 		return nil
 	}
 
@@ -111,8 +112,8 @@ func oneOrMore(v any) []any {
 	return []any{v}
 }
 
-// marks reports whether any part is secret.
-func (s *Secrecy) marks() bool {
+// hasSecrets reports whether any part is secret.
+func (s *Secrecy) hasSecrets() bool {
 	if s == nil {
 		return false
 	}
@@ -124,7 +125,7 @@ func (s *Secrecy) marks() bool {
 // Whole reports whether the whole value is secret.
 func (s *Secrecy) Whole() bool { return s != nil && s.all }
 
-// Or returns what is secret according to s or o.
+// Or returns the union of s and o: a part is secret if either marks it.
 func (s *Secrecy) Or(o *Secrecy) *Secrecy {
 	switch {
 	case s == nil || o.Whole():
@@ -165,7 +166,7 @@ func (s *Secrecy) item() *Secrecy {
 	return s.items
 }
 
-// Covers reports whether all that is secret according to o is secret according to s.
+// Covers reports whether s marks at least everything that o marks as secret.
 func (s *Secrecy) Covers(o *Secrecy) bool {
 	switch {
 	case o == nil || s.Whole():
@@ -185,8 +186,8 @@ func (s *Secrecy) Covers(o *Secrecy) bool {
 	return s.rest.Covers(o.rest) && s.items.Covers(o.items)
 }
 
-// Mask returns a value with a mask in place of its secret parts. A value of another type than the schema describes is
-// secret as a whole.
+// Mask returns value with each secret part replaced by MaskText. If the value has a different type than the schema
+// describes, it is masked entirely.
 func (s *Secrecy) Mask(value json.RawMessage) json.RawMessage {
 	value = bytes.TrimSpace(value)
 	if s == nil || len(value) == 0 || string(value) == "null" {
@@ -321,7 +322,8 @@ func (s *Secrecy) matchElements(list, oldList []json.RawMessage) []json.RawMessa
 	return previous
 }
 
-// Texts returns the secret strings and numbers in a value.
+// Texts returns the plain text of every secret string and number in value, so that callers can mask them in other
+// output. It skips booleans, null and empty strings.
 func (s *Secrecy) Texts(value json.RawMessage) []string {
 	var out []string
 	if fields, ok := objectIn(value); ok && s != nil {

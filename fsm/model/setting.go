@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Setting is the document of contract section 3.2.
+// Setting is a named value that templates can read. Its value is set directly, or comes from another setting or from a
+// machine property (contract section 3.2).
 type Setting struct {
 	UUID     string          `json:"uuid,omitempty"`
 	Version  int             `json:"version,omitempty"`
@@ -105,8 +106,9 @@ const (
 	LinkDistribution = "distribution"
 )
 
-// ParseLink parses the path of a setting, such as organizations/o/environments/e/settings/k (contract section 3.2).
-// Errors are Invalid.
+// ParseLink parses the path of a setting that a link refers to, such as organizations/o/environments/e/settings/k
+// (contract section 3.2). The path names the setting's owner from the organization downward, and ends with
+// settings/KEY. It returns an Invalid error for any other path, and doesn't check that the objects exist.
 func ParseLink(link string) (LinkTarget, error) {
 	bad := Errorf(Invalid, "link %q is not the path of a setting: "+
 		"write organizations/ORG[/environments/ENV[/hosts/HOST[/applications/APP]]]/settings/KEY, "+
@@ -114,6 +116,9 @@ func ParseLink(link string) (LinkTarget, error) {
 		link)
 	parts := strings.Split(link, "/")
 	var t LinkTarget
+
+	// take consumes the next two segments if they are word and a name. It never takes the last two, which are
+	// settings/KEY.
 	take := func(word string, into *string) {
 		if len(parts) > 2 && parts[0] == word && parts[1] != "" {
 			*into = parts[1]
@@ -137,6 +142,8 @@ func ParseLink(link string) (LinkTarget, error) {
 
 	if t.Host != "" {
 		take("applications", &t.Application)
+
+		// A host has only one platform and one distribution, so no name follows these words.
 		if len(parts) == 3 && t.Application == "" && (parts[0] == LinkPlatform || parts[0] == LinkDistribution) {
 			t.Context = parts[0]
 			parts = parts[1:]
@@ -302,7 +309,7 @@ func PropertiesOf(orgID string) string { return "properties/" + orgID }
 
 // OriginSetting is the effective value of a setting and its origin (contract section 3.2).
 type OriginSetting struct {
-	Key    string          `json:"key"`              // of the setting
+	Key    string          `json:"key"`              // key of the setting
 	Value  json.RawMessage `json:"value,omitempty"`  // the effective value
 	Schema json.RawMessage `json:"schema,omitempty"` // JSON Schema of the value
 	From   string          `json:"from"`             // path of the owner, or of the parameter for a default
@@ -311,7 +318,8 @@ type OriginSetting struct {
 	Source  Source   `json:"-"`
 }
 
-// Source says where a value stands, and whether any part of it is secret. A default that is not secret has no owner.
+// Source identifies where a value is set, and whether any part of it is secret. A default that is not secret has no
+// owner.
 type Source struct {
 	Owner  Owner `json:"owner"`
 	Secret bool  `json:"secret,omitempty"`
@@ -377,8 +385,8 @@ type SettingImpact struct {
 // SettingHandlerContext is the part of a SettingImpact at one application.
 type SettingHandlerContext struct {
 	Application string            `json:"application"`
-	Hosts       []ImpactedHost    `json:"hosts"`    // on which the handlers would run
-	Handlers    []ImpactedHandler `json:"handlers"` // that the setting triggers
+	Hosts       []ImpactedHost    `json:"hosts"`    // hosts on which the handlers would run
+	Handlers    []ImpactedHandler `json:"handlers"` // handlers that the setting triggers
 	// NoAccessToAllResources is true if hosts that the caller may not see were omitted.
 	NoAccessToAllResources bool `json:"noAccessToAllResources"`
 }

@@ -53,7 +53,7 @@ type StoredRequestRow struct {
 	Reasons []string `json:"reasons,omitempty"`
 	Editors []string `json:"editors,omitempty"` // ids of the persons who last wrote what it runs
 
-	At       time.Time `json:"at,omitzero"` // before which it does not run
+	At       time.Time `json:"at,omitzero"` // earliest time at which it runs
 	Approver string    `json:"approver,omitempty"`
 	Ended    time.Time `json:"ended,omitzero"`
 	Error    string    `json:"error,omitempty"`
@@ -86,19 +86,19 @@ func StoredRequestKey(orgID, id string) string { return orgID + "/" + id }
 // OpenRequests is the range of all stored requests that may still run.
 const OpenRequests = "open"
 
-// StoredRequest is the document of a write that waits for approval or for its time. Until it is done, the write has
-// changed nothing.
+// StoredRequest is a request that is waiting for approval or for its scheduled time. It changes nothing until its state
+// is done.
 type StoredRequest struct {
 	ID           string       `json:"id"`
 	Description  string       `json:"description"`
 	Actor        string       `json:"actor"`
 	Created      string       `json:"created"`
-	Expires      string       `json:"expires"` // unless it has run by then
+	Expires      string       `json:"expires"` // when it expires if it hasn't run
 	State        RequestState `json:"state"`
 	Reasons      []string     `json:"reasons"`            // why it was stored
-	Environments []string     `json:"environments"`       // whose gates apply
-	Hosts        int          `json:"hosts"`              // that it changes in them
-	At           string       `json:"at,omitempty"`       // before which it does not run
+	Environments []string     `json:"environments"`       // environments whose gates apply
+	Hosts        int          `json:"hosts"`              // number of hosts that it changes in them
+	At           string       `json:"at,omitempty"`       // earliest time at which it runs
 	Approver     string       `json:"approver,omitempty"` // who approved it
 	Ended        string       `json:"ended,omitempty"`
 	Error        string       `json:"error,omitempty"`    // why it failed, or was rejected
@@ -109,6 +109,6 @@ type StoredRequest struct {
 
 	// Only when one open request is read.
 	Plan      *Plan        `json:"plan,omitempty"`      // what it would do
-	Command   *HostCommand `json:"command,omitempty"`   // that it would run
+	Command   *HostCommand `json:"command,omitempty"`   // command that it would run
 	PlanError string       `json:"planError,omitempty"` // why there is no plan
 }

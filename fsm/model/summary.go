@@ -31,13 +31,13 @@ func HostStatuses() []HostStatus {
 // StatusCounts are numbers of hosts by status.
 type StatusCounts map[HostStatus]int
 
-// HostSummary is a host in the list of an organization. All who may read the host may see all of it.
+// HostSummary is a host's entry in an organization's host list. Anyone who may read the host may see all of its fields.
 type HostSummary struct {
 	UUID        string     `json:"uuid"`
 	Name        string     `json:"name"`
 	Description string     `json:"description,omitempty"`
 	Environment string     `json:"environment"`
-	Path        string     `json:"path"` // below the root of the API
+	Path        string     `json:"path"` // path relative to the API root
 	Status      HostStatus `json:"status"`
 	State       HostState  `json:"state"`
 	Sync        Sync       `json:"sync,omitempty"`

@@ -22,7 +22,7 @@ const (
 // SyncWaived marks a resource whose drift is accepted for a time. No host has this value.
 const SyncWaived Sync = "WAIVED"
 
-// SyncStatus is the document that lists why a host is not in sync.
+// SyncStatus explains why a host is not in sync with its desired state.
 type SyncStatus struct {
 	Sync      Sync           `json:"sync,omitempty"`   // absent for a host without a machine
 	Reason    string         `json:"reason,omitempty"` // why the host is in this state
@@ -107,8 +107,8 @@ func (*NotAppliedRow) Ranges() []string { return nil }
 // Parent returns the host.
 func (n *NotAppliedRow) Parent() (table, key string) { return "host", n.HostID }
 
-// UnlistedDrift is a part of the set of a host's drifted resources that have no compliance error: it was deleted, or
-// the host had too many. The set is split, so that an alert rewrites little of it.
+// UnlistedDrift is one shard of the set of a host's drifted resources that have no compliance error, because the error
+// was deleted or the host had too many. The set is sharded so that an alert rewrites only a small part of it.
 type UnlistedDrift struct {
 	HostID string `json:"hostId"`
 	Part   int    `json:"part"`

@@ -111,9 +111,9 @@ func (c *checker) delimiter(f *File) {
 }
 
 func (c *checker) err() error {
-	if len(c.texts) == 0 {
+	if len(c.messages) == 0 {
 		return nil
 	}
 
-	return &Error{Code: Invalid, Messages: c.texts}
+	return &Error{Code: Invalid, Messages: c.messages}
 }

@@ -12,8 +12,8 @@ import (
 	"unicode"
 )
 
-// Tree is a directory of an application with everything in it. Hosts get its entries as ordinary files and directories,
-// which are named TREE/PATH.
+// Tree is a directory and everything in it, uploaded as a whole. Hosts receive its entries as ordinary files and
+// directories, which are named TREE/PATH.
 type Tree struct {
 	Name  string `json:"name"`  // unique among the trees and directories of the application; required
 	Path  string `json:"path"`  // absolute path of the top directory on the machine; required
@@ -28,7 +28,7 @@ type Tree struct {
 	Delimiter *Delimiter `json:"delimiter"` // what encloses interpolations in the templates
 	Handling
 
-	When json.RawMessage `json:"when,omitempty"` // format 2: the tree is declared only if this gives true
+	When json.RawMessage `json:"when,omitempty"` // format 2: the tree is declared only if this is true
 
 	entries     []TreeEntry
 	directories []Directory
@@ -46,7 +46,9 @@ type TreeEntry struct {
 // IsDir reports whether the entry is a directory.
 func (e TreeEntry) IsDir() bool { return e.Digest == "" }
 
-// ExpandTree sets the resources of one of the application's trees from its manifest.
+// ExpandTree turns the uploaded entries of the application's tree t into ordinary File and Directory resources, and
+// stores them in t. They inherit the tree's owner, group and handling, and its modes if it sets any. It also records
+// each file's content digest in a.Files. entries must be sorted by path, because files are looked up by binary search.
 func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 	if a.Files == nil {
 		a.Files = make(map[string]FileState, len(entries))
@@ -125,8 +127,8 @@ func (f *File) Verbatim() bool { return f.verbatim || f.Literal }
 
 func octal(mode fs.FileMode) string { return fmt.Sprintf("%03o", uint32(mode)) }
 
-// fileMode returns the mode of a file on the machine. With the tree's mode, all who may read an executable file may
-// execute it.
+// fileMode returns the mode that a file gets on the machine. If the tree sets a mode and the file was uploaded as
+// executable, everyone who may read the file may also execute it.
 func (t *Tree) fileMode(uploaded fs.FileMode) string {
 	mode, err := strconv.ParseUint(t.Mode, 8, 12)
 	if err != nil { // the tree sets no mode
@@ -148,13 +150,15 @@ func (t *Tree) isTemplate(file string) bool {
 	})
 }
 
+// validate reports problems with the tree's fields and template patterns to c. If the tree has been expanded, it also
+// checks the path of each entry.
 func (t *Tree) validate(c *checker) {
-	if err := checkPlaced("tree", t.Name, t.Path, t.Mode, t.Owner, t.Group); err != nil {
+	if err := checkFileFields("tree", t.Name, t.Path, t.Mode, t.Owner, t.Group); err != nil {
 		c.check(err)
 		return
 	}
 
-	if err := checkPlaced("directories of tree", t.Name, t.Path, t.DirectoryMode, "", ""); err != nil {
+	if err := checkFileFields("directories of tree", t.Name, t.Path, t.DirectoryMode, "", ""); err != nil {
 		c.check(err)
 		return
 	}

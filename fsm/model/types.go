@@ -112,6 +112,7 @@ func userType() Type {
 	}
 }
 
+// organizationType describes organizations for Types: their routes and their CLI commands.
 func organizationType() Type {
 	return Type{
 		Name:      "organization",
@@ -140,6 +141,8 @@ func organizationType() Type {
 	}
 }
 
+// applicationKeyType describes API keys for Types: their routes and their CLI commands. Keys are specific to a cluster,
+// so exports omit them.
 func applicationKeyType() Type {
 	return Type{
 		Name:      "applicationkey",
@@ -175,6 +178,7 @@ func applicationKeyType() Type {
 	}
 }
 
+// applicationType describes applications for Types: their routes and their CLI commands.
 func applicationType() Type {
 	return Type{
 		Name:      "application",
@@ -231,6 +235,8 @@ func rpmModuleType() Type {
 	}
 }
 
+// gitType describes an application's git repositories for Types. Muster stores them only for compatibility with
+// ComodIT.
 func gitType() Type {
 	return Type{
 		Name:      "git",
@@ -262,6 +268,7 @@ func gitType() Type {
 	}
 }
 
+// distributionType describes distributions (operating systems) for Types: their routes and their CLI commands.
 func distributionType() Type {
 	return Type{
 		Name:      "distribution",
@@ -295,6 +302,7 @@ func distributionType() Type {
 	}
 }
 
+// platformType describes platforms, on which machines are created, for Types: their routes and their CLI commands.
 func platformType() Type {
 	return Type{
 		Name:      "platform",
@@ -351,6 +359,7 @@ func environmentType() Type {
 	}
 }
 
+// hostType describes hosts for Types: their routes, the fields that an update ignores, and their CLI commands.
 func hostType() Type {
 	return Type{
 		Name:      "host",
@@ -467,6 +476,7 @@ func hostgroupType() Type {
 	}
 }
 
+// orchestrationType describes orchestrations for Types: their routes and their CLI commands.
 func orchestrationType() Type {
 	return Type{
 		Name:      "orchestration",
@@ -539,6 +549,7 @@ func pipelineType() Type {
 	}
 }
 
+// jobType describes scheduled jobs for Types: their routes, their secret fields and their CLI commands.
 func jobType() Type {
 	return Type{
 		Name:      "job",
@@ -585,6 +596,7 @@ func jobType() Type {
 	}
 }
 
+// webhookType describes webhooks for Types: their routes, their secret fields and their CLI commands.
 func webhookType() Type {
 	return Type{
 		Name:      "webhook",

@@ -2,7 +2,7 @@ package model
 
 import "time"
 
-// Usage is what an organization has used on one day.
+// Usage is an organization's resource usage on one day.
 type Usage struct {
 	Day          string `json:"day"`          // in UTC, like 2026-01-31
 	Organization string `json:"organization"` // its present name, or its last one

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// User is the document of contract section 3.1.
+// User is a user account (contract section 3.1).
 type User struct {
 	UUID     string `json:"uuid,omitempty"`
 	Version  int    `json:"version,omitempty"`
@@ -63,7 +63,8 @@ func GroupNames() []string {
 	return []string{GroupAdmin, GroupUsers, GroupAuditors, GroupReadonly, GroupNoAccess, GroupArchitects}
 }
 
-// Group is the document of contract section 3.1.
+// Group is a set of users and API keys that share permissions on an organization, environment or host (contract section
+// 3.1).
 type Group struct {
 	UUID            string           `json:"uuid,omitempty"`
 	Version         int              `json:"version,omitempty"`
@@ -74,7 +75,7 @@ type Group struct {
 	ApplicationKeys []ApplicationKey `json:"applicationKeys" readonly:"true"` // API keys that have its permissions
 }
 
-// GroupTree is the document of contract section 3.1, for all three levels.
+// GroupTree lists the groups of an organization, its environments and their hosts (contract section 3.1).
 type GroupTree struct {
 	Organization          string                 `json:"organization"`
 	GroupViews            []Group                `json:"groupViews"`            // groups of the organization
@@ -145,8 +146,8 @@ const (
 	KeyBasicAuth = "BASIC_AUTH"
 )
 
-// ApplicationKey is the document of contract section 3.1. Only the response to its creation contains Token and
-// SecretKey.
+// ApplicationKey is an API key, with which a program acts with the permissions of a group. Its token or secret key is
+// returned only when the key is created or reset (contract section 3.1).
 type ApplicationKey struct {
 	UUID           string `json:"uuid,omitempty"`
 	Version        int    `json:"version,omitempty"`

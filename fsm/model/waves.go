@@ -13,7 +13,7 @@ import (
 // BatchAll is the batch that contains every host.
 const BatchAll = "all"
 
-// Waves say how a write reaches its hosts. With the zero value it reaches all at once.
+// Waves controls how a change is rolled out to its hosts. By default, all hosts receive it concurrently.
 type Waves struct {
 	Batch       string `json:"batch,omitempty"`       // hosts in one wave: "5", "10%" or BatchAll
 	MaxFailures int    `json:"maxFailures,omitempty"` // no new wave starts once this many hosts have failed
@@ -33,7 +33,7 @@ const (
 	maxSoak  = 24 * time.Hour
 )
 
-// CheckState says how far a host is with the check and the soak of its rollout.
+// CheckState is a host's progress through the rollout's health check and soak period.
 type CheckState string
 
 // The states of a check.
@@ -46,7 +46,7 @@ const (
 	CheckSkipped CheckState = "skipped" // the host has no machine with an agent
 )
 
-// Verifies reports whether the turn of a host goes on after its work.
+// Verifies reports whether a host has to pass a health check or a soak period after its changes.
 func (w Waves) Verifies() bool { return w.Check != "" || w.Soak != "" }
 
 // SoakTime returns Soak, or 0 if it is missing or invalid.
@@ -55,7 +55,8 @@ func (w Waves) SoakTime() time.Duration {
 	return d
 }
 
-// Validate returns Invalid if a field is impossible.
+// Validate returns an Invalid error for the first field that is malformed or out of range. All fields are optional. It
+// doesn't check that the canary host exists.
 func (w Waves) Validate() error {
 	if d := w.SoakTime(); w.Soak != "" && (d < time.Second || d > maxSoak || len(w.Soak) > 20) {
 		return Errorf(Invalid, "soak is %.40q: specify a duration from 1s to 24h, like 10m", w.Soak)
@@ -118,7 +119,8 @@ func (w Waves) IsShare() bool {
 	return percent
 }
 
-// Stricter returns waves that keep the limits of both w and other on a number of hosts.
+// Stricter combines w and other into waves that respect the limits of both, for a rollout with the given number of
+// hosts. If both set a canary or a check, w takes precedence.
 func (w Waves) Stricter(other Waves, hosts int) Waves {
 	if w == (Waves{}) || other == (Waves{}) {
 		return cmp.Or(w, other)

@@ -17,8 +17,8 @@ const maxWebhookEvents = 50
 // Format of signing secrets (Standard Webhooks).
 const (
 	SigningPrefix = "whsec_"
-	leastSigning  = 24 // bytes
-	mostSigning   = 64
+	minSigningKey = 24 // bytes
+	maxSigningKey = 64
 )
 
 func (w *Webhook) validateEvents(c *checker) {
@@ -48,9 +48,9 @@ func (w *Webhook) validateEvents(c *checker) {
 func (w *Webhook) SigningKey() ([]byte, error) {
 	text, ok := strings.CutPrefix(w.SigningSecret, SigningPrefix)
 	key, err := base64.StdEncoding.DecodeString(text)
-	if !ok || err != nil || len(key) < leastSigning || len(key) > mostSigning {
+	if !ok || err != nil || len(key) < minSigningKey || len(key) > maxSigningKey {
 		return nil, fmt.Errorf("specify %s and %d to %d bytes in base64, or omit it to have one generated",
-			SigningPrefix, leastSigning, mostSigning)
+			SigningPrefix, minSigningKey, maxSigningKey)
 	}
 
 	return key, nil
@@ -171,7 +171,7 @@ const DeliveryRun = "run"
 // WebhookResult is the result of running a webhook (contract section 3.7).
 type WebhookResult struct {
 	ReturnCode int              `json:"returnCode"` // status of the last response
-	Properties []PropertyResult `json:"properties"` // in the order of the webhook's
+	Properties []PropertyResult `json:"properties"` // values in the order of the webhook's properties
 }
 
 // PropertyResult is a value from a response: null if there is none, a list if there are several.

@@ -37,8 +37,9 @@ func (k *Key) EncryptBackup(w io.Writer) (io.WriteCloser, error) {
 	return age.Encrypt(w, id.Recipient())
 }
 
-// DecryptBackup returns a reader of what any key of the keyring has encrypted with EncryptBackup. Errors wrap ErrAuth
-// or ErrForm. The reader fails where the backup is truncated or was changed.
+// DecryptBackup returns a reader for a backup that Key.EncryptBackup encrypted with any key in the keyring. It returns
+// ErrAuth if no key matches, and an error wrapping ErrForm if the header is malformed. Truncation or tampering later in
+// the backup shows up as an error from the reader.
 func (r *Keyring) DecryptBackup(from io.Reader) (io.Reader, error) {
 	var ids []age.Identity
 	for _, k := range r.Keys() {

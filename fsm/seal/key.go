@@ -1,6 +1,8 @@
-// Package seal encrypts stored data: rows with the data keys of their domains (an organization, the site, the cluster),
-// and data keys with cluster keys, which are never in the log or a snapshot. It uses no files and no clock. See
-// DESIGN.md.
+// Package seal encrypts data at rest.
+//
+// Rows are encrypted ("sealed") with the data key of their domain, such as an organization. Data keys are in turn
+// encrypted ("wrapped") with a cluster key, which never appears in the Raft log or in a snapshot. The package uses
+// neither files nor a clock. See DESIGN.md.
 package seal
 
 import (
@@ -22,7 +24,7 @@ const (
 	idSize  = 8
 )
 
-// ErrForm is wrapped by errors about malformed input. They contain no part of a key.
+// ErrForm is wrapped by errors about malformed input. Such errors never contain key material.
 var ErrForm = errors.New("malformed")
 
 // ErrAuth is wrapped by errors about values that were changed or moved, or sealed with another key.
@@ -37,7 +39,7 @@ func (e *MissingKeyError) Error() string {
 		e.ID)
 }
 
-// Key is a cluster key. Printed or logged, it shows only its id.
+// Key is a cluster key, which wraps data keys. When printed or logged, it shows only its ID.
 type Key struct {
 	id   string
 	raw  [keySize]byte
@@ -76,7 +78,7 @@ func (k *Key) Derive(seed []byte) []byte {
 	return mac.Sum(nil)
 }
 
-// ID returns the first bytes of a digest of the key in hex, so a changed key has another id.
+// ID returns the key's ID, which is a truncated digest of the key in hex.
 func (k *Key) ID() string { return k.id }
 
 // String returns the id.
@@ -96,12 +98,12 @@ func (k *Key) MarshalJSON() ([]byte, error) {
 // keyPrefix begins the text of a key. The number is the version of the format.
 const keyPrefix = "muster-key-1."
 
-// Text returns the text of the key: muster-key-1.ID.KEY. It is secret.
+// Text returns the key in the form muster-key-1.ID.KEY. The result is secret.
 func (k *Key) Text() string {
 	return keyPrefix + k.id + "." + base64.RawURLEncoding.EncodeToString(k.raw[:])
 }
 
-// ParseKey reads what Text returned. Errors wrap ErrForm and do not quote the text.
+// ParseKey parses the output of Key.Text. Errors wrap ErrForm and never quote the input.
 func ParseKey(text string) (*Key, error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), keyPrefix)
 	id, key, ok2 := strings.Cut(rest, ".")

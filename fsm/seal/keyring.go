@@ -166,7 +166,7 @@ func (d *DataKey) MarshalJSON() ([]byte, error) {
 	return nil, errors.New("a data key is not written as JSON")
 }
 
-// wrapPlace returns the associated data of a wrapped key.
+// wrapPlace returns the associated data that binds a wrapped data key to its domain, its ID and the cluster key by.
 func wrapPlace(domain, id, by string) []byte { return bind("muster data key 1", domain, id, by) }
 
 // Wrap encrypts a data key with the cluster key by. It returns a *MissingKeyError if the keyring lacks that key.

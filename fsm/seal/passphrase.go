@@ -24,8 +24,8 @@ const (
 // ErrPassphrase is wrapped by errors about an invalid or wrong passphrase. They do not contain it.
 var ErrPassphrase = errors.New("the passphrase")
 
-// Encrypt returns the key file encrypted with a passphrase, in the armored format of age, which `age -d` decrypts too.
-// Errors wrap ErrPassphrase.
+// Encrypt returns the key file encrypted with a passphrase, in age's ASCII armor, so `age -d` can decrypt it too. If
+// the passphrase is too short or unusable, the error wraps ErrPassphrase.
 func (r *Keyring) Encrypt(passphrase string) ([]byte, error) {
 	if len(passphrase) < MinPassphrase {
 		return nil, fmt.Errorf("%w is too short: at least %d characters", ErrPassphrase, MinPassphrase)
@@ -61,13 +61,15 @@ func IsEncrypted(text []byte) bool {
 		bytes.HasPrefix(text, []byte("age-encryption.org/"))
 }
 
-// DecryptKeyring reads a file written by Encrypt. Errors wrap ErrPassphrase or ErrForm.
+// DecryptKeyring decrypts and parses a key file that was written by Keyring.Encrypt. It also accepts age's binary
+// format. The error wraps ErrPassphrase if the passphrase is empty or wrong, and ErrForm if the file is malformed.
 func DecryptKeyring(text []byte, passphrase string) (*Keyring, error) {
 	id, err := age.NewScryptIdentity(passphrase)
 	if err != nil {
 		return nil, fmt.Errorf("%w is empty", ErrPassphrase)
 	}
 
+	// The file chooses the scrypt cost, so cap it to keep a hostile file from exhausting memory.
 	id.SetMaxWorkFactor(maxWorkFactor)
 	var in io.Reader = bytes.NewReader(text)
 	if !strings.HasPrefix(string(text), "age-encryption.org/") {

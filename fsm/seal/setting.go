@@ -29,8 +29,8 @@ var (
 	ErrOtherPlace = errors.New("it was sealed for another level or key")
 )
 
-// SettingRecipient returns the public key to which settings are sealed, for an organization's secret and a generation
-// of its keys.
+// SettingRecipient returns the age public key with which users seal settings. The key is derived from the
+// organization's secret and the generation of its keys.
 func SettingRecipient(secret []byte, generation uint64) (string, error) {
 	id, err := settingIdentity(secret, generation)
 	if err != nil {
@@ -51,8 +51,9 @@ func settingIdentity(secret []byte, generation uint64) (*age.X25519Identity, err
 	return id, nil
 }
 
-// SealSetting encrypts the value of the setting at a path below its organization, such as
-// environments/Prod/settings/password.
+// SealSetting encrypts a setting's value to the public key recipient, which belongs to the given key generation. path
+// identifies the setting within its organization, such as environments/Prod/settings/password. It is encrypted along
+// with the value, so that nobody can copy the result to another setting and read it there.
 func SealSetting(recipient string, generation uint64, path, value string) (string, error) {
 	to, err := age.ParseX25519Recipient(recipient)
 	if err != nil {
@@ -78,15 +79,16 @@ func SealSetting(recipient string, generation uint64, path, value string) (strin
 	return strconv.FormatUint(generation, 10) + "." + base64.RawURLEncoding.EncodeToString(file.Bytes()), nil
 }
 
-// OpenSetting decrypts what SealSetting has made for a path, with any of an organization's secrets. White space in text
-// does not count.
+// OpenSetting decrypts text, which SealSetting produced for the setting at path. It tries the key derived from each of
+// the organization's secrets, and ignores white space in text. It returns ErrNotSealed for malformed text, ErrOtherKey
+// if no key matches, and ErrOtherPlace if the value was sealed for a different path.
 func OpenSetting(secrets [][]byte, path, text string) (string, error) {
 	number, encoded, _ := strings.Cut(strings.Join(strings.Fields(text), ""), ".")
 	generation, errNumber := strconv.ParseUint(number, 10, 64)
 	file, err := base64.RawURLEncoding.DecodeString(encoded)
 	header, _, _ := bytes.Cut(file, []byte("\n---"))
 
-	// Each recipient would cost work.
+	// Require exactly one recipient. Each recipient costs a key exchange, so a hostile file with many would waste CPU.
 	if errNumber != nil || err != nil || len(file) > 2*MaxSetting || bytes.Count(header, []byte("\n-> ")) != 1 {
 		return "", ErrNotSealed
 	}
@@ -119,8 +121,10 @@ func OpenSetting(secrets [][]byte, path, text string) (string, error) {
 	return value, nil
 }
 
-// bech32 encodes data as BIP 173 says. age takes private keys only in this form, and does not export its encoder.
+// bech32 encodes data in the Bech32 format (BIP 173) with a human-readable prefix. The age library accepts private keys
+// only in this format, and doesn't export its encoder.
 func bech32(prefix string, data []byte) string {
+	// The checksum also covers the prefix: the high bits of its characters, a zero, and then the low bits.
 	var values []byte // of five bits each
 	for _, c := range []byte(prefix) {
 		values = append(values, c>>5)
@@ -131,12 +135,14 @@ func bech32(prefix string, data []byte) string {
 		values = append(values, c&31)
 	}
 
+	// Split the data into groups of five bits. The extra zero byte allows reading two bytes at the last position.
 	start := len(values)
 	padded := append(bytes.Clone(data), 0)
 	for bit := 0; bit < 8*len(data); bit += 5 {
 		values = append(values, byte(binary.BigEndian.Uint16(padded[bit/8:])>>(11-bit%8)&31))
 	}
 
+	// Compute the BCH checksum over all values, followed by six zeros that the checksum then replaces.
 	sum := uint32(1)
 	for _, v := range append(bytes.Clone(values), make([]byte, 6)...) {
 		top := sum >> 25

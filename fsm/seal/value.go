@@ -8,7 +8,7 @@ import (
 	"fmt"
 )
 
-// Place is where a sealed value is stored. It opens nowhere else.
+// Place identifies the row in which a sealed value is stored. The value can't be opened for any other place.
 type Place struct{ Table, Key string }
 
 // mark begins a sealed value; no JSON begins with it. The version of the format follows.
@@ -54,7 +54,8 @@ func ParseHead(value []byte) (Head, error) {
 	return h, nil
 }
 
-// DomainOf returns the domain of a sealed value as a part of value, and false for other values. It checks nothing else.
+// DomainOf returns the domain in a sealed value's header, or false if there is no valid header. The result aliases
+// value and is not authenticated.
 func DomainOf(value []byte) ([]byte, bool) {
 	if !Sealed(value) || len(value) < headSize+1 || value[1] != version {
 		return nil, false
@@ -75,7 +76,7 @@ func domainIn(value []byte) (domain []byte, end int, ok bool) {
 	return value[at : at+int(n)], at + int(n), true
 }
 
-// SealedSize returns the size of a sealed value of a domain.
+// SealedSize returns the size of the result of sealing clear bytes of plaintext for a domain.
 func SealedSize(domain string, clear int) int {
 	n := 1
 	for l := len(domain); l >= 0x80; l >>= 7 {
@@ -129,7 +130,8 @@ func (d *DataKey) Sealed(value []byte) bool {
 	return ok
 }
 
-// sealed returns the size of the header, without allocating.
+// sealed reports whether the header of value names this key and its domain, and returns the header's size. It doesn't
+// allocate.
 func (d *DataKey) sealed(value []byte) (size int, ok bool) {
 	if !Sealed(value) || len(value) < headSize+1 || value[1] != version || [idSize]byte(value[2:headSize]) != d.id {
 		return 0, false
@@ -139,7 +141,8 @@ func (d *DataKey) sealed(value []byte) (size int, ok bool) {
 	return size, ok && string(domain) == d.domain
 }
 
-// bind encodes strings unambiguously as associated data.
+// bind encodes a list of strings for use as associated data. Each string is prefixed with its length, so different
+// lists never have the same encoding.
 func bind(texts ...string) []byte {
 	n := 0
 	for _, t := range texts {

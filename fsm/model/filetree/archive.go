@@ -60,6 +60,8 @@ func (b *builder) addGzip(archive []byte) error {
 // tarEnd is the number of zero bytes that end a tar archive.
 const tarEnd = 1024
 
+// addTar adds the entries of an uncompressed tar archive. It returns an Invalid error if the archive is truncated or
+// contains anything but files and directories.
 func (b *builder) addTar(archive []byte) error {
 	rest := bytes.NewBuffer(archive)
 	r := tar.NewReader(rest)
@@ -68,7 +70,8 @@ func (b *builder) addTar(archive []byte) error {
 		h, err := r.Next()
 		switch {
 		case errors.Is(err, io.EOF):
-			// An archive that was cut between two entries would remove the missing files from machines.
+			// tar.Reader accepts an archive that was cut off between two entries, so check for the end marker here. Otherwise
+			// the missing files would be removed from machines.
 			if len(left) < tarEnd || len(bytes.Trim(rest.Bytes(), "\x00")) > 0 {
 				return damaged(errors.New("its end is missing, or data follows it"))
 			}
@@ -104,7 +107,9 @@ func (b *builder) addTar(archive []byte) error {
 // archives count too.
 const maxZipHeaders = 20 * model.MaxFiles
 
+// addZip adds the entries of a zip archive. Entries without Unix permissions get the modes 644 and 755.
 func (b *builder) addZip(archive []byte) error {
+	// zip.NewReader loads all entry headers into memory, so count their signatures first.
 	if bytes.Count(archive, []byte("PK\x01\x02")) > maxZipHeaders {
 		return errTooMany()
 	}
@@ -118,7 +123,10 @@ func (b *builder) addZip(archive []byte) error {
 		const unix, macOS = 3, 19
 		name := f.Name
 		mode := f.Mode()
-		if system := f.CreatorVersion >> 8; (system != unix && system != macOS) || mode.Perm() == 0 { // it has no modes
+		system := f.CreatorVersion >> 8
+		hasUnixMode := (system == unix || system == macOS) && mode.Perm() != 0
+		if !hasUnixMode {
+			// The archive probably comes from Windows, where tools may use backslashes in paths.
 			name = strings.ReplaceAll(name, `\`, "/")
 			mode = mode.Type() | 0o644
 			if mode.IsDir() || strings.HasSuffix(name, "/") {
@@ -134,7 +142,7 @@ func (b *builder) addZip(archive []byte) error {
 	return nil
 }
 
-// Pack returns the tree as a tar.gz archive.
+// Pack returns the tree as a tar.gz archive that Unpack can read.
 func (t *Tree) Pack() ([]byte, error) {
 	var out bytes.Buffer
 	compressed := gzip.NewWriter(&out)

@@ -33,6 +33,8 @@ func Read(fsys fs.FS, name string) (*Tree, error) {
 	return Unpack(archive)
 }
 
+// readDir reads the directory top and everything below it as a tree, skipping .git directories. The entries are subject
+// to the same checks and limits as the entries of an archive.
 func readDir(fsys fs.FS, top string) (*Tree, error) {
 	b := newBuilder()
 	err := fs.WalkDir(fsys, top, func(at string, d fs.DirEntry, err error) error {
@@ -59,7 +61,8 @@ func readDir(fsys fs.FS, top string) (*Tree, error) {
 	return b.tree(), nil
 }
 
-// Write writes the tree into an empty directory below root, with its modes whatever the umask is.
+// Write writes the tree into dir, an empty directory below root. It sets each mode explicitly, so the umask has no
+// effect.
 func (t *Tree) Write(root *os.Root, dir string) error {
 	for _, e := range t.Entries {
 		name := path.Join(dir, e.Path)

@@ -1,5 +1,7 @@
-// Package filetree reads and writes the content of an application's tree as an archive or a directory. It trusts
-// neither: a tree has only plain files and directories, all inside it, and its size is bounded.
+// Package filetree converts an application's file tree to and from archives and directories.
+//
+// The input is untrusted. A tree may contain only regular files and directories, no path may lead outside it, and its
+// size is limited.
 package filetree
 
 import (
@@ -49,7 +51,9 @@ func (b *builder) tree() *Tree {
 	return &Tree{Entries: slices.SortedFunc(maps.Values(b.entries), byPath), Contents: b.contents}
 }
 
-// add adds an entry. It calls open for plain files only.
+// add validates one archive or directory entry and adds it to the tree, with a normalized path and mode. It skips the
+// root directory and anything in a .git directory, and rejects links, special files and duplicates. It calls open only
+// for regular files.
 func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser, error)) error {
 	if err := checkPath(name); err != nil {
 		return err
@@ -74,7 +78,8 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 
 	b.given[name] = true
 
-	// Who else may write depends on the author's umask, and set-user-ID needs the explicit mode of a file.
+	// Drop write access for group and others, which only reflects the author's umask. Also drop set-user-ID and similar
+	// bits, which must be requested with an explicit mode.
 	e := model.TreeEntry{Path: name, Mode: mode&0o755 | 0o700}
 	if !mode.IsDir() {
 		digest, err := b.read(name, open)
@@ -89,7 +94,7 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 	return b.put(e)
 }
 
-// put stores an entry, and the directories above it.
+// put stores an entry and creates any missing parent directories, which archives may omit.
 func (b *builder) put(e model.TreeEntry) error {
 	if old, ok := b.entries[e.Path]; ok && old.IsDir() != e.IsDir() {
 		return model.Errorf(model.Invalid, "%q is both a file and a directory: keep one", e.Path)
@@ -113,7 +118,8 @@ func errTooMany() error {
 		model.MaxFiles)
 }
 
-// read stores the content of a file, and returns its digest. It does not rely on the size that an archive states.
+// read stores a file's content and returns its digest. It enforces the size limits on the bytes it reads, because an
+// archive can lie about sizes.
 func (b *builder) read(name string, open func() (io.ReadCloser, error)) (string, error) {
 	r, err := open()
 	if err != nil {
@@ -144,6 +150,7 @@ func unreadable(name string, err error) error {
 	return model.Errorf(model.Invalid, "%q cannot be read: %v", name, err)
 }
 
+// checkPath rejects a path that is too long, leads outside the tree, or contains characters that are unsafe to display.
 func checkPath(name string) error {
 	switch {
 	case len(path.Clean(name)) > maxPath:

@@ -142,7 +142,7 @@ func TestHostileEntriesAreRefused(t *testing.T) {
 		`"b" is both a file and a directory`: {{Name: "b/c"}, {Name: "b"}},
 		`"a\nb" is not UTF-8 or contains`:    {{Name: "a\nb"}},
 		`"\xfc" is not UTF-8`:                {{Name: "\xfc"}},
-		`a file has no name`:                 {{Name: "."}},
+		`a file without a name`:              {{Name: "."}},
 		`has 1201 bytes`:                     {{Name: strings.Repeat("a/", 600) + "b"}},
 		`"0" has more than 8388608 bytes`:    numbered(1, 8<<20+1),
 		`with "4" the files of the tree`:     numbered(5, 7<<20),

@@ -1,4 +1,5 @@
-// Package ordered decodes JSON documents with the order of their keys, exact numbers, and errors that name a line.
+// Package ordered decodes JSON and YAML documents while preserving the order of keys and the exact digits of numbers.
+// Its syntax errors include line numbers.
 package ordered
 
 import (
@@ -89,8 +90,8 @@ func (o *Object) MarshalJSON() ([]byte, error) {
 	return append(out, '}'), nil
 }
 
-// Decode decodes one document. It refuses a key that is there twice, text that is not UTF-8, and what follows the
-// document. The error names the line.
+// Decode decodes one JSON document into the value types listed at Object. It rejects duplicate keys, invalid UTF-8 and
+// trailing data. Syntax errors include the line number.
 func Decode(doc []byte) (any, error) {
 	dec := jsontext.NewDecoder(bytes.NewBuffer(doc))
 	v, err := decode(dec)

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// ParseValue parses a value of a command line as JSON if templates print that with the same characters, else it is a
-// string. null and quoted strings are strings.
+// ParseValue interprets a value from the command line. Valid JSON becomes a number, boolean, list or object, except
+// that a number stays a string if a template would print it differently. Anything else, including null and quoted
+// strings, is returned unchanged as a string.
 func ParseValue(text string) any {
 	v, err := Decode([]byte(text))
 	if _, isText := v.(string); err != nil || v == nil || isText || strings.TrimSpace(text) != text {

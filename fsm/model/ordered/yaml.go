@@ -28,7 +28,8 @@ func DecodeYAML(text []byte) (any, error) {
 	return fromYAML(&doc, &left, 0)
 }
 
-// UnmarshalYAML is yaml.Unmarshal, but refuses a second document, which that ignores. Empty input leaves into as it is.
+// UnmarshalYAML is like yaml.Unmarshal, but returns an error for a second non-empty document instead of ignoring it.
+// Empty input leaves into unchanged.
 func UnmarshalYAML(r io.Reader, into any) error {
 	in := yaml.NewDecoder(r)
 	err := in.Decode(into)
@@ -76,6 +77,9 @@ func jsonNumber() *regexp.Regexp {
 	return regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?$`)
 }
 
+// fromYAML converts a YAML node to one of the value types listed at Object, expanding aliases. left is the number of
+// nodes that may still be visited, and depth is the node's nesting level. Both are limited, because aliases can make a
+// short document expand exponentially or endlessly.
 func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 	*left--
 	if *left < 0 || depth > 100 {
@@ -190,8 +194,11 @@ func mergeFromYAML(object *Object, source *yaml.Node, left *int, depth int) erro
 // plainNumber matches the numbers that templates print as they are written.
 func plainNumber() *regexp.Regexp { return regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]*[1-9])?$`) }
 
-// ScalarFromYAML returns the JSON value of a scalar. One with an unknown tag is a string. It refuses a number that
-// would lose its form, such as the version 1.10 or the mode 0o640, unless its tag says that it is a number.
+// ScalarFromYAML converts a YAML scalar to a JSON value. A scalar with an unknown tag becomes a string.
+//
+// It rejects a number that templates would print differently from how it was written, such as the version 1.10 or the
+// mode 0o640, because the author probably meant a string. An explicit !!int or !!float tag permits any number that is
+// valid JSON.
 func ScalarFromYAML(n *yaml.Node) (any, error) {
 	switch n.ShortTag() {
 	case "!!null":

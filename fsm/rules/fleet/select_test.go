@@ -246,7 +246,7 @@ func TestFleetRolesAndRules(t *testing.T) {
 	f.Do(create("b", "env:prod", model.Labels{"size": "small"}))
 	f.ExpectJSON(f.current().Host(f.host(2).ID).RuleLabels, `{"size":"big"}`)
 	f.Refused(model.Invalid, "did you mean", create("x", "ap:web", nil))
-	f.Refused(model.Invalid, "give a selector", create("x", "", nil))
+	f.Refused(model.Invalid, "specify a selector", create("x", "", nil))
 	f.Refused(model.Invalid, "a rule cannot", create("x", "role:shop", model.Labels{"a": "b"}))
 	f.Refused(model.Invalid, "uses itself", f.checked(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.UpdateRole(tx, f.Org, id("shop"), []byte(`{"q": "role:north"}`)))

@@ -131,7 +131,7 @@ func TestGenerateIsRefusedWhereItCannotWork(t *testing.T) {
 	w := rulestest.New(t)
 	for doc, says := range map[string]string{
 		`"parameters": [{"name": "p", "key": "p", "generate": 32}]`:                                `this needs "format: 2"`,
-		`"format": 2, "parameters": [{"key": "p", "generate": 3}]`:                                 "give a length from 8",
+		`"format": 2, "parameters": [{"key": "p", "generate": 3}]`:                                 "specify a length from 8",
 		`"format": 2, "parameters": [{"key": "p", "generate": 32, "value": "x"}]`:                  "keep one",
 		`"format": 2, "parameters": [{"key": "p", "generate": 32, "schema": {"type": "integer"}}]`: "the schema refuses",
 	} {

@@ -18,7 +18,7 @@ func TestInvalidPlatformsAndDistributions(t *testing.T) {
 	w := rulestest.New(t)
 	platID, distID := w.PlatformAndDistribution()
 	for doc, want := range map[string]string{
-		`{"name":""}`:    "name is missing: give one; driver: className is missing",
+		`{"name":""}`:    "name is missing: specify one; driver: className is missing",
 		`{"name":"a/b"}`: "contains /",
 		`{"name":"x","driver":{"className":"c"},"files":[{"name":"f"},{"name":"f"}]}`:                          `file name "f" is given twice`,
 		`{"name":"x","driver":{"className":"c"},"files":[{"name":"f","delimiter":{"start":"#"}}]}`:             "needs both start and end",

@@ -18,7 +18,7 @@ func TestRiskyIsValidatedAndInherited(t *testing.T) {
 		{`{"timeout":9,"check":["a"]}`, `{"check":["b"]}`, "again and `b` passes within 9 s"},
 		{`{"chek":["a"]}`, `null`, "risky must be true, false"},
 		{`null`, `"yes"`, "risky must be true, false"},
-		{`null`, `{"timeout":1}`, "give 5 to 3600 seconds"},
+		{`null`, `{"timeout":1}`, "specify 5 to 3600 seconds"},
 		{`null`, `{"undo":["ip link"]}`, "risky.undo must begin with"},
 	} {
 		text := fmt.Appendf(nil, `{"name":"a","risky":%s,"files":[{"name":"f","path":"/etc/ssh/sshd_config","risky":%s}]}`,

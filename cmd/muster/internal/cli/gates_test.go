@@ -25,7 +25,7 @@ func TestStoredWriteIsNoSuccessUntilItIsApproved(t *testing.T) {
 
 	asBob := " --user bob --password-file " + password
 	expect("rollout default -E Dev --approval-above 0 --max-hosts 25% --window 00:00-24:00", exitDone, "25%")
-	expect("rollout default -E Dev --window 2-6", exitUsage, "give days, times")
+	expect("rollout default -E Dev --window 2-6", exitUsage, "specify days, times")
 	expect("rollout default -E Dev --max-hosts none", exitStored, "weakens the gates")
 	expect("setting set greeting you -E Dev --dry-run", exitDone, "gate: environment Dev: a second person must approve")
 

@@ -191,7 +191,7 @@ func TestTypicalMistakesInASiteNameFileAndLine(t *testing.T) {
 		{top, "hello", "!evn X", `muster.yaml:4: settings.greeting: unknown tag !evn: did you mean "!env"?`},
 		{top, "hello", "!env UNSET", "muster.yaml:4: !env: the variable UNSET is not set"},
 		{top, "hello", "!file missing", "muster.yaml:4: !file: open"},
-		{top, "hello", "!sealed AQ", "this is no sealed value"},
+		{top, "hello", "!sealed AQ", "this is not a sealed value"},
 		{top, "hello", "!hosts (role:web", "muster.yaml:4: this is no selector"},
 		{top, "settings:", "library: [node-exportr]\nsettings:",
 			`muster.yaml:3: the library has no application "node-exportr": did you mean "node-exporter"?`},

@@ -15,9 +15,9 @@ import (
 // maxUnused is how many parts of a document UnusedParts names.
 const maxUnused = 5
 
-// UnusedParts returns a message for each of the first parts of a JSON document that can have no effect: unknown fields,
-// and values that never apply. t is the type of the document. Invalid JSON and values of the wrong type are left to the
-// decoder.
+// UnusedParts finds the parts of a JSON document that would silently have no effect, such as unknown fields and handler
+// triggers that can never fire. t is the Go type that the document decodes into. It returns one message for each of the
+// first maxUnused findings. It doesn't report invalid JSON or wrong types, which the decoder does.
 func UnusedParts(t reflect.Type, doc []byte) []string {
 	w := unusedFinder{dec: jsontext.NewDecoder(bytes.NewBuffer(doc)), fields: map[reflect.Type][]field{}}
 	if t != nil {
@@ -27,7 +27,7 @@ func UnusedParts(t reflect.Type, doc []byte) []string {
 	return w.found
 }
 
-// unusedFinder reads a document as a stream, so that a large one needs no memory.
+// unusedFinder walks a document as a token stream, so that a large document doesn't have to be decoded into memory.
 type unusedFinder struct {
 	dec    *jsontext.Decoder
 	fields map[reflect.Type][]field
@@ -44,6 +44,8 @@ func (w *unusedFinder) report(at jsontext.Pointer, text string) {
 	}
 }
 
+// value reads the next JSON value and checks it against the Go type t, descending into objects and lists. It skips
+// values that don't match the type, and everything once enough has been found.
 func (w *unusedFinder) value(t reflect.Type) error {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -127,8 +129,9 @@ func (w *unusedFinder) member(t reflect.Type, name string) error {
 	return w.value(known[i].value.Type())
 }
 
-// isComodITField reports whether ComodIT has a field that Muster only keeps: those about its store, and the parameters
-// of a file. Exports of the published client have them.
+// isComodITField reports whether name is a ComodIT field that Muster stores but doesn't use. These are the fields about
+// ComodIT's store, and a file's parameters. They appear in exports from the ComodIT client, so they must not be
+// reported as unknown.
 func isComodITField(t reflect.Type, name string) bool {
 	if t == reflect.TypeFor[File]() {
 		return name == "parameters"
@@ -140,7 +143,8 @@ func isComodITField(t reflect.Type, name string) bool {
 			"canPush", "publishedAs", "purchasedAs"}, name)
 }
 
-// unknownField returns the message for a field, with a similar one, or else with all that can be given.
+// unknownField returns the message for an unknown field. It suggests a similar field if there is one, and otherwise
+// lists all fields that a user can set.
 func unknownField(name string, known []field) string {
 	var names []string
 	for _, f := range known {
@@ -159,7 +163,8 @@ func unknownField(name string, known []field) string {
 	return fmt.Sprintf("there is no field %.40q: remove it, or use one of %s", name, strings.Join(names, ", "))
 }
 
-// triggers checks the list on of a handler.
+// triggers reads a handler's "on" list and reports keys that can never match a setting: wildcards, which are not
+// expanded, and unknown names with the reserved underscore prefix.
 func (w *unusedFinder) triggers() error {
 	if w.dec.PeekKind() != '[' {
 		return w.dec.SkipValue()
@@ -191,7 +196,8 @@ func (w *unusedFinder) triggers() error {
 	return err
 }
 
-// schema checks a JSON schema, which may have any keywords, for misspellings of those that protect a value.
+// schema reads a JSON schema and reports likely misspellings of "secret" and "final". A schema may have any keywords,
+// so a typo would otherwise leave the value unprotected without any warning.
 func (w *unusedFinder) schema() error {
 	_, err := w.dec.ReadToken()
 	for err == nil && w.dec.PeekKind() != '}' {

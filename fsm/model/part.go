@@ -14,7 +14,8 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// part is a resource, tree or handler in a list of an application.
+// part is one resource, tree or handler of an application, together with its position. It lets validation and expansion
+// treat all of these types alike.
 type part struct {
 	list  string // the field of the application
 	index int
@@ -45,6 +46,7 @@ func isPart(v any) bool {
 	return false
 }
 
+// place returns the part's position for error messages, such as "files[2]".
 func (p part) place() string { return fmt.Sprintf("%s[%d]", p.list, p.index) }
 
 func (p part) name() string { return reflect.ValueOf(p.value).Elem().FieldByName("Name").String() }
@@ -63,7 +65,8 @@ func (p part) label() string {
 	return "handler " + cmp.Or(p.name(), fmt.Sprint(p.index+1))
 }
 
-// address returns what handlers call a part if it has a name.
+// address returns the address, such as "file://NAME", by which handlers would refer to the part if it had the given
+// name.
 func (p part) address(name string) string {
 	if e, ok := p.value.(*Entry); ok {
 		return "resource://" + e.Collection + "/" + name
@@ -196,7 +199,7 @@ func FieldTemplatesOf(r Resource) []FieldTemplate {
 // IsTemplate reports whether an application has to be expanded for each host.
 func (a *Application) IsTemplate() bool { return a.Format == Format2 && !a.expanded }
 
-// nameParameters gives the parameters of format 2 that have no name their keys as names.
+// nameParameters uses the key as the name of each unnamed parameter in a format 2 application.
 func (a *Application) nameParameters() {
 	for i := range a.Parameters {
 		if p := &a.Parameters[i]; a.Format == Format2 && p.Name == "" {
@@ -205,7 +208,8 @@ func (a *Application) nameParameters() {
 	}
 }
 
-// untypedField returns the first field of a document that has a template in place of a value of its type, or "".
+// untypedField returns the name of the first field of v that holds a template instead of a value of the field's type,
+// such as "${uid}" for a number, or "" if there is none. The decoder keeps such templates among the preserved fields.
 func untypedField(v preserver) string {
 	kept := v.preservedFields().fields
 	if len(kept) == 0 {
@@ -221,7 +225,7 @@ func untypedField(v preserver) string {
 	return ""
 }
 
-// refuseFormat2 reports what only format 2 may state of a part.
+// refuseFormat2 reports an error if a part uses a feature that requires format 2.
 func (c *checker) refuseFormat2(p part) {
 	d := p.declaration()
 	field := ""
@@ -236,7 +240,7 @@ func (c *checker) refuseFormat2(p part) {
 	case isFile && f.Literal:
 		field = "verbatim"
 	default:
-		field = cmp.Or(stateField(p.value), untypedField(p.value))
+		field = cmp.Or(format2Field(p.value), untypedField(p.value))
 	}
 
 	if field != "" {
@@ -258,7 +262,8 @@ func (a *Application) validateFormat(c *checker) {
 	}
 }
 
-// validateTemplate checks what does not depend on a host of a document of format 2.
+// validateTemplate validates a format 2 application before expansion. It checks everything that doesn't depend on a
+// host: unknown fields, parameters, fields without templates, and the resources that handlers refer to.
 func (a *Application) validateTemplate(c *checker) {
 	c.unknownFields("", reflect.ValueOf(a).Elem())
 	if len(TemplatesIn(ToJSON(a.Risky))) == 0 {
@@ -266,6 +271,8 @@ func (a *Application) validateTemplate(c *checker) {
 	}
 
 	a.validateParameters(c)
+
+	// Collect the addresses that handlers may refer to. An address without a name, such as "service://", is a wildcard.
 	parts := a.parts()
 	addresses := map[string]bool{}
 	for _, p := range parts {
@@ -284,7 +291,7 @@ func (a *Application) validateTemplate(c *checker) {
 
 		var own checker // resources may share a path if their conditions exclude each other
 		own.declaredPart(p)
-		c.texts = append(c.texts, own.texts...)
+		c.messages = append(c.messages, own.messages...)
 	}
 }
 
@@ -327,7 +334,7 @@ func (c *checker) failUnknownField(prefix, name string, known []string) {
 	}
 }
 
-// declaration checks the name, when and each of a part.
+// declaration validates a part's "when" and "each" fields, and checks that its name is compatible with them.
 func (c *checker) declaration(p part) {
 	d := p.declaration()
 	isTemplate := func(value json.RawMessage) bool { return value[0] == '"' && len(TemplatesIn(value)) > 0 }
@@ -353,7 +360,8 @@ func (c *checker) declaration(p part) {
 	}
 }
 
-// hasInstances reports whether each appends the keys of items to the name of a part.
+// hasInstances reports whether "each" names the part's instances NAME[KEY]. Other parts, such as packages, have to use
+// the item in a templated name instead.
 func hasInstances(p part) bool {
 	return p.list == "files" || p.list == "resources" || (p.list == "directories" && !collection.IsTemplate(p.name()))
 }
@@ -414,8 +422,11 @@ func decodePart(p part, fields map[string]any) (preserver, error) {
 	return v, nil
 }
 
-// validateDeclaredHandler checks that a handler names parameters and resources of the application.
+// validateDeclaredHandler validates a handler in a format 2 application before expansion. Each trigger must be a
+// parameter, _install, _uninstall or a resource that may exist, and each action must have a target that may exist.
+// addresses is the set of declared addresses that validateTemplate builds.
 func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, addresses map[string]bool) {
+	// exists reports whether the address might name a resource on some host. The files in a tree may be uploaded later.
 	exists := func(address string) bool {
 		kind, name, _ := strings.Cut(address, "://")
 		tree, inTree := TreeOf(name)

@@ -18,8 +18,9 @@ const (
 	DeferredSite        DeferredKind = "site"        // a site wrote settings of any owners, and any applications
 )
 
-// DeferredPlan is a write that affects too many hosts to plan their changes in its own transaction. It is immutable: a
-// duty of the leader plans the changes in batches, and then deletes it. The undo restores the state before the write.
+// DeferredPlan records a request that affects too many hosts to plan their changes in the request's own transaction.
+// The row is immutable. A background duty on the leader plans the changes in batches and then deletes it. Undo, or
+// Content, lets the duty reconstruct the state before the request.
 type DeferredPlan struct {
 	OrgID     string       `json:"orgId"`
 	Sequence  uint64       `json:"sequence"` // number within the organization, from 1
@@ -122,7 +123,7 @@ func (*DeferredProgress) Ranges() []string { return nil }
 // Parent returns the deferred plan.
 func (p *DeferredProgress) Parent() (table, key string) { return "deferredplan", p.Plan }
 
-// UpcomingChange is a write whose changes are not planned for a host yet.
+// UpcomingChange is a request whose changes have not been planned for the host yet.
 type UpcomingChange struct {
 	Description string `json:"description"`
 	Created     string `json:"created"`
@@ -132,7 +133,7 @@ type UpcomingChange struct {
 // RolloutProgress is the progress of a rollout on the hosts that the caller may read.
 type RolloutProgress struct {
 	Processed int              `json:"processed"`         // hosts that are done
-	Failed    int              `json:"failed"`            // of the processed
+	Failed    int              `json:"failed"`            // processed hosts that failed
 	Pending   int              `json:"pending"`           // a deferred plan counts as one
 	Failures  []RolloutFailure `json:"failures"`          // the changes that failed
 	Waiting   []RolloutWait    `json:"waiting,omitempty"` // the first of the pending hosts
@@ -157,7 +158,7 @@ type RolloutFailure struct {
 	Error       string `json:"error"`
 }
 
-// PendingRollout is a large write whose hosts are still getting their changes.
+// PendingRollout is a request that affects many hosts, whose changes are still being planned.
 type PendingRollout struct {
 	UpcomingChange
 	Done int `json:"done,omitempty"` // hosts that have their changes; for administrators of the organization

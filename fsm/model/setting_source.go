@@ -76,8 +76,10 @@ func (p *Parameter) validateGenerate() error {
 	return checkGenerate("parameter", p.Name, p.Generate)
 }
 
-// validateSource checks that a setting gets its value in one way.
+// validateSource checks that the setting takes its value from only one source, and that a sealed value, host selector
+// or generated length is well formed.
 func (s *Setting) validateSource() error {
+	// A value conflicts only with generate. With the other sources, it is a default or the current result.
 	var given []string
 	for _, source := range []struct {
 		name string
@@ -92,6 +94,7 @@ func (s *Setting) validateSource() error {
 		}
 	}
 
+	// If the list starts with link, it can only be link and property. The contract allows that and ignores both.
 	switch {
 	case len(given) > 1 && given[0] != "link":
 		return Errorf(Invalid, "setting %q has %s: keep one", s.Key, strings.Join(given, " and "))

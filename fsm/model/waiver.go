@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// Subject names the resource of a waiver or a question in its document.
+// Subject identifies the resource that a waiver or question is about.
 type Subject struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
 	Resource    string `json:"resource"`        // applications/APPLICATION/COLLECTION/NAME
-	Path        string `json:"path,omitempty"`  // of a file or directory that differs
+	Path        string `json:"path,omitempty"`  // path of the drifted file or directory
 	Drift       string `json:"drift,omitempty"` // how it differs now; absent if it does not
 }
 
-// Waiver accepts the drift of a resource for a time.
+// Waiver accepts a resource's drift for a limited time.
 type Waiver struct {
 	Until  time.Time `json:"until"`         // when it ends
 	Reason string    `json:"reason"`        // why the drift is accepted
@@ -28,7 +28,7 @@ func (w *Waiver) String() string {
 	return "waived by " + w.By + " until " + w.Until.UTC().Format(time.RFC3339) + ": " + w.Reason
 }
 
-// HostWaiver is a waiver with its resource.
+// HostWaiver is a waiver together with the resource that it applies to.
 type HostWaiver struct {
 	Subject
 	Waiver
@@ -73,7 +73,7 @@ func (q *Question) String() string {
 	return text + ": " + cmp.Or(q.Message, "reapply, adopt or waive?")
 }
 
-// HostQuestion is a question with its resource.
+// HostQuestion is a question together with the resource that it is about.
 type HostQuestion struct {
 	Subject
 	Question

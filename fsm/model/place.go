@@ -13,7 +13,9 @@ const Absent = "absent"
 // places returns the places in their order.
 func places() []Place { return []Place{BeforePackages, BeforeFiles, BeforeServices, AfterServices} }
 
-// appendPlace appends the resources of one place: directories, files, absent directories and entries.
+// appendPlace appends the resources that are applied at one place (a phase of the change) to out. Directories come
+// first so that files can be created in them. Directories that must be absent come after the files, which may have to
+// be removed first. Entries come last. The contents of trees always belong to BeforeServices.
 func (a *Application) appendPlace(out []Resource, place Place) []Resource {
 	var absent []*Directory
 	for i := range a.Directories {
@@ -36,7 +38,7 @@ func (a *Application) appendPlace(out []Resource, place Place) []Resource {
 		}
 	}
 
-	// Each before its parent.
+	// Sort by descending path, so that a directory is removed before its parent.
 	slices.SortStableFunc(absent, func(x, y *Directory) int { return cmp.Compare(y.Path, x.Path) })
 	for _, d := range absent {
 		out = append(out, d)
@@ -45,8 +47,8 @@ func (a *Application) appendPlace(out []Resource, place Place) []Resource {
 	return a.appendEntries(out, place)
 }
 
-// knownPlace returns the place of a file or directory. One with an invalid place is listed, too, so that it is
-// validated.
+// knownPlace returns when a file or directory is applied. An invalid place is treated as the default, so that the
+// resource still appears in Resources and gets validated.
 func knownPlace(stated Place) Place {
 	if stated == "" || !slices.Contains(places(), stated) {
 		return BeforeServices
@@ -95,9 +97,9 @@ func (c *checker) validator(f *File) {
 	}
 }
 
-// stateField returns the name of the first field of a resource or handler that uses a feature added in format 2, such
+// format2Field returns the name of the first field of a resource or handler that uses a feature added in format 2, such
 // as "ensure" on a file, or "" if there is none. checker.refuseFormat2 detects templates separately.
-func stateField(v preserver) string {
+func format2Field(v preserver) string {
 	nameIf := func(field string, isSet bool) string {
 		if isSet {
 			return field
