@@ -106,7 +106,7 @@ func (t *TOTPRow) Parent() (table, key string) { return "user", t.UserID }
 // LastUseRow records when an API key or session was last used. It is a separate row so that using a key doesn't
 // conflict with editing it.
 type LastUseRow struct {
-	ID      string    `json:"id"` // of the key or session
+	ID      string    `json:"id"` // ID of the key or session
 	Time    time.Time `json:"time"`
 	Address string    `json:"address,omitempty"`
 }
@@ -134,7 +134,7 @@ type RegistrationRow struct {
 	Email        string    `json:"email"`
 	PasswordHash string    `json:"passwordHash"`
 	TokenHash    string    `json:"tokenHash"` // SHA-256 of the token in the mail
-	Network      string    `json:"network"`   // from which it came
+	Network      string    `json:"network"`   // network that the request came from
 	Created      time.Time `json:"created"`
 	Expires      time.Time `json:"expires"`
 }

@@ -17,7 +17,7 @@ type Agent struct {
 	Enrolled   time.Time `json:"enrolled"`
 
 	SealingSerial uint64        `json:"sealingSerial,omitempty"` // rises with each new SealingKey
-	OrgKeys       OrgPublicKeys `json:"orgKeys"`                 // that the agent trusts, as far as it has reported
+	OrgKeys       OrgPublicKeys `json:"orgKeys"`                 // organization keys that the agent last reported trusting
 
 	KeyReplaced time.Time `json:"keyReplaced,omitzero"` // when PublicKey last changed
 	KeyRound    uint64    `json:"keyRound,omitempty"`   // OrgKey.AgentRound when PublicKey was recorded
@@ -59,13 +59,13 @@ func AgentOfHost(hostID string) string { return "host/" + hostID }
 // with every order.
 type AgentSync struct {
 	AgentID      string `json:"agentId"`
-	LastSequence uint64 `json:"lastSequence"` // of the newest order
+	LastSequence uint64 `json:"lastSequence"` // sequence number of the newest order
 
 	// Epoch is the epoch in which the agent enrolled or last reported its sync state. It is 0 in rows written by older
 	// versions.
 	Epoch   uint64 `json:"epoch,omitempty"`
 	Journal string `json:"journal,omitempty"` // id of the agent's journal; "": not reported yet
-	Digest  string `json:"digest,omitempty"`  // of the orders that were done when it reported its sync state
+	Digest  string `json:"digest,omitempty"`  // digest of the finished orders when it reported its sync state
 }
 
 // Table names the table of sync states.
@@ -90,7 +90,7 @@ type Presence struct {
 	Problem string     `json:"problem,omitempty"` // why the agent cannot work, in its own words
 	Pause   AgentPause `json:"pause,omitzero"`
 
-	Started   time.Time `json:"started,omitzero"`   // of the agent's process, by the machine's clock
+	Started   time.Time `json:"started,omitzero"`   // when the agent's process started, by the machine's clock
 	Restarted time.Time `json:"restarted,omitzero"` // when Started last changed
 }
 
@@ -142,14 +142,14 @@ type EnrollToken struct {
 	Expires   time.Time `json:"expires,omitzero"` // zero: never
 	Created   time.Time `json:"created"`
 	Creator   string    `json:"creator"`
-	Labels    Labels    `json:"labels,omitempty"` // of its hosts
+	Labels    Labels    `json:"labels,omitempty"` // labels for the hosts that enroll with it
 	AppIDs    []string  `json:"appIds,omitempty"` // installed on its hosts, in this order
 
 	TakeOver bool `json:"takeOver,omitempty"` // machines may become hosts that have secrets or other labels, by their name
 
 	// HostID restricts the token to one host's machine. If it is empty, any host in the environment can use the token.
 	HostID     string `json:"hostId,omitempty"`
-	InstanceID string `json:"instanceId,omitempty"` // that machine; "": the host has none yet
+	InstanceID string `json:"instanceId,omitempty"` // ID of that host's machine; "" if it has none yet
 }
 
 // Table names the table of enrollment tokens.

@@ -197,8 +197,8 @@ func (f *File) Marks() (start, end string) {
 
 // FileState is what the server stores about a file, tree or parameter in addition to its document.
 type FileState struct {
-	ID      string `json:"id,omitempty"`     // of a parameter
-	Number  int    `json:"number,omitempty"` // of a file; never reused by its owner
+	ID      string `json:"id,omitempty"`     // set for a parameter
+	Number  int    `json:"number,omitempty"` // set for a file; its owner never reuses a number
 	Version int    `json:"version"`
 	Content string `json:"content,omitempty"` // digest; "": nothing was uploaded yet
 }
@@ -208,7 +208,7 @@ type FileState struct {
 type ApplicationRow struct {
 	Templated
 	Document  Application          `json:"document"`
-	Manifests map[string]FileState `json:"trees,omitempty"` // of the trees that were uploaded, by name
+	Manifests map[string]FileState `json:"trees,omitempty"` // manifests of the uploaded trees, by name
 
 	// Many files are stored outside the row, and put back when it is read.
 	FileIndexes []string  `json:"fileIndexes,omitempty"` // digests of lists of PageRef

@@ -233,7 +233,7 @@ func (p Parameter) MarshalJSON() ([]byte, error) { return marshalPreserved(&p, n
 // Compatibility names an operating system that an application is made for.
 type Compatibility struct {
 	Type    string `json:"type"`    // operating system
-	Version string `json:"version"` // its version
+	Version string `json:"version"` // version of the operating system
 
 	preserved
 }

@@ -4,13 +4,13 @@ import "time"
 
 // BackupRow is the result of the leader's backups to S3. A new leader continues the schedule from it.
 type BackupRow struct {
-	URL    string    `json:"url"`              // of the bucket and prefix that the other fields are about
+	URL    string    `json:"url"`              // bucket and prefix that the other fields describe
 	Object string    `json:"object,omitempty"` // name of the last backup that succeeded
-	Time   time.Time `json:"time,omitzero"`    // of that backup
+	Time   time.Time `json:"time,omitzero"`    // time of that backup
 	Bytes  uint64    `json:"bytes,omitempty"`  // its size
 	Tried  time.Time `json:"tried,omitzero"`   // when the last attempt ended
 	Failed bool      `json:"failed,omitempty"` // the last attempt stored no backup
-	Error  string    `json:"error,omitempty"`  // of the last attempt, or of deleting old backups after it
+	Error  string    `json:"error,omitempty"`  // error from the last attempt, or from pruning after it
 }
 
 // BackupKey is the key of the BackupRow.

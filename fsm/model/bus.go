@@ -15,7 +15,7 @@ const (
 
 // BrokerProblem is a broker that does not work.
 type BrokerProblem struct {
-	Name   string      `json:"name"`             // of the connection: unique
+	Name   string      `json:"name"`             // unique name of the connection
 	Broker string      `json:"broker"`           // as people call it, such as "the hub of node n2"
 	Remedy string      `json:"remedy,omitempty"` // what to do if it is unreachable or silent
 	Fault  BrokerFault `json:"fault"`

@@ -52,11 +52,11 @@ type Task struct {
 	Successor  string          `json:"successor,omitempty"`
 	Risky      *Risky          `json:"risky,omitempty"` // with a timeout
 	Origin     Origin          `json:"origin"`
-	AppID      string          `json:"appId,omitempty"` // of the application, whose name may change
+	AppID      string          `json:"appId,omitempty"` // ID of the application, whose name may change
 	// Fail is the error from planning the task, for example from a template. The task fails with this error.
 	Fail   string `json:"fail,omitempty"`
 	Secret bool   `json:"secret,omitempty"` // Fail, Want or the content depends on secrets
-	Place  Place  `json:"place,omitempty"`  // of the entry that it applies
+	Place  Place  `json:"place,omitempty"`  // place of the entry that the task applies
 	Placed Place  `json:"placed,omitempty"` // as the file or directory that it applies states it
 }
 
@@ -124,7 +124,7 @@ type Change struct {
 	Outcomes    string       `json:"outcomes,omitempty"` // a letter for each task; the missing ones are pending
 	Results     []TaskResult `json:"results,omitempty"`
 	Order       string       `json:"order,omitempty"` // id of its order, if any
-	Epoch       uint64       `json:"epoch,omitempty"` // in which it was created
+	Epoch       uint64       `json:"epoch,omitempty"` // epoch in which it was created
 	Done        bool         `json:"done,omitempty"`
 	Rollout     string       `json:"rollout,omitempty"`  // key of its rollout, or else of its deferred plan
 	Held        bool         `json:"held,omitempty"`     // it waits for its wave, and so do all later changes of the host
@@ -132,13 +132,13 @@ type Change struct {
 	Canceled    bool         `json:"canceled,omitempty"` // cancellation was requested; the agent may not know yet
 	// Secrets are the owners of the secrets that the host's files had read when the change was planned.
 	Secrets  []Owner  `json:"secrets,omitempty"`
-	Warnings []string `json:"warnings,omitempty"` // about resources that other applications describe differently
+	Warnings []string `json:"warnings,omitempty"` // resources that other applications declare differently
 	// Keys lists what the originating request changed: setting keys, and resource names prefixed with KeyResource.
 	Keys    []string   `json:"keys,omitempty"`
 	Cause   Cause      `json:"cause,omitzero"`
 	Started time.Time  `json:"started,omitzero"` // when its order was created
 	Ended   time.Time  `json:"ended,omitzero"`
-	Times   []TaskTime `json:"times,omitempty"` // of the first tasks that changed something or failed
+	Times   []TaskTime `json:"times,omitempty"` // timing of the first tasks that changed something or failed
 
 	// Tasks are the tasks with their results, or nil. They are not part of the row: see lookup.WithTasks.
 	Tasks []Task `json:"-"`

@@ -90,8 +90,8 @@ type ChangeView struct {
 	Done     bool       `json:"done"`               // all its tasks have ended
 	Waiting  string     `json:"waiting,omitempty"`  // while it is open: why it is not done yet
 	Canceled bool       `json:"canceled,omitempty"` // while it is open: it ends as soon as the agent knows
-	Warnings []string   `json:"warnings,omitempty"` // about resources that other applications describe differently
-	Tasks    []TaskView `json:"tasks"`              // in the order in which they run
+	Warnings []string   `json:"warnings,omitempty"` // resources that other applications declare differently
+	Tasks    []TaskView `json:"tasks"`              // the tasks, in the order in which they run
 	// Abridged is true in long lists, where only the first failed task and the first pending task are included.
 	Abridged bool `json:"abridged,omitempty"`
 }
@@ -118,6 +118,6 @@ type TaskView struct {
 	Started     string     `json:"started,omitempty"`
 	Ended       string     `json:"ended,omitempty"`
 	Title       string     `json:"title,omitempty"`   // the description with the path of a file, if that differs
-	Diff        string     `json:"diff,omitempty"`    // on request: from the file that an earlier change wrote
+	Diff        string     `json:"diff,omitempty"`    // if requested, a diff from the previously written file
 	Waiting     string     `json:"waiting,omitempty"` // while it is pending: why it is not done yet
 }

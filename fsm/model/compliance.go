@@ -21,7 +21,7 @@ type ComplianceError struct {
 	Since         string          `json:"since,omitempty"`       // when the drift began
 	Sync          Sync            `json:"sync,omitempty"`        // DRIFTED, CANNOT_BE_CHECKED or WAIVED
 	Message       string          `json:"message,omitempty"`     // the resource and its differences in one sentence
-	Differences   []string        `json:"differences,omitempty"` // in words: "mode 0600 instead of 0644"
+	Differences   []string        `json:"differences,omitempty"` // such as "mode 0600 instead of 0644"
 	Cause         string          `json:"likelyCause,omitempty"` // one line, if the machine's logs show a cause
 	Correction    Correction      `json:"correction,omitzero"`   // failed attempts of the agent
 }
@@ -35,14 +35,14 @@ type ComplianceRow struct {
 	Application string          `json:"application,omitempty"`
 	Type        string          `json:"type"` // collection word: services, files, ...
 	Name        string          `json:"name"`
-	Path        string          `json:"path,omitempty"` // of a file or directory
+	Path        string          `json:"path,omitempty"` // set for a file or directory
 	Expected    json.RawMessage `json:"expected"`
 	Observed    json.RawMessage `json:"observed"`
 	Since       time.Time       `json:"since"`
 	Sync        Sync            `json:"sync"` // SyncDrifted, SyncUnchecked or SyncWaived
 	Message     string          `json:"message"`
 	Cause       string          `json:"cause,omitempty"`    // the likely one
-	Sequence    uint64          `json:"sequence,omitempty"` // of the alert that last reported it
+	Sequence    uint64          `json:"sequence,omitempty"` // sequence number of the last alert
 	// Resource identifies the resource even after it is renamed. See AlertMark.Resource.
 	Resource   string      `json:"resource,omitempty"`
 	Correction Correction  `json:"correction,omitzero"`

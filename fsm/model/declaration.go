@@ -31,8 +31,8 @@ func (d *Declaration) declaration() *Declaration { return d }
 type Binding struct {
 	Expanded bool   // Expand made the resource
 	Each     string // JSON of the declaration's each; "": it has none
-	Index    int    // of the item in what Each gives
-	Count    int    // of these items
+	Index    int    // index of this resource's item among the items of Each
+	Count    int    // number of items
 	// Secret is the template of a user's password or of a repository's location, which may read secrets.
 	Secret string
 }

@@ -28,13 +28,13 @@ type DeferredPlan struct {
 	Created   time.Time    `json:"created"`
 	Actor     string       `json:"actor,omitempty"`
 	Cause     Cause        `json:"cause,omitzero"`
-	Rollout   string       `json:"rollout,omitempty"`   // key
-	Owner     Owner        `json:"owner"`               // of settings, or the role
+	Rollout   string       `json:"rollout,omitempty"`   // key of the rollout
+	Owner     Owner        `json:"owner"`               // owner of the settings, or the role
 	Keys      []string     `json:"keys,omitempty"`      // keys that were written
 	Readers   []string     `json:"readers,omitempty"`   // ids of the applications whose templates may read the keys
 	Unsent    bool         `json:"unsent,omitempty"`    // hosts get no changes: what differs is not applied
 	ByMachine bool         `json:"byMachine,omitempty"` // properties of a machine changed, which must release nothing
-	AppID     string       `json:"appId,omitempty"`     // of the application
+	AppID     string       `json:"appId,omitempty"`     // ID of the edited application
 	Force     bool         `json:"force,omitempty"`     // apply everything, even without a difference
 	Hosts     int          `json:"hosts,omitempty"`     // hosts with an instance that it may affect, for the quota
 	// Reselect is true if the role's selector changed, so that hosts that no longer match lose its applications.
@@ -46,8 +46,8 @@ type DeferredPlan struct {
 	Content   string   `json:"content,omitempty"` // digest of the undo, if it is too long for a row
 
 	Site     string      `json:"site,omitempty"`     // name of the site
-	Settings []OwnerKeys `json:"settings,omitempty"` // that the site wrote
-	AppIDs   []string    `json:"appIds,omitempty"`   // of the applications that the site edited
+	Settings []OwnerKeys `json:"settings,omitempty"` // settings that the site changed
+	AppIDs   []string    `json:"appIds,omitempty"`   // IDs of the applications that the site edited
 	// Unused lists the IDs of applications to delete at the end, after earlier plans have uninstalled them.
 	Unused []string `json:"unused,omitempty"`
 }
@@ -105,10 +105,10 @@ func (c *DeferredCounter) Parent() (table, key string) { return "organization", 
 
 // DeferredProgress is the progress of a deferred plan: all hosts up to an id have their changes.
 type DeferredProgress struct {
-	Plan  string `json:"plan"`  // key
+	Plan  string `json:"plan"`  // key of the deferred plan
 	After string `json:"after"` // id of a host
 	Done  int    `json:"done"`  // hosts so far
-	Given int    `json:"given"` // of these, with an instance
+	Given int    `json:"given"` // how many of those hosts have an instance
 }
 
 // Table names the table of progress.

@@ -9,7 +9,7 @@ import (
 // Pair is a header or parameter of a webhook.
 type Pair struct {
 	Name   string `json:"name"`
-	Value  string `json:"value"`  // its value
+	Value  string `json:"value"`  // value of the header or parameter
 	Secret bool   `json:"secret"` // the value is masked for callers who may not see secrets
 }
 
@@ -38,7 +38,7 @@ type Webhook struct {
 	AuthenticationMethod string `json:"authenticationMethod" enum:"BASIC_AUTH,NO_AUTH"` // how it logs in
 	// Username is the user name for BASIC_AUTH.
 	Username string `json:"username"`
-	Token    string `json:"token"` // secret
+	Token    string `json:"token"` // password for BASIC_AUTH; secret
 	// Body is the request body.
 	Body string `json:"body"`
 	// Headers are the request headers.
@@ -223,7 +223,7 @@ type Git struct {
 	Endpoint             string `json:"endpoint"`             // address of the repository
 	Branch               string `json:"branch"`               // branch to check out
 	Username             string `json:"username"`             // user name for the repository
-	Token                string `json:"token"`                // secret
+	Token                string `json:"token"`                // access token for the repository; secret
 	KeyName              string `json:"keyName"`              // file with the SSH key
 	AuthenticationMethod string `json:"authenticationMethod"` // HTTPS or SSH
 }

@@ -50,8 +50,8 @@ const (
 
 // Limits of entries.
 const (
-	MaxEntries        = 1000     // of an application
-	MaxAttributeBytes = 64 << 10 // of the attributes of an entry as JSON, also when they are rendered
+	MaxEntries        = 1000     // per application
+	MaxAttributeBytes = 64 << 10 // size of an entry's attributes as JSON, before and after rendering
 	maxEntryID        = 1024     // bytes
 )
 

@@ -113,7 +113,7 @@ type CommandPayload struct {
 type ExecutionSpec struct {
 	Name    string          `json:"name"`              // unique in the turn
 	Kind    string          `json:"kind"`              // selects the agent's executor
-	Payload json.RawMessage `json:"-"`                 // for the executor
+	Payload json.RawMessage `json:"-"`                 // input for the executor
 	Content string          `json:"content,omitempty"` // digest of stored content that the executor needs
 	On      string          `json:"on,omitempty"`      // id of the host that runs it, if the turn is another's
 	Limit   time.Duration   `json:"limit"`             // how long it may run
@@ -127,7 +127,7 @@ type ExecutionSpec struct {
 type ExecutionRow struct {
 	ExecutionSpec
 	ID            string    `json:"id"`      // random; a repetition has another
-	Rollout       string    `json:"rollout"` // key
+	Rollout       string    `json:"rollout"` // key of the rollout
 	OrgID         string    `json:"orgId"`
 	HostID        string    `json:"hostId"`
 	AgentID       string    `json:"agentId"`
@@ -135,7 +135,7 @@ type ExecutionRow struct {
 	PayloadDigest string    `json:"payload"`
 	Created       time.Time `json:"created"`
 
-	Token   string    `json:"token,omitempty"` // of the claim that was granted
+	Token   string    `json:"token,omitempty"` // token of the agent's granted claim; "" before it starts
 	Started time.Time `json:"started,omitzero"`
 
 	Done       bool      `json:"done,omitempty"`

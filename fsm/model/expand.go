@@ -20,8 +20,8 @@ import (
 
 // These limits apply to an expansion, in addition to the limits for all applications.
 const (
-	maxItems         = 2 * MaxFiles // of all lists together, including those that when leaves out
-	maxExpandedBytes = 4 << 20      // of the parts that templates make
+	maxItems         = 2 * MaxFiles // items in all lists together, including the ones that "when" skips
+	maxExpandedBytes = 4 << 20      // total size of the expanded parts
 )
 
 // Evaluator returns the value of a template as JSON. item is the variable of that name, or nil.

@@ -7,8 +7,8 @@ import "time"
 type FactsRow struct {
 	OrgID   string               `json:"orgId"`
 	HostID  string               `json:"hostId"`
-	Digest  string               `json:"digest,omitempty"`  // of the content; "": there are no facts
-	Held    map[string]HeldFacts `json:"held,omitempty"`    // by the id of a context
+	Digest  string               `json:"digest,omitempty"`  // digest of the facts; "" if there are none
+	Held    map[string]HeldFacts `json:"held,omitempty"`    // keyed by application context ID
 	Pending bool                 `json:"pending,omitempty"` // the reported facts are to be planned
 	Planned time.Time            `json:"planned,omitzero"`  // when that was last done
 }

@@ -16,7 +16,7 @@ type Hostgroup struct {
 	Name         string        `json:"name"`
 	Description  string        `json:"description"`
 	Organization string        `json:"organization"`
-	Hosts        []GroupedHost `json:"hosts"` // its members
+	Hosts        []GroupedHost `json:"hosts"` // the hosts in the group
 	Settings     []Setting     `json:"settings" createonly:"muster setting"`
 }
 

@@ -23,7 +23,7 @@ type HostSession struct {
 	Began       time.Time  `json:"began"`            // when it was opened
 	Ended       time.Time  `json:"ended,omitzero"`   // absent while it is open
 	Reason      string     `json:"reason,omitempty"` // why it ended
-	Size        int64      `json:"size"`             // of the stored recording in bytes, once it has ended
+	Size        int64      `json:"size"`             // size of the recording in bytes, once the session has ended
 	Node        string     `json:"node"`             // node that relays it and stores the recording
 	Copy        string     `json:"copy,omitempty"`   // the second node with the recording
 	MayPlay     bool       `json:"mayPlay"`          // the caller may read the recording

@@ -28,7 +28,7 @@ const (
 // Property is a fact of a machine, as text.
 type Property struct {
 	Key   string `json:"key"`   // name of the property
-	Value string `json:"value"` // its value
+	Value string `json:"value"` // value of the property
 }
 
 // Instance is the machine behind a host (contract section 3.3).
@@ -59,7 +59,7 @@ type InstanceRow struct {
 	Version int           `json:"version"`
 	State   InstanceState `json:"state"`
 	Lock
-	Properties []Property `json:"properties,omitempty"` // by key
+	Properties []Property `json:"properties,omitempty"` // sorted by key
 	Created    time.Time  `json:"created"`
 
 	Provisioning bool   `json:"provisioning,omitempty"` // its agent has not enrolled yet
@@ -67,7 +67,7 @@ type InstanceRow struct {
 	Installs     int    `json:"installs,omitempty"`     // changes below this number belong to the provisioning
 	PlatformID   string `json:"platformId,omitempty"`   // the platform that made the machine; "": none
 	Handle       string `json:"handle,omitempty"`       // the driver's id of the machine
-	Error        string `json:"error,omitempty"`        // of the driver
+	Error        string `json:"error,omitempty"`        // last error from the driver
 	Reason       string `json:"reason,omitempty"`       // why the platform has paused or stopped the machine
 	Gone         bool   `json:"gone,omitempty"`         // the machine was deleted on the platform
 	Seeded       bool   `json:"seeded,omitempty"`       // its token may still be on the platform

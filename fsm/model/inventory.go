@@ -46,7 +46,7 @@ type DocumentVersion struct {
 	Execution
 	Version int    `json:"version"` // from 1
 	Format  string `json:"format"`  // result_format of the plugin
-	Digest  string `json:"digest"`  // of the content, which is JSON
+	Digest  string `json:"digest"`  // digest of the JSON content
 	Size    int    `json:"size"`
 }
 
@@ -57,7 +57,7 @@ type DocumentRow struct {
 	Command string          `json:"command"`
 	Latest  DocumentVersion `json:"latest,omitzero"`   // zero if the command has always failed
 	Checked Execution       `json:"checked"`           // the last execution
-	Error   string          `json:"error,omitempty"`   // of the last execution
+	Error   string          `json:"error,omitempty"`   // error from the last execution
 	History string          `json:"history,omitempty"` // id of its DocumentHistory, from the second version on
 
 	// Decoded and Searched cache what readers derive from the content.
@@ -86,14 +86,14 @@ func DocumentKey(hostID, command string) string { return hostID + "/" + command 
 type DocumentHistory struct {
 	ID       string    `json:"id"`
 	OrgID    string    `json:"orgId"`
-	Document string    `json:"document"`          // its key
+	Document string    `json:"document"`          // key of the DocumentRow
 	First    time.Time `json:"first"`             // time of version 1, which may be deleted
 	Oldest   int       `json:"oldest"`            // number of the oldest version that is kept
 	Latest   int       `json:"latest"`            // number of the version that has no DocumentVersionRow yet
-	Size     int       `json:"size"`              // of the values of the earlier versions
+	Size     int       `json:"size"`              // total size of the earlier versions
 	Replaced time.Time `json:"replaced,omitzero"` // when the oldest version was replaced
 	Base     string    `json:"base,omitempty"`    // digest of the version to which the next one is stored as a difference
-	Dates    string    `json:"dates,omitempty"`   // of packages: digest of the content that says when each one changed
+	Dates    string    `json:"dates,omitempty"`   // for packages: digest of a record of when each one changed
 }
 
 // Table names the table of document histories.
@@ -113,10 +113,10 @@ func (h *DocumentHistory) Parent() (table, key string) { return "organization", 
 type DocumentVersionRow struct {
 	DocumentVersion
 	OrgID    string    `json:"orgId"`
-	History  string    `json:"history"` // id
+	History  string    `json:"history"` // ID of the DocumentHistory
 	Replaced time.Time `json:"replaced"`
 
-	Base  string `json:"base,omitempty"`  // digest
+	Base  string `json:"base,omitempty"`  // digest of the content that Delta applies to
 	Delta []byte `json:"delta,omitempty"` // a zstd frame with the base as dictionary
 	Sum   []byte `json:"sum,omitempty"`   // stands for Digest, which would keep the whole value from being deleted
 }
@@ -162,7 +162,7 @@ type RunRow struct {
 	State    string    `json:"state"`
 	Hosts    string    `json:"hosts"`    // digest of the content with the sorted ids of the hosts
 	Answered []byte    `json:"answered"` // one bit for each of them
-	Failed   []byte    `json:"failed"`   // likewise
+	Failed   []byte    `json:"failed"`   // one bit per host, like Answered
 	Batches  int       `json:"batches"`  // number of its RunAnswers rows
 }
 
@@ -188,7 +188,7 @@ func (r *RunRow) Parent() (table, key string) { return "organization", r.OrgID }
 type HostAnswer struct {
 	HostID     string `json:"hostId"`
 	Command    string `json:"command,omitempty"` // name of the document, if the run names an alias
-	Version    int    `json:"version,omitempty"` // of the document; 0: the response has no value
+	Version    int    `json:"version,omitempty"` // document version; 0 if the response has no value
 	Changed    bool   `json:"changed,omitempty"`
 	DurationMS int64  `json:"durationMs,omitempty"`
 	ExitStatus int    `json:"exitStatus,omitempty"`

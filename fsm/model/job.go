@@ -305,7 +305,7 @@ type JobRow struct {
 	Actor    JobActor  `json:"actor"`
 	Next     time.Time `json:"next,omitzero"` // next scheduled run; zero: none
 	LastRun  time.Time `json:"lastRun,omitzero"`
-	Error    string    `json:"error,omitempty"` // of the last run
+	Error    string    `json:"error,omitempty"` // error from the last run
 	Runs     int       `json:"runs,omitempty"`
 	Rollout  string    `json:"rollout,omitempty"` // id of the rollout that it began last
 	Skipped  bool      `json:"skipped,omitempty"` // no host matched in the last run

@@ -11,7 +11,8 @@ const maxLabels = 64
 // Labels describe a host with keys and values, like role=web.
 type Labels map[string]string
 
-// Validate returns Invalid if there are too many labels, or if one is more than a short word.
+// Validate returns an Invalid error if there are too many labels, or if a key or value is not a short word of letters,
+// digits and limited punctuation. A value may also be empty.
 func (l Labels) Validate() error {
 	if len(l) == 0 {
 		return nil

@@ -43,7 +43,7 @@ type MachineWork struct {
 	OrgID      string        `json:"orgId"`
 	HostID     string        `json:"hostId"`
 	PlatformID string        `json:"platformId"`
-	Class      string        `json:"class"` // of the driver
+	Class      string        `json:"class"` // class of the driver
 	Name       string        `json:"name"`  // ENVIRONMENT/HOST, when the work began
 	Do         MachineAction `json:"do"`
 	Step       MachineStep   `json:"step"`
@@ -51,16 +51,16 @@ type MachineWork struct {
 	Begun      time.Time     `json:"begun"`
 	Actor      string        `json:"actor,omitempty"`
 
-	Attempts int       `json:"attempts,omitempty"` // of the step
+	Attempts int       `json:"attempts,omitempty"` // attempts at the current step
 	Next     time.Time `json:"next,omitzero"`      // next attempt after an error
-	Error    string    `json:"error,omitempty"`    // of the last attempt
+	Error    string    `json:"error,omitempty"`    // error from the last attempt
 	Failed   bool      `json:"failed,omitempty"`   // it is not retried
 	// Inputs is a digest of the settings and templates with which the last attempt failed.
 	Inputs  string `json:"inputs,omitempty"`
 	Retries int    `json:"retries,omitempty"` // how often it was started again after it had failed
 
 	Stage    string    `json:"stage,omitempty"`    // the current step of the timeline
-	Progress string    `json:"progress,omitempty"` // its text
+	Progress string    `json:"progress,omitempty"` // description of that step
 	Since    time.Time `json:"since,omitzero"`     // when the machine was started; the time limit counts from here
 	// Console is the end of the console output or installer log. It is set after a failure, or when the installer asks a
 	// question.
@@ -70,7 +70,7 @@ type MachineWork struct {
 	InstallerState
 
 	Remains
-	Image *Image `json:"image,omitempty"` // to be created
+	Image *Image `json:"image,omitempty"` // the image to create
 }
 
 // Remains holds what is needed to destroy a machine after its instance or host has been deleted.
@@ -91,8 +91,8 @@ const (
 
 // InstallerState is what is known of the installer on a machine.
 type InstallerState struct {
-	Installer string    `json:"installer,omitempty"` // its last report of started, done and failed
-	Question  string    `json:"question,omitempty"`  // at which it has reported that it waits
+	Installer string    `json:"installer,omitempty"` // last status that it reported: started, done or failed
+	Question  string    `json:"question,omitempty"`  // question that it is waiting at
 	Asked     time.Time `json:"asked,omitzero"`      // when it reported that
 }
 
@@ -176,7 +176,7 @@ type Ownership string
 
 // The kinds of ownership.
 const (
-	OwnedInUse   Ownership = "used"    // by a host, or an image by disks or a distribution
+	OwnedInUse   Ownership = "used"    // a host uses it, or it is an image that disks or a distribution use
 	OwnedOrphan  Ownership = "orphan"  // made for this organization by this cluster, and no longer used
 	OwnedForeign Ownership = "foreign" // made by another cluster or by a person
 	OwnedUnknown Ownership = "unknown" // it has booted from the network, and belongs to no host
@@ -195,7 +195,7 @@ type PlatformObject struct {
 	Overlays  int       `json:"overlays,omitempty"`  // disks that depend on it
 	Adoptable bool      `json:"adoptable,omitempty"` // a host can adopt it
 
-	Boot *UnknownBoot `json:"boot,omitempty"` // of an unknown machine
+	Boot *UnknownBoot `json:"boot,omitempty"` // last network boot of an unknown machine
 }
 
 // UnknownBoot describes the last network boot of a machine that belongs to no host. All fields except the IP address

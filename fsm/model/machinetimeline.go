@@ -33,9 +33,9 @@ type MachineTimeline struct {
 	HostID  string         `json:"hostId"`
 	OrgID   string         `json:"orgId"`
 	EnvID   string         `json:"envId"`
-	Host    string         `json:"host"` // its name
+	Host    string         `json:"host"` // name of the host
 	Entries []MachineEntry `json:"entries"`
-	Ended   time.Time      `json:"ended,omitzero"` // since when the host has no machine
+	Ended   time.Time      `json:"ended,omitzero"` // when the host lost its machine
 }
 
 // Table names the table of timelines.

@@ -30,7 +30,7 @@ const maxNoticeMails = 20
 type ChannelTarget struct {
 	URL   *url.URL // nil: use Mail
 	Mail  []string
-	Codes []string // with which addresses have agreed
+	Codes []string // confirmation codes, which show that recipients have agreed to receive mail
 }
 
 // Target parses the channel's Value to find out where to send notifications. The value is either {"webHookUrl":
@@ -102,7 +102,7 @@ func stringOrList(value json.RawMessage) []string {
 // MailRow is the mail that an organization has sent on one day.
 type MailRow struct {
 	OrgID  string   `json:"orgId"`
-	Secret string   `json:"secret"`          // from which the codes of addresses are derived
+	Secret string   `json:"secret"`          // used to derive each address's confirmation code
 	Day    string   `json:"day"`             // in UTC
 	Sent   int      `json:"sent"`            // number of recipients
 	Asked  []string `json:"asked,omitempty"` // codes that were sent

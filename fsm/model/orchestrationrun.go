@@ -7,7 +7,7 @@ import (
 
 // OrchestrationRun is the copy of an orchestration that its rollout keeps, so that later edits don't affect the run.
 type OrchestrationRun struct {
-	ID         string         `json:"id"` // of the orchestration
+	ID         string         `json:"id"` // ID of the orchestration
 	Name       string         `json:"name"`
 	Version    int            `json:"version"`
 	Operations []RunOperation `json:"operations"`
@@ -24,7 +24,7 @@ type OrchestrationRun struct {
 type RunOperation struct {
 	OperationRow
 	Title  string `json:"title"`            // without the arguments of a command
-	HostID string `json:"hostId,omitempty"` // of Host
+	HostID string `json:"hostId,omitempty"` // ID of the host that Host names
 }
 
 // OtherHosts returns the ids of the hosts that run commands in the turns of others. The run may be nil.
@@ -47,7 +47,7 @@ func RunsOf(id string) string { return "runs/" + id }
 
 // Turn tracks one host's progress through the operations of an orchestration.
 type Turn struct {
-	Position int               `json:"position"`           // of the host in the run
+	Position int               `json:"position"`           // position of the host in the run
 	Left     int               `json:"left"`               // operations that have not begun
 	Begun    []OperationResult `json:"begun,omitempty"`    // only the last can be running or failed
 	Commands string            `json:"commands,omitempty"` // digest of its commands when it began; only in an approved run
@@ -67,8 +67,8 @@ type OperationResult struct {
 	State   RolloutState `json:"state"`
 	Started time.Time    `json:"started"`
 	Ended   time.Time    `json:"ended,omitzero"`
-	Reason  string       `json:"reason,omitempty"`  // of a result that no change explains
-	Changes []int        `json:"changes,omitempty"` // numbers
+	Reason  string       `json:"reason,omitempty"`  // explains a result that no change accounts for
+	Changes []int        `json:"changes,omitempty"` // numbers of its changes
 }
 
 // RunStatus is the state of a run as ComodIT names it. The ComodIT client waits while the status is RUNNING, and then
@@ -114,7 +114,7 @@ type Progress struct {
 type OrchestrationContext struct {
 	UUID                 string `json:"uuid"` // the id of its rollout
 	Organization         string `json:"organization"`
-	Orchestration        string `json:"orchestration"`        // its name when the run began
+	Orchestration        string `json:"orchestration"`        // name of the orchestration when the run started
 	OrchestrationVersion int    `json:"orchestrationVersion"` // version of the orchestration that the run uses
 	CreatedBy            string `json:"createdBy"`            // who started it
 	Created              string `json:"created"`
@@ -135,15 +135,15 @@ type OperationProgress struct {
 	Position int    `json:"position"`          // place in the order of operations
 	Title    string `json:"title"`             // what it does
 	Command  string `json:"command,omitempty"` // with the values of the host; only in a dry run
-	Script   string `json:"script,omitempty"`  // of the command; only in a dry run, for the first host
+	Script   string `json:"script,omitempty"`  // the command's script; only in a dry run, for the first host
 	Progress
 }
 
 // PlanOperations is what a run would do on one host, or the webhook that it would call.
 type PlanOperations struct {
-	Step       string              `json:"step,omitempty"`       // of a pipeline, as STAGE/STEP
+	Step       string              `json:"step,omitempty"`       // the pipeline step, as STAGE/STEP
 	Host       string              `json:"host,omitempty"`       // ENVIRONMENT/HOST
-	Webhook    string              `json:"webhook,omitempty"`    // its name
+	Webhook    string              `json:"webhook,omitempty"`    // name of the webhook
 	Operations []OperationProgress `json:"operations,omitempty"` // pending, skipped or failed
 }
 

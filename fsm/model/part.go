@@ -108,7 +108,8 @@ func (p part) expands(field string) bool {
 		field)
 }
 
-// templates returns the templates that Expand evaluates, by field.
+// templates returns the templates that Expand evaluates for the part, sorted by field. They include "when", "each", and
+// the attributes that identify an entry, but not file contents or other attributes.
 func (p part) templates() (out []FieldTemplate) {
 	fields := p.fields()
 	add := func(field string, value any) {
@@ -349,6 +350,7 @@ func (c *checker) declaration(p part) {
 	name := p.name()
 	switch {
 	case p.list == "handlers" && name == "", p.expands("name") && collection.IsTemplate(name):
+		// There is no name, or it isn't known until expansion.
 	case collection.IsTemplate(name):
 		c.fail("%s.name: this name cannot be a template: write a plain one; each adds the key of the item to it", p.place())
 	case len(d.Each) > 0 && !hasInstances(p):
@@ -356,6 +358,8 @@ func (c *checker) declaration(p part) {
 	case strings.ContainsAny(name, "[]"):
 		c.fail("%s.name: brackets are reserved for the instances of each: remove them", p.place())
 	case !p.expands("name") || p.list == "directories" || len(d.When) == 0:
+		// Only conditional packages, services, accounts and repositories may repeat a name, because their conditions may
+		// exclude each other.
 		c.unique("name", p.address(name))
 	}
 }

@@ -22,7 +22,7 @@ type Stage struct {
 	Description string `json:"description"`
 	// Order determines when the stage runs, lowest first. Stages with the same order run as listed.
 	Order    int    `json:"order"`
-	Pipeline string `json:"pipeline,omitempty" readonly:"true"` // its name; only where the stage is shown alone
+	Pipeline string `json:"pipeline,omitempty" readonly:"true"` // the pipeline's name, if the stage is returned alone
 	Steps    []Step `json:"steps"`                              // the steps, sorted by order
 }
 
@@ -36,8 +36,8 @@ type Step struct {
 	Stage string `json:"stage,omitempty" readonly:"true"`
 	// Webhook is the name of the webhook to call. The step fails unless the response has a 2xx status.
 	Webhook       string             `json:"webhook,omitempty"`
-	Orchestration string             `json:"orchestration,omitempty"`     // its name
-	Hostgroups    []OrderedHostgroup `json:"orderedHostGroups,omitempty"` // in place of the hosts of the orchestration
+	Orchestration string             `json:"orchestration,omitempty"`     // name of the orchestration to run
+	Hostgroups    []OrderedHostgroup `json:"orderedHostGroups,omitempty"` // overrides the orchestration's hosts
 }
 
 // maxPipelineSteps limits the stages of a pipeline, and their steps in all. A run creates a rollout for each step at
@@ -137,11 +137,11 @@ type PipelineRunRow struct {
 	ID         string    `json:"id"`
 	OrgID      string    `json:"orgId"`
 	PipelineID string    `json:"pipelineId"`
-	Name       string    `json:"name"` // of the pipeline
+	Name       string    `json:"name"` // name of the pipeline
 	Author     JobActor  `json:"author"`
 	Actor      string    `json:"actor"`
 	Created    time.Time `json:"created"`
-	Epoch      uint64    `json:"epoch,omitempty"` // in which a user last began or controlled it
+	Epoch      uint64    `json:"epoch,omitempty"` // epoch in which a user last started or controlled it
 	Steps      []RunStep `json:"steps"`
 
 	At      int          `json:"at,omitempty"` // index of the step whose turn it is
@@ -154,9 +154,9 @@ type PipelineRunRow struct {
 type RunStep struct {
 	Stage         string       `json:"stage"`
 	Name          string       `json:"name"`
-	Orchestration string       `json:"orchestration,omitempty"` // name
-	Rollout       string       `json:"rollout,omitempty"`       // id
-	Webhook       string       `json:"webhook,omitempty"`       // name
+	Orchestration string       `json:"orchestration,omitempty"` // name of the orchestration
+	Rollout       string       `json:"rollout,omitempty"`       // ID of its rollout
+	Webhook       string       `json:"webhook,omitempty"`       // name of the webhook
 	WebhookID     string       `json:"webhookId,omitempty"`
 	Call          string       `json:"call,omitempty"` // id of the last call of the webhook
 	State         RolloutState `json:"state"`
@@ -188,7 +188,7 @@ func (p *PipelineRunRow) Parent() (table, key string) { return "organization", p
 type PipelineContext struct {
 	UUID         string `json:"uuid"`
 	Organization string `json:"organization"`
-	Pipeline     string `json:"pipeline"`  // its name when the run began
+	Pipeline     string `json:"pipeline"`  // name of the pipeline when the run started
 	CreatedBy    string `json:"createdBy"` // who started it
 	Created      string `json:"created"`
 	Progress
@@ -201,7 +201,7 @@ type StageContext struct {
 	Position int    `json:"position"` // place in the order of stages
 	Name     string `json:"name"`
 	Progress
-	Steps []StepContext `json:"steps"` // in their order
+	Steps []StepContext `json:"steps"` // the steps, in the order in which they run
 }
 
 // StepContext is a step in a run of a pipeline.
@@ -209,8 +209,8 @@ type StepContext struct {
 	Position int    `json:"position"` // place in its stage
 	Name     string `json:"name"`
 	Progress
-	Webhook       string `json:"webhook,omitempty"`       // its name
-	Orchestration string `json:"orchestration,omitempty"` // its name
+	Webhook       string `json:"webhook,omitempty"`       // name of the webhook
+	Orchestration string `json:"orchestration,omitempty"` // name of the orchestration
 	// OrchestrationContext is the ID of the orchestration run, which is also the ID of its rollout.
 	OrchestrationContext string `json:"orchestrationContext,omitempty"`
 }

@@ -72,7 +72,7 @@ type PlanHost struct {
 type PlanChange struct {
 	OrderNum    int        `json:"orderNum"`
 	Description string     `json:"description"`
-	Tasks       []PlanTask `json:"tasks"` // in the order in which they would run
+	Tasks       []PlanTask `json:"tasks"` // the tasks, in the order in which they would run
 	// Risk says when the agent would undo the change, or warns that it should be marked as risky.
 	Risk string `json:"risk,omitempty"`
 	// Warnings name the resources that other applications of the host describe differently.

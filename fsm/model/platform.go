@@ -20,7 +20,7 @@ type Platform struct {
 	Driver       Driver      `json:"driver"`
 	Settings     []Setting   `json:"settings" createonly:"muster setting"`
 	Parameters   []Parameter `json:"parameters" createonly:"muster parameter"` // the settings that its hosts can have
-	Files        []File      `json:"files" createonly:"muster file"`           // its templates
+	Files        []File      `json:"files" createonly:"muster file"`           // the platform's file templates
 
 	preserved
 }
@@ -94,7 +94,7 @@ type Distribution struct {
 	Locked       bool        `json:"locked" readonly:"true"` // it cannot be changed
 	Settings     []Setting   `json:"settings" createonly:"muster setting"`
 	Parameters   []Parameter `json:"parameters" createonly:"muster parameter"` // the settings that its hosts can have
-	Files        []File      `json:"files" createonly:"muster file"`           // its templates
+	Files        []File      `json:"files" createonly:"muster file"`           // the distribution's file templates
 
 	preserved // url, documentation, license, price and others
 }

@@ -7,7 +7,7 @@ type Quota struct {
 	Bytes             int `json:"bytes"`             // stored rows and contents
 	ChangesInFlight   int `json:"changesInFlight"`   // open changes of its hosts
 	RequestsPerSecond int `json:"requestsPerSecond"` // largest rate of requests
-	BytesPerSecond    int `json:"bytesPerSecond"`    // of requests and responses
+	BytesPerSecond    int `json:"bytesPerSecond"`    // maximum data rate of requests and responses
 	MailsPerDay       int `json:"mailsPerDay"`       // recipients of its notification channels, in the whole cluster
 }
 

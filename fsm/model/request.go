@@ -11,7 +11,7 @@ import (
 type RequestRow struct {
 	ID      string `json:"id"`                // derived from the sender and the key
 	Digest  string `json:"digest"`            // HMAC of the request with the key
-	Status  int    `json:"status"`            // of the response
+	Status  int    `json:"status"`            // HTTP status of the response
 	Answer  []byte `json:"answer,omitempty"`  // encrypted with the key; absent if it is too large
 	Large   bool   `json:"large,omitempty"`   // the response was too large to be stored
 	Rollout string `json:"rollout,omitempty"` // token of the changes that it caused

@@ -36,7 +36,8 @@ func present(attributes map[string]any) map[string]any {
 	return want
 }
 
-// attributeValue dereferences an optional attribute and reports whether it is set.
+// attributeValue returns the value of an attribute, with pointers dereferenced, and reports whether the user set it.
+// Empty strings and lists, nil pointers, a plain false and negative IDs all mean unset.
 func attributeValue(attribute any) (value any, isSet bool) {
 	switch v := attribute.(type) {
 	case string:

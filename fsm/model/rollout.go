@@ -23,7 +23,7 @@ const (
 
 	// Only of rollouts.
 	RolloutPaused   RolloutState = "paused"
-	RolloutStopped  RolloutState = "stopped" // by its canary, its limit of failures, or a difference from its plan
+	RolloutStopped  RolloutState = "stopped" // the canary or too many hosts failed, or it deviated from its plan
 	RolloutReverted RolloutState = "reverted"
 	RolloutReplaced RolloutState = "replaced" // a later edit took over its remaining hosts
 )
@@ -40,12 +40,12 @@ type RolloutRow struct {
 	Created  time.Time `json:"created"`
 	Actor    string    `json:"actor,omitempty"`
 	Title    string    `json:"title"`           // what the hosts get
-	Epoch    uint64    `json:"epoch,omitempty"` // in which a user last began or controlled it
+	Epoch    uint64    `json:"epoch,omitempty"` // epoch in which a user last started or controlled it
 	Cause    Cause     `json:"cause,omitzero"`
 	Waves    Waves     `json:"waves,omitzero"`
 	LastPlan string    `json:"lastPlan,omitempty"` // key of its last deferred plan
 	Edit     *Edit     `json:"edit,omitempty"`     // nil unless the request was an edit that can be reverted
-	Site     string    `json:"site,omitempty"`     // whose writes it carries; each host then has one change
+	Site     string    `json:"site,omitempty"`     // name of the site that it applies; each host then has one change
 
 	// Author is the actor who supplied the command or Waves.Check. Both run with the permissions that the author has when
 	// each host's turn comes.
@@ -83,7 +83,7 @@ type RolloutRow struct {
 	Accepted int          `json:"accepted,omitempty"` // failures up to this wave no longer stop it
 	Attempt  int          `json:"attempt,omitempty"`  // counts the requests to retry
 
-	Expires time.Time `json:"expires,omitzero"` // of the hosts that cannot begin an execution
+	Expires time.Time `json:"expires,omitzero"` // deadline for hosts that can't start an execution yet
 	Killed  time.Time `json:"killed,omitzero"`  // executions up to this time are killed
 }
 
@@ -152,7 +152,7 @@ type Edit struct {
 	Undo  string   `json:"undo"`  // digest of the undo record
 	After string   `json:"after"` // fingerprint of the result, which shows later edits
 
-	ContextID string `json:"contextId,omitempty"` // of the application on a host whose services were switched
+	ContextID string `json:"contextId,omitempty"` // ID of the application context whose services were switched
 }
 
 // Overlaps reports whether two edits changed the same application or setting.
@@ -172,7 +172,7 @@ func (e *Edit) Overlaps(other *Edit) bool {
 
 // RolloutHostRow is a host in a rollout. It outlives the host and its changes.
 type RolloutHostRow struct {
-	Rollout string       `json:"rollout"` // key
+	Rollout string       `json:"rollout"` // key of the rollout
 	OrgID   string       `json:"orgId"`
 	HostID  string       `json:"hostId"`
 	EnvID   string       `json:"envId"`
@@ -186,7 +186,7 @@ type RolloutHostRow struct {
 	Attempt int         `json:"attempt,omitempty"`
 	Started time.Time   `json:"started,omitzero"`
 	Ended   time.Time   `json:"ended,omitzero"`
-	Reason  string      `json:"reason,omitempty"` // of a result that no change explains
+	Reason  string      `json:"reason,omitempty"` // explains a result that no change accounts for
 	Undo    *HostAction `json:"undo,omitempty"`   // reverts the rollout's action on this host
 	Awaits  string      `json:"awaits,omitempty"` // name of the execution for which its turn waits
 
@@ -236,10 +236,10 @@ func RolloutHostKey(rollout, hostID string) string { return rollout + "/" + host
 type Rollout struct {
 	ID          string        `json:"id"`
 	Description string        `json:"description"`
-	Environment string        `json:"environment,omitempty"` // in which the write was made
+	Environment string        `json:"environment,omitempty"` // environment in which the request was made
 	Query       string        `json:"query,omitempty"`       // selector of an action's hosts
 	Actor       string        `json:"actor"`
-	Request     string        `json:"request,omitempty"` // as in the audit record
+	Request     string        `json:"request,omitempty"` // ID of the request, as in the audit record
 	Created     string        `json:"created"`
 	Ended       string        `json:"ended,omitempty"`
 	State       RolloutState  `json:"state"`
@@ -280,9 +280,9 @@ type RolloutHost struct {
 	Step        string       `json:"step,omitempty"` // the running or failed one
 	Error       string       `json:"error,omitempty"`
 	Reason      string       `json:"reason,omitempty"` // why it waits, or was skipped or canceled
-	Check       CheckState   `json:"check,omitempty"`  // of the rollout's check and soak
+	Check       CheckState   `json:"check,omitempty"`  // progress of the health check and soak
 
-	Packages []PackageChange `json:"packages,omitempty"` // that it was to upgrade, and their dependencies
+	Packages []PackageChange `json:"packages,omitempty"` // packages to upgrade, and their dependencies
 	Reboot   RebootOutcome   `json:"reboot,omitempty"`
 }
 

@@ -16,7 +16,7 @@ const mask = `"` + MaskText + `"`
 // Secrecy describes which parts of a JSON value are secret. A nil *Secrecy is valid and means that nothing is secret.
 type Secrecy struct {
 	all    bool
-	fields map[string]*Secrecy // of objects; a declared field without secrets is nil
+	fields map[string]*Secrecy // an object's declared fields; nil for a field without secrets
 	rest   *Secrecy            // fields of objects that are not declared
 	items  *Secrecy            // elements of lists
 }

@@ -11,7 +11,7 @@ import (
 type Setting struct {
 	UUID     string          `json:"uuid,omitempty"`
 	Version  int             `json:"version,omitempty"`
-	Key      string          `json:"key"`                // its name
+	Key      string          `json:"key"`                // name of the setting
 	Value    json.RawMessage `json:"value,omitempty"`    // any JSON; for a link the default
 	Link     string          `json:"link,omitempty"`     // the setting from which it takes its value
 	Property string          `json:"property,omitempty"` // the property from which it takes its value
@@ -399,5 +399,5 @@ type ImpactedHost struct {
 
 // ImpactedHandler is a handler of a SettingImpact.
 type ImpactedHandler struct {
-	Do []Action `json:"do"` // its actions
+	Do []Action `json:"do"` // the handler's actions
 }

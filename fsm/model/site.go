@@ -6,7 +6,7 @@ import "encoding/json"
 // one rollout and one change per host.
 type SiteWrites struct {
 	Site   string      `json:"site"`             // name of the site, which records what the writes create
-	Writes []SiteWrite `json:"writes"`           // in order
+	Writes []SiteWrite `json:"writes"`           // the requests, in the order in which they run
 	Forget []string    `json:"forget,omitempty"` // ids that the site has recorded and whose objects no longer exist
 }
 

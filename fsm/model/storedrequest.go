@@ -10,7 +10,7 @@ type RequestState string
 
 // The states of stored requests.
 const (
-	RequestWaiting   RequestState = "waiting"   // for approval
+	RequestWaiting   RequestState = "waiting"   // it is waiting for approval
 	RequestScheduled RequestState = "scheduled" // it runs when its time has come
 	RequestDone      RequestState = "done"      // the write was made; its rollout has the result on the hosts
 	RequestFailed    RequestState = "failed"
@@ -46,10 +46,10 @@ type StoredRequestRow struct {
 	Write       StoredWrite  `json:"write,omitzero"` // deleted when the request ends
 	State       RequestState `json:"state"`
 
-	EnvID   string   `json:"envId,omitempty"` // in the path
+	EnvID   string   `json:"envId,omitempty"` // environment in the request's path
 	HostID  string   `json:"hostId,omitempty"`
 	Gated   []string `json:"gated,omitempty"` // ids of the environments whose gates apply
-	Hosts   int      `json:"hosts,omitempty"` // that it changes there
+	Hosts   int      `json:"hosts,omitempty"` // number of hosts that it changes in the gated environments
 	Reasons []string `json:"reasons,omitempty"`
 	Editors []string `json:"editors,omitempty"` // ids of the persons who last wrote what it runs
 

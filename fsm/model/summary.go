@@ -77,10 +77,10 @@ type HostStateRow struct {
 	OrgID     string     `json:"orgId"`
 	HostID    string     `json:"hostId"`
 	Status    HostStatus `json:"status"`
-	Digest    string     `json:"digest"` // of the summary
+	Digest    string     `json:"digest"` // digest of the summary
 	Drifted   bool       `json:"drifted,omitempty"`
 	LastDrift time.Time  `json:"lastDrift,omitzero"` // when the host was last known to have drift
-	Note      string     `json:"-"`                  // of the event
+	Note      string     `json:"-"`                  // note to attach to the event
 }
 
 // Table names the table.

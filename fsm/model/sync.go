@@ -61,9 +61,9 @@ type AppliedRow struct {
 
 // Withdrawn is a canceled change of a rollout. A later change of the same application may contain its edit.
 type Withdrawn struct {
-	Rollout string   `json:"rollout"`        // id
+	Rollout string   `json:"rollout"`        // ID of the rollout
 	AppID   string   `json:"appId"`          // "": unknown
-	Keys    []string `json:"keys,omitempty"` // as in the change
+	Keys    []string `json:"keys,omitempty"` // see Change.Keys
 	Waves   Waves    `json:"waves"`
 }
 
@@ -112,7 +112,7 @@ func (n *NotAppliedRow) Parent() (table, key string) { return "host", n.HostID }
 type UnlistedDrift struct {
 	HostID string `json:"hostId"`
 	Part   int    `json:"part"`
-	Hashes []byte `json:"hashes"` // of the resources, all of one length
+	Hashes []byte `json:"hashes"` // concatenated fixed-length hashes of the resources
 }
 
 // Table names the table.

@@ -21,7 +21,7 @@ type Tree struct {
 	Group string `json:"group"` // name or number, for everything in it; default root for new files
 	// Mode is the mode of all files, such as "640". Executable files would then get 750; default as uploaded
 	Mode          string `json:"mode"`
-	DirectoryMode string `json:"directoryMode"` // of all directories, such as "750"; default as uploaded
+	DirectoryMode string `json:"directoryMode"` // mode of all directories, such as "750"; default as uploaded
 	// Templates is the list of patterns for the files to render, such as `*.conf` (in any directory) or `etc/*.ini`;
 	// default none
 	Templates []string   `json:"templates"`
@@ -40,7 +40,7 @@ type Tree struct {
 type TreeEntry struct {
 	Path   string      `json:"path"`             // relative, with slashes
 	Mode   fs.FileMode `json:"mode"`             // permissions
-	Digest string      `json:"digest,omitempty"` // of a file's content; "" for a directory
+	Digest string      `json:"digest,omitempty"` // digest of a file's content; "" for a directory
 }
 
 // IsDir reports whether the entry is a directory.

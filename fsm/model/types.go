@@ -35,8 +35,8 @@ type Command struct {
 	Argument string // placeholder of an object's name in help: "MODULE"
 	Summary  string
 	Example  string
-	Columns  []Column // of tables
-	Flags    []Flag   // of create and update
+	Columns  []Column // columns of the table output
+	Flags    []Flag   // flags of the create and update commands
 	Waits    bool     // writes may change hosts, so the commands can wait for them
 }
 
@@ -86,6 +86,8 @@ func Types() []Type {
 	}
 }
 
+// userType describes user accounts for Types. Users belong to the cluster and not to an organization, so exports omit
+// them.
 func userType() Type {
 	return Type{
 		Name:      "user",
@@ -211,6 +213,8 @@ func applicationType() Type {
 	}
 }
 
+// rpmModuleType describes an application's RPM modules for Types. Muster stores them only for compatibility with
+// ComodIT.
 func rpmModuleType() Type {
 	return Type{
 		Name:      "rpmmodule",
@@ -335,6 +339,7 @@ func platformType() Type {
 	}
 }
 
+// environmentType describes environments for Types: their routes and their CLI commands.
 func environmentType() Type {
 	return Type{
 		Name:      "environment",
@@ -452,6 +457,7 @@ func distributionContextType() Type {
 	}
 }
 
+// hostgroupType describes host groups for Types: their routes and their CLI commands.
 func hostgroupType() Type {
 	return Type{
 		Name:      "hostgroup",
@@ -640,6 +646,7 @@ func webhookType() Type {
 	}
 }
 
+// notificationType describes notification channels for Types: their routes, their secret field and their CLI commands.
 func notificationType() Type {
 	return Type{
 		Name:      "notification",

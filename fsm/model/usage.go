@@ -4,9 +4,9 @@ import "time"
 
 // Usage is an organization's resource usage on one day.
 type Usage struct {
-	Day          string `json:"day"`          // in UTC, like 2026-01-31
-	Organization string `json:"organization"` // its present name, or its last one
-	UUID         string `json:"uuid"`         // of the organization; a new one of the same name has another
+	Day          string `json:"day"`          // the day in UTC, such as 2026-01-31
+	Organization string `json:"organization"` // the organization's current or last name
+	UUID         string `json:"uuid"`         // ID of the organization, which is not reused with its name
 	Deleted      bool   `json:"deleted"`      // the organization no longer exists
 	HostHours    int    `json:"hostHours"`    // sum of the largest numbers of hosts in each hour that has begun
 	PeakHosts    int    `json:"peakHosts"`    // largest number of hosts
@@ -18,8 +18,8 @@ type Usage struct {
 // outlives the organization.
 type UsageRow struct {
 	OrgID   string    `json:"orgId"`
-	Name    string    `json:"name,omitempty"`    // of the organization; only in the latest row
-	Hour    time.Time `json:"hour"`              // in which the row was last written
+	Name    string    `json:"name,omitempty"`    // name of the organization; only in the latest row
+	Hour    time.Time `json:"hour"`              // hour in which the row was last written
 	Past    bool      `json:"past,omitempty"`    // a later row exists
 	Deleted bool      `json:"deleted,omitempty"` // the organization was deleted in Hour
 
@@ -27,7 +27,7 @@ type UsageRow struct {
 	Hosts int   `json:"hosts,omitempty"`
 	Bytes int64 `json:"bytes,omitempty"`
 
-	HostHours int   `json:"hostHours,omitempty"` // of the day, including Hour
+	HostHours int   `json:"hostHours,omitempty"` // total for the day, including Hour
 	HourHosts int   `json:"hourHosts,omitempty"` // largest number of hosts in Hour
 	PeakHosts int   `json:"peakHosts,omitempty"`
 	PeakBytes int64 `json:"peakBytes,omitempty"`

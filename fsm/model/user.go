@@ -15,7 +15,7 @@ type User struct {
 	Fullname string `json:"fullname"`          // the person's name
 	Email    string `json:"email"`             // mail address
 	Admin    bool   `json:"admin,omitempty"`   // the user is a cluster administrator; not in the contract
-	Invited  bool   `json:"invited,omitempty"` // in groups: not a member yet; not in the contract
+	Invited  bool   `json:"invited,omitempty"` // in a group: invited, but not a member yet; not in the contract
 }
 
 // UserRow is the row of a user.
@@ -71,7 +71,7 @@ type Group struct {
 	Name            string           `json:"name"`
 	Description     string           `json:"description" readonly:"true"`
 	Organization    string           `json:"organization"`
-	Users           []User           `json:"users"`                           // its members
+	Users           []User           `json:"users"`                           // the members of the group
 	ApplicationKeys []ApplicationKey `json:"applicationKeys" readonly:"true"` // API keys that have its permissions
 }
 
@@ -100,7 +100,7 @@ type GroupRow struct {
 	Owner   Owner    `json:"owner"`
 	Name    string   `json:"name"`
 	Version int      `json:"version"`
-	Users   []string `json:"users"` // ids
+	Users   []string `json:"users"` // IDs of the members
 }
 
 // Table names the table of groups.

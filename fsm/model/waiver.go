@@ -84,10 +84,10 @@ type HostResource struct {
 	OrgID    string `json:"orgId"`
 	HostID   string `json:"hostId"`
 	AppID    string `json:"appId"`
-	Type     string `json:"type"`     // its collection
-	Name     string `json:"name"`     // in the application
-	ID       string `json:"id"`       // in the collection on the machine
-	Resource string `json:"resource"` // as in AlertMark
+	Type     string `json:"type"`     // resource type
+	Name     string `json:"name"`     // name in the application
+	ID       string `json:"id"`       // ID on the machine, within its type
+	Resource string `json:"resource"` // see AlertMark.Resource
 }
 
 // Key stays the same when the resource or its application is renamed.
@@ -119,7 +119,7 @@ type QuestionRow struct {
 	HostResource
 	Question
 	Remind int       `json:"remind"` // seconds between reminders
-	Due    time.Time `json:"due"`    // of the next reminder, or of the deletion of a closed question
+	Due    time.Time `json:"due"`    // time of the next reminder, or when a closed question is deleted
 }
 
 // Table names the table of questions.

@@ -83,7 +83,7 @@ type Delivery struct {
 	Path     string    `json:"path,omitempty"`
 	Note     EventNote `json:"note,omitzero"`
 	Cursor   string    `json:"cursor"` // epoch and index of the event
-	Time     time.Time `json:"time"`   // of the event
+	Time     time.Time `json:"time"`   // time of the event
 	Attempts int       `json:"attempts,omitempty"`
 	Next     time.Time `json:"next"` // time of the next attempt
 	// Text is the text of a notice. For a notice, Kind is an action type and Object is a human-readable name.
@@ -112,9 +112,9 @@ func DeliveriesOf(hookID string) string { return ObjectsOf(hookID) }
 type WebhookHealth struct {
 	HookID   string    `json:"hookId"`
 	OrgID    string    `json:"orgId"`
-	Since    time.Time `json:"since"`              // of the first failure
+	Since    time.Time `json:"since"`              // time of the first failure
 	Disabled bool      `json:"disabled,omitempty"` // it failed for too long, and is disabled until it is updated
-	Error    string    `json:"error"`              // of the last failure
+	Error    string    `json:"error"`              // error from the last failure
 }
 
 // Table names the table.
@@ -158,7 +158,7 @@ type DeliveryRecord struct {
 	Object  string `json:"object"`
 	URL     string `json:"url"`              // without parameters
 	Attempt int    `json:"attempt"`          // from 1
-	Status  int    `json:"status,omitempty"` // of the response; 0: none
+	Status  int    `json:"status,omitempty"` // HTTP status of the response; 0 if there was none
 	Error   string `json:"error,omitempty"`  // "": delivered
 	Took    int64  `json:"tookMs"`
 	Next    string `json:"next,omitempty"` // time of the next attempt; "": none

@@ -142,7 +142,8 @@ func (b *builder) addZip(archive []byte) error {
 	return nil
 }
 
-// Pack returns the tree as a tar.gz archive that Unpack can read.
+// Pack returns the tree as a tar.gz archive that Unpack can read. The archive records only paths, modes and contents,
+// without owners or timestamps.
 func (t *Tree) Pack() ([]byte, error) {
 	var out bytes.Buffer
 	compressed := gzip.NewWriter(&out)
