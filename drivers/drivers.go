@@ -1,6 +1,8 @@
-// Package drivers defines the interface between provisioning and the systems that create machines, such as a hypervisor
-// or a cloud. Every driver implements Driver. Further abilities are optional interfaces, which callers detect by type
-// assertion. Package drivertest has the tests that every driver must pass, and DESIGN.md explains the design.
+// Package drivers defines the interface between provisioning and the platforms that create machines, such as a
+// hypervisor or a cloud.
+//
+// Every driver implements Driver. Additional features, such as power actions and images, are optional interfaces that
+// callers detect by type assertion. Package drivertest contains the tests that every driver must pass. See DESIGN.md.
 package drivers
 
 import (
@@ -36,7 +38,7 @@ type Driver interface {
 	Destroy(ctx context.Context, c Call) error
 }
 
-// Description has the name and the timeouts of a driver.
+// Description holds a driver's name, timeouts and capabilities.
 type Description struct {
 	Name, Text string // shown to users
 	// Connection is the key of the setting with the address of the platform, or "".
@@ -46,18 +48,19 @@ type Description struct {
 	EnrollWithin, InstallWithin time.Duration
 	// StopWithin is the timeout of an orderly shutdown; 0 means no limit.
 	StopWithin time.Duration
-	// AtStart and AtCreate list the settings whose changes reach an existing machine at its next start, and never.
+	// AtStart lists the settings whose changes take effect when an existing machine next starts. AtCreate lists the
+	// settings that are read only when a machine is created.
 	AtStart, AtCreate []string
 	// PlatformOnly lists the settings that only a platform and its organization may set, such as an address that gets
 	// credentials.
 	PlatformOnly []string
-	// Lacks lists the actions that a driver with Power does not have.
+	// Lacks lists the power actions that the driver does not support, even though it implements Power.
 	Lacks []Action
 	// ListEvery is the interval at which the idle machines of a driver without events are checked; 0 means never.
 	ListEvery time.Duration
 }
 
-// Call has the arguments that all methods share: the machine, its owner, and how to reach the platform.
+// Call holds the arguments that all driver methods share: the machine, its owner, and how to reach the platform.
 type Call struct {
 	// Key is the id of the instance, which is never reused. It is the idempotency key of Create.
 	Key string
@@ -66,36 +69,40 @@ type Call struct {
 	// Epoch and Term identify the calling leader. A driver that can track them refuses calls below the highest it has
 	// seen.
 	Epoch, Term uint64
-	// Begun is when the work of this call was requested, and zero for queries. No Create begins after a destruction was
-	// requested.
+	// Begun is the time at which this operation was requested, or zero for a query. No Create starts after the machine's
+	// destruction was requested.
 	Begun time.Time
-	// Settings are the effective settings of the host's platform context, or those of the platform if there is no context.
+	// Settings holds the effective platform settings of the host, or the platform's own settings if the host has no
+	// platform context.
 	Settings map[string]json.RawMessage
-	// Connection is the address of the platform as its own settings and those of its organization give it, or "". Settings
-	// may have another, from a user who has rights on one host only.
+	// Connection is the platform's address according to the settings of the platform and its organization, or "". Settings
+	// may contain a different address, set by a user who has permission on only one host.
 	Connection string
-	// Properties are those of the instance, for machines that the driver did not create.
+	// Properties holds the instance's properties. They identify a machine that the driver did not create.
 	Properties map[string]string
 	// Owner is written on every object that the call creates.
 	Owner Owner
 	// Reach limits the addresses to which the driver may connect.
 	Reach Reach
-	// Agent is the way to the platform if that is reached through the agent of a host, and nil otherwise.
+	// Agent is set if the platform is reached through the agent of a host, and is nil otherwise.
 	Agent *Agent
-	// Memory is shared by all calls of the node. A driver counts in it what it keeps of the platform's responses, under
-	// Owner.Organization. nil is no limit.
+	// Memory limits the memory that all calls on this node use for the responses of platforms. A driver charges the bytes
+	// it holds to Owner.Organization. If Memory is nil, there is no limit.
 	Memory *limits.Shares
 	// OnProgress receives the arguments of Report. It may be nil.
 	OnProgress func(step Step, text string)
 }
 
-// Agent is the way to the hypervisor of a host.
+// Agent provides access to a host's hypervisor through the agent on that host.
 type Agent struct {
-	Host    string // name
-	URI     string // as the agent reports it
-	Problem string // what a person must change before it can be used; then the other fields may be empty
-	// Dial connects to libvirt's socket, or else to a port of VNC on the loopback. ctx limits only the dialing. Errors are
-	// temporary.
+	// Host is the name of the host.
+	Host string
+	// URI is the libvirt connection URL that the agent reports.
+	URI string
+	// Problem, if not empty, tells the user why the hypervisor cannot be used. The other fields may then be empty.
+	Problem string
+	// Dial connects to libvirt's socket if vncPort is 0, and otherwise to that port on the host's loopback address. ctx
+	// limits only the dialing. Errors are temporary.
 	Dial func(ctx context.Context, vncPort int) (net.Conn, error)
 }
 
@@ -109,7 +116,8 @@ func Text(settings map[string]json.RawMessage, key string) string {
 	return strings.TrimSpace(text)
 }
 
-// Report records in the timeline that a step begins or advances. It is cheap, and restarts the call's timeout.
+// Report adds the start or progress of a step to the machine's timeline, and restarts the call's timeout. It is cheap
+// enough to call often.
 func (c Call) Report(step Step, text string) {
 	if c.OnProgress != nil {
 		c.OnProgress(step, text)
@@ -149,8 +157,8 @@ type Spec struct {
 	HostID                          string
 	// Token is the enrollment token of the machine's agent. It is secret, and valid once and only for this machine.
 	Token string
-	// Agentless is true for a machine that gets no agent. Its token enrolls nothing, and its user data or answer file
-	// reports done.
+	// Agentless is true for a machine that gets no agent. Its token cannot enroll one, and its user data or answer file
+	// reports when the installation is done.
 	Agentless bool
 	// Distribution is the operating system, or nil if the host has none.
 	Distribution *Distribution
@@ -163,7 +171,7 @@ type Spec struct {
 	URLs      map[string]string
 	ReportURL string
 	Installer InstallerReport
-	// Installations counts the network boots that got the installer since the last of the Retries.
+	// Installations is the number of network boots that have received the installer since provisioning was last restarted.
 	Installations int
 	// Enrolled is set once the machine's agent has enrolled.
 	Enrolled bool
@@ -190,17 +198,19 @@ type Distribution struct {
 	Name     string
 	Settings map[string]json.RawMessage // effective for the host, and rendered
 	Files    []string                   // names, for Render
-	// Origins says who has chosen the image, kernel and initrd, by key. A driver accepts a path on the platform only from
-	// the distribution, and a path on the node only from an administrator of the site.
+	// Origins records who chose the image, kernel and initrd, by setting key. A driver accepts a path on the platform only
+	// from the distribution, and a path on the node only from a cluster administrator.
 	Origins map[string]model.PathOrigin
 }
 
-// BelowMirror returns the setting for kernel or initrd. A path is below the setting mirror, if there is one.
+// BelowMirror returns the location of the kernel or initrd that the setting key names. If the distribution has a
+// mirror, a value that is not a URL is resolved relative to the mirror.
 func (d *Distribution) BelowMirror(key string) string {
 	place := Text(d.Settings, key)
 	mirror := Text(d.Settings, model.FlavorMirror)
-	if scheme, _, ok := strings.Cut(place, "://"); place == "" || mirror == "" ||
-		(ok && scheme != "" && !strings.Contains(scheme, "/")) {
+	scheme, _, ok := strings.Cut(place, "://")
+	isURL := ok && scheme != "" && !strings.Contains(scheme, "/")
+	if place == "" || mirror == "" || isURL {
 		return place
 	}
 
@@ -258,7 +268,7 @@ func IsFinal(err error) bool {
 // Set holds the drivers of a server by the class that platforms name. It is read-only once it is built.
 type Set struct {
 	ByClass map[string]Driver
-	// Any handles all other classes, and platforms that lack their connection setting. It may be nil.
+	// Any is the fallback driver for all other classes, and for platforms without a connection setting. It may be nil.
 	Any Driver
 }
 

@@ -11,20 +11,20 @@ import (
 	"github.com/muster-hq/muster/internal/egress"
 )
 
-// Reach is what the site's operator lets an organization's platforms use. Tenants write the settings, so a driver opens
-// every connection with DialContext, and calls CheckLocal before it uses a socket, file, key or program of the node.
-// The zero Reach allows public addresses only.
+// Reach defines what an organization's platforms may connect to and use, as configured by the cluster's operator.
+// Tenants write the settings, so a driver must open every connection with DialContext, and call CheckLocal before it
+// uses a socket, file, key or program of the node. The zero Reach allows only public addresses.
 type Reach struct {
 	// Local allows the node's own hypervisor and files. That equals root on the node, so it allows every address too.
 	Local bool
-	// Unapproved withholds the node's own hypervisor and files, since no administrator of the site has set the platform up
-	// for them.
+	// Unapproved denies access to the node's own hypervisor and files even if Local is set, because no cluster
+	// administrator has configured the platform to use them.
 	Unapproved bool
 	// Networks are the private networks that are allowed.
 	Networks []netip.Prefix
-	// Programs are the classes of the programs that are allowed as drivers. They connect where they like.
+	// Programs lists the classes of the program drivers that are allowed. A program can connect to any address.
 	Programs []string
-	// NetworkBoot allows to install any machine that boots from the site's network, unless it belongs to a host.
+	// NetworkBoot allows installing any machine that boots from the cluster's network and does not belong to a host.
 	NetworkBoot bool
 }
 
@@ -58,7 +58,7 @@ func (r Reach) CheckLocal(what string) error {
 				"--platform-allow local", what))
 	case r.Unapproved:
 		return Final(fmt.Errorf(
-			"%s belongs to the server's own machine: an administrator of the site must set this address on the platform, "+
+			"%s belongs to the server's own machine: a cluster administrator must set this address on the platform, "+
 				"and wherever it is overridden", what))
 	}
 

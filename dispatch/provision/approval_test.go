@@ -250,7 +250,7 @@ func TestOnlySiteAdministratorChangesPlatformOnTheNode(t *testing.T) {
 
 func TestNodeIsReachedOnlyThroughApprovedRows(t *testing.T) {
 	t.Parallel()
-	const refusal = "an administrator of the site must set"
+	const refusal = "a cluster administrator must set"
 	s := newLibvirtSite(t, localURL)
 	other := textSetting(keyURL, localURL+"2")
 	s.expectFinding(refusal, false)

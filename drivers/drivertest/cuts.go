@@ -23,12 +23,13 @@ func Create(ctx context.Context, d drivers.Driver, c drivers.Call, s drivers.Spe
 	return drivers.Machine{}, errors.New("the machine is still being prepared after 100 calls")
 }
 
-// cuts runs the life of a machine once for each of its messages, and cuts the connection after that one.
+// cuts checks that a driver recovers from a lost connection at any point. It creates and destroys a machine repeatedly,
+// cutting the connection one message later each time, and expects the same objects as without a cut.
 func (s Subject) cuts(t T) {
-	want := s.life(t, "uncut")
+	want := s.runLifecycle(t, "uncut")
 	for n := 1; !t.Failed(); n++ {
 		happened := s.Cut(n)
-		if got := s.life(t, fmt.Sprint("cut-after-", n)); !slices.Equal(got, want) {
+		if got := s.runLifecycle(t, fmt.Sprint("cut-after-", n)); !slices.Equal(got, want) {
 			t.Errorf("a cut after message %d left the objects %v, want %v", n, got, want)
 		}
 
@@ -43,8 +44,10 @@ func (s Subject) cuts(t T) {
 	}
 }
 
-// life creates and destroys a machine, and returns the kinds of the objects that it had in between.
-func (s Subject) life(t T, name string) []drivers.Kind {
+// runLifecycle takes one machine through Check, Create, CleanUp and Destroy, and checks that nothing is left on the
+// platform. It returns the kinds of the objects that the machine had while it existed. A call that fails with a
+// temporary error is repeated once, because the connection may have been cut.
+func (s Subject) runLifecycle(t T, name string) []drivers.Kind {
 	ctx := t.Context()
 	c := s.call(name, "")
 	spec := s.Spec("h")
@@ -85,7 +88,7 @@ func (s Subject) life(t T, name string) []drivers.Kind {
 		return err
 	})
 
-	s.becomes(t, name, c.Handle, drivers.Running)
+	s.waitForState(t, name, c.Handle, drivers.Running)
 	if cleaner, ok := s.Driver.(drivers.Cleaner); ok {
 		repeat("clean up", func() error { return cleaner.CleanUp(ctx, c) })
 	}

@@ -1,6 +1,5 @@
-// Package drivertest is the suite that every driver passes. It asks a driver what provisioning relies on: that a call
-// which is made again is the same call, that what is destroyed is gone and stays so, and that the power actions lead
-// where they should.
+// Package drivertest is the conformance test suite for drivers. It checks what provisioning relies on: that calls are
+// idempotent, that a destroyed machine stays destroyed, and that each power action leads to the expected state.
 package drivertest
 
 import (
@@ -18,23 +17,23 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// Subject is a driver with what it needs to make machines.
+// Subject is a driver under test, together with what it needs to create machines.
 type Subject struct {
 	Driver drivers.Driver
-	// Spec makes what the machine of a host is to become.
+	// Spec returns the specification of the machine for a host.
 	Spec func(host string) drivers.Spec
-	// Call completes a call, with the settings of a platform for example; nil leaves it as it is.
+	// Call adds driver-specific values to a call, such as the platform's settings. It may be nil.
 	Call func(c drivers.Call) drivers.Call
 	// Timeout is how long a machine may take to reach a state; 0 means a minute.
 	Timeout time.Duration
-	// Keeps says that machines outlive Destroy: they belong to somebody else.
+	// Keeps is true if machines still exist after Destroy, because the driver does not own them.
 	Keeps bool
 	// Forgets says that the platform keeps no trace of a destroyed machine, so the driver cannot refuse a late creation.
 	Forgets bool
-	// Salt makes the keys differ from those of other runs on the same platform.
+	// Salt is mixed into the keys of machines, so that separate runs on the same platform do not collide.
 	Salt string
-	// Cut makes the connection to the platform break once, after the n-th message from now. The function that it returns
-	// withdraws that, and reports whether it has happened. nil: the driver has no connection.
+	// Cut arranges for the connection to the platform to break once, after the next n messages. The returned function
+	// cancels that and reports whether the connection was broken. Cut is nil if the driver has no connection.
 	Cut func(n int) (happened func() bool)
 }
 
@@ -108,8 +107,8 @@ func (s Subject) describe(t T) {
 	}
 }
 
-// made makes a machine that runs.
-func (s Subject) made(t T, key, host string) drivers.Machine {
+// createRunning creates a machine, waits until it is running, and destroys it when the check ends.
+func (s Subject) createRunning(t T, key, host string) drivers.Machine {
 	t.Helper()
 	m, err := Create(t.Context(), s.Driver, s.call(key, ""), s.Spec(host))
 	s.destroyAtEnd(t, s.call(key, m.Handle))
@@ -117,7 +116,7 @@ func (s Subject) made(t T, key, host string) drivers.Machine {
 		t.Fatalf("create %s: %v", key, err)
 	}
 
-	s.becomes(t, key, m.Handle, drivers.Running)
+	s.waitForState(t, key, m.Handle, drivers.Running)
 	return m
 }
 
@@ -130,8 +129,8 @@ func (s Subject) destroyAtEnd(t T, c drivers.Call) {
 	})
 }
 
-// becomes waits for a state of a machine.
-func (s Subject) becomes(t T, key, handle string, want drivers.State) {
+// waitForState polls a machine until it has the state want, and fails the test after s.Timeout.
+func (s Subject) waitForState(t T, key, handle string, want drivers.State) {
 	t.Helper()
 	err := poll.Wait(t.Context(), fmt.Sprintf("machine %s to be %s", key, want),
 		s.Timeout, func(ctx context.Context) (bool, error) {
@@ -147,13 +146,15 @@ func (s Subject) becomes(t T, key, handle string, want drivers.State) {
 	}
 }
 
+// create checks that Create is idempotent: repeating it with the same key returns the same machine and creates no
+// second one, while another key creates another machine.
 func (s Subject) create(t T) {
-	first := s.made(t, "dt-create", "h1")
+	first := s.createRunning(t, "dt-create", "h1")
 	if first.Handle == "" || len(first.Handle) > 4096 {
 		t.Errorf("the driver calls the machine %q", first.Handle)
 	}
 
-	// The response was lost, and another leader asks again, with and without what the first one heard.
+	// Act as a new leader that repeats the call, both without and with the handle from the first response.
 	for _, handle := range []string{"", first.Handle} {
 		again, err := s.Driver.Create(t.Context(), s.call("dt-create", handle), s.Spec("h1"))
 		if err != nil || again.Handle != first.Handle {
@@ -161,7 +162,7 @@ func (s Subject) create(t T) {
 		}
 	}
 
-	other := s.made(t, "dt-other", "h2")
+	other := s.createRunning(t, "dt-other", "h2")
 	if other.Handle == first.Handle {
 		t.Errorf("two machines are called %s", first.Handle)
 	}
@@ -181,6 +182,8 @@ func (s Subject) create(t T) {
 	}
 }
 
+// destroy checks that Destroy succeeds for a machine that never existed and can be repeated. Where the platform allows
+// it, it also checks that the machine is then Gone and that a late Create fails with a final error.
 func (s Subject) destroy(t T) {
 	handle := "nothing"
 	if checker, ok := s.Driver.(drivers.Checker); ok {
@@ -212,20 +215,23 @@ func (s Subject) destroy(t T) {
 		return
 	}
 
-	s.becomes(t, "dt-gone", m.Handle, drivers.Gone)
+	s.waitForState(t, "dt-gone", m.Handle, drivers.Gone)
 	if s.Forgets {
 		return
 	}
 
-	// The call of a leader that was slow must not bring it back.
+	// A delayed call from a former leader must not bring the machine back.
 	if again, err := s.Driver.Create(t.Context(), s.call("dt-gone", ""), s.Spec("h")); err == nil ||
 		!drivers.IsFinal(err) {
 		t.Errorf("a late creation of what was destroyed: %+v, %v", again, err)
 	}
 }
 
+// power takes a machine through the supported power actions, sending each twice, and checks the resulting states. It
+// also checks that a console address is either complete or empty, and that an unknown action or machine is a final
+// error.
 func (s Subject) power(t T, p drivers.Power) {
-	m := s.made(t, "dt-power", "h")
+	m := s.createRunning(t, "dt-power", "h")
 	now := drivers.Running
 	for _, step := range []struct {
 		a    drivers.Action
@@ -245,7 +251,7 @@ func (s Subject) power(t T, p drivers.Power) {
 			}
 		}
 
-		s.becomes(t, "dt-power", m.Handle, step.want)
+		s.waitForState(t, "dt-power", m.Handle, step.want)
 	}
 
 	if c, ok := s.Driver.(drivers.Consoler); ok {
@@ -256,17 +262,19 @@ func (s Subject) power(t T, p drivers.Power) {
 	}
 
 	if err := p.Power(t.Context(), s.call("dt-power", m.Handle), "dance"); !drivers.IsFinal(err) {
-		t.Errorf("an unknown action must fail for good; its error was: %v", err)
+		t.Errorf("an unknown action must return a final error; its error was: %v", err)
 	}
 
 	if err := p.Power(t.Context(), s.call("dt-none", ""), drivers.Start); !drivers.IsFinal(err) {
-		t.Errorf("start of a machine that does not exist must fail for good (a program prints \"error\"); its error was: %v",
+		t.Errorf("starting a missing machine must return a final error (a program prints \"error\"); got: %v",
 			err)
 	}
 }
 
+// images checks that a repeated CreateImage results in exactly one image, and that every image parameter has a name and
+// a key.
 func (s Subject) images(t T, im drivers.Imager) {
-	m := s.made(t, "dt-image", "h")
+	m := s.createRunning(t, "dt-image", "h")
 	image := imageOf("gold")
 	for range 2 {
 		if err := im.CreateImage(t.Context(), s.call("dt-image", m.Handle), image); err != nil {
@@ -293,12 +301,12 @@ func (s Subject) images(t T, im drivers.Imager) {
 	}
 }
 
-// refuse: what cannot be done says so for good, and without the secrets that it was given.
+// refuse checks that Create without a key fails with a final error that does not reveal the enrollment token.
 func (s Subject) refuse(t T) {
 	spec := s.Spec("h")
 	_, err := s.Driver.Create(t.Context(), s.call("", ""), spec)
 	if err == nil {
-		return // it needs no key, as it makes nothing
+		return // a driver that creates nothing needs no key
 	}
 
 	if !drivers.IsFinal(err) || (spec.Token != "" && strings.Contains(err.Error(), spec.Token)) {

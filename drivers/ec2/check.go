@@ -20,7 +20,7 @@ import (
 // maxUserData is the limit of EC2, in bytes.
 const maxUserData = 16 << 10
 
-// launch is what the settings of a machine name on the platform.
+// launch holds the options for a new instance, together with what EC2 reports about them.
 type launch struct {
 	options
 	account       string
@@ -28,14 +28,15 @@ type launch struct {
 	architectures []string // of the instance type
 }
 
-// Test implements drivers.Tester. Without a region it only tries the keys, since hosts may name their own.
+// Test implements drivers.Tester. If the platform has no region, it looks up nothing and tests the credentials against
+// us-east-1, because hosts may set their own region.
 func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
 	region, err := regionOf(c.Settings)
 	if err == nil && region == "" {
 		c.Handle = handle{region: "us-east-1"}.String()
 	}
 
-	_, err = with(c, func(s *session) (*launch, error) {
+	_, err = withSession(c, func(s *session) (*launch, error) {
 		if region != "" {
 			return s.resolve(ctx)
 		}
@@ -48,9 +49,10 @@ func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
 	return drivers.Findings(err)
 }
 
-// Check implements drivers.Checker.
+// Check implements drivers.Checker. It validates the settings, and sends the launch request as a dry run so that EC2
+// checks the permissions too. The returned handle has the region and account.
 func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (string, []drivers.Finding) {
-	at, err := with(c, func(s *session) (string, error) {
+	at, err := withSession(c, func(s *session) (string, error) {
 		request, err := s.runRequest(ctx, spec)
 		if err != nil {
 			return "", err
@@ -58,8 +60,14 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 
 		request["DryRun"] = "true"
 		request["ClientToken"] = ""
-		if _, err := s.do(ctx, "RunInstances", request); codeOf(err) != "DryRunOperation" {
-			return "", cmp.Or(err, drivers.Invalid(s.addressKey(), "the endpoint ignores DryRun, and has created an instance"))
+		_, err = s.do(ctx, "RunInstances", request)
+		if err == nil {
+			return "", drivers.Invalid(s.addressKey(), "the endpoint ignores DryRun, and has created an instance")
+		}
+
+		// EC2 reports a successful dry run as an error with this code.
+		if codeOf(err) != "DryRunOperation" {
+			return "", err
 		}
 
 		return s.at.String(), nil
@@ -68,7 +76,8 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 	return at, drivers.Findings(err)
 }
 
-// resolve looks up all that the settings name. It returns nil if EC2 cannot be asked, and else all errors at once.
+// resolve asks EC2 for the zone, instance type, key pair and network that the settings name, and returns all problems
+// joined in one error. The result is nil only if the first request fails, such as when the credentials are wrong.
 func (s *session) resolve(ctx context.Context) (*launch, error) {
 	o, optionsErr := parseOptions(s.Settings)
 	zones, err := s.do(ctx, "DescribeAvailabilityZones", nil)
@@ -79,7 +88,7 @@ func (s *session) resolve(ctx context.Context) (*launch, error) {
 	l := &launch{options: o}
 	errs := []error{optionsErr}
 	if o.zone != "" && !slices.Contains(zones.Zones, o.zone) {
-		errs = append(errs, drivers.Invalid(keyZone, "%s has no zone %.40q: give one of %.200s",
+		errs = append(errs, drivers.Invalid(keyZone, "%s has no zone %.40q: specify one of %.200s",
 			s.at.region, o.zone, strings.Join(zones.Zones, ", ")))
 	}
 
@@ -87,20 +96,21 @@ func (s *session) resolve(ctx context.Context) (*launch, error) {
 		len(r.Architectures) > 0 {
 		l.architectures = r.Architectures
 	} else {
-		errs = append(errs, s.missing(err, keyType, "instance type", o.instanceType))
+		errs = append(errs, s.lookupError(err, keyType, "instance type", o.instanceType))
 	}
 
 	if o.keyPair != "" {
 		if r, err := s.do(ctx, "DescribeKeyPairs", form{"KeyName.1": o.keyPair}); err != nil || len(r.KeyPairs) == 0 {
-			errs = append(errs, s.missing(err, keyKeyPair, "key pair", o.keyPair))
+			errs = append(errs, s.lookupError(err, keyKeyPair, "key pair", o.keyPair))
 		}
 	}
 
 	return l, errors.Join(append(errs, s.resolveNetwork(ctx, l))...)
 }
 
-// missing returns the error of a lookup that has found nothing or failed.
-func (s *session) missing(err error, key, what, name string) error {
+// lookupError returns the error for a lookup that failed or found nothing. If EC2 rejected the name or listed no
+// result, the error is final and names the setting key. Any other err is returned unchanged.
+func (s *session) lookupError(err error, key, what, name string) error {
 	if err != nil && !strings.HasPrefix(codeOf(err), "Invalid") {
 		return err
 	}
@@ -108,6 +118,8 @@ func (s *session) missing(err error, key, what, name string) error {
 	return drivers.Invalid(key, "the account has no %s %.100q in %s", what, name, s.at.region)
 }
 
+// resolveNetwork looks up the security groups, by name or id, in the VPC of the instance's subnet or in the default
+// VPC. It stores their ids and their owner's account in l, and returns all problems joined in one error.
 func (s *session) resolveNetwork(ctx context.Context, l *launch) error {
 	vpc, err := s.vpcOf(ctx, l.options)
 	if vpc == "" {
@@ -118,29 +130,36 @@ func (s *session) resolveNetwork(ctx context.Context, l *launch) error {
 	for _, name := range l.groups {
 		by := "group-name"
 		name = strings.TrimSpace(name)
-		if strings.HasPrefix(name, "sg-") { // no name may begin so
+		if strings.HasPrefix(name, "sg-") { // EC2 reserves this prefix for ids
 			by = "group-id"
 		}
 
 		r, err := s.do(ctx, "DescribeSecurityGroups", filters("vpc-id", vpc, by, cmp.Or(name, " ")))
 		if err != nil || len(r.Groups) == 0 {
-			errs = append(errs, s.missing(err, keyGroups, "security group in "+cut(vpc)+" that is called", name))
+			errs = append(errs, s.lookupError(err, keyGroups, "security group in "+truncate(vpc)+" that is called", name))
 			continue
 		}
 
 		l.groupIDs = append(l.groupIDs, r.Groups[0].ID)
-		l.account = cut(r.Groups[0].Owner)
+		l.account = truncate(r.Groups[0].Owner)
 	}
 
 	return errors.Join(errs...)
 }
 
+// vpcOf returns the id of the VPC in which the instance will run: the VPC of the configured subnet, or the account's
+// default VPC. If the subnet is in the wrong zone, it returns both the VPC and an error, so that the caller can still
+// check the security groups.
 func (s *session) vpcOf(ctx context.Context, o options) (string, error) {
 	if o.subnet == "" {
 		r, err := s.do(ctx, "DescribeVpcs", filters("is-default", "true"))
-		if err != nil || len(r.VPCs) == 0 || r.VPCs[0] == "" {
-			return "", cmp.Or(err,
-				drivers.Invalid(keySubnet, "the account has no default VPC in %s: give the id of a subnet", s.at.region))
+		if err != nil {
+			return "", err
+		}
+
+		if len(r.VPCs) == 0 || r.VPCs[0] == "" {
+			return "", drivers.Invalid(keySubnet,
+				"the account has no default VPC in %s: specify the id of a subnet", s.at.region)
 		}
 
 		return r.VPCs[0], nil
@@ -148,17 +167,19 @@ func (s *session) vpcOf(ctx context.Context, o options) (string, error) {
 
 	r, err := s.do(ctx, "DescribeSubnets", form{"SubnetId.1": o.subnet})
 	if err != nil || len(r.Subnets) == 0 || r.Subnets[0].VPC == "" {
-		return "", s.missing(err, keySubnet, "subnet", o.subnet)
+		return "", s.lookupError(err, keySubnet, "subnet", o.subnet)
 	}
 
 	if zone := r.Subnets[0].Zone; o.zone != "" && zone != o.zone {
-		err = drivers.Invalid(keySubnet, "it is in %.40s: give one in the zone %.40s, or delete %s", zone, o.zone, keyZone)
+		err = drivers.Invalid(keySubnet, "it is in %.40s: specify one in the zone %.40s, or delete %s", zone, o.zone, keyZone)
 	}
 
 	return r.Subnets[0].VPC, err
 }
 
-// bootImage returns the image of a machine, with an error if it does not suit.
+// bootImage returns the AMI that the host's distribution names. It returns a temporary error while the image is still
+// being created, and a final error if it is missing, unusable or built for another architecture. An image of another
+// Muster organization is reported as missing.
 func (s *session) bootImage(ctx context.Context, spec drivers.Spec, l *launch) (im image, err error) {
 	id := ""
 	if spec.Distribution != nil {
@@ -167,12 +188,12 @@ func (s *session) bootImage(ctx context.Context, spec drivers.Spec, l *launch) (
 
 	if !regexp.MustCompile(`^ami-[0-9a-f]{8,32}$`).MatchString(id) {
 		return im, drivers.Invalid(keyImage,
-			"give the host a distribution whose setting has the id of an AMI, like ami-0123456789abcdef0")
+			"assign the host a distribution whose setting has the id of an AMI, like ami-0123456789abcdef0")
 	}
 
 	r, err := s.do(ctx, "DescribeImages", form{"ImageId.1": id})
-	if err != nil || len(r.Images) == 0 || s.isNeighbors(r.Images[0]) {
-		return im, s.missing(err, keyImage, "image", id)
+	if err != nil || len(r.Images) == 0 || s.isForeignImage(r.Images[0]) {
+		return im, s.lookupError(err, keyImage, "image", id)
 	}
 
 	im = r.Images[0]
@@ -180,7 +201,7 @@ func (s *session) bootImage(ctx context.Context, spec drivers.Spec, l *launch) (
 	case im.State == "pending":
 		err = drivers.Unavailable(keyImage, "%s is still being made", id)
 	case im.State != "available":
-		err = drivers.Invalid(keyImage, "%s is %.40s: give another image", id, im.State)
+		err = drivers.Invalid(keyImage, "%s is %.40s: specify another image", id, im.State)
 	case l.architectures != nil && !slices.Contains(l.architectures, im.Architecture):
 		err = drivers.Invalid(keyType, "%s cannot run %s, which is for %.40s", l.instanceType, id, im.Architecture)
 	}
@@ -188,7 +209,9 @@ func (s *session) bootImage(ctx context.Context, spec drivers.Spec, l *launch) (
 	return im, err
 }
 
-// runRequest returns the parameters of RunInstances, or all problems. It sets the session's account.
+// runRequest validates a machine's settings against EC2 and builds the parameters of the RunInstances request. It
+// returns all problems joined in one error, and on success records the AWS account in the session's handle. The call's
+// key is the client token, which makes the request idempotent.
 func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, error) {
 	l, settingsErr := s.resolve(ctx)
 	if l == nil {
@@ -203,6 +226,7 @@ func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, erro
 			"it is rendered to %d bytes, and EC2 takes %d: let an application do the rest", len(data), maxUserData)
 	}
 
+	// Without a usable image, a problem with its disks would only be a consequence.
 	if imageErr != nil {
 		diskErr = nil
 	}
@@ -241,8 +265,8 @@ func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, erro
 	return f, nil
 }
 
-// diskParameters makes all volumes of an image end with their instance, and gives the root volume a size unless that is
-// 0.
+// diskParameters returns the RunInstances parameters that make EC2 delete all of the image's EBS volumes with the
+// instance. If gibibytes is not 0, it also resizes the root volume, which must be an EBS volume and cannot shrink.
 func (im image) diskParameters(gibibytes int) (form, error) {
 	f := form{}
 	n := 0
@@ -271,7 +295,7 @@ func (im image) diskParameters(gibibytes int) (form, error) {
 	}
 
 	if gibibytes > 0 && !resized {
-		return nil, drivers.Invalid(keyCapacity, "the root device of the image is no EBS volume: delete this setting")
+		return nil, drivers.Invalid(keyCapacity, "the root device of the image is not an EBS volume: delete this setting")
 	}
 
 	return f, nil

@@ -41,8 +41,9 @@ type session struct {
 	http     *http.Transport // follows no redirect and uses no proxy
 }
 
-// open returns a session for the region of the call's handle, or else of its settings. It does not contact the
-// platform.
+// open validates the credentials, region and endpoint, and returns a session without contacting EC2. The region in the
+// call's handle takes precedence over the settings, so that a machine is still found after they change. All problems
+// are joined in one error.
 func open(c drivers.Call) (*session, error) {
 	s := &session{Call: c, at: parseHandle(c.Handle)}
 	s.keys = aws.Credentials{
@@ -54,11 +55,11 @@ func open(c drivers.Call) (*session, error) {
 	if s.keys.AccessKeyID == "" || strings.ContainsFunc(s.keys.AccessKeyID, func(r rune) bool {
 		return r <= ' ' || r > '~'
 	}) {
-		errs[0] = drivers.Invalid(keyAccess, "give the id of an access key; the server's own credentials are never used")
+		errs[0] = drivers.Invalid(keyAccess, "specify the id of an access key; the server's own credentials are never used")
 	}
 
 	if s.keys.SecretAccessKey == "" {
-		errs[1] = drivers.Invalid(keySecret, "give the secret of the access key")
+		errs[1] = drivers.Invalid(keySecret, "specify the secret of the access key")
 	}
 
 	if s.at.region == "" {
@@ -66,7 +67,7 @@ func open(c drivers.Call) (*session, error) {
 	}
 
 	if errs[2] == nil && (s.at.region == "" || s.at.region != regionIn(s.at.region)) {
-		errs[2] = drivers.Invalid(keyRegion, "give a region like eu-west-1, or set %s", keyZone)
+		errs[2] = drivers.Invalid(keyRegion, "specify a region like eu-west-1, or set %s", keyZone)
 	}
 
 	s.endpoint, errs[3] = endpointOf(c.Settings, s.at.region)
@@ -76,8 +77,8 @@ func open(c drivers.Call) (*session, error) {
 
 func (s *session) close() { s.http.CloseIdleConnections() }
 
-// with calls do with a session.
-func with[T any](c drivers.Call, do func(*session) (T, error)) (none T, err error) {
+// withSession opens a session for a call, passes it to do, and closes it.
+func withSession[T any](c drivers.Call, do func(*session) (T, error)) (none T, err error) {
 	s, err := open(c)
 	if err != nil {
 		return none, err
@@ -93,9 +94,9 @@ type form map[string]string
 func filters(pairs ...string) form {
 	f := form{}
 	literal := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`)
-	for n := 1; len(pairs) > 1; n, pairs = n+1, pairs[2:] {
-		f[fmt.Sprintf("Filter.%d.Name", n)] = pairs[0]
-		f[fmt.Sprintf("Filter.%d.Value.1", n)] = literal.Replace(pairs[1])
+	for i := range len(pairs) / 2 {
+		f[fmt.Sprintf("Filter.%d.Name", i+1)] = pairs[2*i]
+		f[fmt.Sprintf("Filter.%d.Value.1", i+1)] = literal.Replace(pairs[2*i+1])
 	}
 
 	return f
@@ -111,7 +112,9 @@ func (f form) tag(n int, resource string, tags []tag) {
 	}
 }
 
-// do sends a request once, without its empty parameters.
+// do signs and sends one request to EC2's query API, and decodes the response. It omits empty parameters and never
+// retries, because provisioning repeats the whole call. A tenant chooses the endpoint, so the response is limited in
+// size and charged to the organization's share of memory.
 func (s *session) do(ctx context.Context, action string, f form) (*response, error) {
 	values := url.Values{"Action": {action}, "Version": {apiVersion}}
 	for name, value := range f {
@@ -149,7 +152,8 @@ func (s *session) do(ctx context.Context, action string, f form) (*response, err
 		return nil, s.unreachable(err)
 	}
 
-	if secret := f["UserData"]; secret != "" { // errors quote invalid values
+	// EC2's errors quote invalid values, and the user data contains the enrollment token.
+	if secret := f["UserData"]; secret != "" {
 		data = bytes.ReplaceAll(data, []byte(secret), []byte("***"))
 	}
 
@@ -200,7 +204,8 @@ func (r *countedReader) release() {
 	}
 }
 
-// decode returns the response to an action, or the error that it reports.
+// decode parses the response to an action. It returns an error if EC2 reports one, or if the data is too large or does
+// not come from EC2. Tags are counted before parsing, to limit the memory that decoding takes.
 func (s *session) decode(action string, status int, data []byte) (*response, error) {
 	if len(data) > maxResponse || bytes.Count(data, []byte("<")) > 20*maxItems ||
 		bytes.Count(data, []byte("item")) > 2*maxItems {
@@ -238,7 +243,8 @@ func codeOf(err error) string {
 	return e.Code
 }
 
-// classify makes an error final unless it may pass by itself.
+// classify converts an error from EC2 to a driver error. Server errors, throttling and states that resolve by
+// themselves are temporary, and everything else is final.
 func classify(action string, status int, e apiError) error {
 	is := func(codes ...string) bool { return slices.Contains(codes, e.Code) }
 	switch {
@@ -305,7 +311,7 @@ type tags []tag
 
 func (all tags) get(key string) string {
 	if i := slices.IndexFunc(all, func(t tag) bool { return t.Key == key }); i >= 0 {
-		return cut(all[i].Value)
+		return truncate(all[i].Value)
 	}
 
 	return ""
@@ -319,16 +325,17 @@ func (s *session) ownTags(more ...tag) tags {
 	return append(tags{{tagCluster, s.Owner.Cluster}, {tagOrganization, s.Owner.Organization}}, more...)
 }
 
-// cut returns a short copy of a text of the platform, to be kept after its response.
-func cut(text string) string {
+// truncate returns a copy of at most maxText bytes of a string from a response, as valid UTF-8.
+func truncate(text string) string {
 	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), maxText)], ""))
 }
 
-// each calls visit for each page of a list.
-func (s *session) each(ctx context.Context, action string, f form, visit func(*response)) error {
+// eachPage calls visit for each page of a list.
+func (s *session) eachPage(ctx context.Context, action string, f form, visit func(*response)) error {
 	const pageSize = 200
 	f["MaxResults"] = strconv.Itoa(pageSize)
-	for pages, objects := 0, 0; pages < maxItems/pageSize && objects < maxItems; pages++ {
+	objects := 0
+	for pages := 0; pages < maxItems/pageSize && objects < maxItems; pages++ {
 		r, err := s.do(ctx, action, f)
 		if err != nil {
 			return err

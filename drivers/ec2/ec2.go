@@ -1,5 +1,5 @@
-// Package ec2 creates machines on Amazon EC2 through its query API. It keeps no state: each call finds its instance by
-// tags. DESIGN.md explains how.
+// Package ec2 is the driver that creates machines on Amazon EC2. It calls EC2's query API directly and stores no state:
+// each call finds its instance by tags. See DESIGN.md.
 package ec2
 
 import (
@@ -42,8 +42,8 @@ const (
 
 	// visibleWithin is how long EC2 may take to list a new instance.
 	visibleWithin = 5 * time.Minute
-	// pollEvery is the interval of queries for console output and for an image that is being made.
-	pollEvery = 5 * time.Second
+	// pollInterval is the interval of queries for console output and for an image that is being made.
+	pollInterval = 5 * time.Second
 )
 
 // Driver implements drivers.Driver, and the optional interfaces for checks, power, output, images and orphans.
@@ -67,15 +67,16 @@ func (*Driver) Describe() drivers.Description {
 	}
 }
 
-// Defaults implements drivers.Defaulter.
+// Defaults implements drivers.Defaulter. A new platform gets the first-boot template, and a parameter for each EC2
+// setting.
 func (*Driver) Defaults() drivers.Defaults {
 	const text = `{"type":"string"}`
 	d := drivers.Defaults{Files: userdata.PlatformFiles()}
 	for _, p := range []struct{ key, name, value, schema, description string }{
 		{keyAccess, "Access key", `""`, text, "id of the access key of an IAM user"},
 		{keySecret, "Secret key", `""`, `{"type":"string","secret":true}`, "its secret"},
-		{keyRegion, "Region", `""`, text, "like eu-west-1; default: that of the zone"},
-		{keyZone, "Zone", `""`, text, "like eu-west-1a; default: that of the subnet, or any"},
+		{keyRegion, "Region", `""`, text, "like eu-west-1; default: the zone's region"},
+		{keyZone, "Zone", `""`, text, "like eu-west-1a; default: the subnet's zone, or any"},
 		{keyType, "Instance type", strconv.Quote(defaultType), text, "it must have the architecture of the image"},
 		{keyGroups, "Security groups", strconv.Quote(defaultGroup), text, "names or ids, separated by commas"},
 		{keySubnet, "Subnet", `""`, text, "id of a subnet; default: one of the default VPC"},
@@ -84,7 +85,7 @@ func (*Driver) Defaults() drivers.Defaults {
 			"cheaper, but it cannot be stopped, and EC2 may terminate it"},
 		{keyCapacity, "Disk size", `null`, `{"type":"integer","minimum":1}`,
 			"in MiB, rounded up to GiB; default: the size of the image"},
-		{keyEndpoint, "Endpoint", `""`, text, "URL of the API; default: that of the region"},
+		{keyEndpoint, "Endpoint", `""`, text, "URL of the API; default: the region's endpoint"},
 	} {
 		d.Parameters = append(d.Parameters, model.Parameter{
 			Key:         p.key,
@@ -120,9 +121,9 @@ func regionOf(settings map[string]json.RawMessage) (string, error) {
 	zone := drivers.Text(settings, keyZone)
 	switch {
 	case region != regionIn(region):
-		return "", drivers.Invalid(keyRegion, "give a region like eu-west-1")
+		return "", drivers.Invalid(keyRegion, "specify a region like eu-west-1")
 	case zone != "" && regionIn(zone) == "":
-		return "", drivers.Invalid(keyZone, "give a zone like eu-west-1a")
+		return "", drivers.Invalid(keyZone, "specify a zone like eu-west-1a")
 	case zone != "" && region != "" && regionIn(zone) != region:
 		return "", drivers.Invalid(keyZone, "%.40s is not in the region %s: change it, or %s", zone, region, keyRegion)
 	}
@@ -140,9 +141,8 @@ func endpointOf(settings map[string]json.RawMessage, region string) (string, err
 	}
 
 	u, err := url.Parse(text)
-	if err != nil || (u.Scheme != "https" && u.Scheme != "http") ||
-		u.Hostname() == "" || u.User != nil || u.RawQuery != "" {
-		return "", drivers.Invalid(keyEndpoint, "give a URL like https://ec2.eu-west-1.amazonaws.com, or none")
+	if err != nil || !isEndpointURL(u) {
+		return "", drivers.Invalid(keyEndpoint, "specify a URL like https://ec2.eu-west-1.amazonaws.com, or none")
 	}
 
 	u.Path = cmp.Or(u.Path, "/")
@@ -157,7 +157,9 @@ type options struct {
 	gibibytes                           int // 0: the size of the image
 }
 
-// parseOptions returns all errors at once.
+// parseOptions reads the settings for a new instance, without contacting EC2. It returns all problems joined in one
+// error. Security groups may be a JSON list or a comma-separated string. The disk size is set in MiB and rounded up to
+// GiB.
 func parseOptions(settings map[string]json.RawMessage) (options, error) {
 	text := func(key string) string { return drivers.Text(settings, key) }
 	o := options{
@@ -174,19 +176,25 @@ func parseOptions(settings map[string]json.RawMessage) (options, error) {
 
 	if len(o.groups) > 16 {
 		o.groups = nil
-		errs = append(errs, drivers.Invalid(keyGroups, "give at most 16 groups"))
+		errs = append(errs, drivers.Invalid(keyGroups, "specify at most 16 groups"))
 	}
 
 	o.spot = text(keySpot) == "true"
 	if !o.spot && cmp.Or(text(keySpot), "false") != "false" {
-		errs = append(errs, drivers.Invalid(keySpot, "give true or false"))
+		errs = append(errs, drivers.Invalid(keySpot, "specify true or false"))
 	}
 
 	if size, err := strconv.ParseInt(text(keyCapacity), 10, 32); err == nil && size > 0 {
 		o.gibibytes = int((size + 1023) / 1024)
 	} else if text(keyCapacity) != "" {
-		errs = append(errs, drivers.Invalid(keyCapacity, "give a positive whole number of MiB, without a unit"))
+		errs = append(errs, drivers.Invalid(keyCapacity, "specify a positive whole number of MiB, without a unit"))
 	}
 
 	return o, errors.Join(errs...)
+}
+
+// isEndpointURL reports whether u is an HTTP or HTTPS URL with a host, and without credentials or a query.
+func isEndpointURL(u *url.URL) bool {
+	isHTTP := u.Scheme == "https" || u.Scheme == "http"
+	return isHTTP && u.Hostname() != "" && u.User == nil && u.RawQuery == ""
 }

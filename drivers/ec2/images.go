@@ -27,30 +27,32 @@ type image struct {
 	Tags tags `xml:"tagSet>item"`
 }
 
-// isNeighbors reports whether Muster has made an image for another organization.
-func (s *session) isNeighbors(im image) bool {
+// isForeignImage reports whether Muster created the image for another organization.
+func (s *session) isForeignImage(im image) bool {
 	organization := im.Tags.get(tagOrganization)
 	return organization != "" && organization != s.Owner.Organization
 }
 
 // Discover implements drivers.Discoverer. It lists the instances of a region and the account's own images.
 func (*Driver) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, error) {
-	return with(c, func(s *session) ([]drivers.Found, error) { return s.discover(ctx) })
+	return withSession(c, func(s *session) ([]drivers.Found, error) { return s.discover(ctx) })
 }
 
+// discover lists the region's instances that are not terminated, followed by the account's own images. An image's
+// Overlays is the number of those instances that were launched from it.
 func (s *session) discover(ctx context.Context) (all []drivers.Found, err error) {
 	users := map[string]int{} // by image
 	alive := filters("instance-state-name", "pending")
 	alive["Filter.1.Value.2"] = "running"
 	alive["Filter.1.Value.3"] = "stopping"
 	alive["Filter.1.Value.4"] = "stopped"
-	err = s.each(ctx, "DescribeInstances", alive, func(r *response) {
+	err = s.eachPage(ctx, "DescribeInstances", alive, func(r *response) {
 		for _, i := range r.instances() {
 			m := s.machine(i)
-			users[cut(i.Image)]++
+			users[truncate(i.Image)]++
 			all = append(all, drivers.Found{
 				Kind:   drivers.KindMachine,
-				ID:     cut(i.ID),
+				ID:     truncate(i.ID),
 				Name:   i.Tags.get(tagName),
 				Key:    i.Tags.get(tagInstance),
 				Owner:  i.Tags.owner(),
@@ -63,12 +65,12 @@ func (s *session) discover(ctx context.Context) (all []drivers.Found, err error)
 		return nil, err
 	}
 
-	err = s.each(ctx, "DescribeImages", form{"Owner.1": "self"}, func(r *response) {
+	err = s.eachPage(ctx, "DescribeImages", form{"Owner.1": "self"}, func(r *response) {
 		for _, im := range r.Images {
 			f := drivers.Found{
 				Kind:     drivers.KindImage,
-				ID:       cut(im.ID),
-				Name:     cut(im.Name),
+				ID:       truncate(im.ID),
+				Name:     truncate(im.Name),
 				Owner:    im.Tags.owner(),
 				Overlays: users[im.ID],
 			}
@@ -106,54 +108,62 @@ func (d *Driver) Images(ctx context.Context, c drivers.Call) ([]model.Image, err
 // ImageParameters implements drivers.Imager.
 func (*Driver) ImageParameters() []model.Parameter { return []model.Parameter{} }
 
-// CreateImage implements drivers.Imager. EC2 restarts a running machine for it. It returns when the image is available.
+// CreateImage implements drivers.Imager. It returns when the image is available. EC2 reboots a running machine to
+// create the image.
 func (*Driver) CreateImage(ctx context.Context, c drivers.Call, want model.Image) error {
 	if !regexp.MustCompile(`^[\w()\[\] ./'@-]{3,128}$`).MatchString(want.Name) {
-		return drivers.Final(errors.New("give the image a name of 3 to 128 letters, digits, spaces and ()[]./-'@_"))
+		return drivers.Final(errors.New("specify an image name of 3 to 128 letters, digits, spaces and ()[]./-'@_"))
 	}
 
-	_, err := with(c, func(s *session) (*response, error) {
-		request := c.Key + "/" + want.ID
-		named := filters("name", want.Name)
-		named["Owner.1"] = "self"
-		for asked := false; ; {
-			r, err := s.do(ctx, "DescribeImages", named)
-			if err != nil {
-				return nil, err
-			}
-
-			switch n := slices.IndexFunc(r.Images, func(im image) bool { return im.Name == want.Name }); {
-			case n < 0 && !asked:
-				if err := s.beginImage(ctx, want, request); err != nil {
-					return nil, err
-				}
-
-				asked = true
-				continue
-			case n < 0: // it is not listed yet
-			case r.Images[n].Tags.get(tagImage) != request:
-				return nil, drivers.Final(fmt.Errorf("the account has an image named %q in %s: give another name",
-					want.Name, s.at.region))
-			case r.Images[n].State == "available":
-				return nil, nil
-			case r.Images[n].State != "pending":
-				return nil, drivers.Final(fmt.Errorf("the image is %.40s: %.300s; muster platform clean deletes it",
-					r.Images[n].State, r.Images[n].Reason))
-			default:
-				s.Report(drivers.StepImage, "EC2 is copying the disks")
-			}
-
-			if !pause(ctx) {
-				return nil, ctx.Err()
-			}
-		}
-	})
-
+	_, err := withSession(c, func(s *session) (*response, error) { return nil, s.ensureImage(ctx, want) })
 	return err
 }
 
+// ensureImage starts creating an image of the call's machine unless one with that name exists, and polls until it is
+// available. The image is tagged with the request, so that a repeated call can tell its own image from another one with
+// the same name, which is a final error.
+func (s *session) ensureImage(ctx context.Context, want model.Image) error {
+	request := s.Key + "/" + want.ID
+	byName := filters("name", want.Name)
+	byName["Owner.1"] = "self"
+
+	started := false
+	for {
+		r, err := s.do(ctx, "DescribeImages", byName)
+		if err != nil {
+			return err
+		}
+
+		i := slices.IndexFunc(r.Images, func(im image) bool { return im.Name == want.Name })
+		switch {
+		case i < 0 && !started:
+			if err := s.beginImage(ctx, want, request); err != nil {
+				return err
+			}
+
+			started = true
+			continue
+		case i < 0: // EC2 does not list the new image yet
+		case r.Images[i].Tags.get(tagImage) != request:
+			return drivers.Final(fmt.Errorf("the account has an image named %q in %s: specify another name",
+				want.Name, s.at.region))
+		case r.Images[i].State == "available":
+			return nil
+		case r.Images[i].State != "pending":
+			return drivers.Final(fmt.Errorf("the image is %.40s: %.300s; muster platform clean deletes it",
+				r.Images[i].State, r.Images[i].Reason))
+		default:
+			s.Report(drivers.StepImage, "EC2 is copying the disks")
+		}
+
+		if !pause(ctx) {
+			return ctx.Err()
+		}
+	}
+}
+
 func (s *session) beginImage(ctx context.Context, want model.Image, request string) error {
-	i, err := s.existing(ctx)
+	i, err := s.requireInstance(ctx)
 	if err != nil {
 		return err
 	}
@@ -176,10 +186,13 @@ func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) er
 		return d.Destroy(ctx, c)
 	}
 
-	_, err := with(c, func(s *session) (*response, error) { return nil, s.deleteImage(ctx, f.ID) })
+	_, err := withSession(c, func(s *session) (*response, error) { return nil, s.deleteImage(ctx, f.ID) })
 	return err
 }
 
+// deleteImage deregisters an AMI and deletes its snapshots. It succeeds if the image does not exist. It returns a final
+// error if the caller's organization did not create the image, or if an instance that was launched from it still
+// exists.
 func (s *session) deleteImage(ctx context.Context, id string) error {
 	r, err := s.do(ctx, "DescribeImages", form{"ImageId.1": id})
 	if strings.HasPrefix(codeOf(err), "InvalidAMIID.") || (err == nil && len(r.Images) == 0) {
@@ -205,7 +218,8 @@ func (s *session) deleteImage(ctx context.Context, id string) error {
 		return err
 	}
 
-	for _, d := range im.Disks { // DeregisterImage succeeds also if it could not delete them
+	// DeregisterImage succeeds even if it could not delete the snapshots.
+	for _, d := range im.Disks {
 		if d.Snapshot == "" {
 			continue
 		}

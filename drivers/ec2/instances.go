@@ -45,28 +45,28 @@ func (r *response) instances() (all []instance) {
 
 func (i instance) terminated() bool { return i.State == "shutting-down" || i.State == "terminated" }
 
-// machine converts an instance. One that is stopping still counts as running.
+// machine converts an EC2 instance to a driver's report. An instance that is stopping still counts as running.
 func (s *session) machine(i instance) drivers.Machine {
 	m := drivers.Machine{
-		Handle: handle{s.at.region, cut(i.account), cut(i.ID)}.String(),
+		Handle: handle{s.at.region, truncate(i.account), truncate(i.ID)}.String(),
 		State:  drivers.Running,
 		Properties: map[string]string{
-			"ec2.instanceId":       cut(i.ID),
-			"ec2.availabilityZone": cut(i.Zone),
-			launchedProperty:       cut(i.Launched),
-			"publicDnsName":        cut(i.DNSName),
-			"publicIp":             cut(i.PublicIP),
-			"ip.eth0":              cut(i.PrivateIP),
+			"ec2.instanceId":       truncate(i.ID),
+			"ec2.availabilityZone": truncate(i.Zone),
+			launchedProperty:       truncate(i.Launched),
+			"publicDnsName":        truncate(i.DNSName),
+			"publicIp":             truncate(i.PublicIP),
+			"ip.eth0":              truncate(i.PrivateIP),
 		},
 	}
 
 	switch {
 	case i.terminated():
 		m.State = drivers.Gone
-		m.Reason = cut(i.Reason)
+		m.Reason = truncate(i.Reason)
 	case i.State == "stopped":
 		m.State = drivers.Stopped
-		m.Reason = cut(i.Reason)
+		m.Reason = truncate(i.Reason)
 	case i.State == "pending":
 		m.State = drivers.Starting
 	}
@@ -74,8 +74,11 @@ func (s *session) machine(i instance) drivers.Machine {
 	return m
 }
 
-// find returns the instances with the call's key and organization, also terminated ones. The first is the machine. It
-// returns none only if the keys are those of the machine's account.
+// find returns the instances that are tagged with the call's key and organization, including terminated ones. The first
+// result is the machine: the instance that the handle names or, if it names none, one that is not terminated.
+//
+// Callers take an empty result to mean that the machine does not exist. So find returns a final error instead if
+// someone has changed the instance's tags, or if the credentials belong to another AWS account.
 func (s *session) find(ctx context.Context) ([]instance, error) {
 	if s.Key == "" {
 		return nil, drivers.Final(errors.New("the call names no machine"))
@@ -99,7 +102,7 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 	if i := all[0]; !i.terminated() &&
 		(i.Tags.get(tagInstance) != s.Key || i.Tags.get(tagOrganization) != s.Owner.Organization) {
 		return nil, drivers.Final(
-			fmt.Errorf("the tags of %.40s were changed: give it %s=%s and %s=%s again, or run muster machine forget",
+			fmt.Errorf("the tags of %.40s were changed: restore the tags %s=%s and %s=%s, or run muster machine forget",
 				i.ID, tagInstance, s.Key, tagOrganization, s.Owner.Organization))
 	}
 
@@ -112,8 +115,8 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 	return all, nil
 }
 
-// checkAccount returns an error if the keys are of another account than the handle. Every VPC has a security group,
-// which names its owner.
+// checkAccount returns a final error if the credentials belong to a different AWS account than the one in the handle.
+// It looks for a security group that the handle's account owns, because every VPC has one.
 func (s *session) checkAccount(ctx context.Context) error {
 	if s.at.account == "" {
 		return nil
@@ -137,8 +140,9 @@ func (s *session) checkAccount(ctx context.Context) error {
 		s.at.account, s.at.region)
 }
 
-// notYetVisible returns a temporary error while EC2 may have an instance that it does not list.
-func (s *session) notYetVisible(since time.Time) error {
+// checkNotTooNew returns a temporary error if the instance may be too new for EC2 to list. It measures from the
+// instance's last known launch time, or from since if there is none.
+func (s *session) checkNotTooNew(since time.Time) error {
 	if launched, err := time.Parse(time.RFC3339, s.Properties[launchedProperty]); err == nil {
 		since = launched
 	}
@@ -151,23 +155,29 @@ func (s *session) notYetVisible(since time.Time) error {
 		since.Add(visibleWithin).UTC().Format("15:04:05 MST"))
 }
 
-// existing returns the instance of a machine that must exist.
-func (s *session) existing(ctx context.Context) (instance, error) {
+// requireInstance returns the instance of a machine that must exist.
+func (s *session) requireInstance(ctx context.Context) (instance, error) {
 	all, err := s.find(ctx)
 	if err == nil && len(all) == 0 {
-		err = s.notYetVisible(time.Time{})
+		err = s.checkNotTooNew(time.Time{})
 	}
 
-	if err != nil || len(all) == 0 || all[0].terminated() {
-		return instance{}, cmp.Or(err, drivers.Final(errors.New("the instance no longer exists")))
+	if err != nil {
+		return instance{}, err
+	}
+
+	if len(all) == 0 || all[0].terminated() {
+		return instance{}, drivers.Final(errors.New("the instance no longer exists"))
 	}
 
 	return all[0], nil
 }
 
-// Create implements drivers.Driver. The client token makes EC2 return an instance that it does not list yet.
+// Create implements drivers.Driver. It launches the instance unless it exists, starts it if it is stopped, and returns
+// a final error if it was terminated. Launching again is safe even if EC2 does not list the instance yet, because the
+// client token makes EC2 return the existing one.
 func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (drivers.Machine, error) {
-	return with(c, func(s *session) (m drivers.Machine, err error) {
+	return withSession(c, func(s *session) (m drivers.Machine, err error) {
 		all, err := s.find(ctx)
 		if err == nil && len(all) == 0 {
 			all, err = s.run(ctx, spec)
@@ -181,7 +191,8 @@ func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (d
 				drivers.Final(errors.New("the instance was terminated: provision the host for a new one"))
 		case all[0].terminated():
 			return s.machine(all[0]),
-				drivers.Final(fmt.Errorf("the instance was terminated (%s): provision the host for a new one", cut(all[0].Reason)))
+				drivers.Final(fmt.Errorf("the instance was terminated (%s): provision the host for a new one",
+					truncate(all[0].Reason)))
 		}
 
 		m = s.machine(all[0])
@@ -198,7 +209,7 @@ func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (d
 // run launches the instance, unless the handle says that it was launched before.
 func (s *session) run(ctx context.Context, spec drivers.Spec) ([]instance, error) {
 	if s.at.id != "" {
-		return nil, s.notYetVisible(time.Time{})
+		return nil, s.checkNotTooNew(time.Time{})
 	}
 
 	request, err := s.runRequest(ctx, spec)
@@ -221,13 +232,17 @@ func (s *session) run(ctx context.Context, spec drivers.Spec) ([]instance, error
 
 // Status implements drivers.Driver.
 func (*Driver) Status(ctx context.Context, c drivers.Call) (drivers.Machine, error) {
-	return with(c, func(s *session) (drivers.Machine, error) {
+	return withSession(c, func(s *session) (drivers.Machine, error) {
 		all, err := s.find(ctx)
 		if len(all) > 0 {
 			return s.machine(all[0]), nil
 		}
 
-		if err = cmp.Or(err, s.notYetVisible(time.Time{})); err != nil {
+		if err != nil {
+			return drivers.Machine{}, err
+		}
+
+		if err := s.checkNotTooNew(time.Time{}); err != nil {
 			return drivers.Machine{}, err
 		}
 
@@ -237,10 +252,14 @@ func (*Driver) Status(ctx context.Context, c drivers.Call) (drivers.Machine, err
 
 // Destroy implements drivers.Driver. If the response to RunInstances was lost, an instance may become visible later.
 func (*Driver) Destroy(ctx context.Context, c drivers.Call) error {
-	_, err := with(c, func(s *session) (*response, error) {
+	_, err := withSession(c, func(s *session) (*response, error) {
 		all, err := s.find(ctx)
-		if err != nil || len(all) == 0 {
-			return nil, cmp.Or(err, s.notYetVisible(c.Begun))
+		if err != nil {
+			return nil, err
+		}
+
+		if len(all) == 0 {
+			return nil, s.checkNotTooNew(c.Begun)
 		}
 
 		for _, i := range all {
@@ -256,7 +275,8 @@ func (*Driver) Destroy(ctx context.Context, c drivers.Call) error {
 	return err
 }
 
-// Power implements drivers.Power.
+// Power implements drivers.Power. Off is a forced stop that skips the operating system's shutdown. Pause and Resume are
+// not supported, and return a final error.
 func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) error {
 	action, known := map[drivers.Action]string{
 		drivers.Start:  "StartInstances",
@@ -269,8 +289,8 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 		return drivers.Final(fmt.Errorf("EC2 does not have the action %s", a))
 	}
 
-	_, err := with(c, func(s *session) (*response, error) {
-		i, err := s.existing(ctx)
+	_, err := withSession(c, func(s *session) (*response, error) {
+		i, err := s.requireInstance(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -287,47 +307,54 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 	return err
 }
 
-// Output implements drivers.Outputter. EC2 returns the last 64 KiB each time, so what was written before is left out.
-// It ends with ctx, or with an error before the first output.
+// Output implements drivers.Outputter. It polls the instance's console until ctx ends or w fails. It returns an error
+// from EC2 only if no output has arrived yet.
 func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
-	_, err := with(c, func(s *session) (*response, error) {
-		i, err := s.existing(ctx)
-		if err != nil {
-			return nil, err
-		}
-
-		var seen []byte
-		for f := (form{"InstanceId": i.ID, "Latest": "true"}); ; {
-			r, err := s.do(ctx, "GetConsoleOutput", f)
-			switch {
-			case codeOf(err) == "UnsupportedOperation" && f["Latest"] != "": // old types only have the output of the last boot
-				delete(f, "Latest")
-				continue
-			case err != nil && seen == nil:
-				return nil, err
-			case err == nil && r.Output != "":
-				text, _ := base64.StdEncoding.DecodeString(r.Output) // what can be decoded is shown
-				text = bytes.Clone(text[max(0, len(text)-64<<10):])
-				if _, err := w.Write(unseen(seen, text)); err != nil {
-					return nil, err
-				}
-
-				seen = text
-			}
-
-			if !pause(ctx) {
-				return nil, nil
-			}
-		}
-	})
+	_, err := withSession(c, func(s *session) (*response, error) { return nil, s.followConsole(ctx, w) })
 	if err != nil && !drivers.IsFinal(err) {
-		pause(ctx) // the caller tries again at once, and EC2 limits the rate of requests
+		pause(ctx) // the caller retries immediately, and EC2 limits the request rate
 	}
 
 	return err
 }
 
-// unseen returns the part of text that follows the end of an earlier one.
+// followConsole writes the console output of the call's machine to w as it appears. EC2 returns the last 64 KiB with
+// every request, so only the part that follows the previous response is written.
+func (s *session) followConsole(ctx context.Context, w io.Writer) error {
+	i, err := s.requireInstance(ctx)
+	if err != nil {
+		return err
+	}
+
+	var seen []byte
+	request := form{"InstanceId": i.ID, "Latest": "true"}
+	for {
+		r, err := s.do(ctx, "GetConsoleOutput", request)
+		switch {
+		case codeOf(err) == "UnsupportedOperation" && request["Latest"] != "":
+			// Older instance types provide only the output of the last boot.
+			delete(request, "Latest")
+			continue
+		case err != nil && seen == nil:
+			return err
+		case err == nil && r.Output != "":
+			text, _ := base64.StdEncoding.DecodeString(r.Output) // show as much as can be decoded
+			text = bytes.Clone(text[max(0, len(text)-64<<10):])
+			if _, err := w.Write(unseen(seen, text)); err != nil {
+				return err
+			}
+
+			seen = text
+		}
+
+		if !pause(ctx) {
+			return nil
+		}
+	}
+}
+
+// unseen returns the part of the console output text that is new compared to earlier. If the two do not overlap, it
+// returns all of text.
 func unseen(earlier, text []byte) []byte {
 	if rest, ok := bytes.CutPrefix(text, earlier); ok {
 		return rest
@@ -344,7 +371,7 @@ func unseen(earlier, text []byte) []byte {
 // pause waits for the next query, and reports false if ctx has ended.
 func pause(ctx context.Context) bool {
 	select {
-	case <-time.After(pollEvery):
+	case <-time.After(pollInterval):
 		return true
 	case <-ctx.Done():
 		return false

@@ -36,8 +36,8 @@ func (d AgentDriver) Defaults() drivers.Defaults {
 	return all
 }
 
-// locateAgent sets the endpoint from the handle's URL. Of that only the driver and the path count: the agent chooses
-// the socket.
+// locateAgent sets the endpoint for a hypervisor that is reached through its agent. It uses only the driver and the
+// path of the handle's URL, because the agent chooses the socket.
 func (s *session) locateAgent() error {
 	a := s.call.Agent
 	if a.Problem != "" {
@@ -47,7 +47,7 @@ func (s *session) locateAgent() error {
 	e, err := parseEndpoint(s.handle.URL)
 	if err != nil {
 		return drivers.Invalid(model.AgentHostKey,
-			"the agent reports the hypervisor %.100q, which is no URL like qemu:///system", s.handle.URL)
+			"the agent reports the hypervisor %.100q, which is not a URL like qemu:///system", s.handle.URL)
 	}
 
 	s.endpoint = endpoint{driver: e.driver, path: e.path, transport: viaAgent, host: a.Host}

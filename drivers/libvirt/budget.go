@@ -6,7 +6,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// budget is what one connection has taken of its organization's share of memory. A nil budget has no limit.
+// budget tracks how many bytes one connection has reserved from its organization's share of the node's memory. A nil
+// budget has no limit.
 type budget struct {
 	shares *limits.Shares
 	orgID  string
@@ -17,7 +18,7 @@ type budget struct {
 	refused bool // the share was used up
 }
 
-func (b *budget) take(n int) bool {
+func (b *budget) reserve(n int) bool {
 	if b == nil {
 		return true
 	}
@@ -34,7 +35,7 @@ func (b *budget) take(n int) bool {
 	return true
 }
 
-func (b *budget) give(n int) {
+func (b *budget) release(n int) {
 	if b == nil {
 		return
 	}
@@ -47,7 +48,7 @@ func (b *budget) give(n int) {
 	}
 }
 
-// end returns all that was taken.
+// end releases all reserved bytes, and makes later reservations fail.
 func (b *budget) end() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

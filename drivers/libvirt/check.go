@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 
+	"libvirt.org/go/libvirtxml"
+
 	"github.com/muster-hq/muster/drivers"
 )
 
-// reserve is the free space in bytes that a new machine needs beside its image.
-const reserve = 256 << 20
+// minFreeSpace is the free space in bytes that a new machine needs beside its image.
+const minFreeSpace = 256 << 20
 
 // Test implements drivers.Tester. It checks pool and network only if the settings differ from the defaults, since
 // hosts may name their own.
@@ -54,17 +56,17 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 	return s.handle.String(), nil
 }
 
-func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
-	if p.pool, poolErr = p.openPool(); poolErr == nil {
-		poolErr = cmp.Or(p.pool.refresh(), p.pool.load())
-	}
-
+// checkStorage returns all problems with the pool, the image, the installer's files and the disk template, and checks
+// that the pool has room for the machine. It always sets p.pool, to a placeholder if the pool is unusable, so that the
+// remaining checks can still render the templates.
+func (p *plan) checkStorage(ctx context.Context) error {
+	poolErr := p.openRefreshedPool()
 	if poolErr != nil {
-		p.pool = &pool{s: p.session, dir: "/"} // enough to check the templates
+		p.pool = &pool{s: p.session, dir: "/"}
 	}
 
 	errs := []error{poolErr}
-	needed := uint64(reserve)
+	needed := uint64(minFreeSpace)
 	var base *volume
 	if p.image != "" && poolErr == nil && !p.forbidden {
 		errs = append(errs, p.withBase(func(v *volume) error {
@@ -81,9 +83,10 @@ func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
 	for _, d := range downloads {
 		size, err := p.probe(ctx, d)
 		errs = append(errs, err)
-		needed = needed + size
+		needed += size
 	}
 
+	// A virtual machine gets an overlay that starts out empty, but a container gets a full copy of its image.
 	if p.endpoint.driver != driverLXC {
 		_, err := p.renderDisk(ctx, base)
 		errs = append(errs, err)
@@ -100,6 +103,18 @@ func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
 	return errors.Join(errs...)
 }
 
+// openRefreshedPool sets p.pool to the machine's pool, with up-to-date free space.
+func (p *plan) openRefreshedPool() (err error) {
+	if p.pool, err = p.openPool(); err != nil {
+		return err
+	}
+
+	return p.pool.reload()
+}
+
+// checkDomain renders the domain template for each mode that the machine will go through. It returns the problems that
+// would keep the domain from booting: no operating system, an invalid cloud-init seed, features that the hypervisor
+// lacks, or missing networks.
 func (p *plan) checkDomain(ctx context.Context) error {
 	doc, err := p.renderDomain(ctx, modeInstalled)
 	if err == nil && p.firstMode() == modeInstall {
@@ -110,13 +125,13 @@ func (p *plan) checkDomain(ctx context.Context) error {
 		return err
 	}
 
+	hasNoSystem := p.image == "" && p.kernel == ""
 	switch {
 	case p.endpoint.driver == driverLXC && (p.kernel != "" || (p.image == "" && p.usesDisk(doc))):
 		err = drivers.Invalid(keyImage, "a container needs a distribution with this setting, and runs no installer")
-	case p.endpoint.driver == driverQEMU && p.image == "" && p.kernel == "" && p.usesDisk(doc) &&
-		len(doc.Devices.Disks) == 1 && doc.OS.Kernel == "":
+	case p.endpoint.driver == driverQEMU && hasNoSystem && p.bootsOnlyFromOwnDisk(doc):
 		err = drivers.Invalid(keyImage,
-			"the machine has nothing to boot: give the host a distribution with this setting, or with %s and %s",
+			"the machine has nothing to boot: assign the host a distribution with this setting, or with %s and %s",
 			keyKernel, keyInitrd)
 	case p.endpoint.driver == driverLXC && p.usesDisk(doc) && len(p.pool.path(p.disk())) > maxLoopPath:
 		err = drivers.Invalid(keyPool, "containers need a pool whose path has at most %d characters",
@@ -139,10 +154,16 @@ func (p *plan) checkMAC() error {
 		for _, card := range d.doc.Devices.Interfaces {
 			if card.MAC != nil && card.MAC.Address == p.mac && d.ref.UUID != p.id {
 				inUse = drivers.Invalid(keyMAC,
-					"%s is in use by another machine on the hypervisor: give another address, or none", p.mac)
+					"%s is in use by another machine on the hypervisor: specify another address, or none", p.mac)
 			}
 		}
 	})
 
 	return cmp.Or(err, inUse)
+}
+
+// bootsOnlyFromOwnDisk reports whether the disk that Muster creates is the only thing a domain can boot from. A
+// template may add another disk or a kernel.
+func (p *plan) bootsOnlyFromOwnDisk(doc *libvirtxml.Domain) bool {
+	return p.usesDisk(doc) && len(doc.Devices.Disks) == 1 && doc.OS.Kernel == ""
 }

@@ -60,7 +60,8 @@ func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 	})
 }
 
-// Screen implements drivers.Screener.
+// Screen implements drivers.Screener. It returns a final error if the machine is off or has no video device, or if the
+// screenshot exceeds maxScreenshot bytes.
 func (*Driver) Screen(ctx context.Context, c drivers.Call) (picture []byte, err error) {
 	collect := writerFunc(func(p []byte) (int, error) {
 		picture = append(picture, p...)
@@ -91,10 +92,15 @@ func (*Driver) Screen(ctx context.Context, c drivers.Call) (picture []byte, err 
 		return complete, nil
 	}
 
-	return nil, cmp.Or(err, errors.New("the screenshot has an unknown format"))
+	if err != nil {
+		return nil, err
+	}
+
+	return nil, errors.New("the screenshot has an unknown format")
 }
 
-// toPNG returns a complete PNG as it is, converts the PPM of libvirt before version 9, and returns nil for all else.
+// toPNG returns a screenshot as a PNG. It passes a complete PNG through, and converts the PPM format that libvirt sends
+// before version 9. It returns nil for truncated data and other formats.
 func toPNG(data []byte) []byte {
 	if bytes.HasPrefix(data, []byte("\x89PNG")) && bytes.HasSuffix(data, []byte("IEND\xaeB`\x82")) {
 		return data
@@ -134,7 +140,11 @@ func (*Driver) Dial(ctx context.Context, c drivers.Call) (io.ReadWriteCloser, er
 	return vncStream{conn, cancel}, nil
 }
 
-// dialVNC leaves its session open until ctx ends, since that may carry the connection.
+// dialVNC connects to the VNC server of the call's machine. If the transport has a tunnel (ssh, an agent or the local
+// socket), it connects from the hypervisor's side. TLS has no tunnel, so the server must then listen on an address that
+// this node can reach.
+//
+// The libvirt session stays open until ctx ends, because the VNC connection may run through it.
 func dialVNC(ctx context.Context, c drivers.Call) (net.Conn, error) {
 	s, err := connect(ctx, c)
 	if err != nil {

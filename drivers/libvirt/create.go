@@ -28,7 +28,11 @@ const (
 
 var errDestroyed = drivers.Final(errors.New("the machine was destroyed"))
 
-// Create implements drivers.Driver.
+// Create implements drivers.Driver. It performs the next missing step, and reports Preparing until the domain runs its
+// installed system.
+//
+// A delayed call from a former leader can overlap with Destroy. Create therefore looks for Destroy's marker both before
+// and after the step, and deletes whatever it has created if the marker exists.
 func (d *Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (drivers.Machine, error) {
 	p, err := newPlan(c, spec)
 	if err != nil {
@@ -58,7 +62,8 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) 
 	return m, err
 }
 
-// undoIfDestroyed deletes what a late call has created, and then returns errDestroyed.
+// undoIfDestroyed checks whether the pool marks the machine as destroyed. If so, it deletes the machine's domain and
+// volumes and returns errDestroyed, or the error of the deletion.
 func (p *plan) undoIfDestroyed() error {
 	if gone, err := p.pool.has(goneMarker(p.call.Key)); !gone {
 		return err
@@ -71,11 +76,14 @@ func preparing(step drivers.Step, progress string) drivers.Machine {
 	return drivers.Machine{State: drivers.Preparing, Step: step, Progress: progress}
 }
 
-// step does the first step that the hypervisor does not show as done.
+// step inspects the hypervisor and performs the first step of creation that is not done yet. The order is: download or
+// verify the image or installer, create the disk, define and start the domain, and wait for the installer if there is
+// one. A Preparing result names the step that comes next.
 func (d *Driver) step(ctx context.Context, p *plan) (drivers.Machine, error) {
 	dom, err := p.ownDomain()
 	switch {
 	case errors.Is(err, errNoDomain):
+	// The domain is defined last, so its image or disk may be missing too.
 	case err != nil:
 		return drivers.Machine{}, err
 	case dom.meta.Mode == modeInstall:
@@ -107,7 +115,8 @@ func (d *Driver) step(ctx context.Context, p *plan) (drivers.Machine, error) {
 	return p.launch(ctx, p.firstMode(), nil)
 }
 
-// pendingCopy returns what is left of the step "image", or nil.
+// pendingCopy returns the function that downloads or verifies the machine's image or installer, or nil if that is
+// already done or not needed.
 func (p *plan) pendingCopy() (func(context.Context) error, error) {
 	switch {
 	case p.endpoint.driver == driverTest: // it stores no content
@@ -160,49 +169,44 @@ func (p *plan) ensureDisk(ctx context.Context) (created bool, err error) {
 	return created, err
 }
 
+// ensureDiskOn creates the machine's disk from the image base, or an empty disk if base is nil. It reports whether it
+// created one, and does nothing if a complete disk exists. It replaces a disk that an interrupted call left behind, or
+// that was created from another image.
 func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, err error) {
-	// libvirt lists a volume while it still writes it, so only the marker says that it is complete.
-	name := p.disk()
-	marker := p.part(partCopied + "-" + digest(p.image+p.checksum))
-	exists, diskErr := p.pool.has(name)
-	if complete, err := p.pool.has(marker); (exists && complete) || err != nil || diskErr != nil {
-		return false, cmp.Or(diskErr, err)
-	}
-
-	// A delayed call of an old leader must not replace the disk that the new leader has put to use.
-	if _, err := p.ownDomain(); !errors.Is(err, errNoDomain) {
-		return false, cmp.Or(err, errors.New("another call has defined the machine meanwhile"))
-	}
-
-	if err = p.pool.deleteAll(p.part(partCopied)); err == nil && exists {
-		if err = p.checkDiskUnused(p.pool, nil); err == nil {
-			err = p.pool.delete(name)
-		}
-	}
-
+	exists, err := p.pool.has(p.disk())
 	if err != nil {
 		return false, err
 	}
 
-	err = p.during(drivers.StepDisk, "creating the disk", cloneTimeout, func() error {
-		if p.endpoint.driver == driverLXC && base != nil { // the kernel cannot mount an overlay of qcow2
-			if err := p.pool.touch(p.part(partDisk)); err != nil {
-				return err
-			}
+	// libvirt lists a volume while it is still writing it, so only the marker shows that the disk is complete.
+	marker := p.part(partCopied + "-" + digest(p.image+p.checksum))
+	complete, err := p.pool.has(marker)
+	if err != nil || (exists && complete) {
+		return false, err
+	}
 
-			return p.pool.createFrom(name, formatRaw, base)
+	// A delayed call from a former leader must not replace a disk that the new leader is already using.
+	_, err = p.ownDomain()
+	if err == nil {
+		return false, errors.New("another call has defined the machine meanwhile")
+	}
+
+	if !errors.Is(err, errNoDomain) {
+		return false, err
+	}
+
+	if err := p.pool.deleteAll(p.part(partCopied)); err != nil {
+		return false, err
+	}
+
+	if exists {
+		if err := p.deleteUnusedDisk(); err != nil {
+			return false, err
 		}
+	}
 
-		doc, err := p.renderDisk(ctx, base)
-		if err != nil {
-			return err
-		}
-
-		if err = p.pool.create(doc); refused(err) {
-			return drivers.Invalid(diskFile, "%s", explain(err))
-		}
-
-		return err
+	err = p.withHeartbeat(drivers.StepDisk, "creating the disk", cloneTimeout, func() error {
+		return p.createDisk(ctx, base)
 	})
 	if err != nil {
 		return false, err
@@ -211,7 +215,44 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 	return true, p.pool.touch(marker)
 }
 
-// launch writes the token, defines the domain and starts it. earlier is its present definition, or nil.
+// deleteUnusedDisk deletes the disk of a machine that has no domain. It fails if anything else uses the disk.
+func (p *plan) deleteUnusedDisk() error {
+	if err := p.checkDiskUnused(p.pool, nil); err != nil {
+		return err
+	}
+
+	return p.pool.delete(p.disk())
+}
+
+// createDisk creates the volume for the machine's disk. base is its image, or nil for an empty disk.
+func (p *plan) createDisk(ctx context.Context, base *volume) error {
+	// The kernel cannot mount a qcow2 overlay, so a container gets a raw copy. The copy's short name does not identify its
+	// owner, so an empty volume with the regular name does.
+	if p.endpoint.driver == driverLXC && base != nil {
+		if err := p.pool.touch(p.part(partDisk)); err != nil {
+			return err
+		}
+
+		return p.pool.createFrom(p.disk(), formatRaw, base)
+	}
+
+	doc, err := p.renderDisk(ctx, base)
+	if err != nil {
+		return err
+	}
+
+	err = p.pool.create(doc)
+	if isRefusal(err) {
+		return drivers.Invalid(diskFile, "%s", explain(err))
+	}
+
+	return err
+}
+
+// launch writes the agent's enrollment token to the pool, defines the domain and starts it. mode selects whether the
+// domain boots the installer or the installed system. earlier is the existing domain, or nil.
+//
+// All three steps happen in one call, because a later call could not tell a partly written token from a complete one.
 func (p *plan) launch(ctx context.Context, mode string, earlier *domain) (m drivers.Machine, err error) {
 	doc, err := p.renderDomain(ctx, mode)
 	if err != nil {
@@ -235,7 +276,12 @@ func (p *plan) launch(ctx context.Context, mode string, earlier *domain) (m driv
 	}
 
 	dom, err := p.ownDomain()
-	if err = cmp.Or(err, p.checkMAC()); err != nil { // of two machines that are defined at once, one sees the other
+	if err != nil {
+		return m, err
+	}
+
+	// Check the address after defining the domain. If two machines claim it concurrently, at least one sees the other.
+	if err := p.checkMAC(); err != nil {
 		return m, err
 	}
 
@@ -255,7 +301,8 @@ func (p *plan) launch(ctx context.Context, mode string, earlier *domain) (m driv
 	return p.machine(dom), nil
 }
 
-// busWarning returns a remark if all addresses of the bus are on the loopback, which a machine does not share.
+// busWarning returns a warning to append to a progress message if the bus has only loopback addresses, which a machine
+// cannot reach. Otherwise it returns "".
 func busWarning(bus []string) string {
 	for _, address := range bus {
 		if u, err := url.Parse(address); err == nil && u.Hostname() != "localhost" &&
@@ -267,6 +314,8 @@ func busWarning(bus []string) string {
 	return "; its agent cannot reach a bus on the loopback: start the server with --advertise or --public-bus-url"
 }
 
+// defineAs defines the domain in libvirt. An existing domain (earlier) keeps its name. If another domain has the name
+// of a new one, the start of the instance's id is appended to it.
 func (p *plan) defineAs(doc *libvirtxml.Domain, earlier *domain) error {
 	if err := p.fitToHypervisor(doc); err != nil {
 		return err
@@ -282,7 +331,7 @@ func (p *plan) defineAs(doc *libvirtxml.Domain, earlier *domain) error {
 		err = p.define(doc)
 	}
 
-	if refused(err) {
+	if isRefusal(err) {
 		return drivers.Invalid(domainFile, "libvirt refuses the domain: %s", explain(err))
 	}
 
@@ -301,7 +350,9 @@ func (p *plan) installing(dom *domain, progress string) drivers.Machine {
 	return m
 }
 
-// followInstaller does the next step for a domain that is defined with an installer.
+// followInstaller performs the next step for a domain that is defined to boot an installer. It waits while the
+// installer runs, and boots the installed system once the installer has finished and the domain is off. If provisioning
+// was restarted, it deletes the domain so that the installation starts over.
 func (d *Driver) followInstaller(ctx context.Context, p *plan, dom *domain) (drivers.Machine, error) {
 	done := p.spec.Installer == drivers.InstallerDone
 	reason := virt.DomainShutoffReason(dom.reason)
@@ -326,7 +377,8 @@ func (d *Driver) followInstaller(ctx context.Context, p *plan, dom *domain) (dri
 	return p.launch(ctx, modeInstall, dom)
 }
 
-// forceReboot turns the domain off if it was first called for it more than rebootTimeout ago.
+// forceReboot turns off a domain whose installer reported success but has not rebooted within rebootTimeout. The first
+// call stores the current time in the name of a marker volume, and later calls compare against it.
 func (p *plan) forceReboot(dom *domain, now time.Time) error {
 	prefix := p.part(partMarker + "installed-")
 	markers, err := p.pool.list(prefix)
@@ -338,17 +390,17 @@ func (p *plan) forceReboot(dom *domain, now time.Time) error {
 		return p.pool.touch(fmt.Sprint(prefix, now.Unix()))
 	}
 
-	if olderThan(strings.TrimPrefix(markers[0].Name, prefix), now.Add(-rebootTimeout)) {
+	if isOlderThan(strings.TrimPrefix(markers[0].Name, prefix), now.Add(-rebootTimeout)) {
 		return p.power(dom, drivers.Off)
 	}
 
 	return nil
 }
 
-// olderThan reports whether a number of seconds since 1970 is before limit.
-func olderThan(text string, limit time.Time) bool { return seconds(text) < float64(limit.Unix()) }
+// isOlderThan reports whether text, a Unix time in seconds, is before limit. It returns false if text is not a number.
+func isOlderThan(text string, limit time.Time) bool { return seconds(text) < float64(limit.Unix()) }
 
-// seconds parses a number of seconds. Every comparison with the result for another text is false.
+// seconds parses a number of seconds. It returns NaN for invalid input, so that < and > are both false.
 func seconds(text string) float64 {
 	if n, err := strconv.ParseFloat(text, 64); err == nil {
 		return n

@@ -37,6 +37,8 @@ func (d *Driver) Destroy(ctx context.Context, c drivers.Call) error {
 	return s.destroy(d.now())
 }
 
+// destroy deletes the domain and volumes of the call's machine. It deletes nothing if something else uses the disk. It
+// first leaves a marker volume in the pool, which keeps a delayed Create from bringing the machine back.
 func (s *session) destroy(now time.Time) error {
 	own, err := s.ownDomain()
 	if err != nil && !errors.Is(err, errNoDomain) {
@@ -72,7 +74,7 @@ func (s *session) destroy(now time.Time) error {
 func (*Driver) CheckDestroy(ctx context.Context, c drivers.Call) error {
 	s, err := connect(ctx, c)
 	if err != nil {
-		return nil //nolint:nilerr // Destroy reports it
+		return nil // Destroy reports it
 	}
 	defer s.close()
 
@@ -88,7 +90,9 @@ func errDiskInUse(by, remedy string) error {
 	return drivers.Final(fmt.Errorf("the machine's disk is in use by %s, so Muster leaves it alone: %s", by, remedy))
 }
 
-// checkDiskUnused returns an error if anything but the machine's own domain needs its disk. own is that domain, or nil.
+// checkDiskUnused returns a final error if anything other than the machine's own domain needs its disk: another domain,
+// a volume that uses the disk as its backing file, or a process that holds the disk's lock. own is the machine's
+// domain, or nil. libvirt would delete the disk in all these cases.
 func (s *session) checkDiskUnused(p *pool, own *domain) error {
 	disks, err := p.parts(partDisk)
 	if len(disks) == 0 {
@@ -100,7 +104,8 @@ func (s *session) checkDiskUnused(p *pool, own *domain) error {
 		return err
 	}
 
-	volumes, err := s.volumes(func(name string) bool { // Muster's own are based on images only
+	// Skip Muster's volumes, whose backing files are always images.
+	volumes, err := s.volumes(func(name string) bool {
 		_, ours := parseVolumeName(name)
 		return !ours
 	})
@@ -112,6 +117,7 @@ func (s *session) checkDiskUnused(p *pool, own *domain) error {
 		}
 	}
 
+	// Only QEMU locks disks, and while the machine runs, it holds the lock itself.
 	if err != nil || s.endpoint.driver != driverQEMU || (own != nil && own.active()) {
 		return err
 	}
@@ -138,8 +144,8 @@ func (s *session) checkOtherDomains(volumes []string) error {
 	return wrap("list the domains", err)
 }
 
-// checkUnlocked returns an error if a process has the disk open, also on another hypervisor that shares the pool.
-// libvirt does not show QEMU's lock, but growing the disk by 0 bytes needs it.
+// checkUnlocked returns a final error if a process has the disk open, even on another hypervisor that shares the pool.
+// libvirt does not expose QEMU's lock, so it tries to grow the disk by 0 bytes, which requires the lock.
 func (s *session) checkUnlocked(disk virt.StorageVol) error {
 	var head bytes.Buffer
 	err := s.receive(writerFunc(func(data []byte) (int, error) {
@@ -153,7 +159,7 @@ func (s *session) checkUnlocked(disk virt.StorageVol) error {
 	}
 
 	switch {
-	case !refused(err):
+	case !isRefusal(err):
 		return wrap("test the lock of the disk", err)
 	case strings.Contains(err.Error(), "another process using the image"):
 		return errDiskInUse("another process",
@@ -176,13 +182,19 @@ func (s *session) deleteOwnDomain() error {
 	return s.deleteDomain(d)
 }
 
-// deleteMachine deletes domain and volumes, and succeeds only if nothing is left.
+// deleteMachine deletes the domain and all volumes of the call's machine, without checking whether the disk is in use.
+// It succeeds only if no volume is left afterwards.
 func (s *session) deleteMachine(p *pool) error {
-	if err := cmp.Or(s.deleteOwnDomain(), p.refresh()); err != nil {
+	if err := s.deleteOwnDomain(); err != nil {
 		return err
 	}
 
-	if err := cmp.Or(p.delete(s.loopPart(partDisk)), p.delete(s.loopPart(partReset))); err != nil {
+	if err := p.refresh(); err != nil {
+		return err
+	}
+
+	// A container's volumes have short names that deleteParts does not match.
+	if err := errors.Join(p.delete(s.loopPart(partDisk)), p.delete(s.loopPart(partReset))); err != nil {
 		return err
 	}
 
@@ -198,7 +210,7 @@ func (s *session) deleteMachine(p *pool) error {
 	return err
 }
 
-// parts returns those volumes of the call's machine whose part begins with one of the prefixes.
+// parts returns the volumes of the call's machine whose part name, such as partDisk, begins with one of the prefixes.
 func (p *pool) parts(prefixes ...string) ([]virt.StorageVol, error) {
 	all, err := p.list(namePrefix + p.s.call.Key + ".")
 	return slices.DeleteFunc(all, func(v virt.StorageVol) bool {
@@ -218,7 +230,8 @@ func (p *pool) deleteParts(prefixes ...string) error {
 			}
 		}
 
-		err = cmp.Or(err, p.delete(v.Name))
+		deleteErr := p.delete(v.Name)
+		err = cmp.Or(err, deleteErr)
 	}
 
 	return err
@@ -228,14 +241,15 @@ func (p *pool) emptyDir(name string) error {
 	return p.s.inDir(p.path(name), func(inside *pool) error { return inside.deleteAll("") })
 }
 
-// expireMarkers deletes old markers of destroyed machines. What it misses is left for a later call.
+// expireMarkers deletes the markers of machines that were destroyed more than markerLifetime ago. It checks only a
+// random sample and ignores errors, because a later Destroy continues the work.
 func (p *pool) expireMarkers(now time.Time) {
 	all, _ := p.list(namePrefix)
 	all = slices.DeleteFunc(all, func(v virt.StorageVol) bool {
 		return !isGoneMarker(v.Name) || v.Name == goneMarker(p.s.call.Key)
 	})
 	for _, i := range rand.Perm(len(all))[:min(len(all), markerSample)] {
-		if v, _ := p.s.getVolume(all[i]); v != nil && olderThan(v.modified, now.Add(-markerLifetime)) {
+		if v, _ := p.s.getVolume(all[i]); v != nil && isOlderThan(v.modified, now.Add(-markerLifetime)) {
 			_ = p.delete(v.ref.Name)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/drivers"
 )
 
-// incomplete is the name under which Discover lists an image that is not usable yet.
-const incomplete = "(incomplete)"
+// incompleteImageName is the name under which Discover lists an image that is not usable yet.
+const incompleteImageName = "(incomplete)"
 
 // Discover implements drivers.Discoverer. It lists all domains, the volumes of the pool, and Muster's volumes in other
 // pools.
@@ -27,70 +27,102 @@ func (*Driver) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, e
 	return s.discover()
 }
 
+// discover returns all domains on the hypervisor, followed by the disks and images that describeVolume lists.
 func (s *session) discover() (found []drivers.Found, err error) {
-	// By path: the number of domains, and whether a person made one.
-	attached := map[string]int{}
-	foreign := map[string]bool{}
+	usage := volumeUsage{
+		domains:  map[string]int{},
+		foreign:  map[string]bool{},
+		overlays: map[string]int{},
+		labels:   map[string]string{},
+		sizes:    map[string]int64{},
+	}
+
 	err = s.eachDomain(func(d *domain) {
 		found = append(found, s.foundMachine(d))
-		for _, path := range storagePaths(d.doc) {
-			attached[path]++
-			foreign[path] = foreign[path] || d.meta.Instance == ""
-		}
+		usage.addDomain(d)
 	})
 	if err != nil {
 		return nil, err
 	}
 
 	volumes, err := s.volumes(func(string) bool { return true })
-
-	// By path.
-	overlays := map[string]int{}
-	labels := map[string]string{}
-	sizes := map[string]int64{} // by name
 	for _, v := range volumes {
-		sizes[v.ref.Name] = int64(v.allocation)
-		overlays[v.backing]++
-		if image, label, ok := strings.Cut(v.path, okInfix); ok {
-			labels[image], _ = url.QueryUnescape(label)
-		}
+		usage.addVolume(v)
 	}
 
 	for _, v := range volumes {
-		f := drivers.Found{
-			Kind:       drivers.KindDisk,
-			ID:         v.ref.Name,
-			Name:       v.ref.Name,
-			Size:       int64(v.allocation),
-			Overlays:   overlays[v.path],
-			Properties: map[string]string{"pool": v.ref.Pool, "path": v.path},
+		if f, listed := s.describeVolume(v, usage); listed {
+			found = append(found, f)
 		}
-
-		if v.ref.Pool != s.handle.Pool {
-			f.ID += "@" + v.ref.Pool
-		}
-
-		switch n, ours := parseVolumeName(v.ref.Name); {
-		case ours && (strings.HasPrefix(n.part, partMarker) || strings.Contains(n.part, okInfix)),
-			isLoopName(v.ref.Name), !ours && v.ref.Pool != s.handle.Pool:
-			continue
-		case ours && n.key == imageKey:
-			f.Kind = drivers.KindImage
-			f.Name = cmp.Or(labels[v.path], incomplete)
-			f.Owner = s.ownerOf(n)
-			f.Overlays += attached[v.path]
-		case ours && !foreign[v.path]:
-			f.Key = n.key
-			f.Owner = s.ownerOf(n)
-			f.Size += sizes[n.loopName()]
-		case attached[v.path] == 0 && (v.format == formatRaw || v.format == formatQCOW2):
-			f.Kind = drivers.KindImage
-		}
-
-		found = append(found, f)
 	}
 
 	return found, err
+}
+
+// volumeUsage records how the domains and volumes of a hypervisor refer to each volume.
+type volumeUsage struct {
+	domains  map[string]int    // number of domains that use the volume, by path
+	foreign  map[string]bool   // whether Muster did not create one of those domains, by path
+	overlays map[string]int    // number of volumes that have it as their backing file, by path
+	labels   map[string]string // display name of a complete image, by path
+	sizes    map[string]int64  // allocated bytes, by volume name
+}
+
+func (u volumeUsage) addDomain(d *domain) {
+	for _, path := range storagePaths(d.doc) {
+		u.domains[path]++
+		u.foreign[path] = u.foreign[path] || d.meta.Instance == ""
+	}
+}
+
+func (u volumeUsage) addVolume(v *volume) {
+	u.sizes[v.ref.Name] = int64(v.allocation)
+	u.overlays[v.backing]++
+	if image, label, ok := strings.Cut(v.path, okInfix); ok {
+		u.labels[image], _ = url.QueryUnescape(label)
+	}
+}
+
+// describeVolume classifies a volume as a disk or an image, and finds its owner. listed is false for volumes that
+// Discover omits: markers, the short-named volumes of containers, and volumes in other pools that Muster did not
+// create.
+func (s *session) describeVolume(v *volume, usage volumeUsage) (f drivers.Found, listed bool) {
+	name, ours := parseVolumeName(v.ref.Name)
+	isMarker := ours && (strings.HasPrefix(name.part, partMarker) || strings.Contains(name.part, okInfix))
+	inOtherPool := v.ref.Pool != s.handle.Pool
+	if isMarker || isLoopName(v.ref.Name) || (!ours && inOtherPool) {
+		return drivers.Found{}, false
+	}
+
+	f = drivers.Found{
+		Kind:       drivers.KindDisk,
+		ID:         v.ref.Name,
+		Name:       v.ref.Name,
+		Size:       int64(v.allocation),
+		Overlays:   usage.overlays[v.path],
+		Properties: map[string]string{"pool": v.ref.Pool, "path": v.path},
+	}
+
+	if inOtherPool {
+		f.ID += "@" + v.ref.Pool
+	}
+
+	switch {
+	case ours && name.key == imageKey:
+		f.Kind = drivers.KindImage
+		f.Name = cmp.Or(usage.labels[v.path], incompleteImageName)
+		f.Owner = s.ownerOf(name)
+		f.Overlays += usage.domains[v.path]
+	case ours && !usage.foreign[v.path]:
+		f.Key = name.key
+		f.Owner = s.ownerOf(name)
+		f.Size += usage.sizes[name.loopName()] // a container's data is in the short-named volume
+	case usage.domains[v.path] == 0 && (v.format == formatRaw || v.format == formatQCOW2):
+		// A disk file that no domain uses can serve as an image.
+		f.Kind = drivers.KindImage
+	}
+
+	return f, true
 }
 
 func (s *session) foundMachine(d *domain) drivers.Found {
@@ -115,7 +147,8 @@ func (s *session) foundMachine(d *domain) drivers.Found {
 	return f
 }
 
-// volumes returns the volumes with wanted names from all active pools, since an overlay may be in any of them.
+// volumes returns the volumes whose names wanted accepts. It searches all active pools, because an overlay can be in a
+// different pool than its backing file.
 func (s *session) volumes(wanted func(name string) bool) (volumes []*volume, err error) {
 	pools, _, err := s.rpc.ConnectListAllStoragePools(1, virt.ConnectListStoragePoolsActive)
 	for _, ref := range pools {
@@ -124,32 +157,50 @@ func (s *session) volumes(wanted func(name string) bool) (volumes []*volume, err
 		}
 
 		p := &pool{s: s, ref: ref}
-		if err := p.refresh(); err != nil {
-			return nil, err
-		}
-
-		all, err := p.list("")
+		inPool, err := p.readVolumes(wanted)
 		if err != nil {
 			return nil, err
 		}
 
-		for _, ref := range all {
-			if isGoneMarker(ref.Name) || !wanted(ref.Name) {
-				continue
-			}
-
-			if v, err := s.getVolume(ref); err != nil {
-				return nil, err
-			} else if v != nil {
-				volumes = append(volumes, v)
-			}
-		}
+		volumes = append(volumes, inPool...)
 	}
 
 	return volumes, wrap("list the pools", err)
 }
 
-// Delete implements drivers.Deleter. With a machine or a disk it deletes all volumes of that machine.
+// readVolumes refreshes the pool and returns the volumes whose names wanted accepts. It skips the markers of destroyed
+// machines, and volumes that are deleted while it runs.
+func (p *pool) readVolumes(wanted func(name string) bool) ([]*volume, error) {
+	if err := p.refresh(); err != nil {
+		return nil, err
+	}
+
+	refs, err := p.list("")
+	if err != nil {
+		return nil, err
+	}
+
+	var volumes []*volume
+	for _, ref := range refs {
+		if isGoneMarker(ref.Name) || !wanted(ref.Name) {
+			continue
+		}
+
+		v, err := p.s.getVolume(ref)
+		if err != nil {
+			return nil, err
+		}
+
+		if v != nil {
+			volumes = append(volumes, v)
+		}
+	}
+
+	return volumes, nil
+}
+
+// Delete implements drivers.Deleter. Deleting a machine or one of its disks deletes all volumes of that machine. A disk
+// is refused while its machine's domain exists.
 func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) error {
 	c.Key = f.Key
 	s, err := connect(ctx, c)
@@ -169,14 +220,20 @@ func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) er
 		return s.deleteImage(name)
 	}
 
-	if _, err := s.ownDomain(); !errors.Is(err, errNoDomain) {
-		return cmp.Or(err, drivers.Final(fmt.Errorf("%s is in use: delete its machine", f.ID)))
+	_, err = s.ownDomain()
+	if err == nil {
+		return drivers.Final(fmt.Errorf("%s is in use: delete its machine", f.ID))
+	}
+
+	if !errors.Is(err, errNoDomain) {
+		return err
 	}
 
 	return s.destroy(d.now())
 }
 
-// deleteImage refuses an image in use, which libvirt would delete without a warning.
+// deleteImage deletes an image and its marker. It refuses an image that disks depend on, which libvirt would delete
+// without a warning.
 func (s *session) deleteImage(name string) error {
 	p, err := s.openPool()
 	if err != nil {

@@ -48,7 +48,8 @@ type metadata struct {
 func (m metadata) element() string {
 	escape := html.EscapeString
 	return fmt.Sprintf(
-		`<muster:machine xmlns:muster="urn:muster:libvirt" instance="%s" cluster="%s" organization="%s" pool="%s" volumes="%s" mode="%s" retries="%d"`+
+		`<muster:machine xmlns:muster="urn:muster:libvirt" instance="%s" cluster="%s" organization="%s"`+
+			` pool="%s" volumes="%s" mode="%s" retries="%d"`+
 			` memory="%d" cpus="%d" image="%s" imageSize="%d" imageTime="%s"/>`,
 		m.Instance, escape(m.Cluster), escape(m.Organization), escape(m.Pool), escape(m.Volumes), escape(m.Mode), m.Retries,
 		m.Memory, m.CPUs, escape(m.Image), m.ImageSize, escape(m.ImageTime))
@@ -95,6 +96,8 @@ func (s *session) domainXML(ref virt.Domain, flags virt.DomainXMLFlags) (*libvir
 	return parseDomain(text)
 }
 
+// readDomain returns the state and live XML of the domain with a UUID, or errNoDomain. The result's meta is zero unless
+// the domain has Muster's metadata and that metadata names this UUID.
 func (s *session) readDomain(id virt.UUID) (*domain, error) {
 	d := &domain{ref: virt.Domain{UUID: id}} // libvirt finds a domain by its UUID alone
 	state, reason, err := s.rpc.DomainGetState(d.ref, 0)
@@ -125,7 +128,8 @@ func (s *session) readDomain(id virt.UUID) (*domain, error) {
 	return d, nil
 }
 
-// ownDomain returns the domain of the call, errNoDomain or errForeign.
+// ownDomain returns the domain of the call's machine. It returns errNoDomain if there is none, and errForeign if the
+// domain with that UUID lacks the metadata of the call's instance and organization.
 func (s *session) ownDomain() (*domain, error) {
 	id, err := uuidOf(s.call.Key)
 	if err != nil {
@@ -197,7 +201,13 @@ func (s *session) deleteDomain(d *domain) error {
 		return nil
 	}
 
-	return wrap("delete the domain", cmp.Or(err, undefineErr, offErr, errors.New("it was defined again")))
+	// The errors of the two requests matter only now that the domain may still exist.
+	err = cmp.Or(err, undefineErr, offErr)
+	if err == nil {
+		err = errors.New("it was defined again")
+	}
+
+	return wrap("delete the domain", err)
 }
 
 // diskPath returns the file of a disk, or "".

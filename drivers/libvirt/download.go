@@ -33,11 +33,15 @@ func publicURL(text string) string {
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }
 
-// open requests a file from offset on. The status of the response is 200, 206 or 416.
+// open sends a GET request for a download, starting at byte offset. On success the status is 200 (the whole file), 206
+// (the rest of it) or 416 (nothing is left), and the caller closes the body.
+//
+// Errors name the download's setting and omit the parts of the URL that may be secret. They are temporary for network
+// failures and for the statuses 5xx, 408 and 429, and final otherwise.
 func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url, nil)
 	if err != nil || (request.URL.Scheme != "http" && request.URL.Scheme != "https") {
-		return nil, drivers.Invalid(d.setting, "give a URL that begins with http:// or https://")
+		return nil, drivers.Invalid(d.setting, "specify a URL that begins with http:// or https://")
 	}
 
 	if offset > 0 {
@@ -60,7 +64,7 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 			fail = drivers.Invalid
 		}
 
-		// err quotes the whole URL
+		// Unwrap the error, because it quotes the whole URL, including any credentials.
 		return nil, fail(d.setting, "%s cannot be downloaded: %v", publicURL(d.url), errors.Unwrap(err))
 	}
 
@@ -107,7 +111,8 @@ func (s *session) progress(what string, done, total uint64) io.Writer {
 	})
 }
 
-// untilError ends a stream in an orderly way at its first error, so that libvirt keeps what has arrived.
+// untilError is a reader that turns any error into io.EOF. An upload then ends cleanly, and libvirt keeps the data that
+// has arrived. The caller checks failed and room afterwards.
 type untilError struct {
 	r      io.Reader
 	failed atomic.Bool
@@ -134,20 +139,28 @@ func (s *session) fileSize(ref virt.StorageVol) (uint64, error) {
 	return size, wrap("read the size of "+ref.Name, err)
 }
 
-// fetch appends to a volume what it lacks of a download, and reports whether it had any data before.
+// fetch streams a download through this node into the volume name. If the volume already has data, it requests only the
+// remaining bytes and returns resumed as true. what describes the download in progress reports.
+//
+// An interrupted download returns a temporary error and keeps its data for the next call. A download that would fill
+// the pool is deleted, and returns a final error.
 func (p *plan) fetch(ctx context.Context, d download, name, what string) (resumed bool, err error) {
 	p.call.Report(drivers.StepImage, what)
-	if err := cmp.Or(p.pool.touch(name), p.pool.refresh(), p.pool.load()); err != nil {
+	if err := p.pool.touch(name); err != nil {
 		return false, err
 	}
 
-	offset, err := p.fileSize(p.pool.ofName(name))
+	if err := p.pool.reload(); err != nil {
+		return false, err
+	}
+
+	offset, err := p.fileSize(p.pool.volumeRef(name))
 	if err != nil {
 		return false, err
 	}
 
 	resumed = offset > 0
-	largest := int64(offset+p.pool.free) - reserve // a full pool would pause all its machines
+	largest := int64(offset+p.pool.free) - minFreeSpace // a full pool would pause all its machines
 	response, err := p.open(ctx, d, offset)
 	if err != nil {
 		return resumed, err
@@ -155,9 +168,9 @@ func (p *plan) fetch(ctx context.Context, d download, name, what string) (resume
 	defer response.Body.Close()
 
 	switch response.StatusCode {
-	case http.StatusRequestedRangeNotSatisfiable:
+	case http.StatusRequestedRangeNotSatisfiable: // the volume already has the whole file
 		return resumed, nil
-	case http.StatusOK:
+	case http.StatusOK: // the server sends the file from its start
 		offset = 0
 	}
 
@@ -168,13 +181,17 @@ func (p *plan) fetch(ctx context.Context, d download, name, what string) (resume
 
 	body := &untilError{r: io.TeeReader(response.Body, p.progress(what, offset, total))}
 	body.room.Store(largest - int64(offset))
-	if err := p.rpc.StorageVolUpload(p.pool.ofName(name), body, offset, 0, 0); err != nil {
+	if err := p.rpc.StorageVolUpload(p.pool.volumeRef(name), body, offset, 0, 0); err != nil {
 		return resumed, wrap(what, err)
 	}
 
 	if body.room.Load() < 0 {
-		return resumed, cmp.Or(p.pool.delete(name),
-			drivers.Invalid(d.setting, "%s is too large for the pool %q: free some space", publicURL(d.url), p.handle.Pool))
+		if err := p.pool.delete(name); err != nil {
+			return resumed, err
+		}
+
+		return resumed, drivers.Invalid(d.setting, "%s is too large for the pool %q: free some space",
+			publicURL(d.url), p.handle.Pool)
 	}
 
 	if body.failed.Load() {
@@ -199,7 +216,9 @@ func (p *plan) fetchInstaller(ctx context.Context) error {
 	return p.pool.touch(p.fetchedMarker())
 }
 
-// fetchImage downloads the image and marks it as complete once it is verified.
+// fetchImage downloads the machine's base image into the pool, verifies its checksum and format, and then creates the
+// marker volume that declares it complete. An image that fails verification is deleted. Machines of one organization
+// share images with the same checksum.
 func (p *plan) fetchImage(ctx context.Context) error {
 	name := p.imageName(p.checksum)
 	label := path.Base(publicURL(p.image))
@@ -207,7 +226,8 @@ func (p *plan) fetchImage(ctx context.Context) error {
 		return err // another call has just finished
 	}
 
-	if err := p.pool.deleteAll(name + okInfix); err != nil { // of an image that was deleted or changed by hand
+	// A marker can be left over from an image that someone deleted or modified.
+	if err := p.pool.deleteAll(name + okInfix); err != nil {
 		return err
 	}
 
@@ -221,8 +241,12 @@ func (p *plan) fetchImage(ctx context.Context) error {
 	}
 
 	v, err := p.pool.get(name)
+	if err != nil {
+		return err
+	}
+
 	if v == nil {
-		return cmp.Or(err, errors.New("the image was deleted while it was copied"))
+		return errors.New("the image was deleted while it was copied")
 	}
 
 	head, err := p.verify(v, label)
@@ -238,6 +262,7 @@ func (p *plan) fetchImage(ctx context.Context) error {
 		return err
 	}
 
+	// The bytes from the earlier attempt may be the cause, so make the error temporary and download from the start.
 	if resumed {
 		err = errors.New("the resumed download of the image is damaged, and starts again")
 	}
@@ -245,7 +270,8 @@ func (p *plan) fetchImage(ctx context.Context) error {
 	return cmp.Or(p.pool.delete(name), err)
 }
 
-// verify reads a volume from the hypervisor, compares its checksum, and returns its first bytes.
+// verify reads a volume back from the hypervisor, and returns a final error if its checksum differs from the
+// distribution's. It returns the first 512 bytes for checkFormat. label names the image in messages.
 func (p *plan) verify(v *volume, label string) (head []byte, err error) {
 	size, err := p.fileSize(v.ref)
 	if err != nil {
@@ -276,7 +302,7 @@ func (p *plan) verify(v *volume, label string) (head []byte, err error) {
 func checkFormat(v *volume, head []byte) error {
 	for _, magic := range []string{"\x1f\x8b", "\xfd7zXZ", "\x28\xb5\x2f\xfd", "BZh", "PK\x03\x04"} {
 		if bytes.HasPrefix(head, []byte(magic)) {
-			return drivers.Invalid(keyImage, "the file is an archive: give an image in the format qcow2 or raw")
+			return drivers.Invalid(keyImage, "the file is an archive: specify an image in the format qcow2 or raw")
 		}
 	}
 
@@ -284,7 +310,7 @@ func checkFormat(v *volume, head []byte) error {
 	case v.format == formatRaw:
 		return nil
 	case v.format != formatQCOW2 || len(head) < qcow2Header:
-		return drivers.Invalid(keyImage, "the file has the format %s: give an image in the format qcow2 or raw",
+		return drivers.Invalid(keyImage, "the file has the format %s: specify an image in the format qcow2 or raw",
 			strings.ToUpper(v.format))
 	case v.backing != "" || hasDataFile(head):
 		return drivers.Invalid(keyImage, "the image refers to another file: make it complete with qemu-img convert")

@@ -47,9 +47,9 @@ const (
 // count.
 const maxReceived = 64 << 20
 
-// guard passes on only those packets that the one running call expects. A tenant chooses the peer, and go-libvirt
-// trusts it: it panics on a short packet, allocates lists and strings of any announced length, and deadlocks on a
-// second reply.
+// guard is a connection to libvirtd that passes on only well-formed packets which the running request expects. A tenant
+// chooses the peer, but go-libvirt trusts it: it panics on a short packet, allocates lists and strings of any announced
+// length, and deadlocks on a second reply.
 type guard struct {
 	net.Conn
 	unread   []byte
@@ -72,7 +72,8 @@ func parseHeader(packet []byte) (h socket.Header) {
 	return h
 }
 
-// Write notes which call is running. go-libvirt begins a write with each packet.
+// Write sends data to libvirtd, and records which reply to expect. It relies on go-libvirt starting a new write for
+// each packet.
 func (g *guard) Write(p []byte) (int, error) {
 	g.mu.Lock()
 	if g.unsent == 0 && len(p) >= headerSize {
@@ -88,7 +89,8 @@ func (g *guard) Write(p []byte) (int, error) {
 	g.unsent -= len(p)
 	g.mu.Unlock()
 	if _, err := g.Conn.Write(p); err != nil {
-		g.Close() // Read ends the call; after an error here, a reply that has arrived would block for ever
+		// Let Read report the failure. If Write returned the error, a reply that has already arrived would block forever.
+		g.Close()
 	}
 
 	return len(p), nil
@@ -98,7 +100,7 @@ func (g *guard) Write(p []byte) (int, error) {
 func (g *guard) Read(p []byte) (int, error) {
 	for len(g.unread) == 0 {
 		packet := g.next()
-		if packet == nil || g.received > maxReceived || !wellFormed(parseHeader(packet), packet[headerSize:]) {
+		if packet == nil || g.received > maxReceived || !isWellFormed(parseHeader(packet), packet[headerSize:]) {
 			g.Close()
 			return 0, io.EOF
 		}
@@ -114,14 +116,14 @@ func (g *guard) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next returns the next packet, or nil. It counts the packet before it allocates it. Replies stay counted until the
-// connection ends, since callers collect them.
+// next reads the next packet, and returns nil after any error. It charges the packet to the memory budget before
+// allocating it. Replies stay charged until the connection ends, because callers may keep them.
 func (g *guard) next() []byte {
-	g.memory.give(g.passing)
+	g.memory.release(g.passing)
 	g.passing = 0
 	var size [4]byte
 	if _, err := io.ReadFull(g.Conn, size[:]); err != nil ||
-		!g.memory.take(int(min(binary.BigEndian.Uint32(size[:]), maxPacket))) {
+		!g.memory.reserve(int(min(binary.BigEndian.Uint32(size[:]), maxPacket))) {
 		return nil
 	}
 
@@ -149,7 +151,9 @@ func readPacket(r io.Reader) []byte {
 	return packet
 }
 
-// admit returns what go-libvirt gets for a packet, or nil if no call expects it.
+// admit decides what go-libvirt receives for an incoming packet. It passes lifecycle events and packets that answer the
+// running request, and returns nil to drop all others. After a request's last packet it expects nothing, so a second
+// reply is dropped.
 func (g *guard) admit(packet []byte) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -174,7 +178,8 @@ func (g *guard) admit(packet []byte) []byte {
 	return packet
 }
 
-// admitStream is admit for a call that has a stream.
+// admitStream is admit for a request that has both a reply and a data stream: a console, an upload, a download or a
+// screenshot. It returns the bytes to pass to go-libvirt, which may be none or two packets. The caller holds g.mu.
 func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 	// Data can overtake the reply, but go-libvirt takes the first packet for the reply. It ignores the content, so an
 	// empty one stands in.
@@ -187,12 +192,12 @@ func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 	switch {
 	case h.Type == socket.Reply:
 		g.replied = true
-	case h.Type != socket.Stream:
-	case len(packet) > headerSize:
+	case h.Type != socket.Stream: // unexpected, so it is dropped
+	case len(packet) > headerSize: // data
 		return append(admitted, packet...)
 	case h.Status == socket.StatusContinue && (h.Procedure == procDownload || h.Procedure == procScreenshot):
-		g.drained = true
-	default:
+		g.drained = true // an empty packet marks the end of the data
+	default: // the stream's last packet
 		g.expected = socket.Header{}
 		return append(admitted, packet...)
 	}
@@ -214,8 +219,8 @@ func emptyPacket(h socket.Header) []byte {
 	return packet
 }
 
-// wellFormed reports whether the lists and strings in a packet are as long as they announce.
-func wellFormed(h socket.Header, payload []byte) bool {
+// isWellFormed reports whether the lists and strings in a packet are as long as they announce.
+func isWellFormed(h socket.Header, payload []byte) bool {
 	x := xdrScanner{rest: payload}
 	switch {
 	case h.Procedure == procLifecycleEvent: // go-libvirt decodes it as an event, whatever its status
@@ -237,7 +242,9 @@ func wellFormed(h socket.Header, payload []byte) bool {
 	return !x.short
 }
 
-// reply skips the result of a procedure. Each one that the driver calls and that returns a list or text needs a case.
+// reply skips over the lists and strings in the XDR-encoded result of a libvirt procedure, and sets x.short if one
+// claims to be longer than the packet. go-libvirt would allocate the claimed length. Every procedure that the driver
+// calls and that returns a list or a string needs a case here.
 func (x *xdrScanner) reply(procedure uint32) {
 	const uuid, number = 16, 4
 	named := func(rest uint64) func() {

@@ -27,7 +27,9 @@ func (p *plan) usesSeed() bool {
 	return p.endpoint.driver != driverLXC && (auto || p.handover == "seed")
 }
 
-// handOver writes the token to the pool and refers to it in doc. The XML itself is no place for a secret.
+// handOver makes the enrollment token and the bus addresses available to the machine, either as systemd credentials or
+// on a cloud-init seed disk. It writes them to volumes and adds references to doc, so that the domain XML contains no
+// secret.
 func (p *plan) handOver(ctx context.Context, doc *libvirtxml.Domain) error {
 	if !p.usesSeed() {
 		return p.pool.addCredentials(doc, p.part(partEnroll), map[string]string{
@@ -51,7 +53,9 @@ func (p *plan) handOver(ctx context.Context, doc *libvirtxml.Domain) error {
 	return p.pool.write(p.part(partSeed), image)
 }
 
-// addCredentials gives a domain system credentials of systemd, from volumes whose names begin with prefix.
+// addCredentials passes systemd credentials, by name, to the domain doc. It stores the values in volumes whose names
+// begin with prefix. A virtual machine reads them through QEMU's firmware configuration device. A container has no
+// firmware, so it gets a directory mounted at /etc/credstore.
 func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials map[string]string) error {
 	names := slices.Sorted(maps.Keys(credentials))
 	write := func(to *pool, prefix string) error {
@@ -77,27 +81,29 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 		return write(p, prefix+"-")
 	}
 
-	folder := prefix + dirSuffix
+	dir := prefix + dirSuffix
 	doc.Devices.Filesystems = append(doc.Devices.Filesystems, libvirtxml.DomainFilesystem{
-		Source:   &libvirtxml.DomainFilesystemSource{Mount: &libvirtxml.DomainFilesystemSourceMount{Dir: p.path(folder)}},
+		Source:   &libvirtxml.DomainFilesystemSource{Mount: &libvirtxml.DomainFilesystemSourceMount{Dir: p.path(dir)}},
 		Target:   &libvirtxml.DomainFilesystemTarget{Dir: "/etc/credstore"},
 		ReadOnly: &libvirtxml.DomainFilesystemReadOnly{},
 	})
 
-	if err := p.create(newVolume(folder, formatDir)); err != nil {
+	if err := p.create(newVolume(dir, formatDir)); err != nil {
 		return err
 	}
 
-	return p.s.inDir(p.path(folder), func(inside *pool) error { return write(inside, "") })
+	return p.s.inDir(p.path(dir), func(inside *pool) error { return write(inside, "") })
 }
 
-// seed returns a disk for the data source NoCloud of cloud-init.
+// seed returns an ISO image for cloud-init's NoCloud data source. It contains the machine's id and host name, the
+// distribution's rendered user-data and network-config files, and, unless the machine is agentless, a script that
+// configures and starts the agent. The image is secret, because it contains the enrollment token.
 func (p *plan) seed(ctx context.Context) ([]byte, error) {
 	// strings always encode
 	meta, _ := json.Marshal(map[string]string{"instance-id": p.call.Key, "local-hostname": model.Hostname(p.spec.Host)})
 
-	// The token also reaches an agent in the image if the user data does not mention it. A script is not merged with
-	// the user's configuration, so no key of that replaces it.
+	// The vendor data delivers the token to a preinstalled agent even if the user data does not mention it. It is a script
+	// because cloud-init would merge a configuration with the user's, whose keys could replace ours.
 	vendor := "#!/bin/sh\n[ -x /usr/bin/muster-agent ] && [ ! -e /etc/muster-agent/agent.yaml ] || exit 0\n" +
 		"mkdir -p /etc/muster-agent\n" +
 		"umask 077\ncat >/etc/muster-agent/token <<'END'\n" + p.spec.Token + "\nEND\n" +
@@ -134,15 +140,17 @@ func isoImage(label string, files map[string][]byte) ([]byte, error) {
 	}
 
 	for name, content := range files {
-		err = cmp.Or(err, writer.AddFile(bytes.NewReader(content), name))
+		err = errors.Join(err, writer.AddFile(bytes.NewReader(content), name))
 	}
 
 	var image bytes.Buffer
-	err = cmp.Or(err, writer.WriteTo(&image, label), writer.Cleanup())
+	err = errors.Join(err, writer.WriteTo(&image, label), writer.Cleanup())
 	return image.Bytes(), wrap("create the seed", err)
 }
 
-// CleanUp implements drivers.Cleaner.
+// CleanUp implements drivers.Cleaner. It removes the enrollment token from the domain's definition and from the pool,
+// and deletes the installer's files and the progress markers. The token's volumes are only emptied while the machine
+// still refers to them; a later call deletes them.
 func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 	s, err := connect(ctx, c)
 	if err != nil {
@@ -166,11 +174,12 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 
 	if gone, err := p.has(goneMarker(c.Key)); err != nil {
 		return err
-	} else if gone { // this call may have defined the domain again
+	} else if gone {
+		// Destroy has run concurrently, and detachToken may have defined the domain again.
 		return s.deleteMachine(p)
 	}
 
-	// A container that reboots itself mounts its directory again, so that stays.
+	// A container that reboots itself mounts its credentials directory again, so empty the directory but keep it.
 	if exists, err := p.has(s.part(partEnroll + dirSuffix)); err != nil {
 		return err
 	} else if exists {
@@ -186,8 +195,9 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 	return s.deleteToken(p, d)
 }
 
-// deleteToken deletes the volumes of the token. It only empties them while the machine runs or its memory is saved:
-// libvirt needs the files to restore or migrate it. d may be nil.
+// deleteToken deletes the volumes that hold the enrollment token. While the machine runs or has saved memory, it
+// empties them instead, because libvirt needs the files to restore or migrate the machine. d is the machine's domain,
+// or nil.
 func (s *session) deleteToken(p *pool, d *domain) error {
 	if d == nil {
 		return p.deleteParts(partEnroll+"-", partSeed)
@@ -208,7 +218,9 @@ func (s *session) deleteToken(p *pool, d *domain) error {
 		names[v.Name] = true
 	}
 
-	files := storagePaths(d.doc) // an earlier call may have ended after it deleted a volume
+	// Emptying a volume deletes and recreates it, and an earlier call may have been interrupted in between. So also
+	// recreate the volumes that the running domain refers to.
+	files := storagePaths(d.doc)
 	for _, info := range d.doc.SysInfo {
 		for _, entry := range cmp.Or(info.FWCfg, &libvirtxml.DomainSysInfoFWCfg{}).Entry {
 			files = append(files, entry.File)
@@ -222,7 +234,8 @@ func (s *session) deleteToken(p *pool, d *domain) error {
 	}
 
 	for name := range names {
-		err = cmp.Or(err, p.write(name, nil))
+		writeErr := p.write(name, nil)
+		err = cmp.Or(err, writeErr)
 	}
 
 	return err

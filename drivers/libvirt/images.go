@@ -27,7 +27,7 @@ const (
 func (d *Driver) Images(ctx context.Context, c drivers.Call) (images []model.Image, err error) {
 	found, err := d.Discover(ctx, c)
 	for _, f := range found {
-		if f.Kind != drivers.KindImage || f.Name == incomplete ||
+		if f.Kind != drivers.KindImage || f.Name == incompleteImageName ||
 			(f.Owner != (drivers.Owner{}) && f.Owner.Organization != c.Owner.Organization) {
 			continue
 		}
@@ -51,11 +51,13 @@ func (d *Driver) Images(ctx context.Context, c drivers.Call) (images []model.Ima
 // ImageParameters implements drivers.Imager.
 func (*Driver) ImageParameters() []model.Parameter { return []model.Parameter{} }
 
-// CreateImage implements drivers.Imager. The machine is off while its disk is copied, and stays as it was otherwise.
+// CreateImage implements drivers.Imager. It shuts a running machine down while its disk is copied, and starts it again
+// afterwards. It succeeds without copying if the same request has already created the image, and returns a final error
+// if another image of the organization has the name.
 func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Image) error {
 	label := url.QueryEscape(image.Name)
 	if label == "" || len(label) > maxLabel {
-		return drivers.Final(fmt.Errorf("give the image a name of at most %d letters and digits", maxLabel))
+		return drivers.Final(fmt.Errorf("specify an image name of at most %d letters and digits", maxLabel))
 	}
 
 	return withDomain(ctx, c, func(s *session, d *domain) error {
@@ -70,16 +72,17 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Imag
 			return err
 		}
 
+		// A complete image has a marker volume whose name ends with the image's label.
 		for _, v := range others {
 			if other, same := strings.CutSuffix(v.Name, okInfix+label); same && other == name {
 				return nil
 			} else if same {
-				return drivers.Final(fmt.Errorf("there is an image %q already: give another name", image.Name))
+				return drivers.Final(fmt.Errorf("there is an image %q already: specify another name", image.Name))
 			}
 		}
 
 		if err := s.writeImage(ctx, p, d, name); err != nil {
-			_ = p.delete(name) // or it stays as an incomplete image
+			_ = p.delete(name) // if this fails, Discover lists the volume as an incomplete image
 			return err
 		}
 
@@ -87,42 +90,38 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Imag
 	})
 }
 
-// writeImage copies the machine's disk to a volume, without the machine's identity.
+// writeImage copies the machine's disk to the volume name, and removes the machine's identity from the copy. A
+// container's copy is prepared in a temporary volume, because only short names can be attached to a loop device.
 func (s *session) writeImage(ctx context.Context, p *pool, d *domain, name string) error {
 	draft := name
 	if s.endpoint.driver == driverLXC {
 		draft = s.loopPart(partReset)
-		defer p.delete(draft) // or Destroy does
+		defer p.delete(draft) // if this fails, Destroy deletes it
 	}
 
 	if err := s.copyDisk(ctx, p, d, draft); err != nil {
 		return err
 	}
 
-	return s.during(drivers.StepImage, "removing the machine's identity from the image", cloneTimeout, func() error {
-		if err := cmp.Or(s.reset(ctx, p, d, draft), p.refresh(), p.deleteParts(partReset)); err != nil || draft == name {
-			return err
-		}
+	return s.withHeartbeat(drivers.StepImage, "removing the machine's identity from the image",
+		cloneTimeout, func() error {
+			// Delete the temporary volumes even if the reset has failed.
+			resetErr := s.reset(ctx, p, d, draft)
+			refreshErr := p.refresh()
+			deleteErr := p.deleteParts(partReset)
+			if err := cmp.Or(resetErr, refreshErr, deleteErr); err != nil || draft == name {
+				return err
+			}
 
-		return p.clone(name, formatRaw, &volume{ref: p.ofName(draft)})
-	})
+			return p.clone(name, formatRaw, &volume{ref: p.volumeRef(draft)})
+		})
 }
 
-// copyDisk shuts the machine down, copies its disk and starts it again if it was running.
+// copyDisk copies the machine's disk to the volume name. A running machine is shut down for the copy and started again
+// afterwards. A marker volume records that it was running, so that a repeated call restarts it too.
 func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string) error {
-	disk, err := p.get(s.disk())
-	if disk == nil || !slices.Contains(storagePaths(d.doc), disk.path) {
-		return cmp.Or(err, drivers.Final(errors.New("the machine does not run on the disk that Muster created")))
-	}
-
-	for _, used := range d.doc.Devices.Disks {
-		// libvirt guesses formats, and a guest can give a raw disk a header that names any file of the hypervisor.
-		if diskPath(used) == disk.path && (used.Driver == nil || used.Driver.Type != formatQCOW2) {
-			return drivers.Final(errors.New("only a disk in the format qcow2 can become an image"))
-		}
-	}
-
-	if err := s.checkImage(d.meta); err != nil {
+	disk, err := s.diskForImage(p, d)
+	if err != nil {
 		return err
 	}
 
@@ -131,16 +130,19 @@ func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string)
 			return err
 		}
 
-		if err := s.during(drivers.StepImage, "shutting the machine down", haltTimeout,
-			func() error { return s.halt(ctx, d) }); err != nil {
+		halt := func() error { return s.halt(ctx, d) }
+		if err := s.withHeartbeat(drivers.StepImage, "shutting the machine down", haltTimeout, halt); err != nil {
 			return err
 		}
 	}
 
-	copyErr := s.during(drivers.StepImage, "copying the disk", cloneTimeout, func() error {
+	copyErr := s.withHeartbeat(drivers.StepImage, "copying the disk", cloneTimeout, func() error {
 		return p.clone(name, disk.format, disk)
 	})
-	if refused(copyErr) && !hasCode(copyErr, virt.ErrOperationInvalid) { // that code means that an earlier copy still runs
+
+	// After a temporary failure the machine stays off, because the call will be repeated. ErrOperationInvalid is temporary
+	// too: it means that an earlier copy is still running.
+	if isRefusal(copyErr) && !hasCode(copyErr, virt.ErrOperationInvalid) {
 		copyErr = drivers.Final(copyErr)
 	} else if copyErr != nil {
 		return copyErr
@@ -155,13 +157,41 @@ func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string)
 		return err
 	}
 
-	return cmp.Or(copyErr, p.delete(s.part(partHalted)))
+	deleteErr := p.delete(s.part(partHalted))
+	return cmp.Or(copyErr, deleteErr)
+}
+
+// diskForImage returns the disk of the domain d, or an error if the disk cannot safely be turned into an image.
+func (s *session) diskForImage(p *pool, d *domain) (*volume, error) {
+	disk, err := p.get(s.disk())
+	if err != nil {
+		return nil, err
+	}
+
+	if disk == nil || !slices.Contains(storagePaths(d.doc), disk.path) {
+		return nil, drivers.Final(errors.New("the machine does not run on the disk that Muster created"))
+	}
+
+	for _, used := range d.doc.Devices.Disks {
+		// libvirt guesses formats, and a guest can write a header to a raw disk that names any file of the hypervisor.
+		if diskPath(used) == disk.path && (used.Driver == nil || used.Driver.Type != formatQCOW2) {
+			return nil, drivers.Final(errors.New("only a disk in the format qcow2 can become an image"))
+		}
+	}
+
+	if err := s.checkImage(d.meta); err != nil {
+		return nil, err
+	}
+
+	return disk, nil
 }
 
 // halt asks a domain to shut down until it is off. A machine that is still booting misses the request.
 func (s *session) halt(ctx context.Context, d *domain) (err error) {
-	for tick, limit := time.Tick(2*time.Second), time.After(haltTimeout); ; {
-		if err := s.power(d, drivers.Stop); err != nil && !refused(err) {
+	tick := time.Tick(2 * time.Second)
+	limit := time.After(haltTimeout)
+	for {
+		if err := s.power(d, drivers.Stop); err != nil && !isRefusal(err) {
 			return err
 		}
 
@@ -179,8 +209,11 @@ func (s *session) halt(ctx context.Context, d *domain) (err error) {
 	}
 }
 
-// reset boots the image once with the credential muster.reset, upon which a unit of the agent's package deletes the
-// machine's identity and turns it off. libvirt itself cannot change files in a disk.
+// reset removes the identity of the machine d from image, a copy of its disk. libvirt cannot edit files inside a disk,
+// so reset boots the image once in a temporary domain with the systemd credential muster.reset. A unit from the agent's
+// package then deletes the identity and shuts the domain down.
+//
+// It returns a final error if the domain does not boot, is stopped in another way, or still runs after haltTimeout.
 func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) error {
 	if s.endpoint.driver == driverTest { // it runs nothing
 		return nil
@@ -199,6 +232,7 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 		return err
 	}
 
+	// Subscribe before starting the domain, or its shutdown could be missed.
 	events, err := own.events(ctx)
 	if err != nil {
 		return err
@@ -212,7 +246,7 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 	helper, err := own.startDomain(func() (virt.Domain, error) {
 		return own.rpc.DomainCreateXML(text, virt.DomainStartAutodestroy)
 	})
-	if refused(err) {
+	if isRefusal(err) {
 		return drivers.Final(fmt.Errorf("boot the image: %s", explain(err)))
 	} else if err != nil {
 		return wrap("boot the image", err)
@@ -236,7 +270,9 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 	return errors.New("the connection to the hypervisor was lost")
 }
 
-// resetDomain returns the XML of a domain like d that has the image as its only storage, and no network.
+// resetDomain returns the XML of the temporary domain that reset boots, and writes the credential muster.reset to the
+// pool. The domain has the hardware of d, but image is its only storage. It has no network, so the copy cannot connect
+// to the cluster under the original's identity.
 func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) {
 	original, err := s.domainXML(d.ref, virt.DomainXMLInactive)
 	if err != nil {
@@ -254,7 +290,9 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 			Emulator:    original.Devices.Emulator,
 			Controllers: original.Devices.Controllers,
 			Videos:      original.Devices.Videos,
-			Consoles:    []libvirtxml.DomainConsole{{Source: &libvirtxml.DomainChardevSource{Pty: &libvirtxml.DomainChardevSourcePty{}}}},
+			Consoles: []libvirtxml.DomainConsole{
+				{Source: &libvirtxml.DomainChardevSource{Pty: &libvirtxml.DomainChardevSourcePty{}}},
+			},
 		},
 		VCPU: original.VCPU,
 	}
@@ -283,7 +321,7 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 		}
 	}
 
-	if len(storagePaths(doc)) == 0 { // a container without a root would run on the hypervisor's
+	if len(storagePaths(doc)) == 0 { // a container without a root would use the hypervisor's root
 		return "", drivers.Final(errors.New("the machine does not boot from the disk that Muster created"))
 	}
 

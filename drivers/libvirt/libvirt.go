@@ -1,5 +1,8 @@
-// Package libvirt creates virtual machines and containers through libvirt's remote protocol. It keeps no state about
-// machines: each call connects and finds out from the hypervisor what is left to do. DESIGN.md explains how.
+// Package libvirt is the driver that creates virtual machines and containers on a libvirt hypervisor.
+//
+// It uses only libvirt's remote protocol and stores nothing about machines. Each call connects to the hypervisor and
+// inspects it to find out what is left to do, so any call can be repeated. In libvirt's terms, a machine is a "domain",
+// and its files are "volumes" in a storage "pool". See DESIGN.md.
 package libvirt
 
 import (
@@ -58,8 +61,9 @@ func (*Driver) IsLocal(all map[string]json.RawMessage) bool {
 	return err == nil && e.transport == viaUnix
 }
 
-// beginCopy reports whether an organization may start a download. It gets one at a time, so that no image is written
-// twice at once, and a slow source leaves a place for other organizations.
+// beginCopy reserves a download slot for an organization, and reports whether one was free. The caller releases it with
+// endCopy. An organization gets one slot at most, so that two calls never write the same image concurrently and a slow
+// source cannot block other organizations.
 func (d *Driver) beginCopy(organization string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -90,13 +94,13 @@ func hasCode(err error, code virt.ErrorNumber) bool {
 	return ok && e.Code == uint32(code)
 }
 
-// refused reports whether err is a response of libvirt, as opposed to a lost connection or a busy daemon.
-func refused(err error) bool {
+// isRefusal reports whether libvirt rejected a request, as opposed to a lost connection or a timeout in a busy daemon.
+func isRefusal(err error) bool {
 	_, ok := errors.AsType[virt.Error](err)
 	return ok && !hasCode(err, virt.ErrOperationTimeout)
 }
 
-// wrap says what failed; nil stays nil.
+// wrap prefixes err with the operation that failed. It returns nil if err is nil.
 func wrap(what string, err error) error {
 	if err == nil {
 		return nil
@@ -105,8 +109,8 @@ func wrap(what string, err error) error {
 	return fmt.Errorf("%s: %w", what, err)
 }
 
-// explain returns the text of libvirt's error with a remedy for common causes. Of an XML error it keeps only the first
-// line, because the others quote the document.
+// explain returns the message of a libvirt error, followed by a remedy if the cause is a common one. XML errors are cut
+// after their first line, because the remaining lines quote the document.
 func explain(err error) string {
 	text := strings.TrimSpace(err.Error())
 	if hasCode(err, virt.ErrXMLDetail) || hasCode(err, virt.ErrXMLError) {

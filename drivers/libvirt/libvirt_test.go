@@ -65,11 +65,11 @@ func TestWrongSettingIsNamed(t *testing.T) {
 		{keyURL, "qemu:///session", "?socket="},
 		{keyURL, "qemu://h/system", "libvirt.caCert: "},
 		{keyURL, "qemu+ssh://h/system", "libvirt.sshKey: "},
-		{keyMemory, "2G", "vm_memory: give a positive"},
-		{keyCPUs, "0", "vm_nvirtcpus: give a positive"},
-		{keyType, "xen", "libvirt.type: give one of template, kvm, qemu"},
-		{keyMAC, "01:00:00:00:00:01", "vm_mac: give a unicast"},
-		{keyBridge, "br0'/><disk", "vm_bridge: give a name"},
+		{keyMemory, "2G", "vm_memory: specify a positive"},
+		{keyCPUs, "0", "vm_nvirtcpus: specify a positive"},
+		{keyType, "xen", "libvirt.type: specify one of template, kvm, qemu"},
+		{keyMAC, "01:00:00:00:00:01", "vm_mac: specify a unicast"},
+		{keyBridge, "br0'/><disk", "vm_bridge: specify a name"},
 	} {
 		if got := fmt.Sprint(New().Test(t.Context(), callWith(c.key, c.value))); !strings.Contains(got, c.want) ||
 			strings.Contains(got, "hunter2") {
@@ -151,7 +151,7 @@ func TestAnnouncedTextsMustBeInTheirPacket(t *testing.T) {
 		{Procedure: procListDomains}: words(2, 0, 0, 0, 0, 0, 0, huge),
 		{Procedure: procLifecycleEvent, Type: socket.Message, Status: socket.StatusError}: words(1, huge, 0, 0),
 	} {
-		if wellFormed(h, payload) {
+		if isWellFormed(h, payload) {
 			t.Errorf("%+v passes", h)
 		}
 	}
@@ -220,7 +220,7 @@ func TestStreamOfFakeDaemonMayOvertakeItsReply(t *testing.T) {
 	}
 }
 
-// streamingDaemon answers each call. That of procedure also gets a stream of three packets, some of them before the
+// streamingDaemon answers each call. A call of procedure also gets a stream of three packets, some of them before the
 // reply. It counts the streams that the client finishes; one that does so before the reply blocks both sides.
 func streamingDaemon(conn net.Conn, procedure uint32, before int, finished *atomic.Int32) {
 	for call := readPacket(conn); call != nil; call = readPacket(conn) {

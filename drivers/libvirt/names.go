@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 )
 
-// A volume has no metadata, so its name says all:
+// libvirt stores no metadata for a volume, so the name encodes its owner and purpose:
 //
 //	muster-KEY.OWNER.PART            belongs to a machine
 //	muster-KEY.gone                  the machine was destroyed
@@ -76,7 +76,8 @@ func (s *session) part(part string) string {
 // maxLoopPath is the length of the longest path that libvirt attaches to a loop device.
 const maxLoopPath = 63
 
-// loopName returns a name that is short enough for a loop device. The volume n stays empty and says whose that is.
+// loopName returns an alternative name for n that is short enough for a loop device. A container's data is stored under
+// the short name, and an empty volume named n identifies its owner.
 func (n volumeName) loopName() string {
 	_, organization, _ := strings.Cut(n.owner, "-")
 	return namePrefix + digest(n.key+organization+n.part) + loopSuffix

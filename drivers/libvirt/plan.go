@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// plan is what a machine is to become, for one call of Check or Create.
+// plan holds the parsed settings and the connection for one call of Check or Create.
 type plan struct {
 	*session
 	options
@@ -27,7 +27,9 @@ type plan struct {
 	forbidden bool
 }
 
-// newPlan returns a plan without session and pool, also if settings are wrong.
+// newPlan parses and validates the settings of a machine and its distribution, without contacting the hypervisor. It
+// returns all problems joined in one error. The plan is usable even then, so that Check can look for more problems. The
+// caller sets the plan's session and pool.
 func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 	id, keyErr := uuidOf(c.Key)
 	o, optionsErr := parseOptions(c.Settings, c.Key)
@@ -49,12 +51,13 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 			"a container gets no user data, so it cannot report done: use a virtual machine, or an image with the agent"))
 	} else if spec.Agentless && src.kernel == "" && o.handover == "firmware" {
 		err = errors.Join(err,
-			drivers.Invalid(keyHandover, "a machine without an agent needs its user data: give auto or seed"))
+			drivers.Invalid(keyHandover, "a machine without an agent needs its user data: specify auto or seed"))
 	}
 
-	// Root in a container is root on the hypervisor.
-	if own, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL)); c.Handle == "" && c.Agent == nil &&
-		target.endpoint.driver == driverLXC && own.driver != driverLXC {
+	// Root in a container is root on the hypervisor, so a host's settings must not switch a platform to containers.
+	platform, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL))
+	switchesToLXC := target.endpoint.driver == driverLXC && platform.driver != driverLXC
+	if c.Handle == "" && c.Agent == nil && switchesToLXC {
 		err = errors.Join(err, drivers.Invalid(keyURL,
 			"only a platform or an organization may ask for containers: create a platform with this URL"))
 	}
@@ -84,6 +87,9 @@ func (p *plan) forcedType() string {
 	return p.domainType
 }
 
+// render renders the template name, which belongs to the platform or the distribution, with the variables that only the
+// driver knows: the mode, the UUID, paths in the pool, and validated hardware settings. A template error is final and
+// names the file.
 func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string) ([]byte, error) {
 	vars := map[string]any{
 		"_mode":         mode,
@@ -108,7 +114,7 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 	}
 
 	paths := map[string]string{}
-	maps.Copy(paths, p.boot) // as they were checked: rendering them again may give other values
+	maps.Copy(paths, p.boot) // use the validated values, because rendering them again could produce others
 	for _, key := range []string{keyKernel, keyInitrd} {
 		if isVolume(paths[key]) {
 			paths[key] = p.pool.path(paths[key])
@@ -122,13 +128,19 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 	vars["_distribution"] = paths
 	text, err := p.spec.Render(ctx, of, name, vars)
 	if err != nil {
-		return nil, cmp.Or(ctx.Err(), drivers.Invalid(name, "%v", err))
+		if ctx.Err() != nil {
+			return nil, ctx.Err() // the template is not to blame
+		}
+
+		return nil, drivers.Invalid(name, "%v", err)
 	}
 
 	return text, nil
 }
 
-// renderDomain renders the domain XML and adds the machine's identity.
+// renderDomain renders and parses the platform's domain template for a mode. It overrides the UUID and the first
+// network card's MAC address, so that they identify the machine regardless of the template. Invalid XML is a final
+// error.
 func (p *plan) renderDomain(ctx context.Context, mode string) (*libvirtxml.Domain, error) {
 	text, err := p.render(ctx, drivers.OfPlatform, domainFile, mode)
 	if err != nil {
@@ -158,7 +170,9 @@ func (p *plan) renderDomain(ctx context.Context, mode string) (*libvirtxml.Domai
 	return doc, nil
 }
 
-// metadata returns the metadata of the domain. earlier is its present definition, or nil.
+// metadata returns what Muster records in the domain's XML: the owner, the current settings, and the size and
+// modification time of the disk's base image. If the domain exists (earlier is not nil), the recorded image is kept, so
+// that checkImage still detects an image that has changed since the disk was created.
 func (p *plan) metadata(mode string, earlier *domain) (metadata, error) {
 	m := metadata{
 		Instance:     p.call.Key,
@@ -193,8 +207,9 @@ func (p *plan) metadata(mode string, earlier *domain) (metadata, error) {
 	return m, err
 }
 
-// fitToHypervisor leaves the choice of the emulator to libvirt if the template's does not exist, as with the
-// /usr/bin/qemu-kvm of old templates. It returns an error if the hypervisor cannot run such a domain.
+// fitToHypervisor adjusts doc to the hypervisor's capabilities, and returns an error if the hypervisor cannot run such
+// a domain. If libvirt rejects the template's emulator, such as /usr/bin/qemu-kvm in old templates, it tries again and
+// lets libvirt choose one.
 func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 	if p.endpoint.driver == driverTest { // it has one architecture
 		doc.OS.Type.Arch = ""
@@ -209,7 +224,7 @@ func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 	switch {
 	case err == nil:
 		return fitToCapabilities(doc, text)
-	case !refused(err):
+	case !isRefusal(err):
 		return wrap("read the hypervisor's capabilities", err)
 	case doc.Devices.Emulator != "":
 		doc.Devices.Emulator = ""
@@ -220,8 +235,9 @@ func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 		doc.Type, keyArch, doc.OS.Type.Arch, explain(err))
 }
 
-// fitToCapabilities checks the number of processors. An emulated machine gets the best processor, since current systems
-// do not start on QEMU's default one.
+// fitToCapabilities checks the domain's processor count against text, the hypervisor's capabilities XML. For a domain
+// without KVM it also selects the most capable processor model, because current operating systems do not start on
+// QEMU's default one.
 func fitToCapabilities(doc *libvirtxml.Domain, text string) error {
 	caps := &libvirtxml.DomainCaps{VCPU: &libvirtxml.DomainCapsVCPU{}, CPU: &libvirtxml.DomainCapsCPU{}}
 	if err := parseXML(text, caps); err != nil {
@@ -255,7 +271,7 @@ func (s *session) checkMemory(memory int) error {
 
 	_, kibibytes, _, _, _, _, _, _, err := s.rpc.NodeGetInfo()
 	if err == nil && uint64(memory) > kibibytes>>10 {
-		return drivers.Invalid(keyMemory, "the hypervisor has only %d MiB of memory: give less than that", kibibytes>>10)
+		return drivers.Invalid(keyMemory, "the hypervisor has only %d MiB of memory: specify less than that", kibibytes>>10)
 	}
 
 	return wrap("read the hypervisor's memory", err)
@@ -274,13 +290,15 @@ func (p *plan) usesDisk(doc *libvirtxml.Domain) bool {
 	return slices.Contains(storagePaths(doc), p.pool.path(p.disk()))
 }
 
-// renderDisk renders the volume XML of a virtual machine's disk; base may be nil.
+// renderDisk renders the platform's template for a virtual machine's disk. If base is not nil, the disk is a qcow2
+// overlay on that image and must be at least as large; its size defaults to the image's. The template cannot choose the
+// volume's name or path.
 func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.StorageVolume, error) {
 	if base != nil {
 		least := int(mebibytes(base.capacity))
 		p.capacity = cmp.Or(p.capacity, least)
 		if p.capacity < least {
-			return nil, drivers.Invalid(keyCapacity, "the disk would be smaller than its image: give at least %d", least)
+			return nil, drivers.Invalid(keyCapacity, "the disk would be smaller than its image: specify at least %d", least)
 		}
 	}
 

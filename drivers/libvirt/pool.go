@@ -68,10 +68,15 @@ func (s *session) openPool() (*pool, error) {
 	return p, p.load()
 }
 
+// load reads the pool's directory, free space and state. It returns a final error if its volumes are not files.
 func (p *pool) load() error {
 	var doc libvirtxml.StoragePool
 	text, err := p.s.rpc.StoragePoolGetXMLDesc(p.ref, 0)
-	if err = cmp.Or(err, parseXML(text, &doc)); err != nil {
+	if err != nil {
+		return wrap("read the pool", err)
+	}
+
+	if err := parseXML(text, &doc); err != nil {
 		return wrap("read the pool", err)
 	}
 
@@ -87,17 +92,28 @@ func (p *pool) load() error {
 	return wrap("read the pool", err)
 }
 
-// refresh makes libvirt read the directory again. libvirt refuses while it creates a volume, which is no error here.
+// refresh makes libvirt scan the pool's directory again. It ignores a refusal, because libvirt refuses while it is
+// creating a volume.
 func (p *pool) refresh() error {
-	if err := p.s.rpc.StoragePoolRefresh(p.ref, 0); err != nil && !refused(err) {
+	if err := p.s.rpc.StoragePoolRefresh(p.ref, 0); err != nil && !isRefusal(err) {
 		return wrap("refresh the pool", err)
 	}
 
 	return nil
 }
 
-// inDir calls use with a pool over a directory of the hypervisor, which is temporary unless there is one already.
-// Concurrent calls share that pool, so it begins again if another call has opened or closed the pool meanwhile.
+// reload refreshes the pool and then reads its current free space.
+func (p *pool) reload() error {
+	if err := p.refresh(); err != nil {
+		return err
+	}
+
+	return p.load()
+}
+
+// inDir calls use with a pool for a directory on the hypervisor, because libvirt reaches files only through pools.
+// Concurrent calls share that pool, so inDir retries if another call opens or closes it in the meantime, and use may
+// run more than once.
 func (s *session) inDir(dir string, use func(*pool) error) (err error) {
 	for range 10 {
 		err = s.inDirOnce(dir, use)
@@ -115,10 +131,12 @@ func isTemporaryPool(name string) bool {
 	return ok && len(id) == len(digest("")) && strings.Trim(id, "0123456789abcdef") == ""
 }
 
+// inDirOnce is one attempt of inDir. It creates a temporary pool unless the directory already has a pool. It closes a
+// temporary pool afterwards, even one that another call created, and leaves any other pool alone.
 func (s *session) inDirOnce(dir string, use func(*pool) error) error {
 	name := namePrefix + digest(dir)
 	ref, err := s.rpc.StoragePoolLookupByTargetPath(dir)
-	if refused(err) {
+	if isRefusal(err) {
 		var text string
 		if text, err = (&libvirtxml.StoragePool{
 			Type:   "dir",
@@ -138,8 +156,10 @@ func (s *session) inDirOnce(dir string, use func(*pool) error) error {
 		return err
 	}
 
-	if closeErr := s.rpc.StoragePoolDestroy(ref); !refused(closeErr) { // else another call has closed it, or will
-		return cmp.Or(err, wrap("close the directory "+dir, closeErr))
+	// A refusal means that another call has closed the pool, or will close it.
+	closeErr := s.rpc.StoragePoolDestroy(ref)
+	if err == nil && !isRefusal(closeErr) {
+		return wrap("close the directory "+dir, closeErr)
 	}
 
 	return err
@@ -164,14 +184,15 @@ func (p *pool) has(name string) (bool, error) {
 	return err == nil, wrap("find the volume "+name, err)
 }
 
-func (p *pool) ofName(name string) virt.StorageVol {
+func (p *pool) volumeRef(name string) virt.StorageVol {
 	return virt.StorageVol{Pool: p.ref.Name, Name: name, Key: p.path(name)}
 }
 
 // get returns nil if the volume does not exist.
-func (p *pool) get(name string) (*volume, error) { return p.s.getVolume(p.ofName(name)) }
+func (p *pool) get(name string) (*volume, error) { return p.s.getVolume(p.volumeRef(name)) }
 
-// find is get for a file that a person may have copied into the directory, which libvirt does not notice by itself.
+// find is like get, but refreshes the pool if the volume is missing. libvirt does not notice by itself when someone
+// copies a file into the pool's directory.
 func (p *pool) find(name string) (*volume, error) {
 	if v, err := p.get(name); v != nil || err != nil {
 		return v, err
@@ -184,16 +205,21 @@ func (p *pool) find(name string) (*volume, error) {
 	return p.get(name)
 }
 
+// getVolume reads the properties of a volume. It returns nil and no error if the volume does not exist.
 func (s *session) getVolume(ref virt.StorageVol) (*volume, error) {
 	text, err := s.rpc.StorageVolGetXMLDesc(ref, 0)
 	if hasCode(err, virt.ErrNoStorageVol) {
 		return nil, nil
 	}
 
-	doc := newVolume("", formatRaw) // a hypervisor may leave out any element
+	if err != nil {
+		return nil, wrap("read the volume "+ref.Name, err)
+	}
+
+	doc := newVolume("", formatRaw) // defaults, because a hypervisor may omit any element
 	doc.BackingStore = &libvirtxml.StorageVolumeBackingStore{}
 	doc.Target.Timestamps = &libvirtxml.StorageVolumeTargetTimestamps{}
-	if err = cmp.Or(err, parseXML(text, doc)); err != nil {
+	if err := parseXML(text, doc); err != nil {
 		return nil, wrap("read the volume "+ref.Name, err)
 	}
 
@@ -234,7 +260,7 @@ func (p *pool) create(doc *libvirtxml.StorageVolume) error {
 		return err
 	}
 
-	if _, err = p.s.rpc.StorageVolCreateXML(p.ref, text, 0); refused(err) {
+	if _, err = p.s.rpc.StorageVolCreateXML(p.ref, text, 0); isRefusal(err) {
 		if exists, err := p.has(doc.Name); exists || err != nil { // libvirt's drivers differ in their code for this
 			return err
 		}
@@ -274,17 +300,17 @@ func (p *pool) write(name string, content []byte) error {
 		return err
 	}
 
-	// Which stores no content.
+	// libvirt's test driver cannot store content.
 	if err := p.touch(name); err != nil || len(content) == 0 || p.s.endpoint.driver == driverTest {
 		return err
 	}
 
-	return wrap("write the volume "+name, p.s.rpc.StorageVolUpload(p.ofName(name), bytes.NewReader(content), 0, 0, 0))
+	return wrap("write the volume "+name, p.s.rpc.StorageVolUpload(p.volumeRef(name), bytes.NewReader(content), 0, 0, 0))
 }
 
 // delete deletes a volume if it exists.
 func (p *pool) delete(name string) error {
-	if err := p.s.rpc.StorageVolDelete(p.ofName(name), 0); !hasCode(err, virt.ErrNoStorageVol) {
+	if err := p.s.rpc.StorageVolDelete(p.volumeRef(name), 0); !hasCode(err, virt.ErrNoStorageVol) {
 		return wrap("delete the volume "+name, err)
 	}
 
@@ -295,7 +321,8 @@ func (p *pool) delete(name string) error {
 func (p *pool) deleteAll(prefix string) error {
 	all, err := p.list(prefix)
 	for _, v := range all {
-		err = cmp.Or(err, p.delete(v.Name))
+		deleteErr := p.delete(v.Name)
+		err = cmp.Or(err, deleteErr)
 	}
 
 	return err

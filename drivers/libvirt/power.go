@@ -50,7 +50,8 @@ func (s *session) machine(d *domain) drivers.Machine {
 	return m
 }
 
-// address returns the IPv4 address of a network card, or "". It is only information, so errors do not count.
+// address returns the IPv4 address of the network card with a MAC address, from DHCP leases or the ARP table. It
+// returns "" if the address is unknown. The result is only informative, so errors are ignored.
 func (s *session) address(d *domain, mac string) string {
 	if !d.active() {
 		return ""
@@ -73,6 +74,8 @@ func (s *session) address(d *domain, mac string) string {
 	return ""
 }
 
+// status translates libvirt's state and reason code into a driver state. reason explains an unexpected pause, stop or
+// failure to the user, and is empty otherwise.
 func (d *domain) status() (state drivers.State, reason string) {
 	switch d.state {
 	case virt.DomainShutoff:
@@ -113,6 +116,9 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 	return withDomain(ctx, c, func(s *session, d *domain) error { return s.power(d, a) })
 }
 
+// power performs a power action on a domain, and succeeds if the domain is already in the resulting state. Stop and Off
+// also disable autostart, so that the machine stays off when the hypervisor reboots. If libvirt refuses the action, the
+// error is final, except for Stop.
 func (s *session) power(d *domain, a drivers.Action) (err error) {
 	want := drivers.Running
 	switch a {
@@ -136,24 +142,26 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 			err = s.rpc.DomainShutdown(d.ref)
 		}
 	case drivers.Off:
-		if err := cmp.Or(s.setAutostart(d, false), s.deleteSavedMemory(d)); err != nil {
+		autostartErr := s.setAutostart(d, false)
+		deleteErr := s.deleteSavedMemory(d)
+		if err := cmp.Or(autostartErr, deleteErr); err != nil {
 			return err
 		}
 
 		want = drivers.Stopped
 		err = s.turnOff(d)
 	case drivers.Reboot:
-		want = ""
+		want = "" // no state shows that a reboot has happened
 		err = s.rpc.DomainReboot(d.ref, 0)
 	default:
 		return drivers.Final(fmt.Errorf("there is no power action %q", a))
 	}
 
-	if !refused(err) {
+	if !isRefusal(err) {
 		return wrap(string(a), err)
 	}
 
-	// libvirt's drivers differ in their codes for an action that was done already.
+	// libvirt's drivers use different error codes for an action that is already done, so check the state instead.
 	d, readErr := s.ownDomain()
 	if readErr != nil {
 		return readErr
@@ -170,7 +178,7 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 	return drivers.Final(fmt.Errorf("libvirt refuses the action %q: %s", a, explain(err)))
 }
 
-// setAutostart does nothing for a domain without a definition, which cannot start by itself.
+// setAutostart sets whether a domain starts with the hypervisor. It does nothing for a transient domain, which cannot.
 func (s *session) setAutostart(d *domain, on bool) error {
 	var flag int32
 	if on {
@@ -231,14 +239,16 @@ func (s *session) checkBridge(name string) error {
 	switch {
 	case hasCode(err, virt.ErrNoInterface):
 		return drivers.Invalid(keyBridge, "the hypervisor has no bridge %q: create it, or name another", name)
-	case refused(err):
+	case isRefusal(err):
 		return nil
 	}
 
 	return wrap("find the bridge", err)
 }
 
-// checkNetwork returns an error unless a network is active or the settings name it. With start it starts that one.
+// checkNetwork returns an error unless a machine can use the libvirt network name. Muster starts only the network that
+// the setting libvirt.network names, so any other network must already be active. If start is true, checkNetwork starts
+// that network and enables its autostart. Otherwise it changes nothing.
 func (s *session) checkNetwork(name string, start bool) error {
 	network, err := s.rpc.NetworkLookupByName(name)
 	if hasCode(err, virt.ErrNoNetwork) {
@@ -250,7 +260,7 @@ func (s *session) checkNetwork(name string, start bool) error {
 	}
 
 	if start && name == s.settings.text(keyNetwork) { // or the machine could not start with the hypervisor
-		if err := s.rpc.NetworkSetAutostart(network, 1); err != nil && !refused(err) {
+		if err := s.rpc.NetworkSetAutostart(network, 1); err != nil && !isRefusal(err) {
 			return wrap("set autostart of the network", err)
 		}
 	}
@@ -273,7 +283,8 @@ func (s *session) checkNetwork(name string, start bool) error {
 	return nil
 }
 
-// Watch implements drivers.Watcher.
+// Watch implements drivers.Watcher. It reports the lifecycle events of all domains. A domain's UUID is its machine's
+// key.
 func (*Driver) Watch(ctx context.Context, c drivers.Call) (<-chan drivers.Event, error) {
 	s, err := connect(ctx, c)
 	if err != nil {

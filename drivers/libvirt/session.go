@@ -17,7 +17,8 @@ import (
 // connectTimeout bounds the time until the daemon's first response.
 const connectTimeout = 45 * time.Second
 
-// handle holds what identifies the objects of a machine, so that later changes of settings do not lose them.
+// handle records where a machine's domain and volumes are, so that the driver still finds them after the settings
+// change.
 type handle struct {
 	URL   string `json:"url"`
 	Pool  string `json:"pool"`
@@ -52,7 +53,9 @@ type session struct {
 	handle   handle
 }
 
-// connect opens a session that ends with ctx, which is the only way to interrupt a request.
+// connect opens a session with the hypervisor that the call's handle or settings name. The session lasts until its
+// close function is called or ctx ends, which is also the only way to interrupt a request. Connection errors name the
+// setting to change. They are final if libvirt refuses the connection, and temporary if it does not respond.
 func connect(ctx context.Context, c drivers.Call) (*session, error) {
 	s := &session{call: c, settings: c.Settings}
 	if err := s.locate(); err != nil {
@@ -95,22 +98,24 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 		return nil, drivers.Invalid(s.endpoint.addressKey(), "%v: add the user who connects to the group libvirt", err)
 	}
 
-	if refused(err) {
+	if isRefusal(err) {
 		return nil, drivers.Invalid(s.endpoint.addressKey(), "libvirt refuses it: %s", explain(err))
 	}
 
 	return nil, drivers.Unavailable(s.endpoint.addressKey(), "libvirtd does not answer, or has closed the connection")
 }
 
-// identify notes the local hypervisor in a new handle, and returns an error if an existing handle names another one.
-// There the machine would seem deleted. One of host name and pool may change.
+// identify makes sure that a local socket leads to the machine's hypervisor. qemu:///system means a different
+// hypervisor on each node, and on the wrong one the machine would appear to be deleted. So a new handle records the
+// node's host name and the pool's UUID, and later calls return a temporary error if both differ. Either one alone may
+// change.
 func (s *session) identify() error {
 	if s.endpoint.transport != viaUnix || s.endpoint.driver == driverTest {
 		return nil
 	}
 
 	pool, err := s.rpc.StoragePoolLookupByName(s.handle.Pool)
-	if err != nil && !refused(err) {
+	if err != nil && !isRefusal(err) {
 		return wrap("find the pool", err)
 	}
 
@@ -129,7 +134,8 @@ func (s *session) identify() error {
 	return err
 }
 
-// locate sets handle and endpoint from the call's handle, or else from its settings.
+// locate sets s.handle and s.endpoint without contacting the hypervisor. The URL and pool in an existing handle take
+// precedence over the settings, so that a machine is still found after its settings change.
 func (s *session) locate() (err error) {
 	configured := cmp.Or(s.settings.text(keyURL), defaultURL)
 	if s.call.Agent != nil {
@@ -185,13 +191,15 @@ type writerFunc func([]byte) (int, error)
 // Write implements io.Writer.
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// during reports a step again and again while work runs, which has no progress of its own. After limit it lets the
-// call's time limit pass.
-func (s *session) during(step drivers.Step, text string, limit time.Duration, work func() error) error {
+// withHeartbeat runs work, which cannot report progress itself, and reports step every 10 seconds to restart the call's
+// timeout. After limit it stops reporting, so that the timeout can end work that hangs.
+func (s *session) withHeartbeat(step drivers.Step, text string, limit time.Duration, work func() error) error {
 	s.call.Report(step, text)
 	done := make(chan error)
 	go func() { done <- work() }()
-	for tick, end := time.Tick(10*time.Second), time.After(limit); ; {
+	tick := time.Tick(10 * time.Second)
+	end := time.After(limit)
+	for {
 		select {
 		case err := <-done:
 			return err

@@ -59,7 +59,8 @@ var (
 	diskTemplate string
 )
 
-// Defaults implements drivers.Defaulter.
+// Defaults implements drivers.Defaulter. A new platform gets the domain and disk templates, and a parameter for each
+// setting of the connection and the machine's hardware.
 func (*Driver) Defaults() drivers.Defaults {
 	const (
 		text   = `{"type":"string"}`
@@ -118,7 +119,9 @@ type options struct {
 	autostart                                 bool
 }
 
-// parseOptions returns all errors at once, and defaults in place of wrong values.
+// parseOptions reads a machine's hardware settings. It returns all problems joined in one error, and uses defaults in
+// place of invalid values. key is the instance's id. The default MAC address is derived from it, so that every attempt
+// gets the same address.
 func parseOptions(s settings, key string) (options, error) {
 	var errs []error
 	number := func(key string, fallback int) int {
@@ -128,7 +131,7 @@ func parseOptions(s settings, key string) (options, error) {
 		}
 
 		if s.text(key) != "" {
-			errs = append(errs, drivers.Invalid(key, "give a positive whole number without a unit"))
+			errs = append(errs, drivers.Invalid(key, "specify a positive whole number without a unit"))
 		}
 
 		return fallback
@@ -139,7 +142,7 @@ func parseOptions(s settings, key string) (options, error) {
 			return value
 		}
 
-		errs = append(errs, drivers.Invalid(key, "give one of %s", strings.Join(values, ", ")))
+		errs = append(errs, drivers.Invalid(key, "specify one of %s", strings.Join(values, ", ")))
 		return values[0]
 	}
 
@@ -159,14 +162,14 @@ func parseOptions(s settings, key string) (options, error) {
 	// Exported templates do not escape these values, and the operator of a single host can set them.
 	for _, key := range []string{keyArch, keyBridge} {
 		if strings.ContainsAny(s.text(key), `<>&'" `) {
-			errs = append(errs, drivers.Invalid(key, "give a name without spaces, quotes and XML"))
+			errs = append(errs, drivers.Invalid(key, "specify a name without spaces, quotes and XML"))
 		}
 	}
 
 	if mac, err := net.ParseMAC(s.text(keyMAC)); err == nil && len(mac) == 6 && mac[0]&1 == 0 {
 		o.mac = mac.String()
 	} else if s.text(keyMAC) != "" {
-		errs = append(errs, drivers.Invalid(keyMAC, "give a unicast address like 52:54:00:12:34:56"))
+		errs = append(errs, drivers.Invalid(keyMAC, "specify a unicast address like 52:54:00:12:34:56"))
 	}
 
 	return o, errors.Join(errs...)

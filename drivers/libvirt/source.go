@@ -36,6 +36,9 @@ func isURL(text string) bool {
 	return ok && scheme != "" && !strings.Contains(scheme, "/")
 }
 
+// parseSource reads the image or installer from the settings of a distribution, which may be nil. An image takes
+// precedence over an installer. An image that is downloaded requires a valid checksum; for an image on the hypervisor
+// the checksum is optional.
 func parseSource(d *drivers.Distribution) (source, error) {
 	if d == nil {
 		return source{}, nil
@@ -73,13 +76,15 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		}
 
 		return src, drivers.Invalid(keyChecksum,
-			"give sha256:DIGITS or sha512:DIGITS as the image's publisher lists them, or compute them with: %s", command)
+			"specify sha256:DIGITS or sha512:DIGITS as the image's publisher lists them, or compute them with: %s", command)
 	}
 
 	return src, nil
 }
 
-// checkBoot refuses values with which the operator of one host would reach other machines.
+// checkBoot rejects kernel, initrd and parameter settings that name one of Muster's volumes or contain XML. The
+// operator of a single host can set these values, and could otherwise use them to read other machines' disks and
+// tokens.
 func (s source) checkBoot() (err error) {
 	for _, key := range slices.Sorted(maps.Keys(s.boot)) {
 		name := path.Base(path.Clean(s.boot[key]))
@@ -90,15 +95,16 @@ func (s source) checkBoot() (err error) {
 		// Exported templates do not escape these values.
 		if strings.Contains(s.boot[key], "<") ||
 			(key != keyArgs && !isURL(s.boot[key]) && strings.ContainsAny(s.boot[key], `&'"`)) {
-			err = errors.Join(err, drivers.Invalid(key, "give a value without XML"))
+			err = errors.Join(err, drivers.Invalid(key, "specify a value without XML"))
 		}
 	}
 
 	return err
 }
 
-// checkPaths refuses files of the hypervisor that their author may not name. libvirt would show such a file to the
-// guest, and give it to QEMU's user.
+// checkPaths rejects an image, kernel or initrd that is a path on the hypervisor, unless whoever set it may name such
+// paths. libvirt would expose the file to the guest and make QEMU's user its owner. URLs and names of volumes in the
+// pool are always allowed.
 func (s source) checkPaths(transport string) (err error) {
 	places := map[string]string{keyImage: s.image, keyKernel: s.boot[keyKernel], keyInitrd: s.boot[keyInitrd]}
 	for _, d := range s.installerDownloads() {
@@ -110,17 +116,17 @@ func (s source) checkPaths(transport string) (err error) {
 		case place == "", isVolume(place), key == keyImage && isURL(place):
 		case transport == viaAgent: // the authors of distributions need not be administrators of the host
 			err = errors.Join(err, drivers.Invalid(key, "a hypervisor that is reached through its agent opens no paths: "+
-				"copy the file into the pool and give its name, or give a URL"))
+				"copy the file into the pool and specify its name, or specify a URL"))
 		case slices.Contains(strings.Split(place, "/"), ".."):
-			err = errors.Join(err, drivers.Invalid(key, "give a path without .."))
+			err = errors.Join(err, drivers.Invalid(key, "specify a path without .."))
 		case s.origins[key] < model.PathFromDistribution:
 			err = errors.Join(err, drivers.Invalid(key,
 				"only the distribution itself may name a path on the hypervisor, and its first directory must not be a variable: "+
-					"elsewhere give a URL, or the name of a volume of the pool"))
+					"elsewhere specify a URL, or the name of a volume of the pool"))
 		case transport == viaUnix && s.origins[key] < model.PathFromAdministrator:
 			err = errors.Join(err,
-				drivers.Invalid(key, "the path is on the server's own machine, so an administrator of the site must set it: "+
-					"ask one, or give a URL, or the name of a volume of the pool"))
+				drivers.Invalid(key, "the path is on the server's own machine, so a cluster administrator must set it: "+
+					"ask one, or specify a URL, or the name of a volume of the pool"))
 		}
 	}
 
@@ -173,8 +179,12 @@ func (p *pool) verifiedImage(name string) (*volume, error) {
 func (p *pool) stat(file string) (size uint64, modified string, err error) {
 	in := func(dir *pool) error {
 		v, err := dir.find(path.Base(file))
+		if err != nil {
+			return err
+		}
+
 		if v == nil {
-			return cmp.Or(err, drivers.Final(fmt.Errorf("the machine's base image %s does not exist: restore it", file)))
+			return drivers.Final(fmt.Errorf("the machine's base image %s does not exist: restore it", file))
 		}
 
 		modified = v.modified
@@ -213,7 +223,8 @@ func (s *session) checkImage(m metadata) error {
 			"then run: touch -d @%s %[1]s", m.Image, m.ImageSize, m.ImageTime))
 }
 
-// withBase calls use with the volume of the image, or with nil if it has yet to be downloaded.
+// withBase calls use with the volume of the machine's base image, or with nil if the image has not been downloaded yet.
+// An image outside the machine's pool is reached through a temporary pool, which exists only while use runs.
 func (p *plan) withBase(use func(*volume) error) error {
 	in := func(pool *pool) error {
 		v, err := p.findBase(pool)
@@ -233,13 +244,16 @@ func (p *plan) withBase(use func(*volume) error) error {
 		opened = true
 		return in(pool)
 	})
-	if !opened && refused(err) && !strings.Contains(err.Error(), "already") { // another call may have just opened it
+	if !opened && isRefusal(err) && !strings.Contains(err.Error(), "already") { // another call may have just opened it
 		return drivers.Invalid(keyImage, "%s", explain(err))
 	}
 
 	return err
 }
 
+// findBase returns the volume of the machine's base image in pool. For an image with a URL, it returns nil until the
+// download is complete and verified. Any other image must exist, must be a disk image, and, if Muster created it, must
+// be an image of the caller's organization. Otherwise the error is final.
 func (p *plan) findBase(pool *pool) (*volume, error) {
 	if isURL(p.image) {
 		return pool.verifiedImage(p.imageName(p.checksum))
@@ -261,12 +275,12 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 		return nil, err
 	case v == nil:
 		return nil, drivers.Invalid(keyImage,
-			"the image %s does not exist on the hypervisor: copy it there, or give a URL", pool.path(name))
+			"the image %s does not exist on the hypervisor: copy it there, or specify a URL", pool.path(name))
 	case v.format == formatDir:
 		return nil, drivers.Invalid(keyImage,
 			"%s is a directory: make an image of it with: mke2fs -t ext4 -d %[1]s %[1]s.img 4G", v.path)
 	case v.format == "iso":
-		return nil, drivers.Invalid(keyImage, "%s is an ISO file: give a disk image, or an installer in %s and %s",
+		return nil, drivers.Invalid(keyImage, "%s is an ISO file: specify a disk image, or an installer in %s and %s",
 			v.path, keyKernel, keyInitrd)
 	}
 

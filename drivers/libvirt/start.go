@@ -42,14 +42,15 @@ func (s *session) prepareStart(d *domain) error {
 	return s.setAutostart(d, o.autostart && d.meta.Mode != modeInstall)
 }
 
-// resize gives a domain the memory and processors of its settings, if these have changed. So what a template or a
-// person has written stays until then.
+// resize updates the memory and processor count in the definition of a stopped domain. It changes a value only if its
+// setting differs from the one recorded in the metadata, so a value from a template or a manual edit stays until the
+// setting changes.
 func (s *session) resize(d *domain, o options) error {
 	if d.meta.Memory == o.memory && d.meta.CPUs == o.cpus {
 		return nil
 	}
 
-	if saved, err := s.isSaved(d); saved || err != nil { // it resumes as it was
+	if saved, err := s.isSaved(d); saved || err != nil { // a saved domain resumes with its old hardware
 		return err
 	}
 
@@ -77,16 +78,16 @@ func (s *session) resize(d *domain, o options) error {
 	d.meta.CPUs = o.cpus
 	d.meta.writeTo(doc)
 	s.call.Report(drivers.StepStart, fmt.Sprintf("applying %s = %d and %s = %d", keyMemory, o.memory, keyCPUs, o.cpus))
-	if err = s.define(doc); refused(err) {
+	if err = s.define(doc); isRefusal(err) {
 		return drivers.Invalid(keyMemory+", "+keyCPUs, "libvirt refuses the change: %s", explain(err))
 	}
 
 	return wrap("define the domain", err)
 }
 
-// startDomain calls create to start a domain. It repeats that if a container loses one of two races on a busy
-// hypervisor: another one takes its loop device, or libvirt misses its first message. libvirt could then neither shut
-// it down nor notice its end.
+// startDomain calls create to start a domain. On a busy hypervisor, a container can lose two races: another container
+// takes its loop device, or libvirt misses its first message and can then neither shut it down nor notice when it
+// stops. In both cases startDomain tries again, up to startAttempts times in total.
 func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Domain, err error) {
 	for range startAttempts {
 		ref, err = create()
@@ -113,13 +114,15 @@ func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Doma
 // waitForInit returns errInitUnknown if a container still runs after initTimeout, and libvirt cannot send its init
 // process the signal 0.
 func (s *session) waitForInit(ref virt.Domain) error {
-	for tick, limit := time.Tick(20*time.Millisecond), time.After(initTimeout); ; {
+	tick := time.Tick(20 * time.Millisecond)
+	limit := time.After(initTimeout)
+	for {
 		if !hasCode(s.rpc.DomainSendProcessSignal(ref, 1, uint32(virt.DomainProcessSignalNop), 0), virt.ErrOperationInvalid) {
 			return nil // the caller's next request reports other errors
 		}
 
 		if active, err := s.rpc.DomainIsActive(ref); active == 0 || err != nil {
-			return nil
+			return nil //nolint:nilerr // the caller's next request reports it
 		}
 
 		select {

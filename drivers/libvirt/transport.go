@@ -34,6 +34,9 @@ const (
 // endpoint is a parsed connection URL.
 type endpoint struct{ driver, transport, user, host, port, path, socket string }
 
+// parseEndpoint parses a libvirt connection URL of the form DRIVER[+TRANSPORT]://[USER@HOST]/PATH. The default
+// transport is the local socket if there is no host, and TLS otherwise. It returns a final error for anything that the
+// driver does not support, including passwords and parameters other than socket.
 func parseEndpoint(text string) (endpoint, error) {
 	const examples = "write qemu:///system, lxc:///system, qemu+ssh://USER@HOST/system or qemu://HOST/system"
 	u, err := url.Parse(text)
@@ -75,7 +78,9 @@ func parseEndpoint(text string) (endpoint, error) {
 
 type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// dial connects to the daemon until ctx ends. tunnel opens connections from the hypervisor; it is nil for TLS.
+// dial connects to libvirt's daemon over the endpoint's transport. The connection is closed when ctx ends. tunnel opens
+// more connections from the hypervisor's side, such as to a VNC server on its loopback address. It is nil for TLS,
+// which cannot forward connections.
 func (e endpoint) dial(ctx context.Context, c drivers.Call) (conn net.Conn, tunnel dialFunc, err error) {
 	switch e.transport {
 	case viaAgent:
@@ -131,18 +136,20 @@ func (e endpoint) dialTCP(ctx context.Context, reach drivers.Reach, defaultPort 
 	return conn, nil
 }
 
+// dialTLS connects to libvirtd with mutual TLS, using the certificates in the call's settings. Certificate problems are
+// final errors that name the setting to change, and network failures are temporary.
 func (e endpoint) dialTLS(ctx context.Context, c drivers.Call) (net.Conn, error) {
 	s := settings(c.Settings)
 	authorities := x509.NewCertPool()
 	if !authorities.AppendCertsFromPEM([]byte(s.text(keyCACert))) {
 		return nil, drivers.Invalid(keyCACert,
-			"%s uses TLS: give the certificate of the hypervisor's authority as PEM text", keyURL)
+			"%s uses TLS: specify the certificate of the hypervisor's authority as PEM text", keyURL)
 	}
 
 	pair, err := tls.X509KeyPair([]byte(s.text(keyClientCert)), []byte(s.text(keyClientKey)))
 	if err != nil {
 		return nil, drivers.Invalid(keyClientKey,
-			"give a private key, and its certificate in %s, as PEM texts: %v", keyClientCert, err)
+			"specify a private key, and its certificate in %s, as PEM texts: %v", keyClientCert, err)
 	}
 
 	raw, err := e.dialTCP(ctx, c.Reach, "16514")
@@ -162,22 +169,29 @@ func (e endpoint) dialTLS(ctx context.Context, c drivers.Call) (net.Conn, error)
 
 	var accepted [1]byte // libvirt confirms the client's certificate with one byte
 	if _, err := io.ReadFull(conn, accepted[:]); err != nil || accepted[0] != 1 {
-		return nil, cmp.Or(ctx.Err(), drivers.Invalid(keyClientCert, "the hypervisor does not accept this certificate"))
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+
+		return nil, drivers.Invalid(keyClientCert, "the hypervisor does not accept this certificate")
 	}
 
 	return conn, nil
 }
 
+// dialSSH logs in to the hypervisor with the private key in the call's settings, and returns a function that opens
+// connections from there. It accepts only the configured host key. Key problems are final errors that name the setting
+// to change. The SSH connection is closed when ctx ends.
 func (e endpoint) dialSSH(ctx context.Context, c drivers.Call) (dialFunc, error) {
 	s := settings(c.Settings)
 	signer, err := ssh.ParsePrivateKey([]byte(s.text(keySSHKey)))
 	if err != nil {
-		return nil, drivers.Invalid(keySSHKey, "%s uses ssh: give the text of a private key without a passphrase", keyURL)
+		return nil, drivers.Invalid(keySSHKey, "%s uses ssh: specify the text of a private key without a passphrase", keyURL)
 	}
 
 	hostKey, _, _, _, err := ssh.ParseAuthorizedKey([]byte(s.text(keySSHHostKey))) // also reads lines of ssh-keyscan
 	if err != nil {
-		return nil, drivers.Invalid(keySSHHostKey, "give the text of the hypervisor's /etc/ssh/ssh_host_ed25519_key.pub")
+		return nil, drivers.Invalid(keySSHHostKey, "specify the text of the hypervisor's /etc/ssh/ssh_host_ed25519_key.pub")
 	}
 
 	config := &ssh.ClientConfig{

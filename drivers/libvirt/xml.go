@@ -37,9 +37,10 @@ func parseXML(text string, doc libvirtxml.Document) (err error) {
 // checkXMLSize refuses a document for which libvirtxml would exhaust the stack or the memory.
 func checkXMLSize(text string) error {
 	decoder := xml.NewDecoder(strings.NewReader(text))
-	for depth, elements := 0, 0; len(text) <= maxXMLBytes && depth <= maxXMLDepth && elements <= maxXMLElements; {
+	var depth, elements int
+	for len(text) <= maxXMLBytes && depth <= maxXMLDepth && elements <= maxXMLElements {
 		token, err := decoder.RawToken()
-		if err == io.EOF {
+		if errors.Is(err, io.EOF) {
 			return nil
 		}
 

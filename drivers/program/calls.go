@@ -55,7 +55,7 @@ func decode(out []byte, into any) error {
 	decoder := json.NewDecoder(bytes.NewReader(out))
 	decoder.DisallowUnknownFields()
 	if !bytes.HasPrefix(bytes.TrimSpace(out), []byte("{")) {
-		return errors.New("the output is no JSON object")
+		return errors.New("the output is not a JSON object")
 	}
 
 	if err := decoder.Decode(into); err != nil {
@@ -69,7 +69,12 @@ func decode(out []byte, into any) error {
 	return nil
 }
 
-// call runs the program. What it prints for people has no secret of the request.
+// call runs the program with a verb, and returns its decoded response. It first checks that the organization may use
+// the program, and adds the machine's key, owner and settings to req.
+//
+// Errors and problems that the program reports in its response are final. A crash, invalid output or too many
+// concurrent calls is a temporary error. The request's secrets are masked in errors, the reason and the properties,
+// because users see them.
 func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req request) (r response, err error) {
 	if err := c.Reach.CheckProgram(d.class()); err != nil {
 		return r, err
@@ -118,6 +123,8 @@ func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req requ
 	return r, err
 }
 
+// masker returns a function that replaces the secrets of req with "***", in both their plain and their JSON-escaped
+// form, and truncates the result.
 func (d *Driver) masker(req request) func(string) string {
 	secrets := []string{req.UserData, req.token}
 	for _, p := range d.about.Parameters {
@@ -151,7 +158,11 @@ func (d *Driver) checkState(verb string, state drivers.State) error {
 // machine makes a call whose response describes a machine.
 func (d *Driver) machine(ctx context.Context, c drivers.Call, verb string, req request) (drivers.Machine, error) {
 	r, err := d.call(ctx, c, verb, req)
-	if err = cmp.Or(err, d.checkState(verb, r.State)); err != nil {
+	if err != nil {
+		return drivers.Machine{}, err
+	}
+
+	if err := d.checkState(verb, r.State); err != nil {
 		return drivers.Machine{}, err
 	}
 
@@ -228,7 +239,8 @@ func (d *Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) er
 // discoverer is a driver whose program lists machines.
 type discoverer struct{ *Driver }
 
-// Discover implements drivers.Discoverer.
+// Discover implements drivers.Discoverer. It returns the machines that the program lists, except the ones that are
+// gone. A single entry without an id or a valid state fails the whole call.
 func (d discoverer) Discover(ctx context.Context, c drivers.Call) (all []drivers.Found, err error) {
 	c.Key = ""
 	r, err := d.call(ctx, c, "discover", request{})
@@ -241,8 +253,12 @@ func (d discoverer) Discover(ctx context.Context, c drivers.Call) (all []drivers
 	}
 
 	for _, m := range r.Machines {
-		if err := d.checkState("discover", m.State); err != nil || m.ID == "" {
-			return nil, cmp.Or(err, fmt.Errorf(`%s discover: a machine has no "id"`, d.name))
+		if err := d.checkState("discover", m.State); err != nil {
+			return nil, err
+		}
+
+		if m.ID == "" {
+			return nil, fmt.Errorf(`%s discover: a machine has no "id"`, d.name)
 		}
 
 		if m.State == drivers.Gone {

@@ -1,9 +1,11 @@
-// Package program makes a driver of a program that the site's operator has installed. Each call runs it with one JSON
-// request on standard input, and reads one response. docs/how-to/drivers.md has the protocol.
+// Package program runs an external program as a driver, so that the operator of a cluster can add support for any
+// platform.
+//
+// Each call starts the program with a verb as its argument, writes one JSON request to its standard input, and reads
+// one JSON response from its standard output. The protocol is documented in docs/how-to/drivers.md.
 package program
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -45,7 +47,7 @@ type parameter struct {
 
 func (p parameter) secret() bool { return model.ParseSecrecy(p.Schema) != nil }
 
-// Driver is a program as driver. It is safe for concurrent use.
+// Driver is a driver that delegates each call to an external program. It is safe for concurrent use.
 type Driver struct {
 	// Run makes one call and returns its output. Tests replace it to lose responses.
 	Run func(ctx context.Context, verb string, request []byte) ([]byte, error)
@@ -55,7 +57,8 @@ type Driver struct {
 	processes *limits.Shares
 }
 
-// Load asks a program for its description.
+// Load returns a driver for the program at path, which is named after its file. It runs the program once with the verb
+// describe to learn its parameters and features, and returns an error if the file name or the description is invalid.
 func Load(ctx context.Context, path string) (*Driver, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -85,7 +88,8 @@ func Load(ctx context.Context, path string) (*Driver, error) {
 	return d, nil
 }
 
-// LoadDir returns the drivers of all programs in a directory by class. It refuses what every user may change.
+// LoadDir loads every program in dir, except hidden files, and returns the drivers by class name. It returns an error
+// if the directory or a program is world-writable, because any local user could then run code as the server.
 func LoadDir(ctx context.Context, dir string) (map[string]drivers.Driver, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -100,8 +104,8 @@ func LoadDir(ctx context.Context, dir string) (map[string]drivers.Driver, error)
 
 		path := filepath.Join(dir, e.Name())
 		for _, name := range []string{dir, path} {
-			if info, err := os.Stat(name); err != nil || info.Mode()&0o002 != 0 {
-				return nil, cmp.Or(err, fmt.Errorf("every user may change %s: run chmod o-w on it", name))
+			if err := checkNotWorldWritable(name); err != nil {
+				return nil, err
 			}
 		}
 
@@ -116,10 +120,25 @@ func LoadDir(ctx context.Context, dir string) (map[string]drivers.Driver, error)
 	return all, nil
 }
 
+func checkNotWorldWritable(path string) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+
+	if info.Mode()&0o002 != 0 {
+		return fmt.Errorf("every user may change %s: run chmod o-w on it", path)
+	}
+
+	return nil
+}
+
 func allActions() []drivers.Action {
 	return []drivers.Action{drivers.Start, drivers.Stop, drivers.Off, drivers.Reboot, drivers.Pause, drivers.Resume}
 }
 
+// parseDescription decodes and validates a program's response to the verb describe. Every parameter needs a unique key
+// and a default that matches its schema. A missing schema means a string, and a missing default means null.
 func parseDescription(out []byte) (about description, err error) {
 	if err := decode(out, &about); err != nil {
 		return about, err
@@ -131,11 +150,11 @@ func parseDescription(out []byte) (about description, err error) {
 
 	for _, a := range about.Power {
 		if !slices.Contains(allActions(), a) {
-			return about, fmt.Errorf(`"power" has %q: give some of %v`, a, allActions())
+			return about, fmt.Errorf(`"power" has %q: specify some of %v`, a, allActions())
 		}
 	}
 
-	seen := map[string]bool{"": true}
+	seen := map[string]bool{"": true} // so that an empty key is rejected too
 	for n := range about.Parameters {
 		p := &about.Parameters[n]
 		if len(p.Schema) == 0 {
@@ -147,7 +166,7 @@ func parseDescription(out []byte) (about description, err error) {
 		}
 
 		if seen[p.Key] {
-			return about, fmt.Errorf(`parameter %d: give it a "key" that no other has`, n+1)
+			return about, fmt.Errorf(`parameter %d: specify a "key" that no other has`, n+1)
 		}
 
 		seen[p.Key] = true
@@ -159,8 +178,9 @@ func parseDescription(out []byte) (about description, err error) {
 	return about, nil
 }
 
-// value returns the setting of a parameter or its default, in the type of its schema: numbers and booleans may be set
-// as strings.
+// value returns the parameter's value from settings, or its default if the setting is empty. It converts the value to
+// the JSON type of the parameter's schema, because users may set numbers and booleans as strings, and strings as
+// numbers. A value that violates the schema is a final error.
 func (p parameter) value(settings map[string]json.RawMessage) (json.RawMessage, error) {
 	schema, err := jsonschema.Compile(p.Schema)
 	if err != nil {
@@ -191,7 +211,8 @@ func (p parameter) value(settings map[string]json.RawMessage) (json.RawMessage, 
 
 func (d *Driver) class() string { return drivers.ProgramPrefix + d.name }
 
-// Full returns the driver with the optional interfaces that its program has.
+// Full returns the driver to register. It also implements drivers.Discoverer and drivers.Deleter if the program
+// supports discovery.
 func (d *Driver) Full() drivers.Driver {
 	if d.about.Discover {
 		return discoverer{d}
@@ -200,7 +221,8 @@ func (d *Driver) Full() drivers.Driver {
 	return d
 }
 
-// Describe implements drivers.Driver.
+// Describe implements drivers.Driver. Connection settings and secrets may be set only on the platform or its
+// organization, so that a host's settings cannot redirect the credentials.
 func (d *Driver) Describe() drivers.Description {
 	about := drivers.Description{
 		Name:         d.name,
@@ -242,21 +264,24 @@ func (d *Driver) Defaults() drivers.Defaults {
 	return defaults
 }
 
-// handle is a machine's key with the settings that say where it is.
+// handle identifies a machine by its key and by the connection settings with which it was created.
 type handle struct {
 	Key      string                     `json:"key"`
 	Settings map[string]json.RawMessage `json:"settings"`
 }
 
-// settings returns the values of the parameters for a call, and the handle of its machine. A program gets no other
-// setting. Only a new machine needs valid values: for other calls a wrong one is replaced by its default, unless it
-// says where the machine is.
+// settings returns the values of the program's parameters for a call, and the machine's handle. The program receives no
+// other settings. Connection settings in an existing handle take precedence, so that a machine is still found after
+// they change.
+//
+// If creates is true, every invalid value is an error. Otherwise only invalid connection settings and secrets are, and
+// other values fall back to their defaults, so that a bad setting cannot keep a machine from being destroyed.
 func (d *Driver) settings(c drivers.Call, creates bool) (values map[string]json.RawMessage, _ handle, err error) {
-	var kept handle
-	_ = json.Unmarshal([]byte(c.Handle), &kept) // a new machine has none
+	var stored handle
+	_ = json.Unmarshal([]byte(c.Handle), &stored) // a new machine has none
 	given := map[string]json.RawMessage{}
 	maps.Copy(given, c.Settings)
-	maps.Copy(given, kept.Settings)
+	maps.Copy(given, stored.Settings)
 	values = map[string]json.RawMessage{}
 	h := handle{Key: c.Key, Settings: map[string]json.RawMessage{}}
 	for _, p := range d.about.Parameters {

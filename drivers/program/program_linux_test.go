@@ -110,7 +110,7 @@ func TestFailuresOfAProgramAreShownWithoutSecrets(t *testing.T) {
 		{`echo '{"state": "up"}'`, `"state" must be one of`, false},
 		{`echo '{"status": "running"}'`, `unknown field "status"`, false},
 		{`echo '{"state": "running"} more'`, "continues after", false},
-		{`:`, "no JSON object", false},
+		{`:`, "not a JSON object", false},
 		{`yes`, "more than 4 MiB", false},
 	} {
 		d, _ := load(t, c.script)

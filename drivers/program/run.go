@@ -17,7 +17,10 @@ const (
 	maxTime   = 2 * time.Minute
 )
 
-// run runs a program once. It gets little of the node's environment, which may hold credentials.
+// run executes the program at path with a verb, writes request to its standard input, and returns its standard output.
+// It kills a program that runs longer than maxTime or prints more than maxOutput. If the program fails, the error
+// includes its standard error. The program inherits only PATH and HOME, because the node's environment may contain
+// credentials.
 func run(ctx context.Context, path, verb string, request []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, maxTime, fmt.Errorf("it did not end within %s", maxTime))
 	defer cancel()
@@ -42,7 +45,8 @@ func run(ctx context.Context, path, verb string, request []byte) ([]byte, error)
 	switch text := strings.TrimSpace(string(stderr.data)); {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
-	case errors.Is(err, exec.ErrWaitDelay): // it has succeeded, and left a helper such as a shared connection of ssh
+	case errors.Is(err, exec.ErrWaitDelay):
+		// The program succeeded, but left a child running, such as a shared SSH connection.
 		return stdout.data, nil
 	case err != nil && text != "":
 		return nil, fmt.Errorf("%w: %s", err, text)

@@ -60,6 +60,9 @@ func interfaceOf(address netip.Addr) (string, error) {
 	return "", fmt.Errorf("no interface has the address %s", address)
 }
 
+// serveDHCP answers proxy DHCP requests on conn until reading fails. A request to bootServerPort is answered directly.
+// On the DHCP port the client has no address yet, so the reply is broadcast, or sent to the relay that forwarded the
+// request.
 func (s *Service) serveDHCP(conn net.PacketConn) error {
 	direct := conn.LocalAddr().(*net.UDPAddr).Port != dhcpv4.ServerPort
 	for packet := make([]byte, 4096); ; {
@@ -85,8 +88,11 @@ func (s *Service) serveDHCP(conn net.PacketConn) error {
 	}
 }
 
-// proxyReply returns the reply that names a boot file and gives no address, or nil. direct is set for requests to
-// bootServerPort. Only firmware gets a reply: Debian's installer would take the file for its preseed.
+// proxyReply returns the proxy DHCP reply to packet, or nil if the packet should be ignored. The reply names a boot
+// file but assigns no address, so it can coexist with the network's DHCP server. direct is true for a request to
+// bootServerPort, which is acknowledged; a broadcast discovery receives an offer.
+//
+// Only PXE clients receive a reply, because Debian's installer would mistake the boot file for its preseed file.
 func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCPv4 {
 	req, err := dhcpv4.FromBytes(packet)
 	if err != nil || req.OpCode != dhcpv4.OpcodeBootRequest || !strings.HasPrefix(req.ClassIdentifier(), vendorClass) {
@@ -114,7 +120,9 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 	}
 
 	reply.BootFileName = file
-	if file != UEFIFile { // "use this file, and look for no boot server"; some UEFI firmware drops an offer that says so
+
+	// This PXE option means "use this file, and do not look for a boot server". Some UEFI firmware drops offers with it.
+	if file != UEFIFile {
 		reply.UpdateOption(dhcpv4.OptGeneric(dhcpv4.OptionVendorSpecificInformation, []byte{6, 1, 8, 255}))
 	}
 

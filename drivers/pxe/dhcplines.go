@@ -33,7 +33,8 @@ if option user-class = "iPXE" {
     "next-server": "%[1]s", "boot-file-name": "%[4]s" },
   { "name": "muster-bios", "test": "not member('muster-ipxe') and option[93].hex == 0x0000",
     "next-server": "%[1]s", "boot-file-name": "%[2]s" },
-  { "name": "muster-uefi", "test": "not member('muster-ipxe') and (option[93].hex == 0x0007 or option[93].hex == 0x0009)",
+  { "name": "muster-uefi", "test": "not member('muster-ipxe') and ` +
+		`(option[93].hex == 0x0007 or option[93].hex == 0x0009)",
     "next-server": "%[1]s", "boot-file-name": "%[3]s" }
 ],
 `

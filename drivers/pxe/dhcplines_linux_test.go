@@ -23,7 +23,7 @@ import (
 )
 
 // startDHCPServer runs a shell command in a directory, in a network namespace with the card "server". It moves the
-// calling goroutine into another one for good, and returns a client's socket there.
+// calling goroutine permanently into a second namespace, and returns a client's socket there.
 func startDHCPServer(t *testing.T, dir, command string) net.PacketConn {
 	runtime.LockOSThread()
 	if err := syscall.Unshare(syscall.CLONE_NEWNET); err != nil {

@@ -20,8 +20,10 @@ const (
 	recordName   = 33
 )
 
-// PatchISO changes iPXE's CD image so that a machine with a BIOS asks the first of the services that responds, whatever
-// DHCP says. It appends iPXE's command line to the configuration of ISOLINUX, in the unused end of that file's sector.
+// PatchISO modifies iPXE's CD image in place, so that a BIOS machine boots from the first of services that responds,
+// regardless of the boot file that DHCP names. It appends an iPXE command line to the ISOLINUX configuration file,
+// using the spare bytes in that file's sector so that nothing has to move. It returns an error if the image has no such
+// file or the line does not fit.
 func PatchISO(image []byte, services []netip.AddrPort) error {
 	invalid := errors.New(ISOFile + " is not iPXE's CD image with ISOLINUX")
 	root, size, ok := extentOf(image, rootRecord)

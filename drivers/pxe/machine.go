@@ -19,7 +19,8 @@ const restartAfter = 15 * time.Minute
 // stepEnroll is the step from the end of the installation until the agent enrolls.
 const stepEnroll drivers.Step = "enroll"
 
-// handle has the addresses of a machine, and what its BMC was asked for. A BMC does not show that afterwards.
+// handle holds a machine's MAC addresses, and records what the driver has asked its BMC to do, because a BMC cannot
+// report that afterwards.
 type handle struct {
 	Addresses []string `json:"mac"`
 	Retries   int      `json:"retries,omitempty"`   // of the attempt to which the other fields belong
@@ -52,10 +53,13 @@ func (h handle) preparing(step drivers.Step, progress string) drivers.Machine {
 	return m
 }
 
-// Create implements drivers.Driver. It reports Preparing until the agent has enrolled, so that no answer of a BMC ends
-// the wait.
+// Create implements drivers.Driver. It boots the machine into its installer, waits for the installer's report, and then
+// boots it from its disk. It reports Preparing until the agent has enrolled, so that nothing a BMC reports can end the
+// wait. An agentless machine counts as running once its installer is done.
 func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
 	h := parseHandle(c.Handle)
+
+	// Provisioning was restarted, so forget the progress of the previous attempt.
 	if h.Retries != s.Retries {
 		h = handle{Addresses: h.Addresses, Retries: s.Retries}
 	}
@@ -69,7 +73,7 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (dr
 		return drivers.Machine{}, drivers.Final(errors.New("the installer has failed"))
 	case s.Installer == drivers.InstallerDone:
 		m, err := d.startSystem(ctx, c, h)
-		if err == nil && s.Agentless { // nothing more will be heard of it
+		if err == nil && s.Agentless { // there is no enrollment to wait for
 			m = drivers.Machine{Handle: m.Handle, State: drivers.Running}
 		}
 
@@ -81,7 +85,9 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (dr
 	return d.startInstaller(ctx, c, s, h)
 }
 
-// startInstaller boots the machine from the network once per attempt, or asks a person to.
+// startInstaller validates the machine's settings and asks its BMC to reboot it from the network. The returned handle
+// records that, so the machine is rebooted only once per attempt. If the machine has no BMC, the progress message asks
+// a person to boot it.
 func (d *Driver) startInstaller(
 	ctx context.Context, c drivers.Call, s drivers.Spec, h handle,
 ) (drivers.Machine, error) {
@@ -91,7 +97,8 @@ func (d *Driver) startInstaller(
 		return drivers.Machine{}, err
 	}
 
-	if h.Addresses != nil && !slices.Equal(h.Addresses, addresses) { // they must be the host's before the machine asks
+	// A booting machine is recognized by the addresses in its handle, so new ones must be committed before it boots.
+	if h.Addresses != nil && !slices.Equal(h.Addresses, addresses) {
 		return handle{Addresses: addresses, Retries: h.Retries}.preparing(drivers.StepStart, keyMAC+" has changed"), nil
 	}
 
@@ -117,7 +124,9 @@ func (d *Driver) startInstaller(
 	return h.preparing(drivers.StepInstall, "the machine boots from the network; "+awaited), nil
 }
 
-// startSystem makes the disk the boot device, and restarts a machine whose installer has not done that.
+// startSystem boots the installed system after the installer has reported success. The installer may still be writing
+// to the disk and usually reboots by itself, so the first call only makes the disk the boot device. If no agent has
+// enrolled after restartAfter, a later call reboots the machine, once.
 func (d *Driver) startSystem(ctx context.Context, c drivers.Call, h handle) (drivers.Machine, error) {
 	control, err := bmc.New(c)
 	switch {
@@ -187,7 +196,7 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 	case c.Handle == "":
 		return drivers.Final(errors.New("only a machine that was installed over the network has power actions"))
 	case control == nil:
-		return drivers.Invalid(bmc.KeyType, "the machine has no power control: give ipmi or redfish")
+		return drivers.Invalid(bmc.KeyType, "the machine has no power control: specify ipmi or redfish")
 	}
 
 	return control.Power(ctx, a)

@@ -1,5 +1,7 @@
-// Package pxe installs physical machines that boot from the network. Driver turns them on and renders the script that
-// starts their installer; Service answers them by DHCP, TFTP and HTTP. DESIGN.md explains how.
+// Package pxe is the driver that installs physical machines over the network.
+//
+// Driver powers a machine on through its management controller (BMC), and renders the iPXE script that starts its
+// installer. Service answers the machine's DHCP, TFTP and HTTP requests while it boots. See DESIGN.md.
 package pxe
 
 import (
@@ -57,11 +59,12 @@ func (*Driver) Describe() drivers.Description {
 // Defaults implements drivers.Defaulter.
 func (*Driver) Defaults() drivers.Defaults {
 	own := []model.Parameter{{
-		Key:         keyMAC,
-		Name:        "MAC address",
-		Value:       json.RawMessage(`""`),
-		Schema:      json.RawMessage(`{"type":"string"}`),
-		Description: "set it on each host: the card that boots from the network, like 52:54:00:12:34:56; several separated by commas",
+		Key:    keyMAC,
+		Name:   "MAC address",
+		Value:  json.RawMessage(`""`),
+		Schema: json.RawMessage(`{"type":"string"}`),
+		Description: "set it on each host: the card that boots from the network, like 52:54:00:12:34:56; " +
+			"several separated by commas",
 	}, {
 		Key:         keyFirmware,
 		Name:        "Firmware",
@@ -129,7 +132,7 @@ func checkAnswerFile(ctx context.Context, s drivers.Spec) (err error) {
 func firmwareOf(c drivers.Call) (string, error) {
 	firmware := cmp.Or(drivers.Text(c.Settings, keyFirmware), "auto")
 	if !slices.Contains([]string{"auto", "bios", "uefi"}, firmware) {
-		return "", drivers.Invalid(keyFirmware, "give one of auto, bios, uefi")
+		return "", drivers.Invalid(keyFirmware, "specify one of auto, bios, uefi")
 	}
 
 	return firmware, nil
@@ -142,7 +145,7 @@ func parseAddresses(text string) ([]string, error) {
 		mac, ok := parseMAC(strings.TrimSpace(part))
 		if !ok && strings.TrimSpace(part) != "" {
 			return nil, drivers.Invalid(keyMAC,
-				"%.40q is not the address of a card: give six pairs of digits, like 52:54:00:12:34:56, "+
+				"%.40q is not the address of a card: specify six pairs of digits, like 52:54:00:12:34:56, "+
 					"and separate several addresses by commas", part)
 		}
 
@@ -168,7 +171,9 @@ func parseMAC(text string) (string, bool) {
 // Addresses implements drivers.Booter.
 func (*Driver) Addresses(text string) []string { return parseHandle(text).Addresses }
 
-// Boot implements drivers.Booter.
+// Boot implements drivers.Booter. It renders the platform's iPXE template with the URLs of the distribution's
+// installer. It returns a final error if the organization may not use network boot, or if the result is not an iPXE
+// script.
 func (*Driver) Boot(ctx context.Context, c drivers.Call, s drivers.Spec, r drivers.BootRequest) ([]byte, error) {
 	if err := c.Reach.CheckNetworkBoot(); err != nil {
 		return nil, err
@@ -198,18 +203,23 @@ func (*Driver) Boot(ctx context.Context, c drivers.Call, s drivers.Spec, r drive
 func render(ctx context.Context, s drivers.Spec, of drivers.FileOf, name string, vars map[string]any) ([]byte, error) {
 	text, err := s.Render(ctx, of, name, vars)
 	if err != nil {
-		return nil, cmp.Or(ctx.Err(), drivers.Invalid(name, "%v", err))
+		if ctx.Err() != nil {
+			return nil, ctx.Err() // the template is not to blame
+		}
+
+		return nil, drivers.Invalid(name, "%v", err)
 	}
 
 	return text, nil
 }
 
-// installerOf returns the URLs of a distribution's kernel and initrd. The machine downloads them itself for each
-// installation, so they match the packages of the mirror.
+// installerOf returns the URLs of a distribution's kernel and optional initrd. It returns a final error if the
+// distribution has no installer that iPXE can load. The machine downloads both files for each installation, so they
+// always match the packages on the mirror.
 func installerOf(d *drivers.Distribution) (kernel, initrd string, err error) {
 	if d == nil {
 		return "", "", drivers.Invalid("",
-			"the host has no distribution: give it one with an installer, such as the flavor debian")
+			"the host has no distribution: assign one with an installer, such as the flavor debian")
 	}
 
 	if drivers.Text(d.Settings, model.FlavorImage) != "" {
@@ -226,7 +236,7 @@ func installerOf(d *drivers.Distribution) (kernel, initrd string, err error) {
 		u, err := url.Parse(place)
 		if err != nil || !slices.Contains([]string{"http", "https", "tftp"}, u.Scheme) ||
 			u.Host == "" || strings.Contains(place, " ") {
-			return "", drivers.Invalid(key, "give a URL with http, https or tftp, or a path below the setting %s",
+			return "", drivers.Invalid(key, "specify a URL with http, https or tftp, or a path below the setting %s",
 				model.FlavorMirror)
 		}
 
@@ -236,7 +246,7 @@ func installerOf(d *drivers.Distribution) (kernel, initrd string, err error) {
 	kernel, kernelErr := locate(model.FlavorKernel)
 	initrd, initrdErr := locate(model.FlavorInitrd)
 	if strings.ContainsAny(drivers.Text(d.Settings, model.FlavorArgs), "\r\n") {
-		err = drivers.Invalid(model.FlavorArgs, "give one line")
+		err = drivers.Invalid(model.FlavorArgs, "specify one line")
 	}
 
 	return kernel, initrd, errors.Join(kernelErr, initrdErr, err)

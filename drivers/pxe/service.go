@@ -38,12 +38,14 @@ const (
 	requestTimeout = 20 * time.Second
 )
 
-// firstScript identifies the machine, and repeats that for a minute while the cluster has no leader. It takes the URL
-// of the second request. Strings are hexadecimal, since iPXE escapes neither & nor +.
+// firstScript is the iPXE script that every machine receives first. It sends the machine's identity to the URL in %s
+// and runs the response. It retries for a minute, in case the cluster has no leader. Strings are hex-encoded, because
+// iPXE escapes neither & nor +.
 const firstScript = `#!ipxe
 set tries:int32 0
 :ask
-imgfetch --name muster %s&mac=${netX/mac}&platform=${platform}&uuid=${uuid}&serial=${serial:hexraw}&manufacturer=${manufacturer:hexraw}&product=${product:hexraw} && goto run ||
+imgfetch --name muster %s&mac=${netX/mac}&platform=${platform}&uuid=${uuid}` +
+	`&serial=${serial:hexraw}&manufacturer=${manufacturer:hexraw}&product=${product:hexraw} && goto run ||
 inc tries
 iseq ${tries} 30 && exit 1 ||
 sleep 2
@@ -52,8 +54,8 @@ goto ask
 imgexec --autofree --replace muster
 `
 
-// diskScript boots from the disk. UEFI cannot do that from iPXE: there the status 1 selects the next boot entry, and 0
-// would open the setup menu.
+// diskScript boots from the local disk. With UEFI, iPXE cannot do that itself, so the script exits with status 1, which
+// makes the firmware try its next boot entry. Status 0 would open the setup menu.
 const diskScript = `#!ipxe
 echo Muster: booting from the disk
 iseq ${platform} efi && exit 1 ||
@@ -87,7 +89,8 @@ func newService(cfg ServiceConfig) *Service {
 	return &Service{cfg: cfg, transfers: make(chan struct{}, maxTransfers), scripts: make(chan struct{}, maxScripts)}
 }
 
-// Listen opens the ports of a service. Its errors name the server's option to change.
+// Listen opens the HTTP and TFTP ports of a boot service, and the DHCP ports if cfg.ProxyDHCP is set. It first checks
+// that the iPXE files exist. Its errors name the server flag to change. Call Serve to start answering requests.
 func Listen(cfg ServiceConfig) (*Service, error) {
 	for _, name := range []string{BIOSFile, UEFIFile} {
 		if _, err := os.Stat(filepath.Join(cfg.Dir, name)); err != nil {
@@ -127,7 +130,8 @@ func (s *Service) close() {
 	}
 }
 
-// Serve answers until ctx ends or a port fails, and closes the ports.
+// Serve answers HTTP, TFTP and DHCP requests until ctx ends or one of the servers fails. It then closes all ports and
+// waits for the servers to stop. It returns nil if ctx was canceled.
 func (s *Service) Serve(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -198,6 +202,9 @@ func (s *Service) serveFirstScript(w http.ResponseWriter, r *http.Request) {
 	writeScript(w, fmt.Appendf(nil, firstScript, s.bootURL(r, rand.Text())))
 }
 
+// serveScript answers the second request of a boot, in which the machine identifies itself. It returns the installer
+// script, or a script that boots from the disk. If no decision is possible now, it responds with status 503, and
+// firstScript asks again.
 func (s *Service) serveScript(w http.ResponseWriter, r *http.Request) {
 	req, ok := parseRequest(r.URL.Query())
 	if !ok || r.Method != http.MethodGet {
@@ -205,7 +212,7 @@ func (s *Service) serveScript(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	from, _ := netip.ParseAddrPort(r.RemoteAddr) // that of a TCP connection
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // always valid for a TCP connection
 	req.From = from.Addr()
 	req.FailureURL = s.bootURL(r, req.ID) + "&mac=" + req.MAC + "&failed=1"
 	script, err := s.script(r.Context(), req)

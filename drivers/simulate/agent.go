@@ -17,7 +17,9 @@ import (
 // restartDelay is the pause before a failed agent is restarted, as an init system would do.
 const restartDelay = 2 * time.Second
 
-// start starts the agent of a machine, unless it is running. The caller holds the machine's lock.
+// start runs a machine's agent in the background, and restarts it when it fails, as an init system would. It gives up
+// if the cluster refuses the agent. It does nothing if the agent is already running, the machine is agentless, or the
+// driver is closed. The caller holds the machine's lock.
 func (d *Driver) start(m *machine) {
 	if m.stop != nil || m.Token == "" || d.ctx.Err() != nil {
 		return
@@ -30,6 +32,7 @@ func (d *Driver) start(m *machine) {
 		<-done
 	}
 
+	// The goroutine does not hold the machine's lock, so copy what it needs.
 	log := d.o.Log.With("machine", m.Host)
 	dir := m.dir
 	facts := m.report().Properties
@@ -65,7 +68,9 @@ func (d *Driver) halt(m *machine) {
 	}
 }
 
-// runAgent enrolls an agent if necessary, and runs it until ctx ends, like muster-agent does.
+// runAgent does for a simulated machine what the muster-agent command does for a real one. It opens the agent's state
+// in dir, enrolls with token unless the agent has an identity, and runs the agent until ctx ends or it fails. facts
+// holds the machine's properties, which the agent reports as its own.
 func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[string]string, log *slog.Logger) error {
 	state, err := agent.OpenState(filepath.Join(dir, "state"))
 	if err != nil {

@@ -21,7 +21,8 @@ func (d *Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error 
 		return errors.Join(err, errors.New("the machine is not running"))
 	}
 
-	const banner = "Simulated machine %[1]s\r\neth0: %[2]s\r\nStarted muster-agent.service - Muster agent.\r\n\r\n%[1]s login: "
+	const banner = "Simulated machine %[1]s\r\neth0: %[2]s\r\n" +
+		"Started muster-agent.service - Muster agent.\r\n\r\n%[1]s login: "
 	_, err = fmt.Fprintf(w, banner, m.Properties["hostname"], m.Properties["ip.eth0"])
 	for err == nil && (m.State == drivers.Running || m.State == drivers.Paused) {
 		select {

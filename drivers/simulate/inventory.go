@@ -111,7 +111,8 @@ func (m *inventoryMachine) Execute(_ context.Context, argv []string) (sys.Result
 			f["hostname"], f["address"], f["os"], f["osVersion"], f["kernel"], f["cpus"])
 	case "ohai":
 		fmt.Fprintf(&out,
-			`{"hostname": %q, "ipaddress": %q, "platform": %q, "platform_version": %q, "kernel": {"release": %q}, "cpu": {"total": %v}}`,
+			`{"hostname": %q, "ipaddress": %q, "platform": %q, "platform_version": %q, `+
+				`"kernel": {"release": %q}, "cpu": {"total": %v}}`,
 			f["hostname"], f["address"], f["os"], f["osVersion"], f["kernel"], f["cpus"])
 	case "ps":
 		out.WriteString("UID   PID  CMD\nroot    1  /sbin/init\nroot  412  /usr/bin/muster-agent run\n")

@@ -1,6 +1,6 @@
-// Package simulate is a driver for demonstrations and tests. Each of its machines is a real agent that runs in this
-// process, in a directory of its own. Packages, services, users and groups are only recorded, and no program is
-// executed.
+// Package simulate is a driver that simulates machines for demonstrations and tests. Each machine is a real agent that
+// runs inside this process and manages its own directory. Files are real, but packages, services, users and groups are
+// only recorded, and no programs are executed.
 package simulate
 
 import (
@@ -111,6 +111,8 @@ func (d *Driver) loadImages() error {
 	return nil
 }
 
+// loadMachines reads the stored record of every machine, without starting agents. It skips directories that have no
+// record, such as the one for tombstones.
 func (d *Driver) loadMachines() error {
 	entries, err := os.ReadDir(d.o.Dir)
 	if err != nil {
@@ -201,6 +203,9 @@ func (d *Driver) Attach(ctx context.Context, c drivers.Call, s drivers.Spec) (dr
 	return d.create(ctx, c, s, c.Properties)
 }
 
+// create creates a simulated machine and starts its agent, or returns the machine that already has the call's key.
+// props overrides the generated properties. A key that was destroyed leaves a tombstone file and is refused with a
+// final error, so that a delayed call cannot bring the machine back.
 func (d *Driver) create(
 	ctx context.Context, c drivers.Call, s drivers.Spec, props map[string]string,
 ) (drivers.Machine, error) {
@@ -303,7 +308,8 @@ func (d *Driver) Status(_ context.Context, c drivers.Call) (drivers.Machine, err
 	return drivers.Machine{State: drivers.Gone}, nil
 }
 
-// Destroy implements drivers.Driver.
+// Destroy implements drivers.Driver. It stops the agent and deletes the machine's directory. It first writes a
+// tombstone, even if the machine does not exist, so that a delayed Create is refused.
 func (d *Driver) Destroy(_ context.Context, c drivers.Call) error {
 	if c.Key == "" {
 		return drivers.Final(errors.New("the key of the machine is missing"))
@@ -331,7 +337,8 @@ func (d *Driver) Destroy(_ context.Context, c drivers.Call) error {
 	return nil
 }
 
-// Power implements drivers.Power. Pausing stops the agent like powering off; it continues from its journal.
+// Power implements drivers.Power. It stores the machine's new state, and starts or stops its agent to match. Pausing
+// stops the agent just as powering off does, and the agent later resumes from its journal.
 func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) error {
 	defer d.lock(c.Key)()
 
@@ -401,7 +408,8 @@ func (d *Driver) ImageParameters() []model.Parameter {
 	}}
 }
 
-// CreateImage implements drivers.Imager. It records the image without any content.
+// CreateImage implements drivers.Imager. It only adds the image to a stored list, and copies no data. The id is derived
+// from the machine and the image's name, so a repeated call finds the image and does nothing.
 func (d *Driver) CreateImage(_ context.Context, c drivers.Call, image model.Image) error {
 	if d.machine(c.Key) == nil {
 		return drivers.Final(errors.New("there is no such machine"))
@@ -430,7 +438,7 @@ func (d *Driver) CreateImage(_ context.Context, c drivers.Call, image model.Imag
 	return nil
 }
 
-// Discover implements drivers.Discoverer.
+// Discover implements drivers.Discoverer. It lists the simulated machines of all organizations, sorted by key.
 func (d *Driver) Discover(context.Context, drivers.Call) ([]drivers.Found, error) {
 	d.mu.Lock()
 	all := slices.Sorted(maps.Keys(d.machines))

@@ -1,4 +1,5 @@
-// Package userdata renders what cloud-init gets on a cloud, where user data is the only way into a new machine.
+// Package userdata renders the cloud-init user data for a new machine. On a cloud platform, user data is the only way
+// to deliver the agent's enrollment token.
 package userdata
 
 import (
@@ -25,8 +26,9 @@ var firstBoot string
 // PlatformFiles returns the templates for a driver's Defaults.
 func PlatformFiles() map[string][]byte { return map[string][]byte{FirstBootFile: []byte(firstBoot)} }
 
-// Render returns the user data of a machine, which is secret: the file of its distribution, or else that of its
-// platform. A copy, whose image has the identity of another machine, gets both.
+// Render returns a machine's user data, which is secret. It renders the distribution's user-data file if there is one,
+// and the platform's first-boot script otherwise. isCopy means that the image was created from another machine and
+// still has its identity. Such a machine gets both files, as a multipart message.
 func Render(ctx context.Context, s drivers.Spec, isCopy bool) ([]byte, error) {
 	if s.Distribution == nil || !slices.Contains(s.Distribution.Files, File) {
 		return s.Render(ctx, drivers.OfPlatform, FirstBootFile, nil)
@@ -45,8 +47,8 @@ func Render(ctx context.Context, s drivers.Spec, isCopy bool) ([]byte, error) {
 	return multipart(script, own), nil
 }
 
-// multipart returns the same message for the same parts, since a repeated call must be equal to the first. cloud-init
-// finds the type of a plain part from its first line.
+// multipart combines parts into a MIME message. The boundary is derived from the content, because a repeated request
+// must be identical to the first. cloud-init detects the type of each part from its first line.
 func multipart(parts ...[]byte) []byte {
 	boundary := fmt.Sprintf("=%.12x", sha256.Sum256(bytes.Join(parts, nil)))
 	message := fmt.Appendf(nil, "Content-Type: multipart/mixed; boundary=%q\nMIME-Version: 1.0\n", boundary)

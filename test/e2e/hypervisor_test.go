@@ -137,7 +137,7 @@ func TestMemberReachesNoFileOfTheHypervisor(t *testing.T) {
 	anna.refused("platform create mine --driver libvirt", "only a cluster administrator")
 	anna.refused("file upload libvirt.domain.fmt "+password+" --platform vms", "only a cluster administrator")
 	anna.run("setting set image " + secret + " --distribution os")
-	anna.refused("machine provision web1", "an administrator of the site must set it")
+	anna.refused("machine provision web1", "a cluster administrator must set it")
 	anna.run("setting set image " + secret + " --environment " + r.site.Env)
 	anna.refused("machine provision web1", "only the distribution itself")
 	r.wantOnly("qemu")

@@ -269,7 +269,7 @@ func (r rig) imageLife() {
 	ctx := r.t.Context()
 	c, _ := r.launch(moto.Image, nil)
 	r.must(r.CreateImage(ctx, c, model.Image{ID: "first", Name: "base", Description: "with nginx"}))
-	r.fails(r.CreateImage(ctx, c, model.Image{ID: "second", Name: "base"}), true, "give another name")
+	r.fails(r.CreateImage(ctx, c, model.Image{ID: "second", Name: "base"}), true, "specify another name")
 	all, err := r.Discover(ctx, c)
 	r.must(err)
 	found := all[slices.IndexFunc(all, func(f drivers.Found) bool { return f.Name == "base" })]

@@ -104,7 +104,7 @@ func TestUnusableImageIsRefusedAndLeavesNothing(t *testing.T) {
 		{dir, "", "mke2fs"},
 		{"/no/such/folder", "", "/no/such"},
 		{"missing.img", "", "does not exist"},
-		{"blank.img", "", "give at least 2"},
+		{"blank.img", "", "specify at least 2"},
 		{"", "", "nothing to boot"},
 	} {
 		r.distribution = values{"image": c.image, "image.checksum": c.checksum}

@@ -1,5 +1,5 @@
-// Package bmc controls the power and the boot device of a physical machine through its baseboard management controller
-// (BMC), by IPMI or Redfish. DESIGN.md explains the design.
+// Package bmc controls the power and boot device of a physical machine through its baseboard management controller
+// (BMC). It supports IPMI 2.0 and Redfish. See DESIGN.md.
 package bmc
 
 import (
@@ -51,7 +51,8 @@ type protocol interface {
 // name the setting to change. They are final if the BMC refuses the credentials or the request.
 type BMC struct{ protocol protocol }
 
-// New returns the BMC that the settings of a call describe, or nil if they have none. It does not contact the BMC.
+// New returns the BMC that the call's power.* settings describe, without contacting it. It returns nil and no error if
+// the machine has no BMC. Invalid settings are final errors that name the setting.
 func New(c drivers.Call) (*BMC, error) {
 	var (
 		p    protocol
@@ -65,7 +66,7 @@ func New(c drivers.Call) (*BMC, error) {
 	switch kind := drivers.Text(c.Settings, KeyType); kind {
 	case "", "none":
 		if drivers.Text(c.Settings, KeyAddress) != "" {
-			return nil, drivers.Invalid(KeyType, "give ipmi or redfish, since %s is set", KeyAddress)
+			return nil, drivers.Invalid(KeyType, "specify ipmi or redfish, because %s is set", KeyAddress)
 		}
 
 		return nil, nil
@@ -78,11 +79,11 @@ func New(c drivers.Call) (*BMC, error) {
 	}
 
 	if login.user == "" {
-		errs[1] = drivers.Invalid(KeyUser, "give a user of the BMC")
+		errs[1] = drivers.Invalid(KeyUser, "specify a user of the BMC")
 	}
 
 	if login.password == "" {
-		errs[2] = drivers.Invalid(KeyPassword, "give the password of the BMC's user")
+		errs[2] = drivers.Invalid(KeyPassword, "specify the password of the BMC's user")
 	}
 
 	if err := errors.Join(errs[:]...); err != nil {
@@ -177,5 +178,6 @@ func wrongPassword() error {
 }
 
 func missingRole() error {
-	return drivers.Invalid(KeyUser, "the BMC does not let this user control the machine: give it the role of an operator")
+	return drivers.Invalid(KeyUser,
+		"the BMC does not let this user control the machine: assign it the role of an operator")
 }

@@ -216,7 +216,7 @@ func TestCertificateOfACAMustHaveTheName(t *testing.T) {
 
 	leaf := sign(&x509.Certificate{SerialNumber: big.NewInt(2), DNSNames: []string{"bmc1"}}, ca)
 	for _, host := range []string{"bmc1", "bmc2"} {
-		config, err := trust(host, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw})))
+		config, err := newTLSConfig(host, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw})))
 		must(t, err)
 		if err := config.VerifyConnection(tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}); (err == nil) !=
 			(host == "bmc1") {

@@ -36,7 +36,7 @@ func newIPMI(c drivers.Call, login credentials) (*ipmi, error) {
 	var errs [3]error
 	address, ok := hostAndPort(drivers.Text(c.Settings, KeyAddress))
 	if !ok {
-		errs[0] = drivers.Invalid(KeyAddress, "give the BMC as HOST or HOST:PORT, with an IPv6 address in brackets")
+		errs[0] = drivers.Invalid(KeyAddress, "specify the BMC as HOST or HOST:PORT, with an IPv6 address in brackets")
 	}
 
 	if len(login.user) > maxUser {
@@ -80,7 +80,7 @@ func (p *ipmi) with(ctx context.Context, do func(session) error) error {
 	return s.run(ctx, do)
 }
 
-// ipmiSession is a session, and the connection that it hands to the library.
+// ipmiSession is an IPMI session. It also serves as the library's connection, so that it can filter datagrams.
 type ipmiSession struct {
 	net.Conn
 	client *client.Client
@@ -122,8 +122,9 @@ func (s *ipmiSession) run(ctx context.Context, do func(session) error) (err erro
 	return do(s)
 }
 
-// login opens a session with cipher suite 17 or 3. The library's Connect would also accept suites without encryption,
-// and does not say why it failed.
+// login opens an encrypted IPMI session with cipher suite 17, or else suite 3, and authenticates with the RAKP
+// handshake. It replaces the library's Connect, which also accepts unencrypted suites and does not say why a login
+// failed.
 func (s *ipmiSession) login(ctx context.Context) error {
 	opened, err := s.client.WithCipherSuiteID(types.CipherSuiteID17).OpenSession(ctx)
 	if err != nil && ctx.Err() == nil { // some controllers ignore a suite that they lack
@@ -131,9 +132,12 @@ func (s *ipmiSession) login(ctx context.Context) error {
 	}
 
 	status, refused := errors.AsType[*types.RmcpStatusError](err)
-	if (refused && status.StatusCode() != types.RmcpStatusCodeNoResToCreateSess) ||
-		(err == nil &&
-			(opened.AuthAlg == 0 || opened.IntegrityAlg == 0 || types.CryptAlg(opened.CryptAlg) != types.CryptAlg_AES_CBC_128)) {
+
+	// A BMC that has run out of sessions also refuses, but that is temporary.
+	suitesRefused := refused && status.StatusCode() != types.RmcpStatusCodeNoResToCreateSess
+	unprotected := err == nil &&
+		(opened.AuthAlg == 0 || opened.IntegrityAlg == 0 || types.CryptAlg(opened.CryptAlg) != types.CryptAlg_AES_CBC_128)
+	if suitesRefused || unprotected {
 		return drivers.Invalid(KeyAddress, "the BMC offers no encrypted session: enable its cipher suite 17 or 3")
 	}
 
@@ -217,7 +221,9 @@ func (s *ipmiSession) setBoot(ctx context.Context, d Device, firmware string) er
 	return ipmiError(s.client.SetBootDevice(ctx, types.BootDeviceSelectorForceHardDrive, mode, true))
 }
 
-// ipmiError converts an error of the library. It returns nil for nil.
+// ipmiError converts an error from the IPMI library to a driver error that names the setting to check. Wrong
+// credentials, a missing role and an unsupported command are final, because retrying cannot help and may lock the
+// account. A busy or silent BMC is a temporary error. It returns nil if err is nil.
 func ipmiError(err error) error {
 	if err == nil {
 		return nil

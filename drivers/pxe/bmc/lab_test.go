@@ -83,7 +83,7 @@ func TestPowerAndBootDeviceByIPMI(t *testing.T) {
 		}
 	}
 
-	// The bytes are those of IPMI 2.0, sections 28.3 and 28.13. This BMC refuses the power cycle (02), so a reset (03)
+	// The bytes are defined in IPMI 2.0, sections 28.3 and 28.13. This BMC refuses the power cycle (02), so a reset (03)
 	// follows.
 	const want = "boot 058004, boot 05a004, boot 05e008, boot 05c008, power 01, power 02, power 03, power 05, power 01, power 00"
 	if got := commands(); got != want {

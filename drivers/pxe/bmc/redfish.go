@@ -36,92 +36,109 @@ type redfish struct {
 	reach drivers.Reach
 }
 
+// newRedfish returns a client for the BMC in the call's settings, without contacting it. The address is a host, with an
+// optional port, or the HTTPS URL of one system.
 func newRedfish(c drivers.Call, login credentials) (*redfish, error) {
-	p := &redfish{credentials: login, reach: c.Reach}
 	address := drivers.Text(c.Settings, KeyAddress)
 	if !strings.Contains(address, "://") {
 		address = "https://" + address
 	}
 
+	invalid := drivers.Invalid(KeyAddress, "specify the BMC as HOST, HOST:PORT or https://HOST%s/ID", systemsPath)
 	u, err := url.Parse(address)
-	if err == nil {
-		p.host = u.Host
-		p.path = strings.TrimSuffix(u.Path, "/")
+	if err != nil {
+		return nil, invalid
 	}
 
-	if p.path == "/redfish/v1" || p.path == systemsPath {
-		p.path = ""
+	if u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" {
+		return nil, invalid
 	}
 
-	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" ||
-		(p.path != "" && !strings.HasPrefix(p.path, systemsPath+"/")) {
-		return nil, drivers.Invalid(KeyAddress, "give the BMC as HOST, HOST:PORT or https://HOST%s/ID", systemsPath)
+	// The service root and the list of systems do not select a system, so they mean the same as no path.
+	path := strings.TrimSuffix(u.Path, "/")
+	if path == "/redfish/v1" || path == systemsPath {
+		path = ""
 	}
 
-	p.tls, err = trust(u.Hostname(), drivers.Text(c.Settings, KeyCertificate))
+	if path != "" && !strings.HasPrefix(path, systemsPath+"/") {
+		return nil, invalid
+	}
+
+	p := &redfish{credentials: login, reach: c.Reach, host: u.Host, path: path}
+	p.tls, err = newTLSConfig(u.Hostname(), drivers.Text(c.Settings, KeyCertificate))
 	return p, err
 }
 
-// trust returns a configuration that accepts the certificate which the setting names or contains, or else one for host
-// from the setting's CAs. Controllers often have certificates without a usable name, which only the first way accepts.
-func trust(host, setting string) (*tls.Config, error) {
-	var pinned []byte
-	options := x509.VerifyOptions{DNSName: host}
+// newTLSConfig returns the TLS configuration for the BMC at host. setting is the value of power.certificate: a SHA-256
+// fingerprint, certificates in PEM format, or "" for the system's CAs.
+func newTLSConfig(host, setting string) (*tls.Config, error) {
+	verifier := certVerifier{setting: setting, options: x509.VerifyOptions{DNSName: host}}
 	if digits, ok := strings.CutPrefix(strings.ToLower(setting), "sha256:"); ok {
-		var err error
-		if pinned, err = hex.DecodeString(strings.ReplaceAll(digits, ":", "")); err != nil || len(pinned) != sha256.Size {
+		pinned, err := hex.DecodeString(strings.ReplaceAll(digits, ":", ""))
+		if err != nil || len(pinned) != sha256.Size {
 			return nil, drivers.Invalid(KeyCertificate, "a fingerprint has 64 hexadecimal digits")
 		}
+
+		verifier.pinned = pinned
 	} else if setting != "" {
-		options.Roots = x509.NewCertPool()
-		if !options.Roots.AppendCertsFromPEM([]byte(setting)) {
-			return nil, drivers.Invalid(KeyCertificate, "give sha256:FINGERPRINT, or certificates as PEM")
+		verifier.options.Roots = x509.NewCertPool()
+		if !verifier.options.Roots.AppendCertsFromPEM([]byte(setting)) {
+			return nil, drivers.Invalid(KeyCertificate, "specify sha256:FINGERPRINT, or certificates as PEM")
 		}
 	}
 
-	verify := func(state tls.ConnectionState) error {
-		leaf := state.PeerCertificates[0]
-		options := options
-		sum := sha256.Sum256(leaf.Raw)
-		if bytes.Equal(pinned, sum[:]) || containsCertificate(setting, leaf) {
-			return nil
-		}
-
-		options.Intermediates = x509.NewCertPool()
-		for _, c := range state.PeerCertificates[1:] {
-			options.Intermediates.AddCert(c)
-		}
-
-		reason := "it has another fingerprint"
-		if pinned == nil {
-			_, err := leaf.Verify(options)
-			if err == nil {
-				return nil
-			}
-
-			reason = err.Error()
-		}
-
-		return untrustedError{drivers.Invalid(KeyCertificate,
-			"the BMC's certificate is not trusted (%.200s); if it is the right one, set sha256:%x", reason, sum)}
-	}
-
-	// Some controllers have no others; Go offers them last.
+	// Some controllers support only RSA key exchange. Go offers these suites last, regardless of their position here.
 	suites := []uint16{tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384}
 	for _, suite := range tls.CipherSuites() {
 		suites = append(suites, suite.ID)
 	}
 
-	// verify replaces the default check
 	return &tls.Config{
-		InsecureSkipVerify: true,
-		VerifyConnection:   verify,
+		InsecureSkipVerify: true, // VerifyConnection replaces the default check
+		VerifyConnection:   verifier.verify,
 		MinVersion:         tls.VersionTLS12,
 		CipherSuites:       suites,
 	}, nil
 }
 
-// containsCertificate reports whether a text in PEM contains a certificate.
+// certVerifier decides whether to trust the certificate of a BMC.
+type certVerifier struct {
+	setting string // value of power.certificate
+	pinned  []byte // SHA-256 fingerprint from the setting, or nil
+	options x509.VerifyOptions
+}
+
+// verify accepts the exact certificate that the setting names or contains, whatever host it was issued for, because
+// controllers often have certificates without a usable name. Unless a fingerprint is pinned, it also accepts a
+// certificate that a trusted CA issued for the host. The error includes the fingerprint, for the user to pin.
+func (v certVerifier) verify(state tls.ConnectionState) error {
+	leaf := state.PeerCertificates[0]
+	sum := sha256.Sum256(leaf.Raw)
+	if bytes.Equal(v.pinned, sum[:]) || containsCertificate(v.setting, leaf) {
+		return nil
+	}
+
+	options := v.options
+	options.Intermediates = x509.NewCertPool()
+	for _, c := range state.PeerCertificates[1:] {
+		options.Intermediates.AddCert(c)
+	}
+
+	reason := "it has another fingerprint"
+	if v.pinned == nil {
+		_, err := leaf.Verify(options)
+		if err == nil {
+			return nil
+		}
+
+		reason = err.Error()
+	}
+
+	return untrustedError{drivers.Invalid(KeyCertificate,
+		"the BMC's certificate is not trusted (%.200s); if it is the right one, set sha256:%x", reason, sum)}
+}
+
+// containsCertificate reports whether c is one of the PEM blocks in text.
 func containsCertificate(text string, c *x509.Certificate) bool {
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		if bytes.Equal(block.Bytes, c.Raw) {
@@ -192,7 +209,7 @@ func (s *redfishSession) readSystem(ctx context.Context) error {
 		case n == 0:
 			return drivers.Invalid(KeyAddress, "the BMC lists no system")
 		case n > 1:
-			return drivers.Invalid(KeyAddress, "the BMC has %d systems: give the URL of one, such as %.200q",
+			return drivers.Invalid(KeyAddress, "the BMC has %d systems: specify the URL of one, such as %.200q",
 				n, "https://"+s.host+systems.Members[0].Path)
 		}
 
@@ -204,7 +221,9 @@ func (s *redfishSession) readSystem(ctx context.Context) error {
 	return err
 }
 
-// send sends a request to a path of the BMC. body and result may be nil.
+// send makes one authenticated request to the BMC and returns the response header. It encodes body as JSON and decodes
+// the response into result; both may be nil. It stores the HTTP status in s.status, or 0 if there was no response. path
+// may come from the BMC, so any host in it is ignored.
 func (s *redfishSession) send(ctx context.Context, method, path string, body, result any) (http.Header, error) {
 	var content []byte
 	if body != nil {
@@ -256,7 +275,9 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 	return resp.Header, nil
 }
 
-// refusal converts a response with an error status.
+// refusal converts a response with an error status to a driver error, which quotes the BMC's message with the password
+// masked. Server errors other than 501, timeouts, conflicts and rate limits are temporary. All other statuses are
+// final.
 func (s *redfishSession) refusal(request string, status int, data []byte) error {
 	var r struct {
 		Error struct {
@@ -341,8 +362,9 @@ func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string)
 	return err
 }
 
-// patchBoot writes the boot override. Some controllers refuse their own ETag in the form in which they send it. The
-// values do not depend on what was read, so any version of the system will do.
+// patchBoot writes the boot override. Some controllers reject their own ETag in the form in which they sent it, so
+// after status 412 it tries other forms, and finally "*". That is safe because the new values do not depend on the old
+// ones.
 func (s *redfishSession) patchBoot(ctx context.Context, boot map[string]string) (err error) {
 	strong := strings.TrimPrefix(s.system.ETag, "W/")
 	for _, s.system.ETag = range slices.Compact([]string{s.system.ETag, strong, strings.Trim(strong, `"`), "*"}) {

@@ -1,4 +1,5 @@
-// Package bmctest has a fake BMC that speaks Redfish, for tests.
+// Package bmctest provides a fake Redfish BMC for tests. It simulates the power state and boot device of one machine,
+// and can inject errors and lost responses.
 package bmctest
 
 import (
@@ -37,7 +38,7 @@ type Machine struct {
 	Boots    []string // the target of each start
 	Resets   []string // the type of each accepted reset
 	Password string
-	// Status, unless it is 0, is that of all responses.
+	// Status, if not 0, is the HTTP status of every response.
 	Status int
 	// CutAfter, unless it is 0, counts requests down. The last one takes effect, and its connection is closed without a
 	// response.
@@ -122,6 +123,8 @@ func (f *FakeRedfish) serve(w http.ResponseWriter, r *http.Request) {
 
 func (f *FakeRedfish) etag() string { return strconv.Quote(strconv.Itoa(f.version)) }
 
+// respond handles one Redfish request and returns the status and body of the response. It supports listing and reading
+// the system, changing its boot override, and resetting it. The caller holds f.mu.
 func (f *FakeRedfish) respond(r *http.Request) (status int, body string) {
 	m := &f.machine
 	var doc struct {
@@ -139,8 +142,7 @@ func (f *FakeRedfish) respond(r *http.Request) (status int, body string) {
 	case request == "GET /redfish/v1/Systems":
 		return http.StatusOK, `{"Members": [{"@odata.id": "` + systemPath + `"}]}`
 	case request == "GET "+systemPath:
-		return http.StatusOK, fmt.Sprintf(`{"PowerState": %q, "Boot": {"BootSourceOverrideMode": %q}, "Actions": {"#ComputerSystem.Reset": {"target": %q,
-			"ResetType@Redfish.AllowableValues": ["On", "ForceOff", "GracefulShutdown", "PowerCycle"]}}}`, map[bool]string{true: "On", false: "Off"}[m.On], m.Mode, resetPath)
+		return http.StatusOK, m.systemJSON()
 	case request == "PATCH "+systemPath && r.Header.Get("If-Match") != f.etag():
 		return http.StatusPreconditionFailed, ""
 	case request == "PATCH "+systemPath:
@@ -179,4 +181,17 @@ func (m *Machine) reset(kind string) (status int) {
 	}
 
 	return http.StatusNoContent
+}
+
+// systemJSON returns the machine as a Redfish ComputerSystem resource.
+func (m *Machine) systemJSON() string {
+	power := "Off"
+	if m.On {
+		power = "On"
+	}
+
+	return fmt.Sprintf(`{"PowerState": %q, "Boot": {"BootSourceOverrideMode": %q},
+		"Actions": {"#ComputerSystem.Reset": {"target": %q,
+		"ResetType@Redfish.AllowableValues": ["On", "ForceOff", "GracefulShutdown", "PowerCycle"]}}}`,
+		power, m.Mode, resetPath)
 }

@@ -45,12 +45,14 @@ func Invalid(setting, format string, args ...any) error {
 	return Final(findingError{Finding{Setting: setting, Problem: fmt.Sprintf(format, args...)}})
 }
 
-// Unavailable returns a temporary error about what a setting names.
+// Unavailable returns a temporary error that names the related setting, such as the address of a platform that does not
+// respond.
 func Unavailable(setting, format string, args ...any) error {
 	return findingError{Finding{Setting: setting, Problem: fmt.Sprintf(format, args...), Temporary: true}}
 }
 
-// Findings converts errors, also joined ones, and leaves out nil.
+// Findings converts errors to findings. A joined error yields one finding for each of its errors, and nil errors are
+// skipped.
 func Findings(errs ...error) []Finding {
 	var all []Finding
 	for _, err := range errs {
@@ -66,15 +68,15 @@ func Findings(errs ...error) []Finding {
 	return all
 }
 
-// Tester is a driver that tries the settings of a platform. The call has no key.
+// Tester is a driver that can test a platform's settings without a machine. The call has no key.
 type Tester interface {
 	Test(ctx context.Context, c Call) []Finding
 }
 
 // Checker is a driver that can tell beforehand whether a machine can be created.
 type Checker interface {
-	// Check creates nothing and returns all problems at once. Without problems it returns the machine's handle, which is
-	// committed before Create is first called. Requests call it too, on any node, with a key that is never used.
+	// Check returns all problems that it can find, and creates nothing. If there are none, it returns the machine's
+	// handle, which is committed before the first Create. API requests also call it, on any node, with a throwaway key.
 	Check(ctx context.Context, c Call, s Spec) (handle string, findings []Finding)
 }
 
@@ -92,12 +94,12 @@ type Local interface {
 
 // Cleaner is a driver that leaves the token on the platform for the machine to read.
 type Cleaner interface {
-	// CleanUp removes token and seed after the agent has enrolled. The machine may be in any state. It is called again
-	// after each stop, for what a running machine still needed.
+	// CleanUp removes the token and the cloud-init seed after the agent has enrolled. The machine may be in any state. It
+	// is called again after each stop, to remove files that the running machine still needed.
 	CleanUp(ctx context.Context, c Call) error
 }
 
-// BootRequest is what a machine says of itself when it boots from the network. Nothing proves it.
+// BootRequest is what a machine reports about itself when it boots from the network. None of it is authenticated.
 type BootRequest struct {
 	MAC                                 string // in lower case with colons
 	UUID, Serial, Manufacturer, Product string
@@ -122,8 +124,8 @@ type Booter interface {
 	DHCP(service netip.AddrPort) model.DHCPConfig
 }
 
-// Defaults is what a driver adds to a new platform (contract section 2.1, default). What the document has already
-// stays.
+// Defaults holds the settings, parameters and files that a driver adds to a new platform (see "default" in section 2.1
+// of the API contract). They do not replace entries that the platform already has.
 type Defaults struct {
 	Settings   []model.Setting
 	Parameters []model.Parameter
@@ -149,7 +151,7 @@ const (
 )
 
 // Power is a driver that starts and stops machines. Power may return before the action is done; Status shows the
-// result. An action that was done already is no error.
+// result. Repeating an action that is already done succeeds.
 type Power interface {
 	Power(ctx context.Context, c Call, a Action) error
 }
@@ -159,8 +161,8 @@ type Event struct{ Key string }
 
 // Watcher is a driver that reports changes of machines.
 type Watcher interface {
-	// Place names the hypervisor or region of a handle, without asking it. Machines of one platform and place share a
-	// Watch.
+	// Place returns the hypervisor or region in a handle, without contacting it. All machines with the same platform and
+	// place share one Watch.
 	Place(handle string) string
 	// Watch returns once it is subscribed to the events of all machines at the place of the call's handle. It closes the
 	// channel when ctx ends or the connection is lost. The caller reads until then.
@@ -199,8 +201,8 @@ type Attacher interface {
 
 // Imager is a driver that makes images of machines.
 type Imager interface {
-	// Images lists the images on the platform, except those of other organizations. The ID of an image is the value for a
-	// distribution's setting "image".
+	// Images lists the images on the platform, except images that belong to other organizations. The ID of an image is the
+	// value for a distribution's setting "image".
 	Images(ctx context.Context, c Call) ([]model.Image, error)
 	// ImageParameters returns the parameters of CreateImage.
 	ImageParameters() []model.Parameter
@@ -223,7 +225,8 @@ type Found struct {
 	Kind Kind
 	ID   string // unique on the platform and short enough to type: a UUID, the name of a volume
 	Name string
-	// Key and Owner are those of the call that created the object; empty if Muster did not. Images have no key.
+	// Key and Owner come from the call that created the object, and are empty if Muster did not create it. Images have no
+	// key.
 	Key   string
 	Owner Owner
 	// Handle is, for a machine that Muster created, the handle with which calls reach it.
@@ -242,7 +245,7 @@ type Discoverer interface {
 
 // Deleter is a driver that deletes objects which Discover returned.
 type Deleter interface {
-	// Delete refuses with a final error what does not belong to the call's organization, and an image in use. An object
-	// that does not exist is no error.
+	// Delete deletes f, and succeeds if it does not exist. It returns a final error if f does not belong to the call's
+	// organization, or is an image in use.
 	Delete(ctx context.Context, c Call, f Found) error
 }
