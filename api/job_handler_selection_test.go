@@ -230,8 +230,8 @@ func TestJobKeepsItsRightsWhenOthersEditIt(t *testing.T) {
 
 	const work = `"cron": "* * * * *", "action": "label", "arguments": {"labels": {"by": "ann"}}, "q": "label.due:yes"}`
 	w.write("POST", acmeJobs, `{"name": "admins", "enabled": false, `+work)
-	as("ann", "PUT", acmeJobs+"admins", `{"enabled": true}`, 403, "reach further")
-	as("ann", "PUT", acmeJobs+"admins", `{"q": "name:h*"}`, 403, "reach further")
+	as("ann", "PUT", acmeJobs+"admins", `{"enabled": true}`, 403, "who has permissions that")
+	as("ann", "PUT", acmeJobs+"admins", `{"q": "name:h*"}`, 403, "who has permissions that")
 	w.write("PUT", acmeJobs+"admins", `{"enabled": true}`)
 	as("ann", "PUT", acmeJobs+"admins", `{"enabled": false}`, 200, "")
 

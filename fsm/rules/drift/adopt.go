@@ -22,15 +22,18 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// AdoptRequest has what an adoption is made from.
+// AdoptRequest describes the drift to adopt.
 type AdoptRequest struct {
-	Host    *model.HostRow
-	Drift   *model.ComplianceRow
-	Content []byte   // of the machine's file, if NeedsContent
-	See     plan.See // of the caller
+	Host  *model.HostRow
+	Drift *model.ComplianceRow
+	// Content is the file as it is on the machine. It is required if NeedsContent reports true.
+	Content []byte
+	// See reports which settings the caller may read.
+	See plan.See
 }
 
-// Proposal is an adoption that is not written yet. It is valid in the transaction of Propose.
+// Proposal is an edit that would make the desired state match a drifted resource. Nothing changes until Apply is
+// called. A Proposal is valid only within the transaction that was passed to Propose.
 type Proposal struct {
 	model.Adoption
 	AdoptRequest
@@ -62,8 +65,11 @@ func NeedsContent(c *model.ComplianceRow) bool {
 	return c.Type == model.TypeFiles && observedValues(c)["content"] != nil
 }
 
-// Propose computes the edit that adopts the drift of a resource. Errors: Conflict (it cannot be adopted), Forbidden
-// (its template reads settings that the caller may not see).
+// Propose computes the edit that makes the desired state of a drifted resource match the machine, without applying it.
+// The edit changes the application, which affects all its hosts, or only the settings and services of this host.
+//
+// It returns Conflict if the drift cannot be adopted, and Forbidden if the resource's template reads settings that the
+// caller may not see.
 func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 	ctx, app, err := lookup.ContextByName(tx, req.Host.OrgID, req.Host.ID, lookup.ApplicationName(tx, req.Drift.AppID))
 	if err != nil {
@@ -74,6 +80,7 @@ func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 	p.app, _ = state.Edit[model.ApplicationRow](tx, app.ID)
 	p.Resource = model.Origin{Application: app.Name, Type: req.Drift.Type, Name: req.Drift.Name}.ID()
 	if err := p.edit(); err != nil {
+		// A model.Error already has its code. Any other error is a reason why the drift cannot be adopted.
 		if errors.As(err, new(*model.Error)) {
 			return nil, err
 		}
@@ -88,6 +95,7 @@ func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 		hosts = state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOfApplication(app.ID))
 	}
 
+	// The id covers everything that a reviewer relies on, so an approved id no longer matches if any of it changes.
 	reviewed := []any{p.Adoption, p.observed, app.Version, ctx.ID, ctx.Version, hosts}
 	p.Proposal = state.Digest(model.ToJSON(reviewed))[:32]
 	return p, nil
@@ -103,7 +111,9 @@ func (p *Proposal) EditsApplication() bool { return p.editsApp }
 // EditsHost reports whether the proposal changes settings or services of the host.
 func (p *Proposal) EditsHost() bool { return p.service != "" || len(p.settings) > 0 }
 
-// edit makes the edits, and describes them.
+// edit applies the observed values to p's copy of the application, or records them as overrides for the host, and adds
+// descriptions and diffs for the reviewer. An error explains why the drift cannot be adopted, which includes the case
+// that nothing would change.
 func (p *Proposal) edit() error {
 	res := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
 	if err := p.checkPlain(res); err != nil {
@@ -144,8 +154,9 @@ func (p *Proposal) edit() error {
 	return nil
 }
 
-// checkPlain refuses a declaration of format 2, which may be nil, unless it is the one that the host has and stands for
-// nothing else.
+// checkPlain returns an error if the drifted resource cannot be traced to exactly one declaration in the application.
+// That can happen if the application is a template, where one declaration may expand to several resources or apply only
+// to some hosts. res is the declaration with the resource's name, or nil.
 func (p *Proposal) checkPlain(res model.Resource) error {
 	if !p.app.Document.IsTemplate() {
 		return nil
@@ -169,16 +180,19 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 		return other != res && other.Ref().Type == p.Drift.Type &&
 			(other.Ref().Name == p.Drift.Name || collection.IsTemplate(other.Ref().Name))
 	}) {
-		return errors.New("several declarations may give it, depending on the host: edit the application, reapply or waive")
+		return errors.New(
+			"several declarations may specify it, depending on the host: edit the application, reapply or waive")
 	}
 
 	return nil
 }
 
-// hidden matches what stands for a secret in a report, and an address with a password.
-var hidden = regexp.MustCompile(`\*\*\*|://[^/\s@]*:[^/\s@]*@`)
+// secretPattern matches the mask that replaces secrets in a report, and URLs that contain a password.
+var secretPattern = regexp.MustCompile(`\*\*\*|://[^/\s@]*:[^/\s@]*@`)
 
-// checkObserved refuses a report that may be outdated, is incomplete or has secrets.
+// checkObserved returns an error unless the values that the agent reported are safe to copy into the desired state.
+// They must be current, complete, expressible in an application, and free of secrets. A file's content is checked
+// separately, by checkContent.
 func (p *Proposal) checkObserved() error {
 	switch {
 	case isOffline(p.tx.Untracked(), p.Host.ID):
@@ -204,7 +218,7 @@ func (p *Proposal) checkObserved() error {
 			return fmt.Errorf("the value of %.40q is too long for a report: edit the application", name)
 		case strings.ContainsRune(text, unicode.ReplacementChar) || strings.Contains(text, `\ufffd`):
 			return fmt.Errorf("the value of %.40q is not UTF-8 text: reapply or waive", name)
-		case hidden.MatchString(text) || plan.MaskTexts(p.tx, p.Host.ID, text)[0] != text:
+		case secretPattern.MatchString(text) || plan.MaskTexts(p.tx, p.Host.ID, text)[0] != text:
 			return fmt.Errorf("the value of %.40q is or contains a secret: set it by hand, or reapply", name)
 		}
 	}
@@ -212,7 +226,8 @@ func (p *Proposal) checkObserved() error {
 	return nil
 }
 
-// isIncomplete reports whether the machine would still differ from a description with the observed values.
+// isIncomplete reports whether the machine would still differ from the desired state after adopting the observed
+// values.
 func isIncomplete(c *model.ComplianceRow) bool {
 	observed, _ := collection.ParseObject(c.Observed) // observedValues has decoded it
 	return observed[collection.Incomplete] == true
@@ -228,19 +243,20 @@ func isOffline(r state.Reader, hostID string) bool {
 	return ok && !presence.Up
 }
 
-// describe adds an edit in words.
+// describe adds a sentence that explains one edit to the reviewer.
 func (p *Proposal) describe(format string, args ...any) {
-	p.Edits = append(p.Edits, model.PlainText(visible(fmt.Sprintf(format, args...))))
+	p.Edits = append(p.Edits, model.PlainText(escapeInvisible(fmt.Sprintf(format, args...))))
 }
 
-// addDiff adds the difference between two texts of the description, without known secrets.
+// addDiff appends a unified diff between the current and the adopted version of name, with known secrets masked.
 func (p *Proposal) addDiff(name, before, after string) {
 	lines := slices.Collect(strings.Lines(udiff.Unified(name+" (described)", name+" (adopted)", before, after)))
-	p.Diff += visible(strings.Join(plan.MaskTexts(p.tx, p.Host.ID, lines...), ""))
+	p.Diff += escapeInvisible(strings.Join(plan.MaskTexts(p.tx, p.Host.ID, lines...), ""))
 }
 
-// visible spells out the characters with which a machine could hide or reorder text in a review.
-func visible(text string) string {
+// escapeInvisible replaces invisible characters with their code points, such as <U+202E>. A compromised machine could
+// use them to hide or reorder text in a review.
+func escapeInvisible(text string) string {
 	var b strings.Builder
 	for i, r := range text {
 		if unicode.IsGraphic(r) || r == '\t' || r == '\n' || strings.HasPrefix(text[i:], "\r\n") {
@@ -275,8 +291,10 @@ func (p *Proposal) Apply() error {
 	return err
 }
 
+// write stores the proposal's edits through package orchestrate, like any other edit.
 func (p *Proposal) write() error {
-	// With an edit of the application, only that is sent: the host must not get the state in between.
+	// If the application changes too, the settings trigger nothing by themselves. Otherwise the host would briefly receive
+	// the new settings with the old application.
 	if len(p.settings) > 0 {
 		if err := orchestrate.BulkSettings(p.tx, lookup.OwnerOf(p.ctx), p.settings, true,
 			orchestrate.Trigger{Handlers: !p.editsApp}); err != nil {

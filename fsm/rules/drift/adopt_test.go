@@ -146,7 +146,7 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 		reviewed := doc.Proposal
 		adoption := s.Begin(model.Waves{}, s.adopt(c.resource, &doc))
 		if doc.Proposal != reviewed {
-			t.Errorf("%s: the proposal differs from that of the dry run", c.resource)
+			t.Errorf("%s: the proposal differs from the dry run's proposal", c.resource)
 		}
 
 		s.Settle()

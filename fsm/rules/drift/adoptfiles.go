@@ -38,7 +38,9 @@ func (p *Proposal) editFile(f *model.File) error {
 	return err
 }
 
-// editContent stores the content of a file that renders as the machine has it, and replaces the digest of the old one.
+// editContent adopts the content of the file f, if the content has drifted. digest points to the digest of the stored
+// content or template. editContent stores a new version that renders to the machine's file, and updates *digest. If
+// changing settings is enough, the stored content stays as it is.
 func (p *Proposal) editContent(f *model.File, digest *string) error {
 	if !NeedsContent(p.Drift) {
 		return nil
@@ -67,7 +69,8 @@ func (p *Proposal) editContent(f *model.File, digest *string) error {
 	return err
 }
 
-// checkContent refuses a content of the machine that is not the reported one, is too large, or differs in secrets.
+// checkContent returns an error if the file fetched from the machine does not match the digest in the drift report, is
+// too large, or differs in a line that may contain a secret. old is the stored content.
 func (p *Proposal) checkContent(f *model.File, old []byte) error {
 	if string(p.observed["content"]) != `"sha256:`+state.Digest(p.Content)+`"` {
 		return errors.New("the file has changed since the agent reported it: review a new proposal in a moment")
@@ -86,6 +89,7 @@ func (p *Proposal) checkContent(f *model.File, old []byte) error {
 	return err
 }
 
+// adoptedContent returns what to store for f so that it renders to the machine's file. old is the stored content.
 func (p *Proposal) adoptedContent(f *model.File, old []byte) ([]byte, error) {
 	if f.Verbatim() {
 		return p.Content, nil
@@ -114,7 +118,8 @@ func (p *Proposal) templateOf(text string, o freemarker.Options, see plan.See) u
 	return unrender.Template{Text: text, Options: o, Settings: trial.Public, Render: trial.Render}
 }
 
-// carry returns the template that renders as found, and adds the settings that it needs to the proposal.
+// carry returns the text of t, edited so that it renders to found. Where a difference comes from a setting, it adds an
+// override for this host to the proposal instead of editing the template.
 func (p *Proposal) carry(t unrender.Template, found string) (string, error) {
 	text, changed, err := t.Carry(found)
 	if err != nil {
@@ -123,6 +128,8 @@ func (p *Proposal) carry(t unrender.Template, found string) (string, error) {
 
 	for _, key := range slices.Sorted(maps.Keys(changed)) {
 		setting := model.Setting{Key: key, Value: changed[key]}
+
+		// Several attributes of one resource may read the same setting.
 		if slices.ContainsFunc(p.settings, func(s model.Setting) bool {
 			return s.Key == key && bytes.Equal(s.Value, setting.Value)
 		}) {
@@ -153,13 +160,15 @@ func (p *Proposal) treeOf(res model.Resource) *model.Tree {
 	return nil
 }
 
-// editTree changes or removes one entry of a tree. What the tree states for all its entries cannot be adopted from one.
+// editTree adopts the drift of res, a file or directory inside the directory tree t. A missing entry is removed with
+// everything below it. Otherwise its content and mode are updated. Attributes that the tree sets for all its entries,
+// such as the owner, cannot be adopted from a single entry and return an error.
 func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 	if p.tree, err = orchestrate.TreeContent(p.tx, p.app.OrgID, p.app.ID, t.Name); err != nil {
 		return err
 	}
 
-	// The contents are stored already.
+	// Edit a copy of the entries. The files' contents are already stored, so PutTree does not need them again.
 	p.tree.Entries = slices.Clone(p.tree.Entries)
 	p.tree.Contents = nil
 	_, path, _ := strings.Cut(p.Drift.Name, "/")
@@ -191,7 +200,7 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 	if mode != "" {
 		bits, err := strconv.ParseUint(mode, 8, 9)
 		if err != nil {
-			return errNotStatable("mode")
+			return errCannotDeclare("mode")
 		}
 
 		p.addDiff(p.Resource, fmt.Sprintf("mode: %04o\n", uint32(entry.Mode)), fmt.Sprintf("mode: %04o\n", bits))

@@ -45,6 +45,9 @@ func (p *Proposal) isMissing() bool {
 	return string(p.observed["present"]) == "false" || string(p.observed["installed"]) == "false"
 }
 
+// editResource edits the declaration res to match the observed values, in the way that suits its type. A resource that
+// is missing on the machine is generally removed from the application. It returns an error if a value cannot be
+// expressed in the declaration.
 func (p *Proposal) editResource(res model.Resource) error {
 	if e, ok := res.(*model.Entry); ok {
 		return p.editEntry(e)
@@ -95,11 +98,12 @@ func (p *Proposal) editResource(res model.Resource) error {
 		return p.copyValues(map[string]any{"location": &r.Location})
 	}
 
+	// No attribute of the remaining types can be adopted, so this reports the first one that differs.
 	return p.copyValues(nil)
 }
 
-// copyValues decodes the observed values into the fields for their attributes. It ignores an attribute whose field is
-// nil.
+// copyValues decodes each observed value into the pointer that fields holds for its attribute. A nil entry means that
+// the caller handles the attribute. An observed attribute without an entry is an error.
 func (p *Proposal) copyValues(fields map[string]any) error {
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		field, known := fields[name]
@@ -108,7 +112,7 @@ func (p *Proposal) copyValues(fields map[string]any) error {
 		}
 
 		if !known || json.Unmarshal(p.observed[name], field) != nil {
-			return errNotStatable(name)
+			return errCannotDeclare(name)
 		}
 
 		p.describeValue(name)
@@ -121,7 +125,7 @@ func (p *Proposal) describeValue(name string) {
 	p.describe("set %s of %s in application %s to %s", name, p.noun(), p.app.Name, p.observed[name])
 }
 
-func errNotStatable(name string) error {
+func errCannotDeclare(name string) error {
 	return fmt.Errorf("its description cannot state what the machine has as %.40q: edit the application, reapply or waive",
 		name)
 }
@@ -151,8 +155,9 @@ func without[T any, P interface {
 	return slices.DeleteFunc(list, func(res T) bool { return P(&res).Ref() == ref })
 }
 
-// switchService overrides a service on the host. It follows whether the service runs, so that an adoption never starts
-// or stops one.
+// switchService adopts the drift of a service by enabling or disabling it on this host only. The override sets both
+// whether the service runs and whether it starts at boot. It follows the observed running state, so that adopting never
+// starts or stops a service. If only the boot setting has drifted, it returns an error.
 func (p *Proposal) switchService(s *model.Service) error {
 	if plan.ServiceOn(p.ctx, s).Running != nil {
 		return errors.New("the service states running apart from enabled, which one host cannot override: " +
@@ -183,54 +188,44 @@ func (p *Proposal) switchService(s *model.Service) error {
 	return nil
 }
 
-// editEntry copies observed values into the attributes of an entry of "resources".
+// editEntry adopts the drift of e, an entry in the application's generic "resources" list, by copying the observed
+// values into its attributes. A missing resource becomes "ensure: absent", or is removed if its type has no such
+// attribute.
 func (p *Proposal) editEntry(e *model.Entry) error {
 	_, attributes := e.Apply()
 	old := *e
-	d, builtIn := collection.Get(e.Collection)
-	statable := func(name string) bool { return attributes[name] != nil || (builtIn && hasAttribute(d, name)) }
-	if p.isMissing() {
-		if !statable("ensure") {
-			p.remove(e)
-			return nil
+	if p.isMissing() && !canDeclare(e, attributes, "ensure") {
+		p.remove(e)
+		return nil
+	}
+
+	p.translateObserved(e.Collection)
+	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
+		if err := p.checkAttribute(e, attributes, name); err != nil {
+			return err
 		}
 
-		p.observed = map[string]json.RawMessage{"ensure": model.ToJSON("absent")}
-	} else if p.observed["present"] != nil {
-		delete(p.observed, "present")
-		p.observed["ensure"] = model.ToJSON("present")
-	}
-
-	if running := p.observed["running"]; running != nil && e.Collection == "timers" { // enabled describes both
-		delete(p.observed, "running")
-		p.observed["enabled"] = running
-	}
-
-	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		isTemplate := slices.ContainsFunc(old.Templates(), func(t model.EntryTemplate) bool { return t.Attribute == name })
-		switch {
-		case builtIn && name == "edits":
-			return errors.New("its files were edited on the machine: bring the edits into its source, reapply or waive")
-		case d.IsSecret(name) || !statable(name) || (builtIn && isInstruction(name)) || string(p.observed[name]) == "null":
-			return errNotStatable(name)
-		case (name == "url" || name == "source") && slices.ContainsFunc(slices.Collect(maps.Keys(attributes)), d.IsSecret):
-			return fmt.Errorf("all hosts would send their credentials to the %s that this machine names: edit the application",
-				name)
-		case isTemplate:
+		if isTemplate {
 			if err := p.editTemplatedAttribute(attributes, name); err != nil {
 				return err
 			}
-		default:
-			attributes[name] = p.observed[name]
-			p.describeValue(name)
-			if alone := (model.Entry{Attributes: model.ToJSON(map[string]any{name: attributes[name]})}); len(alone.Templates()) >
-				0 {
-				e.Verbatim = true
-			}
+
+			continue
+		}
+
+		attributes[name] = p.observed[name]
+		p.describeValue(name)
+
+		// A value from the machine must never be evaluated as a template.
+		if looksLikeTemplate(name, p.observed[name]) {
+			e.Verbatim = true
 		}
 	}
 
 	e.Attributes = model.ToJSON(attributes)
+
+	// Verbatim applies to the whole entry, so it would also disable the entry's real templates.
 	if e.Verbatim && len(old.Templates()) > 0 {
 		return errors.New("a value of the machine would be read as template code: edit the application")
 	}
@@ -242,8 +237,59 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 	return nil
 }
 
-// isInstruction reports whether an attribute of a built-in collection says how to apply a resource. Only a forged
-// report has one.
+// translateObserved renames the observed values that an entry declares under a different attribute.
+func (p *Proposal) translateObserved(resourceType string) {
+	if p.isMissing() {
+		p.observed = map[string]json.RawMessage{"ensure": model.ToJSON("absent")}
+	} else if p.observed["present"] != nil {
+		delete(p.observed, "present")
+		p.observed["ensure"] = model.ToJSON("present")
+	}
+
+	// For a timer, "enabled" also determines whether it runs.
+	if running := p.observed["running"]; running != nil && resourceType == "timers" {
+		delete(p.observed, "running")
+		p.observed["enabled"] = running
+	}
+}
+
+// checkAttribute returns an error if the observed value of the attribute name must not be copied into e. attributes
+// holds the decoded attributes of e.
+func (p *Proposal) checkAttribute(e *model.Entry, attributes map[string]any, name string) error {
+	definition, builtIn := collection.Get(e.Collection)
+	if builtIn && name == "edits" {
+		return errors.New("its files were edited on the machine: bring the edits into its source, reapply or waive")
+	}
+
+	isProtected := definition.IsSecret(name) || (builtIn && isInstruction(name))
+	if isProtected || !canDeclare(e, attributes, name) || string(p.observed[name]) == "null" {
+		return errCannotDeclare(name)
+	}
+
+	isAddress := name == "url" || name == "source"
+	if isAddress && slices.ContainsFunc(slices.Collect(maps.Keys(attributes)), definition.IsSecret) {
+		return fmt.Errorf("all hosts would send their credentials to the %s that this machine names: edit the application",
+			name)
+	}
+
+	return nil
+}
+
+// canDeclare reports whether e can have the attribute name: attributes already contains it, or the entry's built-in
+// resource type defines it.
+func canDeclare(e *model.Entry, attributes map[string]any, name string) bool {
+	definition, builtIn := collection.Get(e.Collection)
+	return attributes[name] != nil || (builtIn && hasAttribute(definition, name))
+}
+
+// looksLikeTemplate reports whether value would be treated as a template if an entry had it as the attribute name.
+func looksLikeTemplate(name string, value json.RawMessage) bool {
+	entry := model.Entry{Attributes: model.ToJSON(map[string]any{name: value})}
+	return len(entry.Templates()) > 0
+}
+
+// isInstruction reports whether an attribute of a built-in resource type controls how the resource is applied, as
+// opposed to describing its state. Agents never report such attributes, so one can only come from a forged report.
 func isInstruction(name string) bool {
 	return slices.Contains([]string{"validate", "force", "create", "after", "before",
 		"knownHosts", "username", "maxSize", "depth"}, name)

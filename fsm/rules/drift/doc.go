@@ -1,3 +1,6 @@
-// Package drift has the rules for what people do about drift: adopt it into the description, waive it, or ask about it.
-// The rules for the reports of agents are in fsm/rules/agents. See DESIGN.md.
+// Package drift implements the ways in which a user can respond to drift, a difference between a resource's desired and
+// actual state.
+//
+// A user can adopt the drift by editing the desired state to match the machine, waive it for a limited time, or ask
+// someone a question about it. Recording the drift that agents report is the job of fsm/rules/agents. See DESIGN.md.
 package drift

@@ -13,8 +13,8 @@ import (
 
 // Limits of the duty.
 const (
-	commitBytes = 64 << 10               // after which a commit takes no further row
-	rest        = 500 * time.Millisecond // between two steps
+	commitBytes = 64 << 10               // no more rows are added to a commit of this size
+	stepDelay   = 500 * time.Millisecond // between two steps
 	maxIdle     = time.Minute            // the cluster's clock may jump
 )
 
@@ -38,24 +38,24 @@ func Run(ctx context.Context, store Store) error {
 		_ = ws.Wait(wait) // the next step follows in any case
 		cancel()
 		select {
-		case <-time.After(rest):
+		case <-time.After(stepDelay):
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// Step makes one commit for each organization in which something is due. It returns how long there is nothing to do
-// unless something in ws changes.
+// Step handles the waivers that have expired and the questions that are due for a reminder or for deletion. It makes
+// one commit per organization, and leaves whatever does not fit for the next step. It returns the time until the next
+// deadline, at most maxIdle, and adds the waivers and questions to ws so that the caller can wake up earlier.
 func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, error) {
 	view, err := store.View(ctx)
 	if err != nil {
 		return 0, err
 	}
 
-	// keys by organization
 	idle := maxIdle
-	due := map[string][]string{}
+	due := map[string][]string{} // row keys by organization id
 	add := func(res *model.HostResource, at time.Time) {
 		left := at.Sub(view.Now())
 		idle = min(idle, left)
@@ -76,7 +76,7 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 		err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error {
 			tx.SetActor("")
 			for _, key := range keys {
-				if err := doDue(tx, key, view.Now()); err != nil || tx.Size() > commitBytes {
+				if err := handleDeadline(tx, key, view.Now()); err != nil || tx.Size() > commitBytes {
 					return err
 				}
 			}
@@ -88,8 +88,10 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 	return idle, err
 }
 
-// doDue does what is due for the waiver or the question of a resource.
-func doDue(tx *state.Tx, key string, now time.Time) error {
+// handleDeadline handles the deadline of the resource with a key: it ends an expired waiver, deletes an old answered
+// question, or sends a reminder for an open one. It checks the deadline again, because the row may have changed since
+// Step read it.
+func handleDeadline(tx *state.Tx, key string, now time.Time) error {
 	if w, ok := state.Get[model.WaiverRow](tx, key); ok && !w.Until.After(now) {
 		return endWaiver(tx, w, "has expired")
 	}

@@ -36,7 +36,8 @@ func Find(r state.Reader, h *model.HostRow, name string) (*model.ComplianceRow, 
 	return c, err
 }
 
-// find returns the row whose resource has a name, or nil.
+// find returns the row whose resource matches name, in any of the forms that Find accepts, or nil if none does. It
+// returns Invalid if name is empty or matches several rows.
 func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) model.HostResource) (found *T, err error) {
 	if name == "" {
 		return nil, model.Errorf(model.Invalid, "resource is missing: name it as applications/APPLICATION/COLLECTION/NAME")
@@ -46,6 +47,8 @@ func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) mod
 	for _, row := range rows {
 		res := resourceOf(row)
 		id := agents.OriginOf(r, &res).ID()
+
+		// The id of a resource that is part of a file starts with "PATH#", and the file's path alone also selects it.
 		inPath := model.IsEntryType(res.Type) && name[0] == '/' && strings.HasPrefix(res.ID, name+"#")
 		if !inPath && !slices.Contains([]string{id, res.Type + "/" + res.Name, res.Name, res.ID}, name) {
 			continue
@@ -62,11 +65,18 @@ func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) mod
 	return found, nil
 }
 
-// Waive accepts the drift of a resource for a time. It replaces an earlier waiver, and answers an open question.
-// Errors: Invalid, NotFound, Conflict (the host has too many).
+// Waive accepts the drift of the resource a.Resource on host h until a deadline, and logs the decision. The waiver
+// replaces an earlier one and closes an open question about the resource.
+//
+// It returns Invalid if the deadline or reason is missing or invalid, NotFound if the resource has no drift, and
+// Conflict if the host has too many waivers.
 func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow, error) {
 	until, err := endOfWaiver(tx.Now(), a)
-	if err := cmp.Or(err, checkLength("reason", a.Reason, maxText)); err != nil {
+	if err != nil {
+		return nil, err
+	}
+
+	if err := checkLength("reason", a.Reason, maxText); err != nil {
 		return nil, err
 	}
 
@@ -99,7 +109,11 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 
 	waived := *found
 	waived.Sync = model.SyncWaived
-	if err := cmp.Or(state.Put(tx, w), state.Put(tx, &waived)); err != nil {
+	if err := state.Put(tx, w); err != nil {
+		return nil, err
+	}
+
+	if err := state.Put(tx, &waived); err != nil {
 		return nil, err
 	}
 
@@ -107,18 +121,20 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 		agents.OriginOf(tx, &w.HostResource).ID()+" is "+w.String())
 }
 
-// endOfWaiver returns the time that until or for states. A date includes its day, in UTC.
+// endOfWaiver returns when a waiver expires. Exactly one of a.For, a duration, and a.Until, a date or time, must be
+// set. A date means the end of that day in UTC. It returns Invalid unless the result is in the future and within
+// maxWaiver.
 func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 	if (a.Until == "") == (a.For == "") {
 		return now, model.Errorf(model.Invalid,
-			"a waiver needs one end: give either until, a date like %s, or for, a duration like 7d",
+			"a waiver needs one end: specify either until, a date like %s, or for, a duration like 7d",
 			now.Add(7*day).Format(time.DateOnly))
 	}
 
 	if a.For != "" {
 		length := model.ParseDuration(a.For)
 		if length < time.Second || length > maxWaiver {
-			return now, model.Errorf(model.Invalid, "for is %.40q: give a duration from 1s to 3650d, like 12h or 7d", a.For)
+			return now, model.Errorf(model.Invalid, "for is %.40q: specify a duration from 1s to 3650d, like 12h or 7d", a.For)
 		}
 
 		return now.Add(length), nil
@@ -132,7 +148,8 @@ func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 
 	example := now.Add(7 * day).UTC()
 	if err != nil || !until.After(now) || until.Sub(now) > maxWaiver {
-		return now, model.Errorf(model.Invalid, "until is %.40q: give a date or a time in the next ten years, like %s or %s",
+		return now, model.Errorf(model.Invalid,
+			"until is %.40q: specify a date or a time in the next ten years, like %s or %s",
 			a.Until, example.Format(time.DateOnly), example.Format(time.RFC3339))
 	}
 
@@ -141,7 +158,7 @@ func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 
 func checkLength(field, text string, limit int) error {
 	if len(text) > limit {
-		return model.Errorf(model.Invalid, "%s has %d bytes: give at most %d", field, len(text), limit)
+		return model.Errorf(model.Invalid, "%s has %d bytes: specify at most %d", field, len(text), limit)
 	}
 
 	return nil
@@ -173,15 +190,24 @@ func endWaiver(tx *state.Tx, w *model.WaiverRow, why string) error {
 	return notify.Host(tx, nil, model.NoticeDrift, w.HostID, text)
 }
 
-// Ask opens a question about the drift of a resource, and sends it. It replaces an earlier question or a waiver.
-// Errors: Invalid, NotFound, Conflict (the host has too many).
+// Ask opens a question about the drift of the resource a.Resource on host h, and sends it to the notification channels.
+// Reminders follow, daily by default, until the question is answered. It replaces an earlier question or waiver for the
+// resource.
+//
+// It returns Invalid for a bad interval or overlong text, NotFound if the resource has no drift, and Conflict if the
+// host has too many open questions.
 func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow, error) {
 	remind := model.ParseDuration(cmp.Or(a.Remind, "1d"))
 	if remind < minRemind || remind > maxRemind {
-		return nil, model.Errorf(model.Invalid, "remind is %.40q: give the time between reminders, from 1m to 30d", a.Remind)
+		return nil, model.Errorf(model.Invalid, "remind is %.40q: specify the time between reminders, from 1m to 30d",
+			a.Remind)
 	}
 
-	if err := cmp.Or(checkLength("message", a.Message, maxText), checkLength("to", a.To, maxAddressee)); err != nil {
+	if err := checkLength("message", a.Message, maxText); err != nil {
+		return nil, err
+	}
+
+	if err := checkLength("to", a.To, maxAddressee); err != nil {
 		return nil, err
 	}
 

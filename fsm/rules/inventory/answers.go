@@ -14,20 +14,25 @@ import (
 // maxError is the length of a response's error in characters.
 const maxError = 500
 
-// Answer is what an agent says about one execution of a command.
+// Answer is an agent's response to one execution of an inventory command.
 type Answer struct {
 	AgentID, HostID string
-	RunID           string // "": a native document has changed
+	// RunID is the run that requested the execution. It is empty for an update of a native document.
+	RunID           string
 	Command, Format string
-	Digest          string // of the value; "": there is none
-	Value           []byte // nil if the agent expects the document to have this digest
-	Duration        time.Duration
-	ExitStatus      int
-	Error           string
-	Refused         bool // the command did not run, so its document is not touched
+	// Digest is the digest of the value, or "" if the command returned none.
+	Digest string
+	// Value is the command's output as JSON. The agent omits it if the server should already have Digest.
+	Value      []byte
+	Duration   time.Duration
+	ExitStatus int
+	Error      string
+	Refused    bool // the command did not run, so its document is not touched
 }
 
-// Validated returns the response within all limits. An invalid value is replaced by an error.
+// Validated returns a copy of a that is safe to store, because agents are not trusted. It recomputes the digest,
+// truncates strings and removes their control characters. An invalid command name or value is dropped, and reported in
+// the copy's Error.
 func (a Answer) Validated() Answer {
 	if CheckName("command", a.Command) != nil {
 		a.Command = ""
@@ -71,8 +76,11 @@ func printable(text string, n int) string {
 	}, fmt.Sprintf("%.*s", n, text))
 }
 
-// Record stores validated responses of the hosts of one organization, which may store room more bytes. It ignores
-// answers that no run waits for, so a repeated response has no effect.
+// Record stores responses from the hosts of one organization in their documents and runs. The responses must come from
+// Answer.Validated. room is the number of bytes left in the organization's quota.
+//
+// A response counts only if its run still waits for that host, so a repeated response has no effect. A response without
+// a run is accepted only for a native command.
 func Record(tx *state.Tx, orgID string, answers []Answer, keep Retention, room int64) error {
 	rec := recording{tx: tx, orgID: orgID, keep: keep, room: room}
 	byRun := map[string][]Answer{}
@@ -112,7 +120,8 @@ type recording struct {
 	room  int64
 }
 
-// run records the responses to one run, if it exists.
+// run records the responses to the run id as one new batch, and marks the run as done once all its hosts have
+// responded. It does nothing if the organization has no such run.
 func (rec *recording) run(id string, answers []Answer) error {
 	if id == "" {
 		return nil
@@ -130,30 +139,14 @@ func (rec *recording) run(id string, answers []Answer) error {
 
 	batch := &model.RunAnswers{OrgID: rec.orgID, RunID: id, Batch: row.Batches}
 	for _, a := range answers {
-		i, waits := run.waitsFor(a.HostID)
-		if !waits {
-			continue
-		}
-
-		outcome, err := rec.document(a)
+		outcome, err := rec.recordForRun(run, a)
 		if err != nil {
 			return err
 		}
 
-		if outcome == nil {
-			continue
+		if outcome != nil {
+			batch.Answers = append(batch.Answers, *outcome)
 		}
-
-		if a.Command != row.Command {
-			outcome.Command = a.Command
-		}
-
-		row.Answered[i/8] |= 1 << (i % 8)
-		if outcome.Error != "" {
-			row.Failed[i/8] |= 1 << (i % 8)
-		}
-
-		batch.Answers = append(batch.Answers, *outcome)
 	}
 
 	if len(batch.Answers) == 0 {
@@ -172,8 +165,36 @@ func (rec *recording) run(id string, answers []Answer) error {
 	return state.Put(rec.tx, row)
 }
 
-// document writes a response to its document. The outcome is nil if the response does not count, so that the host is
-// asked again.
+// recordForRun stores a response in its document, and marks the host as having responded in the run's row, which the
+// caller writes. It returns nil if the run does not wait for the host or the response does not count.
+func (rec *recording) recordForRun(run Run, a Answer) (*model.HostAnswer, error) {
+	i, waits := run.waitsFor(a.HostID)
+	if !waits {
+		return nil, nil
+	}
+
+	outcome, err := rec.document(a)
+	if err != nil || outcome == nil {
+		return nil, err
+	}
+
+	if a.Command != run.Command {
+		outcome.Command = a.Command
+	}
+
+	run.Answered[i/8] |= 1 << (i % 8)
+	if outcome.Error != "" {
+		run.Failed[i/8] |= 1 << (i % 8)
+	}
+
+	return outcome, nil
+}
+
+// document stores a response in the host's document, adding a version if the value has changed, and returns the outcome
+// to show in the run. An exceeded limit is reported in the outcome's Error.
+//
+// The outcome is nil if the response must be ignored: its agent no longer belongs to the host, or it omits a value that
+// the server does not have. The run then keeps waiting, and the host is asked again.
 func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	tx := rec.tx
 	out := &model.HostAnswer{
@@ -201,14 +222,14 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 
 	d.Checked = model.Execution{At: tx.Now(), DurationMS: out.DurationMS, ExitStatus: a.ExitStatus}
 	switch {
-	case a.Digest == "":
+	case a.Digest == "": // the command returned no value, so the latest version stays
 	case a.Digest == d.Latest.Digest:
 		out.Version = d.Latest.Version
 	case a.Value == nil: // the document has changed since the request
 		return nil, nil
 	case int64(len(a.Value)) > rec.room:
 		out.Error = "the response was not stored: the organization's quota for bytes is used up; " +
-			"ask an administrator of the site for more"
+			"ask a cluster administrator for more"
 	default:
 		rec.room -= int64(len(a.Value))
 		if err := addVersion(tx, d, a.Format, a.Value, rec.keep); err != nil {
@@ -219,6 +240,7 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 		out.Changed = true
 	}
 
+	// Outside a run, skip the write if it would change only the time of the last check.
 	if a.RunID == "" && !out.Changed && out.Error == d.Error {
 		return out, nil
 	}

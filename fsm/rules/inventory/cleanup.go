@@ -11,16 +11,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// How many rows one commit of the cleaning deletes or rewrites.
+// Limits on the number of rows that one cleanup commit deletes or rewrites.
 const (
 	batchesPerCommit   = 1000
 	historiesPerCommit = 64
 	versionsPerCommit  = 256
 )
 
-// CleanRuns ends the runs of a view that have expired, and deletes all but the newest ended runs of each organization.
-// It reads the ended runs of those organizations only whose runs have changed since the position of the last call that
-// succeeded.
+// CleanRuns ends the open runs that have expired, and deletes all but the newest keptRuns ended runs of each
+// organization. since is the position of the view in the last successful call. Organizations whose runs have not
+// changed since then have nothing new to delete, and are skipped.
 func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since state.Position) error {
 	for _, run := range state.List[model.RunRow](view, model.OpenRuns) {
 		if !lookup.LimitPassed(view, run.OrgID, run.Created, run.Expires.Sub(run.Created), view.Now()) {
@@ -53,6 +53,8 @@ func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since sta
 	return nil
 }
 
+// deleteRun deletes a run and its responses, in as many commits as necessary. The run's row goes last, so that an
+// interrupted deletion can be found again.
 func deleteRun(ctx context.Context, u state.Updater, id string) (err error) {
 	for more := true; more && err == nil; {
 		err = u.Update(ctx, func(tx *state.Tx) error {
@@ -73,8 +75,8 @@ func deleteRun(ctx context.Context, u state.Updater, id string) (err error) {
 	return err
 }
 
-// CleanVersions deletes the versions of documents that are beyond the retention at the time of the view, and those of
-// deleted documents. It reads no other versions.
+// CleanVersions deletes the document versions that exceed the retention at the time of the view, and all versions of
+// deleted documents. It does not read the versions of other documents.
 func CleanVersions(ctx context.Context, u state.Updater, view *state.View, keep Retention) error {
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		due := slices.DeleteFunc(state.Keys[model.DocumentHistory](view, model.ObjectsOf(orgID)), func(id string) bool {
@@ -101,7 +103,8 @@ func hasDocument(r state.Reader, h *model.DocumentHistory) bool {
 	return ok && d.History == h.ID
 }
 
-// cleanHistories deletes as many versions as fit a commit, and returns the number of histories that are done.
+// cleanHistories deletes expired versions from the histories ids, up to versionsPerCommit in total. A history whose
+// document was deleted is removed entirely. It returns how many of the leading ids are finished.
 func cleanHistories(tx *state.Tx, ids []string, keep Retention, now time.Time) (done int, err error) {
 	room := versionsPerCommit
 	for i, id := range ids {
@@ -110,9 +113,9 @@ func cleanHistories(tx *state.Tx, ids []string, keep Retention, now time.Time) (
 			continue
 		}
 
-		kept := hasDocument(tx, h)
-		room -= trim(tx, h, room, func() bool { return !kept || keep.exceeded(h, now) })
-		if !kept && h.Oldest == h.Latest {
+		documentExists := hasDocument(tx, h)
+		room -= trim(tx, h, room, func() bool { return !documentExists || keep.exceeded(h, now) })
+		if !documentExists && h.Oldest == h.Latest {
 			state.Delete[model.DocumentHistory](tx, id)
 		} else if err := state.Put(tx, h); err != nil {
 			return 0, err

@@ -15,7 +15,9 @@ const (
 	maxDesignSize = 64 << 10
 )
 
-// PutDesign creates or replaces a design document. It does not compile the functions. Error: Invalid.
+// PutDesign creates or replaces a design document: a named set of views, each with a JavaScript map function and an
+// optional reduce function. It does not compile the functions, and writes nothing if the views are unchanged. It
+// returns Invalid for a bad name, a missing map function or an exceeded limit.
 func PutDesign(tx *state.Tx, orgID, name string, views map[string]model.View) error {
 	if err := CheckName("design document", name); err != nil {
 		return err
@@ -35,7 +37,7 @@ func PutDesign(tx *state.Tx, orgID, name string, views map[string]model.View) er
 	}
 
 	if len(views) == 0 || len(views) > maxViews || size > maxDesignSize {
-		return model.Errorf(model.Invalid, "design document %s: give 1 to %d views with up to %d KiB of JavaScript",
+		return model.Errorf(model.Invalid, "design document %s: specify 1 to %d views with up to %d KiB of JavaScript",
 			name, maxViews, maxDesignSize>>10)
 	}
 

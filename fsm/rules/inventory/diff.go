@@ -30,8 +30,9 @@ type Difference struct {
 	From, To any
 }
 
-// Diff compares two values. It compares lists and strings of several lines by their elements, wherever those are:
-// commands print lists in any order. more is the number of differences beyond the limit.
+// Diff returns the differences between two decoded JSON values. Lists are compared by element and multi-line strings by
+// line, regardless of position, because commands print lists in any order. It returns at most maxDifferences, and more
+// is the number it omitted.
 func Diff(from, to any) (differences []Difference, more int) {
 	var d differ
 	d.compare("", from, to)
@@ -50,6 +51,8 @@ func (d *differ) add(next Difference) {
 	}
 }
 
+// compare records the differences between two values at path. It descends into objects, lists and strings of several
+// lines, and reports any other difference as one changed value.
 func (d *differ) compare(path string, from, to any) {
 	if reflect.DeepEqual(from, to) {
 		return

@@ -1,5 +1,7 @@
-// Package inventory is the configuration database: the versioned documents in which hosts answer inventory commands,
-// and the runs that ask for them. See DESIGN.md.
+// Package inventory stores what hosts report about themselves, such as their facts and installed packages.
+//
+// A host's output for one inventory command is a "document": a JSON value with a history of versions. A "run" asks a
+// set of hosts to execute a command, and collects their responses. See DESIGN.md.
 package inventory
 
 import (
@@ -14,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Native reports whether agents provide a command without a plugin. Native documents hold no secrets; all others may.
+// Native reports whether a command is built into the agent, as opposed to provided by a plugin. The documents of native
+// commands contain no secrets, but all others may.
 func Native(command string) bool {
 	return command == model.DocumentFacts || command == model.DocumentPackages ||
 		command == model.DocumentCommands || command == model.DocumentUpdates
@@ -32,14 +35,16 @@ func Has(r state.Reader, hostID, command string) bool {
 	return ok
 }
 
-// FindVersion returns the version of a document that when names: a number, a time in RFC 3339 at which it was the
-// latest, or "" for the latest. Errors: Invalid, NotFound.
+// FindVersion returns a version of the document that command produced on host h. when is a version number, an RFC 3339
+// time that selects the version that was current then, or "" for the latest version. It returns Invalid if when is none
+// of these, and NotFound if the document or the version does not exist or is no longer kept.
 func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.DocumentVersion, error) {
 	var none model.DocumentVersion
 	matches := func(model.DocumentVersion) bool { return true }
 	number, notNumber := strconv.Atoi(when)
 	if t, err := time.Parse(time.RFC3339, when); err == nil {
-		if t.Nanosecond() == 0 { // a time from a table stands for its whole second
+		// Times are displayed without fractions. A time copied from a listing must include its whole second.
+		if t.Nanosecond() == 0 {
 			t = t.Add(time.Second - 1)
 		}
 
@@ -73,8 +78,8 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 		command, h.Name, when, oldest.Version, d.Latest.Version, oldest.At.UTC().Format(time.RFC3339))
 }
 
-// NotBeforeFirst returns when, or "1" if when is a time before the first version of a document and that version is
-// still kept.
+// NotBeforeFirst adjusts an argument for FindVersion. If when is a time before the document's first version, and that
+// version is still kept, it returns "1". Otherwise it returns when unchanged.
 func NotBeforeFirst(r state.Reader, hostID, command, when string) string {
 	t, err := time.Parse(time.RFC3339, when)
 	if d, ok := Get(r, hostID, command); ok && err == nil {
@@ -94,7 +99,8 @@ func Decode(content []byte) (value any) {
 	return value
 }
 
-// decoded returns the latest value of a native document, or nil. The row keeps it, and rows with equal values share it.
+// decoded returns the latest value of a native document, or nil. The value is cached in the row and shared by rows with
+// the same content, so callers must not modify it.
 func decoded[T any](r state.Reader, hostID, command string) *T {
 	d, ok := Get(r, hostID, command)
 	if !ok {
@@ -117,8 +123,9 @@ func decodedRow[T any](r state.Reader, d *model.DocumentRow) *T {
 	return t
 }
 
-// AtPath returns the parts of a value at a dotted path. Keys may contain dots. In a list, a number selects an element,
-// and any other key is looked up in all elements. The work does not grow with the length of the path.
+// AtPath returns the parts of a decoded JSON value at a dotted path, such as "disks.0.size". There can be several
+// results: keys may themselves contain dots, and in a list, anything other than a valid index is looked up in every
+// element. The cost does not grow with the length of the path, which comes from a user.
 func AtPath(value any, path string) (found []any) {
 	if path == "" {
 		return []any{value}
@@ -126,6 +133,7 @@ func AtPath(value any, path string) (found []any) {
 
 	switch v := value.(type) {
 	case map[string]any:
+		// Keys may contain dots, so match each key against the path instead of splitting the path.
 		var keys []string
 		for key := range v {
 			if rest, ok := strings.CutPrefix(path, key); ok && (rest == "" || rest[0] == '.') {
@@ -165,7 +173,8 @@ const (
 	cachedBytes    = 1 << 10
 )
 
-// Values returns the scalars at and below a path of a host's latest document as strings, in no order. Do not change the
+// Values returns the scalars at and below a path in a host's latest document, as strings in no particular order. Small
+// results are cached in the document's row, to avoid decoding the document for every query. Callers must not modify the
 // result.
 func Values(r state.Reader, hostID, command, path string) []string {
 	d, ok := Get(r, hostID, command)

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/internal/allow"
 )
 
-// FactNames returns the names of the facts, without those of network interfaces. docs/reference/inventory.md describes
-// them.
+// FactNames returns the names of the built-in facts, except the per-interface ones such as ip.eth0. They are documented
+// in docs/reference/inventory.md.
 func FactNames() []string {
 	return []string{
 		"hostname", "os", "osVersion", "osName", "osCodename", "osFamily", "kernel",
@@ -25,8 +25,9 @@ func FactNames() []string {
 	}
 }
 
-// FactName returns the name in the schema for the name or alias of a fact, and whether there is such a fact. The
-// aliases are the names of ComodIT's agent and of Facter.
+// FactName returns the canonical name of a fact, and whether the fact is known. It accepts the names that ComodIT's
+// agent and Facter use as aliases. Names with a known prefix, such as "ip." or "plugin.", count as known whatever
+// follows. An unknown name is returned unchanged.
 func FactName(name string) (canonical string, known bool) {
 	switch name {
 	case "platform", "operatingsystem":
@@ -102,8 +103,8 @@ func Fact(r state.Reader, hostID, name string) (string, bool) {
 	return FactsOf(r, hostID).Get(name, r.Now())
 }
 
-// Allowed returns what a host's machine has reported to allow; everything, if it has reported nothing. Only the agent
-// decides.
+// Allowed returns the operations that a host's agent reports as allowed, or all operations if it has reported nothing.
+// The result is only informative, because the agent enforces the list.
 func Allowed(r state.Reader, hostID string) (l allow.List) {
 	_ = l.Set(FactsOf(r, hostID)[allow.Fact]) // the words before an unknown one count
 	return l
@@ -153,7 +154,9 @@ func recordHypervisor(tx *state.Tx, d *model.DocumentRow, value []byte) error {
 	return state.Put(tx, row)
 }
 
-// markFactsPending keeps the previous facts for the applications of format 2 on a host, until the new ones are planned.
+// markFactsPending records that a host's facts have changed, so that its template applications are planned again. Until
+// then they keep using the earlier facts, whose digest is previous. It does nothing for a host that has neither a
+// FactsRow nor a template application.
 func markFactsPending(tx *state.Tx, d *model.DocumentRow, previous string) error {
 	row, ok := state.Edit[model.FactsRow](tx, d.HostID)
 	if !ok {

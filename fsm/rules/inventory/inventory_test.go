@@ -109,7 +109,7 @@ func TestOnlyAwaitedAnswersAreRecorded(t *testing.T) {
 	f.record("a", Answer{Command: "x", Value: []byte("2")})
 	f.record("a", Answer{RunID: "other", Command: "x", Value: []byte("2")})
 
-	// A content of the organization that is not its own.
+	// The digest names content that belongs to the organization, but not to this host's document.
 	f.record("a", Answer{RunID: id, Command: "x", Digest: f.load(id).Hosts})
 	if f.Local().Index() != before {
 		t.Fatal("a response that nobody waits for was recorded")

@@ -26,42 +26,61 @@ type Packages []unique.Handle[installed]
 // installed is a package with its versions, which are separated by spaces: rpm installs several kernels under one name.
 type installed struct{ name, versions string }
 
-// UnmarshalJSON accepts an object of versions by name, or null. It builds no map, since the first question about
-// packages decodes those of all hosts.
+// UnmarshalJSON decodes an object that maps package names to versions, or null. It reads tokens instead of building a
+// map, because the first query about packages decodes the documents of all hosts.
 func (p *Packages) UnmarshalJSON(data []byte) error {
-	in := jsontext.NewDecoder(bytes.NewBuffer(data), jsontext.AllowDuplicateNames(true)) // validateValue has refused them
-	if begin, err := in.ReadToken(); begin.Kind() == 'n' {
+	// validateValue has already rejected duplicate names, so skip the cost of checking again.
+	in := jsontext.NewDecoder(bytes.NewBuffer(data), jsontext.AllowDuplicateNames(true))
+	begin, err := in.ReadToken()
+	switch {
+	case err != nil:
+		return err
+	case begin.Kind() == 'n':
 		*p = nil
 		return nil
-	} else if err != nil || begin.Kind() != '{' {
-		return cmp.Or(err, errors.New("the packages are no object"))
+	case begin.Kind() != '{':
+		return errors.New("the packages are not an object")
 	}
 
 	all := make([]installed, 0, len(data)/32)
 	for in.PeekKind() != '}' {
-		var texts [2]string
-		for i := range texts {
-			token, err := in.ReadToken()
-			if err != nil || token.Kind() != '"' {
-				return cmp.Or(err, fmt.Errorf("the version of the package %.40q is no text", texts[0]))
-			}
-
-			texts[i] = token.String()
-			if !isShortText(texts[i]) {
-				return fmt.Errorf("the package %.40q is too long or has control characters", texts[0])
-			}
+		pkg, err := readPackage(in)
+		if err != nil {
+			return err
 		}
 
-		all = append(all, installed{texts[0], texts[1]})
+		all = append(all, pkg)
 	}
 
 	slices.SortFunc(all, func(a, b installed) int { return strings.Compare(a.name, b.name) })
 	*p = make(Packages, len(all))
-	for i, one := range all {
-		(*p)[i] = unique.Make(one)
+	for i, pkg := range all {
+		(*p)[i] = unique.Make(pkg)
 	}
 
 	return nil
+}
+
+// readPackage reads one member of the packages object: a name and its versions.
+func readPackage(in *jsontext.Decoder) (installed, error) {
+	var texts [2]string // name, versions
+	for i := range texts {
+		token, err := in.ReadToken()
+		if err != nil {
+			return installed{}, err
+		}
+
+		if token.Kind() != '"' {
+			return installed{}, fmt.Errorf("the version of the package %.40q is not a string", texts[0])
+		}
+
+		texts[i] = token.String()
+		if !isShortText(texts[i]) {
+			return installed{}, fmt.Errorf("the package %.40q is too long or has control characters", texts[0])
+		}
+	}
+
+	return installed{texts[0], texts[1]}, nil
 }
 
 // PackagesOf returns the packages that a host has last reported.
@@ -125,7 +144,7 @@ func (p Packages) All() iter.Seq2[string, string] {
 	}
 }
 
-// PackageDates say since when a host has reported a package, and since when in its current version.
+// PackageDates holds the times at which a host first reported a package, and first reported its current version.
 type PackageDates struct {
 	Installed time.Time `json:"installed"`
 	Changed   time.Time `json:"changed"`
@@ -151,7 +170,9 @@ func DatesOfPackages(r state.Reader, hostID string) (first time.Time, changed ma
 	return h.First, changed
 }
 
-// putPackageDates stores the dates for a new list of a host's packages, and returns their digest.
+// putPackageDates compares value, a host's new package list, with the stored one. It stores when each package was
+// installed and last changed, and returns the digest of these dates. Packages that have not changed since the host's
+// first report get no entry. Call it before writing d, because it reads the previous list from tx.
 func putPackageDates(tx *state.Tx, d *model.DocumentRow, value []byte) (string, error) {
 	var after Packages
 	if err := after.UnmarshalJSON(value); err != nil {

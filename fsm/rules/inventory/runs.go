@@ -17,7 +17,7 @@ const (
 	runExpiry     = 7 * 24 * time.Hour // how long a run waits for a host
 	maxOpenRuns   = 100
 	keptRuns      = 100  // that have ended
-	maxRuns       = 1000 // including those that Clean has yet to delete
+	maxRuns       = 1000 // including the runs that CleanRuns has yet to delete
 	maxSuperseded = 10   // by one run, so that it fits a commit
 	maxSelector   = 500  // characters that are kept for display
 )
@@ -107,7 +107,11 @@ func Online(r state.Reader, hostID string) bool {
 	return ok && p.Up
 }
 
-// CreateRun asks at least one host of an organization to execute a command. Errors: Invalid, Conflict (too many runs).
+// CreateRun opens a run that asks hosts of an organization to execute a command. hostIDs must not be empty, and
+// selector is stored only for display. It only records the run; the leader sends the requests. Older runs that the new
+// one makes redundant are ended (see supersede).
+//
+// It returns Invalid for a bad command name, and Conflict if the organization has too many runs.
 func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) (Run, error) {
 	if err := CheckName("command", command); err != nil {
 		return Run{}, err
@@ -157,8 +161,9 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 	return run, state.Put(tx, run.RunRow)
 }
 
-// supersede ends the runs of the same command that only wait for offline hosts of the next run. Otherwise regular runs
-// would pile up behind one dead machine. It returns how many runs stay open.
+// supersede ends up to maxSuperseded open runs that next makes redundant: runs of the same command whose remaining
+// hosts are all offline and part of next. Otherwise, periodic runs would pile up behind one dead machine. It returns
+// the number of the organization's runs that stay open.
 func supersede(tx *state.Tx, next Run) (open int, err error) {
 	r := tx.Untracked()
 	ended := 0

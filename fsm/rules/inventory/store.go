@@ -35,7 +35,8 @@ type Retention struct {
 // DefaultRetention returns the retention of a server without settings for it.
 func DefaultRetention() Retention { return Retention{Versions: 100, Age: 90 * 24 * time.Hour} }
 
-// CheckName returns Invalid unless name is valid for a command, a design document or a view, which what says.
+// CheckName returns Invalid unless name is a valid name for a command, design document or view. what is the kind of
+// object, for the error message.
 func CheckName(what, name string) error {
 	const alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 	if name == "" || len(name) > 64 || !strings.Contains(alphanumeric, name[:1]) ||
@@ -51,7 +52,9 @@ func isShortText(s string) bool {
 	return len(s) <= maxShortText && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
-// validateValue checks that a value is JSON within the limits, and that a native document has its shape.
+// validateValue returns an error unless value is a single JSON value within the limits for size and nesting. For the
+// native facts, packages and updates documents it also checks the structure, so that readers can decode stored values
+// without handling errors.
 func validateValue(command string, value []byte) error {
 	limit := maxValue
 	if command == model.DocumentPackages || command == model.DocumentUpdates {
@@ -123,7 +126,9 @@ func editDocument(tx *state.Tx, orgID, hostID, command string) (d *model.Documen
 	return d, exists
 }
 
-// addVersion makes a valid value the latest version of d, which the caller then puts.
+// addVersion makes value, which must be valid, the latest version of the document d. It moves the previous version to
+// the document's history, and deletes old versions that exceed keep. It also updates the data derived from facts and
+// packages. The caller writes d.
 func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte, keep Retention) error {
 	digest, err := state.PutContent(tx, d.OrgID, value)
 	if err != nil {
@@ -153,6 +158,7 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 		return nil
 	}
 
+	// A document gets its history with its second version.
 	h, ok := state.Edit[model.DocumentHistory](tx, d.History)
 	if !ok {
 		h = &model.DocumentHistory{

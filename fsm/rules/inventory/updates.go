@@ -12,13 +12,15 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// updateCounts is what a row keeps of the document updates. Whole documents would take too much memory.
+// updateCounts is the summary of an "updates" document that its row caches. Caching whole documents would take too much
+// memory.
 type updateCounts struct {
 	model.HostUpdates
 	refreshed time.Time
 }
 
-// UnmarshalJSON counts the updates of a document.
+// UnmarshalJSON parses an "updates" document, counts its pending and security updates, and derives the host's update
+// state. Packages that are held back do not count.
 func (c *updateCounts) UnmarshalJSON(data []byte) error {
 	u, err := patch.ParseUpdates(data)
 	*c = updateCounts{
@@ -65,8 +67,9 @@ func CountUpdates(r state.Reader, hostID string) (counts model.HostUpdates, repo
 	return counts, reported
 }
 
-// UpdatesAt returns the document updates as a host had reported it at a time. Its Error says why it may be incomplete
-// or missing.
+// UpdatesAt returns the pending package updates that a host had reported as of the time at. The result's Error explains
+// why the list is missing or unreliable: the host had not reported, that version is no longer kept, its package index
+// was too old, or the last check had failed.
 func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 	oldest := 0
 	for v := range Versions(r, hostID, model.DocumentUpdates) {
@@ -85,6 +88,7 @@ func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 		case isOld(u.Refreshed, v.At, at):
 			u.Error = cmp.Or(u.Error, patch.OldIndex)
 		case v.Version == d.Latest.Version && !d.Checked.At.After(at) && d.Error != patch.OldIndex:
+			// The row holds only the error of the last check, which applies if that check ran by the time at.
 			u.Error = cmp.Or(u.Error, d.Error)
 		}
 
@@ -98,7 +102,8 @@ func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 	return patch.Updates{Error: "its agent had not reported any"}
 }
 
-// isOld reports whether an index is too old at a time. refreshed is by the machine's clock, which may be ahead.
+// isOld reports whether a host's package index is too old at the time at. refreshed comes from the machine's clock,
+// which may be ahead, so the time of the report is checked too.
 func isOld(refreshed, reported, at time.Time) bool {
 	return at.Sub(refreshed) > patch.MaxIndexAge || at.Sub(reported) > patch.MaxIndexAge
 }
@@ -106,42 +111,48 @@ func isOld(refreshed, reported, at time.Time) bool {
 // documentsPerCommit is how many documents one commit marks.
 const documentsPerCommit = 200
 
-// MarkOldUpdates gives an error to the documents updates whose index is too old at the time of the view. Summaries of
-// hosts are cached until a row changes, so they cannot read the clock themselves.
+// MarkOldUpdates sets an error on each "updates" document whose package index is too old at the time of the view. Host
+// summaries are cached until a row changes, so they cannot notice the passing of time themselves.
 func MarkOldUpdates(ctx context.Context, u state.Updater, view *state.View) error {
-	old := func(r state.Reader, hostID string) bool {
-		d, ok := Get(r, hostID, model.DocumentUpdates)
-		if !ok || d.Error != "" {
-			return false
-		}
-
-		c := decodedRow[updateCounts](r, d)
-		return c != nil && c.State != model.UpdatesUnknown && isOld(c.refreshed, d.Latest.At, view.Now())
-	}
-
 	due := slices.DeleteFunc(state.List[model.Agent](view, model.AllAgents), func(a *model.Agent) bool {
-		return !old(view, a.HostID)
+		return !hasUnmarkedOldIndex(view, a.HostID, view.Now())
 	})
+
 	for agents := range slices.Chunk(due, documentsPerCommit) {
-		err := u.Update(ctx, func(tx *state.Tx) error {
-			for _, a := range agents {
-				if !old(tx, a.HostID) {
-					continue
-				}
-
-				d, _ := editDocument(tx, a.OrgID, a.HostID, model.DocumentUpdates)
-				d.Error = patch.OldIndex
-				if err := state.Put(tx, d); err != nil {
-					return err
-				}
-			}
-
-			return nil
-		})
+		err := u.Update(ctx, func(tx *state.Tx) error { return markOldIndexes(tx, agents, view.Now()) })
 		if err != nil {
 			return fmt.Errorf("mark old package indexes: %w", err)
 		}
 	}
 
 	return nil
+}
+
+// markOldIndexes sets the error patch.OldIndex on the "updates" documents of the agents' hosts.
+func markOldIndexes(tx *state.Tx, agents []*model.Agent, now time.Time) error {
+	for _, a := range agents {
+		// The host may have reported again since the view was taken.
+		if !hasUnmarkedOldIndex(tx, a.HostID, now) {
+			continue
+		}
+
+		d, _ := editDocument(tx, a.OrgID, a.HostID, model.DocumentUpdates)
+		d.Error = patch.OldIndex
+		if err := state.Put(tx, d); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// hasUnmarkedOldIndex reports whether a host's package index is too old, and its "updates" document has no error yet.
+func hasUnmarkedOldIndex(r state.Reader, hostID string, now time.Time) bool {
+	d, ok := Get(r, hostID, model.DocumentUpdates)
+	if !ok || d.Error != "" {
+		return false
+	}
+
+	c := decodedRow[updateCounts](r, d)
+	return c != nil && c.State != model.UpdatesUnknown && isOld(c.refreshed, d.Latest.At, now)
 }

@@ -67,8 +67,9 @@ func oldestVersion(r state.Reader, d *model.DocumentRow) model.DocumentVersion {
 	return d.Latest
 }
 
-// Content returns the JSON of a version of a document, or nil if it is not kept. It fails if the stored difference is
-// damaged.
+// Content returns the JSON of one version of a host's document, or nil if that version does not exist or is no longer
+// kept. An older version may be stored as a delta against a full one. Content then reconstructs it, and returns an
+// error if the result does not match its digest.
 func Content(r state.Reader, hostID, command string, number int) ([]byte, error) {
 	d, ok := Get(r, hostID, command)
 	if !ok {
@@ -100,7 +101,9 @@ func Content(r state.Reader, hostID, command string, number int) ([]byte, error)
 	return content, nil
 }
 
-// archive stores the version that was the latest until now. The caller puts h.
+// archive adds v, the version that is being replaced, to the history h. It stores v as a delta against the history's
+// base version if that delta is small. Otherwise v stays whole and becomes the new base, so reading a version never
+// needs more than one delta. The caller writes h.
 func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) error {
 	row := &model.DocumentVersionRow{DocumentVersion: v, OrgID: h.OrgID, History: h.ID, Replaced: tx.Now()}
 	if h.Base != "" && h.Base != v.Digest {
@@ -112,7 +115,7 @@ func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) er
 		}
 
 		if found && len(delta) <= min(max(len(value)/8, smallDelta), maxDelta) {
-			row.Sum, _ = hex.DecodeString(v.Digest) // it is that of a content
+			row.Sum, _ = hex.DecodeString(v.Digest) // a stored digest is valid hex
 			row.Digest = ""
 			row.Base = h.Base
 			row.Delta = delta
@@ -128,7 +131,7 @@ func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) er
 	}
 
 	h.Latest = v.Version + 1
-	h.Size = h.Size + v.Size
+	h.Size += v.Size
 	return state.Put(tx, row)
 }
 
@@ -162,13 +165,15 @@ func (k Retention) exceeded(h *model.DocumentHistory, now time.Time) bool {
 		(h.Latest-h.Oldest >= k.Versions || h.Size > maxHistorySize || now.Sub(h.Replaced) > k.Age)
 }
 
-// trim deletes the oldest version of a history while due returns true, but at most a number of them. It returns how
-// many it deleted. The caller puts h.
+// trim deletes the oldest versions of the history h while due returns true, up to most versions. It returns the number
+// it deleted. The caller writes h.
 func trim(tx *state.Tx, h *model.DocumentHistory, most int, due func() bool) (deleted int) {
 	for ; deleted < most && h.Oldest < h.Latest && due(); deleted++ {
 		if row, ok := state.Get[model.DocumentVersionRow](tx, model.DocumentVersionKey(h.ID, h.Oldest)); ok {
 			h.Size -= row.Size
-			if row.Digest == h.Base { // so that it does not outlive the retention for ever
+
+			// Stop using a deleted version as the base, or new deltas would keep its content stored forever.
+			if row.Digest == h.Base {
 				h.Base = ""
 			}
 

@@ -13,8 +13,11 @@ import (
 
 var errHeld = errors.New("a gate holds the run")
 
-// runGated runs a job on its schedule. If a gate holds the run, it stores the request that runs the job, and returns
-// why nothing has run.
+// runGated performs a scheduled run of j, subject to the organization's gates: the rules that make a change wait, for
+// example for approval. If no gate applies, the run takes effect and held is "".
+//
+// Otherwise the run is rolled back and stored as a request to run the job later, and held is the message to record in
+// the job. If an identical request from an earlier run is still open, no second one is stored.
 func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) {
 	req := gate.Request{OrgID: j.OrgID, Actor: j.Actor}
 	tried := *j
@@ -23,6 +26,7 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 		Path:   []string{"organizations", lookup.OrganizationName(tx, j.OrgID), "jobs", j.Name, "_run"},
 	}
 
+	// Gates judge a change by its effects, so run a copy of the job first. Returning errHeld rolls the effects back.
 	var v gate.Verdict
 	err = tx.Atomic(func() (err error) {
 		if _, _, err = w.run(tx, &tried, j.Actor, model.Waves{}); err != nil {

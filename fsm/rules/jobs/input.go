@@ -50,8 +50,11 @@ func comoditAction(name string) (action rollout.Action, verb string, err error) 
 		name, strings.Join(known, ", "))
 }
 
-// runOnInput does a ComodIT job's action at once. It returns the rollout of its changes, or nil. A host that the actor
-// may not change is reported like one that does not exist.
+// runOnInput runs a ComodIT-style job, whose input names a single host. It performs the action immediately and returns
+// the rollout of the resulting changes, or nil if there are none.
+//
+// It returns Conflict for an unknown action, a missing handler or an input in another organization. It returns NotFound
+// both if the host does not exist and if actor may not change it, so that the error does not reveal which hosts exist.
 func (w World) runOnInput(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
 ) (*model.RolloutRow, error) {
@@ -109,7 +112,7 @@ func (w World) runOnInput(
 	return ro, nil
 }
 
-// Busy reports whether a host has open changes, or a driver works on its machine.
+// Busy reports whether a host has unfinished changes, or a driver is working on its machine.
 func Busy(r state.Reader, hostID string) bool {
 	i, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok {

@@ -1,6 +1,7 @@
-// Package jobs has the rules of jobs: actions on hosts at a date or by a cron expression. A job runs with the rights of
-// its actor, who is the user or key that last changed its work. It acts on the hosts of a selector or, as in ComodIT,
-// on the one host in its input.
+// Package jobs creates, validates and runs jobs, which perform an action at a date or on a cron schedule.
+//
+// A job acts on the hosts that match a selector or, as in ComodIT, on the one host, orchestration or pipeline that its
+// input names. It runs with the permissions of its "actor": the user or API key that last changed what it does.
 package jobs
 
 import (
@@ -22,7 +23,8 @@ func ByName(r state.Reader, orgID, name string) (*model.JobRow, error) {
 	return lookup.ByName[model.JobRow](r, orgID, name)
 }
 
-// Doc returns the document of a job. Its result is computed from its last rollout, so the two cannot disagree.
+// Doc returns a job as the API shows it, including its next run and the result of its last one. The result is computed
+// from the current state of the rollout or pipeline run that the job started, so the two cannot disagree.
 func Doc(r state.Reader, j *model.JobRow) model.Job {
 	doc := j.Document
 	doc.UUID = j.ID
@@ -45,7 +47,7 @@ func Doc(r state.Reader, j *model.JobRow) model.Job {
 	case j.Rollout != "":
 		doc.LastResult = rollout.StateOf(state.Committed(r), j.OrgID, j.Rollout)
 		if doc.LastResult == model.RolloutFailed || doc.LastResult == model.RolloutStopped {
-			// It names no hosts, since some readers of the job may not see them.
+			// Do not name the hosts, because some readers of the job may not see them.
 			doc.LastError = "the state of its rollout is " + string(doc.LastResult) + ": see muster rollout show " + j.Rollout
 		}
 	}
@@ -84,11 +86,13 @@ func checkNotPast(tx *state.Tx, j *model.JobRow, wasDue time.Time) error {
 	}
 
 	return model.Errorf(model.Invalid,
-		"date is %s, which is past, and there is no cron: give a time in the future, or run the job by hand", j.Document.Date)
+		"date is %s, which is past, and there is no cron: specify a time in the future, or run the job by hand",
+		j.Document.Date)
 }
 
 // Import creates a job in an organization that is being imported. The job does not run before the import ends. A single
-// run whose date has passed is dropped, since it may have happened in the original. The errors are those of Create.
+// run whose date has passed is dropped, since it may have happened in the original. It returns the same errors as
+// Create.
 func Import(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) error {
 	j := newJob(orgID, doc)
 	err := putJob(tx, j, actor, "")
@@ -100,7 +104,9 @@ func Import(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) err
 	return state.Put(tx, j)
 }
 
-// putJob validates a job, computes its next run and writes it. oldName is "" for a new job.
+// putJob validates j, sets its actor and next run, and writes it. oldName is the job's name before this change, or ""
+// for a new job. It returns Invalid for a bad job or an input in another organization, and Conflict if the name is
+// taken.
 func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string) error {
 	if err := j.Document.Validate(); err != nil {
 		return err
@@ -110,6 +116,7 @@ func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string)
 		return err
 	}
 
+	// During an import, inputs use the name that the organization will have when the import ends.
 	own := lookup.OrganizationName(tx, j.OrgID)
 	if o, ok := state.Get[model.OrganizationRow](tx, j.OrgID); ok && o.Importing != nil {
 		own = o.Importing.Name
@@ -146,8 +153,9 @@ func validateAction(doc *model.Job) error {
 	return nil
 }
 
-// Update changes the fields in patch, as an actor. Call Check afterwards, which decides whose rights the job has. The
-// errors are those of Create.
+// Update merges the JSON patch into a job on behalf of actor, and recomputes its next run. The caller must then call
+// Check, which decides whose permissions the job runs with. It returns NotFound if the job does not exist, and
+// otherwise the same errors as Create.
 func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor) (*model.JobRow, error) {
 	found, err := ByName(tx, orgID, name)
 	if err != nil {

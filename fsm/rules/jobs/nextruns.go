@@ -6,8 +6,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// NextRuns returns up to limit times after now at which a job with a cron expression and a date would run. Either may
-// be empty. It returns an error if one of them cannot be parsed.
+// NextRuns previews a schedule: it returns up to limit times after now at which a job with this cron expression and
+// date would run. Either may be empty. It returns an error if one of them cannot be parsed.
 func NextRuns(cron, date string, now time.Time, limit int) ([]time.Time, error) {
 	if _, err := model.ParseTime("date", date); err != nil {
 		return nil, err

@@ -7,8 +7,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// runProcedure starts the orchestration or the pipeline in a job's input, and notes the run in j. Like a job with a
-// selector, it does not pass a run that has stopped. The rollout is nil for a pipeline.
+// runProcedure starts the orchestration or pipeline that the job's input names. For an orchestration it returns the
+// rollout. For a pipeline it returns no rollout, and stores the id of the pipeline's run in j.
+//
+// It returns Conflict while the job's previous run is still open, so that a new run cannot bypass whatever stopped that
+// one.
 func (w World) runProcedure(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
 ) (*model.RolloutRow, model.Plan, error) {

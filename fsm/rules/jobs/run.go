@@ -15,15 +15,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// World is what a job needs besides the state.
+// World provides the functions from other packages that running a job requires.
 type World struct {
 	Actions rollout.World
-	// May reports whether an actor has a right at a host.
+	// May reports whether an actor has a permission on a host.
 	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
 	// Select returns the selected hosts that the actor may read. Errors: Invalid, Forbidden (the actor may not do the
 	// action on one).
 	Select func(tx *state.Tx, req Request) (Selection, error)
-	// Compare compares the rights of the editor of a job with those of its actor.
+	// Compare compares the permissions of the user who edits a job with the permissions of the job's actor.
 	Compare func(r state.Reader, orgID string, editor, actor model.JobActor) Comparison
 }
 
@@ -31,7 +31,8 @@ type World struct {
 type Comparison struct {
 	Orphaned bool // the actor may no longer edit jobs
 	Admin    bool // the editor administers the organization
-	Covers   bool // the editor has the actor's rights to hosts everywhere, so also to future ones
+	// Covers is true if the editor has all of the actor's permissions on hosts, including hosts created later.
+	Covers bool
 }
 
 // Due returns the ids of the jobs that are due, and the time of the first later run, or zero.
@@ -82,8 +83,7 @@ func ScheduleEarlier(tx *state.Tx, id string) error {
 // the job is not due. Missed runs are not repeated. After an error, call FailDue in another transaction.
 func RunDue(tx *state.Tx, id string, w World) error {
 	j, ok := state.Edit[model.JobRow](tx, id)
-	if !ok || j.Next.IsZero() || j.Next.After(tx.Now()) ||
-		!lookup.OrganizationThere(tx, j.OrgID) || lookup.Suspended(tx, j.OrgID) {
+	if !ok || !isDue(j, tx.Now()) || !lookup.OrganizationThere(tx, j.OrgID) || lookup.Suspended(tx, j.OrgID) {
 		return nil
 	}
 
@@ -99,7 +99,7 @@ func RunDue(tx *state.Tx, id string, w World) error {
 // FailDue records why a job that is due could not run, and schedules its next run.
 func FailDue(tx *state.Tx, id string, cause error) error {
 	j, ok := state.Edit[model.JobRow](tx, id)
-	if !ok || j.Next.IsZero() || j.Next.After(tx.Now()) {
+	if !ok || !isDue(j, tx.Now()) {
 		return nil
 	}
 
@@ -125,9 +125,11 @@ func reschedule(tx *state.Tx, j *model.JobRow, failure string) error {
 	return state.Put(tx, j)
 }
 
-// Run runs a job now with the rights of actor, whatever its schedule. The fields of waves that are set replace the
-// job's. It returns the rollout, or nil, and in a dry run what rollout.World.Start found. Errors: NotFound (the job),
-// Forbidden, Conflict, Invalid.
+// Run runs a job immediately with the permissions of actor, regardless of its schedule. Fields that are set in waves
+// override the job's own. It returns the rollout, or nil if there is none, and in a dry run the plan from
+// rollout.World.Start.
+//
+// It returns NotFound only if the job itself does not exist. Other errors are Forbidden, Conflict and Invalid.
 func Run(
 	tx *state.Tx, id string, actor model.JobActor, waves model.Waves, w World,
 ) (*model.RolloutRow, model.Plan, error) {
@@ -145,14 +147,26 @@ func Run(
 		return nil, found, err
 	}
 
-	if j.Document.Cron == "" && !j.Next.IsZero() && !j.Next.After(tx.Now()) {
+	// This run counts as the single run of a job that is already due, or the scheduler would repeat it.
+	if j.Document.Cron == "" && isDue(j, tx.Now()) {
 		j.Next = time.Time{}
 	}
 
-	return ro, found, cmp.Or(record(tx, j, ""), state.Put(tx, j))
+	if err := record(tx, j, ""); err != nil {
+		return ro, found, err
+	}
+
+	return ro, found, state.Put(tx, j)
 }
 
-// run does the action of a job, and notes its rollout in j.
+// isDue reports whether the time of a job's next run has come.
+func isDue(j *model.JobRow, now time.Time) bool {
+	return !j.Next.IsZero() && !j.Next.After(now)
+}
+
+// run performs a job's action on its target: the hosts of its selector, an orchestration or pipeline, or a single host.
+// It first tells the gates what the job does and who last edited it. It records the resulting rollout in j, which the
+// caller writes. A job whose selector matches no host is marked as skipped.
 func (w World) run(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
 ) (ro *model.RolloutRow, found model.Plan, err error) {
@@ -184,7 +198,7 @@ func (w World) run(
 func record(tx *state.Tx, j *model.JobRow, failure string) error {
 	j.LastRun = tx.Now()
 	j.Error = failure
-	j.Runs = j.Runs + 1
+	j.Runs++
 	what := fmt.Sprintf("job %s: %s %s",
 		j.Name, j.Document.Action, model.PlainText(cmp.Or(j.Document.Input, j.Document.Query)))
 	if failure == "" {

@@ -41,13 +41,16 @@ func (w World) selectHosts(
 	return req, selected, checkNoSecrets(tx.Before(), j.OrgID, req.Action, selected.Hosts)
 }
 
-// Check decides whose rights a job has that tx has written, and returns the error that it would get on its selection if
-// it ran now. It accepts an update that leaves the work as it was, so that a job that has become impossible can still
-// be disabled. Errors: Invalid, Forbidden, Conflict.
+// Check completes a Create or Update of j in the same transaction. It decides whose permissions the job runs with (see
+// chooseActor), and returns the error that the job would get for its hosts if it ran now: Invalid, Forbidden or
+// Conflict.
+//
+// It skips that validation if an update does not change what the job does, so that a job that can no longer run can
+// still be disabled.
 func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	old, existed := state.Get[model.JobRow](tx.Before(), j.ID)
 	if existed && old.Actor != j.Actor {
-		if err := w.handOver(tx, old, j); err != nil {
+		if err := w.chooseActor(tx, old, j); err != nil {
 			return err
 		}
 	}
@@ -72,7 +75,8 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 		return model.Errorf(model.Invalid, "canary: that host is not selected: name one that is")
 	}
 
-	if len(selected.Hosts) == 0 { // hosts may match later, so the arguments are tried on the others
+	// No host matches yet, but one may later. Validate the arguments against all hosts instead.
+	if len(selected.Hosts) == 0 {
 		req.Q = "*"
 		if selected, err = w.Select(tx, req); model.CodeOf(err) == model.Forbidden {
 			selected.Hosts = nil
@@ -84,23 +88,26 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	return w.Actions.Check(tx, j.OrgID, &req.Action, selected.Hosts)
 }
 
-// handOver decides whose rights a job has after an edit by another than its actor. The editor's count only for work
-// that the editor has written, so nobody lends them by enabling a job. Error: Forbidden, unless the editor has the
-// actor's rights or only disables the job.
-func (w World) handOver(tx *state.Tx, old, j *model.JobRow) error {
+// chooseActor decides whose permissions a job runs with after someone other than its actor has edited it. On entry,
+// j.Actor is the editor. The editor becomes the actor only by changing what the job does, so that nobody lends their
+// permissions to another user's job just by enabling it.
+//
+// Any editor may disable a job. Other edits return Forbidden unless the editor has all of the actor's permissions. If
+// the actor may no longer edit jobs, they require an administrator, who then takes the job over.
+func (w World) chooseActor(tx *state.Tx, old, j *model.JobRow) error {
 	editor := j.Actor
-	rights := w.Compare(tx, j.OrgID, j.Actor, old.Actor)
+	comparison := w.Compare(tx, j.OrgID, j.Actor, old.Actor)
 	switch {
 	case onlyDisables(old.Document, j.Document):
-	case rights.Orphaned && !rights.Admin:
+	case comparison.Orphaned && !comparison.Admin:
 		return model.Errorf(model.Forbidden,
-			"job %q is that of %s, who may no longer edit jobs: ask an administrator to take it over, or disable or delete it",
+			"job %q belongs to %s, who may no longer edit jobs: ask an administrator to take it over, or disable or delete it",
 			old.Name, old.Actor.Name)
-	case !rights.Orphaned && !rights.Covers:
+	case !comparison.Orphaned && !comparison.Covers:
 		return model.Errorf(model.Forbidden,
-			"job %q runs with the rights of %s, which reach further than those of %s: ask them to edit it, "+
+			"job %q runs as %s, who has permissions that %s lacks: ask its owner to edit it, "+
 				"or create a job of your own; you can disable it", old.Name, old.Actor.Name, editor.Name)
-	case rights.Orphaned || !sameWork(&old.Document, &j.Document):
+	case comparison.Orphaned || !sameWork(&old.Document, &j.Document):
 		return nil
 	}
 
@@ -108,11 +115,11 @@ func (w World) handOver(tx *state.Tx, old, j *model.JobRow) error {
 	return state.Put(tx, j)
 }
 
-// onlyDisables reports whether a job is disabled after an update that changes nothing else.
-func onlyDisables(was, is model.Job) bool {
-	on, _ := is.On() // it was validated
-	is.Enabled = was.Enabled
-	return !on && bytes.Equal(model.ToJSON(was), model.ToJSON(is))
+// onlyDisables reports whether an update leaves a job disabled and changes nothing else.
+func onlyDisables(old, updated model.Job) bool {
+	on, _ := updated.On() // it was validated
+	updated.Enabled = old.Enabled
+	return !on && bytes.Equal(model.ToJSON(old), model.ToJSON(updated))
 }
 
 // sameWork reports whether two jobs do the same on the same hosts.
@@ -124,8 +131,9 @@ func workOf(j *model.Job) []byte {
 	return model.ToJSON([]any{j.Action, j.Arguments, j.Input, j.Query, j.Canary, j.Check})
 }
 
-// checkNoSecrets returns Invalid if an action has the value of a secret setting, since all readers of the organization
-// see jobs.
+// checkNoSecrets returns Invalid if the action a would set a secret setting. The value would be stored in the job,
+// which everyone who can read the organization can see. A setting is secret if a parameter in the organization, the
+// action's own schema, or the existing setting on one of hosts says so.
 func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*model.HostRow) error {
 	settings := a.Settings
 	if len(a.Value) > 0 {
@@ -157,11 +165,13 @@ func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*m
 	return nil
 }
 
-// runOnSelection begins the rollout of a job. It returns nil if no host matches.
+// runOnSelection starts a rollout of the job's action on the hosts that match its selector, with the permissions of
+// actor. Fields that are set in waves override the job's own. It returns a nil rollout if no host matches, and Conflict
+// while the job's previous rollout is still open.
 func (w World) runOnSelection(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
 ) (*model.RolloutRow, model.Plan, error) {
-	// Another rollout would pass the canary or the limit of failures that stopped the last one.
+	// A new rollout would bypass the failed canary or the failure limit that stopped the previous one.
 	if err := checkEnded(tx.Before(), j); err != nil {
 		return nil, model.Plan{}, err
 	}
@@ -186,7 +196,7 @@ func (w World) runOnSelection(
 	return ro, found, err
 }
 
-// checkEnded returns Conflict while the last rollout of a job is open, or one that reverts it.
+// checkEnded returns Conflict if the job's last rollout, or a rollout that replaced it, is still open.
 func checkEnded(r state.Reader, j *model.JobRow) error {
 	for id := j.Rollout; id != ""; {
 		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(j.OrgID, id))
