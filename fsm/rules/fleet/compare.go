@@ -16,58 +16,86 @@ import (
 // test reports whether a value of a host satisfies a term.
 type test func(h *Host, value string) bool
 
-// compareKey compiles the comparison of a key with values. A host matches if any of its values matches any of them.
+// compareKey compiles a term that compares a key with a list of values, such as env:prod,test. A host matches if any of
+// its values for the key matches any value in the list. It returns an error for an unknown key, an invalid value, or an
+// operator that the key does not support.
+//
+// Lists can be long, so plain values go into sets and take one lookup per host value. Only patterns, networks and
+// ordered comparisons are tested one by one.
 func (q *query) compareKey(key string, operator selector.Operator, values ...selector.Value) (predicate, error) {
 	f, err := q.field(key)
 	if err != nil {
 		return nil, err
 	}
 
-	if operator != selector.Equal && f.choices != nil {
-		return nil, fmt.Errorf("%s has no order: write %s:VALUE", key, key)
-	}
-
 	var choices []string
 	if f.choices != nil {
+		if operator != selector.Equal {
+			return nil, fmt.Errorf("%s has no order: write %s:VALUE", key, key)
+		}
+
 		choices = f.choices()
 	}
 
-	var others []selector.Value
-	exact := map[string]bool{}
-	folded := map[string]bool{}
+	set := &valueSet{exact: map[string]bool{}, folded: map[string]bool{}}
 	for _, v := range values {
-		if f.normalize != nil && !v.Pattern {
-			if v.Text, err = f.normalize(v.Text); err != nil {
-				return nil, err
-			}
-		}
-
-		switch {
-		case v.Pattern || operator != selector.Equal || f.compare != nil ||
-			(f.key == keyAddress && strings.Contains(v.Text, "/")):
-			others = append(others, v)
-		case f.exact:
-			exact[v.Text] = true
-		case f.choices == nil:
-			folded[strings.ToLower(v.Text)] = true
-		default:
-			choice, err := q.choose(f.key, v.Text, choices)
-			if err != nil {
-				return nil, err
-			}
-
-			exact[choice] = true
+		if err := q.addValue(set, f, operator, v, choices); err != nil {
+			return nil, err
 		}
 	}
 
-	tests, err := compileEach(q, others, func(v selector.Value) (test, error) { return q.test(f, operator, v) })
+	tests, err := compileEach(q, set.others, func(v selector.Value) (test, error) { return q.test(f, operator, v) })
 	return q.anyValue(f, func(h *Host, value string) bool {
-		return exact[value] || (len(folded) > 0 && folded[strings.ToLower(value)]) ||
-			slices.ContainsFunc(tests, func(t test) bool { return t(h, value) })
+		return set.contains(value) || slices.ContainsFunc(tests, func(t test) bool { return t(h, value) })
 	}), err
 }
 
-// choose returns the choice that a string names. Case counts only between choices that differ in nothing else.
+// valueSet holds the values of a term, grouped by how they are compared.
+type valueSet struct {
+	exact  map[string]bool  // compared case-sensitively
+	folded map[string]bool  // compared in lowercase
+	others []selector.Value // need a test of their own
+}
+
+// contains reports whether value is one of the set's plain values.
+func (s *valueSet) contains(value string) bool {
+	return s.exact[value] || (len(s.folded) > 0 && s.folded[strings.ToLower(value)])
+}
+
+// addValue validates and normalizes a term's value for the field f, and adds it to set. choices is the result of
+// f.choices, if the field has a fixed list of values.
+func (q *query) addValue(
+	set *valueSet, f *field, operator selector.Operator, v selector.Value, choices []string,
+) error {
+	if f.normalize != nil && !v.Pattern {
+		var err error
+		if v.Text, err = f.normalize(v.Text); err != nil {
+			return err
+		}
+	}
+
+	isNetwork := f.key == keyAddress && strings.Contains(v.Text, "/")
+	switch {
+	case v.Pattern || operator != selector.Equal || f.compare != nil || isNetwork:
+		set.others = append(set.others, v)
+	case f.exact:
+		set.exact[v.Text] = true
+	case f.choices == nil:
+		set.folded[strings.ToLower(v.Text)] = true
+	default:
+		choice, err := q.choose(f.key, v.Text, choices)
+		if err != nil {
+			return err
+		}
+
+		set.exact[choice] = true
+	}
+
+	return nil
+}
+
+// choose returns the choice that equals text, preferring an exact match to a case-insensitive one. If there is none,
+// the error suggests a similar choice.
 func (q *query) choose(key, text string, choices []string) (string, error) {
 	if !q.spend(len(choices) * workPerValue) {
 		return "", errors.New("there are too many values: use a pattern")
@@ -81,14 +109,15 @@ func (q *query) choose(key, text string, choices []string) (string, error) {
 		return choices[i], nil
 	}
 
-	if !q.typed() && !q.access.Complete { // the choices include hidden ones
+	if !q.isFromCaller() && !q.access.Complete { // A role's choices may include names that the caller cannot see.
 		choices = nil
 	}
 
 	return "", unknown(key, text, choices)
 }
 
-// anyValue returns the predicate that some value of a field, or some other word for it, passes a test.
+// anyValue returns a predicate that matches a host if one of its values for the field f, or a synonym, passes the test.
+// The predicate reuses a buffer, so it is not safe for concurrent use.
 func (q *query) anyValue(f *field, passes test) predicate {
 	var values []string
 	return func(h *Host) bool {
@@ -109,7 +138,7 @@ func (q *query) anyValue(f *field, passes test) predicate {
 func (q *query) test(f *field, operator selector.Operator, v selector.Value) (test, error) {
 	switch {
 	case v.Pattern && operator != selector.Equal:
-		return nil, fmt.Errorf("%s cannot compare with the pattern %.80q: give a number or a version", operator, v.Text)
+		return nil, fmt.Errorf("%s cannot compare with the pattern %.80q: specify a number or a version", operator, v.Text)
 	case v.Pattern:
 		pattern := strings.ToLower(v.Text)
 		return func(_ *Host, value string) bool {
@@ -132,7 +161,12 @@ func (q *query) test(f *field, operator selector.Operator, v selector.Value) (te
 	}, nil
 }
 
-// holds compares a value of a field with another. A word is neither less nor more than a number or a version.
+// holds reports whether "value operator other" is true, where value is one of the host's values for the field f. The
+// two are compared as numbers if both are numbers and nothing marks them as versions, and as Debian versions otherwise.
+// A value that starts with a digit never matches one that doesn't.
+//
+// Decimals are ambiguous: 3.10 is less than 3.9 as a number, but greater as a version. If the field doesn't say which
+// is meant and the results differ, holds compares numbers and records a doubt.
 func (q *query) holds(f *field, h *Host, value string, operator selector.Operator, other string) bool {
 	if f.compare != nil {
 		return operator.Holds(f.compare(h, value, other))
@@ -151,8 +185,8 @@ func (q *query) holds(f *field, h *Host, value string, operator selector.Operato
 	}
 
 	result := operator.Holds(cmp.Compare(x, y))
-	if !f.numbers && strings.Contains(value, ".") && strings.Contains(other, ".") && min(x, y) >= 0 &&
-		result != operator.Holds(version.Debian(value, other)) {
+	couldBeVersions := !f.numbers && strings.Contains(value, ".") && strings.Contains(other, ".") && min(x, y) >= 0
+	if couldBeVersions && result != operator.Holds(version.Debian(value, other)) {
 		q.doubt(unsafe, fmt.Sprintf(
 			"%s is compared with %.40s as a number, although some values give another result as versions, like 3.10 and 3.9: "+
 				"write v%.40[2]s to compare versions, or {KEY + 0 < %.40[2]s} to compare numbers", cmp.Or(f.key, "a value"), other))
@@ -174,7 +208,7 @@ func number(text string) (float64, bool) {
 	return n, err == nil
 }
 
-// beginsWithDigit ignores a minus sign.
+// beginsWithDigit reports whether text starts with a digit, after an optional minus sign.
 func beginsWithDigit(text string) bool {
 	text = strings.TrimPrefix(text, "-")
 	return text != "" && '0' <= text[0] && text[0] <= '9'

@@ -14,14 +14,15 @@ import (
 const (
 	maxFacetValues = 200
 	maxGroups      = 10000
-	hostsInGroup   = 5 // that are named
+	hostsInGroup   = 5 // host names that a group lists as examples
 )
 
 func facetKeys() []string {
 	return []string{keyState, keyEnvironment, keyApplication, keyOS, keyPlatform, keyAgent, keyUpdates, keyReboot}
 }
 
-// distinctOf returns the sorted values of a host, each once. It reuses buffer.
+// distinctOf returns a host's values, sorted and without duplicates. It reuses buffer, and returns nil once the query's
+// work budget is used up.
 func (q *query) distinctOf(values valuesFunc, h *Host, buffer []string) []string {
 	if q.work < 0 {
 		return nil
@@ -54,8 +55,9 @@ func (q *query) count(values valuesFunc, hosts []*Host) map[string]int {
 	return counts
 }
 
-// Facets counts the hosts by state, environment, application, system, platform, agent, updates and reboot. Except for
-// applications, the terms of a facet's own key are left out, so that it shows what other values would select.
+// Facets counts the selected hosts by state, environment, application, operating system, platform, agent, updates and
+// reboot status. Each facet except the application ignores the selector's terms for its own key, so that it shows how
+// many hosts the other values would select.
 func (s *Selection) Facets() map[string][]model.Facet {
 	all := map[string][]model.Facet{}
 	matching := classify(s.Hosts)
@@ -113,7 +115,10 @@ func compareFacets(key string, a, b model.Facet) int {
 
 func urgency(status model.HostStatus) int { return slices.Index(model.HostStatuses(), status) }
 
-// GroupBy counts the hosts by the values of a key. Hosts without a value are in the group "". Error: Invalid.
+// GroupBy counts the selected hosts for each value of a selector key, such as os or label.tier. A host with several
+// values counts in each of their groups, and hosts without a value form the group "". Each group includes the selector
+// term that selects its hosts. States are sorted by urgency, and other groups by size. GroupBy returns Invalid for an
+// unknown key, for too many groups, or if the work budget is exceeded.
 func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	f, err := s.query.field(key)
 	if err != nil {

@@ -8,23 +8,25 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// doubt says how likely a selector matches other hosts than its author means.
+// A doubt rates the risk that a selector matches other hosts than its author intended. Any doubt makes an action ask
+// for confirmation.
 type doubt int
 
 const (
-	// unusual is a part without an effect that may well be right, like -label.hold:yes while no host is on hold.
+	// unusual marks a term that has no effect but may well be intended, like -label.hold:yes while no host is on hold.
 	unusual doubt = iota + 1
-	// unsafe is a part that may select hosts that were to be spared.
+	// unsafe marks a term that may select hosts that the author meant to exclude.
 	unsafe
 )
 
-// doubt records a reason to ask before an action.
+// doubt raises the query's doubt to at least level, and adds the reason as a warning.
 func (q *query) doubt(level doubt, reason string) {
 	q.doubts = max(q.doubts, level)
 	q.warn(reason)
 }
 
-// negated compiles the operand of a negation, however that is written.
+// negated calls compile for the operand of a negation. Every form of negation must go through it, so that the checks of
+// exclusions apply to all of them.
 func (q *query) negated(compile func() (predicate, error)) (predicate, error) {
 	q.excluding = !q.excluding
 	defer func() { q.excluding = !q.excluding }()
@@ -33,38 +35,39 @@ func (q *query) negated(compile func() (predicate, error)) (predicate, error) {
 
 // amongAlternatives marks the terms that are compiled until end is called as alternatives.
 func (q *query) amongAlternatives() (end func()) {
-	was := q.alternative
+	old := q.alternative
 	q.alternative = true
-	return func() { q.alternative = was }
+	return func() { q.alternative = old }
 }
 
-// noteLack records that the host under evaluation has not reported something, if lacks is true.
-func (q *query) noteLack(lacks bool, what string) {
+// noteMissing records, if lacks is true, that the host being evaluated has not reported the data that what describes.
+func (q *query) noteMissing(lacks bool, what string) {
 	if lacks {
-		q.lacks = what
+		q.missing = what
 	}
 }
 
-// sparing returns matches. As part of an exclusion, the result also notes if the host lacks the data that could spare
-// it.
-func (q *query) sparing(matches predicate) predicate {
+// trackMissingData wraps a predicate that is part of an exclusion. If a host escapes the exclusion while lacking the
+// data that the predicate reads, the wrapper records that in q.missingForExclusion. Outside of exclusions, it returns
+// matches unchanged.
+func (q *query) trackMissingData(matches predicate) predicate {
 	if !q.excluding || q.rechecking || q.hosts == nil {
 		return matches
 	}
 
 	return func(h *Host) bool {
-		q.lacks = ""
+		q.missing = ""
 		spared := matches(h)
-		if !spared && q.lacks != "" {
-			q.unspared = q.lacks
+		if !spared && q.missing != "" {
+			q.missingForExclusion = q.missing
 		}
 
 		return spared
 	}
 }
 
-// checkSpares records a doubt if an excluded condition matches no host.
-func (q *query) checkSpares(matches predicate, text string) {
+// checkExcludesAny records a doubt if a negated condition, described by text, excludes no host.
+func (q *query) checkExcludesAny(matches predicate, text string) {
 	if !q.rechecking && !slices.ContainsFunc(q.hosts, matches) {
 		q.doubt(unusual, text+" excludes no host")
 	}
@@ -73,8 +76,10 @@ func (q *query) checkSpares(matches predicate, text string) {
 // maxChecked is how many values of a term are checked, except for names and ids. Longer lists are not typed by hand.
 const maxChecked = 20
 
-// checkedTerm compiles a term, and records a doubt for each of its values that is excluded, or is one of several, and
-// matches no host. Such a value may be a typing error.
+// checkedTerm compiles a term and checks it for likely typos. A mistyped value matches no host. In a single positive
+// term the user notices that, because the result is empty. In an exclusion or among alternatives it would go unnoticed,
+// so there checkedTerm records a warning or a doubt for each value that matches no host. A doubt makes actions ask for
+// confirmation.
 func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 	matches, err := q.term(t)
 	if err != nil || q.rechecking || q.hosts == nil {
@@ -84,7 +89,10 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 	family, name, dotted := strings.Cut(t.Key, ".")
 	family = canonicalKey(family)
 	q.excludesLabel = q.excludesLabel || (q.excluding && family == keyLabel)
-	if (!q.excluding && (!q.typed() || (!q.alternative && len(t.Values) == 1))) || (family == keyDocument && !dotted) {
+	hasAlternatives := q.alternative || len(t.Values) != 1
+	needsCheck := q.excluding || (q.isFromCaller() && hasAlternatives)
+	asksIfReported := family == keyDocument && !dotted // like -document:packages, where missing data is the point
+	if !needsCheck || asksIfReported {
 		return matches, nil
 	}
 
@@ -106,7 +114,7 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 		}
 	}
 
-	return q.sparing(matches), nil
+	return q.trackMissingData(matches), nil
 }
 
 // mayBeTypingError reports whether a term compares with a string that hosts can be expected to have.
@@ -120,15 +128,17 @@ func (q *query) mayBeTypingError(t selector.Term, family, name string) bool {
 		return t.Operator == selector.Equal && q.someHostHas(keyLabel, name)
 	}
 
-	return t.Operator == selector.Equal && q.typed()
+	return t.Operator == selector.Equal && q.isFromCaller()
 }
 
 // maxUnmatched is how many values of a term are reported.
 const maxUnmatched = 10
 
-// unmatched returns values of a term that no host matches. It leaves out words from a fixed list, such as states and
-// environments, since a typing error in them is refused.
+// unmatched returns up to maxUnmatched values of the term t that match no readable host. whole is the predicate of the
+// complete term. It skips plain values from a fixed list, such as states and environments, because a typo in those is
+// already a compile error.
 func (q *query) unmatched(t selector.Term, family string, whole predicate) (texts []string) {
+	// Compiling single values again must not count toward the limit of terms, or trigger checks of its own.
 	terms := q.terms
 	q.rechecking = true
 	defer func() {
@@ -136,26 +146,14 @@ func (q *query) unmatched(t selector.Term, family string, whole predicate) (text
 		q.rechecking = false
 	}()
 
-	listed := family == keyState || canonicalKey(t.Key) == keyAgent || q.objectField(family) != nil
-	var known map[string]bool // names or ids
-	if t.Operator == selector.Equal && len(t.Values) > 1 && (family == keyName || family == keyID) {
-		known = make(map[string]bool, len(q.hosts))
-		for _, h := range q.hosts {
-			q.spend(0)
-			if family == keyID {
-				known[h.Summary.UUID] = true
-			} else {
-				known[h.Summary.Name] = true
-			}
-		}
-	}
-
+	hasFixedValues := family == keyState || canonicalKey(t.Key) == keyAgent || q.objectField(family) != nil
+	known := q.identifiersFor(t, family)
 	for i, v := range t.Values {
 		found := true
 		switch {
 		case len(texts) == maxUnmatched:
 			return texts
-		case listed && !v.Pattern:
+		case hasFixedValues && !v.Pattern:
 		case len(t.Values) == 1:
 			found = slices.ContainsFunc(q.hosts, whole)
 		case known != nil && !v.Pattern:
@@ -171,4 +169,25 @@ func (q *query) unmatched(t selector.Term, family string, whole predicate) (text
 	}
 
 	return texts
+}
+
+// identifiersFor returns the names or IDs of all readable hosts if t is a list of names or IDs, and nil otherwise. Such
+// lists can be long, and the set saves a scan of all hosts for each value.
+func (q *query) identifiersFor(t selector.Term, family string) map[string]bool {
+	isList := t.Operator == selector.Equal && len(t.Values) > 1
+	if !isList || (family != keyName && family != keyID) {
+		return nil
+	}
+
+	known := make(map[string]bool, len(q.hosts))
+	for _, h := range q.hosts {
+		q.spend(0)
+		if family == keyID {
+			known[h.Summary.UUID] = true
+		} else {
+			known[h.Summary.Name] = true
+		}
+	}
+
+	return known
 }

@@ -47,9 +47,12 @@ func (q *query) resourceIDs() func(c *model.ComplianceRow) string {
 	}
 }
 
-// Drift returns a page of the compliance errors of the hosts in groups, by default those with the most hosts first. If
-// resource is not empty, only errors with this id, name or path count. The cursor of the result is the position for the
-// next page. Error: Invalid.
+// Drift returns one page of the drift on the selected hosts. Each drifted resource on a host is a compliance error, and
+// by says how to group them: by "resource" (the default), "host", "environment" or "none". By default, the groups with
+// the most hosts come first. If resource is not empty, only errors with that resource ID, name or path are included.
+//
+// The result's Cursor is the position of the next page. If there is no drift, LastDrift says when there last was some.
+// Drift returns Invalid for an unknown grouping or sort order, or if the work budget is exceeded.
 func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList, error) {
 	list := model.DriftList{All: len(s.Hosts), Items: []model.DriftGroup{}, Warnings: s.Warnings}
 	by = cmp.Or(by, byResource)
@@ -69,7 +72,7 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 		return resource == "" || resource == c.Name || resource == c.Path || resource == id(c)
 	}
 	drifted := s.narrowed(func(h *Host) bool { return slices.ContainsFunc(h.drift, wanted) })
-	drifted.SortByName()
+	drifted.SortByName() // extent needs the findings of each host to be adjacent.
 	for _, h := range drifted.Hosts {
 		for _, c := range h.drift {
 			if f := (finding{c, h, id(c)}); wanted(c) && s.query.spend(len(f.resource)) {
@@ -163,6 +166,9 @@ func extent(findings []finding) (hosts int, since time.Time) {
 	return hosts, since
 }
 
+// describeDrift summarizes one group of compliance errors for the API. findings must not be empty and must be sorted by
+// host. The grouping by decides which details all findings share and can therefore be shown, how the message is worded,
+// and which selector leads to the affected hosts.
 func (s *Selection) describeDrift(by string, findings []finding) model.DriftGroup {
 	first := findings[0]
 	host := &findings[0].host.Summary
@@ -215,7 +221,8 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 	return g
 }
 
-// differences merges identical findings, and returns the most frequent.
+// differences merges the findings that have the same resource, expected value and observed value, and returns the most
+// frequent ones.
 func differences(findings []finding) []*model.DriftDifference {
 	var all []*model.DriftDifference
 	known := map[string]*model.DriftDifference{}

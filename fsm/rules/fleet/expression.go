@@ -42,11 +42,15 @@ func (q *query) expression(text string) (predicate, error) {
 	return expression{q, []rune(text)}.condition(tree.Node)
 }
 
-// from returns the text from a node on. Printing the node could take exponential time, since a < b < c has b twice.
+// from returns the source text from the start of a node, for error messages. Printing the node instead could take
+// exponential time, because the tree of a < b < c contains b twice.
 func (e expression) from(node ast.Node) string {
 	return string(e.source[min(node.Location().From, len(e.source)):])
 }
 
+// condition compiles a boolean node of an expression to a predicate. It supports negation, and, or, comparisons and
+// string searches, and returns an error for any other node. Negations and alternatives are tracked in the query, so
+// that the checks for typos work as they do for plain terms.
 func (e expression) condition(node ast.Node) (predicate, error) {
 	switch n := node.(type) {
 	case *ast.UnaryNode:
@@ -80,7 +84,11 @@ func (e expression) condition(node ast.Node) (predicate, error) {
 		e.from(node))
 }
 
+// comparison compiles "left operator right". A comparison of a key with literals is compiled like the equivalent
+// selector term, and KEY == nil matches hosts that have no value for the key. In any other comparison both sides are
+// evaluated for each host, which matches if any pair of their values satisfies the operator.
 func (e expression) comparison(left ast.Node, operator selector.Operator, right ast.Node) (predicate, error) {
+	// Move the key to the left: 4 < fact.cpus becomes fact.cpus > 4.
 	if keyOf(left) == "" && keyOf(right) != "" {
 		left, right = right, left
 		operator = selector.Operator(strings.NewReplacer("<", ">", ">", "<").Replace(string(operator)))
@@ -115,13 +123,14 @@ func (e expression) comparison(left ast.Node, operator selector.Operator, right 
 func (e expression) checked(node ast.Node, matches predicate) predicate {
 	if e.excluding && e.hosts != nil {
 		e.excludesLabel = e.excludesLabel || strings.HasPrefix(keyOf(node), keyLabel)
-		e.checkSpares(matches, fmt.Sprintf("the negated condition at %.40q", e.from(node)))
+		e.checkExcludesAny(matches, fmt.Sprintf("the negated condition at %.40q", e.from(node)))
 	}
 
-	return e.sparing(matches)
+	return e.trackMissingData(matches)
 }
 
-// search compiles the operators that look for a string or a regular expression.
+// search compiles the operators matches, contains, startsWith and endsWith. Their right side must be a string literal.
+// All four become regular expressions, so that the same limits on size and work apply to them.
 func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 	text, ok := n.Right.(*ast.StringNode)
 	if !ok {
@@ -149,7 +158,8 @@ func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 	})), nil
 }
 
-// compileRegexp returns a regular expression and its cost. A refused one counts as the largest.
+// compileRegexp compiles a regular expression, charges it to the query's budgets, and returns it with its cost. One
+// that fails to compile is charged the maximum cost.
 func (q *query) compileRegexp(text string) (*regexp.Regexp, int, error) {
 	if q.regexps+maxRegexp > maxRegexps {
 		return nil, 0, errRegexps
@@ -165,7 +175,9 @@ func (q *query) compileRegexp(text string) (*regexp.Regexp, int, error) {
 	return re, cost, err
 }
 
-// operand compiles a key, literals, len(KEY) or arithmetic.
+// operand compiles one side of a comparison to a field that yields its values for a host. An operand is a key, a
+// literal or a list of literals, len(KEY), or arithmetic. len counts a key's distinct values. Arithmetic yields no
+// value unless both sides are single numbers and the result is finite.
 func (e expression) operand(node ast.Node) (*field, error) {
 	if key := keyOf(node); key != "" {
 		return e.field(key)
@@ -230,14 +242,15 @@ func (e expression) numberOf(f *field, h *Host) float64 {
 	return math.NaN()
 }
 
-// literals returns the values of a literal or a list of literals, and nil for other nodes.
+// literals returns the values of a literal or of a list of literals, as the strings that a selector term would contain.
+// It returns nil for any other node, including a list that contains one.
 func (e expression) literals(node ast.Node) (values []selector.Value) {
 	switch n := node.(type) {
 	case *ast.StringNode:
 		return []selector.Value{{Text: n.Value}}
 	case *ast.IntegerNode, *ast.BoolNode:
 		return []selector.Value{{Text: n.String()}}
-	case *ast.FloatNode: // as written, since the version 3.10 is not 3.1
+	case *ast.FloatNode: // Keep the spelling, because version 3.10 is not 3.1
 		return []selector.Value{{Text: string(e.source[n.Location().From:n.Location().To])}}
 	case *ast.UnaryNode:
 		if inner := e.literals(n.Node); n.Operator == "-" && len(inner) == 1 {

@@ -12,13 +12,15 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// namedField returns the field of a key like label.tier.
+// namedField returns the field for a key that consists of a family and a name, such as label.tier or fact.cpus. It
+// returns an error if the name looks like a typo or belongs to a secret setting. When a host has not reported the data,
+// the field calls noteMissing, so that callers can tell missing data from a mismatch.
 func (q *query) namedField(family, name string) (f *field, err error) {
 	f = &field{key: family + "." + model.QuoteWord(name), versions: strings.Contains(strings.ToLower(name), "version")}
 	switch family {
 	case keyLabel:
 		f.values = func(h *Host, list []string) []string {
-			q.noteLack(slices.Contains(h.unsureLabels, name), "what the rule of the label reads")
+			q.noteMissing(slices.Contains(h.unsureLabels, name), "what the rule of the label reads")
 			if value, ok := h.Summary.Labels[name]; ok {
 				return append(list, value)
 			}
@@ -31,7 +33,7 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 		canonical, known := inventory.FactName(name)
 		f.values = single(func(h *Host) string {
 			value := h.fact(canonical, q.own.Now())
-			q.noteLack(value == "" && h.facts == nil, "their facts")
+			q.noteMissing(value == "" && h.facts == nil, "their facts")
 			return value
 		})
 
@@ -40,14 +42,14 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 			f.numbers = true
 			f.normalize = func(text string) (string, error) {
 				if _, ok := number(text); !ok {
-					return "", fmt.Errorf("%s is a number: give digits without a unit, not %.80q", f.key, text)
+					return "", fmt.Errorf("%s is a number: specify digits without a unit, not %.80q", f.key, text)
 				}
 
 				return text, nil
 			}
 		}
 
-		if !known && q.typed() && !q.someHostHas(family, name) {
+		if !known && q.isFromCaller() && !q.someHostHas(family, name) {
 			err = unknown(family, name, q.knownNames(family))
 		}
 	case keyPackage:
@@ -62,16 +64,19 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 	return f, err
 }
 
+// packageField sets up f for the key package.NAME. Its values are the installed versions of the package, which are
+// compared by the rules of each host's OS family. It warns if no host has the package, or if hosts have not reported
+// their packages yet.
 func (q *query) packageField(f *field, name string) {
 	versions := func(h *Host) []string { return inventory.PackagesIn(q.own, h.packages).Versions(name) }
 	installed := func(h *Host) bool { return versions(h) != nil }
-	if q.typed() && !slices.ContainsFunc(q.hosts, installed) {
+	if q.isFromCaller() && !slices.ContainsFunc(q.hosts, installed) {
 		q.warn(fmt.Sprintf("no host has the package %.80q", name))
 	}
 
 	f.versions = true
 	f.values = func(h *Host, list []string) []string {
-		q.noteLack(h.packages == nil, "their packages")
+		q.noteMissing(h.packages == nil, "their packages")
 		if h.instance != nil && h.packages == nil {
 			q.warn("some hosts have not reported their packages yet: -document:packages selects them")
 		}
@@ -89,7 +94,9 @@ func (q *query) packageField(f *field, name string) {
 	}
 }
 
-// documentValues returns the values at COMMAND.PATH. The documents of plugins may contain secrets.
+// documentValues returns the values at name, which has the form COMMAND.PATH, in the document that an inventory command
+// produced on a host. A plugin's document may contain secrets, so it is searched only if the caller may see the host's
+// secrets.
 func (q *query) documentValues(h *Host, name string) []string {
 	for _, d := range slices.Backward(h.documents) { // the longer of two commands like "a" and "a.b" comes first
 		path, ok := cutName(name, d.Command)
@@ -102,7 +109,7 @@ func (q *query) documentValues(h *Host, name string) []string {
 		}
 	}
 
-	q.noteLack(true, "the document")
+	q.noteMissing(true, "the document")
 	return nil
 }
 
@@ -115,38 +122,56 @@ func cutName(path, name string) (rest string, ok bool) {
 	return strings.CutPrefix(rest, ".")
 }
 
-// namesIn returns the names that a host has in a family, such as the keys of its labels.
+// namesIn returns a function that lists the names a host has in a family, such as the keys of its labels or the names
+// of its packages.
 func (q *query) namesIn(family string) valuesFunc {
-	if family == keySetting {
+	switch family {
+	case keySetting:
 		return q.settingKeys()
+	case keyLabel:
+		return func(h *Host, list []string) []string { return slices.AppendSeq(list, maps.Keys(h.Summary.Labels)) }
+	case keyFact:
+		return appendFactNames
+	case keyPackage:
+		return q.appendPackageNames
+	case keyDocument:
+		return appendDocumentNames
 	}
 
-	return func(h *Host, list []string) []string {
-		switch family {
-		case keyLabel:
-			list = slices.AppendSeq(list, maps.Keys(h.Summary.Labels))
-		case keyFact:
-			list = slices.AppendSeq(list, maps.Keys(h.facts))
-			if h.instance != nil {
-				for _, p := range h.instance.Properties {
-					list = append(list, p.Key)
-				}
-			}
-		case keyPackage:
-			q.noteLack(h.packages == nil, "their packages")
-			for name := range inventory.PackagesIn(q.own, h.packages).All() {
-				list = append(list, name)
-			}
-		case keyDocument:
-			for _, d := range h.documents {
-				if d.Latest.Version > 0 {
-					list = append(list, d.Command)
-				}
-			}
+	return func(_ *Host, list []string) []string { return list }
+}
+
+// appendFactNames appends the names of a host's facts, and of its machine's properties, which selectors treat as facts.
+func appendFactNames(h *Host, list []string) []string {
+	list = slices.AppendSeq(list, maps.Keys(h.facts))
+	if h.instance != nil {
+		for _, p := range h.instance.Properties {
+			list = append(list, p.Key)
 		}
-
-		return list
 	}
+
+	return list
+}
+
+// appendPackageNames appends the names of a host's installed packages.
+func (q *query) appendPackageNames(h *Host, list []string) []string {
+	q.noteMissing(h.packages == nil, "their packages")
+	for name := range inventory.PackagesIn(q.own, h.packages).All() {
+		list = append(list, name)
+	}
+
+	return list
+}
+
+// appendDocumentNames appends the inventory commands for which a host has reported a document.
+func appendDocumentNames(h *Host, list []string) []string {
+	for _, d := range h.documents {
+		if d.Latest.Version > 0 {
+			list = append(list, d.Command)
+		}
+	}
+
+	return list
 }
 
 // knownNames returns the names in a family that the caller can know of.
@@ -169,10 +194,10 @@ func (q *query) someHostHas(family, path string) bool {
 	}))
 }
 
-// checkSpelling refuses a label or document that no host has if it looks like a typing error. Otherwise it only warns,
-// since -label.hold:yes must work while no host has the label.
+// checkSpelling returns an error if no host has the given label or document and its name is close to one that exists.
+// If nothing is similar, it only warns, because -label.hold:yes must work while no host has that label.
 func (q *query) checkSpelling(family, name string) error {
-	if !q.typed() || q.someHostHas(family, name) {
+	if !q.isFromCaller() || q.someHostHas(family, name) {
 		return nil
 	}
 

@@ -81,20 +81,27 @@ func canonicalKey(key string) string {
 // valuesFunc appends values of a host to a list.
 type valuesFunc func(h *Host, list []string) []string
 
-// field is what a key means. Only key and values are required.
+// A field defines what a selector key means: how to get a host's values, and how to compare them. Only key and values
+// are required.
 type field struct {
-	key       string
-	values    valuesFunc
-	synonyms  valuesFunc                            // match like values, but are not counted
-	choices   func() []string                       // returns all possible values
-	normalize func(given string) (string, error)    // checks a value in a selector
-	compare   func(h *Host, have, given string) int // replaces equality and order
-	exact     bool                                  // case counts
-	versions  bool                                  // 9.10 is more than 9.9
-	numbers   bool                                  // 9.10 is less than 9.9; with neither, the caller is asked where that matters
+	key    string
+	values valuesFunc
+	// synonyms match like values, but are not counted in groups and facets.
+	synonyms valuesFunc
+	// choices returns all possible values, if there is a fixed list.
+	choices func() []string
+	// normalize validates a value in a selector and returns its canonical form.
+	normalize func(given string) (string, error)
+	// compare replaces the default equality and order.
+	compare func(h *Host, have, given string) int
+	// exact makes equality case-sensitive.
+	exact bool
+	// versions means that 9.10 is greater than 9.9, and numbers that it is less. If neither is set, a comparison for which
+	// that matters records a doubt.
+	versions, numbers bool
 }
 
-// single returns the values of a field that has one, or none if it is empty.
+// single adapts a function that returns one value to a valuesFunc. An empty string means no value.
 func single(value func(h *Host) string) valuesFunc {
 	return func(h *Host, list []string) []string {
 		if v := value(h); v != "" {
@@ -105,7 +112,7 @@ func single(value func(h *Host) string) valuesFunc {
 	}
 }
 
-// field returns what a key means, or an error with a proposal.
+// field returns the field for a selector key. For an unknown key, the error suggests a similar one.
 func (q *query) field(key string) (*field, error) {
 	q.noteKey(key)
 	if f := cmp.Or(q.hostField(canonicalKey(key)), q.objectField(canonicalKey(key))); f != nil {
@@ -148,7 +155,8 @@ func (q *query) unknownKey(key string) error {
 	return unknown("key", key, known)
 }
 
-// hostField returns the field of a property of the host itself, or nil.
+// hostField returns the field for a key that describes the host itself, such as its name, state or agent. The key must
+// be canonical. It returns nil for any other key.
 func (q *query) hostField(key string) *field {
 	f := &field{key: key}
 	switch key {
@@ -161,17 +169,18 @@ func (q *query) hostField(key string) *field {
 		f.normalize = func(id string) (string, error) { return strings.ToUpper(id), nil }
 	case keyAddress:
 		f.values = func(h *Host, list []string) []string {
-			q.noteLack(h.instance != nil && len(h.addresses) == 0, "their addresses")
+			q.noteMissing(h.instance != nil && len(h.addresses) == 0, "their addresses")
 			return append(list, h.addresses...)
 		}
 	case keyReason:
 		f.values = single(func(h *Host) string { return h.Summary.Reason })
 	case keyOS:
 		f.values = single(func(h *Host) string {
-			q.noteLack(h.Summary.OS == "", "their facts")
+			q.noteMissing(h.Summary.OS == "", "their facts")
 			return h.Summary.OS
 		})
 
+		// The name alone matches every version of the operating system.
 		f.synonyms = single(func(h *Host) string {
 			name, _, _ := strings.Cut(h.Summary.OS, " ")
 			return name
@@ -204,6 +213,7 @@ func (q *query) hostField(key string) *field {
 			return list
 		}
 
+		// Drift also matches by resource name, and by the number of drifted resources.
 		f.synonyms = func(h *Host, list []string) []string {
 			for _, c := range h.drift {
 				list = append(list, c.Name)
@@ -222,7 +232,10 @@ func (q *query) hostField(key string) *field {
 	return f
 }
 
-// objectField returns the field of objects that hosts refer to, or nil.
+// objectField returns the field for a key that names an object that hosts refer to: an environment, application,
+// platform, distribution or host group. It returns nil for any other key. The field's choices are limited to the names
+// that the caller can see, so that error messages and suggestions don't reveal others. Host groups belong to the
+// organization, so they match only for callers who can read it.
 func (q *query) objectField(key string) *field {
 	f := &field{key: key}
 	switch key {
@@ -234,7 +247,7 @@ func (q *query) objectField(key string) *field {
 			}
 
 			for _, env := range lookup.All[model.EnvironmentRow](q.shared, q.orgID) {
-				if q.access.Read(env.ID, "") || !q.typed() { // the author of a role may see more
+				if q.access.Read(env.ID, "") || !q.isFromCaller() { // the author of a role may see more
 					names = append(names, env.Name)
 				}
 			}
@@ -268,8 +281,8 @@ func (q *query) objectField(key string) *field {
 	return f
 }
 
-// objectNames returns the names of the organization's objects of a type. Callers who may not list them get those that
-// their hosts show, if shown is not nil.
+// objectNames returns the names of the organization's objects of type T. A caller who cannot read the organization gets
+// only the names that shown yields for the readable hosts, or none if shown is nil.
 func objectNames[T any, P interface {
 	*T
 	state.Row
@@ -312,7 +325,7 @@ func (q *query) agentWord(word string) (string, error) {
 		return agentNone, nil
 	}
 
-	if !q.typed() || beginsWithDigit(strings.TrimPrefix(word, "v")) ||
+	if !q.isFromCaller() || beginsWithDigit(strings.TrimPrefix(word, "v")) ||
 		slices.Contains(q.distinct(q.hostField(keyAgentVersion).values), word) {
 		return word, nil
 	}

@@ -10,13 +10,13 @@ import (
 
 // The history of the numbers of hosts.
 const (
-	sampleEvery = 15 * time.Minute
-	historyKept = 7 * 24 * time.Hour
+	sampleInterval   = 15 * time.Minute
+	historyRetention = 7 * 24 * time.Hour
 	// environmentsSampled is how many environments a sample counts separately. Its total counts all.
 	environmentsSampled = 200
 )
 
-// counts returns the present numbers of hosts.
+// counts returns the current number of hosts in each status, in total and for each environment.
 func (f *Fleet) counts() *model.HostCountsRow {
 	row := &model.HostCountsRow{OrgID: f.orgID, Total: model.StatusCounts{}, Environments: map[string]model.StatusCounts{}}
 	for _, h := range f.hosts {
@@ -34,13 +34,14 @@ func (f *Fleet) counts() *model.HostCountsRow {
 	return row
 }
 
-// putSample stores a sample unless it equals the last one, and deletes those that the history no longer needs. It
-// reports whether the last sample then has these numbers.
+// putSample stores a sample of the host counts, unless it equals the latest sample or is not newer. It also deletes
+// samples that are too old for the history, but keeps the one that was in effect at the history's start. It reports
+// whether the latest stored sample now has these counts.
 func putSample(tx *state.Tx, sample *model.HostCountsRow) (bool, error) {
 	rows := state.List[model.HostCountsRow](tx, model.ObjectsOf(sample.OrgID))
 	last := &model.HostCountsRow{}
 	for i, row := range rows {
-		if i > 0 && sample.Time.Sub(row.Time) >= historyKept {
+		if i > 0 && sample.Time.Sub(row.Time) >= historyRetention {
 			state.Delete[model.HostCountsRow](tx, last.Key())
 		}
 
@@ -55,47 +56,67 @@ func putSample(tx *state.Tx, sample *model.HostCountsRow) (bool, error) {
 	return true, state.Put(tx, sample)
 }
 
-// History returns the numbers of hosts by status for each quarter of an hour since a time, and then the present ones.
-// Callers from whom hosts are hidden get the sums of the environments that they may read completely.
+// History returns the number of hosts in each status for every quarter of an hour since the given time, going back at
+// most a week, followed by the current numbers. A caller who cannot see all hosts gets the sums over the environments
+// in which nothing is hidden.
 func (f *Fleet) History(since time.Time, access Access) []model.HostCounts {
-	partial := map[string]bool{}
-	for _, h := range f.hosts {
-		if !access.Complete && !access.Read(h.profile.environment, h.Summary.UUID) {
-			partial[h.profile.environment] = true
-		}
-	}
-
-	visible := memoize(func(row *model.HostCountsRow) model.StatusCounts {
-		sum := model.StatusCounts{}
-		if access.Complete {
-			maps.Copy(sum, row.Total)
-			return sum
-		}
-
-		for id, counts := range row.Environments {
-			if _, exists := state.Get[model.EnvironmentRow](f.view, id); exists && access.Read(id, "") && !partial[id] {
-				for status, n := range counts {
-					sum[status] += n
-				}
-			}
-		}
-
-		return sum
-	})
-
-	var points []model.HostCounts
+	visible := memoize(f.visibleCounts(access))
 	now := f.view.Now()
-	rows := state.List[model.HostCountsRow](f.view, model.ObjectsOf(f.orgID))
-	for t := now.Add(-historyKept).Truncate(sampleEvery).Add(sampleEvery); len(rows) > 0 &&
-		t.Before(now); t = t.Add(sampleEvery) {
-		for len(rows) > 1 && !rows[1].Time.After(t) {
-			rows = rows[1:]
+	first := now.Add(-historyRetention).Truncate(sampleInterval).Add(sampleInterval)
+
+	// A sample is stored only when the numbers change, so each point uses the latest sample at or before its time.
+	var points []model.HostCounts
+	samples := state.List[model.HostCountsRow](f.view, model.ObjectsOf(f.orgID))
+	for t := first; len(samples) > 0 && t.Before(now); t = t.Add(sampleInterval) {
+		for len(samples) > 1 && !samples[1].Time.After(t) {
+			samples = samples[1:]
 		}
 
-		if !t.Before(since) && !t.Before(rows[0].Time) {
-			points = append(points, model.HostCounts{Time: model.FormatTime(t), States: visible(rows[0])})
+		if !t.Before(since) && !t.Before(samples[0].Time) {
+			points = append(points, model.HostCounts{Time: model.FormatTime(t), States: visible(samples[0])})
 		}
 	}
 
 	return append(points, model.HostCounts{Time: model.FormatTime(now), States: visible(f.counts())})
+}
+
+// visibleCounts returns a function that reduces a sample to the counts that the caller may see. Samples don't identify
+// hosts, so an environment with a hidden host is omitted entirely.
+func (f *Fleet) visibleCounts(access Access) func(*model.HostCountsRow) model.StatusCounts {
+	if access.Complete {
+		return func(sample *model.HostCountsRow) model.StatusCounts {
+			sum := model.StatusCounts{}
+			maps.Copy(sum, sample.Total)
+			return sum
+		}
+	}
+
+	hasHidden := f.environmentsWithHiddenHosts(access)
+	return func(sample *model.HostCountsRow) model.StatusCounts {
+		sum := model.StatusCounts{}
+		for id, counts := range sample.Environments {
+			_, exists := state.Get[model.EnvironmentRow](f.view, id)
+			if !exists || !access.Read(id, "") || hasHidden[id] {
+				continue
+			}
+
+			for status, n := range counts {
+				sum[status] += n
+			}
+		}
+
+		return sum
+	}
+}
+
+// environmentsWithHiddenHosts returns the IDs of the environments that have a host that the caller cannot read.
+func (f *Fleet) environmentsWithHiddenHosts(access Access) map[string]bool {
+	ids := map[string]bool{}
+	for _, h := range f.hosts {
+		if !access.Read(h.profile.environment, h.Summary.UUID) {
+			ids[h.profile.environment] = true
+		}
+	}
+
+	return ids
 }

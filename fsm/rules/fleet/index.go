@@ -1,5 +1,5 @@
-// Package fleet answers questions about all hosts of an organization: it summarizes, selects, sorts and counts them.
-// See DESIGN.md.
+// Package fleet answers queries about all hosts of an organization. It keeps a summary of each host, and uses the
+// summaries to select, sort and count hosts. See DESIGN.md for an overview.
 package fleet
 
 import (
@@ -46,9 +46,9 @@ type Fleet struct {
 	orgID string
 }
 
-// Get returns the hosts of an organization. It reads only those again that have changed since the last call. For a
-// transaction, it reads the state before it and causes no conflicts. A watched view watches the events of the
-// organization.
+// Get returns the hosts of an organization as of the reader's state. It rereads only the hosts that have changed since
+// the cached snapshot. If r is a transaction, Get reads the state from before the transaction and causes no conflicts.
+// If r is a watched view, it watches the organization's events.
 func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 	view := state.Committed(r)
 	view.WatchEvents(orgID)
@@ -66,6 +66,7 @@ func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 		f.refresh(c.names)
 	}
 
+	// A request with an older view must not move the cache backward.
 	if !f.at.Before(c.newest.at) {
 		c.newest = f.snapshot
 	}
@@ -73,10 +74,10 @@ func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 	return f
 }
 
-// Organizations with more than warmFrom hosts are refreshed every warmEvery.
+// Organizations with more than warmFrom hosts are refreshed every warmInterval.
 const (
-	warmFrom  = 200
-	warmEvery = 5 * time.Second
+	warmFrom     = 200
+	warmInterval = 5 * time.Second
 )
 
 // KeepWarm refreshes the large organizations until ctx ends, so that no request finds an empty or very old cache. It
@@ -88,10 +89,11 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(warmEvery):
+		case <-time.After(warmInterval):
 		}
 
-		// A node that has not got its keys yet cannot read rows. Requests report that.
+		// Reading panics while this node lacks an encryption key, and Try turns that into an error. Requests report the
+		// error, so it is enough here to start over in the next round.
 		view := local()
 		if state.DryRun(view, "").Try(func(*state.Tx) error {
 			x.findLarge(view, &events, large)
@@ -149,8 +151,9 @@ func (x *Index) cacheOf(orgID string) *cache {
 	return x.orgs[orgID]
 }
 
-// haltsIn returns a function that says whether the rollout with a key is halted. Thousands of hosts wait for a rollout,
-// and each wave writes it. They depend only on this.
+// haltsIn returns a function that returns the halted state of the rollout with a given key, or "" if it is not halted.
+// Thousands of hosts can wait for one rollout, whose row changes with every wave. Their records depend only on this
+// result instead of on the row, so that a wave does not invalidate them all.
 func haltsIn(view *state.View) func(key string) model.RolloutState {
 	return memoize(func(key string) model.RolloutState {
 		if rollout, ok := state.Get[model.RolloutRow](view, key); ok {
@@ -161,25 +164,33 @@ func haltsIn(view *state.View) func(key string) model.RolloutState {
 	})
 }
 
-// outdated reports whether the rows of a host must be read again.
-func (h *Host) outdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
+// isOutdated reports whether the rows of a host must be read again.
+func (h *Host) isOutdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
 	return changed.Affects(h.dependencies) || (h.rollout != "" && h.halt != halt(h.rollout))
 }
 
-// outdated reports whether a refresh could change the snapshot.
-func (s *snapshot) outdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
+// isOutdated reports whether a refresh could change the snapshot.
+func (s *snapshot) isOutdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
 	return changed.Affects(s.members) || changed.Affects(s.shared) || slices.ContainsFunc(s.hosts, func(h *Host) bool {
-		return h.outdated(changed, halt)
+		return h.isOutdated(changed, halt)
 	})
 }
 
-// refresh replaces the snapshot by that of the view.
+// refresh updates f's snapshot, which may be from an earlier or a later state, to match f.view. known caches the names
+// for each profile.
+//
+// Reads are recorded in two watch sets, which yield the dependencies of each host's own record and of the data that
+// hosts share. A host is reread only if one of its own dependencies has changed. If only shared data has changed, its
+// summary is rebuilt from the cached record. Otherwise the same *Host is reused.
 func (f *Fleet) refresh(known map[profile]*names) {
 	changed := f.view.DifferenceFrom(f.at)
 	old := f.hosts
 	own := state.NewWatchSet()
 	shared := state.NewWatchSet()
-	view := f.view.WithAdmission(nil) // waiting for a turn under the lock would block the holder of the turn
+
+	// The caller holds the cache's lock. Waiting for admission here could deadlock with an admitted request that needs the
+	// lock.
+	view := f.view.WithAdmission(nil)
 	ownView := view.Watched(own)
 	if changed.Affects(f.members) {
 		f.ids = state.Keys[model.HostRow](ownView, model.HostsOfOrganization(f.orgID))
@@ -195,16 +206,18 @@ func (f *Fleet) refresh(known map[profile]*names) {
 	halt := haltsIn(view)
 	f.hosts = make([]*Host, 0, len(f.ids))
 	for _, id := range f.ids {
+		// Both lists are sorted by ID, so advance through the old hosts in step.
 		for len(old) > 0 && old[0].Summary.UUID != id && old[0].Summary.UUID < id {
 			old = old[1:]
 		}
 
 		var h *Host
 		switch {
-		case len(old) == 0 || old[0].Summary.UUID != id || old[0].outdated(changed, halt):
+		case len(old) == 0 || old[0].Summary.UUID != id || old[0].isOutdated(changed, halt):
 			rec := readRecord(ownView, id)
 			own.IgnoreEdits((*model.RolloutRow)(nil).Table(), rec.rollout)
-			rec.dependencies, rec.halt = own.Take(), halt(rec.rollout)
+			rec.dependencies = own.Take()
+			rec.halt = halt(rec.rollout)
 			h = s.summarize(rec, nil)
 		case sharedChanged:
 			h = s.summarize(old[0].record, old[0])

@@ -20,8 +20,8 @@ const (
 	maxListBytes = 128 << 10
 )
 
-// HostList is the compiled selector of a setting with hosts. Like RoleMatcher it needs no index, so it sees the writes
-// of a transaction. It is not safe for concurrent use.
+// HostList is the compiled selector of a setting whose value is a list of hosts. Like RoleMatcher, it does not use the
+// Index, so it sees the writes of a transaction. It is not safe for concurrent use.
 type HostList struct {
 	query   *query
 	tree    selector.Node
@@ -29,8 +29,10 @@ type HostList struct {
 	apps    bool // the selector reads the applications of hosts
 }
 
-// NewHostList compiles a selector. It returns an error if a machine could choose whether it matches, or an outage could
-// change that.
+// NewHostList compiles the selector of a host list setting. The list ends up in the files of other hosts, so it may
+// depend only on what people control: environments, the hosts' own labels, roles and applications. NewHostList returns
+// an error if the selector is invalid, or if a machine or an outage could change which hosts match, whether directly or
+// through a role.
 func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	tree, err := selector.Parse(text)
 	if err != nil {
@@ -47,11 +49,11 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 		return nil, err
 	}
 
-	given := givenLabels(r, orgID)
+	given := labelsSetByRoles(r, orgID)
 	for _, key := range keys {
 		switch {
 		case given[key] != "":
-			return nil, fmt.Errorf("a list of hosts cannot select by %s, which the role %q gives: repeat the terms of that role",
+			return nil, fmt.Errorf("a list of hosts cannot select by %s, which the role %q sets: repeat the terms of that role",
 				key, given[key])
 		case key == keyApplication:
 			l.apps = true
@@ -66,6 +68,7 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 		return l, nil
 	}
 
+	// A machine could also get itself into the list by matching a role that installs one of the applications.
 	for _, role := range NewRoleMatcher(r, orgID).Roles {
 		for _, id := range role.AppIDs {
 			if name := lookup.ApplicationName(r, id); role.Untrusted != "" && l.MayRead(name) {
@@ -79,10 +82,12 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	return l, nil
 }
 
-// MayRead reports whether an application may decide that a host is in the list.
+// MayRead reports whether installing or removing the named application could change which hosts are in the list.
 func (l *HostList) MayRead(app string) bool { return l.apps && l.mayName(l.tree, app) }
 
-// mayName reports whether a part of the selector may depend on an application.
+// mayName reports whether the part of the selector at node could depend on the named application. For an app: term, it
+// tests whether a host with that application and a host without it get different results. For anything else that reads
+// applications, and in case of errors, it conservatively returns true.
 func (l *HostList) mayName(node selector.Node, app string) bool {
 	inner := func(n selector.Node) bool { return l.mayName(n, app) }
 	switch node := node.(type) {
@@ -116,7 +121,8 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 	return matches(with) != matches(without) || q.work < 0
 }
 
-// Hosts returns the matching hosts that have an IP address, by name. It returns an error if there are too many.
+// Hosts returns the matching hosts, sorted by name and environment. Hosts without an IP address are omitted. It returns
+// an error if the list exceeds maxListHosts or maxListBytes, or if evaluating the selector takes too much work.
 func (l *HostList) Hosts() ([]model.ListedHost, error) {
 	r := l.query.own
 	all := []model.ListedHost{}
@@ -125,26 +131,8 @@ func (l *HostList) Hosts() ([]model.ListedHost, error) {
 	appName := memoize(func(id string) string { return lookup.ApplicationName(r, id) })
 	for _, env := range lookup.All[model.EnvironmentRow](r, l.query.orgID) {
 		for _, row := range state.List[model.HostRow](r, model.ObjectsOf(env.ID)) {
-			h := &Host{record: &record{
-				Row:  row,
-				base: model.HostSummary{UUID: row.ID, Name: row.Name, Environment: env.Name, Labels: row.Labels},
-			}}
-
-			h.Summary = h.base
-			if l.apps {
-				for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
-					h.Summary.Applications = append(h.Summary.Applications, appName(ctx.AppID))
-				}
-			}
-
-			if !l.matches(h) {
-				continue
-			}
-
-			h.facts = inventory.FactsOf(r, row.ID)
-			h.readMachine(r)
-			if i := slices.IndexFunc(h.addresses, isIP); i >= 0 {
-				all = append(all, model.ListedHost{Name: row.Name, Environment: env.Name, Address: h.addresses[i]})
+			if listed, ok := l.entryFor(env, row, appName); ok {
+				all = append(all, listed)
 			}
 
 			if len(all) > maxListHosts {
@@ -163,17 +151,49 @@ func (l *HostList) Hosts() ([]model.ListedHost, error) {
 	return all, nil
 }
 
-// isIP reports whether what a machine has reported is an address. Anything else could add lines to the files of other
-// hosts.
+// entryFor returns a host's entry in the list. It returns false if the host does not match or has no IP address.
+func (l *HostList) entryFor(
+	env *model.EnvironmentRow, row *model.HostRow, appName func(id string) string,
+) (model.ListedHost, bool) {
+	// Fill in only what the selector of a list is allowed to read.
+	r := l.query.own
+	h := &Host{record: &record{
+		Row:  row,
+		base: model.HostSummary{UUID: row.ID, Name: row.Name, Environment: env.Name, Labels: row.Labels},
+	}}
+
+	h.Summary = h.base
+	if l.apps {
+		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
+			h.Summary.Applications = append(h.Summary.Applications, appName(ctx.AppID))
+		}
+	}
+
+	if !l.matches(h) {
+		return model.ListedHost{}, false
+	}
+
+	h.facts = inventory.FactsOf(r, row.ID)
+	h.readMachine(r)
+	i := slices.IndexFunc(h.addresses, isIP)
+	if i < 0 {
+		return model.ListedHost{}, false
+	}
+
+	return model.ListedHost{Name: row.Name, Environment: env.Name, Address: h.addresses[i]}, true
+}
+
+// isIP reports whether text is a plain IP address. Machines report their own addresses, and any other string could
+// inject lines into the files of other hosts.
 func isIP(text string) bool {
 	address, err := netip.ParseAddr(text)
 	return err == nil && address.Zone() == ""
 }
 
-// ListedEnvironments returns the only environments whose hosts a selector can match, or nil if it does not name them in
-// a term of its own.
+// ListedEnvironments returns the environments that a selector is restricted to by its first top-level env: term without
+// patterns. It returns nil if there is no such term or the selector is invalid.
 func ListedEnvironments(r state.Reader, orgID, text string) (all []*model.EnvironmentRow) {
-	tree, _ := selector.Parse(text) // one with a mistake names none
+	tree, _ := selector.Parse(text) // An invalid selector has no terms.
 	nodes, ok := tree.(selector.And)
 	if !ok {
 		nodes = selector.And{tree}

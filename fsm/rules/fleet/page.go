@@ -18,16 +18,21 @@ type PageRequest struct {
 	Limit  int
 }
 
-// placed is an item with its position in a list: by value, then by name, which is unique. id stays when these change.
+// placed is an item with its sort position. Items are sorted by value and then by name, which is unique. id identifies
+// the item even if its value or name changes between two pages.
 type placed[T any] struct {
 	value, name, id string
 	item            T
 }
 
-// page sorts items and returns the requested ones. If more follow, next is the position after them. It holds the values
-// of the last item, so items that come and go do not shift the others, and a sketch of all items up to there. So an
-// item that moves across the position is still returned once: at the start of the next page, or not again. exact is
-// false if too many have moved for that.
+// page sorts the items and returns the page that req asks for. If more items follow, next is the cursor for the next
+// page. It overwrites all.
+//
+// The cursor contains the sort position of the last item, so adding or deleting items does not shift the others. But
+// items can also move across that position between two requests, for example when a host's state changes. The cursor
+// therefore also contains a sketch of all items returned so far, from which remaining finds the ones that moved. An
+// item that moved before the position without being returned appears at the start of the next page, and one that moved
+// after it is not repeated. exact is false if too many items moved for the sketch to identify them.
 func page[T any](all []placed[T], req PageRequest) (items []T, next string, exact bool) {
 	sign := 1
 	if strings.HasPrefix(req.Sort, "-") {
@@ -51,9 +56,11 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 	}
 
 	offset := min(req.Offset, len(all))
-	all = smallest(all, offset+req.Limit+1, compare)
+	all = smallest(all, offset+req.Limit+1, compare) // The extra item shows whether another page follows.
 	if len(all) > offset+req.Limit {
 		all = all[:offset+req.Limit]
+
+		// A page that consists only of moved items must not move the position backward.
 		if end := all[len(all)-1]; !continued || compare(end, last) > 0 {
 			last = end
 		}
@@ -73,9 +80,11 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 	return items, next, exact
 }
 
-// remaining returns the items that are not in the sketch of those returned before, and the sketch of the others. passed
-// reports whether an item is at or before the position. If the sketch cannot say, exact is false and passed alone
-// decides.
+// remaining splits all into the items that earlier pages have not returned, and a new sketch of the others. returned is
+// the sketch from the cursor, and passed reports whether an item now sorts at or before the cursor's position.
+//
+// Toggling every passed item in the sketch cancels out the items that stayed in place, which leaves the ones that
+// crossed the position. If those are too many to decode, exact is false and passed alone decides.
 func remaining[T any](
 	all []placed[T], returned sketch, passed func(placed[T]) bool,
 ) (rest []placed[T], others sketch, exact bool) {
@@ -100,7 +109,8 @@ func remaining[T any](
 }
 
 // movedWarning is the warning for a page that is not exact.
-const movedWarning = "many items have changed since the last page, so some may be missing or repeated: sort by name, or raise the limit"
+const movedWarning = "many items have changed since the last page, so some may be missing or repeated: " +
+	"sort by name, or raise the limit"
 
 // smallest returns the n smallest items in order, without sorting the others. It overwrites items.
 func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
@@ -149,7 +159,9 @@ func (s *Selection) SortByName() {
 	slices.SortFunc(s.Hosts, func(a, b *Host) int { return strings.Compare(a.sortName, b.sortName) })
 }
 
-// sortValue returns the function that gives the text by which a host is sorted.
+// sortValue returns a function that maps a host to a string whose byte order is the sort order for key. Sort values are
+// strings so that a cursor can hold them. Besides since and last-change, any selector key is allowed, and a host with
+// several values is sorted by the first. It returns an error for an unknown key.
 func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
 	switch canonicalKey(key) {
 	case keyName:
@@ -202,9 +214,8 @@ func sortableNumber(n float64) string {
 // sortableText puts the length before each run of digits, so that 10.0.0.9 sorts before 10.0.0.10. The result has no
 // NUL bytes.
 func sortableText(text string) string {
-	// length is the index of that of the current run
 	out := make([]byte, 0, 64)
-	length := -1
+	length := -1 // index in out of the current run's length byte, or -1 outside a run
 	for _, c := range []byte(strings.ToLower(text)) {
 		switch {
 		case c < '0' || c > '9':

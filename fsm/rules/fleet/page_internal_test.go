@@ -35,7 +35,7 @@ func TestItemsThatMoveBetweenPagesAreReturnedOnce(t *testing.T) {
 
 			p := &all[r.IntN(len(all))]
 			p.value = strconv.Itoa(r.IntN(7))
-			p.name = p.name + " renamed"
+			p.name += " renamed"
 		}
 
 		for i := range all {

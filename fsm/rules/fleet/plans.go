@@ -9,12 +9,12 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// deferred is a write whose changes are still being planned. It changes the state of many hosts without writing their
-// rows.
+// deferred is a deferred plan: a request that affects many hosts, whose changes the leader is still creating host by
+// host. It alters the state that those hosts show before any of their rows is written.
 type deferred struct {
 	scope     *plan.Scope
-	owners    map[string]bool  // ids of the owners of the settings that it affects
-	byProfile map[profile]bool // whether it concerns the hosts that are no such owners
+	owners    map[string]bool  // IDs of the owners of the settings that it affects
+	byProfile map[profile]bool // cached results of concerns, for hosts that own none of those settings
 }
 
 func readDeferred(r state.Reader, orgID string) (all []deferred) {
@@ -42,7 +42,7 @@ func (d deferred) concerns(rec *record) bool {
 	return concerns
 }
 
-// awaited returns what a host is still to get from deferred writes.
+// awaited returns the work that the deferred plans still have for a host.
 func awaited(rec *record, writes []deferred) (a document.Awaited) {
 	for _, d := range writes {
 		if write := d.scope.Write; rec.idle && write.Sequence > rec.planned && d.concerns(rec) {
@@ -54,7 +54,7 @@ func awaited(rec *record, writes []deferred) (a document.Awaited) {
 	return a
 }
 
-// addAwaited changes the summary of a host that awaits something.
+// addAwaited updates the host's summary to show the work that deferred plans still have for it.
 func (h *Host) addAwaited() {
 	s := &h.Summary
 	doc := model.Host{State: s.State, Sync: s.Sync}

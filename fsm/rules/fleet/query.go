@@ -16,11 +16,11 @@ import (
 
 // Limits of a query. Work is counted in bytes compared, so that the limit does not depend on the load of the machine.
 const (
-	maxTerms      = 200 // with those of roles and expressions
-	maxWork       = 1 << 29
-	workPerValue  = 32
-	freeWork      = 1 << 24 // after this much, the query waits for the turn of its organization
-	shortestIDHit = 6       // shorter words, such as "db", occur in many ids by chance
+	maxTerms     = 200 // including the terms in roles and expressions
+	maxWork      = 1 << 29
+	workPerValue = 32
+	freeWork     = 1 << 24 // after this much, the query must wait for admission; see state.Admit
+	minIDMatch   = 6       // shorter words, such as "db", occur in many ids by chance
 )
 
 // predicate reports whether a host matches.
@@ -47,11 +47,12 @@ type query struct {
 	rechecking    bool // it is compiled a second time, for a check
 	excludesLabel bool
 
-	lacks    string // data that the host under evaluation has not reported, or ""
-	unspared string // the same, if an exclusion needed it
+	missing             string // data that the host under evaluation has not reported, or ""
+	missingForExclusion string // the same, if an exclusion needed it
 }
 
-// spend counts the work for a value of a size, and reports whether it may be done.
+// spend charges the work for processing a value of the given size to the query's budget, and reports whether the budget
+// allows it. When the query first exceeds freeWork, spend waits for admission.
 func (q *query) spend(bytes int) bool {
 	free := q.work > maxWork-freeWork
 	q.work -= workPerValue + bytes
@@ -77,13 +78,14 @@ func (q *query) warn(text string) {
 	}
 }
 
-// typed reports whether the caller wrote the text that is being compiled, rather than the author of a role.
-func (q *query) typed() bool { return len(q.within) == 0 }
+// isFromCaller reports whether the selector text being compiled comes from the caller, as opposed to from a role that
+// the selector refers to.
+func (q *query) isFromCaller() bool { return len(q.within) == 0 }
 
 func (q *query) countTerm() error {
 	q.terms++
 	if q.terms > maxTerms {
-		return fmt.Errorf("there are more than %d terms and patterns, with those of roles: use fewer", maxTerms)
+		return fmt.Errorf("there are more than %d terms and patterns, including the terms in roles: use fewer", maxTerms)
 	}
 
 	return nil
@@ -110,7 +112,7 @@ func (q *query) compileOperand(parent selector.Node, compile func() (predicate, 
 	case selector.Not:
 		part, err := q.negated(compile)
 		if _, several := parent.Node.(selector.And); several && err == nil && !q.excluding {
-			q.checkSpares(part, "the terms of -(…) together")
+			q.checkExcludesAny(part, "the terms of -(…) together")
 		}
 
 		return part, err
@@ -165,7 +167,8 @@ func (q *query) term(t selector.Term) (predicate, error) {
 	return selector.AnyOf(parts...), err
 }
 
-// has compiles terms like package:nginx. A name is looked up, which is faster than comparing it with all.
+// has compiles a term like package:nginx, which matches the hosts that have the name in a family. A plain name is
+// looked up directly, which is faster than comparing it with all of a host's names.
 func (q *query) has(key string, name selector.Value) (predicate, error) {
 	if name.Pattern {
 		return q.compareKey(key, selector.Equal, name)
@@ -177,14 +180,15 @@ func (q *query) has(key string, name selector.Value) (predicate, error) {
 	}
 
 	return func(h *Host) bool { // the question is whether the host has reported it
-		defer func(lacks string) { q.lacks = lacks }(q.lacks)
+		defer func(lacks string) { q.missing = lacks }(q.missing)
 		return present(h)
 	}, err
 }
 
-// word compiles a pattern of names, or a bare word.
+// word compiles a term without a key. A pattern matches host names. A bare word matches any part of a host's name,
+// addresses or ID, which is too loose for unconfirmed actions, so it marks the query as unsafe.
 func (q *query) word(v selector.Value) (predicate, error) {
-	if v.Pattern && v.Text == "*" && q.keys != nil { // no name can escape it
+	if v.Pattern && v.Text == "*" && q.keys != nil { // It matches every name, so it doesn't count as reading the name.
 		return selector.AllOf[*Host](), nil
 	}
 
@@ -193,7 +197,7 @@ func (q *query) word(v selector.Value) (predicate, error) {
 	}
 
 	if v.Text == "" {
-		return nil, errors.New("a word is empty: give * for all hosts")
+		return nil, errors.New("a word is empty: use * for all hosts")
 	}
 
 	q.doubts = unsafe
@@ -203,18 +207,19 @@ func (q *query) word(v selector.Value) (predicate, error) {
 	contains := func(text string) bool { return q.spend(len(text)) && strings.Contains(strings.ToLower(text), word) }
 	return func(h *Host) bool {
 		return contains(h.Summary.Name) || slices.ContainsFunc(h.addresses, contains) ||
-			(len(id) >= shortestIDHit && strings.Contains(h.Summary.UUID, id))
+			(len(id) >= minIDMatch && strings.Contains(h.Summary.UUID, id))
 	}, nil
 }
 
-// role compiles the role with a name. The hosts of an assigned role are those that have its applications and settings.
+// role compiles the term role:NAME. For a role that assigns applications or settings, it matches the hosts that are
+// stored as the role's members, unless q.bySelector is set. For any other role, it compiles the role's selector.
 func (q *query) role(name selector.Value) (predicate, error) {
-	if !q.typed() && len(q.within[len(q.within)-1].Labels) > 0 {
+	if !q.isFromCaller() && len(q.within[len(q.within)-1].Labels) > 0 {
 		return nil, errors.New("a rule cannot use role:, since others may change that role: repeat its terms")
 	}
 
 	if !q.access.Read("", "") {
-		return nil, errors.New("roles belong to the organization, which you may not read: give their terms instead")
+		return nil, errors.New("roles belong to the organization, which you may not read: use their terms instead")
 	}
 
 	row, err := lookup.ByName[model.RoleRow](q.shared, q.orgID, name.Text)
@@ -227,10 +232,11 @@ func (q *query) role(name selector.Value) (predicate, error) {
 		return func(h *Host) bool { return q.spend(len(h.profile.roles)) && strings.Contains(h.profile.roles, row.ID) }, nil
 	}
 
-	return q.saved(row)
+	return q.compileRole(row)
 }
 
-func (q *query) saved(row *model.RoleRow) (predicate, error) {
+// compileRole compiles a role's selector. It returns an error if the role refers to itself, directly or indirectly.
+func (q *query) compileRole(row *model.RoleRow) (predicate, error) {
 	if slices.ContainsFunc(q.within, func(outer *model.RoleRow) bool { return outer.ID == row.ID }) {
 		return nil, fmt.Errorf("the role %q uses itself", row.Name)
 	}
@@ -254,7 +260,8 @@ func (q *query) saved(row *model.RoleRow) (predicate, error) {
 // maxListed is how many alternatives an error lists.
 const maxListed = 20
 
-// unknown returns the error for a word that is not among the known ones, with a proposal.
+// unknown returns the error for a word that is not among the known ones. It suggests a similar word, or lists the
+// choices.
 func unknown(what, word string, known []string) error {
 	text := fmt.Sprintf("there is no %s %.80q", what, word)
 	known = slices.Compact(slices.Sorted(slices.Values(known)))

@@ -29,12 +29,13 @@ const (
 	agentNone    = "none"
 )
 
-// record is what a host's own rows say. It refers to shared objects by id, so that their edits leave it valid.
+// record is the cached data from a host's own rows. It refers to shared objects by ID, so that editing them does not
+// invalidate it.
 type record struct {
 	Row          *model.HostRow
 	base         model.HostSummary // without the names of shared objects
 	dependencies state.Dependencies
-	rollout      string             // key of that of the first open change, or ""
+	rollout      string             // key of the first open change's rollout, or ""
 	halt         model.RolloutState // of this rollout
 
 	instance  *model.InstanceRow // nil without a machine
@@ -44,7 +45,7 @@ type record struct {
 	documents []*model.DocumentRow
 	facts     inventory.Facts
 	packages  *model.DocumentRow // nil until they are reported
-	reboot    string             // the value of that key
+	reboot    string             // the value of the selector key reboot
 	osFamily  string
 	addresses []string // the main one first
 	profile   profile
@@ -52,13 +53,15 @@ type record struct {
 	planned   uint64 // sequence of the last deferred plan whose changes it has
 }
 
-// profile has the ids of the shared objects that a host refers to. Many hosts have the same.
+// A profile holds the IDs of the shared objects that a host refers to. Many hosts have the same profile, so results
+// that depend only on it are computed once.
 type profile struct {
 	environment, platform, distribution string
 	applications, hostgroups, roles     string // sorted, separated by spaces
 }
 
-// readRecord reads a host that exists.
+// readRecord reads everything that selectors and summaries need from the rows of one host, which must exist. It stores
+// only the IDs of shared objects such as environments and applications, and the summarizer adds their names later.
 func readRecord(r state.Reader, id string) *record {
 	row, _ := state.Get[model.HostRow](r, id)
 	rec := &record{
@@ -109,6 +112,8 @@ func readRecord(r state.Reader, id string) *record {
 	return rec
 }
 
+// readMachine fills in the addresses, operating system, power state and pending updates of the host's machine.
+// rec.facts must already be set. It does nothing if the host has no machine.
 func (rec *record) readMachine(r state.Reader) {
 	var ok bool
 	if rec.instance, ok = state.Get[model.InstanceRow](r, rec.Row.ID); !ok {
@@ -129,6 +134,7 @@ func (rec *record) readMachine(r state.Reader) {
 		}
 	}
 
+	// The first three are in order of preference. Sort the rest, because map order is random.
 	slices.Sort(candidates[3:])
 	for _, address := range candidates {
 		if address != "" && !slices.Contains(rec.addresses, address) {
@@ -163,6 +169,8 @@ func (rec *record) fact(name string, now time.Time) string {
 	return value
 }
 
+// readLastChange fills in the summary of the host's most recent change, and the last deferred plan that was processed
+// for the host. The newest changes may have been deleted, so it tries a few earlier numbers before it gives up.
 func (rec *record) readLastChange(r state.Reader) {
 	counter, ok := state.Get[model.ChangeCounter](r, rec.Row.ID)
 	if !ok {
@@ -223,6 +231,10 @@ func (rec *record) readAgent(r state.Reader) (since time.Time) {
 	return presence.Since
 }
 
+// readStatus derives the single status that host lists show, with a short reason and the time since when it applies. It
+// refines the host's state from document.SetOwnState. Several conditions can be true together, so the order of the
+// cases sets their precedence: for example, a failed change hides drift, and drift hides an offline agent. readMachine
+// must have been called first.
 func (rec *record) readStatus(r state.Reader) {
 	s := &rec.base
 	host := model.Host{}
@@ -242,7 +254,7 @@ func (rec *record) readStatus(r state.Reader) {
 			s.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaits(r, nil, c))
 			since = c.Created
 			rec.rollout = c.Rollout
-			if host.State == model.HostUpdating && halted(r, c) {
+			if host.State == model.HostUpdating && isHalted(r, c) {
 				s.Status = model.StatusNotApplied
 			}
 		}
@@ -259,7 +271,7 @@ func (rec *record) readStatus(r state.Reader) {
 	case len(rec.drift) > 0:
 		s.Status = model.StatusDrifted
 		s.Reason, since = driftReason(rec.drift)
-	case host.Sync == model.SyncDrifted:
+	case host.Sync == model.SyncDrifted: // The individual reports were deleted or were too many to store.
 		s.Status = model.StatusDrifted
 	case s.Agent == agentOffline:
 		s.Status = model.StatusOffline
@@ -280,8 +292,8 @@ func (rec *record) readStatus(r state.Reader) {
 	s.Since = model.FormatTime(since)
 }
 
-// halted reports whether a change waits for a user to resume its rollout.
-func halted(r state.Reader, c *model.Change) bool {
+// isHalted reports whether a change waits for a user to resume its rollout.
+func isHalted(r state.Reader, c *model.Change) bool {
 	if c.Order != "" || agents.HeldBack(r, c) == "" {
 		return false
 	}

@@ -13,13 +13,18 @@ import (
 
 // The pace of a Reporter.
 const (
-	gatherFor     = 30 * time.Millisecond // before a step, so that it covers a burst of writes
-	restFactor    = 4                     // the pause of an organization after a report, in multiples of the time that it computed
-	maxRest       = time.Second
-	reportsAtOnce = 16               // organizations
-	sweepEvery    = 15 * time.Second // the dependencies of all summaries are checked, for changes that caused no event
-	reportBytes   = 160 << 10        // of one commit
-	rowBytes      = 512              // of a report in a commit, without its note
+	// gatherDelay is the delay before each step, so that one step covers a burst of commits.
+	gatherDelay = 30 * time.Millisecond
+	// After a report, an organization pauses pauseFactor times as long as it computed, but at most maxPause.
+	pauseFactor = 4
+	maxPause    = time.Second
+	// maxConcurrentReports is the number of organizations that are reported concurrently.
+	maxConcurrentReports = 16
+	// sweepInterval is how often all summaries are checked for changes that caused no event.
+	sweepInterval = 15 * time.Second
+	// reportBytes is the approximate size limit of one commit. Each row counts as rowBytes plus its note.
+	reportBytes = 160 << 10
+	rowBytes    = 512
 )
 
 // Store is the leader's store.
@@ -28,9 +33,10 @@ type Store interface {
 	Update(ctx context.Context, fn func(tx *state.Tx) error) error
 }
 
-// Reporter turns changes of the summaries of hosts into events, and samples the numbers of hosts. What it has reported
-// is in rows, so the next leader continues without gaps or repeats. Each organization is reported in a goroutine, so
-// none waits for a slow one. It is not safe for concurrent use.
+// Reporter is a duty of the leader that emits a host.state event whenever a host's summary changes, and samples the
+// number of hosts for the history. It stores a digest of each reported summary, so the next leader continues without
+// gaps or repeats. Each organization is reported in its own goroutine, so a slow one does not delay the others. A
+// Reporter is not safe for concurrent use.
 type Reporter struct {
 	store   Store
 	index   *Index
@@ -45,23 +51,23 @@ type Reporter struct {
 
 // progress is how far an organization is reported.
 type progress struct {
-	pending   bool // it must be checked
-	sampleDue bool
-	sampled   bool         // the last sample has the numbers of the last report
-	last      snapshot     // of the last report
-	rested    time.Time    // it is not checked before
-	hosts     []*Host      // sorted by id: those that need no report while the index returns them
-	result    chan outcome // of the running report; nil without one
+	pending     bool // it must be checked
+	sampleDue   bool
+	sampled     bool         // the last sample has the numbers of the last report
+	last        snapshot     // of the last report
+	pausedUntil time.Time    // it is not checked before
+	hosts       []*Host      // sorted by id: those that need no report while the index returns them
+	result      chan outcome // of the running report; nil without one
 }
 
 // outcome is the result of one report of an organization.
 type outcome struct {
-	last    snapshot
-	hosts   []*Host
-	sampled bool
-	more    bool // another report is needed even without a new event
-	rested  time.Time
-	err     error
+	last        snapshot
+	hosts       []*Host
+	sampled     bool
+	more        bool // another report is needed even without a new event
+	pausedUntil time.Time
+	err         error
 }
 
 // NewReporter returns a Reporter for one term of leadership.
@@ -71,18 +77,20 @@ func NewReporter(store Store, index *Index) *Reporter {
 		index:  index,
 		orgs:   map[string]*progress{},
 		active: map[string]*progress{},
-		slots:  make(chan struct{}, reportsAtOnce),
+		slots:  make(chan struct{}, maxConcurrentReports),
 	}
 }
 
-// Run reports until ctx ends or the store fails.
+// Run reports changes until ctx is done or the store fails. Each round collects the reports that have finished and
+// starts new ones. When nothing is left to do, it sleeps until the next event or the next sweep. It waits for running
+// reports before it returns.
 func (r *Reporter) Run(ctx context.Context) error {
 	defer r.running.Wait()
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for {
-		if err := r.collect(); err != nil { // first, so that the view has the commits of these reports
+		if err := r.collect(); err != nil { // Collect first, so that the next view includes these reports.
 			return err
 		}
 
@@ -95,7 +103,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 		if len(r.active) == 0 {
 			ws := state.NewWatchSet()
 			ws.AddEvents(view)
-			idle, cancel := context.WithTimeout(ctx, sweepEvery)
+			idle, cancel := context.WithTimeout(ctx, sweepInterval)
 			_ = ws.Wait(idle) // after the timeout, a sweep is due
 			cancel()
 		}
@@ -103,7 +111,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(gatherFor):
+		case <-time.After(gatherDelay):
 		}
 	}
 }
@@ -111,18 +119,20 @@ func (r *Reporter) Run(ctx context.Context) error {
 // Step makes at most one commit of events for each organization, without pauses. It waits for all, and reports whether
 // another step is needed even without a new event.
 func (r *Reporter) Step(ctx context.Context, view *state.View) (more bool, err error) {
-	r.start(ctx, view, time.Now().Add(maxRest))
+	r.start(ctx, view, time.Now().Add(maxPause))
 	r.running.Wait()
 	err = r.collect()
 	return len(r.active) > 0, err
 }
 
-// start begins a report for each pending organization that has rested until now.
+// start launches a goroutine to report each pending organization, unless one is already running for it or its pause
+// lasts beyond now. It forgets organizations that no longer exist. Each goroutine sends its outcome to a buffered
+// channel that collect reads, so only the caller's goroutine touches the Reporter's maps.
 func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 	r.findPending(view)
 	for orgID, p := range r.active {
 		switch {
-		case p.result != nil || p.rested.After(now):
+		case p.result != nil || p.pausedUntil.After(now):
 		case !lookup.OrganizationThere(view, orgID):
 			delete(r.active, orgID)
 			delete(r.orgs, orgID)
@@ -138,7 +148,7 @@ func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 				defer func() { <-r.slots }()
 
 				var o outcome
-				err := state.DryRun(view, "").Try(func(*state.Tx) (err error) { // a row may be unreadable
+				err := state.DryRun(view, "").Try(func(*state.Tx) (err error) { // Try recovers if a row is unreadable.
 					o, err = r.report(ctx, view, orgID, hosts, sampleDue)
 					return err
 				})
@@ -163,7 +173,7 @@ func (r *Reporter) collect() error {
 
 			p.result = nil
 			p.hosts = o.hosts
-			p.rested = o.rested
+			p.pausedUntil = o.pausedUntil
 			p.pending = p.pending || o.more
 			p.last = o.last
 			p.sampled = o.sampled
@@ -177,7 +187,9 @@ func (r *Reporter) collect() error {
 	return nil
 }
 
-// report makes at most one commit of events for an organization.
+// report emits the events for one organization's hosts whose summaries have changed, up to the size of one commit.
+// reported lists the hosts that are known to be reported already. If sampleDue is set, it also stores a sample of the
+// host counts. The outcome says whether another report is needed, and how long the organization must pause first.
 func (r *Reporter) report(
 	ctx context.Context, view *state.View, orgID string, reported []*Host, sampleDue bool,
 ) (o outcome, err error) {
@@ -192,10 +204,10 @@ func (r *Reporter) report(
 	// The progress of deferred plans changes summaries without events.
 	planning := len(state.Keys[model.DeferredPlan](view, model.DeferredPlansOf(orgID))) > 0
 	o = outcome{
-		last:   f.snapshot,
-		hosts:  done,
-		more:   left || planning,
-		rested: time.Now().Add(min(restFactor*time.Since(start), maxRest)),
+		last:        f.snapshot,
+		hosts:       done,
+		more:        left || planning,
+		pausedUntil: time.Now().Add(min(pauseFactor*time.Since(start), maxPause)),
 	}
 
 	if len(rows) > 0 {
@@ -204,7 +216,7 @@ func (r *Reporter) report(
 
 	if sampleDue && err == nil {
 		sample := f.counts()
-		sample.Time = view.Now().Truncate(sampleEvery)
+		sample.Time = view.Now().Truncate(sampleInterval)
 		err = r.store.Update(ctx, func(tx *state.Tx) (err error) {
 			o.sampled, err = putSample(tx, sample)
 			return err
@@ -227,11 +239,12 @@ func (r *Reporter) markPending(orgID string, sampleDue bool) {
 	r.active[orgID] = p
 }
 
-// findPending notes the organizations that have had events since the last step. From time to time it also notes those
-// that have changed without an event, and those that need a sample. The others cause no work.
+// findPending marks the organizations that need a report. Normally those are the ones with new events, other than the
+// Reporter's own. If events were lost, it marks all. A periodic sweep also marks the organizations whose summaries
+// depend on rows that changed without an event, and those that need a new sample. Idle organizations cause no reads.
 func (r *Reporter) findPending(view *state.View) {
-	sampleDue := view.Now().Truncate(sampleEvery).After(r.swept)
-	sweep := sampleDue || view.Now().Sub(r.swept) >= sweepEvery
+	sampleDue := view.Now().Truncate(sampleInterval).After(r.swept)
+	sweep := sampleDue || view.Now().Sub(r.swept) >= sweepInterval
 	known := r.events.Advance(view, func(e *state.Event) {
 		if e.Org == "" { // such as the loss of the message bus
 			sweep = true
@@ -253,8 +266,8 @@ func (r *Reporter) findPending(view *state.View) {
 	changed := view.DifferenceFrom(r.sweptAt)
 	halt := haltsIn(view)
 	for orgID, p := range r.orgs {
-		if r.active[orgID] != nil || (sampleDue && !p.sampled) ||
-			(view.Position() != r.sweptAt && p.last.outdated(changed, halt)) {
+		needsSample := sampleDue && !p.sampled
+		if r.active[orgID] != nil || needsSample || (view.Position() != r.sweptAt && p.last.isOutdated(changed, halt)) {
 			r.markPending(orgID, sampleDue)
 		}
 	}
@@ -263,7 +276,10 @@ func (r *Reporter) findPending(view *state.View) {
 	r.sweptAt = view.Position()
 }
 
-// unreported returns the rows for one commit, the hosts that are reported after it, and whether others are left.
+// unreported returns the rows that report changed summaries, as many as fit into one commit. done lists the hosts that
+// are up to date after that commit, and left says whether any had to be postponed. reported is the previous result for
+// done. The Index reuses a *Host while it is unchanged, so comparing pointers skips those hosts without computing their
+// digests. Both lists are sorted by ID.
 func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []*Host, left bool) {
 	size := 0
 	done = make([]*Host, 0, len(f.hosts))
@@ -281,7 +297,7 @@ func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []
 		default:
 			if row := report(f.view, h); row != nil {
 				rows = append(rows, row)
-				size = size + rowBytes + len(row.Note)
+				size += rowBytes + len(row.Note)
 			}
 		}
 
@@ -291,7 +307,8 @@ func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []
 	return rows, done, left
 }
 
-// report returns the row that reports the summary of a host, or nil if that is reported already.
+// report returns the row that records a host's current summary, or nil if the stored row already has the same digest.
+// Putting the row emits a host.state event, whose note carries the summary and the previous status.
 func report(r state.Reader, h *Host) *model.HostStateRow {
 	old, ok := state.Get[model.HostStateRow](r, h.Row.ID)
 	if !ok {
@@ -317,7 +334,8 @@ func report(r state.Reader, h *Host) *model.HostStateRow {
 		row.LastDrift = r.Now()
 	}
 
-	if len(text) > (state.MaxCommit-reportBytes)/2 { // no tenant may stop the reports with a commit that is too large
+	// Drop the unbounded parts of a huge summary. A commit that is too large would stop the reports for all organizations.
+	if len(text) > (state.MaxCommit-reportBytes)/2 {
 		summary.Applications = []string{}
 		summary.Labels = nil
 	}

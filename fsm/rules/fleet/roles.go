@@ -28,8 +28,8 @@ const (
 	Unsure // the role reads something that the host has not reported, or its selector is broken
 )
 
-// RoleMatcher matches single hosts against the roles that give applications or settings. It needs no index, so it sees
-// the writes of a transaction. It is not safe for concurrent use.
+// RoleMatcher matches individual hosts against the roles that assign applications or settings. It does not use the
+// Index, so it sees the writes of a transaction. It is not safe for concurrent use.
 type RoleMatcher struct {
 	Roles   []AssignedRole // by name
 	query   *query
@@ -44,7 +44,9 @@ type AssignedRole struct {
 	matches   predicate
 }
 
-// NewRoleMatcher compiles the assigned roles of an organization.
+// NewRoleMatcher compiles the selectors of an organization's roles that assign applications or settings. It never fails
+// as a whole: a role whose selector is invalid or reads a forbidden key gets an Err instead. It also notes which roles
+// read values that a machine can choose itself, such as facts.
 func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 	m := &RoleMatcher{query: &query{own: r, shared: r, orgID: orgID, access: FullAccess()}}
 	roles := lookup.AssignedRoles(r, orgID)
@@ -52,7 +54,7 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 		return m
 	}
 
-	given := givenLabels(r, orgID)
+	given := labelsSetByRoles(r, orgID)
 	for _, row := range roles {
 		role := AssignedRole{RoleRow: row}
 		var keys []string
@@ -77,7 +79,9 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 // ReadsMachines reports whether what a machine reports can change its roles.
 func (m *RoleMatcher) ReadsMachines() bool { return m.machine }
 
-// Match returns the results for a host by the ids of the roles. The row need not be stored.
+// Match evaluates all roles for one host, and returns the results by role ID. The row does not have to be stored yet.
+// Roles that don't match are absent from the map, which reads as NoMatch. A role that exceeds its work budget does not
+// match. The result is Unsure if the role's selector is invalid or needs data that the host has not reported.
 func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match {
 	if len(m.Roles) == 0 {
 		return nil
@@ -102,10 +106,10 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 		}
 
 		m.query.work = maxRoleWork
-		m.query.lacks = ""
+		m.query.missing = ""
 		switch matches := role.matches(h); {
 		case m.query.work < 0:
-		case m.query.lacks != "":
+		case m.query.missing != "":
 			results[role.ID] = Unsure
 		case matches:
 			results[role.ID] = Matches
@@ -121,7 +125,7 @@ func (q *query) compileWithKeys(row *model.RoleRow) (matches predicate, keys []s
 	q.work = maxWork
 	q.keys = &keys
 	defer func() { q.keys = nil }()
-	if matches, err = q.saved(row); errors.Unwrap(err) != nil {
+	if matches, err = q.compileRole(row); errors.Unwrap(err) != nil {
 		err = errors.Unwrap(err) // the callers name the role
 	}
 
@@ -147,8 +151,8 @@ func (q *query) noteKey(key string) {
 	*q.keys = append(*q.keys, key)
 }
 
-// givenLabels returns the names of the roles that give labels, by the keys with which selectors read these.
-func givenLabels(r state.Reader, orgID string) map[string]string {
+// labelsSetByRoles maps the selector key of each label that a role sets, such as label.tier, to the name of that role.
+func labelsSetByRoles(r state.Reader, orgID string) map[string]string {
 	given := map[string]string{}
 	for _, role := range lookup.All[model.RoleRow](r, orgID) {
 		for key := range role.Labels {
@@ -159,18 +163,19 @@ func givenLabels(r state.Reader, orgID string) map[string]string {
 	return given
 }
 
-// isTrusted reports whether only people choose the values of a key, provided that no role gives it as a label.
+// isTrusted reports whether only people, and never machines, choose the values of a key. For a label, the caller must
+// also check that no role sets it.
 func isTrusted(key string) bool { return key == keyEnvironment || strings.HasPrefix(key, keyLabel+".") }
 
-// checkAssignable returns an error if a role that gives applications or settings may not read a key.
+// checkAssignable returns an error if a role that assigns applications or settings is not allowed to select by key.
 func checkAssignable(key string, given map[string]string) error {
 	switch {
 	case given[key] != "":
-		return fmt.Errorf("a role that gives applications or settings cannot select by %s, which the role %q gives: "+
+		return fmt.Errorf("a role that assigns applications or settings cannot select by %s, which the role %q sets: "+
 			"repeat the terms of that role", key, given[key])
 	case isTrusted(key), slices.Contains([]string{keyName, keyID, keyAddress, keyOS}, key):
 	case !strings.HasPrefix(key, keyFact+".") || key == keyFact+".uptime":
-		return fmt.Errorf("a role that gives applications or settings cannot select by %s: only name:, env:, label.KEY: "+
+		return fmt.Errorf("a role that assigns applications or settings cannot select by %s: only name:, env:, label.KEY: "+
 			"and fact.NAME: are allowed", key)
 	}
 

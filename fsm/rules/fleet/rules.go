@@ -17,7 +17,8 @@ const (
 	maxRuleWork   = 1 << 18 // for one host, in the units of query.spend
 )
 
-// rules are the roles with labels, by name.
+// rules holds an organization's label rules, sorted by name. A label rule is a role that adds labels to the hosts that
+// its selector matches.
 type rules struct {
 	query    *query
 	list     []rule
@@ -37,6 +38,9 @@ func HasRules(r state.Reader, orgID string) bool {
 	})
 }
 
+// readRules compiles an organization's label rules. It reads roles from shared, and the predicates read the rows of
+// hosts from own. A rule that does not compile or exceeds a limit is skipped with a warning, so that one broken rule
+// does not break all host lists.
 func readRules(own, shared state.Reader, orgID string) *rules {
 	all := &rules{query: &query{own: own, shared: shared, orgID: orgID, access: FullAccess()}}
 	count := 0
@@ -47,7 +51,7 @@ func readRules(own, shared state.Reader, orgID string) *rules {
 
 		all.query.terms = 0
 		all.query.work = maxWork
-		matches, err := all.query.saved(row)
+		matches, err := all.query.compileRole(row)
 		count += len(row.Labels)
 		if count > maxRuleLabels {
 			err = errRuleLabels()
@@ -69,14 +73,16 @@ func errRuleLabels() error {
 	return fmt.Errorf("all rules together may give at most %d labels", maxRuleLabels)
 }
 
-// labels returns the labels that the rules add to those of a host. The first rule wins. unsure are the keys of rules
-// that read something that the host has not reported. skipped reports that the rules took too much work.
+// labels returns the labels that the rules add to a host. The host's own labels take precedence over all rules, and an
+// earlier rule over a later one. unsure lists the label keys of the rules that need data that the host has not
+// reported. If the rules exceed their work budget, skipped is true and there are no labels. The result may be shared
+// with a rule, so it must not be modified.
 func (r *rules) labels(h *Host) (labels model.Labels, unsure []string, skipped bool) {
 	r.query.work = maxRuleWork
 	for _, rule := range r.list {
-		r.query.lacks = ""
+		r.query.missing = ""
 		matches := rule.matches(h)
-		if r.query.lacks != "" {
+		if r.query.missing != "" {
 			unsure = slices.AppendSeq(unsure, maps.Keys(rule.labels))
 		}
 
@@ -108,11 +114,13 @@ func (r *rules) labels(h *Host) (labels model.Labels, unsure []string, skipped b
 	return labels, slices.Compact(unsure), false
 }
 
-// CheckRoles checks the roles that a transaction writes, for their author. It returns Invalid for a bad one, and
-// Conflict if another one would no longer work.
+// CheckRoles validates an organization's roles after tx has changed some of them. f must be the fleet from before the
+// transaction, and access is what the transaction's author may see. It returns Invalid if a written role has an invalid
+// selector or the label rules exceed their limits. It returns Conflict if the change breaks another role that refers to
+// a changed one. Unchanged roles that were already broken are tolerated.
 func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
 	compile := func(r state.Reader, row *model.RoleRow) error {
-		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).saved(row)
+		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).compileRole(row)
 		return err
 	}
 

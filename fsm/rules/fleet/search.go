@@ -26,15 +26,17 @@ type search struct {
 	found []placed[*model.SearchResult]
 }
 
-// Search returns a page of the readable objects whose name, description, address or id contains all words of a string,
-// and their total. Equal names come first, then names that begin with the text. It never looks at values or contents.
-// Error: Invalid.
+// Search finds the organization's hosts, other objects, settings, files and parameters that contain all words of text,
+// and returns one page of the results and their total number. It looks at names, IDs, file paths, and the Description
+// and Address fields of hosts, but never at values or file contents. Only objects that the caller may read are
+// searched. Exact name matches come first, followed by names that start with text. Search returns Invalid for too many
+// words or too much work.
 func (f *Fleet) Search(
 	text string, access Access, req PageRequest,
 ) (results []*model.SearchResult, total int, next string, err error) {
 	s := &search{query: f.newQuery(access), words: strings.Fields(strings.ToLower(text))}
 	if len(s.words) > maxSearchWords {
-		return nil, 0, "", model.Errorf(model.Invalid, "q: give at most %d words", maxSearchWords)
+		return nil, 0, "", model.Errorf(model.Invalid, "q: specify at most %d words", maxSearchWords)
 	}
 
 	for _, h := range s.hosts {
@@ -71,7 +73,7 @@ func (s *search) matches(id string, texts ...string) bool {
 		inText := slices.ContainsFunc(texts, func(text string) bool {
 			return s.spend(len(text)) && strings.Contains(strings.ToLower(text), word)
 		})
-		if !inText && (len(word) < shortestIDHit || !strings.Contains(strings.ToLower(id), word)) {
+		if !inText && (len(word) < minIDMatch || !strings.Contains(strings.ToLower(id), word)) {
 			return false
 		}
 	}
@@ -89,14 +91,15 @@ func (s *search) add(r model.SearchResult) {
 		rank = 2
 	}
 
-	if strings.Contains(r.Path, "/hosts/") { // they are many, and would hide the others
+	if strings.Contains(r.Path, "/hosts/") { // Hosts and their settings are numerous, and would bury the rest.
 		rank++
 	}
 
 	s.found = append(s.found, placed[*model.SearchResult]{strconv.Itoa(rank) + name, r.Path, r.Path, &r})
 }
 
-// addObject searches an object of the organization with its settings, files and parameters.
+// addObject adds the search results for one of the organization's objects: the object itself, its settings, and its
+// files and parameters if it has any. It skips objects that the caller cannot read.
 func (s *search) addObject(row state.Row) {
 	named, ok := row.(interface{ Base() *model.Object })
 	envID := ""
@@ -160,7 +163,9 @@ func (s *search) addSettings(rows []*model.SettingRow, owner string) {
 	}
 }
 
-// Suggest returns replacements for the last term of a selector that is being typed: keys, or the values of its key.
+// Suggest returns completions for the last term of a selector that the user is typing. After "key:" it suggests values,
+// after "family." it suggests names, and otherwise it suggests keys. Each suggestion replaces the whole last term.
+// Values and names are sorted by the number of readable hosts that have them.
 func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 	q := f.newQuery(access)
 	term := text[strings.LastIndexByte(text, ' ')+1:]
@@ -180,7 +185,7 @@ func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 	}
 
 	for _, word := range words {
-		counts[word] += 0 // it is possible, even if no host has it
+		counts[word] += 0 // Suggest a valid value even if no host has it.
 	}
 
 	before := term[:len(term)-len(typed)]
@@ -215,7 +220,7 @@ func suggestKeys(term, typed string) (all []model.Suggestion) {
 
 // suggestValues returns the values of a key that hosts have, and other possible ones.
 func (q *query) suggestValues(key string) (counts map[string]int, others []string) {
-	q.access.Secrets = func(string, string) bool { return false } // nobody asked to see them
+	q.access.Secrets = func(string, string) bool { return false } // Suggestions must never show secrets.
 	f, err := q.field(key)
 	switch {
 	case canonicalKey(key) == keyRole:

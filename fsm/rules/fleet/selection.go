@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// Access says what somebody may see. Its functions take the ids of an environment and a host; without the host they
-// mean the environment, and without both the organization.
+// Access describes what a caller may see. Read and Secrets take the IDs of an environment and a host. An empty host ID
+// asks about the environment, and two empty IDs ask about the organization.
 type Access struct {
 	Read     func(envID, hostID string) bool
 	Secrets  func(envID, hostID string) bool
@@ -26,11 +26,15 @@ func FullAccess() Access {
 
 // Selection is the hosts that a selector matches. It is not safe for concurrent use.
 type Selection struct {
-	Hosts     []*Host
-	All       int  // number of hosts that the caller may read
-	BareWords bool // an action must be confirmed: the selector has parts of names, or a warning says why it may match other hosts than meant
-	Unsafe    bool // likewise, and it may match hosts that were to be spared, so that no job may use it
-	Warnings  []string
+	Hosts []*Host
+	All   int // number of hosts that the caller may read
+	// BareWords means that an action on the selection must be confirmed. Either the selector matches parts of names, or a
+	// warning explains why it may match other hosts than intended.
+	BareWords bool
+	// Unsafe is a stronger form of BareWords. The selector may match hosts that were meant to be excluded, so jobs must
+	// not use it.
+	Unsafe   bool
+	Warnings []string
 
 	query *query
 	// nearMisses are the hosts that fail only terms of one facet, by the key of the facet.
@@ -60,6 +64,10 @@ func (f *Fleet) Select(text string, access Access) (*Selection, error) {
 	return f.selectWith(f.newQuery(access), text)
 }
 
+// selectWith compiles the selector text with q and evaluates it for each host that q may read. Along the way it
+// determines whether an exclusion might have missed a host, because the host has not reported the necessary data or a
+// label rule could not be evaluated. The result's BareWords, Unsafe and Warnings report such doubts. It returns Invalid
+// for an invalid selector or if the work budget is exceeded.
 func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 	conditions, err := q.conditions(text)
 	if err != nil {
@@ -68,15 +76,16 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 
 	s := &Selection{All: len(q.hosts), query: q, nearMisses: map[string][]*Host{}}
 	for _, h := range q.hosts {
-		q.unspared = ""
-		if selected := s.add(h, conditions); selected && q.unspared != "" {
+		q.missingForExclusion = ""
+		if selected := s.add(h, conditions); selected && q.missingForExclusion != "" {
 			level := unsafe
 			if h.instance == nil { // it has no machine to harm yet
 				level = unusual
 			}
 
 			q.doubt(level,
-				fmt.Sprintf("some hosts are selected only because they have not reported %s, which an exclusion needs", q.unspared))
+				fmt.Sprintf("some hosts are selected only because they have not reported %s, which an exclusion needs",
+					q.missingForExclusion))
 		}
 
 		if q.excludesLabel && (h.rulesSkipped || len(f.warnings) > 0) { // a rule may have failed to set it
@@ -122,6 +131,9 @@ func (s *Selection) add(h *Host, conditions []condition) bool {
 	return missed == ""
 }
 
+// conditions parses a selector and compiles each of its top-level parts separately. A host must match all of them.
+// Keeping them apart lets Facets count the hosts that fail only the terms for one key. It warns about terms like "env:a
+// env:b", whose author probably meant either value.
 func (q *query) conditions(text string) ([]condition, error) {
 	tree, err := selector.Parse(text)
 	if err != nil {

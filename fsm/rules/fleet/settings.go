@@ -16,64 +16,86 @@ import (
 // maxKeyDots is how many dots of a name are tried as the end of a setting's key.
 const maxKeyDots = 8
 
-// settingValues returns the effective values of KEY or KEY.PATH for the applications of a host. Secrets have no values,
-// for any caller: selectors appear in URLs and logs, and are not audited.
+// settingValues returns a function that lists the effective values of a setting for each application on a host. name is
+// a setting's key, optionally followed by a dotted path into its value. It returns an error if the setting is unknown
+// or secret. Nobody can select by secrets, because selectors appear in URLs and logs and are not audited.
 func (q *query) settingValues(name string) (valuesFunc, error) {
-	secret := lookup.SecretParameters(q.shared, q.orgID)
-	declared := q.declaredKeys()
-	known := !q.typed() || slices.Contains(declared, name) || q.someHostHas(keySetting, name)
-	if !known {
-		return nil, unknown(keySetting, name, q.knownNames(keySetting))
+	resolvers, err := q.resolversFor(name)
+	if err != nil {
+		return nil, err
 	}
 
-	var resolvers []*resolver
-	for end := len(name); end > 0 && len(resolvers) <= maxKeyDots; end = strings.LastIndexByte(name[:end], '.') {
-		key := name[:end]
-		if secret[key] == nil {
-			resolvers = append(resolvers, q.newResolver(key, strings.TrimPrefix(name[end:], ".")))
-		} else if end == len(name) || !slices.Contains(declared, name) {
-			return nil, fmt.Errorf("the setting %q is secret, so hosts cannot be selected by it", key)
-		}
-	}
-
-	inherited := map[*names][]string{} // the values of hosts without settings of their own
+	// Hosts with the same profile and no settings of their own have the same values, unless a value comes from a property
+	// of the machine.
+	inherited := map[*names][]string{}
 	return func(h *Host, list []string) []string {
 		if values, ok := inherited[h.names]; ok && len(h.settings) == 0 {
 			return append(list, values...)
 		}
 
-		before := len(list)
-		same := len(h.settings) == 0
+		start := len(list)
+		canShare := len(h.settings) == 0
 		for _, r := range resolvers {
-			if len(h.contexts) == 0 {
-				list = r.appendValues(list, h, &model.ContextRow{})
-			}
-
-			for _, context := range h.contexts {
-				list = r.appendValues(list, h, context)
-			}
-
-			same = same && !r.ofMachine
+			list = r.appendHostValues(list, h)
+			canShare = canShare && !r.usesMachine
 		}
 
-		if same {
-			inherited[h.names] = slices.Clone(list[before:])
+		if canShare {
+			inherited[h.names] = slices.Clone(list[start:])
 		}
 
 		return list
 	}, nil
 }
 
+// resolversFor returns a resolver for each way to split name into a setting's key and a path. Keys can contain dots, so
+// a.b may be the key "a.b", or the field b of the key "a". It returns an error if name is unknown or refers to a
+// secret.
+func (q *query) resolversFor(name string) ([]*resolver, error) {
+	secret := lookup.SecretParameters(q.shared, q.orgID)
+	isDeclared := slices.Contains(q.declaredKeys(), name)
+	if q.isFromCaller() && !isDeclared && !q.someHostHas(keySetting, name) {
+		return nil, unknown(keySetting, name, q.knownNames(keySetting))
+	}
+
+	var resolvers []*resolver
+	for end := len(name); end > 0 && len(resolvers) <= maxKeyDots; end = strings.LastIndexByte(name[:end], '.') {
+		// A secret key that is only a prefix of another declared key is skipped instead of refused.
+		key := name[:end]
+		if secret[key] == nil {
+			resolvers = append(resolvers, q.newResolver(key, strings.TrimPrefix(name[end:], ".")))
+		} else if end == len(name) || !isDeclared {
+			return nil, fmt.Errorf("the setting %q is secret, so hosts cannot be selected by it", key)
+		}
+	}
+
+	return resolvers, nil
+}
+
+// appendHostValues appends the setting's values for each application on a host, or for the host itself if it has no
+// applications.
+func (r *resolver) appendHostValues(list []string, h *Host) []string {
+	if len(h.contexts) == 0 {
+		return r.appendValues(list, h, &model.ContextRow{})
+	}
+
+	for _, context := range h.contexts {
+		list = r.appendValues(list, h, context)
+	}
+
+	return list
+}
+
 // resolver finds the effective values of one key on many hosts. Unlike plan.Resolve it reads no row of a host, and each
 // shared row once.
 type resolver struct {
-	q         *query
-	key       string
-	inherited func(placement) *model.SettingRow
-	final     func(usage) bool
-	values    func(usage) []string
-	secret    func(schema string) bool
-	ofMachine bool // a setting has named a property, which differs between machines
+	q           *query
+	key         string
+	inherited   func(placement) *model.SettingRow
+	final       func(usage) bool
+	values      func(usage) []string
+	secret      func(schema string) bool
+	usesMachine bool // a setting has named a property, which differs between machines
 }
 
 // placement is an application on the hosts of a profile.
@@ -88,6 +110,9 @@ type usage struct {
 	appID string
 }
 
+// newResolver returns a resolver for the values at path within the setting key. An empty path means the whole value.
+// Every step is memoized, so each shared row is read once and each distinct value is decoded once, however many hosts
+// use it.
 func (q *query) newResolver(key, path string) *resolver {
 	r := &resolver{q: q, key: key}
 	application := memoize(func(id string) model.TemplatedRow {
@@ -116,15 +141,15 @@ func (q *query) newResolver(key, path string) *resolver {
 	return r
 }
 
-// appendValues appends the values of the setting that applies to an application on a host: the nearest, unless one
-// farther away is final.
+// appendValues appends the values of the setting that is in effect for one application on a host. The most specific
+// setting takes precedence, unless a less specific one is marked as final.
 func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRow) []string {
 	if !r.q.spend(len(h.settings)) {
 		return list
 	}
 
 	active := usage{r.inherited(placement{h.names, context.AppID}), context.AppID}
-	for _, row := range h.settings { // those of the host come first
+	for _, row := range h.settings { // The host's settings come before its applications' settings.
 		applies := row.Name == r.key && (row.Owner.Level == model.LevelHost || row.Owner.ID == context.ID)
 		if applies && (active.row == nil || !r.final(active)) {
 			active.row = row
@@ -135,8 +160,8 @@ func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRo
 		return append(list, r.values(active)...)
 	}
 
-	r.ofMachine = true
-	if h.instance != nil && r.visible(active.row) {
+	r.usesMachine = true
+	if h.instance != nil && r.isVisible(active.row) {
 		if value, ok := h.instance.Property(active.row.Property); ok {
 			return append(list, value)
 		}
@@ -145,19 +170,21 @@ func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRo
 	return list
 }
 
-// value returns the value of a setting, or the default of the application without one. It returns nil for what is
-// secret or hidden.
+// value returns the JSON value of a setting, following links. If row is nil, it returns the application's default. It
+// returns nil, with a warning, if the value is secret, is hidden from the caller, or is a default that would have to be
+// rendered.
 func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.RawMessage {
 	switch {
 	case row == nil && app != nil:
 		p := model.ParameterFor(app, r.key)
 		if a, ok := app.(*model.ApplicationRow); p != nil && ok && a.Document.IsTemplate() &&
 			len(model.TemplatesIn(p.Value)) > 0 {
-			r.q.warn("on some hosts the setting has a default that is a template, and counts as not set: select by what that reads")
+			r.q.warn("on some hosts the setting has a default that is a template, and counts as not set: " +
+				"select by what that reads")
 		} else if p != nil {
 			return p.Value
 		}
-	case row == nil || !r.visible(row):
+	case row == nil || !r.isVisible(row):
 	case row.Kind() != model.SettingLink:
 		return row.Value
 	case r.q.spend(plan.MaxLinks * workPerValue):
@@ -172,7 +199,7 @@ func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.Raw
 	return nil
 }
 
-func (r *resolver) visible(row *model.SettingRow) bool {
+func (r *resolver) isVisible(row *model.SettingRow) bool {
 	own := row.Owner.Level == model.LevelHost || row.Owner.Level == model.LevelContext
 	if r.secret(string(row.Schema)) || (!own && !r.q.access.Settings(row.Owner, false)) {
 		r.warnHidden()
@@ -186,8 +213,9 @@ func (r *resolver) warnHidden() {
 	r.q.warn("on some hosts the setting is secret or hidden from you, and counts as not set")
 }
 
-// settingKeys returns the keys of the settings and parameters that apply to a host, without those that the caller
-// cannot list.
+// settingKeys returns a function that lists the keys of the settings and parameters that apply to a host. It omits
+// settings whose own schema marks them as secret, and inherited settings that the caller cannot see. The inherited keys
+// are computed once for each profile.
 func (q *query) settingKeys() valuesFunc {
 	appendKeys := func(keys []string, rows []*model.SettingRow) []string {
 		for _, row := range rows {

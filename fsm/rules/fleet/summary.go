@@ -20,8 +20,9 @@ type Host struct {
 	class    unique.Handle[class]
 	sortName string // name and environment
 
-	Summary    model.HostSummary
-	RuleLabels model.Labels // those of Summary.Labels that come from rules
+	Summary model.HostSummary
+	// RuleLabels are the labels in Summary.Labels that come from label rules.
+	RuleLabels model.Labels
 
 	names        *names
 	awaited      document.Awaited
@@ -29,7 +30,8 @@ type Host struct {
 	rulesSkipped bool     // the rules took too much work
 }
 
-// class is what facets count of a host. Many hosts have the same.
+// A class holds the properties that facets count. Many hosts have the same class, so facets count classes instead of
+// hosts.
 type class struct {
 	names     *names
 	status    model.HostStatus
@@ -69,8 +71,10 @@ func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*na
 	}
 }
 
-// summarize returns the host of a record, or nil if its environment is being deleted. old is an earlier result for the
-// same record, or nil. It is returned if nothing differs.
+// summarize builds a Host from its record by adding the names of shared objects, the labels from rules, and the effect
+// of deferred plans. It returns nil if the host's environment is being deleted. old is an earlier result for the same
+// record, or nil. If nothing differs, summarize returns old itself, because the Reporter recognizes unchanged hosts by
+// their pointer.
 func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	n := s.names(rec.profile)
 	if n == nil {
@@ -79,7 +83,7 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 
 	awaits := awaited(rec, s.deferred)
 	same := old != nil && old.awaited == awaits && old.names == n
-	if same && old.RuleLabels == nil && len(old.unsureLabels) == 0 && !old.rulesSkipped && len(s.rules.list) == 0 {
+	if same && len(s.rules.list) == 0 && !old.isAffectedByRules() {
 		return old
 	}
 
@@ -106,7 +110,14 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	return h
 }
 
-// readNames returns nil if the environment is being deleted.
+// isAffectedByRules reports whether label rules left any trace in h.
+func (h *Host) isAffectedByRules() bool {
+	return h.RuleLabels != nil || len(h.unsureLabels) > 0 || h.rulesSkipped
+}
+
+// readNames looks up the names of the objects in a profile. It also lists the owners that such hosts inherit settings
+// from, in order of precedence: host groups, roles, the environment, and the organization. It returns nil if the
+// environment is being deleted.
 func readNames(r state.Reader, orgID string, p profile) *names {
 	env, err := lookup.EnvironmentByID(r, orgID, p.environment)
 	if err != nil {

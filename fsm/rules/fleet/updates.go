@@ -18,13 +18,13 @@ func (rec *record) updatesWord() string {
 	return string(rec.base.Updates.State)
 }
 
-// updatesField returns the field of the key updates. What an old index lists is still pending, so a host can match both
-// unknown and any.
+// updatesField returns the field for the selector key updates. Updates that an outdated package index lists are still
+// pending, so a host can match both unknown and any. A host with security updates also matches any.
 func (q *query) updatesField() *field {
 	return &field{
 		key: keyUpdates,
 		values: single(func(h *Host) string {
-			q.noteLack(h.updatesWord() == string(model.UpdatesUnknown), "their updates")
+			q.noteMissing(h.updatesWord() == string(model.UpdatesUnknown), "their updates")
 			return h.updatesWord()
 		}),
 		synonyms: func(h *Host, list []string) []string {
@@ -51,7 +51,7 @@ func (q *query) rebootField() *field {
 	return &field{
 		key: keyReboot,
 		values: single(func(h *Host) string {
-			q.noteLack(h.reboot == rebootUnknown, "their updates")
+			q.noteMissing(h.reboot == rebootUnknown, "their updates")
 			return h.reboot
 		}),
 		choices: func() []string { return []string{rebootRequired, rebootNo, rebootUnknown} },

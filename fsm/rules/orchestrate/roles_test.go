@@ -307,7 +307,7 @@ func TestRoleRefusesWhatItCannotFollow(t *testing.T) {
 	s.Refused(model.Invalid, "does not exist", s.create("x", "*", "none"))
 	s.Refused(model.Invalid, "cannot select by", s.PutSetting(s.role("rule"), "port", `"1"`))
 	s.Do(s.create("x", "env:Def* label.a:b", "shop"))
-	s.Refused(model.Invalid, `which the role "rule" gives`, s.update("rule", `{"labels": {"a": "b"}}`))
+	s.Refused(model.Invalid, `which the role "rule" sets`, s.update("rule", `{"labels": {"a": "b"}}`))
 	s.Refused(model.Conflict, `the role "x"`, func(tx *state.Tx) error {
 		return orchestrate.DeleteApplication(tx, s.Org, s.shop)
 	})
