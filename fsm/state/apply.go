@@ -156,7 +156,9 @@ func (b *Batch) raiseSchema(c *Commit) (bool, error) {
 	return true, nil
 }
 
-// wellFormed reports whether the names in a commit are valid, and whether its writes and events are sorted and unique.
+// wellFormed reports whether a commit has the structure that Tx.Commit produces. Its writes must be valid and sorted by
+// table and key without duplicates. Its events must refer to distinct writes in ascending order, and its log appends
+// must be valid. The state machine refuses any other commit as Malformed.
 func wellFormed(c *Commit) bool {
 	for i := range c.Writes {
 		if !c.Writes[i].wellFormed() {

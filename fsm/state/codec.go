@@ -220,6 +220,7 @@ func (d *decoder) byte() byte {
 	return d.s[d.off-1]
 }
 
+// uvarint reads a number in the format of binary.AppendUvarint. It fails if the number overflows 64 bits.
 func (d *decoder) uvarint() uint64 {
 	if d.off < len(d.s) && d.s[d.off] < 0x80 && d.err == nil { // most are this short
 		d.off++

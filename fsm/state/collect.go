@@ -75,6 +75,8 @@ func CollectContents(ctx context.Context, u Updater, v *View, age time.Duration)
 	return collectContents(ctx, u, v, age, sweepContents)
 }
 
+// collectContents implements CollectContents. It runs as many sweeps as it takes to cover all contents, with up to most
+// contents in each, and then collects abandoned uploads.
 func collectContents(ctx context.Context, u Updater, v *View, age time.Duration, most int) (Collected, error) {
 	c := &collection{u: u, v: v, age: age, scan: newScan(v)}
 	for s := newSweep(c.scan, most); ; s.next() {

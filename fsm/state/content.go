@@ -435,6 +435,8 @@ func readContent(r Reader, rec *record, digest string) ([]byte, error) {
 	return readChunks(r, rec.key, head, digest)
 }
 
+// readChunks decrypts, joins and decompresses the chunks of the content with the given key, and verifies the result
+// against digest.
 func readChunks(r Reader, key string, head contentHead, digest string) ([]byte, error) {
 	var packed []byte
 	for n := range head.chunks {
@@ -482,6 +484,7 @@ func pack(s *Store, content []byte) ([]byte, error) {
 	return packed, nil
 }
 
+// unpack reverses pack. It fails unless the result is exactly size bytes long.
 func unpack(s *Store, packed []byte, size uint64) ([]byte, error) {
 	if len(packed) == 0 {
 		return nil, fmt.Errorf("%w: it is empty", ErrDecode)

@@ -202,6 +202,8 @@ func (d *database) release(number uint64) {
 	}
 }
 
+// close waits for current users, closes the database and its snapshots, and deletes its directory unless that is a
+// checkpoint. It may be called more than once.
 func (d *database) close() (err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -32,7 +32,9 @@ const eventCost = 96
 // tableEvents is the table name in the change keys of events.
 const tableEvents = "_events"
 
-// setEvent sets the event that the table defines for a put or deleted row.
+// setEvent attaches an event to the pending write of a row that was just put or deleted, replacing the event of an
+// earlier write in the same transaction. The table's options decide whether there is an event and what it says. Their
+// callbacks read untracked, so that describing a change cannot cause a conflict.
 func (tx *Tx) setEvent(def *TableDef, key string, row any) {
 	if def.event == nil {
 		return
@@ -45,7 +47,7 @@ func (tx *Tx) setEvent(def *TableDef, key string, row any) {
 	}
 
 	if org, object, ok := def.event(tx.Untracked(), row); ok {
-		if object == key {
+		if object == key { // The key is the default, so omit it to keep the commit small.
 			object = ""
 		}
 

@@ -75,7 +75,9 @@ type pacer struct {
 	steps int
 }
 
-// step counts a small unit of work, such as one row, and may pause. It returns the context's error.
+// step counts a small unit of work, such as one row. Every paceSteps steps it checks whether the node has applied new
+// log entries. If so, it sleeps for twice the time since its last pause, but at most 20 ms. It returns an error if it
+// finds that ctx is done.
 func (p *pacer) step(ctx context.Context) error {
 	p.steps++
 	if p.steps%paceSteps != 0 {

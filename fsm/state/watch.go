@@ -29,6 +29,8 @@ func NewWatchSetSince(index uint64) *WatchSet {
 	return &WatchSet{since: index, reads: map[changeKey]uint64{}}
 }
 
+// add records a read through the view v. If the same thing is read through several views, the oldest index counts.
+// Indexes cannot be compared across a restore, so a view from after one marks the whole set as changed.
 func (ws *WatchSet) add(v *View, kind byte, table, name string) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -73,7 +73,9 @@ func PendingRollouts(r state.Reader, orgID string) ([]model.PendingRollout, erro
 	return out, nil
 }
 
-// DescribeDeferred returns a deferred plan as the API shows it among the changes to come.
+// DescribeDeferred returns the API document of a deferred plan, which is a request whose changes the leader is still
+// creating host by host. Its Description says what the plan does: it applies an application, a site or a role, runs the
+// handlers of changed settings, or only finds out what is not applied.
 func DescribeDeferred(r state.Reader, p *model.DeferredPlan) model.UpcomingChange {
 	out := model.UpcomingChange{
 		Description: "Run handlers: " + strings.Join(p.Keys, ", ") + " changed",

@@ -134,7 +134,9 @@ func (q *query) anyValue(f *field, passes test) predicate {
 	}
 }
 
-// test compiles a pattern, a network, or a comparison by order.
+// test compiles the comparison with one value that cannot be looked up in a set: a wildcard pattern, a network in CIDR
+// notation, or a value that is compared by order or by the field's own compare function. Each call of the result is
+// charged to the query's work budget.
 func (q *query) test(f *field, operator selector.Operator, v selector.Value) (test, error) {
 	switch {
 	case v.Pattern && operator != selector.Equal:

@@ -151,7 +151,9 @@ func (l *HostList) Hosts() ([]model.ListedHost, error) {
 	return all, nil
 }
 
-// entryFor returns a host's entry in the list. It returns false if the host does not match or has no IP address.
+// entryFor evaluates the selector for one host in the environment env, and returns the host's entry in the list, with
+// its preferred IP address. It returns false if the host does not match or has no IP address. appName returns the name
+// of the application with a given ID. The host's facts are read only after it has matched.
 func (l *HostList) entryFor(
 	env *model.EnvironmentRow, row *model.HostRow, appName func(id string) string,
 ) (model.ListedHost, bool) {

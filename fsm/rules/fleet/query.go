@@ -143,6 +143,8 @@ func compileEach[T, R any](q *query, items []T, compile func(T) (R, error)) (par
 	return parts, nil
 }
 
+// term compiles one term of a selector. Bare words, roles, and tests for a name such as package:nginx have their own
+// rules, and match if any of the term's values does. All other terms go to compareKey.
 func (q *query) term(t selector.Term) (predicate, error) {
 	var each func(selector.Value) (predicate, error)
 	switch key := canonicalKey(t.Key); {
@@ -154,6 +156,7 @@ func (q *query) term(t selector.Term) (predicate, error) {
 	case key == keyPackage || key == keyFact || key == keySetting || key == keyLabel:
 		each = func(v selector.Value) (predicate, error) { return q.has(key, v) }
 	default:
+		// The parser splits a bare IPv6 address at its first colon, as if it were a key and a value.
 		if address, err := netip.ParseAddr(t.Key + ":" + t.Values[0].Text); err == nil {
 			return q.word(selector.Value{Text: address.String()})
 		}
@@ -174,15 +177,7 @@ func (q *query) has(key string, name selector.Value) (predicate, error) {
 		return q.compareKey(key, selector.Equal, name)
 	}
 
-	present, err := q.compareKey(key+"."+name.Text, selector.Equal, selector.Value{Text: "*", Pattern: true})
-	if key != keyDocument {
-		return present, err
-	}
-
-	return func(h *Host) bool { // the question is whether the host has reported it
-		defer func(lacks string) { q.missing = lacks }(q.missing)
-		return present(h)
-	}, err
+	return q.compareKey(key+"."+name.Text, selector.Equal, selector.Value{Text: "*", Pattern: true})
 }
 
 // word compiles a term without a key. A pattern matches host names. A bare word matches any part of a host's name,

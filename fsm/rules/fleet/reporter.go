@@ -160,7 +160,8 @@ func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 	}
 }
 
-// collect takes the outcomes of the reports that have ended.
+// collect stores the outcomes of the reports that have finished, without waiting for the others. An organization stays
+// active if it needs another report. If a report failed, collect leaves its organization pending and returns the error.
 func (r *Reporter) collect() error {
 	for orgID, p := range r.active {
 		select {

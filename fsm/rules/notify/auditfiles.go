@@ -18,7 +18,8 @@ func (a *auditor) withPagedFiles(c state.Change) (before, after []byte) {
 	return withOwnPages(*old, current), withOwnPages(*current, old)
 }
 
-// withOwnPages returns a row as JSON, without the files of the pages that another row has too.
+// withOwnPages returns an application's row as JSON, with only the files from the pages that other does not share.
+// Pages with the same digest have the same files, so they cannot contribute to a difference.
 func withOwnPages(row model.ApplicationRow, other *model.ApplicationRow) []byte {
 	shared := map[string]bool{}
 	for _, ref := range other.Pages {
