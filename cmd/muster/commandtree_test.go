@@ -70,7 +70,7 @@ func TestSummariesBeginWithCapitalAndHaveNoPeriod(t *testing.T) {
 	}
 }
 
-// The rule is that of muster help naming-hosts.
+// The rule is described in muster help naming-hosts.
 func TestCommandsNameHostsByOneRule(t *testing.T) {
 	t.Parallel()
 	owned := regexp.MustCompile(

@@ -51,7 +51,7 @@ func checkLine(t *testing.T, root *cobra.Command, place, line string) {
 	cmd, rest, err := root.Find(words(line)[1:])
 	if err == nil {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Changed = false })
-		err = cmd.ParseFlags(append(rest, "--")) // without arguments it would keep those of the line before
+		err = cmd.ParseFlags(append(rest, "--")) // without arguments it would keep the previous line's arguments
 	}
 
 	if err == nil {

@@ -30,7 +30,7 @@ func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
 
 			delete(doc, "organization")
 			files, _ := doc["files"].([]any)
-			for _, f := range files { // the client uploads an empty content for an absent file, which ignores it
+			for _, f := range files { // the client uploads empty content for an absent file, which ignores it
 				if f := f.(map[string]any); f["ensure"] == "absent" && f["content"] == "" {
 					delete(f, "content")
 				}

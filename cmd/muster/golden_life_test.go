@@ -274,20 +274,20 @@ func goldenJobs() []golden {
 	}
 }
 
-// goldenFolders returns commands that import, export and synchronize folders.
+// goldenFolders returns commands that import, export and synchronize directories.
 func goldenFolders() []golden {
 	out := once([][2]string{
 		{`hosts|add|acme|E 2|-j|{"name": "h 2", "platform": "cloud", "distribution": "os", "applications": ["web"]}`,
 			" State: DEFINED\n"},
 		{`environments|settings|add|acme|E 2|-j|{"key": "port", "value": "83"}`, " Value: 83\n"},
 		{`organizations|export|acme|all`, "exporting h 2 to all/environments/E 2/hosts/h 2"},
-		{`applications|export|acme|web|web-folder`, "exporting web to web-folder"},
+		{`applications|export|acme|web|web-folder`, "exporting web to web-folder"}, // words:allow
 		{`applications|import|acme|web-folder`, "conflict"},
 		{`distributions|export|acme|os2|os2-folder`, "exporting os2"},
 		{`distributions|delete|acme|os2|--force`, ""},
 		{`distributions|import|acme|os2-folder`, ""},
 		{`distributions|files|show-content|acme|os2|ks`, "lang ${lang};\n"},
-		{`platforms|export|acme|P (3)|p3-folder`, "exporting P (3)"},
+		{`platforms|export|acme|P (3)|p3-folder`, "exporting P (3)"}, // words:allow
 		{`platforms|delete|acme|P (3)|--force`, ""},
 		{`platforms|import|acme|p3-folder`, ""},
 		{`platforms|show|acme|P (3)`, "Driver class: y"},
@@ -305,7 +305,7 @@ func goldenFolders() []golden {
 	}...)
 
 	for _, of := range [][3]string{{"applications", "web", "site.conf"}, {"distributions", "os", "ks"}} {
-		noun := of[0] // its picture is a text, since the client's sync fails with any other picture, or without one
+		noun := of[0] // its picture is a text file, because the client's sync fails with any other picture, or without one
 		out = append(out, once([][2]string{
 			{noun + `|clone|acme|` + of[1] + `|drawn`, ""},
 			{noun + `|export|acme|drawn|` + noun, "exporting drawn"},
@@ -330,7 +330,7 @@ func goldenFolders() []golden {
 	return out
 }
 
-// goldenEnds returns commands that delete everything, and restore it from the folder.
+// goldenEnds returns commands that delete everything, and restore it from the directory.
 func goldenEnds() []golden {
 	h := goldenHost
 	w := goldenHost + "|web"

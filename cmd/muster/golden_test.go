@@ -43,12 +43,12 @@ func once(all ...[2]string) (out []golden) {
 // words returns the command and its arguments.
 func (g golden) words() []string { return strings.Split(g.line, "|") }
 
-// comodit runs the published client in its own home folder.
+// comodit runs the published client in its own home directory.
 type comodit struct {
 	t         *testing.T
 	dir, home string
 
-	machines string // folder of simulated machines
+	machines string // directory of simulated machines
 
 	in     *json.Encoder
 	out    *json.Decoder
@@ -73,7 +73,7 @@ const (
 	"parameters": [{"key": "a", "value": "b", "name": "n", "description": ""}]}], "parameters": [{"key": "lang", "value": "en", "name": "Language"}]}`
 )
 
-// newComodit creates a home folder with a configuration for an API and some files.
+// newComodit creates a home directory with a configuration for an API and some files.
 func newComodit(t *testing.T, dir, url, passwordFile string) *comodit {
 	t.Helper()
 	password, err := readSecret(passwordFile)
@@ -362,7 +362,7 @@ func devProcess(t *testing.T) (info devInfo, passwordFile string) {
 	return info, info.Admin.PasswordFile
 }
 
-// Every command of the published client runs against `muster dev --simulate`. COMODIT_CLIENT is the folder with the
+// Every command of the published client runs against `muster dev --simulate`. COMODIT_CLIENT is the directory with the
 // client's source. The test needs python3-pycurl, python3-future, python3-six and python3-progressbar.
 func TestPublishedClient(t *testing.T) {
 	dir := testenv.PublishedClient(t)

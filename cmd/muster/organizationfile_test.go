@@ -124,7 +124,7 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 	}
 
 	out, errs, code = muster(t, fresh.as(first, "organization", "import", open, "--name", "acme 2")...)
-	if code != exitDone || !strings.Contains(out, "acme 2") || !strings.Contains(errs, "50 secrets were left out") {
+	if code != exitDone || !strings.Contains(out, "acme 2") || !strings.Contains(errs, "50 secrets were omitted") {
 		t.Errorf("import of it: status %d, %s%s", code, out, errs)
 	}
 

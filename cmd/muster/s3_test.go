@@ -93,7 +93,7 @@ func (s s3Server) put(name string, content []byte) {
 	must(s.t, err)
 }
 
-// names returns the objects below a prefix that contain a text in their name.
+// names returns the objects below a prefix whose names contain a substring.
 func (s s3Server) names(prefix, text string) (all []string) {
 	s.t.Helper()
 	for o := range s.ListObjectsIter(s.t.Context(), "backups", minio.ListObjectsOptions{Prefix: prefix, Recursive: true}) {
@@ -327,7 +327,7 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	}
 
 	d.run(n, "muster cluster key export new.keys --clear --data /var/lib/muster")
-	fails("verify "+file, "give --key-file")
+	fails("verify "+file, "pass --key-file")
 	fails("verify "+file+" --key-file new.keys", "does not decrypt")
 	content := []byte(mustRead(t, d.dir+file))
 	if bytes.Contains(content, []byte("acme")) {
@@ -335,7 +335,7 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	}
 
 	s.put("muster/"+oldest, []byte("a snapshot that anybody can write"))
-	fails("fetch refused --key-file stale.keys", "give a newer export")
+	fails("fetch refused --key-file stale.keys", "specify a newer export")
 	fails("fetch refused "+oldest+" --key-file stale.keys", "it is not encrypted")
 	s.put("muster/muster-2996"+name[len("muster-YYYY"):], content)
 	fails("fetch refused --key-file /media/keys/muster.keys --passphrase-file passphrase", "is dated in the future")

@@ -151,7 +151,7 @@ func TestSnapshotCommands(t *testing.T) {
 	}
 
 	fresh.do(first, "cluster", "snapshot", "restore", file, "--yes", "--key-file", locked, "--passphrase-file", pass)
-	after := fresh.status(pw) // the users and the id are those of the snapshot
+	after := fresh.status(pw) // the users and the id come from the snapshot
 	if after.Epoch <= before.Epoch || after.Cluster == before.Cluster ||
 		len(after.Members) != 1 || after.Members[0].Name != "m1" {
 		t.Errorf("before %+v, after %+v", before, after)
@@ -169,7 +169,7 @@ func TestSnapshotCommands(t *testing.T) {
 	_, errs, code = muster(t, "cluster", "snapshot", "save", file+"2", "--api", fresh.api(), "--user",
 		"eve", "--password-file", textFile(t, "eve", "eve-password-1"))
 	if code != exitNotAllowed || !strings.Contains(errs, "administrator") {
-		t.Errorf("a user who is no administrator: status %d, %s", code, errs)
+		t.Errorf("a user who is not an administrator: status %d, %s", code, errs)
 	}
 
 	if _, err := os.Stat(file + "2"); err == nil {

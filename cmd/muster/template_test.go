@@ -39,7 +39,7 @@ func TestTemplateRender(t *testing.T) {
 		{"data on stdin", `{"port": 1, "l": []}`, []string{"--template", good, "--data", "-"}, "port=1\n", "", 0},
 		{"missing", "", []string{"--template", bad, "--data", data}, "", "line 3, column 5: the variable nope is missing", 1},
 		{"syntax", "${x", []string{"--template", "-", "--data", data}, "", "line 1, column 3: ", 1},
-		{"data is no JSON", "", []string{"--template", good, "--data", noJSON}, "", "line 2, column 7: ", 1},
+		{"data is not JSON", "", []string{"--template", good, "--data", noJSON}, "", "line 2, column 7: ", 1},
 		{"data is a list", "[]", []string{"--template", good, "--data", "-"}, "", "must be a JSON object", 1},
 		{"one mark", "", []string{"--template", good, "--data", data, "--start", "##"}, "", "both delimiters", 1},
 		{"mark like a tag", "", []string{
@@ -69,7 +69,7 @@ func TestTemplateRender(t *testing.T) {
 				t.Errorf("stderr %q on success", errs.String())
 			}
 
-			if strings.HasPrefix(c.errs, "line") && c.name != "data is no JSON" && !strings.HasPrefix(errs.String(), "line ") {
+			if strings.HasPrefix(c.errs, "line") && c.name != "data is not JSON" && !strings.HasPrefix(errs.String(), "line ") {
 				t.Errorf("stderr %q does not begin with the line", errs.String())
 			}
 

@@ -68,7 +68,7 @@ func TestDriftModesSurviveExportAndImport(t *testing.T) {
 	r.muster("drift", "mode", "--attempts", "77")
 	r.muster("drift", "mode", "--backoff", "88s", "--no-environment")
 	r.contains(r.musterFails("drift", "mode", "enforce", "--host", ""), "--host is empty")
-	r.contains(r.musterFails("drift", "mode", host), "is no mode")
+	r.contains(r.musterFails("drift", "mode", host), "is not a drift mode")
 	r.muster("organization", "export", r.site.Org, "--file", "all.muster")
 	r.muster("organization", "import", "all.muster", "--name", "copy")
 	r.contains(r.muster("drift", "mode", "--host", host, "-O", "copy", "-E", r.site.Env), "report-only", "77", "88")

@@ -25,7 +25,7 @@ func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 	behind := r.muster(list...)
 	r.contains(behind, "/etc/nginx/site.conf: not applied: content changed",
 		"-listen 81\n-password ********\n+listen 82\n+password ********\n")
-	_, command, _ := strings.Cut(behind, "to apply the description: muster ")
+	_, command, _ := strings.Cut(behind, "to apply the desired state: muster ")
 	r.muster(strings.Fields(command)...)
 	r.expect("head -2 /etc/nginx/site.conf", "listen 82\npassword hunter2")
 	r.waitMuster(show, "READY", "IN_SYNC")

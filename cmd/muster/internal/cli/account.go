@@ -20,7 +20,7 @@ func confirmPassword(s *session, op *client.Op) (err error) {
 	case file != "":
 		op.Password, err = readSecret(file)
 	default:
-		op.Password, err = s.ask("Your own password", "password", "type your own, or give --password-file")
+		op.Password, err = s.ask("Your own password", "password", "type your own, or pass --password-file")
 	}
 
 	return err
@@ -34,7 +34,7 @@ func accountCommand() command {
 		use:   "account",
 		short: "Your own account: sessions, and registering one",
 		example: "  muster account sessions\n  muster account revoke ID\n" +
-			"  muster account confirm      # asks for the token of the mail",
+			"  muster account confirm      # asks for the token in the email",
 		sub: []command{
 			{
 				use:   "show",
@@ -60,7 +60,7 @@ func accountCommand() command {
 			},
 			{
 				use:     "accept ORGANIZATION",
-				short:   "Accept all invitations to an organization; its administrators then see your name and mail address",
+				short:   "Accept all invitations to an organization; its administrators then see your name and email address",
 				route:   "account.invitations.accept",
 				list:    true,
 				columns: invitationColumns(),
@@ -78,12 +78,12 @@ func accountCommand() command {
 				extra:  1,
 				flags: func(f *pflag.FlagSet) {
 					f.String("new-password-file", "", "file holding the password of the new account")
-					f.String("email", "", "mail address, where the confirmation goes")
+					f.String("email", "", "email address, where the confirmation goes")
 					f.String("fullname", "", "your name")
 				},
 				request: func(s *session, op *client.Op) error {
 					if s.text("new-password-file") == "" || s.text("email") == "" {
-						return usagef("give --new-password-file and --email")
+						return usagef("pass --new-password-file and --email")
 					}
 
 					password, err := readSecret(s.text("new-password-file"))
@@ -99,7 +99,7 @@ func accountCommand() command {
 			},
 			{
 				use:    "confirm",
-				short:  "Confirm a registration with the token of its mail, which is asked for or read from standard input",
+				short:  "Confirm a registration with the token from its email, which is asked for or read from standard input",
 				access: asGuest,
 				route:  "account.confirm",
 				request: func(s *session, op *client.Op) error {

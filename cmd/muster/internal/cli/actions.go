@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
 
-// actionFunc completes the action of a command with a selector. The arguments are those for one host; that for HOST is
-// empty.
+// actionFunc fills in the arguments of an action that runs on the hosts of a selector. The session's arguments have the
+// same positions as for one host, with an empty string in place of HOST.
 type actionFunc func(s *session, a *model.HostAction) error
 
 // selectionAction returns the action that a command carries out with -q, and what completes it. The name is "" if it
@@ -43,7 +43,8 @@ func (c command) selectionAction() (name string, complete actionFunc) {
 // hostActionDefinitions is read for each command, so it is computed once.
 var hostActionDefinitions = sync.OnceValue(rollout.Actions)
 
-// readArguments sets the arguments of an action from the command line.
+// readArguments copies the arguments and flags that belong to a.Action from the command line into a. It returns an
+// error if they are invalid.
 func readArguments(s *session, a *model.HostAction) (err error) {
 	switch a.Action {
 	case "install", "configure":
@@ -87,11 +88,11 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 
 func contextAction(s *session, a *model.HostAction) error {
 	if a.Action == "configure" && s.on("force") {
-		return usagef("--force is for one host: name it, and leave out the selector")
+		return usagef("--force is for one host: name it, and omit the selector")
 	}
 
 	if a.Action == "configure" && s.text("file") == "" {
-		return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
+		return usagef("which document? pass -f FILE, with services: [{name: NAME, enabled: true}]")
 	}
 
 	doc, err := s.readDocument("host.applications.create")
@@ -108,7 +109,7 @@ func contextAction(s *session, a *model.HostAction) error {
 
 func settingAction(s *session, a *model.HostAction) error {
 	if sources := s.valueSources(); len(sources) > 0 {
-		return usagef("--%s is for one setting: leave out -q, and give it to a role with --role", sources[0])
+		return usagef("--%s is for one setting: omit -q, and set it on a role with --role", sources[0])
 	}
 
 	value, err := s.typedValue()
@@ -152,32 +153,15 @@ func (c command) addRolloutFlags(cmd *cobra.Command) {
 	}
 }
 
-// onSelection prints the plan of an action on the hosts that -q selects, and begins it bound to that plan.
-func (s *session) onSelection(action string, complete actionFunc) (err error) {
-	for _, flag := range []string{"host", "hostgroup", "role", "platform", "distribution", "no-handlers", "property"} {
-		if s.cmd.Flags().Changed(flag) {
-			return usagef("give -q or --%s, not both", flag)
-		}
-	}
-
-	if takesHost(s.cmd.Use) {
-		s.args = slices.Insert(s.args, 0, "")
-	}
-
-	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
-	op := client.Op{Name: "rollouts.start", Body: req}
-	if err = s.fill(&op, nil); err == nil && complete != nil {
-		err = complete(s, &req.HostAction)
-	}
-
+// onSelection runs an action on the hosts that -q selects. It first requests and prints a plan, and then starts a
+// rollout that is bound to the plan's hosts and ID, so that the server does what was shown or nothing.
+func (s *session) onSelection(action string, complete actionFunc) error {
+	op, req, err := s.selectionRequest(action, complete)
 	if err != nil {
 		return err
 	}
 
-	if req.Q, err = s.confirmedSelector(s.cmd.Name(), action == "destroy" || action == "delete"); err != nil {
-		return err
-	}
-
+	// The plan fixes the package versions, so the hosts must report their updates first.
 	if action == "patch" {
 		if err := s.refreshUpdates(op.Params["org"], req.Q); err != nil {
 			return err
@@ -212,6 +196,38 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 	return s.confirmPauses(op.Params["org"], plan.Selected)
 }
 
+// selectionRequest builds the operation that starts an action on the hosts of -q, and also returns its body. It may ask
+// the user to confirm the selection.
+func (s *session) selectionRequest(action string, complete actionFunc) (client.Op, *model.ActionRequest, error) {
+	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
+	op := client.Op{Name: "rollouts.start", Body: req}
+	for _, flag := range []string{"host", "hostgroup", "role", "platform", "distribution", "no-handlers", "property"} {
+		if s.cmd.Flags().Changed(flag) {
+			return op, nil, usagef("pass -q or --%s, not both", flag)
+		}
+	}
+
+	// Keep the other arguments at the positions that they have after HOST.
+	if takesHost(s.cmd.Use) {
+		s.args = slices.Insert(s.args, 0, "")
+	}
+
+	if err := s.fill(&op, nil); err != nil {
+		return op, nil, err
+	}
+
+	if complete != nil {
+		if err := complete(s, &req.HostAction); err != nil {
+			return op, nil, err
+		}
+	}
+
+	irreversible := action == "destroy" || action == "delete"
+	query, err := s.confirmedSelector(s.cmd.Name(), irreversible)
+	req.Q = query
+	return op, req, err
+}
+
 // planAction returns the plan of a request. If the value of a setting is refused, it tries it as text, like
 // sendSetting.
 func (s *session) planAction(op client.Op, req *model.ActionRequest) (plan model.Plan, err error) {
@@ -243,12 +259,12 @@ func hostActions() []command {
 		},
 		{
 			use:   "reapply HOST [APPLICATION FILE]",
-			short: "Apply the whole description again, or one file",
+			short: "Apply the whole desired state again, or one file",
 			route: "host.applications.files.update",
 			waits: waitsForHost,
 			run:   reapplyHost,
-			long: "Apply the whole description again, or write one file again, whether or not drift was reported.\n" +
-				"To put back only what has drifted, use muster drift reapply.",
+			long: "Apply the whole desired state again, or write one file again, whether or not drift was reported.\n" +
+				"To restore only what has drifted, use muster drift reapply.",
 			example: "  muster host reapply web1 --wait\n  muster host reapply web1 nginx nginx.conf --dry-run\n" +
 				"  muster host reapply -q state:not-applied --batch 5",
 		},
@@ -258,11 +274,12 @@ func hostActions() []command {
 			route: "hosts.pause",
 			long: "Begin a maintenance window. The host gets no changes until it expires, or until muster host resume. " +
 				"A change that has\n" +
-				"begun ends first, and drift is still reported, but not corrected. " +
+				"started ends first, and drift is still reported, but not corrected. " +
 				"The command waits until the agent confirms that, and\n" +
 				"warns if it does not. To pause the machine itself, use muster machine pause HOST.",
-			example: "  muster host pause web1 --for 2h --reason 'new disks'\n  muster host pause -q label.rack:7 --for 30m",
-			send:    pauseHost,
+			example: "  muster host pause web1 --for 2h --reason 'new disks'\n" +
+				"  muster host pause -q label.rack:7 --for 30m",
+			send: pauseHost,
 			flags: func(f *pflag.FlagSet) {
 				f.Duration("for", time.Hour, "length of the window, up to 30d")
 				f.Lookup("for").Value = daysValue{f.Lookup("for").Value}
@@ -277,7 +294,7 @@ func hostActions() []command {
 	}
 }
 
-// reapplyHost applies the whole description of a host, or one of its files.
+// reapplyHost applies the whole desired state of a host, or one of its files.
 func reapplyHost(s *session) error {
 	if _, err := reappliedFile(s); err != nil {
 		return err
@@ -296,7 +313,7 @@ func reappliedFile(s *session) (string, error) {
 	case 1:
 		return "", nil
 	case 2:
-		return "", usagef("which file of %s? give APPLICATION FILE, or neither for the whole description", s.args[1])
+		return "", usagef("which file of %s? specify APPLICATION FILE, or neither for the whole desired state", s.args[1])
 	}
 
 	return model.Origin{Application: s.args[1], Type: model.TypeFiles, Name: s.args[2]}.ID(), nil
@@ -307,8 +324,8 @@ type daysValue struct{ pflag.Value }
 
 // Set implements pflag.Value.
 func (v daysValue) Set(text string) error {
-	if v.Value.Set(timeNamed(text, time.Now())) != nil {
-		return errors.New("give a duration like 30m, 2h or 7d")
+	if v.Value.Set(normalizeTime(text, time.Now())) != nil {
+		return errors.New("specify a duration like 30m, 2h or 7d")
 	}
 
 	return nil

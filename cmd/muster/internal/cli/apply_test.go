@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 )
 
-// exported is a seeded organization with its folder.
+// exported is a seeded organization with its directory.
 type exported struct {
 	*shell
 	folder string

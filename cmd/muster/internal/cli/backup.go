@@ -32,9 +32,10 @@ func listBackupsCommand() command {
 		without: []string{"server"},
 		flags:   bucketFlags,
 		run:     listBackups,
-		long: `List the backups in S3, the oldest first. It needs no running cluster. KEY is the id of the cluster key that a backup is
-encrypted with.`,
-		example: "  muster cluster snapshot list --backup-url https://s3.example.org/backups --backup-credentials-file s3-keys",
+		long: `List the backups in S3, the oldest first. It needs no running cluster. KEY is the id of the cluster
+key that a backup is encrypted with.`,
+		example: "  muster cluster snapshot list --backup-url https://s3.example.org/backups " +
+			"--backup-credentials-file s3-keys",
 	}
 }
 
@@ -49,11 +50,11 @@ func fetchBackupCommand() command {
 			bucketFlags(f)
 			keyFileFlags(f, ", of the cluster that the backup is of")
 		},
-		long: `Download a backup from S3, and check that the key file decrypts all of it. It needs no running cluster. FILE stays encrypted:
-give the same key file to muster cluster snapshot restore.
+		long: `Download a backup from S3, and check that the key file decrypts all of it. It needs no running
+cluster. FILE stays encrypted: pass the same key file to muster cluster snapshot restore.
 
-Without NAME it takes the newest backup of the cluster that the key file is of. If that needs a newer key, it fails rather
-than take an older backup.`,
+Without NAME it takes the newest backup of the cluster that the key file is of. If that needs a newer key, it fails
+rather than take an older backup.`,
 		example: "  export MUSTER_BACKUP_URL=https://s3.example.org/backups/muster\n" +
 			"  export MUSTER_BACKUP_CREDENTIALS_FILE=s3-credentials\n" +
 			"  muster cluster snapshot fetch muster.backup --key-file muster.keys",
@@ -65,7 +66,7 @@ func (s *session) openBucket() (*backup.Bucket, error) {
 	url := s.value("backup-url")
 	file := s.value("backup-credentials-file")
 	if url == "" || file == "" {
-		return nil, usagef("name the bucket: give --backup-url and --backup-credentials-file, as on the nodes")
+		return nil, usagef("name the bucket: pass --backup-url and --backup-credentials-file, as on the nodes")
 	}
 
 	at, err := backup.ParseLocation(url)
@@ -106,6 +107,8 @@ func listBackups(s *session) error {
 	return s.printList(items, columns("NAME", "name", "TIME", "time", "BYTES", "bytes", "KEY", "key"))
 }
 
+// fetchBackup downloads a backup from S3 to the file in the first argument, without contacting the cluster. The file is
+// kept only if the keys in --key-file decrypt all of it.
 func fetchBackup(s *session) error {
 	bucket, err := s.openBucket()
 	if err != nil {
@@ -114,7 +117,7 @@ func fetchBackup(s *session) error {
 	defer bucket.Close()
 
 	if s.text("key-file") == "" {
-		return usagef("give --key-file with the file that muster cluster key export wrote: a backup is encrypted")
+		return usagef("pass --key-file with the file that muster cluster key export wrote: a backup is encrypted")
 	}
 
 	keys, err := s.keyFile(s.text("key-file"))
@@ -156,7 +159,7 @@ func fetchBackup(s *session) error {
 	return s.printSummary(sum, false)
 }
 
-// summarizeBackup is summarize, but refuses a snapshot that is not encrypted: anybody with access to the bucket could
+// summarizeBackup is summarize, but refuses a snapshot that is not encrypted: anyone with access to the bucket could
 // have written it.
 func summarizeBackup(f *os.File, keys *seal.Keyring) (*summary, error) {
 	head := make([]byte, len(seal.BackupHead))
@@ -167,8 +170,10 @@ func summarizeBackup(f *os.File, keys *seal.Keyring) (*summary, error) {
 	return summarize(f.Name(), keys)
 }
 
-// chooseBackup returns the backup with the name, if one is given, else the newest of the cluster that has the keys. A
-// new, empty cluster may have written newer ones.
+// chooseBackup picks a backup from all, which is sorted oldest first. name holds the backup's name if the user passed
+// one. Otherwise it picks the newest backup of the cluster that keys belong to, because a new, empty cluster may have
+// written newer backups to the same bucket. If keys cannot decrypt the chosen backup, it returns an error instead of
+// silently falling back to an older one.
 func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backup.Object, error) {
 	var chosen backup.Object
 	var opens string // the newest that keys open
@@ -195,9 +200,9 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 		return chosen, model.Errorf(model.NotFound, "there is no backup: check the bucket and the prefix in --backup-url")
 	case opens == "":
 		return chosen, fmt.Errorf(
-			"the key file opens none of the %d backups: give the newest export of the cluster that wrote them", len(all))
+			"the key file opens none of the %d backups: specify the newest export of the cluster that wrote them", len(all))
 	case !keys.Has(chosen.Key):
-		return chosen, fmt.Errorf("%s needs the cluster key %s, which the key file lacks: give a newer export, "+
+		return chosen, fmt.Errorf("%s needs the cluster key %s, which the key file lacks: specify a newer export, "+
 			"or name the newest backup that this one opens, %s", chosen.Name, chosen.Key, opens)
 	case len(name) == 0 && time.Until(chosen.Time) > time.Minute:
 		// It would hide all that were written after the clock was corrected.
@@ -216,7 +221,7 @@ func decryptBackup(f *os.File, keys *seal.Keyring) (io.Reader, error) {
 	}
 
 	if keys == nil {
-		return nil, usagef("%s is encrypted: give --key-file with the file that muster cluster key export wrote", f.Name())
+		return nil, usagef("%s is encrypted: pass --key-file with the file that muster cluster key export wrote", f.Name())
 	}
 
 	clear, err := keys.DecryptBackup(r)

@@ -18,11 +18,12 @@ func changeCommands() []command {
 	cols := columns("NUMBER", "orderNum", "DESCRIPTION", "description")
 	return []command{
 		{
-			use:     "list",
-			short:   "List pending changes: when, by whom, and what caused them",
-			route:   "host.changes.list",
-			run:     listChanges,
-			example: "  muster change list --host web1\n  muster change list --host web1 --since yesterday      # why did it change?",
+			use:   "list",
+			short: "List pending changes: when, by whom, and what caused them",
+			route: "host.changes.list",
+			run:   listChanges,
+			example: "  muster change list --host web1\n" +
+				"  muster change list --host web1 --since yesterday      # why did it change?",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("all", false, "show the processed ones too")
 				f.String("since", "", "all since this time, as for muster log audit: yesterday, 2026-01-31, 24h, 7d")
@@ -74,10 +75,11 @@ func changeCommands() []command {
 	}
 }
 
-// listChanges prints changes, with the user and the request that caused each. Tables have one word for the state.
+// listChanges implements "muster change list". It prints the pending changes of the host in --host, or with --all or
+// --since the finished ones too. For tables and CSV, it adds a state of OK, PENDING or ERROR to each change.
 func listChanges(s *session) error {
 	if s.text("host") == "" {
-		return usagef("which host? give --host; muster rollout list shows who changed what on all hosts")
+		return usagef("which host? pass --host; muster rollout list shows who changed what on all hosts")
 	}
 
 	op := client.Op{Name: "host.changes.list"}
@@ -130,6 +132,7 @@ func listChanges(s *session) error {
 	return s.printList(items, cols)
 }
 
+// showChange prints a change. A table is followed by the change's tasks, each with its error or its reason for waiting.
 func showChange(s *session, op client.Op) error {
 	var whole json.RawMessage
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
@@ -164,8 +167,8 @@ func showChange(s *session, op client.Op) error {
 		columns("TASK", "orderNum", "STATUS", "status", "DESCRIPTION", "description", "REASON", "error"))
 }
 
-// waitForChanges waits for the changes after a number, or else from the first pending one, so that earlier failures do
-// not count.
+// waitForChanges implements "muster change wait". It waits for the host's changes after the number in --after. By
+// default it starts at the first pending change, so that old failures don't fail the command.
 func waitForChanges(s *session) error {
 	op := client.Op{Name: "host.changes.list"}
 	err := s.fill(&op, nil)

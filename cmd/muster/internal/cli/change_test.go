@@ -51,7 +51,7 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 		t.Errorf("--since soon: %d, %s", code, errs)
 	}
 
-	// Who may only see the host does not see what was done to the organization.
+	// A user who may only see the host does not see what was done to the organization.
 	pw := sh.file("anna", "anna's password")
 	sh.ok("user create anna --new-password-file " + pw)
 	sh.ok("group add users anna --host web1")
@@ -80,7 +80,7 @@ func TestTimesCanBeNamed(t *testing.T) {
 		"xd":         "xd",
 		"-1d":        "-1d",
 	} {
-		if got := timeNamed(text, now); got != want {
+		if got := normalizeTime(text, now); got != want {
 			t.Errorf("%s is %s, want %s", text, got, want)
 		}
 	}

@@ -78,7 +78,8 @@ func clusterCommand() command {
 
 Each command calls one node: that in --api, or the first in --server that responds. List all nodes in
 --server (or $MUSTER_SERVERS, separated by commas), so that commands work while a node is down.`,
-		example: "  muster cluster status --server n1:8000,n2:8000,n3:8000\n  muster cluster token create --uses 2 > token\n" +
+		example: "  muster cluster status --server n1:8000,n2:8000,n3:8000\n" +
+			"  muster cluster token create --uses 2 > token\n" +
 			"  muster cluster join 10.0.0.1:8001 --token-file token --api http://10.0.0.2:8000/api\n" +
 			"  muster cluster transfer-leadership n2",
 		sub: []command{
@@ -102,7 +103,7 @@ all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
 				flags: func(f *pflag.FlagSet) { f.String("token-file", "", "file holding the join token") },
 				request: func(s *session, op *client.Op) error {
 					if s.text("token-file") == "" {
-						return usagef("give the join token in a file: --token-file (muster cluster token create makes one)")
+						return usagef("specify the join token in a file: --token-file (muster cluster token create makes one)")
 					}
 
 					token, err := readSecret(s.text("token-file"))
@@ -111,8 +112,9 @@ all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
 				},
 			},
 			{
-				use:     "remove NAME",
-				short:   "Remove another member from the cluster, even a failed one; it can join again with an empty data directory",
+				use: "remove NAME",
+				short: "Remove another member from the cluster, even a failed one; " +
+					"it can join again with an empty data directory",
 				route:   "cluster.remove",
 				send:    reports("removed %s"),
 				flags:   forceFlag,
@@ -144,9 +146,10 @@ all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
 				send:  reports("set the cluster's time back"),
 				long: `Set the cluster's time back to the clocks of the nodes.
 
-The cluster's time never goes back by itself, so it stays ahead after a leader whose clock was ahead; muster cluster status
-says so. Correct the clocks first. No data is lost, but a new epoch begins as after a restore: open rollouts are paused.
-Windows, waivers and tokens that were created while the time was ahead keep their late end.`,
+The cluster's time never goes back automatically, so it stays ahead after a leader whose clock was ahead;
+muster cluster status says so. Correct the clocks first. No data is lost, but a new epoch begins as after a restore:
+open rollouts are paused. Windows, waivers and tokens that were created while the time was ahead keep their late
+end.`,
 			},
 			{
 				use:   "rotate-gossip-key",
@@ -190,10 +193,11 @@ func reports(done string) func(s *session, op client.Op) error {
 // statusTimeout is how long one node may take to report the cluster's state, for which it asks the others.
 const statusTimeout = 10 * time.Second
 
-// clusterStatus asks the nodes until one knows a leader. If none does, it prints what a node without a leader reports.
+// clusterStatus implements "muster cluster status". It asks the nodes in order until one knows a leader, and prints
+// that node's view. If none does, it prints the first response. The error reflects the cluster's health.
 func clusterStatus(s *session) error {
 	var best json.RawMessage
-	var st spec.ClusterStatus
+	var status spec.ClusterStatus
 	var errs []error
 	for _, root := range s.nodes() {
 		cl, err := s.clientOf(root)
@@ -201,49 +205,63 @@ func clusterStatus(s *session) error {
 			return err
 		}
 
-		ctx, cancel := context.WithTimeout(s.ctx, statusTimeout)
-		var doc json.RawMessage
-		err = cl.Call(ctx, client.Op{Name: "cluster.show"}, &doc)
-		cancel()
-		var now spec.ClusterStatus
-		if err == nil {
-			err = json.Unmarshal(doc, &now)
-		}
-
+		doc, reported, err := fetchClusterStatus(s.ctx, cl)
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
 
-		if best == nil || now.Leader != "" {
+		if best == nil || reported.Leader != "" {
 			best = doc
-			st = now
+			status = reported
 		}
 
-		if st.Leader != "" {
+		if status.Leader != "" {
 			break
 		}
 	}
 
 	if best == nil {
-		for _, err := range errs { // a refusal is a response, too
-			if code := model.CodeOf(err); code == model.Unauthenticated || code == model.Forbidden {
-				return err
-			}
-		}
-
-		return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}
+		return noStatusError(errs)
 	}
 
-	if err := s.printStatus(best, st); err != nil {
+	if err := s.printStatus(best, status); err != nil {
 		return err
 	}
 
-	return health(st)
+	return healthError(status)
 }
 
-// health returns an error unless all voters are healthy and all brokers work.
-func health(st spec.ClusterStatus) error {
+// fetchClusterStatus returns one node's view of the cluster, both as JSON and decoded.
+func fetchClusterStatus(ctx context.Context, cl *client.Client) (json.RawMessage, spec.ClusterStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+
+	var doc json.RawMessage
+	var status spec.ClusterStatus
+	if err := cl.Call(ctx, client.Op{Name: "cluster.show"}, &doc); err != nil {
+		return nil, status, err
+	}
+
+	err := json.Unmarshal(doc, &status)
+	return doc, status, err
+}
+
+// noStatusError summarizes why no node returned a status. A node that rejected the credentials did respond, so its
+// error takes precedence.
+func noStatusError(errs []error) error {
+	for _, err := range errs {
+		if code := model.CodeOf(err); code == model.Unauthenticated || code == model.Forbidden {
+			return err
+		}
+	}
+
+	return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}
+}
+
+// healthError converts a cluster's status to the command's result. It returns an error if there is no leader, a voter
+// is unhealthy, or the status reports another problem.
+func healthError(st spec.ClusterStatus) error {
 	if st.Leader == "" {
 		if slices.ContainsFunc(st.Members, func(m spec.ClusterMember) bool {
 			return m.Voter && !m.Healthy && m.State == "unreachable"
@@ -273,6 +291,8 @@ func health(st spec.ClusterStatus) error {
 	return nil
 }
 
+// printStatus prints the cluster's status, given both as JSON and decoded. Tables show a summary, notes about backups
+// and warnings, and then the members. CSV and -o name list only the members.
 func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error {
 	if s.whole() {
 		return s.printDocument(doc)
@@ -308,7 +328,7 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 
 	var members []json.RawMessage
 	for _, m := range st.Members {
-		member, err := readable(m)
+		member, err := memberRow(m)
 		if err != nil {
 			return err
 		}
@@ -328,8 +348,8 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 	return s.printList(members, append(cols, columns("PROBLEM", "problem")...))
 }
 
-// readable returns a member with durations and sizes that are easier to read.
-func readable(m spec.ClusterMember) (json.RawMessage, error) {
+// memberRow returns a member with durations and sizes that are easier to read.
+func memberRow(m spec.ClusterMember) (json.RawMessage, error) {
 	text := struct {
 		spec.ClusterMember
 		Snapshot string `json:"snapshot"`

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-const collectionHelp = `A collection is a kind of resource that an application can describe. Packages, files and a few others have lists
-of their own in the application. All others, and plugins, are entries of its list "resources":
+const collectionHelp = `A collection is a kind of resource that an application can describe. Packages, files and a
+few others have lists of their own in the application. All others, and plugins, are entries of its list "resources":
 
   resources:
     - collection: links
@@ -34,17 +34,20 @@ func collectionCommand() command {
 				columns: columns("NAME", "name", "LIST", "list", "DESCRIPTION", "description"),
 			},
 			{
-				use:     "show NAME",
-				short:   "Show the attributes of a collection, with an example",
-				route:   "collections.show",
-				send:    showCollection,
-				example: "  muster application collection show links\n  muster application collection show firewall --schema",
-				flags:   func(f *pflag.FlagSet) { f.Bool("schema", false, "print only the JSON schema") },
+				use:   "show NAME",
+				short: "Show the attributes of a collection, with an example",
+				route: "collections.show",
+				send:  showCollection,
+				example: "  muster application collection show links\n" +
+					"  muster application collection show firewall --schema",
+				flags: func(f *pflag.FlagSet) { f.Bool("schema", false, "print only the JSON schema") },
 			},
 		},
 	}
 }
 
+// showCollection prints the documentation of a resource type: its description, its attributes and an example. With
+// --schema, it prints only the JSON Schema.
 func showCollection(s *session, op client.Op) error {
 	var c spec.Collection
 	if err := s.cl.Call(s.ctx, op, &c); err != nil {

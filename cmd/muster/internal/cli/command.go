@@ -28,11 +28,12 @@ type command struct {
 	level   func(s *session) (string, error) // for a route with several levels: returns the level from the flags
 	extra   int                              // number of last arguments that are not in the path
 	request func(s *session, op *client.Op) error
-	columns []model.Column                       // of the response; nil prints nothing
-	list    bool                                 // the response is a list
-	raw     bool                                 // print the response unchanged
-	forms   []string                             // values of -o that it takes besides the common ones
-	secrets bool                                 // it prints secrets with --show-secrets, which follows from the route for most commands
+	columns []model.Column // of the response; nil prints nothing
+	list    bool           // the response is a list
+	raw     bool           // print the response unchanged
+	forms   []string       // values of -o that it takes besides the common ones
+	// secrets adds --show-secrets. Most commands get that flag from their route instead.
+	secrets bool
 	send    func(s *session, op client.Op) error // calls the route, if printing the response is not enough
 
 	run      func(s *session) error // instead of calling the route
@@ -70,6 +71,8 @@ const (
 
 // build creates the command and its subcommands. A flag for a path parameter belongs to the outermost command that uses
 // it, and those for organization and environment to the top.
+//
+//nolint:gocognit // one independent step for each optional field of a command's declaration
 func (c command) build(env func(string) string, top bool) *cobra.Command {
 	cmd := &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example}
 	if c.alias != "" {
@@ -108,11 +111,11 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 
 		cmd.AddCommand(sub.build(env, false))
 		for _, param := range sub.params() {
-			if top || !ofScope(param) {
+			if top || !isScopeParam(param) {
 				pathFlag(cmd.PersistentFlags(), param)
 			}
 
-			if !ofScope(param) {
+			if !isScopeParam(param) {
 				// The flag is there.
 				_ = cmd.PersistentFlags().SetAnnotation(typeOfParam(param).Command.Noun, flagNeeded, []string{})
 			}
@@ -157,7 +160,7 @@ func (c command) params() []string {
 
 	for _, sub := range c.sub {
 		for _, param := range sub.params() {
-			if ofScope(param) {
+			if isScopeParam(param) {
 				all = append(all, param)
 			}
 		}
@@ -166,8 +169,8 @@ func (c command) params() []string {
 	return append(all, c.in...)
 }
 
-// ofScope reports whether a path parameter is the organization or the environment, which most commands need.
-func ofScope(param string) bool { return param == "org" || param == "env" }
+// isScopeParam reports whether a path parameter is the organization or the environment, which most commands need.
+func isScopeParam(param string) bool { return param == "org" || param == "env" }
 
 // flagOfBody is the annotation of a flag that is not sent as the query parameter with its name.
 const flagOfBody = "body"
@@ -212,8 +215,57 @@ func (refusedValue) String() string { return "" }
 // Type implements pflag.Value.
 func (refusedValue) Type() string { return "string" }
 
-// execute runs the command.
-func (c command) execute(s *session) (err error) {
+// execute runs the command: it validates the command line, connects to the API, does the work, and with --wait waits
+// for the affected hosts. The plan of a dry run and a request that was stored for later both arrive from the client as
+// errors, and are printed here.
+func (c command) execute(s *session) error {
+	if err := c.checkCommandLine(s); err != nil {
+		return err
+	}
+
+	host, err := c.takeHost(s)
+	if err != nil {
+		return err
+	}
+
+	if err := c.openClient(s); err != nil {
+		return err
+	}
+
+	action, complete := c.selectionAction()
+	hasSelector := action != "" && s.cmd.Flags().Changed("query")
+	switch {
+	case hasSelector:
+		err = s.onSelection(action, complete)
+	case c.run != nil:
+		err = c.run(s)
+	default:
+		err = c.call(s)
+	}
+
+	s.noteWaves()
+	if s.cl != nil && s.cl.UsedPlan() {
+		s.text("plan") // marks the flag as used
+	}
+
+	if c.shouldWaitForRollout(s, hasSelector) && isSuccess(err) {
+		if waitErr := s.waitForAllHosts(); waitErr != nil {
+			err = waitErr
+		}
+	}
+
+	if isSuccess(err) {
+		s.noteUnusedFlags()
+	}
+
+	return s.reportStored(s.printPlan(s.suggestHost(host, err)))
+}
+
+// isSuccess reports whether a command did its work. errDifferences only selects the exit status.
+func isSuccess(err error) bool { return err == nil || errors.Is(err, errDifferences) }
+
+// checkCommandLine rejects an unknown output format, empty or repeated values, and a dry run of an offline command.
+func (c command) checkCommandLine(s *session) error {
 	if err := s.checkForm(); err != nil && !slices.Contains(c.forms, s.form) {
 		return err
 	}
@@ -223,20 +275,19 @@ func (c command) execute(s *session) (err error) {
 	}
 
 	if !c.raw {
-		s.text("output") // only now it counts as read
+		s.text("output") // marks the flag as used; raw output ignores it
 	}
 
 	if c.access == offline {
-		if err := s.refuseDryRun(); err != nil {
-			return err
-		}
+		return s.refuseDryRun()
 	}
 
-	host, err := c.takeHost(s)
-	if err != nil {
-		return err
-	}
+	return nil
+}
 
+// openClient sets the session's API client, unless the command is offline. The client records the rollouts that the
+// command starts, so that --wait can follow them.
+func (c command) openClient(s *session) (err error) {
 	switch c.access {
 	case asUser:
 		s.cl, err = s.connect()
@@ -252,42 +303,28 @@ func (c command) execute(s *session) (err error) {
 		s.cl, s.rollout = s.cl.TrackRollout()
 	}
 
-	action, complete := c.selectionAction()
-	selects := action != "" && s.cmd.Flags().Changed("query")
-	switch {
-	case selects:
-		err = s.onSelection(action, complete)
-	case c.run != nil:
-		err = c.run(s)
-	default:
-		err = c.call(s)
-	}
-
-	s.noteWaves()
-	if s.cl != nil && s.cl.UsedPlan() {
-		s.text("plan") // only now it counts as read
-	}
-
-	// A check or a soak follows the host's change, and only the rollout has its result.
-	checked := c.waits == waitsForHost && len(s.waves()) > 0
-	all := (selects || checked || c.waits == waitsForAll || c.waits == waitsForRollout) && s.on("wait")
-	if all && (err == nil || errors.Is(err, errDifferences)) {
-		failed := s.waitForRollout()
-		if failed == nil {
-			failed = s.waitForExpected()
-		}
-
-		err = cmp.Or(failed, err)
-	}
-
-	if err == nil || errors.Is(err, errDifferences) {
-		s.noteUnusedFlags()
-	}
-
-	return s.reportStored(s.printPlan(s.proposeHost(host, err)))
+	return nil
 }
 
-// call calls the route, and prints the response.
+// shouldWaitForRollout reports whether --wait was passed and applies to the command's rollout.
+func (c command) shouldWaitForRollout(s *session, hasSelector bool) bool {
+	// A health check or a soak runs after the host's change, and only the rollout has its result.
+	checked := c.waits == waitsForHost && len(s.waves()) > 0
+	usesRollout := hasSelector || checked || c.waits == waitsForAll || c.waits == waitsForRollout
+	return usesRollout && s.on("wait")
+}
+
+// waitForAllHosts waits for the command's rollouts, and then for the hosts of its expectation.
+func (s *session) waitForAllHosts() error {
+	if err := s.waitForRollout(); err != nil {
+		return err
+	}
+
+	return s.waitForExpected()
+}
+
+// call calls the command's route and prints the response. If the command changes one host and --wait is set, it then
+// waits for the changes that were queued on that host after the call started.
 func (c command) call(s *session) error {
 	op, err := c.operation(s)
 	if err != nil {
@@ -315,30 +352,33 @@ func (c command) call(s *session) error {
 	return s.waitForHost(op.Params, newest)
 }
 
-// print calls the route and prints the response. For a write, it also prints on standard error what was done and where.
+// print calls the route and prints the response. If the request modified something and the output is a table, it also
+// confirms on standard error what was done.
 func (c command) print(s *session, op client.Op) error {
-	answer, err := c.printAnswer(s, op)
+	answer, err := c.printResponse(s, op)
 	if op.Name == "platforms.create" || op.Name == "distributions.create" {
 		s.noteWarnings(misspelledSettings(answer))
 	}
 
 	if err == nil && strings.HasSuffix(op.Name, ".content.set") && !s.rollout.HasChanges() {
-		s.expectDescription(op) // the same content may have failed before
+		s.expectDesiredState(op) // the same content may have failed before
 	}
 
 	if op.Name == "jobs.run" {
 		s.noteSkippedJob(answer)
 	}
 
-	if err == nil && s.tabular() && !c.raw && !s.reported && routeNamed(op.Name, op.Level).Method != spec.GET {
+	needsConfirmation := err == nil && s.tabular() && !c.raw && !s.reported
+	if needsConfirmation && routeNamed(op.Name, op.Level).Method != spec.GET {
 		c.noteWritten(s, op, answer)
 	}
 
 	return err
 }
 
-// printAnswer calls the route and prints the response, which it returns unless send has handled it.
-func (c command) printAnswer(s *session, op client.Op) (answer []byte, err error) {
+// printResponse calls the route and prints the response as the command declares: through its send function, as a list,
+// as one object, or unchanged. It returns the response body, which is nil in the first two cases.
+func (c command) printResponse(s *session, op client.Op) (answer []byte, err error) {
 	if c.send != nil {
 		return nil, c.send(s, op)
 	}
@@ -350,7 +390,7 @@ func (c command) printAnswer(s *session, op client.Op) (answer []byte, err error
 		}
 
 		if len(items) == 0 && s.tabular() && routeNamed(op.Name, op.Level).Method != spec.GET {
-			return nil, nil // nothing is left to list after a write
+			return nil, nil // an empty table would be a confusing response to a modification
 		}
 
 		return nil, s.printList(items, c.columns)
@@ -388,12 +428,13 @@ func (c command) operation(s *session) (op client.Op, err error) {
 	return op, err
 }
 
-// fill sets the path and query parameters of an operation. The last path parameters are args, the others come from
-// flags.
+// fill sets the path and query parameters of an operation from the command line. args supplies the last path
+// parameters, and flags or defaults supply the others. Each flag that the user passed is sent as the query parameter of
+// the same name, if the route has one. Secrets are masked unless --show-secrets is set.
 func (s *session) fill(op *client.Op, args []string) error {
 	route := routeNamed(op.Name, op.Level)
 	if route.Name == "" {
-		return usagef("there is none for one %s: leave out --%s", op.Level, op.Level)
+		return usagef("this is not available for a single %s: omit --%s", op.Level, op.Level)
 	}
 
 	op.Name = route.Name
@@ -423,7 +464,7 @@ func (s *session) fill(op *client.Op, args []string) error {
 		op.Query.Set("obfuscate", "true")
 	}
 
-	s.eachGiven(func(f *pflag.Flag) {
+	s.visitPassedFlags(func(f *pflag.Flag) {
 		if name := strings.ReplaceAll(f.Name, "-", "_"); route.HasQuery(name) && f.Annotations[flagOfBody] == nil {
 			op.Query.Set(name, f.Value.String())
 		}
@@ -448,7 +489,7 @@ func (s *session) named(param string, params map[string]string) error {
 	}
 
 	if name == "" {
-		return usagef("which %s? give --%s%s", noun, noun, more)
+		return usagef("which %s? pass --%s%s", noun, noun, more)
 	}
 
 	params[param] = name
@@ -469,8 +510,12 @@ func routeNamed(name, level string) spec.Route {
 
 	all := routes()
 	for i := range all { // a route is large, so it is not copied
-		if r := &all[i]; (r.Name == name && (level == "" || r.Level == level ||
-			(r.Level == "" && level == "organization"))) || (r.Level == "" && slices.Contains(otherNames, r.Name)) {
+		r := &all[i]
+		if r.Name == name && isAtLevel(r, level) {
+			return *r
+		}
+
+		if r.Level == "" && slices.Contains(otherNames, r.Name) {
 			return *r
 		}
 	}
@@ -534,9 +579,9 @@ func checkArguments(cmd *cobra.Command) {
 		least := least
 		if takesHost(cmd.Use) && cmd.Flags().Changed("query") {
 			words = words[1:]
-			least = least - 1
+			least--
 			if len(args) > len(words) {
-				return usagef("give HOST or -q, not both%s", see)
+				return usagef("specify HOST or -q, not both%s", see)
 			}
 		}
 
@@ -549,4 +594,10 @@ func checkArguments(cmd *cobra.Command) {
 
 		return nil
 	}
+}
+
+// isAtLevel reports whether a route serves a level. The level "" matches any route, and a route without a level belongs
+// to the organization.
+func isAtLevel(r *spec.Route, level string) bool {
+	return level == "" || r.Level == level || (r.Level == "" && level == "organization")
 }

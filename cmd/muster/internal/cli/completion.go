@@ -71,11 +71,11 @@ func completeFrom(
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 
-	return beginning(names(s), typed)
+	return completionsWithPrefix(names(s), typed)
 }
 
-// beginning returns the names that begin with the typed text, except those that shells cannot complete.
-func beginning(names []string, typed string) ([]string, cobra.ShellCompDirective) {
+// completionsWithPrefix returns the names that begin with the typed text, except those that shells cannot complete.
+func completionsWithPrefix(names []string, typed string) ([]string, cobra.ShellCompDirective) {
 	names = slices.DeleteFunc(names, func(n string) bool {
 		return n == "" || !strings.HasPrefix(n, typed) || oneLine(n) != n
 	})
@@ -130,8 +130,9 @@ func (s *session) namesBefore(op client.Op, arguments int) []string {
 	return s.parts(pattern)
 }
 
-// parts returns the names of the parts of an application on a host, such as services, or the files of the host's
-// platform or distribution.
+// parts returns completions for a path segment that has no list route, such as a service of an application or a file of
+// a host's platform. pattern is the route's pattern up to that segment. The names are read from the document of the
+// owning object. It returns nil after any error.
 func (s *session) parts(pattern string) (names []string) {
 	segments := strings.Split(strings.TrimSuffix(pattern, "/"), "/")
 	part := strings.TrimSuffix(segments[len(segments)-1], "s") + "s"
@@ -171,7 +172,8 @@ func (s *session) parts(pattern string) (names []string) {
 // namesType is the annotation of a flag whose values are names of objects. Its value is the name of their type.
 const namesType = "names-type"
 
-// completeFlags completes flags that name objects, and output formats.
+// completeFlags registers shell completion for the flags of cmd and its subcommands: selectors, names of objects, and
+// output formats.
 func completeFlags(cmd *cobra.Command, env func(string) string) {
 	for _, sub := range cmd.Commands() {
 		completeFlags(sub, env)
@@ -202,7 +204,8 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 
 	_ = cmd.RegisterFlagCompletionFunc("output",
 		func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
-			forms, directive := beginning([]string{formTable, formWide, formCSV, "json", "yaml", "name", formPath}, typed)
+			forms, directive := completionsWithPrefix([]string{formTable, formWide, formCSV, "json", "yaml", "name", formPath},
+				typed)
 			if len(forms) == 1 && forms[0] == formPath {
 				directive |= cobra.ShellCompDirectiveNoSpace // the expression follows
 			}
@@ -219,6 +222,6 @@ func completeContext(env func(string) string) cobra.CompletionFunc {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 
-		return beginning(slices.Collect(maps.Keys(all.Contexts)), typed)
+		return completionsWithPrefix(slices.Collect(maps.Keys(all.Contexts)), typed)
 	}
 }

@@ -53,7 +53,7 @@ func observeCommands() []command {
 				return nil
 			},
 			long: "Print a file of the machine of a host. The path is absolute. It needs the group users or admin, " +
-				"since files may have\n" +
+				"because files may have\n" +
 				"secrets, and is recorded in the audit log. The limit is 8 MiB.",
 			example: "  muster machine fetch web1 /etc/nginx/nginx.conf",
 		},
@@ -62,7 +62,7 @@ func observeCommands() []command {
 			short: "Print the current state that its agent observes",
 			route: "host.instance.status.show",
 			send:  sensor,
-			long: "Print the value of a sensor. The collection hosts has those of the machine: cpu, hostname, ip, load, " +
+			long: "Print the value of a sensor. The collection hosts has the machine's sensors: cpu, hostname, ip, load, " +
 				"macaddress,\n" +
 				"memavailable, memtotal, platform, uptime; other collections have the state of their resources.",
 			example: "  muster machine sensor web1 hosts uptime\n  muster machine sensor web1 services nginx\n" +
@@ -95,7 +95,8 @@ func sensor(s *session, op client.Op) error {
 	return s.printDocument(doc.Status[s.args[2]])
 }
 
-// printConsole prints the output so far. With --follow it continues, also when the leader changes.
+// printConsole prints the recorded output of a machine's serial console. With --follow, it keeps polling from its
+// cursor until it is interrupted, and retries while the cluster is unavailable.
 func printConsole(s *session, op client.Op) error {
 	op.Query.Set("wait", "1s") // the recording may begin with this request
 	for first := true; ; first = false {
@@ -103,7 +104,7 @@ func printConsole(s *session, op client.Op) error {
 		err := s.cl.Call(s.ctx, op, &out)
 		switch {
 		case s.on("follow") && s.ctx.Err() != nil:
-			return nil
+			return nil //nolint:nilerr // an interrupt is the normal way to stop following
 		case !first && (client.IsUnreachable(err) || model.CodeOf(err) == model.Unavailable):
 			select {
 			case <-time.After(time.Second):
@@ -114,7 +115,7 @@ func printConsole(s *session, op client.Op) error {
 		case err != nil:
 			return err
 		case s.whole() && (first || out.Text != ""):
-			err = s.printDocument(json.RawMessage(model.ToJSON(out)))
+			err = s.printDocument(model.ToJSON(out))
 		case out.Text == "" && !s.on("follow"):
 			s.note("no output was recorded: --follow waits for some")
 		default:

@@ -108,14 +108,14 @@ func TestContextDefaults(t *testing.T) {
 		t.Errorf("shown: %s", out)
 	}
 
-	// Flags and variables win, and the environment is not that of another organization.
+	// Flags and variables win, and the environment of another organization is not used.
 	hosts(" -O corp -E Prod", "corp1")
 	refused("host show corp1 -O corp", "which environment?")
 	sh.env["MUSTER_ORGANIZATION"] = "corp"
 	refused("host show corp1", "which environment?")
 	delete(sh.env, "MUSTER_ORGANIZATION")
 
-	// What the completion offers is of there, too.
+	// Completion uses the same defaults.
 	if out := sh.ok("__complete host show ac"); !strings.Contains(out, "acme1") {
 		t.Errorf("completed: %s", out)
 	}
@@ -145,7 +145,7 @@ func TestInvitationCommands(t *testing.T) {
 	}
 
 	sh.ok("user create newt --new-password-file " + filepath.Join(sh.dir, "pw"))
-	sh.ok("group invitation confirm " + id[0]) // as an administrator of the site
+	sh.ok("group invitation confirm " + id[0]) // as a cluster administrator
 	if out := sh.ok("group invitation list -o name"); out != "" {
 		t.Errorf("afterwards: %s", out)
 	}

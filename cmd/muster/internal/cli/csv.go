@@ -53,7 +53,7 @@ func csvCell(text string) string {
 
 	text = formulaAfterSemicolon.ReplaceAllString(strings.Join(lines, "\n"), ";'$1")
 	start := strings.TrimSpace(text)
-	if _, err := strconv.ParseFloat(start, 64); err != nil && len(start) > 1 && strings.Contains("=+-@", start[:1]) {
+	if _, err := strconv.ParseFloat(start, 64); err != nil && len(start) > 1 && strings.ContainsAny(start[:1], "=+-@") {
 		return "'" + text
 	}
 

@@ -28,7 +28,8 @@ func debugCommand() command {
 
 log and state read that directory, or a copy of it, without changing it. Secrets are not shown. For encrypted values,
 the organization and the key are shown.`,
-		example: "  muster cluster debug bundle bundle.tar.gz\n  muster cluster debug log /var/lib/muster --from 1200\n" +
+		example: "  muster cluster debug bundle bundle.tar.gz\n" +
+			"  muster cluster debug log /var/lib/muster --from 1200\n" +
 			"  muster cluster debug state /var/lib/muster host",
 		sub: []command{
 			bundleCommand(),
@@ -38,9 +39,9 @@ the organization and the key are shown.`,
 				access:  offline,
 				run:     debugLog,
 				without: []string{"server"},
-				long: `Print the entries of the node's log: who wrote which rows, and when. Values are not shown, only their size. A damaged
-entry is printed with its index, and the exit status is then 1. Entries that a snapshot replaced, as in a
-restore, are printed as absent. The last entries may never have been committed.`,
+				long: `Print the entries of the node's log: who wrote which rows, and when. Values are not shown,
+only their size. A damaged entry is printed with its index, and the exit status is then 1. Entries that a snapshot
+replaced, as in a restore, are printed as absent. The last entries may never have been committed.`,
 				flags: func(f *pflag.FlagSet) {
 					f.Uint64("from", 0, "first index (default: where the log begins)")
 					f.Uint64("to", 0, "last index (default: where the log ends)")
@@ -52,15 +53,15 @@ restore, are printed as absent. The last entries may never have been committed.`
 				access:  offline,
 				run:     debugState,
 				without: []string{"server"},
-				long: `Print the node's tables, the rows of a table, or one row, from its newest snapshot and the log after it. Damaged
-snapshots are skipped, and the log is read up to the first damaged entry. Both are reported on standard error, and the
-exit status is then 1. The last entries may never have been committed.`,
+				long: `Print the node's tables, the rows of a table, or one row, from its newest snapshot and the
+log after it. Damaged snapshots are skipped, and the log is read up to the first damaged entry. Both are reported on
+standard error, and the exit status is then 1. The last entries may never have been committed.`,
 			},
 		},
 	}
 }
 
-// openDataDir opens the cluster's folder in a data directory.
+// openDataDir opens the cluster's directory in a data directory.
 func openDataDir(data string) (*cluster.DataDir, error) {
 	dir := clusterDir(data)
 	if _, err := os.Stat(dir); err != nil {
@@ -78,9 +79,11 @@ func openDataDir(data string) (*cluster.DataDir, error) {
 var errDamage = errors.New("damage was found: see above; muster cluster status on another node, " +
 	"and the section on damaged nodes in docs/how-to/cluster.md, help further")
 
+// debugLog prints the Raft log entries between --from and --to from the data directory of a stopped node. It prints
+// them one at a time, because the log may not fit in memory. It returns errDamage if an entry is damaged.
 func debugLog(s *session) (err error) {
 	if s.byPath() {
-		return usagef("a log may be longer than memory: give -o table, json, yaml or name")
+		return usagef("a log may be longer than memory: pass -o table, json, yaml or name")
 	}
 
 	from, fromErr := s.cmd.Flags().GetUint64("from")
@@ -175,6 +178,8 @@ func debugState(s *session) (err error) {
 	return nil
 }
 
+// printState prints part of a stopped node's state. at is empty for the list of tables, names a table for its rows, or
+// names a table and a key for one row. Secrets in values are masked.
 func (s *session) printState(f *cluster.DataDir, view *state.View, at []string) error {
 	sizes := map[string]state.TableSize{}
 	var items []json.RawMessage
@@ -191,7 +196,7 @@ func (s *session) printState(f *cluster.DataDir, view *state.View, at []string) 
 		found = true
 		row := map[string]any{"key": r.Key, "version": r.Version.String(), "bytes": len(r.Value)}
 		if len(at) == 2 || !s.tabular() {
-			row["value"] = json.RawMessage(shown(f, r))
+			row["value"] = json.RawMessage(maskedRow(f, r))
 			row["ranges"] = r.Ranges
 		}
 
@@ -246,8 +251,8 @@ func (s *session) printContents(view *state.View, sizes map[string]state.TableSi
 	return s.printTables(sizes)
 }
 
-// shown returns a value without secrets.
-func shown(f *cluster.DataDir, r state.RawRow) []byte {
+// maskedRow returns a value without secrets.
+func maskedRow(f *cluster.DataDir, r state.RawRow) []byte {
 	if seal.Sealed(r.Value) {
 		if doc, ok := sealedValue(r.Value); ok {
 			return doc
@@ -276,7 +281,8 @@ func sealedValue(value []byte) ([]byte, bool) {
 	return doc, err == nil
 }
 
-// maskedFields masks secret fields at any depth.
+// maskedFields returns a JSON value with its secret fields masked, at any depth. If the result cannot be encoded, the
+// whole value is masked.
 func maskedFields(value []byte) []byte {
 	var list []json.RawMessage
 	var doc map[string]json.RawMessage
@@ -286,8 +292,7 @@ func maskedFields(value []byte) []byte {
 	case json.Unmarshal(value, &doc) == nil && doc != nil:
 		marked := marksSecret(doc)
 		for name, v := range doc {
-			if (marked && (name == "value" || name == "default")) ||
-				(isSecretName(name) && string(v) != "true" && string(v) != "false") {
+			if isSecretField(name, v, marked) {
 				doc[name] = json.RawMessage(maskedValue)
 			} else {
 				doc[name] = maskedFields(v)
@@ -327,4 +332,14 @@ func isSecretName(name string) bool {
 	return slices.ContainsFunc([]string{"hash", "password", "private", "secret"}, func(word string) bool {
 		return strings.Contains(low, word)
 	})
+}
+
+// isSecretField reports whether a field of a JSON object must be masked. marked says that the object is marked as
+// secret. Booleans such as "secret": true are flags and stay visible.
+func isSecretField(name string, value json.RawMessage, marked bool) bool {
+	if marked && (name == "value" || name == "default") {
+		return true
+	}
+
+	return isSecretName(name) && string(value) != "true" && string(value) != "false"
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const bundleBySignal = `A node that was restarted while there is no leader may not know your credentials. Send it SIGUSR1, and it writes
-the bundle to DATA/bundle.tar.gz.`
+const bundleBySignal = `A node that was restarted while there is no leader may not know your credentials. Send it
+SIGUSR1, and it writes the bundle to DATA/bundle.tar.gz.`
 
 func bundleCommand() command {
 	return command{
@@ -26,19 +26,21 @@ func bundleCommand() command {
 		short: "Save the status, settings, logs, metrics and profiles of all nodes",
 		run:   saveBundle,
 		flags: func(f *pflag.FlagSet) {
-			f.Int("seconds", 5, "duration of the CPU profiles, up to 20; 0 leaves them out")
+			f.Int("seconds", 5, "duration of the CPU profiles, up to 20; 0 omits them")
 		},
-		long: `Save the status of the cluster, and the settings, recent log, metrics and profiles of each node, as a tar.gz. It works without
-a leader, and names the nodes that did not respond. It needs an administrator of the site.
+		long: `Save the status of the cluster, and the settings, recent log, metrics and profiles of each node, as a
+tar.gz. It works without a leader, and names the nodes that did not respond. It needs a cluster administrator.
 
-The bundle has no passwords, tokens, keys or values of settings. Its logs have the names of users, organizations and hosts, and
-the addresses of clients.
+The bundle has no passwords, tokens, keys or values of settings. Its logs have the names of users, organizations and
+hosts, and the addresses of clients.
 
 ` + bundleBySignal,
 		example: "  muster cluster debug bundle bundle.tar.gz --server n1:8000,n2:8000,n3:8000",
 	}
 }
 
+// saveBundle downloads a debug bundle of all nodes to the file in the argument, and lists what each node contributed.
+// The file is kept only if the archive is complete.
 func saveBundle(s *session) error {
 	var index spec.BundleIndex
 	err := s.writeOutput(s.args[0], func(f *os.File) error {
@@ -106,14 +108,17 @@ func logLevelCommand() command {
 		short: "Show the log level of all nodes, or change it for a time",
 		run:   logLevel,
 		flags: func(f *pflag.FlagSet) { f.String("for", "10m", "time until the configured level returns, up to 24h") },
-		long: `Show the log level of all nodes, or change it for a time. LEVEL is debug, info, warn or error; reset returns to the configured
-level now. So do SIGHUP and a restart of a node.
+		long: `Show the log level of all nodes, or change it for a time. LEVEL is debug, info, warn or error; reset
+returns to the configured level now. So do SIGHUP and a restart of a node.
 
 It works without a leader. The exit status is 3 if a node did not respond.`,
-		example: "  muster cluster log-level debug --for 10m\n  muster cluster log-level\n  muster cluster log-level reset",
+		example: "  muster cluster log-level debug --for 10m\n" +
+			"  muster cluster log-level\n  muster cluster log-level reset",
 	}
 }
 
+// logLevel prints the log level of every node. With an argument, it first changes the level temporarily. It returns an
+// error if a node did not respond.
 func logLevel(s *session) error {
 	op := client.Op{Name: "cluster.loglevel.list"}
 	if len(s.args) > 0 {

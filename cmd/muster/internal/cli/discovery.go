@@ -23,8 +23,9 @@ func discoveryCommand() command {
 		run:   discovery,
 		long: "STATE is on or off. While discovery is on, this prints one line to paste into a shell on each machine. " +
 			"The line has no secret.\n" +
-			"Each machine waits in muster host list --pending until somebody accepts it, or a rule does.",
-		example: "  muster environment discovery Prod on\n  muster environment discovery Prod --auto-accept 10.1.0.0/16\n" +
+			"Each machine waits in muster host list --pending until someone accepts it, or a rule does.",
+		example: "  muster environment discovery Prod on\n" +
+			"  muster environment discovery Prod --auto-accept 10.1.0.0/16\n" +
 			"  muster environment discovery Prod off",
 		flags: func(f *pflag.FlagSet) {
 			f.StringSlice("auto-accept", nil, "accept machines that connect from this `NETWORK` without a person; "+
@@ -33,11 +34,13 @@ func discoveryCommand() command {
 	}
 }
 
+// discovery implements "muster environment discovery". It shows or changes whether machines without a token may ask to
+// join an environment. While that is on, it prints the shell command that installs the agent.
 func discovery(s *session) error {
 	var change spec.DiscoveryRequest
 	if len(s.args) > 1 {
 		if s.args[1] != "on" && s.args[1] != "off" {
-			return usagef("give on or off, not %q", s.args[1])
+			return usagef("specify on or off, not %q", s.args[1])
 		}
 
 		change.Enabled = new(s.args[1] == "on")
@@ -85,7 +88,8 @@ func discovery(s *session) error {
 	return err
 }
 
-const pendingSelectorHelp = "A selector of pending machines has patterns of names, and the keys name, code, env, address and os."
+const pendingSelectorHelp = "A selector of pending machines has patterns of names, " +
+	"and the keys name, code, env, address and os."
 
 // pendingCommands returns the subcommands of host that decide about machines without a token.
 func pendingCommands() []command {
@@ -97,7 +101,7 @@ func pendingCommands() []command {
 			in:    []string{"org", "env"},
 			long: "Compare the code in muster host list --pending with the one that the machine's agent logs: " +
 				"a machine can claim any name.\n" +
-				"-q lists the machines and asks. It leaves out those with a duplicate name.\n" + pendingSelectorHelp,
+				"-q lists the machines and asks. It skips those with a duplicate name.\n" + pendingSelectorHelp,
 			example: "  muster host accept 7K2M-9QXD-41BF\n  muster host accept 7K2M-9QXD-41BF --host db1\n" +
 				"  muster host accept -q 'web* address:10.1.0.0/16'",
 			flags: func(f *pflag.FlagSet) {
@@ -155,10 +159,12 @@ func listPending(s *session) error {
 	return s.printList(documentsOf(all), append(cols, columns("DUPLICATE", "duplicate")...))
 }
 
-// chosenCodes returns the codes in the arguments, or those of -q after the user has confirmed them, by environment.
+// chosenCodes returns the codes of the pending machines to accept or reject, by environment. They come from the
+// arguments, or from -q after the user has confirmed them. Without --environment, it looks up where each code is
+// pending.
 func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 	if selects := s.cmd.Flags().Changed("query"); selects == (len(s.args) > 0) {
-		return nil, usagef("give the codes that muster host list --pending shows, or -q, but not both")
+		return nil, usagef("specify the codes that muster host list --pending shows, or -q, but not both")
 	} else if selects {
 		return s.selectedCodes(verb)
 	}
@@ -181,7 +187,7 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 			return nil, model.Errorf(model.NotFound,
 				"no machine with the code %q is pending where you may accept machines: see muster host list --pending", code)
 		} else if len(found) > 1 {
-			return nil, usagef("the machine %s is pending in several environments: give --environment", code)
+			return nil, usagef("the machine %s is pending in several environments: pass --environment", code)
 		}
 
 		codes[found[0].Environment] = append(codes[found[0].Environment], code)
@@ -190,6 +196,8 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 	return codes, nil
 }
 
+// selectedCodes lists the pending machines that match -q, asks for confirmation, and returns their codes by
+// environment. If verb is "accept", it skips machines with a duplicate name.
 func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	query := s.selector(s.text("query"))
 	all, err := s.pendingMachines(query)
@@ -202,13 +210,13 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	for _, m := range all {
 		line := oneLine(strings.TrimSpace(fmt.Sprintf("%s  %s/%s  %s", m.Code, m.Environment, m.Name, m.Address)))
 		if m.Duplicate != "" && verb == "accept" {
-			s.note("warning: left out, since %s: %s", m.Duplicate, line)
+			s.note("warning: skipped, because %s: %s", m.Duplicate, line)
 			continue
 		}
 
 		s.note("  %s", line)
 		codes[m.Environment] = append(codes[m.Environment], m.Code)
-		n = n + 1
+		n++
 	}
 
 	if n == 0 {
@@ -222,39 +230,34 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	return codes, s.confirm("yes", fmt.Sprintf("%s: these are %d machines. A machine can claim any name.", verb, n))
 }
 
-// decide sends the codes of each environment to a route, in parts, and prints each outcome.
+// decide accepts or rejects pending machines by calling route, and prints the outcome for each. codes holds the
+// machines' codes by environment, and body builds the request for up to spec.MaxCodes of them. done is the verb for the
+// messages, in the past tense.
 func (s *session) decide(route, done string, codes map[string][]string, body func(codes []string) any) error {
-	org := map[string]string{}
-	if err := s.named("org", org); err != nil {
+	params := map[string]string{}
+	if err := s.named("org", params); err != nil {
 		return err
 	}
 
-	if (s.on("dry-run") || s.peek("plan") != "") &&
-		(len(codes) > 1 || len(slices.Concat(slices.Collect(maps.Values(codes))...)) > spec.MaxCodes) {
+	// A plan covers only one request.
+	total := len(slices.Concat(slices.Collect(maps.Values(codes))...))
+	usesPlan := s.on("dry-run") || s.peek("plan") != ""
+	if usesPlan && (len(codes) > 1 || total > spec.MaxCodes) {
 		return usagef("a dry run shows at most %d machines of one environment: choose fewer", spec.MaxCodes)
 	}
 
+	org := params["org"]
 	var all []spec.Decision
 	for _, env := range slices.Sorted(maps.Keys(codes)) {
-		for part := range slices.Chunk(codes[env], spec.MaxCodes) {
+		for chunk := range slices.Chunk(codes[env], spec.MaxCodes) {
+			op := client.Op{Name: route, Params: map[string]string{"org": org, "env": env}, Body: body(chunk)}
 			var out spec.Decisions
-			if err := s.cl.Call(s.ctx,
-				client.Op{
-					Name:   route,
-					Params: map[string]string{"org": org["org"], "env": env},
-					Body:   body(part),
-				}, &out); err != nil {
+			if err := s.cl.Call(s.ctx, op, &out); err != nil {
 				return err
 			}
 
-			for _, m := range out.Machines {
-				all = append(all, m)
-				if m.Host != "" {
-					m.Code += " as host " + m.Host
-				}
-
-				s.note("%s", oneLine(fmt.Sprintf("%s: %s machine %s in environment %s", org["org"], done, m.Code, env)))
-			}
+			all = append(all, out.Machines...)
+			s.noteDecisions(org, env, done, out.Machines)
 		}
 	}
 
@@ -266,10 +269,21 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 	return s.printList(documentsOf(all), columns("CODE", "code", "HOST", "host"))
 }
 
+func (s *session) noteDecisions(org, env, done string, machines []spec.Decision) {
+	for _, m := range machines {
+		name := m.Code
+		if m.Host != "" {
+			name += " as host " + m.Host
+		}
+
+		s.note("%s", oneLine(fmt.Sprintf("%s: %s machine %s in environment %s", org, done, name, env)))
+	}
+}
+
 func acceptMachines(s *session) error {
 	host := s.text("host")
 	if host != "" && len(s.args) != 1 {
-		return usagef("--host is for one machine: give its code")
+		return usagef("--host is for one machine: specify its code")
 	}
 
 	codes, err := s.chosenCodes("accept")

@@ -17,10 +17,12 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 )
 
-const documentHelp = `A document is the response of one host to one inventory command. It gets a new version when the response changes.
-Agents keep facts, packages, updates and commands current by themselves; muster inventory run asks for the others.
+const documentHelp = `A document is the response of one host to one inventory command. It gets a new version when
+the response changes. Agents keep facts, packages, updates and commands current automatically; muster inventory run
+asks for the others.
 
-WHEN is the number of a version, yesterday, a day like 2026-01-31, a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d.`
+WHEN is the number of a version, yesterday, a day like 2026-01-31, a time like 2026-01-31T12:00:00Z, or how long ago
+like 24h or 7d.`
 
 func inventoryCommand() command {
 	return command{
@@ -143,7 +145,8 @@ func documentCommand() command {
 				use:   "list [COMMAND]",
 				short: "List documents of many hosts, or one value of each",
 				run:   listDocuments,
-				example: "  muster inventory document list -q name:web1\n  muster inventory document list facter --path " +
+				example: "  muster inventory document list -q name:web1\n" +
+					"  muster inventory document list facter --path " +
 					"kernelrelease -q env:prod -o csv",
 				flags: func(f *pflag.FlagSet) {
 					queryFlag(f)
@@ -151,11 +154,12 @@ func documentCommand() command {
 				},
 			},
 			forDocument("host.inventory.documents.show", command{
-				use:     "show HOST COMMAND",
-				short:   "Show a document",
-				flags:   partFlags,
-				send:    showDocument,
-				example: "  muster inventory document show web1 facter\n  muster inventory document show web1 packages --at yesterday",
+				use:   "show HOST COMMAND",
+				short: "Show a document",
+				flags: partFlags,
+				send:  showDocument,
+				example: "  muster inventory document show web1 facter\n" +
+					"  muster inventory document show web1 packages --at yesterday",
 			}),
 			forDocument("host.inventory.documents.versions.list", command{
 				use:     "versions HOST COMMAND",
@@ -254,7 +258,8 @@ func describeVersion(d spec.Document) string {
 		d.Command, d.Environment, d.Host, d.Version, readableTime(d.Changed.Format(time.RFC3339))))
 }
 
-// valueLines returns a document for people: strings and lists of lines as they were printed, other values as YAML.
+// valueLines returns a document as human-readable lines: strings and lists of lines as they were printed, other values
+// as YAML.
 func valueLines(value json.RawMessage) (lines []string, err error) {
 	var text string
 	if value != nil && json.Unmarshal(value, &lines) != nil {
@@ -274,6 +279,8 @@ func valueLines(value json.RawMessage) (lines []string, err error) {
 	return lines, err
 }
 
+// diffDocuments prints the differences between two inventory documents: two versions from one host, or with a third
+// argument the documents of two hosts.
 func diffDocuments(s *session, op client.Op) error {
 	if len(s.args) > 2 {
 		other, err := s.findHost(s.args[2])
@@ -399,10 +406,13 @@ func packageCommand() command {
 	}
 }
 
+// listPackages lists the installed packages of the selected hosts, or their pending updates with --updates or
+// --security. In a table, a date that equals the host's first report is shown as "before" that date, because the real
+// date is unknown.
 func listPackages(s *session) error {
 	if len(s.args) > 0 && strings.ContainsAny(s.args[0], "<=>") {
 		return usagef(
-			"%q is no name of a package: give the name and --older-than VERSION, or use muster host list 'package.%[1]s'",
+			"%q is not a package name: specify the name and --older-than VERSION, or use muster host list 'package.%[1]s'",
 			s.args[0])
 	}
 

@@ -16,18 +16,21 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const syncHelp = `Show the status of a host, as muster host list and the browser do, with the reason. A host is in-sync only if its agent
-is connected, no change is on its way, and each resource was applied, can be checked and has not drifted.
+const syncHelp = `Show the status of a host, as muster host list and the browser do, with the reason. A host is
+in-sync only if its agent is connected, no change is on its way, and each resource was applied, can be checked and
+has not drifted.
 
 -o json prints each resource that is not in sync, with the command that repairs it.`
 
-const diffHelp = `(+1 −2) means that the machine has one line that it should not have, and lacks two. The diff of a drifted file leads
-from what was applied to the machine; that of a file that is not applied leads from the machine to the description.
-Secrets are masked. The agent is asked for the file, which needs the group users or admin and is recorded in the audit log.
+const diffHelp = `(+1 −2) means that the machine has one line that it should not have, and lacks two. The diff of a
+drifted file leads from what was applied to the machine. For a file that is not applied, it leads from the machine to
+the desired state. Secrets are masked. The agent is asked for the file, which needs the group users or admin and is
+recorded in the audit log.
 -o json prints the drift as the agent reported it; muster drift status -o json also has what is not applied.`
 
-const driftListHelp = `Without HOST, list the drift of all hosts, or of those that -q selects. Equal differences are shown once, with their hosts;
--o csv and -o wide have a row for each host and resource. Open questions and waivers are listed below.
+const driftListHelp = `Without HOST, list the drift of all hosts, or of those that -q selects. Equal differences are
+shown once, with their hosts; -o csv and -o wide have a row for each host and resource. Open questions and waivers are
+listed below.
 
 With HOST, list what has drifted on it, cannot be checked or is not applied.
 
@@ -35,9 +38,10 @@ With HOST, list what has drifted on it, cannot be checked or is not applied.
 
 func driftCommand() command {
 	return command{
-		use:     "drift",
-		short:   "Drift: where machines differ from their description",
-		long:    "Drift is a difference between a machine and its description. Answer it with reapply, adopt, waive or ask.",
+		use:   "drift",
+		short: "Drift: where machines differ from their desired state",
+		long: "Drift is a difference between a machine and its desired state. " +
+			"Resolve it with reapply, adopt, waive or ask.",
 		example: "  muster drift list\n  muster drift list web1 --diff\n  muster drift reapply web1 --wait",
 		sub: append(answerCommands(), driftModeCommand(),
 			command{
@@ -46,7 +50,8 @@ func driftCommand() command {
 				route: "host.compliance.list",
 				long:  driftListHelp,
 				run:   listDrift,
-				example: "  muster drift list\n  muster drift list -q env:prod --by host\n  muster drift list -o csv\n" +
+				example: "  muster drift list\n" +
+					"  muster drift list -q env:prod --by host\n  muster drift list -o csv\n" +
 					"  muster drift list web1 --diff",
 				flags: func(f *pflag.FlagSet) {
 					queryFlag(f)
@@ -99,15 +104,15 @@ func showSync(s *session, op client.Op) error {
 	return s.printOne(doc, columns("STATUS", "status", "REASON", "reason"))
 }
 
-// listDrift lists the drift of one host, or without HOST that of many.
+// listDrift lists the drift of the host in the argument, or without an argument of all selected hosts.
 func listDrift(s *session) error {
 	switch {
 	case len(s.args) == 0 && s.on("diff"):
-		return usagef("--diff is for one host: give HOST")
+		return usagef("--diff is for one host: specify HOST")
 	case len(s.args) == 0:
 		return listFleetDrift(s)
 	case len(s.given("by", "resource")) > 0:
-		return usagef("--by and --resource are for many hosts: give -q name:%s instead of HOST", s.args[0])
+		return usagef("--by and --resource are for many hosts: pass -q name:%s instead of HOST", s.args[0])
 	}
 
 	return command{route: "host.compliance.list", send: listHostDrift}.call(s)
@@ -115,7 +120,7 @@ func listDrift(s *session) error {
 
 func deleteDrift(s *session) error {
 	if s.on("all") == (len(s.args) > 1) {
-		return usagef("give either RESOURCE or --all")
+		return usagef("specify either RESOURCE or --all")
 	}
 
 	if s.on("all") {
@@ -147,7 +152,7 @@ func (s *session) onDriftedResource(route string) (client.Op, error) {
 	return op, s.fill(&op, append([]string{s.args[0]}, parts[1:]...))
 }
 
-// noteWaiting says if the host gets no changes at the moment, since the list may then be outdated.
+// noteWaiting says if the host gets no changes at the moment, because the list may then be outdated.
 func (s *session) noteWaiting(host map[string]string) error {
 	var doc json.RawMessage
 	err := s.cl.Call(s.ctx, client.Op{Name: "host.instance.show", Params: host}, &doc)
@@ -195,7 +200,9 @@ func listHostDrift(s *session, op client.Op) error {
 	return s.noteWaiting(op.Params)
 }
 
-// showDrift prints one resource that is not in sync.
+// showDrift prints one resource of a host that is not in sync, with its diff. It prefers the host's sync status, which
+// also covers resources that were not applied, and falls back to the agent's drift report. JSON and YAML always show
+// that report.
 func showDrift(s *session) error {
 	op, err := s.onDriftedResource("host.compliance.show")
 	if err != nil {
@@ -227,9 +234,10 @@ func showDrift(s *session) error {
 	return s.printDrift(op.Params, []model.SyncResource{{ID: id, Message: field(parse(doc), "message")}}, false)
 }
 
-// printDrift prints a sentence for each resource, the diffs of files if they are wanted, and the commands that repair
-// the resources.
-func (s *session) printDrift(host map[string]string, resources []model.SyncResource, diffs bool) error {
+// printDrift prints the resources of a host that are not in sync. A table is followed by the diffs of files if
+// withDiffs is set, and by the commands that repair the resources. CSV has only the rows, and other formats only the
+// IDs.
+func (s *session) printDrift(host map[string]string, resources []model.SyncResource, withDiffs bool) error {
 	rows := [][]string{{"ID", "DIFFERENCE"}}
 	var ids, commands []string
 	for _, r := range resources {
@@ -247,18 +255,33 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 		return s.writeCSV(rows)
 	}
 
-	if s.tabular() { // a sentence stays on one line, so that it can be searched for
+	// The wide format keeps each message on one line, so that it can be searched for.
+	if s.tabular() {
 		if err := (printer{w: s.w, form: formWide}).printTable(rows, 0); err != nil {
 			return err
 		}
 	}
 
-	for _, id := range slices.Compact(ids) {
+	if err := s.printDriftDetails(host, slices.Compact(ids), withDiffs); err != nil || !s.tabular() {
+		return err
+	}
+
+	for _, command := range commands {
+		s.note("to apply the desired state: %s", oneLine(command))
+	}
+
+	return nil
+}
+
+// printDriftDetails prints the diffs below a table if withDiffs is set. For other formats, it prints the IDs.
+func (s *session) printDriftDetails(host map[string]string, ids []string, withDiffs bool) error {
+	for _, id := range ids {
 		text := ""
 		if !s.tabular() {
 			text = oneLine(id) + "\n"
-		} else if diffs {
-			text, diffs = s.fileDiff(host, id)
+		} else if withDiffs {
+			// Stop asking for diffs after an error that would recur for every file.
+			text, withDiffs = s.fileDiff(host, id)
 		}
 
 		if _, err := io.WriteString(s.w, text); err != nil {
@@ -266,17 +289,11 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 		}
 	}
 
-	if s.tabular() {
-		for _, command := range commands {
-			s.note("to apply the description: %s", oneLine(command))
-		}
-	}
-
 	return nil
 }
 
-// fileDiff returns the diff of a resource after an empty line, or "" if it has none. more is false if other diffs would
-// fail too.
+// fileDiff returns the diff of a file resource, preceded by an empty line, or "" if there is none. Errors are printed
+// as notes. more is false after an error that would also affect other files, such as a missing permission.
 func (s *session) fileDiff(host map[string]string, id string) (text string, more bool) {
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) != 4 || parts[2] != model.TypeFiles {

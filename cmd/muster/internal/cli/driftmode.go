@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -21,10 +20,11 @@ const driftModeHelp = `Show or set what agents do about drift. MODE is one of:
   report       report it (the default)
   enforce      report it, and correct it
   report-only  report it, even if another level says enforce
-  inherit      state no mode on this level
+  inherit      set no mode on this level
 
-The most specific level wins: resource, application, host, environment, organization. The flags name the level; without any it is
-the current environment, and with --no-environment the organization. Agents follow within seconds, and nothing is applied again.
+The most specific level wins: resource, application, host, environment, organization. The flags name the level;
+without any it is the current environment, and with --no-environment the organization. Agents follow within seconds,
+and nothing is applied again.
 
 With --host, the command shows the mode of each resource and where it comes from.`
 
@@ -34,7 +34,8 @@ func driftModeCommand() command {
 		short: "Show or set whether drift is reported or corrected",
 		long:  driftModeHelp,
 		run:   driftMode,
-		example: "  muster drift mode enforce -E Prod\n  muster drift mode enforce --application nginx --attempts 3 --backoff 1m\n" +
+		example: "  muster drift mode enforce -E Prod\n" +
+			"  muster drift mode enforce --application nginx --attempts 3 --backoff 1m\n" +
 			"  muster drift mode report --application nginx --resource files/nginx.conf\n" +
 			"  muster drift mode report-only --host db1\n" +
 			"  muster drift mode --host web1",
@@ -45,7 +46,7 @@ func driftModeCommand() command {
 			f.String("resource", "", "with --application: one of its resources, as COLLECTION/NAME")
 			f.Int("attempts", 0, "corrections in a row after which the agent gives up; 0 inherits, and the default is 5")
 			f.Duration("backoff", 0,
-				"wait after the first correction, doubled after each further one; 0 inherits, and the default is 5s")
+				"wait after the first correction, doubled after each additional one; 0 inherits, and the default is 5s")
 		},
 	}
 }
@@ -110,11 +111,11 @@ func (s *session) setDriftRule(level string, show client.Op, patch map[string]an
 func driftLevel(s *session) (string, error) {
 	switch application := s.text("application") != ""; {
 	case application && s.text("host") != "":
-		return "", usagef("give --application or --host: the mode of an application applies on all its hosts")
+		return "", usagef("pass --application or --host: the mode of an application applies on all its hosts")
 	case application:
 		return "application", nil
 	case s.text("resource") != "":
-		return "", usagef("of which application is the resource? give --application")
+		return "", usagef("--resource needs its application: pass --application")
 	}
 
 	return scopeLevel(s)
@@ -131,7 +132,8 @@ func (s *session) driftPatch() (map[string]any, error) {
 		case model.DriftReport, model.DriftEnforce, model.DriftReportOnly:
 			patch["drift"] = mode
 		default:
-			return nil, usagef("%q is no mode: give report, enforce, report-only or inherit, and name a host with --host", mode)
+			return nil, usagef(
+				"%q is not a drift mode: specify report, enforce, report-only or inherit, and name a host with --host", mode)
 		}
 	}
 
@@ -140,7 +142,7 @@ func (s *session) driftPatch() (map[string]any, error) {
 	}
 
 	if wait, _ := flags.GetDuration("backoff"); wait%time.Second != 0 {
-		return nil, usagef("--backoff is %s: give whole seconds, like 5s or 2m", wait)
+		return nil, usagef("--backoff is %s: specify whole seconds, like 5s or 2m", wait)
 	} else if flags.Changed("backoff") {
 		patch["driftWait"] = int(wait.Seconds())
 	}
@@ -178,7 +180,8 @@ func findResource(doc map[string]any, resource string) (list string, item map[st
 		resource, cmp.Or(strings.Join(known, ", "), "none"))
 }
 
-// printDriftRule prints what one level states.
+// printDriftRule prints the drift settings that are set on one level, ignoring inherited values. show reads the object
+// at that level. With --resource, it prints the settings of that resource of the application.
 func (s *session) printDriftRule(level string, show client.Op) (err error) {
 	var doc map[string]any
 	show.Query.Set("obfuscate", "true")
@@ -198,7 +201,7 @@ func (s *session) printDriftRule(level string, show client.Op) (err error) {
 		if text := cell(doc[key]); text != "" && text != "0" {
 			rule[key] = doc[key]
 		} else if s.tabular() {
-			rule[key] = "not stated"
+			rule[key] = "not set"
 		}
 	}
 
@@ -211,7 +214,8 @@ func (s *session) enforcement(host map[string]string) (e model.Enforcement, err 
 	return e, err
 }
 
-// printEnforcement prints the effective modes of a host and its resources.
+// printEnforcement prints the effective drift modes of a host and its resources. Below a table, it notes whether the
+// host is paused or its agent is disconnected.
 func (s *session) printEnforcement(host map[string]string) error {
 	e, err := s.enforcement(host)
 	if err != nil {
@@ -280,30 +284,27 @@ func pauseHost(s *session, op client.Op) error {
 	}
 }
 
-// confirmPauses waits until the agents of hosts, given as ENVIRONMENT/HOST, know of their maintenance windows, and
-// names those that do not.
+// confirmPauses waits for up to confirmTimeout until the agents of hosts, given as ENVIRONMENT/HOST, have confirmed
+// that they are paused. It warns about the others, which may still correct drift. It fails only if it is interrupted.
 func (s *session) confirmPauses(org string, hosts []string) error {
 	ctx, cancel := context.WithTimeout(s.ctx, confirmTimeout)
 	defer cancel()
 
-	_, _ = s.rollout.Wait(ctx, pollInterval, nil) // until then a host may have an earlier window; --wait reports errors
+	// Until the rollout ends, a confirmation could belong to an earlier pause. --wait reports the rollout's errors.
+	_, _ = s.rollout.Wait(ctx, pollInterval, nil)
+
 	var unconfirmed []string
 	for len(hosts) > 0 && ctx.Err() == nil {
-		hosts = slices.DeleteFunc(hosts, func(name string) bool {
-			env, host, _ := strings.Cut(name, "/")
-			op := client.Op{Name: "host.enforcement.show", Params: map[string]string{"org": org, "env": env, "host": host}}
-			var e model.Enforcement
-			if s.cl.Call(ctx, op, &e) != nil || (e.Agent == "connected" && !e.PauseConfirmed) {
-				return false
-			}
-
-			if !e.PauseConfirmed && e.Agent != "none" {
+		var remaining []string
+		for _, name := range hosts {
+			if askAgain, warn := s.checkPause(ctx, org, name); askAgain {
+				remaining = append(remaining, name)
+			} else if warn {
 				unconfirmed = append(unconfirmed, name)
 			}
+		}
 
-			return true
-		})
-
+		hosts = remaining
 		if len(hosts) > 0 {
 			select {
 			case <-ctx.Done():
@@ -312,16 +313,31 @@ func (s *session) confirmPauses(org string, hosts []string) error {
 		}
 	}
 
-	unconfirmed = append(unconfirmed, hosts...)
-	if len(unconfirmed) > 0 {
-		s.note("warning: no confirmation of the pause from %d of the agents, which may still correct what is enforced: %.2000s",
-			len(unconfirmed), oneLine(strings.Join(unconfirmed, ", ")))
+	s.noteUnconfirmedPauses(append(unconfirmed, hosts...))
+	return s.ctx.Err()
+}
+
+// checkPause checks whether the agent of ENVIRONMENT/HOST has confirmed its pause. askAgain means that a confirmation
+// may still come, and warn that the host has an agent that is not connected and has not confirmed.
+func (s *session) checkPause(ctx context.Context, org, name string) (askAgain, warn bool) {
+	env, host, _ := strings.Cut(name, "/")
+	op := client.Op{Name: "host.enforcement.show", Params: map[string]string{"org": org, "env": env, "host": host}}
+	var e model.Enforcement
+	if s.cl.Call(ctx, op, &e) != nil || (e.Agent == "connected" && !e.PauseConfirmed) {
+		return true, false
+	}
+
+	return false, !e.PauseConfirmed && e.Agent != "none"
+}
+
+func (s *session) noteUnconfirmedPauses(hosts []string) {
+	if len(hosts) > 0 {
+		s.note("warning: no confirmation of the pause from %d of the agents, "+
+			"which may still correct what is enforced: %.2000s", len(hosts), oneLine(strings.Join(hosts, ", ")))
 		s.note("  before you work on such a machine, run there: muster-agent pause --for %s", s.text("for"))
 	} else if s.tabular() {
 		s.note("all agents have confirmed the pause")
 	}
-
-	return s.ctx.Err()
 }
 
 // noteConfirmation says whether the agent knows of the maintenance window.

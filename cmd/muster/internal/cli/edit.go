@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,14 +18,21 @@ import (
 )
 
 const editHelp = `Change one in an editor: $VISUAL, else $EDITOR, else vi. It edits the document as YAML. When it
-exits, the text is sent, unless it is unchanged. If the text is invalid, or the server refuses it, the editor opens again with the reason
-at the top. If the object has changed on the server, nothing is done, the exit status is 6, and the text remains in a file.`
+exits, the text is sent, unless it is unchanged. If the text is invalid, or the server refuses it, the editor opens
+again with the reason at the top. If the object has changed on the server, nothing is done, the exit status is 6,
+and the text remains in a file.`
 
-// edit changes an object in an editor, until the server accepts it or the text is unchanged.
+// edit lets the user edit an object as YAML, and sends the result on the condition that the object has not changed on
+// the server. Invalid text reopens the editor with the error at the top. Empty or unchanged text cancels the edit.
+// After a failure, the temporary file is kept, so that the user's work is not lost.
 func (n noun) edit(s *session) error {
 	show := client.Op{Name: n.Route + ".show"}
 	update := client.Op{Name: n.Route + ".update"}
-	if err := cmp.Or(n.fill(s, &show, s.args), n.fill(s, &update, s.args)); err != nil {
+	if err := n.fill(s, &show, s.args); err != nil {
+		return err
+	}
+
+	if err := n.fill(s, &update, s.args); err != nil {
 		return err
 	}
 
@@ -47,7 +53,7 @@ func (n noun) edit(s *session) error {
 		return err
 	}
 
-	dir, err := os.MkdirTemp("", "muster-edit-") // readable only by its owner, since a document may have secrets
+	dir, err := os.MkdirTemp("", "muster-edit-") // readable only by its owner, because a document may have secrets
 	if err != nil {
 		return fmt.Errorf("create a directory for the text: %w", err)
 	}
@@ -98,8 +104,8 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 	return command{columns: n.Command.Columns}.print(s, op)
 }
 
-// editor lets a person edit the text, with the reason above it why the server did not accept it, and returns the text
-// without the comments at its top.
+// editor writes text to path, opens it in the user's editor, and returns the edited text without its leading comments.
+// refused is the error of the previous attempt, if any, and is shown in those comments.
 func (n noun) editor(s *session, path string, text []byte, refused error) ([]byte, error) {
 	head := "# " + n.Command.Noun + " " + oneLine(s.args[0]) + "\n"
 	if refused != nil {

@@ -48,11 +48,11 @@ func TestEdit(t *testing.T) {
 
 	// A string that is wrong comes back with the reason, then it is taken.
 	sh.editor(`if grep -q "was not accepted" "$1"; then grep -A1 "was not accepted" "$1" >> ` + seen +
-		`2; sed -i 's/^oops$/description: mended/; s/^name: .*/name: Dev/' "$1"
+		`2; sed -i 's/^oops$/description: fixed/; s/^name: .*/name: Dev/' "$1"
 else sed -i 's/^description: .*/oops/' "$1"; fi`)
 	sh.ok("environment edit Dev")
 	if got := sh.ok("environment show Dev"); !strings.Contains(got, "mended") {
-		t.Errorf("mended: %s", got)
+		t.Errorf("after the fix: %s", got)
 	}
 
 	// So does one that the server refuses; left as it is, the edit is given up.
@@ -64,7 +64,7 @@ else sed -i 's/^description: .*/oops/' "$1"; fi`)
 
 	kept, err := filepath.Glob(filepath.Join(sh.dir, "muster-edit-*"))
 	if err != nil || len(kept) != 1 {
-		t.Errorf("folders that are left: %q %v", kept, err)
+		t.Errorf("directories that are left: %q %v", kept, err)
 	}
 
 	if info, err := os.Stat(filepath.Join(kept[0], "document.yaml")); err != nil || info.Mode().Perm() != 0o600 {

@@ -62,7 +62,9 @@ func tokenOnlyFlag(f *pflag.FlagSet) {
 	f.Bool("token-only", false, "print only the token, for the agent's --token-file")
 }
 
-// printInstallLine prints the line to standard output, and explanations to standard error.
+// printInstallLine requests an enrollment token, and prints the shell command that installs the agent with it. If the
+// server returns no command or the user asks for it, only the token is printed. Explanations go to standard error, so
+// that the output can be captured.
 func printInstallLine(s *session, op client.Op) error {
 	if s.on("token-only") || s.whole() {
 		return printToken(s, op)

@@ -49,27 +49,53 @@ func (s *session) events(opts ...client.Option) (spec.EventList, error) {
 	return s.cl.ListSiteEvents(s.ctx, opts...)
 }
 
-// printEvents prints the events that there are, and with --follow the later ones, a line each.
+// printEvents implements "muster log events". It reads all events after the cursor in --after, page by page, and prints
+// them as one list. With --follow, it calls followEvents instead.
 func printEvents(s *session) error {
 	after := s.text("after")
-	follow := s.on("follow")
-	wait := time.Duration(0)
-	if follow {
-		wait = followWait
-	}
-
-	if follow && (s.form == "yaml" || s.form == formCSV || s.byPath()) {
-		return usagef("--follow prints one line an event: give -o table, json or name")
+	if s.on("follow") {
+		return s.followEvents(after)
 	}
 
 	var all []json.RawMessage
 	for {
-		list, err := s.events(client.WithAfter(after), client.WithWait(wait))
+		page, err := s.events(client.WithAfter(after), client.WithWait(time.Duration(0)))
+		if err != nil {
+			return err
+		}
+
+		after = page.Cursor
+		for _, event := range page.Items {
+			doc, err := json.Marshal(event)
+			if err != nil {
+				return fmt.Errorf("printing an event: %w", err)
+			}
+
+			all = append(all, doc)
+		}
+
+		if page.Count == 0 {
+			return s.printEventList(all)
+		}
+	}
+}
+
+// followEvents prints the events after a cursor as they happen. It returns nil when the user interrupts it.
+func (s *session) followEvents(after string) error {
+	if s.form == "yaml" || s.form == formCSV || s.byPath() {
+		return usagef("--follow prints one line per event: use -o table, json or name")
+	}
+
+	for {
+		page, err := s.events(client.WithAfter(after), client.WithWait(followWait))
+
+		// Only a real cursor makes a retry safe: repeating "now" would miss the events in between.
+		hasCursor := after != "" && after != "now"
 		switch {
 		case err == nil:
-		case follow && s.ctx.Err() != nil:
-			return nil // stopped by hand
-		case follow && (client.IsUnreachable(err) || model.CodeOf(err) == model.Unavailable) && after != "" && after != "now":
+		case s.ctx.Err() != nil:
+			return nil //nolint:nilerr // an interrupt is the normal way to stop following
+		case isTransient(err) && hasCursor:
 			select {
 			case <-time.After(time.Second):
 			case <-s.ctx.Done():
@@ -80,41 +106,35 @@ func printEvents(s *session) error {
 			return err
 		}
 
-		after = list.Cursor
-		for _, e := range list.Items {
-			doc, err := json.Marshal(e)
-			if err != nil {
-				return fmt.Errorf("printing an event: %w", err)
-			}
-
-			all = append(all, doc)
-			if !follow {
-				continue
-			}
-
-			line := e.Cursor
-			if s.form == "json" {
-				line = string(doc)
-			} else if s.tabular() {
-				line = oneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s",
-					readableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
-			}
-
-			if s.tabular() && noteLine(e.EventNote) != "" {
-				line += "\n" + noteLine(e.EventNote)
-			}
-
-			if _, err := fmt.Fprintln(s.w, line); err != nil {
+		after = page.Cursor
+		for _, event := range page.Items {
+			if err := s.printFollowedEvent(event); err != nil {
 				return err
 			}
 		}
+	}
+}
 
-		if follow {
-			all = nil
-		} else if list.Count == 0 {
-			return s.printEventList(all)
+// printFollowedEvent prints one event for --follow: as a line of JSON, as a row, or for -o name as its cursor.
+func (s *session) printFollowedEvent(e spec.Event) error {
+	doc, err := json.Marshal(e)
+	if err != nil {
+		return fmt.Errorf("printing an event: %w", err)
+	}
+
+	line := e.Cursor
+	if s.form == "json" {
+		line = string(doc)
+	} else if s.tabular() {
+		line = oneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s",
+			readableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
+		if note := noteLine(e.EventNote); note != "" {
+			line += "\n" + note
 		}
 	}
+
+	_, err = fmt.Fprintln(s.w, line)
+	return err
 }
 
 // printEventList prints events. In a table, the sentence or path of an event has a line of its own, so that it is never

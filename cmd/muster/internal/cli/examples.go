@@ -48,7 +48,8 @@ func addUsageExamples(cmd *cobra.Command) {
 		addUsageExamples(sub)
 	}
 
-	if cmd.Example != "" || !cmd.Runnable() || cmd.HasSubCommands() || !cmd.HasParent() || cmd.Name() == "help" {
+	isLeaf := cmd.Runnable() && !cmd.HasSubCommands() && cmd.HasParent()
+	if cmd.Example != "" || !isLeaf || cmd.Name() == "help" {
 		return
 	}
 

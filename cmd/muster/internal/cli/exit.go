@@ -17,10 +17,10 @@ const (
 	exitTasksFailed = 3  // a task failed during a wait
 	exitWaitOver    = 4  // timeout of a wait; the work continues
 	exitConflict    = 6  // the name is taken, the object is in use or in the wrong state
-	exitStored      = 7  // the write waits for approval or for its time, and has changed nothing yet
+	exitStored      = 7  // the request waits for approval or for its time, and has changed nothing yet
 	exitUsage       = 64 // invalid command line or file
 	exitUnreachable = 69 // no response, or the cluster has no leader
-	exitNotAllowed  = 77 // wrong credentials, or no right
+	exitNotAllowed  = 77 // wrong credentials, or no permission
 )
 
 // statusError is an error with a specific exit status.
@@ -53,7 +53,7 @@ func failedError(failed int, what string) error {
 func timeoutError(after time.Duration, progress string) error {
 	return &statusError{
 		status: exitWaitOver,
-		err:    fmt.Errorf("not done after %s; the work continues: see %s, or give --timeout", after, progress),
+		err:    fmt.Errorf("not done after %s; the work continues: see %s, or pass --timeout", after, progress),
 	}
 }
 

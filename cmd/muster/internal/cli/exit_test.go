@@ -14,7 +14,7 @@ func TestStatusWithoutLeaderSaysWhatToDo(t *testing.T) {
 		{Name: "n2", Voter: true, State: "unreachable"},
 	}}
 
-	if err := health(st); err == nil || !strings.Contains(err.Error(), "--join") {
+	if err := healthError(st); err == nil || !strings.Contains(err.Error(), "--join") {
 		t.Errorf("with a member that does not answer: %v", err)
 	}
 }

@@ -83,7 +83,7 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 	return all
 }
 
-// at returns the object that has the field at a path, and creates missing ones. Of lists it takes the first item;
+// at returns the object that has the field at a path, and creates missing ones. In a list it takes the first item;
 // without one it returns nil.
 func at(doc map[string]any, path []string) map[string]any {
 	for _, name := range path[:len(path)-1] {
@@ -134,8 +134,8 @@ compatibility: [{type: debian, version: "12"}]`))
 	return sh
 }
 
-// TestEveryFieldHasAnEffect changes each field of each type, in a folder and by an update. The change must be stored,
-// or cause a warning or an error. An unknown field beside it must be refused.
+// TestEveryFieldHasAnEffect changes each field of each type, in a directory and by an update. The change must be
+// stored, or cause a warning or an error. An unknown field beside it must be refused.
 func TestEveryFieldHasAnEffect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: it writes every field")
@@ -207,7 +207,7 @@ func (p *fieldProbe) tryFields(o *sitedir.Object) {
 			item[last] = value
 			o.Doc, _ = ordered.DecodeObject(model.ToJSON(doc))
 			if !l.readOnly && !p.folderNotices(o) {
-				p.t.Errorf("%s: a folder that changes it to %v has no effect", name, value)
+				p.t.Errorf("%s: a directory that changes it to %v has no effect", name, value)
 			}
 
 			if !p.updateNotices(o, doc, l.path, value) {

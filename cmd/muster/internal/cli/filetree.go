@@ -13,7 +13,8 @@ func treeCommand() command {
 	return command{
 		use:   "tree",
 		short: "Directory trees of an application: many files as one resource",
-		long: `A tree is a directory with everything in it. Declare it in the application, and then upload its content:
+		long: `A tree is a directory with everything in it. Declare it in the application, and then upload its
+content:
 
   trees:
     - {name: site, path: /var/www/site, owner: www-data, templates: ["*.conf"]}
@@ -25,10 +26,11 @@ Files that match templates are rendered. All others are written as they are.`,
 			{
 				use:   "upload TREE PATH",
 				short: "Replace a tree's content by a directory, or a tar, tar.gz or zip archive (- reads standard input)",
-				long: `Replace the content of a tree by a directory, or by a tar, tar.gz or zip archive (- reads standard input).
+				long: `Replace the content of a tree by a directory, or by a tar, tar.gz or zip archive (- reads
+standard input).
 
 Hosts get the files that changed, and lose those that left the tree. Modes and empty directories are kept, and .git is
-left out. Links and devices are refused.`,
+skipped. Links and devices are refused.`,
 				example: "  muster application tree upload site ./public --application web --dry-run\n" +
 					"  muster application tree upload site site.zip --application web --wait",
 				route: "trees.content.set",
@@ -49,7 +51,7 @@ left out. Links and devices are refused.`,
 	}
 }
 
-// uploadTree sends the folder or archive in the last argument.
+// uploadTree sends the directory or archive in the last argument.
 func uploadTree(s *session, op client.Op) error {
 	path := s.args[len(s.args)-1]
 	if info, err := os.Stat(path); path == "-" || err != nil || !info.IsDir() {

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model/filetree"
 )
 
-// folder creates a folder with files, and returns its path.
-func (sh *shell) folder(name string, files fstest.MapFS) string {
+// directory creates a directory with files, and returns its path.
+func (sh *shell) directory(name string, files fstest.MapFS) string {
 	sh.t.Helper()
 	dir := filepath.Join(sh.dir, name)
 	if err := os.CopyFS(dir, files); err != nil {
@@ -24,7 +24,7 @@ func (sh *shell) folder(name string, files fstest.MapFS) string {
 	return dir
 }
 
-// treeEquals checks that the tree t of an application is what a folder has.
+// treeEquals checks that the tree t of an application is what a directory has.
 func (sh *shell) treeEquals(application, dir string) {
 	sh.t.Helper()
 	got, err1 := filetree.Unpack([]byte(sh.ok("application tree download t - --application " + application)))
@@ -38,7 +38,7 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("application create -f " + sh.file("site.yaml", "name: site\ntrees: [{name: t, path: /srv/site}]\n"))
-	source := sh.folder("source", fstest.MapFS{
+	source := sh.directory("source", fstest.MapFS{
 		"bin/run": {Data: []byte("#!/bin/sh\n"), Mode: 0o755},
 		"empty":   {Mode: os.ModeDir},
 		"logo":    {Data: []byte("\x00\xff")},
@@ -56,11 +56,11 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	sh.ok("application clone site twin")
 	sh.ok("export " + dir)
 	sh.ok("diff " + dir + " --detailed-exitcode")
-	sh.ok("import " + dir + " -O folder")
+	sh.ok("import " + dir + " -O directory")
 	sh.ok("apply -f " + dir + " -O applied")
 	sh.ok("organization export acme -f " + file)
 	sh.ok("organization import " + file + " --name file")
-	for _, application := range []string{"site", "twin", "site -O folder", "site -O applied", "site -O file"} {
+	for _, application := range []string{"site", "twin", "site -O directory", "site -O applied", "site -O file"} {
 		sh.treeEquals(application, source)
 	}
 
@@ -94,7 +94,7 @@ func importAndExportFiles(t *testing.T, n int) {
 	}
 
 	files["applications/many/definition.json"] = &fstest.MapFile{Data: model.ToJSON(doc)}
-	dir := sh.folder("big", files)
+	dir := sh.directory("big", files)
 	file := filepath.Join(sh.dir, "big.tar.zst")
 	sh.ok("organization import " + dir)
 	sh.ok("organization export big -f " + file)

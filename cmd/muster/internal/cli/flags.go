@@ -66,8 +66,8 @@ func mayBeEmpty(f *pflag.FlagSet, names ...string) {
 	}
 }
 
-// eachGiven calls visit for each flag on the command line.
-func (s *session) eachGiven(visit func(f *pflag.Flag)) {
+// visitPassedFlags calls visit for each flag on the command line.
+func (s *session) visitPassedFlags(visit func(f *pflag.Flag)) {
 	s.cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if f.Changed {
 			visit(f)
@@ -75,10 +75,11 @@ func (s *session) eachGiven(visit func(f *pflag.Flag)) {
 	})
 }
 
-// checkInput refuses a command line of which a part would be dropped: a second value of a flag, or an empty value. That
-// usually comes from a variable that is not set, and would widen a write.
+// checkInput rejects a command line with an empty value, or with two values for a flag that takes one. An empty value
+// usually comes from an unset shell variable, and ignoring it could apply a change to more than the user meant. It also
+// starts tracking the use of flags that watchFlags skipped.
 func (s *session) checkInput() (err error) {
-	s.eachGiven(func(f *pflag.Flag) {
+	s.visitPassedFlags(func(f *pflag.Flag) {
 		v, ok := f.Value.(*watchedValue)
 		if !ok {
 			v = &watchedValue{Value: f.Value, given: []string{f.Value.String()}}
@@ -99,8 +100,9 @@ func (s *session) checkInput() (err error) {
 			i--
 		}
 
-		if err == nil && i >= 0 && i < len(s.args) && s.args[i] == "" && word != "VALUE" {
-			err = usagef("%s is empty: give a value", strings.TrimSuffix(word, "..."))
+		isEmpty := i >= 0 && i < len(s.args) && s.args[i] == ""
+		if err == nil && isEmpty && word != "VALUE" {
+			err = usagef("%s is empty: specify a value", strings.TrimSuffix(word, "..."))
 		}
 	}
 
@@ -115,16 +117,16 @@ func (s *session) checkFlag(f *pflag.Flag, v *watchedValue) error {
 	})
 	switch {
 	case len(v.given) > 1 && !isRepeatable(v.Value):
-		return usagef("--%s is given more than once, and takes one value: give it once", f.Name)
+		return usagef("--%s is given more than once, and takes one value: pass it once", f.Name)
 	case !empty || removes:
 		return nil
 	case f.Name == "query":
-		return usagef("-q is empty: give a selector, or '*' for all hosts")
+		return usagef("-q is empty: specify a selector, or '*' for all hosts")
 	case f.Name == "environment" && s.cmd.Flags().Lookup("no-environment") != nil:
-		return usagef("--environment is empty: give a value, or --no-environment for the organization")
+		return usagef("--environment is empty: specify a value, or --no-environment for the organization")
 	}
 
-	return usagef("--%s is empty: give a value, or leave the flag out", f.Name)
+	return usagef("--%s is empty: specify a value, or omit the flag", f.Name)
 }
 
 // peek is like text, for a value that may turn out to have no effect.
@@ -141,7 +143,7 @@ func (s *session) peek(flag string) string {
 // noteUnusedFlags warns of each flag that the command has not read. --yes is exempt: scripts give it in case there is a
 // question.
 func (s *session) noteUnusedFlags() {
-	s.eachGiven(func(f *pflag.Flag) {
+	s.visitPassedFlags(func(f *pflag.Flag) {
 		if v, ok := f.Value.(*watchedValue); ok && !v.read.Load() && f.Name != "yes" {
 			s.note("warning: --%s has no effect here", f.Name)
 		}
@@ -151,7 +153,7 @@ func (s *session) noteUnusedFlags() {
 // refuseDryRun returns an error if --dry-run or --plan is given to a command that writes without the API.
 func (s *session) refuseDryRun() error {
 	if s.on("dry-run") {
-		return usagef("%s has no dry run: leave out --dry-run", s.cmd.CommandPath())
+		return usagef("%s has no dry run: omit --dry-run", s.cmd.CommandPath())
 	}
 
 	return s.refusePlan(s.cmd.CommandPath() + " has no dry run")
@@ -160,7 +162,7 @@ func (s *session) refuseDryRun() error {
 // refusePlan returns an error if --plan is given. why says why the command cannot be bound.
 func (s *session) refusePlan(why string) error {
 	if s.peek("plan") != "" {
-		return usagef("%s, so no plan can bind it: leave out --plan", why)
+		return usagef("%s, so no plan can bind it: omit --plan", why)
 	}
 
 	return nil

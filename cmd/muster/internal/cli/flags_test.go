@@ -187,7 +187,7 @@ func sampleValues(f *pflag.Flag) (a, b string) {
 }
 
 // TestEveryFlagHasAnEffect gives each flag to each command. The requests or the output must differ from those without
-// it, so a warning or an error counts, too. The same holds for an empty value, and for the first of two values.
+// it, so a warning or an error counts, too. The same applies to an empty value, and for the first of two values.
 func TestEveryFlagHasAnEffect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: it runs every command with every flag")

@@ -21,24 +21,25 @@ func fleetHostCommands() []command {
 	return []command{
 		{
 			use:     "list " + selectorArgument,
-			short:   "List hosts: all, those of an environment, or those that a selector matches",
+			short:   "List hosts: all of them, the hosts of an environment, or the hosts that a selector matches",
 			run:     listHosts,
 			secrets: true,
 			forms:   []string{formAnsible, formPrometheus},
 			long: "List the hosts that a selector matches in the whole organization, the most urgent first: " +
 				"see muster help selectors.\n" +
-				"Without a selector, list those of the current environment, or all if there is none. " +
+				"Without a selector, list the hosts of the current environment, or all if there is none. " +
 				"-o json and -o yaml then print\n" +
 				"the full documents of the environment's hosts. -o wide adds ComodIT's state to the status.\n\n" +
 				"-o ansible prints an inventory for Ansible, and -o prometheus targets for Prometheus's file_sd: " +
 				"see docs/how-to/integrations.md.",
-			example: "  muster host list 'app:web env:prod -state:in-sync'\n  muster host list 'package.openssl<3.0.15' -o " +
+			example: "  muster host list 'app:web env:prod -state:in-sync'\n" +
+				"  muster host list 'package.openssl<3.0.15' -o " +
 				"csv\n  muster host list '*' --sort -lastChange --limit 10\n" +
 				"  muster host list env:prod -o ansible\n  muster host list app:node-exporter -o prometheus --port 9100",
 			flags: func(f *pflag.FlagSet) {
 				queryFlag(f)
 				f.String("sort", "", "a key of selectors, lastChange or since; -KEY is descending (default state)")
-				f.Int("limit", 0, "list only the first so many")
+				f.Int("limit", 0, "maximum number of hosts to list")
 				f.Int("port", spec.DefaultTargetPort, "with -o prometheus: the port of the targets")
 				f.Bool("pending", false, "list the machines that wait to be accepted instead: see muster host accept")
 			},
@@ -80,7 +81,7 @@ func searchCommand() command {
 		run:     searchObjects,
 		in:      []string{"org"},
 		example: "  muster organization search nginx\n  muster organization search 10.57.189",
-		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "list only the best so many") },
+		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "maximum number of results, best first") },
 	}
 }
 
@@ -94,6 +95,8 @@ func documentsOf[T any](values []T) []json.RawMessage {
 	return docs
 }
 
+// listHosts implements "muster host list". It lists the hosts that match the selector, or without one the hosts of the
+// current environment. It also serves --pending, and the inventory formats for Ansible and Prometheus.
 func listHosts(s *session) error {
 	given := s.cmd.Flags().Changed
 	forTool := s.form == formAnsible || s.form == formPrometheus
@@ -101,7 +104,7 @@ func listHosts(s *session) error {
 	case given("port") && s.form != formPrometheus:
 		return usagef("--port needs -o prometheus")
 	case forTool && (given("pending") || given("sort") || given("limit")):
-		return usagef("-o %s prints all hosts that the selector matches: leave out --pending, --sort and --limit", s.form)
+		return usagef("-o %s prints all hosts that the selector matches: omit --pending, --sort and --limit", s.form)
 	case s.on("pending"):
 		return listPending(s)
 	}
@@ -202,12 +205,14 @@ func searchObjects(s *session) error {
 	}
 
 	if found.Total > found.Count {
-		s.note("%d of %d results: give more words, or --limit", found.Count, found.Total)
+		s.note("%d of %d results: specify more words, or --limit", found.Count, found.Total)
 	}
 
 	return nil
 }
 
+// listFleetDrift prints the drift of the selected hosts, grouped as --by specifies. The default table shows each
+// distinct difference with its hosts, followed by open questions and waivers.
 func listFleetDrift(s *session) error {
 	op, err := s.fleetOperation("fleet.drift.list", s.givenSelector())
 	if err != nil {
@@ -276,27 +281,10 @@ func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
 // shownCauses is for how many hosts with one difference the likely cause is printed.
 const shownCauses = 3
 
-// driftText returns each group with its differences and all their hosts. It takes them from the single errors, since a
-// group lists only the first.
-func driftText(groups, single []model.DriftGroup) string {
-	hosts := map[string]map[string][]string{} // by id of the group, and by message
-	causes := map[[2]string][]string{}        // likewise
-	for _, g := range groups {
-		hosts[g.ID] = map[string][]string{}
-	}
-
-	for _, e := range single {
-		host := e.Environment + "/" + e.Host
-		for _, id := range []string{strings.TrimPrefix(e.ID, host+"/"), host, e.Environment} {
-			if byMessage := hosts[id]; byMessage != nil {
-				byMessage[e.Message] = append(byMessage[e.Message], host)
-				if key := [2]string{id, e.Message}; len(e.Differences) > 0 &&
-					e.Differences[0].Cause != "" && len(causes[key]) < shownCauses {
-					causes[key] = append(causes[key], "    "+oneLine("likely cause on "+host+": "+e.Differences[0].Cause)+"\n")
-				}
-			}
-		}
-	}
+// driftText formats groups of drift, each with its distinct differences and the hosts that have them. A group lists
+// only its first hosts, so the full lists are built from ungrouped, which has one entry per host and resource.
+func driftText(groups, ungrouped []model.DriftGroup) string {
+	hosts, causes := indexDrift(groups, ungrouped)
 
 	var b strings.Builder
 	for _, g := range groups {
@@ -311,11 +299,46 @@ func driftText(groups, single []model.DriftGroup) string {
 				b.WriteString(indentedWords(hosts[g.ID][message]))
 			}
 
-			b.WriteString(strings.Join(causes[[2]string{g.ID, message}], ""))
+			b.WriteString(strings.Join(causes[driftKey{g.ID, message}], ""))
 		}
 	}
 
 	return b.String()
+}
+
+// driftKey identifies one difference within a group of drift.
+type driftKey struct{ group, message string }
+
+// indexDrift assigns the ungrouped drift to the groups. It returns the affected hosts by group ID and message, and for
+// each difference up to shownCauses formatted lines with likely causes.
+func indexDrift(
+	groups, ungrouped []model.DriftGroup,
+) (hosts map[string]map[string][]string, causes map[driftKey][]string) {
+	hosts = map[string]map[string][]string{}
+	causes = map[driftKey][]string{}
+	for _, g := range groups {
+		hosts[g.ID] = map[string][]string{}
+	}
+
+	for _, e := range ungrouped {
+		host := e.Environment + "/" + e.Host
+		hasCause := len(e.Differences) > 0 && e.Differences[0].Cause != ""
+
+		// Depending on --by, a group's ID is a resource, a host or an environment.
+		for _, id := range []string{strings.TrimPrefix(e.ID, host+"/"), host, e.Environment} {
+			byMessage := hosts[id]
+			if byMessage == nil {
+				continue
+			}
+
+			byMessage[e.Message] = append(byMessage[e.Message], host)
+			if key := (driftKey{id, e.Message}); hasCause && len(causes[key]) < shownCauses {
+				causes[key] = append(causes[key], "    "+oneLine("likely cause on "+host+": "+e.Differences[0].Cause)+"\n")
+			}
+		}
+	}
+
+	return hosts, causes
 }
 
 // indentedWords fills indented lines with words, and never splits one.

@@ -23,17 +23,18 @@ import (
 // flagOfWrites is the annotation of the flag at that writes take. Some commands that read have their own.
 const flagOfWrites = "writes"
 
-// passageFlags adds the flags with which any write runs later, or passes the gates.
-func passageFlags(f *pflag.FlagSet) {
+// schedulingFlags adds --at, which schedules a request for later, and --emergency, which bypasses the gates of
+// environments.
+func schedulingFlags(f *pflag.FlagSet) {
 	f.String(spec.ParamAt, "",
-		"store the write, and run it at this `TIME` within 7 days: 'sat 02:00', 22:30 or '2026-01-31 02:00'")
+		"store the request, and run it at this `TIME` within 7 days: 'sat 02:00', 22:30 or '2026-01-31 02:00'")
 	_ = f.SetAnnotation(spec.ParamAt, flagOfWrites, []string{"true"}) // the flag is there
 	f.String(spec.ParamEmergency, "",
 		"as an administrator, pass the gates of environments for this `REASON`; it is audited and notified")
 }
 
-// writeParameters returns the parameters that all writes of the command get. A time without a zone is one of this
-// computer.
+// writeParameters returns the query parameters that accompany every modifying request of the command: waves,
+// --emergency and --at. A time without a zone is local time.
 func (s *session) writeParameters() (url.Values, error) {
 	query := s.waves()
 	if reason := s.peek(spec.ParamEmergency); reason != "" {
@@ -52,8 +53,8 @@ func (s *session) writeParameters() (url.Values, error) {
 	return query, nil
 }
 
-// reportStored adds to the error of a write that was only stored what can be done next. It returns other errors
-// unchanged.
+// reportStored handles the error that says that a request was stored to wait for approval or for its time. It prints
+// the request and the next steps, and returns an error with the status exitStored. It returns other errors unchanged.
 func (s *session) reportStored(err error) error {
 	stored, ok := errors.AsType[*client.StoredError](err)
 	if !ok {
@@ -76,7 +77,7 @@ func (s *session) reportStored(err error) error {
 		s.note("  another person reviews it with muster rollout requests %s, and runs muster rollout approve %[1]s", req.ID)
 	}
 
-	s.note("  to follow it: muster rollout requests %s --wait; to take it back: muster rollout withdraw %[1]s", req.ID)
+	s.note("  to follow it: muster rollout requests %s --wait; to withdraw it: muster rollout withdraw %[1]s", req.ID)
 	return &statusError{status: exitStored, err: err, printed: true}
 }
 
@@ -85,7 +86,7 @@ func requestColumns() []model.Column {
 		"HOSTS", "hosts", "DESCRIPTION", "description")
 }
 
-// requestCommands returns the commands for writes that wait.
+// requestCommands returns the commands for requests that wait for approval or for their time.
 func requestCommands() []command {
 	decide := func(verb string) func(*session) error {
 		return func(s *session) error { return s.decideRequest("requests." + verb) }
@@ -93,7 +94,7 @@ func requestCommands() []command {
 	return []command{
 		{
 			use:      "requests [ID]",
-			short:    "List the writes that wait for approval or for their time, or show one with its plan",
+			short:    "List the requests that wait for approval or for their time, or show one with its plan",
 			run:      showRequests,
 			waits:    waitsItself,
 			waitHelp: "with an ID: wait until it has run, and its hosts are done",
@@ -104,25 +105,27 @@ func requestCommands() []command {
 		},
 		{
 			use:      "approve ID",
-			short:    "Approve the write of another person, which then runs",
+			short:    "Approve another person's request, which then runs",
 			run:      decide("approve"),
 			waits:    waitsItself,
 			waitHelp: "wait until it has run, and its hosts are done",
-			long: "Approve a stored write. You need the rights to make it yourself. " +
-				"It runs with the rights of the person who made it, and\n" +
-				"only if its plan is still the one that muster rollout requests ID shows. Application keys cannot approve.",
+			long: "Approve a stored request. You need permission to make it yourself. " +
+				"It runs with the permissions of the person who made it, and\n" +
+				"only if its plan is still the one that muster rollout requests ID shows. API keys cannot approve.",
 			example: "  muster rollout requests 3f9a1c07b2e4\n  muster rollout approve 3f9a1c07b2e4 --wait",
 		},
 		{
 			use:   "reject ID",
-			short: "End the stored write of another person without running it",
+			short: "End another person's stored request without running it",
 			run:   decide("reject"),
 			flags: func(f *pflag.FlagSet) { f.String("reason", "", "why, for the person who made the request") },
 		},
-		{use: "withdraw ID", short: "End a stored write of yours without running it", run: decide("withdraw")},
+		{use: "withdraw ID", short: "End your own stored request without running it", run: decide("withdraw")},
 	}
 }
 
+// showRequests implements "muster rollout requests". It lists the stored requests, which wait for approval or for their
+// time. With an ID, it shows one request with its plan, or follows it if --wait is set.
 func showRequests(s *session) error {
 	if len(s.args) == 0 {
 		op := client.Op{Name: "requests.list"}
@@ -244,27 +247,13 @@ func (s *session) printRequest(org string, req model.StoredRequest) error {
 	return nil
 }
 
-// followRequest waits until a request has ended and its hosts are done. It fails unless the write was made.
+// followRequest waits until a stored request has run, and then follows the pipeline run or rollout that it started. It
+// returns an error if the request ended without running.
 func (s *session) followRequest(org string, req model.StoredRequest) error {
 	if req.State.Open() {
 		s.note("request %s is %s", req.ID, req.State)
 		err := s.waitShownBy("muster rollout requests", func(ctx context.Context) error {
-			for req.State.Open() {
-				select {
-				case <-time.After(pollInterval):
-				case <-ctx.Done():
-					return context.Cause(ctx)
-				}
-
-				all, err := s.cl.ListStoredRequests(ctx, org) // showing it would plan it each time
-				if i := slices.IndexFunc(all, func(r model.StoredRequest) bool { return r.ID == req.ID }); i >= 0 {
-					req = all[i]
-				} else if ctx.Err() == nil && exitStatus(err) != exitUnreachable {
-					return cmp.Or(err, error(model.Errorf(model.NotFound, "request %s was deleted", req.ID)))
-				}
-			}
-
-			return nil
+			return s.pollRequest(ctx, org, &req)
 		})
 		if err != nil {
 			return err
@@ -311,7 +300,7 @@ func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err 
 	} else if n, err := strconv.Atoi(text); err == nil {
 		g.ApprovalAbove = &n
 	} else if text != "" {
-		return g, false, usagef("--approval-above is %q: give a number of hosts, or none", text)
+		return g, false, usagef("--approval-above is %q: specify a number of hosts, or none", text)
 	}
 
 	g.MaxHosts = cmp.Or(s.text("max-hosts"), g.MaxHosts)
@@ -329,14 +318,15 @@ func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err 
 		return g, false, usageError(err)
 	}
 
-	return g, s.givesGates(), nil
+	return g, s.hasGateFlags(), nil
 }
 
-func (s *session) givesGates() bool {
+func (s *session) hasGateFlags() bool {
 	return slices.ContainsFunc([]string{"approval-above", "max-hosts", "window"}, s.cmd.Flags().Changed)
 }
 
-// environmentDefaults shows or sets the waves and the gates of an environment.
+// environmentDefaults prints an environment's default waves and its gates, which restrict when and how widely changes
+// run. If flags specify new values, it stores them first.
 func environmentDefaults(s *session) error {
 	op := client.Op{Name: "environments.show"}
 	if err := s.fill(&op, nil); err != nil {
@@ -378,4 +368,31 @@ func environmentDefaults(s *session) error {
 		model.Gates
 	}{env.Waves, env.Gates}), columns("BATCH", "batch", "MAX FAILURES", "maxFailures", "APPROVAL ABOVE",
 		"approvalAbove", "MAX HOSTS", "maxHosts", "WINDOWS", "windows"))
+}
+
+// pollRequest updates *req until the request is no longer open. It keeps polling while the cluster is unreachable.
+func (s *session) pollRequest(ctx context.Context, org string, req *model.StoredRequest) error {
+	for req.State.Open() {
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+
+		// Use the list, because the server computes a plan each time it shows a single request.
+		all, err := s.cl.ListStoredRequests(ctx, org)
+		i := slices.IndexFunc(all, func(r model.StoredRequest) bool { return r.ID == req.ID })
+		switch {
+		case i >= 0:
+			*req = all[i]
+		case ctx.Err() != nil || exitStatus(err) == exitUnreachable:
+			continue
+		case err != nil:
+			return err
+		default:
+			return model.Errorf(model.NotFound, "request %s was deleted", req.ID)
+		}
+	}
+
+	return nil
 }

@@ -26,8 +26,8 @@ func healthCommand() command {
 		short:  "Check whether one node is ready; needs no login",
 		access: offline,
 		run:    probeHealth,
-		long: `Check whether one node is ready for requests. It needs no login, so it can be the health check of a container.
-muster cluster status checks the whole cluster.
+		long: `Check whether one node is ready for requests. It needs no login, so it can be the health check of a
+container. muster cluster status checks the whole cluster.
 
 The exit status is 0 if the node is ready, 1 if it is not, and 69 if it does not respond.`,
 		example: "  muster cluster health\n  muster cluster health --live --server n1:8000",
@@ -37,7 +37,8 @@ The exit status is 0 if the node is ready, 1 if it is not, and 69 if it does not
 	}
 }
 
-// probeHealth probes the first node that responds.
+// probeHealth implements "muster cluster health". It calls the readiness probe, or with --live the liveness probe, of
+// the first node that responds, and returns an error unless that node answers "ok". It needs no credentials.
 func probeHealth(s *session) error {
 	path := "/readyz"
 	state := "ready"
@@ -67,7 +68,7 @@ func probeHealth(s *session) error {
 		case status == http.StatusServiceUnavailable && strings.HasPrefix(text, "not ready: "):
 			return errors.New(oneLine(text))
 		case status != http.StatusOK || text != "ok":
-			return fmt.Errorf("%s responded with status %d and not like a node: give the address of a node in --server",
+			return fmt.Errorf("%s responded with status %d and not like a node: specify the address of a node in --server",
 				url, status)
 		case s.whole():
 			return s.printValue(map[string]any{"success": true, "result": state})

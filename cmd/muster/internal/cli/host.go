@@ -53,7 +53,8 @@ func hostCommands() []command {
 			request: attach("application"),
 			long: "Install an application on a host. If only the library has one of that name, " +
 				"it is added to the organization, too; with -q, add it before.",
-			example: "  muster host install web1 nginx --wait\n  muster host install web -q 'env:Prod label.tier:web' " +
+			example: "  muster host install web1 nginx --wait\n" +
+				"  muster host install web -q 'env:Prod label.tier:web' " +
 				"--batch 10% --max-failures 2 --wait",
 			flags: fileFlag("document of the context (settings, services) in JSON or YAML"),
 		},
@@ -66,7 +67,7 @@ func hostCommands() []command {
 				f.Bool("purge", false,
 					"also remove packages and files and stop services that were there before, and delete the packages' configuration")
 			},
-			long: "Uninstall an application, and put back what the agent found before it: " +
+			long: "Uninstall an application, and restore what the agent found before it: " +
 				"what the application added is removed, and what it\n" +
 				"changed is restored. Packages that were there, data in directories, and what other applications declare stay.\n" +
 				"--dry-run asks the machine, and lists what would be removed, what would be restored and what would stay.",
@@ -92,7 +93,7 @@ func hostCommands() []command {
 				},
 				{
 					use:   "update HOST APPLICATION SERVICE",
-					short: "Bring a service into the described state",
+					short: "Bring a service into its desired state",
 					route: "host.applications.services.update",
 					waits: waitsForHost,
 				},
@@ -174,7 +175,7 @@ func hostApplicationCommand() command {
 				},
 				request: func(s *session, op *client.Op) (err error) {
 					if s.text("file") == "" && !s.on("force") {
-						return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
+						return usagef("which document? pass -f FILE, with services: [{name: NAME, enabled: true}]")
 					}
 
 					op.Strict = true
@@ -186,48 +187,48 @@ func hostApplicationCommand() command {
 	}
 }
 
-// showHost prints a host. Tables are followed by what failed on it, and by the command for each.
+// showHost prints a host. A table is followed by the host's failed tasks, and by commands that help to fix them.
 func showHost(s *session, op client.Op) error {
-	var whole json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
 
-	cols := slices.Insert(slices.Clone(typeOfParam("host").Command.Columns), 1, columns("STATUS", "status")...)
 	if !s.whole() && s.form != "name" {
 		var err error
-		if whole, err = s.withStatus(op, field(parse(whole), "uuid"), whole); err != nil {
+		if doc, err = s.withStatus(op, field(parse(doc), "uuid"), doc); err != nil {
 			return err
 		}
 	}
 
-	if field(parse(whole), "drift") != "" {
-		cols = append(cols, columns("DRIFT MODE", "drift")...)
+	cols := slices.Insert(slices.Clone(typeOfParam("host").Command.Columns), 1, columns("STATUS", "status")...)
+	for _, optional := range columns("DRIFT MODE", "drift", "LABELS", "labels", "LABELS BY RULES", "ruleLabels") {
+		if field(parse(doc), optional.Field) != "" {
+			cols = append(cols, optional)
+		}
 	}
 
-	if field(parse(whole), "labels") != "" {
-		cols = append(cols, columns("LABELS", "labels")...)
-	}
-
-	if field(parse(whole), "ruleLabels") != "" {
-		cols = append(cols, columns("LABELS BY RULES", "ruleLabels")...)
-	}
-
-	if err := s.printOne(whole, cols); err != nil || !s.tabular() {
+	if err := s.printOne(doc, cols); err != nil || !s.tabular() {
 		return err
 	}
 
 	var host model.Host
-	if err := json.Unmarshal(whole, &host); err != nil {
+	if err := json.Unmarshal(doc, &host); err != nil {
 		return fmt.Errorf("reading the host: %w", err)
 	}
 
+	return s.noteHostProblems(&host, op.Params)
+}
+
+// noteHostProblems prints the errors of a host's failed changes, and suggests commands that fix or explain its state.
+// hostParams holds the host's path parameters.
+func (s *session) noteHostProblems(host *model.Host, hostParams map[string]string) error {
 	for _, num := range host.Failed {
-		var ch model.ChangeView
-		params := maps.Clone(op.Params)
+		var change model.ChangeView
+		params := maps.Clone(hostParams)
 		params["num"] = strconv.Itoa(num)
-		err := s.cl.Call(s.ctx, client.Op{Name: "host.changes.show", Params: params}, &ch)
-		if model.CodeOf(err) == model.NotFound { // it was deleted since
+		err := s.cl.Call(s.ctx, client.Op{Name: "host.changes.show", Params: params}, &change)
+		if model.CodeOf(err) == model.NotFound { // the change was deleted after the host was read
 			continue
 		}
 
@@ -235,16 +236,16 @@ func showHost(s *session, op client.Op) error {
 			return err
 		}
 
-		s.noteFailures(ch)
+		s.noteFailures(change)
 		s.note("  to repeat what failed: muster change retry %d --wait %s", num, host.Flags())
 	}
 
 	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {
-		s.note("  to apply the description: muster host reapply --wait %s", host.Arguments())
+		s.note("  to apply the desired state: muster host reapply --wait %s", host.Arguments())
 	}
 
-	if host.Sync == model.SyncNotApplied || host.Sync == model.SyncDrifted ||
-		(host.State == model.HostError && len(host.Failed) == 0) {
+	unexplainedError := host.State == model.HostError && len(host.Failed) == 0
+	if host.Sync == model.SyncNotApplied || host.Sync == model.SyncDrifted || unexplainedError {
 		s.note("  to see more: muster drift list %s", host.Arguments())
 	}
 

@@ -22,11 +22,11 @@ The words after -- are the program and its arguments. No shell runs, and the inp
 write -- sh -c '...'. With --script, the words are the arguments of the script. Hosts with equal results are shown as
 one group. With one host or --stream, lines appear as they are printed.
 
-A command never runs twice by itself: if the agent dies meanwhile, it is interrupted, and only muster rollout retry
-repeats it. It does not wait behind changes, and a failure does not change the status of the host. Paused hosts are
-skipped. Offline hosts are named, and run it if they return before --expires.
+A command is never repeated automatically: if the agent dies while it runs, it is interrupted, and only
+muster rollout retry repeats it. It does not wait behind changes, and a failure does not change the status of the
+host. Paused hosts are skipped. Offline hosts are named, and run it if they return before --expires.
 
-The first Ctrl-C cancels the hosts that have not begun. The second kills the running commands.
+The first Ctrl-C cancels the hosts that have not started. The second kills the running commands.
 The exit status is 3 if it failed, was canceled or ran nowhere, and 4 if offline hosts may still run it.
 muster rollout output shows the output again, for 7 days. You need the group users or admin at each host.`
 
@@ -36,7 +36,8 @@ func hostCommand() command {
 		short: "Run a command or a script once on hosts",
 		long:  hostCommandHelp,
 		in:    []string{"org", "env"},
-		example: "  muster run -q env:prod -- df -h /\n  muster run web1 web2 --stream -- sh -c 'journalctl -u nginx | tail'\n" +
+		example: "  muster run -q env:prod -- df -h /\n" +
+			"  muster run web1 web2 --stream -- sh -c 'journalctl -u nginx | tail'\n" +
 			"  muster run -q app:web --script rotate.sh --as www-data --batch 10% -- --keep 5",
 		run: runHostCommand,
 		flags: func(f *pflag.FlagSet) {
@@ -53,6 +54,8 @@ func hostCommand() command {
 	}
 }
 
+// runHostCommand implements "muster run". It starts a rollout that runs a command on the selected hosts, and prints the
+// output until the rollout ends. It handles Ctrl-C itself, in order to cancel the rollout: see cancelOn.
 func runHostCommand(s *session) error {
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: rollout.ActionCommand}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
@@ -73,7 +76,8 @@ func runHostCommand(s *session) error {
 	signal.Notify(interrupts, os.Interrupt)
 	defer signal.Stop(interrupts)
 
-	// A request that is cut off may still start the rollout.
+	// Detach from the session's context. A request that Ctrl-C cut off could still start the rollout, and we would have no
+	// ID with which to cancel it.
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(s.ctx))
 	defer stop(nil)
 
@@ -102,7 +106,8 @@ func runHostCommand(s *session) error {
 	return f.follow(ctx)
 }
 
-// readHostCommand reads a command from the flags and from the words after --. It returns the words before.
+// readHostCommand fills in and validates c from the flags and from the arguments after "--". It returns the arguments
+// before "--", which are host names.
 func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err error) {
 	hosts = s.args
 	c.As = s.text("as")
@@ -118,7 +123,7 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 		script, err := s.readInput(file)
 		c.Script = string(script)
 		if err == nil && (len(script) == 0 || !utf8.Valid(script)) {
-			err = usagef("the script is empty or not UTF-8: give a text that begins with #!")
+			err = usagef("the script is empty or not UTF-8: it must be text that begins with #!")
 		}
 
 		if err != nil {
@@ -129,10 +134,10 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 			"use muster inventory run %s",
 			model.ShellWord(hosts[len(hosts)-1]))
 	case len(c.Argv) == 0:
-		return nil, usagef("which command? write it after --, as in muster run -q env:prod -- df -h, or give --script FILE")
+		return nil, usagef("which command? write it after --, as in muster run -q env:prod -- df -h, or pass --script FILE")
 	case len(c.Argv) == 1 && strings.ContainsAny(c.Argv[0], " |;") && !strings.HasPrefix(c.Argv[0], "/"):
 		return nil, usagef(
-			"no shell runs, so this would be the name of one program: leave out the quotes, or write -- sh -c %s",
+			"no shell runs, so this would be the name of one program: omit the quotes, or write -- sh -c %s",
 			model.ShellWord(c.Argv[0]))
 	}
 
@@ -150,7 +155,7 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 // selectCommandHosts sets the hosts of a request from their names or from -q.
 func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (err error) {
 	if selects := s.cmd.Flags().Changed("query"); selects == (len(names) > 0) {
-		return usagef("which hosts? give either their names before --, or -q SELECTOR; -q '*' selects all")
+		return usagef("which hosts? specify either their names before --, or -q SELECTOR; -q '*' selects all")
 	} else if selects {
 		req.Q, err = s.confirmedSelector("run "+req.Program(), false)
 		return err
@@ -168,11 +173,13 @@ func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (
 	return nil
 }
 
-// cancelOn cancels the rollout at the first interrupt, and kills its commands at the second. It returns why following
-// must end: at the third, or when the session was ended in another way.
+// cancelOn reacts to Ctrl-C while a command runs on hosts. The first interrupt cancels the hosts that have not started,
+// the second kills the running commands, and the third makes it return an error, which stops the waiting. If the
+// session ends in another way, such as SIGTERM, it cancels the rollout and returns that error immediately. It returns
+// nil when ctx ends.
 func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Signal) error {
 	left := errors.New(
-		"interrupted; commands that have begun may continue: see muster rollout output " + f.params["rollout"])
+		"interrupted; commands that have started may continue: see muster rollout output " + f.params["rollout"])
 	select {
 	case <-ctx.Done():
 		return nil
@@ -181,12 +188,12 @@ func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Sign
 		select {
 		case <-interrupts: // the same signal has ended the session
 		case <-time.After(100 * time.Millisecond):
-			f.cancel(ctx, false, "canceled the hosts that have not begun")
+			f.cancel(ctx, false, "canceled the hosts that have not started")
 			return left
 		}
 	}
 
-	f.cancel(ctx, false, "canceled the hosts that have not begun; Ctrl-C again kills the running commands")
+	f.cancel(ctx, false, "canceled the hosts that have not started; Ctrl-C again kills the running commands")
 	for _, last := range []bool{false, true} {
 		select {
 		case <-ctx.Done():

@@ -15,8 +15,9 @@ const hostFlagHelp = "host that it belongs to, as HOST or ENVIRONMENT/HOST: see 
 // takesHost reports whether the first argument in a usage line is a host.
 func takesHost(use string) bool { return slices.Index(argumentsOf(use), "HOST") == 0 }
 
-// takeHost returns the name of the host in the first argument or in --host, or "". It replaces ENVIRONMENT/HOST, as
-// lists and plans print it, by the name and --environment.
+// takeHost returns the name of the host in the first argument or in --host, or "". If the host is written as
+// ENVIRONMENT/HOST, it rewrites the command line to the bare name plus --environment, so that later code handles only
+// one form.
 func (c command) takeHost(s *session) (string, error) {
 	flags := s.cmd.Flags()
 	if flags.Lookup("environment") == nil || flags.Changed("query") {
@@ -35,7 +36,7 @@ func (c command) takeHost(s *session) (string, error) {
 	}
 
 	if other := s.text("environment"); other != "" && other != env {
-		return "", usagef("%s is not in environment %q: leave out --environment", given, other)
+		return "", usagef("%s is not in environment %q: omit --environment", given, other)
 	}
 
 	if isArgument {
@@ -47,15 +48,16 @@ func (c command) takeHost(s *session) (string, error) {
 	return name, flags.Set("environment", env)
 }
 
-// proposeHost adds a proposal to the error for a host that is in another environment, or is a selector.
-func (s *session) proposeHost(name string, err error) error {
+// suggestHost adds a suggestion to a "no host" error: to use -q if name looks like a selector, or the hosts with that
+// name in other environments. It returns other errors unchanged.
+func (s *session) suggestHost(name string, err error) error {
 	if s.cl == nil || model.CodeOf(err) != model.NotFound ||
 		!strings.Contains(err.Error(), fmt.Sprintf("no host %q", name)) {
 		return err
 	}
 
 	if strings.ContainsAny(name, "*?:,") && s.cmd.Flags().Lookup("query") != nil {
-		return fmt.Errorf("%w: for several hosts, give -q '%s' instead", err, name)
+		return fmt.Errorf("%w: for several hosts, pass -q '%s' instead", err, name)
 	}
 
 	found, _ := s.selectedHosts(model.Term("name", name)) // the first error matters
@@ -74,8 +76,8 @@ func (s *session) proposeHost(name string, err error) error {
 // printList prints objects. With -o name, a host outside the current environment is ENVIRONMENT/HOST: the next command
 // would take the bare name for another host.
 func (s *session) printList(items []json.RawMessage, cols []model.Column) error {
-	if s.form != "name" || len(cols) < 2 || cols[1].Field != "environment" ||
-		(cols[0].Field != "host" && cols[0].Field != "name") {
+	listsHosts := len(cols) >= 2 && cols[1].Field == "environment" && (cols[0].Field == "host" || cols[0].Field == "name")
+	if s.form != "name" || !listsHosts {
 		return s.printer.printList(items, cols)
 	}
 

@@ -30,7 +30,8 @@ func hostSessionCommand() command {
 				extra:   1,
 				list:    true,
 				example: "  muster host session list --open\n  muster host session list Prod/web1",
-				long:    "List your sessions, and all on the hosts where you are in the group admin. Those of deleted hosts stay.",
+				long: "List your sessions, and all on the hosts where you are in the group admin. " +
+					"The sessions of deleted hosts are kept.",
 				columns: columns("ID", "id", "ENVIRONMENT", "environment", "HOST", "host", "ACCOUNT", "account",
 					"USER", "user", "BEGAN", "began", "ENDED", "ended", "REASON", "reason"),
 				flags: func(f *pflag.FlagSet) {
@@ -43,7 +44,7 @@ func hostSessionCommand() command {
 					}
 
 					defer op.Query.Del("order")
-					return newest(s, op)
+					return requestNewest(s, op)
 				},
 			},
 			{
@@ -64,7 +65,8 @@ func hostSessionCommand() command {
 				long: "Play the output of a session's terminal, with its commands, paths of SFTP and forwards in brackets. " +
 					"Pauses last at most 2\n" +
 					"seconds; into a pipe there are none. It needs the group admin at the host, and is audited.",
-				example: "  muster host session play 5c1e9a07b2d43f60 --speed 4\n  muster host session play 5c1e9a07b2d43f60 | " +
+				example: "  muster host session play 5c1e9a07b2d43f60 --speed 4\n" +
+					"  muster host session play 5c1e9a07b2d43f60 | " +
 					"grep -a passwd\n" +
 					"  muster host session play 5c1e9a07b2d43f60 --cast > web1.cast && asciinema play web1.cast",
 				flags: func(f *pflag.FlagSet) {
@@ -85,6 +87,8 @@ func hostSessionCommand() command {
 
 const longestPause = 2 * time.Second
 
+// play replays the recording of an SSH session. On a terminal it keeps the original timing, scaled by --speed and with
+// pauses limited to longestPause. With --cast, it prints the recording unchanged.
 func play(s *session, op client.Op) error {
 	if s.on("cast") {
 		return s.cl.Stream(s.ctx, op, nil, 0, s.w)
@@ -92,10 +96,10 @@ func play(s *session, op client.Op) error {
 
 	speed, err := s.cmd.Flags().GetFloat64("speed")
 	if err != nil || !(speed > 0) {
-		return usagef("--speed %s: give a number above 0", s.text("speed"))
+		return usagef("--speed %s: specify a number above 0", s.text("speed"))
 	}
 
-	var cast bytes.Buffer // all of it, since the server does not wait for a slow reader
+	var cast bytes.Buffer // all of it, because the server does not wait for a slow reader
 	if err := s.cl.Stream(s.ctx, op, nil, 0, &cast); err != nil {
 		return err
 	}
@@ -157,7 +161,9 @@ var (
 // pass returns what may be printed of the next output.
 func (f *screenFilter) pass(text string) string {
 	var out strings.Builder
-	for text, f.partial = f.partial+text, ""; text != ""; {
+	text = f.partial + text
+	f.partial = ""
+	for text != "" {
 		end := strings.IndexFunc(text, func(r rune) bool {
 			return unicode.IsControl(r) && !strings.ContainsRune("\r\n\t\b", r)
 		})

@@ -93,7 +93,8 @@ func TestUnknownFieldIsRefusedOrWarnedOf(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.expect("application update web -f "+sh.file("u.yaml", "users: [{name: u, state: absent}]"),
 		exitUsage, `users[0]: there is no field "state"`)
-	sh.expect("application update web -f "+sh.file("h.yaml", "handlers: [{on: [backend_*]}]"), exitUsage, "is not expanded as a pattern")
+	sh.expect("application update web -f "+sh.file("h.yaml", "handlers: [{on: [backend_*]}]"),
+		exitUsage, "is not expanded as a pattern")
 	var warnings []string
 	cl, err := client.New(client.Config{
 		URL:      sh.env["MUSTER_API"],

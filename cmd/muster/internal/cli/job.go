@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
 
-// jobCommands returns the subcommands of job besides those of every type.
+// jobCommands returns the subcommands of job other than the standard ones.
 func jobCommands() []command {
 	return []command{
 		{
@@ -23,7 +23,8 @@ func jobCommands() []command {
 			route:   "jobs.run",
 			waits:   waitsForAll,
 			request: runJobRequest,
-			long: "Run a job now, with your rights. --batch, --max-failures, --canary, --check and --soak replace those " +
+			long: "Run a job now, with your permissions. --batch, --max-failures, --canary, --check and --soak override " +
+				"the settings " +
 				"of the job for this run.",
 		},
 		{
@@ -59,6 +60,7 @@ func (s *session) noteSkippedJob(response []byte) {
 	}
 }
 
+// listActions prints the actions that a job can run on selected hosts. Optional arguments are shown in brackets.
 func listActions(s *session, op client.Op) error {
 	actions, err := client.List[model.ActionDefinition](s.ctx, s.cl, op)
 	if err != nil {
@@ -103,7 +105,8 @@ func jobFlags(f *pflag.FlagSet) {
 	mayBeEmpty(f, "query", "batch", "canary", "check", "soak", "arg")
 }
 
-// addJobSelection sets the fields of a job that jobFlags stand for.
+// addJobSelection copies the flags of jobFlags that the user passed into a job's document: the selector, the waves, and
+// the action's arguments.
 func (s *session) addJobSelection(doc map[string]any) (err error) {
 	given := s.cmd.Flags().Changed
 	for flag, field := range map[string]string{
@@ -149,7 +152,7 @@ func jobArguments(given []string) (map[string]any, error) {
 
 		name, value, ok := strings.Cut(pair, "=")
 		if _, twice := arguments[name]; !ok || twice {
-			return nil, usagef("give each --arg once, as NAME=VALUE: see muster job actions")
+			return nil, usagef("specify each --arg once, as NAME=VALUE: see muster job actions")
 		}
 
 		arguments[name] = value

@@ -119,9 +119,9 @@ func parseExpression(s string) (e jp.Expr, err error) {
 	return e, nil
 }
 
-// print prints the values that the expressions find in a document.
+// print evaluates the path against a JSON document and writes the result to w.
 func (p *jsonPath) print(w io.Writer, doc []byte) error {
-	v, err := forPaths(doc)
+	root, err := forPaths(doc)
 	if err != nil {
 		return fmt.Errorf("printing by JSONPath: %w", err)
 	}
@@ -130,23 +130,8 @@ func (p *jsonPath) print(w io.Writer, doc []byte) error {
 	for _, part := range p.parts {
 		if part.expr == nil {
 			out.WriteString(part.text)
-			continue
-		}
-
-		for i, found := range part.expr.Get(v) {
-			text, err := pathText(found)
-			if err != nil {
-				return err
-			}
-
-			if i > 0 && !p.lines {
-				out.WriteByte(' ')
-			}
-
-			out.WriteString(text)
-			if p.lines {
-				out.WriteByte('\n')
-			}
+		} else if err := p.writeMatches(&out, part.expr.Get(root)); err != nil {
+			return err
 		}
 	}
 
@@ -155,7 +140,8 @@ func (p *jsonPath) print(w io.Writer, doc []byte) error {
 		text += "\n"
 	}
 
-	if isTerminal(w) { // names must not contain control sequences
+	// Values come from other users, whose control sequences must not reach a terminal.
+	if isTerminal(w) {
 		lines := strings.Split(text, "\n")
 		for i := range lines {
 			lines[i] = oneLine(lines[i])
@@ -166,6 +152,27 @@ func (p *jsonPath) print(w io.Writer, doc []byte) error {
 
 	_, err = io.WriteString(w, text)
 	return err
+}
+
+// writeMatches writes the values that one expression matched, one per line or separated by spaces.
+func (p *jsonPath) writeMatches(out *strings.Builder, matches []any) error {
+	for i, match := range matches {
+		text, err := pathText(match)
+		if err != nil {
+			return err
+		}
+
+		if i > 0 && !p.lines {
+			out.WriteByte(' ')
+		}
+
+		out.WriteString(text)
+		if p.lines {
+			out.WriteByte('\n')
+		}
+	}
+
+	return nil
 }
 
 // pathText returns a string unchanged, and other values as JSON.

@@ -27,7 +27,8 @@ func (s *session) hasPassphrase() bool {
 	return s.text("passphrase-file") != "" || s.cmd.Flags().Changed("passphrase-fd")
 }
 
-// passphrase reads the passphrase from the flags' source, or asks on a terminal, twice for a new one.
+// passphrase reads a passphrase from --passphrase-file or --passphrase-fd, or else asks for it on the terminal. If
+// isNew is set, it asks twice to catch typos.
 func (s *session) passphrase(isNew bool) (string, error) {
 	path := s.text("passphrase-file")
 	fd, err := s.cmd.Flags().GetInt("passphrase-fd")
@@ -35,13 +36,13 @@ func (s *session) passphrase(isNew bool) (string, error) {
 	case err != nil:
 		return "", err
 	case path != "" && fd >= 0:
-		return "", usagef("give --passphrase-file or --passphrase-fd, not both")
+		return "", usagef("pass --passphrase-file or --passphrase-fd, not both")
 	case path != "":
 		return readSecret(path)
 	case fd >= 0:
 		f := os.NewFile(uintptr(fd), "passphrase")
 		if f == nil {
-			return "", usagef("--passphrase-fd %d is no open descriptor", fd)
+			return "", usagef("--passphrase-fd %d is not an open file descriptor", fd)
 		}
 
 		pass, err := askSecret(s.ctx, io.LimitReader(f, 4096), io.Discard, "")
@@ -55,7 +56,7 @@ func (s *session) passphrase(isNew bool) (string, error) {
 
 		return pass, nil
 	case !isTerminal(s.cmd.InOrStdin()):
-		return "", usagef("a passphrase is needed: give it with --passphrase-file or --passphrase-fd, " +
+		return "", usagef("a passphrase is needed: pass it with --passphrase-file or --passphrase-fd, " +
 			"or run this on a terminal, which asks for it")
 	}
 
@@ -66,7 +67,7 @@ func (s *session) passphrase(isNew bool) (string, error) {
 
 	again, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "The same again")
 	if err == nil && again != pass {
-		err = usagef("these are two passphrases: nothing was written")
+		err = usagef("the passphrases do not match: nothing was written")
 	}
 
 	return pass, err
@@ -76,7 +77,7 @@ func (s *session) passphrase(isNew bool) (string, error) {
 func (s *session) keyFile(path string) (*seal.Keyring, error) {
 	if path == "" {
 		if s.hasPassphrase() {
-			return nil, usagef("a passphrase opens a key file: give --key-file, too")
+			return nil, usagef("a passphrase opens a key file: pass --key-file, too")
 		}
 
 		return nil, nil

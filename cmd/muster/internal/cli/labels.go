@@ -37,7 +37,7 @@ func changeLabels(old model.Labels, changes []string) (model.Labels, error) {
 		} else if key, ok := strings.CutSuffix(change, "-"); ok {
 			delete(labels, key)
 		} else {
-			return nil, usagef("label %q: give KEY=VALUE, like role=web", change)
+			return nil, usagef("label %q: specify KEY=VALUE, like role=web", change)
 		}
 	}
 

@@ -6,22 +6,22 @@ func templateLevel(s *session) (string, error) {
 		return of[0], nil
 	}
 
-	return "", usagef("of what? give one of --application, --platform and --distribution")
+	return "", usagef("of what? specify one of --application, --platform and --distribution")
 }
 
-// settingLevel returns the innermost level in the flags, or else that of scopeLevel.
+// settingLevel returns the innermost level in the flags, or else the result of scopeLevel.
 func settingLevel(s *session) (string, error) {
 	of := s.given("application", "platform", "distribution", "hostgroup", "role")
 	host := s.text("host") != ""
 	switch {
 	case len(of) > 1:
-		return "", usagef("give one of --application, --platform, --distribution, --hostgroup and --role")
+		return "", usagef("specify one of --application, --platform, --distribution, --hostgroup and --role")
 	case len(of) == 0:
 		return scopeLevel(s)
 	case of[0] == "application" && !host:
-		return "", usagef("--application names an application on a host: give --host too")
+		return "", usagef("--application names an application on a host: pass --host too")
 	case (of[0] == "hostgroup" || of[0] == "role") && host:
-		return "", usagef("--%s and --host name two places: give one", of[0])
+		return "", usagef("--%s and --host name two places: specify one", of[0])
 	case host:
 		return map[string]string{
 			"application":  "context",
@@ -39,7 +39,7 @@ func scopeLevel(s *session) (string, error) {
 	level, err := flagLevel(s)
 	if s.on("no-environment") {
 		if level != "organization" {
-			return "", usagef("give --no-environment or --%s, not both", level)
+			return "", usagef("pass --no-environment or --%s, not both", level)
 		}
 	} else if level == "organization" && s.environment(s.organization()) != "" {
 		level = "environment"
@@ -48,7 +48,8 @@ func scopeLevel(s *session) (string, error) {
 	return level, err
 }
 
-// flagLevel is scopeLevel from the flags alone, for logs: those of the organization contain more.
+// flagLevel is like scopeLevel, but ignores the default environment. Logs use it, because the organization's log
+// contains more than an environment's.
 func flagLevel(s *session) (string, error) {
 	return append(s.given("host", "environment"), "organization")[0], nil
 }

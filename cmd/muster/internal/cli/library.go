@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -46,8 +45,9 @@ func libraryCommand() command {
 				extra: 1,
 				long: "Copy an application of the library into the organization. muster host install does that, too, " +
 					"if the organization lacks it.",
-				example: "  muster application library add nginx\n  muster application library add nginx --name intranet",
-				flags:   func(f *pflag.FlagSet) { f.String("name", "", "name of the copy, if not that in the library") },
+				example: "  muster application library add nginx\n" +
+					"  muster application library add nginx --name intranet",
+				flags: func(f *pflag.FlagSet) { f.String("name", "", "name of the copy, if not that in the library") },
 				send: func(s *session, op client.Op) error {
 					op.Body = map[string]string{"published": s.args[0], "name": s.text("name")}
 					return s.writeCopy(op, "added")
@@ -71,6 +71,8 @@ func libraryCommand() command {
 	}
 }
 
+// listLibrary lists the applications that come with Muster, each with the current organization's copies of it and
+// whether those are edited or outdated.
 func listLibrary(s *session) error {
 	all, err := s.cl.ListLibrary(s.ctx)
 	if err != nil {
@@ -118,7 +120,8 @@ func showLibrary(s *session, op client.Op) error {
 	return err
 }
 
-// writeCopy sends a write of a copy, and reports it with a verb.
+// writeCopy sends a request that creates or updates the organization's copy of a library application, and reports it
+// with verb.
 func (s *session) writeCopy(op client.Op, verb string) error {
 	var doc spec.Purchased
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
@@ -126,13 +129,15 @@ func (s *session) writeCopy(op client.Op, verb string) error {
 	}
 
 	if !s.tabular() {
-		return s.printOne(json.RawMessage(model.ToJSON(doc)), columns("NAME", "name"))
+		return s.printOne(model.ToJSON(doc), columns("NAME", "name"))
 	}
 
 	s.note("%s: %s application %s from the library", op.Params["org"], verb, oneLine(doc.Name))
 	return nil
 }
 
+// updateFromLibrary replaces the organization's copy of a library application with the library's version. If the output
+// is a table and the copy is edited or outdated, it prints the diff first.
 func updateFromLibrary(s *session, op client.Op) error {
 	org := op.Params["org"]
 	op.Body = spec.Pull{ForceUpdate: s.on("force")}

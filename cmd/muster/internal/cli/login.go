@@ -74,7 +74,7 @@ func decodeContexts(b []byte) (c contexts, err error) {
 	return c, err
 }
 
-// updateContexts changes the file. Other processes wait meanwhile, so that none loses its change.
+// updateContexts changes the file. It holds a lock on the file, so that concurrent updates are not lost.
 func updateContexts(env func(string) string, change func(all *contexts) error) error {
 	path := contextsFile(env)
 	if path == "" {
@@ -114,9 +114,9 @@ func (s *session) loginAt(root string) (login, error) {
 	return at, err
 }
 
-// place returns the login whose organization and environment are the defaults. It is empty if flags or variables have
-// other credentials or another server.
-func (s *session) place() login {
+// defaultsLogin returns the login whose organization and environment are the defaults. It is empty if flags or
+// variables have other credentials or another server.
+func (s *session) defaultsLogin() login {
 	if s.value("appkey-file") != "" || s.value("user") != "" {
 		return login{}
 	}
@@ -136,16 +136,17 @@ func (s *session) organization() string {
 		return org
 	}
 
-	return s.place().Organization
+	return s.defaultsLogin().Organization
 }
 
-// environment does the same for the environment. That of the login only counts for the login's organization.
+// environment returns the environment in the flag, the variable or the login, in this order, or "". The login's
+// environment applies only if org is the login's organization.
 func (s *session) environment(org string) string {
 	if env := s.value("environment"); env != "" {
 		return env
 	}
 
-	if at := s.place(); at.Organization == org {
+	if at := s.defaultsLogin(); at.Organization == org {
 		return at.Environment
 	}
 
@@ -159,8 +160,9 @@ func loginCommand() command {
 		access: offline,
 		run:    logIn,
 		long: `Log in with a user and a password, and keep the token of the session, readable only by its owner, in
-$XDG_CONFIG_HOME/muster/contexts.yaml. The password is asked for on a terminal, else read from standard input
-or --password-file; it is not stored. The other commands use the login, unless flags or variables have other credentials.`,
+$XDG_CONFIG_HOME/muster/contexts.yaml. The password is asked for on a terminal, else read from standard input or
+--password-file; it is not stored. The other commands use the login, unless flags or variables have other
+credentials.`,
 		example: "  muster login --api https://muster.example.org/api --user anna\n" +
 			"  muster login --user anna --password-file /run/anna.pw --expires 720h",
 		flags: func(f *pflag.FlagSet) {
@@ -174,6 +176,8 @@ or --password-file; it is not stored. The other commands use the login, unless f
 	}
 }
 
+// logIn implements "muster login". It exchanges the user's password for a session token, and stores the token as the
+// current context. A context that is reused for the same server keeps its default organization and environment.
 func logIn(s *session) error {
 	cfg := client.Config{URL: strings.TrimRight(s.value("api"), "/"), User: s.value("user"), Code: s.text("code")}
 	if cfg.URL == "" {
@@ -181,14 +185,14 @@ func logIn(s *session) error {
 	}
 
 	if cfg.User == "" {
-		return usagef("who logs in? give --user")
+		return usagef("who logs in? pass --user")
 	}
 
 	var err error
 	if file := s.value("password-file"); file != "" {
 		cfg.Password, err = readSecret(file)
 	} else {
-		cfg.Password, err = s.ask("Password of "+cfg.User, "password", "type it, or give --password-file")
+		cfg.Password, err = s.ask("Password of "+cfg.User, "password", "type it, or pass --password-file")
 	}
 
 	if err != nil {
@@ -286,7 +290,7 @@ func changeContext(change func(s *session, all *contexts, name string) error) fu
 }
 
 func contextCommand(env func(string) string) *cobra.Command {
-	list := func(s *session, all contexts, names []string) (items []json.RawMessage) {
+	list := func(all contexts, names []string) (items []json.RawMessage) {
 		for _, name := range names {
 			at := all.Contexts[name]
 			doc, _ := json.Marshal(map[string]any{
@@ -309,9 +313,9 @@ func contextCommand(env func(string) string) *cobra.Command {
 	cmd := command{
 		use:   "context",
 		short: "Logins stored on this machine, with their default organization and environment",
-		long: `Logins stored on this machine, each with a default organization and environment for commands that need one. Flags and variables
-override them. The commands audit and events do not use these defaults, since they show the whole site without an organization. Commands for a
-folder use the organization in the folder.`,
+		long: `Logins stored on this machine, each with a default organization and environment for commands that
+need one. Flags and variables override them. The commands audit and events do not use these defaults, because they
+show the whole site without an organization. Commands for a directory use the organization in the directory.`,
 		example: "  muster context list\n  muster context set --organization acme --environment Prod\n" +
 			"  muster context use production",
 		flags:  outputFlag,
@@ -327,7 +331,7 @@ folder use the organization in the folder.`,
 						return err
 					}
 
-					return s.printList(list(s, all, slices.Sorted(maps.Keys(all.Contexts))), cols)
+					return s.printList(list(all, slices.Sorted(maps.Keys(all.Contexts))), cols)
 				},
 			},
 			{
@@ -340,7 +344,7 @@ folder use the organization in the folder.`,
 						return err
 					}
 
-					return s.printOne(list(s, all, []string{name})[0], cols)
+					return s.printOne(list(all, []string{name})[0], cols)
 				},
 			},
 			{
@@ -348,8 +352,8 @@ folder use the organization in the folder.`,
 				short:  "Set the organization and environment of a login, by default the current one",
 				access: offline,
 				run:    changeContext(setContext),
-				long: `Set the default organization and environment of commands. A new organization removes the environment, unless one is
-given, too. An empty string removes a default: --environment=.`,
+				long: `Set the default organization and environment of commands. A new organization removes the
+environment, unless one is given, too. An empty string removes a default: --environment=.`,
 				flags: func(f *pflag.FlagSet) {
 					f.StringP("organization", "O", "", "organization of commands that name none")
 					f.StringP("environment", "E", "", "environment of commands that name none")
@@ -388,7 +392,7 @@ func setContext(s *session, all *contexts, name string) error {
 	at := all.Contexts[name]
 	flags := s.cmd.Flags()
 	if !flags.Changed("organization") && !flags.Changed("environment") {
-		return usagef("set what? give --organization, --environment, or both")
+		return usagef("set what? pass --organization, --environment, or both")
 	}
 
 	if org := s.text("organization"); flags.Changed("organization") && org != at.Organization {
@@ -401,7 +405,7 @@ func setContext(s *session, all *contexts, name string) error {
 	}
 
 	if at.Environment != "" && at.Organization == "" {
-		return usagef("environment %q of which organization? give --organization, too", at.Environment)
+		return usagef("environment %q of which organization? pass --organization, too", at.Environment)
 	}
 
 	all.Contexts[name] = at

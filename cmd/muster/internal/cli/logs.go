@@ -29,14 +29,14 @@ func auditFlags(f *pflag.FlagSet) {
 	f.String("object", "", "only actions on this path or below it: environments/Dev")
 	f.String("text", "", "only records that contain this string, ignoring case")
 	f.String("cursor", "", "continue after this cursor of a record")
-	f.Bool("secrets", false, "only actions that showed secrets in clear")
+	f.Bool("secrets", false, "only actions that showed secrets in plaintext")
 }
 
 // auditFilter adds the flags of auditFlags to an operation.
 func auditFilter(s *session, op *client.Op) error {
 	for _, name := range []string{"since", "until"} {
 		if value := s.text(name); value != "" {
-			op.Query.Set(name, timeNamed(value, time.Now()))
+			op.Query.Set(name, normalizeTime(value, time.Now()))
 		}
 	}
 
@@ -53,9 +53,9 @@ func auditFilter(s *session, op *client.Op) error {
 	return nil
 }
 
-// timeNamed returns a time for the API: of yesterday and today, the time at which they began here; of a number of days,
-// as of 7d, the hours.
-func timeNamed(text string, now time.Time) string {
+// normalizeTime converts a time that the user typed to a form that the API accepts. "yesterday" and "today" become
+// local midnight, and days such as 7d become hours. Text that it does not recognize is returned unchanged.
+func normalizeTime(text string, now time.Time) string {
 	if at, err := time.Parse(readableLayout, text); err == nil { // as tables print it
 		return at.Format(time.RFC3339)
 	}
@@ -75,9 +75,9 @@ func timeNamed(text string, now time.Time) string {
 	return text
 }
 
-// parseTime parses what timeNamed accepts, a time without a zone as UTC. "" is the zero time.
+// parseTime parses what normalizeTime accepts, a time without a zone as UTC. "" is the zero time.
 func parseTime(text string, now time.Time) (time.Time, error) {
-	named := timeNamed(text, now)
+	named := normalizeTime(text, now)
 	if ago, err := time.ParseDuration(named); err == nil && ago >= 0 {
 		return now.Add(-ago), nil
 	}
@@ -92,18 +92,18 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 		return time.Time{}, nil
 	}
 
-	return time.Time{}, usagef("%q is no time: give yesterday, a day like 2026-01-31, "+
+	return time.Time{}, usagef("%q is not a valid time: specify yesterday, a day like 2026-01-31, "+
 		"a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d", text)
 }
 
 // limitFlag adds the flag --limit, which newest reads.
 func limitFlag(f *pflag.FlagSet) { f.Int("limit", 50, "how many, up to 1000") }
 
-// newest requests as many records as --limit says, newest first.
-func newest(s *session, op *client.Op) error {
+// requestNewest requests as many records as --limit says, newest first.
+func requestNewest(s *session, op *client.Op) error {
 	limit, err := s.cmd.Flags().GetInt("limit")
 	if err == nil && (limit < 1 || limit > 1000) {
-		err = usagef("--limit %d: give 1 to 1000", limit)
+		err = usagef("--limit %d: specify 1 to 1000", limit)
 	}
 
 	op.Query.Set("order", "newest")
@@ -126,17 +126,18 @@ func auditCommand() command {
 		},
 		request: func(s *session, op *client.Op) error {
 			_ = auditFilter(s, op) // it never fails
-			return newest(s, op)
+			return requestNewest(s, op)
 		},
-		long: `The audit log: every write, and every read of secrets in clear, newest first. It shows a host, an environment or an
-organization. Without one, administrators see actions outside of organizations (users, sessions, the cluster). -o yaml shows the
-fields of each object before and after the write, with masked secrets.
+		long: `The audit log: every change, and every read of secrets in plaintext, newest first. It shows a host,
+an environment or an organization. Without one, administrators see actions outside of organizations (users,
+sessions, the cluster). -o yaml shows the fields of each object before and after the change, with masked secrets.
 
-For a host, it also shows what was done elsewhere and changed the host: to settings of its organization and environment, and to
-its applications, platform and distribution. The host's stored changes say what that was: see muster change list --all.
+For a host, it also shows what was done elsewhere and changed the host: to settings of its organization and
+environment, and to its applications, platform and distribution. The host's stored changes say what that was: see
+muster change list --all.
 
-"muster log audit export" writes all records as JSON lines, oldest first. If it is interrupted, continue with --cursor and the
-cursor of the last line.`,
+"muster log audit export" writes all records as JSON lines, oldest first. If it is interrupted, continue with
+--cursor and the cursor of the last line.`,
 		example: "  muster log audit --host web1 -O acme -E Prod --since yesterday\n" +
 			"  muster log audit -O acme --since 24h\n  muster log audit -O acme --kind setting --text port -o yaml\n" +
 			"  muster log audit -O acme --secrets\n  muster log audit export -O acme > audit.jsonl",
@@ -167,7 +168,7 @@ func deliveries(n noun, short string) command {
 		short:   short,
 		route:   n.Route + ".deliveries.list",
 		flags:   limitFlag,
-		request: newest,
+		request: requestNewest,
 		list:    true,
 		columns: columns("TIME", "timestamp", "ID", "id", "EVENT", "kind", "ATTEMPT", "attempt", "STATUS",
 			"status", "ERROR", "error", "NEXT", "next"),
@@ -181,7 +182,8 @@ func logCommand() command {
 		short: "Logs: who did what, events, and what agents reported",
 		in:    []string{"env", "host"},
 		sub:   []command{auditCommand(), eventsCommand()},
-		example: "  muster log audit -O acme --since yesterday\n  muster log events --follow\n  muster log agent -O acme\n" +
+		example: "  muster log audit -O acme --since yesterday\n" +
+			"  muster log events --follow\n  muster log agent -O acme\n" +
 			"  muster log other -O acme -E Dev --host web1",
 	}
 

@@ -103,7 +103,7 @@ func lifeCommands() []command {
 			flags: tokenOnlyFlag,
 			long: "The host keeps its changes, settings and applications, and the applications are installed again when " +
 				"the machine\n" +
-				"enrolls. The keys of its present agent are refused at once, and pending changes are canceled. " +
+				"enrolls. The keys of its present agent are refused immediately, and pending changes are canceled. " +
 				"The token works once,\n" +
 				"for this host, within a day; run the command again for another.",
 			example: "  muster machine reenroll web1 -O acme -E Dev      # paste the printed line on the machine",
@@ -168,7 +168,7 @@ func powerCommands() (all []command) {
 		{"pause", "Pause the machine of a host", model.InstancePaused},
 		{"resume", "Resume the paused machine of a host", model.InstanceRunning},
 		{"stop", "Shut down the machine of a host", model.InstanceStopped},
-		{"off", "Turn off the machine of a host, at once", model.InstanceStopped}, {
+		{"off", "Turn off the machine of a host immediately", model.InstanceStopped}, {
 			"reboot",
 			"Reboot the machine of a host through its platform; see also muster host reboot",
 			model.InstanceRunning,
@@ -182,7 +182,7 @@ func powerCommands() (all []command) {
 			waitHelp: "wait until it is done",
 			timeout:  20 * time.Minute,
 			send: onMachine(func(m machine) (bool, error) {
-				return !m.working() && m.instance.State == power.state, m.failure()
+				return !m.isBusy() && m.instance.State == power.state, m.failure()
 			}),
 		})
 	}
@@ -294,25 +294,25 @@ type machine struct {
 	exists   bool
 }
 
-// working reports whether a driver is working on the machine.
-func (m machine) working() bool { return m.instance.Step != "" }
+// isBusy reports whether a driver is working on the machine.
+func (m machine) isBusy() bool { return m.instance.Step != "" }
 
 // failure returns the machine's permanent error, nil if there is none.
 func (m machine) failure() error {
-	if m.exists && !m.working() && m.instance.Error != "" {
+	if m.exists && !m.isBusy() && m.instance.Error != "" {
 		return errors.New(m.instance.Error)
 	}
 
 	return nil
 }
 
-func isIdle(m machine) (bool, error) { return !m.working(), m.failure() }
+func isIdle(m machine) (bool, error) { return !m.isBusy(), m.failure() }
 
 // isReady also waits for the driver: the agent can enroll before its last call has returned, and until then other work
 // is refused.
 func isReady(m machine) (bool, error) {
 	if m.host.State != model.HostError {
-		return m.host.State == model.HostReady && !m.working(), nil
+		return m.host.State == model.HostReady && !m.isBusy(), nil
 	}
 
 	if err := m.failure(); err != nil {
@@ -351,7 +351,8 @@ func (s *session) machine(ctx context.Context, host map[string]string) (m machin
 	return m, err
 }
 
-// onMachine returns a function that calls a route, and with --wait waits until done returns true.
+// onMachine returns a send function that calls the command's route. With --wait, it then polls the host's machine until
+// done returns true or an error.
 func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op) error {
 	return func(s *session, op client.Op) error {
 		if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.on("wait") {
@@ -359,31 +360,37 @@ func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op
 		}
 
 		return s.waitShownBy("muster machine show "+op.Params["host"], func(ctx context.Context) error {
-			tick := time.NewTicker(pollInterval)
-			defer tick.Stop()
-			for last := ""; ; {
-				m, err := s.machine(ctx, op.Params)
-				if err != nil && ctx.Err() == nil && !isPassing(err) {
-					return err
-				}
-
-				if err == nil {
-					if text := m.String(); text != last && isTerminal(s.cmd.ErrOrStderr()) {
-						s.note("%s", text)
-						last = text
-					}
-
-					if over, err := done(m); err != nil || over {
-						return err
-					}
-				}
-
-				select {
-				case <-tick.C:
-				case <-ctx.Done():
-					return context.Cause(ctx)
-				}
-			}
+			return s.pollMachine(ctx, op.Params, done)
 		})
+	}
+}
+
+// pollMachine reads a host's machine until done returns true or an error, or ctx ends. It keeps polling through
+// transient errors, such as a leader election. On a terminal, it prints each new state.
+func (s *session) pollMachine(ctx context.Context, host map[string]string, done func(machine) (bool, error)) error {
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+
+	lastState := ""
+	for {
+		m, err := s.machine(ctx, host)
+		if err == nil {
+			if text := m.String(); text != lastState && isTerminal(s.cmd.ErrOrStderr()) {
+				s.note("%s", text)
+				lastState = text
+			}
+
+			if finished, err := done(m); err != nil || finished {
+				return err
+			}
+		} else if ctx.Err() == nil && !isTransient(err) {
+			return err
+		}
+
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
 	}
 }

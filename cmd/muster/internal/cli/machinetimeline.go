@@ -63,12 +63,13 @@ func stepLine(e model.MachineEntry) string {
 		readableTime(model.FormatTime(e.Start)), e.Step, e.Result, took, strings.Join(lines, "\n    ")))
 }
 
-// isPassing reports whether an error may end with the election of a leader or the restart of a node.
-func isPassing(err error) bool {
+// isTransient reports whether an error may end with the election of a leader or the restart of a node.
+func isTransient(err error) bool {
 	return client.IsUnreachable(err) || model.CodeOf(err) == model.Unavailable
 }
 
-// provisionAndFollow starts a provisioning. With --wait it prints the steps until the host is ready.
+// provisionAndFollow starts provisioning a host's machine. With --wait, it prints the steps until the host is ready. If
+// the server refuses for several reasons, it prints each on its own line.
 func provisionAndFollow(s *session, op client.Op) error {
 	steps := machineSteps{cl: s.cl, host: op.Params}
 	if s.on("wait") {

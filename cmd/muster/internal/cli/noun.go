@@ -31,7 +31,7 @@ func nounCommands() []command {
 	var all []command
 	for _, t := range types() {
 		owner, _ := model.TypeNamed(t.Owner)
-		if t.Command.Noun != "" && (t.Owner == "" || ofScope(owner.Param)) && !slices.Contains(related, t.Name) {
+		if t.Command.Noun != "" && (t.Owner == "" || isScopeParam(owner.Param)) && !slices.Contains(related, t.Name) {
 			all = append(all, nounOf(t).command())
 		}
 	}
@@ -48,7 +48,7 @@ func typeCommand(name string, without ...string) command {
 
 func (n noun) command() command {
 	c := command{use: n.Command.Noun, short: n.Command.Summary, example: n.Command.Example, sub: n.verbs()}
-	if !ofScope(n.Param) {
+	if !isScopeParam(n.Param) {
 		for _, t := range model.TypesOf(n.Name) {
 			if t.Command.Noun != "" {
 				c.sub = append(c.sub, nounOf(t).command())
@@ -76,14 +76,16 @@ func (n noun) verbs() []command {
 	updateHelp := ""
 	if n.Files {
 		updateHelp = "Files, parameters and settings in the document must be unchanged. To change them, use muster file,\n" +
-			"muster parameter and muster setting, or muster apply for a folder with everything."
+			"muster parameter and muster setting, or muster apply for a directory with everything."
 	}
 
 	var showFlags func(*pflag.FlagSet)
 	if n.Name == "application" {
 		updateHelp = "The files of the document, their contents and its parameters are written too, all as one change.\n" +
-			"A document with format: 2 and a name is the whole application: what it lacks is removed."
-		showFlags = func(f *pflag.FlagSet) { f.Bool("contents", false, "with format 2, add the contents of the files") }
+			"A document with format: 2 and a name is the whole application: what it lacks is removed." // words:allow
+		showFlags = func(f *pflag.FlagSet) {
+			f.Bool("contents", false, "add the contents of the files (not for applications in ComodIT's format)")
+		}
 	}
 
 	all := []command{
@@ -158,14 +160,14 @@ func (n noun) words() (one, many string) {
 		"enroll-token": "enrollment token",
 		"git":          "Git repository",
 		"hostgroup":    "host group",
-		"key":          "application key",
+		"key":          "API key",
 		"machine":      "operation",
 		"notification": "channel",
 	}[n.Command.Noun], n.Command.Noun)
 
 	one = "a " + word
 	many = word + "s"
-	if strings.ContainsAny(word[:1], "aeio") {
+	if strings.ContainsAny(word[:1], "aeioA") {
 		one = "an " + word
 	}
 
@@ -199,8 +201,8 @@ func (n noun) flags(f *pflag.FlagSet) {
 	}
 }
 
-// write returns a function that creates or updates an object. The document comes from a file, flags replace its fields,
-// and the argument is its name.
+// write returns the implementation of the subcommand "create" or "update". The object's document comes from --file,
+// flags override its fields, and the argument is the object's name.
 func (n noun) write(verb string) func(s *session) error {
 	return func(s *session) error {
 		doc, err := n.document(s, verb)
@@ -209,53 +211,82 @@ func (n noun) write(verb string) func(s *session) error {
 		}
 
 		if verb == "create" {
-			if err := s.addDriverAndSettings(doc); err != nil {
-				return err
-			}
+			return n.createObject(s, doc)
 		}
 
-		op := client.Op{Name: n.Route + "." + verb, Body: doc, Strict: true}
-		if verb == "update" && len(doc) == 0 && s.text("file") == "" {
-			return usagef("change what? give -f FILE or a flag: see %s --help", s.cmd.CommandPath())
-		}
-
-		if to, ok := doc["environment"]; ok && verb == "create" && s.cmd.Flags().Changed("move-to") {
-			return usagef("--move-to is for a host that exists: give --environment %s", to)
-		}
-
-		if len(s.args) == 1 && verb == "create" {
-			doc[n.NameField] = s.args[0]
-		}
-
-		path := s.args
-		name, _ := doc[n.NameField].(string)
-		if len(path) == 0 {
-			path = []string{name}
-		}
-
-		if path[0] == "" {
-			return usagef("%s needs %s, as an argument or in the file", s.cmd.CommandPath(), n.Command.Argument)
-		}
-
-		if verb == "create" {
-			path = nil
-		}
-
-		if err := n.fill(s, &op, path); err != nil {
-			return err
-		}
-
-		if verb == "update" && n.Name == "application" && s.text("file") != "" {
-			op.Query = withParam(op.Query, "parts")
-		}
-
-		if verb == "update" && s.peek("wait") == "true" &&
-			slices.Contains([]string{"application", "file", "parameter", "setting"}, n.Name) {
-			return n.updateAndExpect(s, op)
-		}
-
-		return command{columns: n.Command.Columns}.print(s, op)
+		return n.updateObject(s, doc)
 	}
+}
+
+// createObject creates an object from a document and prints it.
+func (n noun) createObject(s *session, doc map[string]any) error {
+	if err := s.addDriverAndSettings(doc); err != nil {
+		return err
+	}
+
+	if env, ok := doc["environment"]; ok && s.cmd.Flags().Changed("move-to") {
+		return usagef("--move-to is for a host that exists: pass --environment %s", env)
+	}
+
+	if len(s.args) == 1 {
+		doc[n.NameField] = s.args[0]
+	}
+
+	// The name is required, although it is not part of the path.
+	if _, err := n.objectPath(s, doc); err != nil {
+		return err
+	}
+
+	op := client.Op{Name: n.Route + ".create", Body: doc, Strict: true}
+	if err := n.fill(s, &op, nil); err != nil {
+		return err
+	}
+
+	return command{columns: n.Command.Columns}.print(s, op)
+}
+
+// updateObject changes the fields of an object that are in the document, and prints the object.
+func (n noun) updateObject(s *session, doc map[string]any) error {
+	if len(doc) == 0 && s.text("file") == "" {
+		return usagef("change what? pass -f FILE or a flag: see %s --help", s.cmd.CommandPath())
+	}
+
+	path, err := n.objectPath(s, doc)
+	if err != nil {
+		return err
+	}
+
+	op := client.Op{Name: n.Route + ".update", Body: doc, Strict: true}
+	if err := n.fill(s, &op, path); err != nil {
+		return err
+	}
+
+	// The file of an application also updates its files and parameters.
+	if n.Name == "application" && s.text("file") != "" {
+		op.Query = withParam(op.Query, "parts")
+	}
+
+	configuresHosts := slices.Contains([]string{"application", "file", "parameter", "setting"}, n.Name)
+	if s.peek("wait") == "true" && configuresHosts {
+		return n.updateAndExpect(s, op)
+	}
+
+	return command{columns: n.Command.Columns}.print(s, op)
+}
+
+// objectPath returns the last path parameters of an object: the arguments, or else the name in its document.
+func (n noun) objectPath(s *session, doc map[string]any) ([]string, error) {
+	path := s.args
+	if len(path) == 0 {
+		name, _ := doc[n.NameField].(string)
+		path = []string{name}
+	}
+
+	if path[0] == "" {
+		return nil, usagef("%s needs %s, as an argument or in the file", s.cmd.CommandPath(), n.Command.Argument)
+	}
+
+	return path, nil
 }
 
 // withParam returns a query, which may be nil, with a parameter that is true.

@@ -224,7 +224,7 @@ func TestWaitAndExitCodes(t *testing.T) {
 		{"organization create", exitUsage, "needs ORGANIZATION"},
 		{"organization create -f /nonexistent", exitUsage, "reading the document"},
 		{"organization create -f " + sh.file("bad", "- a\n- b"), exitUsage, "neither JSON nor YAML"},
-		{"setting list --application web", exitUsage, "give --host too"},
+		{"setting list --application web", exitUsage, "pass --host too"},
 		{"drift show web1 x", exitUsage, "applications/APPLICATION"},
 		{"user create x", exitUsage, "--new-password-file"},
 		{"organization list --api http://127.0.0.1:1/api", exitUnreachable, "cannot be reached"},
@@ -287,7 +287,7 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// Users who are added and removed at the same time are all added and removed, and removing one who is no member fails.
+// Users who are added and removed at the same time are all added and removed, and removing a non-member fails.
 func TestConcurrentGroupChangesAreAllKept(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)

@@ -13,8 +13,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const runExitHelp = `With --wait, each step is printed when it ends. The exit status is then 3 if the run fails, is canceled or reaches no host, and
-4 after --timeout. The run continues without this command, also if the leader is lost.`
+const runExitHelp = `With --wait, each step is printed when it ends. The exit status is then 3 if the run fails, is
+canceled or reaches no host, and 4 after --timeout. The run continues without this command, also if the leader is
+lost.`
 
 // runTimeout is the default of --timeout for a run, which may wait for reboots and windows.
 const runTimeout = 24 * time.Hour
@@ -53,7 +54,7 @@ func (n noun) runCommands() []command {
 
 	restart := waiting(control("continue", "restart", "Continue a run at the step that has failed"))
 	restart.flags = func(f *pflag.FlagSet) {
-		f.Bool("skip", false, "leave out what has failed, or the host that the run waits for")
+		f.Bool("skip", false, "skip what has failed, or the host that the run waits for")
 	}
 	restart.example = prefix + " continue upgrade --wait\n" + prefix + " continue upgrade 3f9a1c07b2e4 --skip"
 	show := waiting(command{
@@ -136,7 +137,7 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 		p, err := s.cl.GetPipeline(s.ctx, org, s.args[0], client.WithObfuscate(true))
 		steps = nil
 		if err != nil {
-			return nil // the request for the run has the better error
+			return nil //nolint:nilerr // the request that starts the run returns a better error
 		}
 
 		for _, stage := range p.Stages {

@@ -80,7 +80,8 @@ func TestMistakeInAnOrchestrationOrPipelineNamesItsLine(t *testing.T) {
 		{"reboot: if-needed", "argv: [x]", ":22: orchestration roll: operation 2: the action patch has no field argv"},
 		{"application: web,", "application: wbe,", `:23: the site has no application "wbe"`},
 		{"webhook: tests", "webhook: chat", `:29: the site has no webhook "chat": add it to webhooks`},
-		{"name: c, orchestration: roll", "name: c", `:31: pipeline release: step "c": specify either orchestration or webhook`},
+		{"name: c, orchestration: roll", "name: c",
+			`:31: pipeline release: step "c": specify either orchestration or webhook`},
 	} {
 		e := sh.writeSite("muster.yaml", shopFile+strings.Replace(proceduresFile, mistake[0], mistake[1], 1))
 		if _, errs, code := e.run("validate " + e.folder); code == exitDone ||

@@ -32,8 +32,7 @@ func (d *runDocument) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, (*plain)(d))
 }
 
-// runStep is a line in the progress of a run: an operation on a host, a step of a pipeline, or a host that was left
-// out.
+// runStep is a line in the progress of a run: an operation on a host, a step of a pipeline, or a skipped host.
 type runStep struct {
 	Where string `json:"where"`
 	Title string `json:"title"`
@@ -125,7 +124,8 @@ func (f *runFollower) get(ctx context.Context, t model.Type, name, id string) (r
 	return run, err
 }
 
-// fetch returns the run and its steps. Those of a pipeline include the operations of each orchestration that has begun.
+// fetch returns the run and a flat list of its steps. For a pipeline, the list includes the operations of each
+// orchestration that has started.
 func (f *runFollower) fetch(ctx context.Context) (runDocument, []runStep, error) {
 	run, err := f.get(ctx, f.noun.Type, f.name, f.id)
 	if err != nil {
@@ -204,43 +204,57 @@ func (f *runFollower) follow() error {
 	})
 }
 
-// printProgress prints once each step that has ended, and why the run waits if that lasts. It returns what is under
-// way.
-func (f *runFollower) printProgress(ctx context.Context, run runDocument, steps []runStep) (now string) {
+// printProgress prints the steps that have ended since the last call, and why the run is waiting if that lasts. It
+// returns the text for the status line: the first running step, the reason for waiting, or the summary.
+func (f *runFollower) printProgress(ctx context.Context, run runDocument, steps []runStep) string {
 	running := ""
-	waits := ""
+	waitReason := ""
 	if run.Reason != "" || run.Status == model.RunPaused {
-		waits = oneLine(f.summary(run))
+		waitReason = oneLine(f.summary(run))
 	}
 
 	for _, step := range steps {
-		switch key := step.String() + step.Finished; {
+		switch {
 		case step.State == model.RolloutRunning && step.Reason == "":
 			running = cmp.Or(running, step.String())
 		case step.Status == model.RunRunning || step.Status == model.RunWaiting || step.Status == model.RunPaused:
 			if step.Reason != "" && running == "" {
-				waits = cmp.Or(waits, step.String())
+				waitReason = cmp.Or(waitReason, step.String())
 			}
-		case step.rollout != "" && step.Started == "", f.printed[key]:
-			// The line of a host says why its operations did not begin.
 		default:
-			f.printed[key] = true
-			f.s.note("%s", step)
-			if step.State == model.RolloutFailed && step.rollout != "" {
-				f.noteOutput(ctx, step)
-			}
+			f.noteEndedStep(ctx, step)
 		}
 	}
 
-	if waits != f.waits {
-		f.waits = waits
-		f.waitsSince = time.Now()
-	} else if waits != "" && !f.printed[waits] && time.Since(f.waitsSince) > shortWait {
-		f.printed[waits] = true
-		f.s.note("%s", waits)
+	f.noteWaitReason(waitReason)
+	return cmp.Or(running, waitReason, f.summary(run))
+}
+
+// noteEndedStep prints a step once, with the output of its command if it failed.
+func (f *runFollower) noteEndedStep(ctx context.Context, step runStep) {
+	// An operation that never started is explained by its host's line.
+	isOperation := step.rollout != ""
+	key := step.String() + step.Finished
+	if (isOperation && step.Started == "") || f.printed[key] {
+		return
 	}
 
-	return cmp.Or(running, waits, f.summary(run))
+	f.printed[key] = true
+	f.s.note("%s", step)
+	if isOperation && step.State == model.RolloutFailed {
+		f.noteOutput(ctx, step)
+	}
+}
+
+// noteWaitReason prints a reason once, after it has stayed the same for shortWait.
+func (f *runFollower) noteWaitReason(reason string) {
+	if reason != f.waits {
+		f.waits = reason
+		f.waitsSince = time.Now()
+	} else if reason != "" && !f.printed[reason] && time.Since(f.waitsSince) > shortWait {
+		f.printed[reason] = true
+		f.s.note("%s", reason)
+	}
 }
 
 // noteOutput prints what the failed command of a step has printed, if the user may see it.

@@ -25,11 +25,11 @@ func organizationExport() command {
 		run:   exportOrganization,
 		raw:   true,
 		long: `Write a consistent copy of an organization to one file: everything that describes it, with
-files, settings, and the members of its groups. Machines, changes, drift, application keys and tokens are not exported.
-The file is an archive of the folder of muster export: tar --zstd -xf unpacks it for muster diff and muster apply.
+files, settings, and the members of its groups. Machines, changes, drift, API keys and tokens are not exported.
+The file is an archive of the directory of muster export: tar --zstd -xf unpacks it for muster diff and muster apply.
 
-Secrets are only exported if they are encrypted, with a passphrase or with age public keys. The file is created with mode 0600 once
-it is complete and checked. This needs an administrator of the organization.`,
+Secrets are only exported if they are encrypted, with a passphrase or with age public keys. The file is created with
+mode 0600 once it is complete and checked. This needs an administrator of the organization.`,
 		example: "  muster organization export acme --file acme.muster --passphrase-file /run/pass\n" +
 			"  muster organization export acme --file acme.muster --recipient age1...",
 		flags: func(f *pflag.FlagSet) {
@@ -40,6 +40,8 @@ it is complete and checked. This needs an administrator of the organization.`,
 	}
 }
 
+// exportOrganization downloads an organization as one archive to the path in --file, which is written only if the
+// archive is complete. Secrets are included only if a passphrase or recipients are specified to encrypt them.
 func exportOrganization(s *session) (err error) {
 	path := s.text("file")
 	seal := spec.ExportRequest{Recipients: s.list("recipient")}
@@ -73,7 +75,7 @@ func exportOrganization(s *session) (err error) {
 	}
 
 	if left > 0 {
-		s.note("%d secrets are not in the file: give --passphrase-file or --recipient to include them", left)
+		s.note("%d secrets are not in the file: pass --passphrase-file or --recipient to include them", left)
 	}
 
 	_, err = fmt.Fprintln(s.w, path)
@@ -116,7 +118,7 @@ func checkArchive(f *os.File) (left int, err error) {
 	}
 }
 
-// openArchive opens an archive. For a folder, it creates a temporary archive, which closeFile deletes.
+// openArchive opens an archive. For a directory, it creates a temporary archive, which closeFile deletes.
 func (s *session) openArchive(path string) (f *os.File, closeFile func(), err error) {
 	info, err := os.Stat(path)
 	if err == nil && !info.IsDir() {
@@ -136,7 +138,7 @@ func (s *session) openArchive(path string) (f *os.File, closeFile func(), err er
 
 		s.noteWarnings(tree.UnusedParts())
 		if f, err = os.CreateTemp("", "muster-import-*"); err != nil { // mode 0600
-			return nil, nil, fmt.Errorf("packing the folder: %w", err)
+			return nil, nil, fmt.Errorf("packing the directory: %w", err)
 		}
 
 		closeFile = func() {
@@ -146,7 +148,7 @@ func (s *session) openArchive(path string) (f *os.File, closeFile func(), err er
 
 		if err := tree.Pack(f); err != nil {
 			closeFile()
-			return nil, nil, fmt.Errorf("packing the folder: %w", err)
+			return nil, nil, fmt.Errorf("packing the directory: %w", err)
 		}
 	}
 
@@ -161,30 +163,32 @@ func (s *session) openArchive(path string) (f *os.File, closeFile func(), err er
 func organizationImport() command {
 	return command{
 		use:   "import FILE",
-		short: "Create an organization from a file that export wrote, or from a folder",
+		short: "Create an organization from a file that export wrote, or from a directory",
 		run:   importOrganization,
-		long: `Create an organization from a file that muster organization export wrote, in this cluster or another, with its name or a
-new one. FILE may also be a folder: an unpacked file, or the result of muster export.
+		long: `Create an organization from a file that muster organization export wrote, in this cluster or another,
+with its name or a new one. FILE may also be a directory: an unpacked file, or the result of muster export.
 
-The organization is invisible until the import is complete, and is deleted after an error. Identifiers and access keys are
-new. Members of groups are users with the same names; unknown names become invitations. Secrets that are not in the file, or
-cannot be decrypted, are listed, and must be set again. This needs an administrator of the site.`,
+The organization is invisible until the import is complete, and is deleted after an error. Identifiers and access
+keys are new. Members of groups are users with the same names; unknown names become invitations. Secrets that are
+not in the file, or cannot be decrypted, are listed, and must be set again. This needs a cluster administrator.`,
 		example: "  muster organization import acme.muster --passphrase-file /run/pass\n" +
 			"  muster organization import acme.muster --name acme-copy\n  muster organization import ./acme",
 		flags: func(f *pflag.FlagSet) {
-			f.String("name", "", "name of the new organization (default that of the file)")
+			f.String("name", "", "name of the new organization (default: the name in the file)")
 			f.String("passphrase-file", "", "file with the passphrase for the secrets")
 			f.String("identity-file", "", "file of age-keygen with the key for the secrets")
 		},
 	}
 }
 
+// importOrganization creates an organization from an archive or a directory. The secrets in it are decrypted with
+// --passphrase-file or --identity-file. It reports the secrets that were not imported and the objects that were paused.
 func importOrganization(s *session) (err error) {
 	passphrase := s.text("passphrase-file")
 	identity := s.text("identity-file")
 	key := ""
 	if passphrase != "" && identity != "" {
-		return usagef("give --passphrase-file or --identity-file, not both")
+		return usagef("pass --passphrase-file or --identity-file, not both")
 	}
 
 	if from := passphrase + identity; from != "" {
@@ -226,7 +230,7 @@ func importOrganization(s *session) (err error) {
 	}
 
 	if result.LeftOutCount > 0 {
-		s.note("%d secrets were left out, or a quota; set them again:", result.LeftOutCount)
+		s.note("%d secrets were omitted (this count may include a quota); set them again:", result.LeftOutCount)
 		for _, name := range slices.Sorted(slices.Values(result.LeftOut)) {
 			s.note("  %s", name)
 		}

@@ -80,7 +80,7 @@ func unpack(t *testing.T, archive io.Reader, dir string) {
 }
 
 // TestOrganizationFileIsAFolder unpacks a file, compares it with the server, and creates an organization from the
-// folder.
+// directory.
 func TestOrganizationFileIsAFolder(t *testing.T) {
 	t.Parallel()
 	const pass = "a passphrase of some length"
@@ -98,7 +98,7 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 
 	unpack(t, f, dir)
 	if got, _, code := sh.run("diff " + dir + " --detailed-exitcode"); code != exitDone || got != "" {
-		t.Errorf("the folder differs from where it is from: status %d, %s", code, got)
+		t.Errorf("the directory differs from where it is from: status %d, %s", code, got)
 	}
 
 	if got := sh.ok("apply --prune -f " + dir); got != "" {
@@ -124,7 +124,7 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 	unpack(t, secrets, dir)
 	out := sh.ok("organization import " + dir + " --name copy -o json")
 	if !strings.Contains(out, `"leftOutCount": 0`) || !strings.Contains(out, `"host": 2`) {
-		t.Errorf("import of the folder: %s", out)
+		t.Errorf("import of the directory: %s", out)
 	}
 
 	copied := filepath.Join(sh.dir, "copy.muster")
@@ -134,6 +134,6 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 	}
 
 	if got := sh.ok("setting show word -E Dev -O copy -o json --show-secrets"); !strings.Contains(got, "planted-secret") {
-		t.Errorf("a secret of the folder: %s", got)
+		t.Errorf("a secret of the directory: %s", got)
 	}
 }

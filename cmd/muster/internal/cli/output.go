@@ -53,7 +53,7 @@ func (p printer) checkForm() error {
 	return usagef("-o takes table, wide, csv, json, yaml, name or jsonpath=EXPRESSION, not %q", p.form)
 }
 
-// tabular reports whether the output is a table for people.
+// tabular reports whether the output is a human-readable table.
 func (p printer) tabular() bool { return p.form == formTable || p.form == formWide }
 
 // whole reports whether the output is the document itself, or a part of it that a path selects.
@@ -61,7 +61,8 @@ func (p printer) whole() bool { return p.form == "json" || p.form == "yaml" || p
 
 func (p printer) byPath() bool { return strings.HasPrefix(p.form, formPath) }
 
-// printList prints objects. For -o name, it prints the first column.
+// printList prints JSON objects in the output format. cols selects the fields for tables and CSV. For -o name, it
+// prints only the first column.
 func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 	switch {
 	case p.whole():
@@ -77,7 +78,7 @@ func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 
 		return nil
 	case p.form == formWide:
-		cols = widened(cols, items)
+		cols = withAllColumns(cols, items)
 	}
 
 	rows := [][]string{{}}
@@ -95,7 +96,7 @@ func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 		rows = append(rows, cells)
 	}
 
-	return p.printTable(rows, mostLines)
+	return p.printTable(rows, maxCellLines)
 }
 
 // printOne prints one object. A table has a line for each column.
@@ -106,7 +107,7 @@ func (p printer) printOne(doc json.RawMessage, cols []model.Column) error {
 	case p.form == "name" || p.form == formCSV:
 		return p.printList([]json.RawMessage{doc}, cols)
 	case p.form == formWide:
-		cols = widened(cols, []json.RawMessage{doc})
+		cols = withAllColumns(cols, []json.RawMessage{doc})
 	}
 
 	var rows [][]string
@@ -128,8 +129,8 @@ func (p printer) printValue(v any) error {
 	return p.printDocument(doc)
 }
 
-// widened adds a column for each other plain field, in the order of the documents.
-func widened(cols []model.Column, items []json.RawMessage) []model.Column {
+// withAllColumns adds a column for each other plain field, in the order of the documents.
+func withAllColumns(cols []model.Column, items []json.RawMessage) []model.Column {
 	cols = slices.Clone(cols)
 	have := map[string]bool{}
 	for _, col := range cols {
@@ -310,6 +311,8 @@ func field(v any, path string) string {
 	return cell(v)
 }
 
+// cell formats a decoded JSON value for a table. A list of strings or named objects becomes names separated by commas,
+// and another list of objects becomes its length. Other values except strings and null are printed as JSON.
 func cell(v any) string {
 	switch v := v.(type) {
 	case nil:

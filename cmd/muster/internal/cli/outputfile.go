@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// writeOutput writes the file that a command was asked for; see writeFile. What the command prints after writing to the
-// standard output goes to the standard error.
+// writeOutput writes the file that a command was asked for; see writeFile. If the file is standard output, the
+// command's later output is redirected to standard error, so that it does not corrupt the file.
 func (s *session) writeOutput(path string, write func(f *os.File) error) error {
 	if err := s.refuseDryRun(); err != nil {
 		return err
@@ -40,8 +40,9 @@ func (s *session) isOutput(path string) bool {
 	return err == nil && openErr == nil && os.SameFile(named, open)
 }
 
-// writeFile replaces a file, whole or not at all, by one that only its owner can read. It replaces the file that a link
-// leads to, not the link, and writes into what is no regular file, such as a device or a pipe.
+// writeFile atomically replaces the file at path with what write produces. The new file is readable only by its owner.
+// If path is a symbolic link, it replaces the link's target. A special file, such as a device or a pipe, is written
+// directly, after write has succeeded.
 func writeFile(path string, write func(f *os.File) error) error {
 	cannot := func(err error) error { return usageError(fmt.Errorf("%s cannot be written: %w", path, err)) }
 	info, err := os.Stat(path)
@@ -60,7 +61,7 @@ func writeFile(path string, write func(f *os.File) error) error {
 
 	target := path
 
-	// The last one may lead to no file yet.
+	// Follow links by hand, because the last one may point to a file that does not exist yet.
 	for link, err := os.Readlink(target); err == nil; link, err = os.Readlink(target) {
 		if !filepath.IsAbs(link) {
 			dir, _ := filepath.Split(target) // filepath.Join would resolve .. without regard to links

@@ -16,17 +16,19 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-const patchHelp = `Install the pending updates of hosts with apt, dnf or zypper. The hosts first refresh their package index, also for --dry-run.
-The plan then fixes each version, so the last wave gets what the first one got. Nothing is removed or downgraded. Packages that
-are held or phased, or whose version an application states, are left alone.
+const patchHelp = `Install the pending updates of hosts with apt, dnf or zypper. The hosts first refresh their
+package index, also for --dry-run. The plan then fixes each version, so the last wave gets what the first one got.
+Nothing is removed or downgraded. Packages that are held or phased, or whose version an application states, are left
+alone.
 
 A host that reboots has its turn until it is back. After a failed installation it is not rebooted.
 muster rollout hosts -o csv lists the versions before and after.`
 
-const rebootHelp = `Ask the agent for an orderly reboot. A host has its turn until its agent is back and its services are started, so the next
-wave waits for it. A reboot is never repeated.
+const rebootHelp = `Ask the agent for an orderly reboot. A host has its turn until its agent is back and its
+services are started, so the next wave waits for it. A reboot is never repeated.
 
-Use this command for a machine that works. For one whose agent does not answer, muster machine reboot goes through the platform.`
+Use this command for a machine that works. For one whose agent does not answer, muster machine reboot goes through
+the platform.`
 
 // refreshWait is how long a command waits for hosts to refresh their package index.
 const refreshWait = 5 * time.Minute
@@ -41,7 +43,8 @@ func patchCommands() []command {
 			route:   "hosts.patch",
 			waits:   waitsForHost,
 			timeout: 4 * time.Hour,
-			example: "  muster host patch web1 --dry-run\n  muster host patch -q env:prod --security --reboot if-needed " +
+			example: "  muster host patch web1 --dry-run\n" +
+				"  muster host patch -q env:prod --security --reboot if-needed " +
 				"--canary web1 --batch 10% --wait",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("security", false, "only security updates")
@@ -92,8 +95,8 @@ func readPatchArguments(s *session, a *model.HostAction) {
 	}
 }
 
-// refreshUpdates makes the connected hosts of a selector fetch their package index, and waits for them. The plan names
-// those that have failed.
+// refreshUpdates asks the hosts that match the selector q to refresh their package index, and waits for the connected
+// ones for up to refreshWait. Hosts that don't respond are named in a note, but don't cause an error.
 func (s *session) refreshUpdates(org, q string) error {
 	cl := s.cl.Direct()
 	var run spec.Run
@@ -159,8 +162,8 @@ func listUpdates(s *session, op client.Op) error {
 	return err
 }
 
-// withPatching adds versions, reboot and check to the columns of a rollout's hosts, if any has them. CSV has all
-// versions of a host in one cell; a table has their number.
+// withPatching extends the list of a rollout's hosts with columns for package versions, reboots and health checks, if
+// any host has them. CSV gets all versions of a host in one cell, and a table gets the number of upgraded packages.
 func (s *session) withPatching(
 	items []json.RawMessage, cols []model.Column,
 ) ([]json.RawMessage, []model.Column, error) {
@@ -178,20 +181,7 @@ func (s *session) withPatching(
 			return nil, nil, fmt.Errorf("read a host of the rollout: %w", err)
 		}
 
-		var before, after []string
-		for _, p := range h.Packages {
-			after = append(after, p.Name+"="+p.After)
-			if p.Before != "" {
-				before = append(before, p.Name+"="+p.Before)
-			}
-
-			if p.Before != p.After {
-				h.Upgraded++
-			}
-		}
-
-		h.Before = strings.Join(before, " ")
-		h.After = strings.Join(after, " ")
+		h.Before, h.After, h.Upgraded = packageVersions(&h.RolloutHost)
 		flat[i] = model.ToJSON(h)
 		patched = patched || h.Reboot != "" || h.After != ""
 		checked = checked || h.Check != ""
@@ -211,4 +201,22 @@ func (s *session) withPatching(
 	}
 
 	return items, cols, nil
+}
+
+// packageVersions returns a host's packages before and after patching, as NAME=VERSION separated by spaces, and the
+// number of packages whose version changed.
+func packageVersions(h *model.RolloutHost) (before, after string, upgraded int) {
+	var oldVersions, newVersions []string
+	for _, p := range h.Packages {
+		newVersions = append(newVersions, p.Name+"="+p.After)
+		if p.Before != "" {
+			oldVersions = append(oldVersions, p.Name+"="+p.Before)
+		}
+
+		if p.Before != p.After {
+			upgraded++
+		}
+	}
+
+	return strings.Join(oldVersions, " "), strings.Join(newVersions, " "), upgraded
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// printPlan prints the plan if err is one, and returns other errors. A command with several writes stops after the
-// first, since the others depend on its result.
+// printPlan prints the plan of a dry run, which the client returns as a PlanError. It returns any other error
+// unchanged. Because the plan is an error, a command that sends several requests stops after the first, whose result
+// the others would need.
 func (s *session) printPlan(err error) error {
 	var tried *client.PlanError
 	if !errors.As(err, &tried) {
@@ -25,15 +26,16 @@ func (s *session) printPlan(err error) error {
 	}
 
 	var b strings.Builder
-	if s.form == "name" && tried.Plan.Selected != nil {
+	switch {
+	case s.form == "name" && tried.Plan.Selected != nil:
 		for _, name := range tried.Plan.Selected {
 			fmt.Fprintln(&b, oneLine(name))
 		}
-	} else if s.form == "name" {
+	case s.form == "name":
 		for _, h := range tried.Plan.Hosts {
 			fmt.Fprintf(&b, "%s/%s\n", oneLine(h.Environment), oneLine(h.Host))
 		}
-	} else {
+	default:
 		writePlan(&b, &tried.Plan)
 		writePlanID(&b, &tried.Plan)
 	}
@@ -42,7 +44,8 @@ func (s *session) printPlan(err error) error {
 	return err
 }
 
-// writePlan formats a plan for people.
+// writePlan formats the plan of a dry run as text: how many objects of each type would change, and what would happen on
+// hosts. If the server could not try the request, it writes only the reason.
 func writePlan(b *strings.Builder, p *model.Plan) {
 	b.WriteString("Nothing was done.\n")
 	if p.Untried != "" {
@@ -72,7 +75,7 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 	writePlanHosts(b, p)
 }
 
-// writePlanID formats the flag that binds a write to its plan.
+// writePlanID formats the --plan flag with which the user can apply exactly this plan.
 func writePlanID(b *strings.Builder, p *model.Plan) {
 	if p.Untried == "" {
 		fmt.Fprintf(b, "\n%s\n", planIDText(p))
@@ -81,7 +84,7 @@ func writePlanID(b *strings.Builder, p *model.Plan) {
 
 func planIDText(p *model.Plan) string {
 	if p.ID == "" {
-		return "This plan has no id, since rendering all its hosts takes too long: change fewer hosts at a time."
+		return "This plan has no id, because rendering all its hosts takes too long: change fewer hosts at a time."
 	}
 
 	return "To do exactly this or nothing: --plan " + oneLine(p.ID)
@@ -97,7 +100,8 @@ func someHosts(hosts []string) string {
 	return fmt.Sprintf("%s and %d more", someHosts(hosts[:named]), len(hosts)-named)
 }
 
-// writePlanHosts formats what hosts would get. Equal steps and differences are shown once.
+// writePlanHosts formats the part of a plan that concerns hosts: the waves and gates, the changes, and the hosts that
+// would be skipped or fail. Hosts with the same steps are printed together.
 func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	if p.Adoption != nil {
 		writeAdoption(b, p.Adoption)
@@ -186,33 +190,24 @@ func hostsOfGroups(groups []model.PlanGroup) (hosts []string) {
 	return hosts
 }
 
-// writePlanGroups formats groups that have the same steps. Where the details of a step differ, each variant names its
-// hosts.
+// writePlanGroups formats groups of hosts that have the same changes and tasks, followed by their warnings. Each task
+// is printed once for all groups. hosts supplies the warnings about individual hosts.
 func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model.PlanHost) {
-	g := model.PlanGroup{Hosts: hostsOfGroups(groups), Changes: groups[0].Changes}
-	for i, ch := range g.Changes {
-		which := fmt.Sprintf("change %d", ch.OrderNum)
-		if len(g.Hosts) > 1 {
-			which = fmt.Sprintf("the same on %d hosts", len(g.Hosts))
+	names := hostsOfGroups(groups)
+	for i, change := range groups[0].Changes {
+		which := fmt.Sprintf("change %d", change.OrderNum)
+		if len(names) > 1 {
+			which = fmt.Sprintf("the same on %d hosts", len(names))
 		}
 
-		fmt.Fprintf(b, "\n%s: %s, %s\n", someHosts(g.Hosts), which, oneLine(ch.Description))
-		if ch.Risk != "" {
-			fmt.Fprintf(b, "  %s\n", oneLine(ch.Risk))
+		fmt.Fprintf(b, "\n%s: %s, %s\n", someHosts(names), which, oneLine(change.Description))
+		if change.Risk != "" {
+			fmt.Fprintf(b, "  %s\n", oneLine(change.Risk))
 		}
 
-		for j, t := range ch.Tasks {
-			details := func(g model.PlanGroup) string { return taskDetails(&g.Changes[i].Tasks[j]) }
-			b.WriteString(taskTitle(&t))
-			variants := groupsBy(groups, details)
-			for _, variant := range variants {
-				text := details(variant[0])
-				if len(variants) > 1 && text != "" {
-					fmt.Fprintf(b, "    on %s:\n", someHosts(hostsOfGroups(variant)))
-				}
-
-				b.WriteString(text)
-			}
+		for j, task := range change.Tasks {
+			b.WriteString(taskTitle(&task))
+			writeTaskVariants(b, groups, i, j)
 		}
 	}
 
@@ -224,12 +219,27 @@ func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model
 
 	for _, h := range hosts {
 		switch name := h.Environment + "/" + h.Host; {
-		case h.Warning == "" || !slices.Contains(g.Hosts, name):
-		case len(g.Hosts) == 1:
+		case h.Warning == "" || !slices.Contains(names, name):
+		case len(names) == 1:
 			fmt.Fprintf(b, "  warning: %s\n", oneLine(h.Warning))
 		default:
 			fmt.Fprintf(b, "  warning: %s\n", oneLine(name+": "+h.Warning))
 		}
+	}
+}
+
+// writeTaskVariants formats the details, such as the diff, of the task at the given indexes. If the details differ
+// between the groups, each variant names its hosts.
+func writeTaskVariants(b *strings.Builder, groups []model.PlanGroup, change, task int) {
+	details := func(g model.PlanGroup) string { return taskDetails(&g.Changes[change].Tasks[task]) }
+	variants := groupsBy(groups, details)
+	for _, variant := range variants {
+		text := details(variant[0])
+		if len(variants) > 1 && text != "" {
+			fmt.Fprintf(b, "    on %s:\n", someHosts(hostsOfGroups(variant)))
+		}
+
+		b.WriteString(text)
 	}
 }
 

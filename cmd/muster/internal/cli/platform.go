@@ -14,7 +14,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// printPlatformObjects prints a list. Tables shorten the generated names of volumes, which would crowd out all else.
+// printPlatformObjects lists the machines, disks and images on a platform. The default table shortens the generated
+// names of volumes, which would crowd out the other columns. Machines that boot from the network get columns for their
+// hardware instead.
 func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 	var rows []json.RawMessage
 	machines := map[string]string{} // names by instance; machines come first
@@ -153,13 +155,13 @@ func platformCommands(name string) []command {
 func adoptMachineCommand() command {
 	return command{
 		use:     "adopt HOST ID",
-		short:   "Make an orphaned machine that of a host",
+		short:   "Assign an orphaned machine to a host",
 		route:   "host.machine.adopt",
 		extra:   1,
 		columns: machineColumns(),
-		long: "Make an orphaned machine that of a host. muster platform machines lists the IDs.\n\n" +
+		long: "Assign an orphaned machine to a host. muster platform machines lists the IDs.\n\n" +
 			"The host needs the machine's platform and must have no machine. " +
-			"You can start, stop and destroy the machine at once.\n" +
+			"You can start, stop and destroy the machine immediately.\n" +
 			"The host is ready when the agent has enrolled again: run the line of muster machine reenroll on the machine.",
 		example: "  muster machine adopt web1 5f0c1e9a-77b2-4c1d-9a53-0e6d2b8c41f7 -O acme -E Dev",
 		request: func(s *session, op *client.Op) error {
@@ -169,7 +171,8 @@ func adoptMachineCommand() command {
 	}
 }
 
-// cleanPlatform deletes the orphans that the user has seen and confirmed.
+// cleanPlatform lists a platform's orphans, which are objects that Muster created and no longer uses, and deletes them
+// after confirmation. It continues after a failure and returns all errors.
 func cleanPlatform(s *session, op client.Op) error {
 	all, err := client.List[model.PlatformObject](s.ctx, s.cl, op)
 	if err != nil {
@@ -195,7 +198,7 @@ func cleanPlatform(s *session, op client.Op) error {
 		op.Name = "platforms.machines.delete"
 		op.Params["id"] = o.ID
 
-		// disks go with their machine
+		// A disk may be gone already, because it was deleted with its machine.
 		if err := s.cl.Call(s.ctx, op, nil); err != nil && model.CodeOf(err) != model.NotFound {
 			failures = append(failures, err)
 		}

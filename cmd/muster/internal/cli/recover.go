@@ -22,9 +22,9 @@ func clusterRecover() command {
 		run:    recoverNode,
 		long: `After the permanent loss of a majority: continue with a single stopped node.
 
-It changes the data directory of a stopped node, so that the node is the only member of its cluster. The node's data is kept. Data
-that only the lost nodes had is lost, including acknowledged writes if this node was behind. So choose the node with the
-highest index (muster cluster debug state DATA shows it). A new epoch begins.
+It changes the data directory of a stopped node, so that the node is the only member of its cluster. The node's data
+is kept. Data that only the lost nodes had is lost, including acknowledged writes if this node was behind. So choose
+the node with the highest index (muster cluster debug state DATA shows it). A new epoch begins.
 
 Then start the node, check it with muster cluster status, and let the others join again with a token and EMPTY
 data directories. Never start a lost node with its old directory: two such nodes could form a second cluster.`,
@@ -40,6 +40,8 @@ data directories. Never start a lost node with its old directory: two such nodes
 	}
 }
 
+// recoverNode implements "muster cluster recover", for use after a majority of nodes is permanently lost. After
+// confirmation, it rewrites a stopped node's data directory so that the node is the only member of its cluster.
 func recoverNode(s *session) error {
 	data := s.text("data")
 	address := s.text("cluster")
@@ -86,7 +88,7 @@ func recoverNode(s *session) error {
 	return err
 }
 
-// clusterDir returns the cluster's folder in a server's data directory.
+// clusterDir returns the cluster's directory in a server's data directory.
 func clusterDir(data string) string { return filepath.Join(data, "cluster") }
 
 // nodeIn returns the name of the node in a data directory.

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// waveFlags adds the flags with which a write reaches its hosts in waves.
+// waveFlags adds the flags that make a change reach its hosts in waves.
 func waveFlags(f *pflag.FlagSet) {
 	limitFlags(f)
 	f.String("canary", "", "change this `HOST` (or ENVIRONMENT/HOST) first, and stop if it fails")
@@ -30,7 +30,7 @@ func waveFlagNames() []string { return []string{"batch", "max-failures", "canary
 
 func limitFlags(f *pflag.FlagSet) {
 	f.String("batch", "", "change hosts in waves of this `SIZE`: 5, 10% or all; see muster rollout --help")
-	f.Int("max-failures", 1, "begin no further wave once so many hosts have failed")
+	f.Int("max-failures", 1, "start no more waves once this many hosts have failed")
 }
 
 // waves returns the parameters of the wave flags that were given.
@@ -61,17 +61,17 @@ func rolloutCommand() command {
 		}
 	}
 
-	pause := control("pause", "Send nothing more until it is resumed", "Hosts that have begun finish their change.")
+	pause := control("pause", "Send nothing more until it is resumed", "Hosts that have started finish their change.")
 	pause.waits = waitsNot
 	retry := control("retry", "Repeat it on the hosts on which it failed",
 		"Other hosts are not touched. A rollout that has stopped continues with muster rollout resume.")
 	retry.flags = func(f *pflag.FlagSet) {
 		f.String("host", "", "only the change of this host, as HOST or ENVIRONMENT/HOST")
 	}
-	cancel := control("cancel", "Leave out the hosts that have not begun",
-		"An edit stays in their description, as not applied: muster rollout revert takes it back.")
+	cancel := control("cancel", "Skip the hosts that have not started",
+		"An edit stays in their desired state, as not applied: muster rollout revert undoes it.")
 	cancel.flags = func(f *pflag.FlagSet) { f.Bool("kill", false, "also kill the commands that are running") }
-	revert := control("revert", "Restore the description before it, as a new rollout",
+	revert := control("revert", "Restore the desired state before it, as a new rollout",
 		"Hosts that it has not reached get nothing. --dry-run shows the plan.")
 	revert.use = "revert ID"
 	revert.waits = waitsForAll
@@ -79,8 +79,8 @@ func rolloutCommand() command {
 		use:   "rollout",
 		short: "Rollouts: who changed what, and how far it has reached the hosts",
 		in:    []string{"org"},
-		long: "A rollout is what one write does on all its hosts. With --batch, --max-failures or --canary, " +
-			"a write reaches them in\n" +
+		long: "A rollout is what one request does on all its hosts. With --batch, --max-failures or --canary, " +
+			"a change reaches them in\n" +
 			"waves: a wave begins when the one before has ended, and none begins after too many failures. " +
 			"Hosts that are offline or\n" +
 			"paused join a later wave. Without an ID, show and hosts mean the newest rollout, retry the newest with failed\n" +
@@ -91,7 +91,7 @@ func rolloutCommand() command {
 		sub: append([]command{
 			{
 				use:     "list",
-				short:   "List the writes that changed hosts, the newest first",
+				short:   "List the requests that changed hosts, the newest first",
 				run:     listRollouts,
 				flags:   rolloutFilterFlags,
 				example: "  muster rollout list --since yesterday --until today\n  muster rollout list --state open",
@@ -126,15 +126,16 @@ func rolloutCommand() command {
 				use:   "default",
 				short: "Show or set the default waves, and the gates of an environment",
 				run:   defaultWaves,
-				long: "Without -E, show or set the waves of all writes that change several hosts. " +
-					"With -E, show or set those of an environment,\n" +
-					"and its gates, which hold for every write. Only administrators change gates, and weakening one needs approval.",
+				long: "Without -E, show or set the waves of all requests that change several hosts. " +
+					"With -E, show or set the waves of an environment,\n" +
+					"and its gates, which apply to every change. Only administrators change gates, and weakening one needs approval.",
 				flags: func(f *pflag.FlagSet) {
 					limitFlags(f)
 					gateFlags(f)
 					pathFlag(f, "env")
 				},
-				example: "  muster rollout default --batch 10% --max-failures 2\n  muster rollout default --batch all      # no waves\n" +
+				example: "  muster rollout default --batch 10% --max-failures 2\n" +
+					"  muster rollout default --batch all      # no waves\n" +
 					"  muster rollout default -E Prod --approval-above 10 --max-hosts 25% --window 'sat 02:00-06:00 Europe/Brussels'",
 			},
 		}, requestCommands()...),
@@ -144,7 +145,7 @@ func rolloutCommand() command {
 func rolloutFilterFlags(f *pflag.FlagSet) {
 	f.String("since", "", "from this time on: yesterday, 2026-01-31, 24h, 7d")
 	f.String("until", "", "before this time")
-	f.String("actor", "", "only those of this user or key")
+	f.String("actor", "", "only rollouts started by this user or key")
 	f.String("state", "", "only open, running, paused, stopped, succeeded, failed, canceled, reverted or replaced")
 	f.Int("limit", 100, "how many; 0 lists all")
 }
@@ -153,16 +154,22 @@ func rolloutFilterFlags(f *pflag.FlagSet) {
 func setPeriod(op *client.Op) {
 	for _, name := range []string{"since", "until"} {
 		if op.Query.Has(name) {
-			op.Query.Set(name, timeNamed(op.Query.Get(name), time.Now()))
+			op.Query.Set(name, normalizeTime(op.Query.Get(name), time.Now()))
 		}
 	}
 }
 
+// listRollouts implements "muster rollout list". It reads pages of rollouts, newest first, until it has as many as
+// --limit specifies. A limit of 0 reads all.
 func listRollouts(s *session) error {
 	const page = 500
 	op := client.Op{Name: "rollouts.list"}
 	limit, err := s.cmd.Flags().GetInt("limit")
-	if err := cmp.Or(err, s.fill(&op, nil)); err != nil {
+	if err != nil {
+		return err
+	}
+
+	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
 
@@ -201,8 +208,9 @@ func listRollouts(s *session) error {
 		"FAILED", "failed", "STATE", "state", "DESCRIPTION", "description"))
 }
 
-// rolloutOp returns an operation on the rollout in the argument, or on the newest one for which a verb is possible; ""
-// always is.
+// rolloutOp returns an operation on the rollout whose ID is the argument. Without an argument, it picks the newest
+// rollout that allows the action verb, or the newest of all if verb is "". If several rollouts allow an action other
+// than "retry", the user must choose.
 func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 	op := client.Op{Name: route}
 	if len(s.args) > 0 {
@@ -224,7 +232,8 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 		return verb != "" && !slices.Contains(ro.Actions, verb)
 	})
 	if len(recent) > 1 && verb != "" && verb != "retry" {
-		return op, usagef("which rollout? you can %s %d: give an ID from muster rollout list --state open", verb, len(recent))
+		return op, usagef("which rollout? you can %s %d: specify an ID from muster rollout list --state open",
+			verb, len(recent))
 	}
 
 	if len(recent) == 0 {
@@ -312,29 +321,52 @@ func (s *session) notePausedRollouts(response []byte) error {
 	return nil
 }
 
+// showRollout implements "muster rollout show". With --wait, it first waits for the rollout, prints it even if it
+// failed, and returns its outcome.
 func showRollout(s *session) error {
 	op, err := s.rolloutOp("rollouts.show", "")
 	if err != nil {
 		return err
 	}
 
-	var result error
+	var outcome error
 	if s.on("wait") {
 		s.rollout.Add(op.Params["org"], op.Params["rollout"])
-		result = s.waitForRollout()
+		outcome = s.waitForRollout()
 	}
 
 	var p model.RolloutProgress
 	if err := s.cl.Call(s.ctx, op, &p); err != nil {
-		return cmp.Or(result, err)
+		if outcome != nil {
+			return outcome
+		}
+
+		return err
 	}
 
-	err = s.printOne(model.ToJSON(p),
-		columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description"))
-	if err != nil || !s.tabular() || s.on("wait") {
-		return cmp.Or(err, result)
+	cols := columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description")
+	if err := s.printOne(model.ToJSON(p), cols); err != nil {
+		return err
 	}
 
+	// The wait has already printed the progress and the failures.
+	if !s.tabular() || s.on("wait") {
+		return outcome
+	}
+
+	for _, line := range rolloutDetails(p) {
+		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
+			return err
+		}
+	}
+
+	s.noteNextSteps(p.Rollout)
+	return nil
+}
+
+// rolloutDetails returns the lines below the table of a rollout: its progress, its waves, each distinct error with its
+// hosts, and what it is waiting for.
+func rolloutDetails(p model.RolloutProgress) []string {
 	lines := []string{"", progressText(p.Rollout)}
 	if p.Waves != (model.Waves{}) {
 		lines = append(lines, "waves: "+p.Waves.String())
@@ -357,14 +389,7 @@ func showRollout(s *session) error {
 		}
 	}
 
-	for _, line := range lines {
-		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
-			return err
-		}
-	}
-
-	s.noteNextSteps(p.Rollout)
-	return nil
+	return lines
 }
 
 func listRolloutHosts(s *session) error {
@@ -391,7 +416,7 @@ func listRolloutHosts(s *session) error {
 func (s *session) givenWaves() (model.Waves, error) {
 	switch batch := s.text("batch"); batch {
 	case "":
-		return model.Waves{}, usagef("how many hosts are in a wave? give --batch, too")
+		return model.Waves{}, usagef("how many hosts are in a wave? pass --batch, too")
 	case model.BatchAll:
 		return model.Waves{}, nil
 	default:
@@ -400,8 +425,10 @@ func (s *session) givenWaves() (model.Waves, error) {
 	}
 }
 
+// defaultWaves implements "muster rollout default". It shows or sets the organization's default waves. With
+// --environment or a flag for gates, it works on an environment instead.
 func defaultWaves(s *session) error {
-	if s.givesGates() || s.cmd.Flags().Changed("environment") {
+	if s.hasGateFlags() || s.cmd.Flags().Changed("environment") {
 		return environmentDefaults(s)
 	}
 

@@ -26,8 +26,8 @@ const (
 	outputOutage                    = time.Minute // for which requests may fail
 )
 
-// keptStreamed is how much of a host's streamed output is compared with its stored output, in bytes.
-const keptStreamed = 128 << 10
+// maxStreamedBytes is how much of a host's streamed output is compared with its stored output, in bytes.
+const maxStreamedBytes = 128 << 10
 
 func rolloutOutputCommand() command {
 	return command{
@@ -36,7 +36,8 @@ func rolloutOutputCommand() command {
 		run:   showRolloutOutput,
 		long: "Show what the commands of a rollout have printed: see muster run. Output is kept for 7 days, " +
 			"and needs the group users or admin.",
-		example: "  muster rollout output\n  muster rollout output 3f9a1c07b2e4 --host web1\n  muster rollout output --follow",
+		example: "  muster rollout output\n" +
+			"  muster rollout output 3f9a1c07b2e4 --host web1\n  muster rollout output --follow",
 		flags: func(f *pflag.FlagSet) {
 			f.String("host", "", "only this host, as HOST or ENVIRONMENT/HOST")
 			f.BoolP("follow", "f", false, "show lines as they are printed, until the rollout ends")
@@ -44,6 +45,8 @@ func rolloutOutputCommand() command {
 	}
 }
 
+// showRolloutOutput implements "muster rollout output". It prints the stored output of a rollout's commands, grouped by
+// equal results, or with --follow streams the output until the rollout ends.
 func showRolloutOutput(s *session) error {
 	op, err := s.rolloutOp("rollouts.output.show", "")
 	if err != nil {
@@ -75,10 +78,12 @@ func showRolloutOutput(s *session) error {
 
 	f.allNames = true
 	for _, g := range out.Groups {
-		err = cmp.Or(err, f.printGroup(g))
+		if err := f.printGroup(g); err != nil {
+			return err
+		}
 	}
 
-	return err
+	return nil
 }
 
 // outputFollower prints the output of a rollout's commands.
@@ -125,42 +130,27 @@ func (f *outputFollower) fetch(ctx context.Context, after uint64) (out model.Rol
 	return out, err
 }
 
-// follow prints results until the rollout has ended or stopped, and returns its outcome as an error.
+// follow polls the rollout and prints its results until it has ended or stopped. It returns the rollout's outcome as an
+// error. It tolerates an unreachable cluster for up to outputOutage.
 func (f *outputFollower) follow(ctx context.Context) error {
-	var (
-		index   uint64
-		waiting []model.OutputGroup // results that are not printed yet
-		printAt time.Time
-	)
-	for pause, answered := firstOutputPoll, time.Now(); ; pause = min(pause*3/2, lastOutputPoll) {
+	var index uint64
+	var batch resultBatch
+	lastResponse := time.Now()
+
+	// Poll quickly at first, so that short commands return promptly.
+	for pause := firstOutputPoll; ; pause = min(pause*3/2, lastOutputPoll) {
 		out, err := f.fetch(ctx, index)
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case err != nil && (exitStatus(err) != exitUnreachable || time.Since(answered) > outputOutage):
-			return fmt.Errorf("%w; rollout %s continues: see muster rollout output %[2]s", err, f.params["rollout"])
 		case err == nil:
-			if len(waiting) == 0 {
-				printAt = time.Now().Add(groupDelay)
-			}
-
-			var open []model.OutputGroup
 			index = out.Index
-			answered = time.Now()
-			waiting, open = mergeGroups(waiting, out.Groups)
-			done := f.isDone(out.State, open)
-			if done || f.stream || time.Now().After(printAt) {
-				err = f.printResults(waiting)
-				waiting = nil
-			}
-
-			if done || err != nil {
-				return cmp.Or(err, f.finish(ctx, open))
-			}
-
-			if err := f.showProgress(ctx, open); err != nil {
+			lastResponse = time.Now()
+			if stop, err := f.handleOutput(ctx, out, &batch); stop {
 				return err
 			}
+		case exitStatus(err) != exitUnreachable || time.Since(lastResponse) > outputOutage:
+			return fmt.Errorf("%w; rollout %s continues: see muster rollout output %[2]s", err, f.params["rollout"])
 		}
 
 		select {
@@ -168,6 +158,41 @@ func (f *outputFollower) follow(ctx context.Context) error {
 		case <-time.After(pause):
 		}
 	}
+}
+
+// resultBatch holds results back for groupDelay, so that hosts with equal results are printed as one group.
+type resultBatch struct {
+	groups  []model.OutputGroup
+	printAt time.Time
+}
+
+// handleOutput adds the response of one poll to batch, and prints the batch if it is due. If stop is true, following is
+// over and err is its result.
+func (f *outputFollower) handleOutput(
+	ctx context.Context, out model.RolloutOutput, batch *resultBatch,
+) (stop bool, err error) {
+	if len(batch.groups) == 0 {
+		batch.printAt = time.Now().Add(groupDelay)
+	}
+
+	var open []model.OutputGroup
+	batch.groups, open = mergeGroups(batch.groups, out.Groups)
+	done := f.isDone(out.State, open)
+	if done || f.stream || time.Now().After(batch.printAt) {
+		if err := f.printResults(batch.groups); err != nil {
+			_ = f.finish(ctx, open) // the summary goes to standard error, which may still work
+			return true, err
+		}
+
+		batch.groups = nil
+	}
+
+	if done {
+		return true, f.finish(ctx, open)
+	}
+
+	err = f.showProgress(ctx, open)
+	return err != nil, err
 }
 
 // mergeGroups adds the groups that have ended to earlier ones, and returns the others, too.
@@ -196,7 +221,8 @@ func (f *outputFollower) isDone(state model.RolloutState, open []model.OutputGro
 		!slices.ContainsFunc(open, func(g model.OutputGroup) bool { return !g.Offline })
 }
 
-// showProgress prints the new lines of running commands, and on a terminal what is still open.
+// showProgress prints the new lines of running commands when streaming, and shows the unfinished hosts in the status
+// line. It remembers the streamed text, so that printRest does not repeat it.
 func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGroup) error {
 	var live model.LiveOutput
 	op := f.op("rollouts.live.show")
@@ -216,7 +242,7 @@ func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGr
 		}
 
 		all := f.streamed[l.Host] + l.Text
-		f.streamed[l.Host] = all[max(0, len(all)-keptStreamed):]
+		f.streamed[l.Host] = all[max(0, len(all)-maxStreamedBytes):]
 		if err := f.printLines(l.Host+": ", l.Text); err != nil {
 			return err
 		}
@@ -258,12 +284,17 @@ func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
 			return known
 		})
 
-		switch {
-		case len(g.Hosts) == 0:
-		case f.stream:
-			err = cmp.Or(err, f.printRest(g))
-		default:
-			err = cmp.Or(err, f.printGroup(g))
+		if len(g.Hosts) == 0 {
+			continue
+		}
+
+		printResult := f.printGroup
+		if f.stream {
+			printResult = f.printRest
+		}
+
+		if printErr := printResult(g); err == nil {
+			err = printErr
 		}
 	}
 
@@ -276,7 +307,7 @@ func (f *outputFollower) printRest(g model.OutputGroup) error {
 		rest, continues := notStreamed(f.streamed[host], g.Output)
 		delete(f.streamed, host)
 		if !continues {
-			f.s.note("%s: lines were left out; this is its stored output", oneLine(host))
+			f.s.note("%s: lines were skipped; this is its stored output", oneLine(host))
 		}
 
 		if err := f.printLines(host+": ", rest); err != nil {
@@ -299,7 +330,8 @@ func notStreamed(streamed, stored string) (string, bool) {
 	}
 
 	const overlap = 1 << 10
-	if _, end, cut := strings.Cut(stored, " bytes left out]\n"); cut && !strings.Contains(streamed, " bytes left out]\n") {
+	const gapMarker = " bytes left out]\n" // ends the line that replaces the middle of long output (words:allow)
+	if _, end, cut := strings.Cut(stored, gapMarker); cut && !strings.Contains(streamed, gapMarker) {
 		if _, rest, ok := strings.Cut(end, streamed[max(0, len(streamed)-overlap):]); ok {
 			return rest, true
 		}
@@ -332,7 +364,11 @@ func (f *outputFollower) printGroup(g model.OutputGroup) error {
 		f.shown[g.ID] = g.Hosts[0]
 	}
 
-	return cmp.Or(f.printLines("", head), f.printLines("    ", g.Output))
+	if err := f.printLines("", head); err != nil {
+		return err
+	}
+
+	return f.printLines("    ", g.Output)
 }
 
 // printDocument prints the output for programs: the document, or a row for each host.
@@ -359,7 +395,8 @@ func (f *outputFollower) printDocument(out model.RolloutOutput) error {
 		columns("HOST", "host", "STATE", "state", "EXIT", "exitStatus", "REASON", "reason", "OUTPUT", "output"))
 }
 
-// finish names the hosts that have not run, and returns the outcome of the rollout as an error.
+// finish prints the hosts that have no result yet and a summary of the rollout. For formats other than tables, it
+// prints the whole output now. It returns nil only if the rollout succeeded and the command ran on at least one host.
 func (f *outputFollower) finish(ctx context.Context, open []model.OutputGroup) error {
 	var p model.RolloutProgress
 	if err := f.s.cl.Call(ctx, f.op("rollouts.show"), &p); err != nil {

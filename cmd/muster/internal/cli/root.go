@@ -1,4 +1,12 @@
-// Package cli has the commands of `muster` that call the REST API, or read the files of a stopped node.
+// Package cli implements the client commands of the muster program.
+//
+// Most commands call the REST API, and a few work on local files, such as the data directory of a stopped node. Each
+// command is declared as a value of type command, from which build creates the cobra command. A session holds the state
+// of one invocation: its arguments and flags, the API client, and the output format. Results go to standard output.
+// Progress, hints and warnings go to standard error.
+//
+// Reading a flag through session.text or session.on marks the flag as used. After a successful command, the user is
+// warned about each flag that they passed but that nothing read. Use session.peek to look at a flag without marking it.
 package cli
 
 import (
@@ -27,13 +35,14 @@ func Execute(ctx context.Context, root *cobra.Command) int {
 	return exitStatus(err)
 }
 
-// refuseHelpOfProgram fails if a command that runs a program has printed its help instead, as for muster run web1 df
-// -h.
+// refuseHelpOfProgram returns a usage error if -h was probably meant for the remote program, as in "muster run web1 df
+// -h". Cobra has printed the help in that case, and a script would otherwise see a success although nothing ran.
 func refuseHelpOfProgram(cmd *cobra.Command) error {
 	f := cmd.Flags()
-	if f.Changed("help") && strings.Contains(cmd.Use, "ARGUMENT...") &&
-		(f.NArg() > 1 || (f.NArg() == 1 && f.Changed("query"))) {
-		return usagef("nothing was run, since -h and --help ask for this help: write -- before the program")
+	runsProgram := strings.Contains(cmd.Use, "ARGUMENT...")
+	namesProgram := f.NArg() > 1 || (f.NArg() == 1 && f.Changed("query"))
+	if f.Changed("help") && runsProgram && namesProgram {
+		return usagef("nothing was run, because -h and --help ask for this help: write -- before the program")
 	}
 
 	return nil
@@ -102,7 +111,7 @@ func clientCommands(env func(string) string) []*cobra.Command {
 		rolloutCommand(), inventoryCommand(), hostCommand(),
 		accountCommand(), logCommand(), clusterCommand(), webCommand(), sshCommand())
 	var cmds []*cobra.Command
-	for _, c := range slices.Concat(all, folderCommands(), siteCommands()) {
+	for _, c := range slices.Concat(all, directoryCommands(), siteCommands()) {
 		cmds = append(cmds, c.build(env, true))
 	}
 
@@ -115,10 +124,10 @@ func connectionFlags(f *pflag.FlagSet) {
 	f.String("user", "", "user name ($MUSTER_USER)")
 	f.String("password-file", "", "file with the password ($MUSTER_PASSWORD_FILE)")
 	f.String("appkey-file", "",
-		"file with the token of an application key, used instead of the user ($MUSTER_APPKEY_FILE)")
+		"file with the token of an API key, used instead of the user ($MUSTER_APPKEY_FILE)")
 	f.Bool("dry-run", false, "only show what would be done: hosts, tasks, and differences in files")
 	f.String("plan", "", "do exactly what --dry-run has shown under this `ID`, or nothing")
-	passageFlags(f)
+	schedulingFlags(f)
 	outputFlag(f)
 }
 

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -19,13 +18,15 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const runHelp = `Ask hosts to execute an inventory command, and show their responses as they come. Each is stored: see muster inventory document.
+const runHelp = `Ask hosts to execute an inventory command, and show their responses as they come. Each is stored:
+see muster inventory document.
 
-Only the command's name is sent. What it runs is defined on each machine, by a file in /etc/muster-agent/plugins; facts, packages,
-updates and commands are built in. muster inventory document show HOST commands lists what a machine has.
+Only the command's name is sent. Its program is defined on each machine, by a file in /etc/muster-agent/plugins;
+facts, packages, updates and commands are built in. muster inventory document show HOST commands lists what a
+machine has.
 
-The command ends when all connected hosts have responded. Offline hosts are named, and respond when they return within 7 days.
-The exit status is 3 if the command failed on a host, and 4 after --timeout.`
+The command ends when all connected hosts have responded. Offline hosts are named, and respond when they return
+within 7 days. The exit status is 3 if the command failed on a host, and 4 after --timeout.`
 
 // previewLines is how much of each response is shown without --full.
 const previewLines = 12
@@ -85,6 +86,8 @@ func runsCommand() command {
 	}
 }
 
+// startRun implements "muster inventory run". It asks the selected hosts to execute an inventory command and prints
+// their responses. A dry run only lists the hosts.
 func startRun(s *session) (err error) {
 	request := spec.RunRequest{Command: s.text("command")}
 	if last := len(s.args) - 1; request.Command == "" && last >= 0 {
@@ -123,18 +126,19 @@ func startRun(s *session) (err error) {
 	}
 
 	if run.WithoutAgent > 0 {
-		s.note("%d selected host(s) have no agent and are left out", run.WithoutAgent)
+		s.note("%d selected host(s) have no agent and are skipped", run.WithoutAgent)
 	}
 
 	return s.followRun(op.Params["org"], run.ID)
 }
 
-// runSelector returns the selector of HOST, -q or -n.
+// runSelector returns the selector for an inventory run, from exactly one of HOST, -q and -n. A name in -n that matches
+// no host is an error.
 func (s *session) runSelector(command string) (string, error) {
 	nodes := s.list("node")
 	switch {
 	case len(s.args)+min(len(nodes), 1)+len(s.given("query")) != 1:
-		return "", usagef("which hosts? give either HOST, or -q SELECTOR, or -n NAME, or -n all")
+		return "", usagef("which hosts? specify either HOST, or -q SELECTOR, or -n NAME, or -n all")
 	case len(s.args) == 1:
 		return s.hostSelector()
 	case len(nodes) == 0:
@@ -164,11 +168,13 @@ func (s *session) previewRun(request spec.RunRequest) error {
 		return err
 	}
 
-	s.note("Nothing was done. Those of these hosts that have an agent would be asked for %s:", request.Command)
+	s.note("Nothing was done. These hosts, if they have an agent, would be asked for %s:", request.Command)
 	return printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "AGENT", "agent"))
 }
 
-// followRun prints the responses to a run: for people as they come, for programs as one list at the end.
+// followRun prints the responses to an inventory run, until all connected hosts have responded or --timeout expires.
+// With --wait, it also waits for offline hosts. Tables show each response as it arrives, and other formats get one list
+// at the end.
 func (s *session) followRun(org, id string) error {
 	timeout, err := s.cmd.Flags().GetDuration("timeout")
 	if err != nil {
@@ -188,16 +194,10 @@ func (s *session) followRun(org, id string) error {
 	var answers []spec.RunAnswer
 	err = s.cl.FollowRun(ctx, org, id, values, func(p spec.RunProgress) (bool, error) {
 		status.clear()
-		for _, a := range p.Answers {
-			if values {
-				a.Value = s.valueOfAnswer(org, a)
-			}
-
-			if !s.tabular() {
-				answers = append(answers, a)
-			} else if err := s.printRunAnswer(a); err != nil {
-				return false, err
-			}
+		collected, err := s.handleRunResponses(org, p.Answers, values)
+		answers = append(answers, collected...)
+		if err != nil {
+			return false, err
 		}
 
 		if s.on("wait") && p.State == model.RunOpen && p.Offline > last.Offline {
@@ -214,7 +214,34 @@ func (s *session) followRun(org, id string) error {
 		return err
 	}
 
-	return cmp.Or(err, s.finishRun(last, answers))
+	// Print the summary after a timeout too, but report the timeout.
+	outcome := s.finishRun(last, answers)
+	if err != nil {
+		return err
+	}
+
+	return outcome
+}
+
+// handleRunResponses prints new responses if the output is a table. Otherwise it returns them for the final list. If
+// withValues is set, it first fetches missing values.
+func (s *session) handleRunResponses(
+	org string, responses []spec.RunAnswer, withValues bool,
+) ([]spec.RunAnswer, error) {
+	var collected []spec.RunAnswer
+	for _, r := range responses {
+		if withValues {
+			r.Value = s.valueOfAnswer(org, r)
+		}
+
+		if !s.tabular() {
+			collected = append(collected, r)
+		} else if err := s.printRunAnswer(r); err != nil {
+			return nil, err
+		}
+	}
+
+	return collected, nil
 }
 
 // valueOfAnswer returns the value of a response. It fetches one for which the progress had no room.
@@ -262,7 +289,9 @@ func (s *session) printRunAnswer(a spec.RunAnswer) error {
 	return err
 }
 
-// finishRun prints the list for programs, and says which hosts have not answered.
+// finishRun ends the output of an inventory run. It prints a summary for tables, or the collected responses for other
+// formats, and names the hosts that have not responded. It returns an error if the command failed on a host, or if the
+// run is neither open nor done.
 func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error {
 	for _, h := range p.Waiting {
 		missing := spec.RunAnswer{HostName: h.HostName, Command: p.Command, Status: "waiting"}

@@ -82,7 +82,7 @@ func (s *session) givenSelector() string {
 	return s.selector(bothSelectors(strings.Join(s.args, " "), s.text("query")))
 }
 
-// hostSelector returns the selector of the host in the first argument, or without arguments that of -q and -E.
+// hostSelector returns the selector of the host in the first argument, or without arguments the selector in -q and -E.
 func (s *session) hostSelector() (string, error) {
 	if len(s.args) == 0 {
 		return s.selector(s.text("query")), nil
@@ -144,7 +144,7 @@ func (s *session) selectedHosts(query string) (spec.HostList, error) {
 
 func (s *session) noteWarnings(warnings []string) {
 	for _, warning := range warnings {
-		if strings.Contains(warning, "emergency") { // each write with the flag has such a warning
+		if strings.Contains(warning, "emergency") { // this warning shows that --emergency had an effect
 			s.text("emergency")
 		}
 
@@ -152,8 +152,10 @@ func (s *session) noteWarnings(warnings []string) {
 	}
 }
 
-// confirmedSelector returns the selector of -q for an action. If it has bare words, or the action cannot be undone, the
-// hosts are shown and the user is asked; the result then selects exactly those.
+// confirmedSelector returns the selector in -q for an action, or an error if no host matches. If the selector has bare
+// words, which match loosely, or the action is irreversible, it lists the hosts and asks for confirmation, unless --yes
+// or --dry-run is set. It then returns a selector of their IDs, so that the action affects exactly the hosts that the
+// user saw.
 func (s *session) confirmedSelector(action string, irreversible bool) (string, error) {
 	query := s.selector(s.text("query"))
 	list, err := s.selectedHosts(query)
@@ -185,7 +187,8 @@ func (s *session) confirmedSelector(action string, irreversible bool) (string, e
 	return model.Term("id", ids...), s.confirm("yes", question)
 }
 
-// ProtectSelectors returns a command line in which negated terms, such as -state:ready, are not mistaken for flags.
+// ProtectSelectors returns a copy of args in which negated selector terms, such as -state:ready, start with a space, so
+// that they are not parsed as flags. It changes only the arguments of commands that take a selector.
 func ProtectSelectors(root *cobra.Command, args []string) []string {
 	out := append([]string{}, args...)
 	cmd, _, err := root.Find(args)
@@ -261,7 +264,8 @@ func selectorTopic() *cobra.Command {
   role:shop                a role: see muster host role
 
 -TERM excludes. key:a,b takes either value. Combine terms with or and parentheses. Put values with spaces in double
-quotes. Braces hold an expression with arithmetic, regular expressions, or two keys. docs/reference/hosts.md has the details.
+quotes. Braces hold an expression with arithmetic, regular expressions, or two keys. docs/reference/hosts.md has the
+details.
 
 A selector covers the whole organization. -E narrows it; MUSTER_ENVIRONMENT does not.`,
 		Example: `  muster host list 'app:web env:prod -state:ready'

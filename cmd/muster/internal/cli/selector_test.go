@@ -68,6 +68,6 @@ func TestFolderLeavesApplicationsOfRolesToThem(t *testing.T) {
 
 	sh.ok("host role delete all")
 	if out := sh.ok("host list app:base -o name"); out != "" {
-		t.Errorf("the folder has installed the application by hand on %q", out)
+		t.Errorf("the directory has installed the application by hand on %q", out)
 	}
 }

@@ -44,7 +44,8 @@ func newSession(cmd *cobra.Command, args []string, env func(string) string) *ses
 	return s
 }
 
-// text returns the value of a flag, "" if the command does not have the flag.
+// text returns the value of a flag, or "" if the command does not have it. It marks the flag as used: see
+// noteUnusedFlags.
 func (s *session) text(flag string) string {
 	if f := s.cmd.Flags().Lookup(flag); f != nil {
 		return f.Value.String()
@@ -81,10 +82,10 @@ func (s *session) note(format string, args ...any) {
 
 const (
 	defaultAPI   = "http://localhost:8000/api"
-	writeTimeout = 15 * time.Second // how long a write is retried without a leader or connection; the server does it once
+	writeTimeout = 15 * time.Second // how long to retry without a leader; the server applies a request only once
 )
 
-// nodes returns the API roots to try in order; "" is that of the login.
+// nodes returns the API roots to try in order; "" stands for the login's server.
 func (s *session) nodes() []string {
 	given := s.list("server")
 	if len(given) == 0 && s.text("api") == "" {
@@ -123,7 +124,7 @@ func rootOf(node string) string {
 func (s *session) connect() (*client.Client, error) {
 	nodes := s.nodes()
 	for _, root := range nodes[:len(nodes)-1] {
-		if listens(root) {
+		if isListening(root) {
 			return s.clientOf(root)
 		}
 	}
@@ -131,7 +132,7 @@ func (s *session) connect() (*client.Client, error) {
 	return s.clientOf(nodes[len(nodes)-1])
 }
 
-func listens(root string) bool {
+func isListening(root string) bool {
 	u, err := url.Parse(root)
 	if err != nil {
 		return true // the client reports the error
@@ -151,7 +152,9 @@ func listens(root string) bool {
 	return true
 }
 
-// clientOf returns a client for the API at root, with the credentials in flags and variables, or else in the login.
+// clientOf returns a client for the API at root. It authenticates with an API key if there is one, else with a user and
+// a password file, else with the stored login. The client adds the command's dry run, plan and wave options to its
+// requests.
 func (s *session) clientOf(root string) (*client.Client, error) {
 	query, err := s.writeParameters()
 	if err != nil {
@@ -177,19 +180,19 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 
 	switch given := s.cmd.Flags().Changed; {
 	case appkey != "" && (given("user") || given("password-file")):
-		return nil, usagef("an application key is used instead of a user: leave out --user and --password-file, " +
+		return nil, usagef("an API key is used instead of a user: omit --user and --password-file, " +
 			"or --appkey-file and MUSTER_APPKEY_FILE")
 	case appkey != "":
 		cfg.AppKey, err = readSecret(appkey)
 	case cfg.User != "" && password == "":
-		return nil, usagef("give the password of %s in a file: MUSTER_PASSWORD_FILE or --password-file", cfg.User)
+		return nil, usagef("specify the password of %s in a file: MUSTER_PASSWORD_FILE or --password-file", cfg.User)
 	case cfg.User != "":
 		cfg.Password, err = readSecret(password)
 	default:
 		var at login
 		if at, err = s.loginAt(root); err == nil && at.Token == "" {
 			return nil, usagef(
-				"who calls? log in with muster login, or set MUSTER_USER and MUSTER_PASSWORD_FILE, or MUSTER_APPKEY_FILE")
+				"no credentials: log in with muster login, or set MUSTER_USER and MUSTER_PASSWORD_FILE, or MUSTER_APPKEY_FILE")
 		}
 
 		cfg.URL = at.Server

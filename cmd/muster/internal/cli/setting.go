@@ -46,7 +46,7 @@ func extendSetting(n noun, c *command) {
 				"The value - is asked for, or read from standard input without its last line break. " +
 				"Give secrets and long strings like that.\n\n" +
 				"With --generate or --hosts, Muster supplies the value. With --secret it is a string, and is read like - if you " +
-				"leave it out.",
+				"omit it.",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("string", false, "use the value as a string, even if it is valid JSON")
 				f.Bool("json", false, "use the value as JSON, even a number that templates print differently")
@@ -68,7 +68,8 @@ func extendSetting(n noun, c *command) {
 				"Only the server can open it,\n" +
 				"and only as this key at the level that the flags name. Environment, role and host need not exist yet. " +
 				"Nothing is stored.",
-			example: "  muster setting seal tls_key --no-environment < site.key\n  muster setting seal db_password --role database",
+			example: "  muster setting seal tls_key --no-environment < site.key\n" +
+				"  muster setting seal db_password --role database",
 		},
 		command{
 			use:     "origin KEY",
@@ -121,7 +122,7 @@ const maxTypedValue = 1 << 20
 // readValue returns the value of setting set: the argument, or for "-" what the user types or standard input contains.
 func (s *session) readValue() (string, error) {
 	if len(s.args) < 2 {
-		return "", usagef("the value is missing: give it after the key, or - to read it from standard input")
+		return "", usagef("the value is missing: specify it after the key, or - to read it from standard input")
 	}
 
 	if s.args[1] != "-" {
@@ -151,7 +152,7 @@ func (s *session) typedValue() (value any, err error) {
 	value = ordered.ParseValue(text)
 	switch {
 	case s.on("string") && s.on("json"):
-		return nil, usagef("give --string or --json, not both")
+		return nil, usagef("pass --string or --json, not both")
 	case s.on("string"):
 		value = s.args[1]
 	case s.on("json"):
@@ -163,12 +164,15 @@ func (s *session) typedValue() (value any, err error) {
 	return value, nil
 }
 
+// setSetting builds the request of "muster setting set". The value is plain data from the command line, a secret, a
+// generated secret, or a list of hosts that the server maintains. The request uses the bulk route, with no_delete so
+// that the other settings stay.
 func setSetting(s *session, op *client.Op) error {
 	doc := model.Setting{Key: s.args[0]}
 	sources := s.valueSources()
 	switch {
 	case len(sources) > 1:
-		return usagef("give --%s or --%s, not both", sources[0], sources[1])
+		return usagef("pass --%s or --%s, not both", sources[0], sources[1])
 	case slices.Equal(sources, []string{"secret"}):
 		if err := s.fillSecret(&doc, *op); err != nil {
 			return err
@@ -181,13 +185,13 @@ func setSetting(s *session, op *client.Op) error {
 
 		doc.Value = model.ToJSON(value)
 	case len(s.args) > 1 || s.on("string") || s.on("json"):
-		return usagef("with --%s, Muster supplies the value: leave out the value, --string and --json", sources[0])
+		return usagef("with --%s, Muster supplies the value: omit the value, --string and --json", sources[0])
 	case sources[0] == "hosts":
 		doc.Hosts = s.text("hosts")
 	default:
 		doc.Generate, _ = strconv.Atoi(s.text("length"))
 		if s.on("generate") && doc.Generate == 0 { // the flag has parsed it
-			return usagef("--length 0 would store nothing: give a length")
+			return usagef("--length 0 would store nothing: specify a length")
 		}
 	}
 
@@ -209,7 +213,7 @@ func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
 	if len(s.args) == 1 {
 		s.args = append(s.args, "-")
 	} else if s.args[1] != "-" {
-		s.note("warning: other users can read arguments: leave out the secret, and type it or send it to standard input")
+		s.note("warning: other users can read arguments: omit the secret, and type it or send it to standard input")
 	}
 
 	value, err := s.typedValue()
@@ -233,7 +237,8 @@ func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
 
 func settingBody(doc model.Setting) any { return model.SettingBulk{Settings: &[]model.Setting{doc}} }
 
-// sealSetting prints a value that is encrypted for one setting.
+// sealSetting encrypts the value on standard input with the organization's public key, and prints it for use in a site.
+// The result is bound to the setting's path, so it cannot be used for another key or level. Nothing is stored.
 func sealSetting(s *session) error {
 	level, err := settingLevel(s)
 	if err != nil {
@@ -251,7 +256,7 @@ func sealSetting(s *session) error {
 		return err
 	}
 
-	// below the organization; Target has escaped it
+	// Keep the part below the organization, and undo the escaping that Target applied.
 	path, _ = url.PathUnescape(strings.SplitN(strings.Trim(path, "/"), "/", 3)[2])
 	key, err := s.cl.GetSealingKey(s.ctx, op.Params["org"])
 	if err != nil {
@@ -278,8 +283,8 @@ func sealSetting(s *session) error {
 	return err
 }
 
-// sendSetting sends a setting, and again as text if the server refuses the value: the schema may want a string that
-// reads as JSON. It prints the value before and after.
+// sendSetting stores a setting, and for tables prints its old and new values. If the server rejects a value that was
+// guessed to be JSON, such as 8080, it retries with a string, because the schema may require one.
 func sendSetting(s *session, op client.Op) error {
 	before := s.shownSetting(op)
 	err := s.cl.Call(s.ctx, op, nil)
@@ -296,7 +301,7 @@ func sendSetting(s *session, op client.Op) error {
 
 	after := s.shownSetting(op)
 	if before == after && !s.rollout.HasChanges() {
-		s.expectDescription(op) // the same value may have failed before
+		s.expectDesiredState(op) // the same value may have failed before
 	}
 
 	if !s.tabular() {
@@ -318,7 +323,7 @@ func sendSetting(s *session, op client.Op) error {
 	return nil
 }
 
-// warnUnused prints a warning if nothing uses a new setting, since its key may be misspelled.
+// warnUnused prints a warning if nothing uses a new setting, because its key may be misspelled.
 func (s *session) warnUnused(bulk client.Op) {
 	op := client.Op{
 		Name:   "settings.explain.show",

@@ -26,12 +26,13 @@ func siteCommands() []command {
 	return []command{
 		{
 			use:    "init [DIR]",
-			short:  "Write a new site: the folder that describes an organization",
+			short:  "Write a new site: the directory that describes an organization",
 			run:    initSite,
 			access: offline,
 			in:     []string{"org"},
-			long: `Write a commented site that applies as it is: muster.yaml, one application, and JSON Schemas with which editors complete
-and check them. No existing file is replaced. To begin with what an organization has, use muster export --site.`,
+			long: `Write a commented site that applies as it is: muster.yaml, one application, and JSON Schemas with
+which editors complete and check them. No existing file is replaced. To begin with what an organization has, use
+muster export --site.`,
 			example: "  muster init site -O acme\n  muster apply -f site --dry-run",
 		},
 		{
@@ -39,9 +40,9 @@ and check them. No existing file is replaced. To begin with what an organization
 			short:  "Check a site, without a server",
 			run:    validateSite,
 			access: offline,
-			long: `Check a site without a server and without its secrets: the YAML, keys and types, selectors, applications and their
-templates. Each mistake is printed with file and line, and the exit status is 2. What depends on hosts is checked by
-muster apply --dry-run.`,
+			long: `Check a site without a server and without its secrets: the YAML, keys and types, selectors,
+applications and their templates. Each mistake is printed with file and line, and the exit status is 2. What depends
+on hosts is checked by muster apply --dry-run.`,
 			example: "  muster validate site\n  muster validate --schema site > site/.schema/site.json",
 			flags: func(f *pflag.FlagSet) {
 				f.String("schema", "", "print a JSON Schema instead: site for muster.yaml, application, or a key like roles")
@@ -52,7 +53,7 @@ muster apply --dry-run.`,
 
 // siteTemplate is the muster.yaml of muster init, with the names of site and organization.
 const siteTemplate = `# yaml-language-server: $schema=.schema/site.json
-# Check it with muster validate, see the plan with muster apply -f . --dry-run, and apply it with muster apply -f . --wait.
+# Check: muster validate. See the plan: muster apply -f . --dry-run. Apply: muster apply -f . --wait.
 site: %s # apply --prune deletes only what this site has created
 organization: %s
 
@@ -86,8 +87,10 @@ roles:
 #   Prod/web1: {settings: {greeting: Hello}}
 `
 
+const formatLine = "format: 2" // words:allow
+
 const applicationTemplate = `# yaml-language-server: $schema=../.schema/application.json
-format: 2
+` + formatLine + `
 description: The message of the day
 parameters:
   - {key: greeting, value: Hello}
@@ -98,6 +101,8 @@ files:
       ${greeting} to ${_host.name}. Muster manages this machine.
 `
 
+// initSite implements "muster init". It writes a starter site, which consists of muster.yaml, one application and JSON
+// Schemas. It writes nothing if any of these files exists.
 func initSite(s *session) error {
 	dir := cmp.Or(append(s.args, ".")...)
 	abs, err := filepath.Abs(dir)
@@ -126,14 +131,17 @@ func initSite(s *session) error {
 	for _, name := range names {
 		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
 			return model.Errorf(model.Conflict,
-				"%s exists already, or cannot be read: choose another folder; nothing was written", filepath.Join(dir, name))
+				"%s exists already, or cannot be read: choose another directory; nothing was written", filepath.Join(dir, name))
 		}
 	}
 
 	for _, name := range names {
 		file := filepath.Join(dir, name)
-		if err := cmp.Or(os.MkdirAll(filepath.Dir(file), 0o755),
-			os.WriteFile(file, files[name], 0o644)); err != nil { //nolint:gosec // it is for git
+		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // it is for git
+			return fmt.Errorf("writing the site: %w", err)
+		}
+
+		if err := os.WriteFile(file, files[name], 0o644); err != nil { //nolint:gosec // it is for git
 			return fmt.Errorf("writing the site: %w", err)
 		}
 	}
@@ -147,7 +155,7 @@ func initSite(s *session) error {
 func validateSite(s *session) error {
 	if of := s.text("schema"); of != "" {
 		if len(s.args) > 0 {
-			return usagef("--schema checks no folder: leave out one of them")
+			return usagef("--schema does not check a directory: omit --schema or the directory")
 		}
 
 		schema, err := sitedir.Schema(of)
@@ -250,36 +258,36 @@ func (s *session) planSite(op client.Op) (*model.Plan, error) {
 	}
 
 	if model.CodeOf(err) == model.TooLarge {
-		err = fmt.Errorf("%w; apply a part at a time with --only, like --only applications", err)
+		return nil, fmt.Errorf("%w; apply a part at a time with --only, like --only applications", err)
 	}
 
-	return nil, cmp.Or(err, errors.New("the server has answered a dry run without a plan"))
+	if err != nil {
+		return nil, err
+	}
+
+	return nil, errors.New("the server has answered a dry run without a plan")
 }
 
-// applySite applies a site as one transaction. It returns the differences that were applied.
+// applySite applies a site as one transaction, after creating its organization if necessary. It returns the differences
+// that it applied, or in a dry run would apply.
 func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
-	var first []sitedir.Difference
-	bound := s.peek("plan") != ""
-	if c.newOrganization && bound {
+	hasPlanID := s.peek("plan") != ""
+	if c.newOrganization && hasPlanID {
 		return nil, model.Errorf(model.Conflict, "the organization %q does not exist, so it has no plans; nothing was done",
 			c.local.Organization)
 	}
 
-	if c.newOrganization && !s.on("dry-run") { // the writes of a site need their organization
-		if err := s.cl.Call(s.ctx,
-			client.Op{Name: "organizations.create", Body: map[string]string{"name": c.local.Organization}}, nil); err != nil {
-			return nil, err
-		}
-
-		s.note("%s", oneLine("created organization "+c.local.Organization))
-		first = c.all
+	// The transaction runs inside the organization, so that must be created separately.
+	var initial []sitedir.Difference
+	if c.newOrganization && !s.on("dry-run") {
+		initial = c.all
 		var err error
-		if c, err = s.compareWithServer(c.local); err != nil {
+		if c, err = s.createSiteOrganization(c.local); err != nil {
 			return nil, err
 		}
 	}
 
-	secrets := c.site.Select(s.on("prune"))
+	prunedSecrets := c.site.Select(s.on("prune"))
 	all := c.site.Differences
 	if s.on("dry-run") || s.whole() {
 		if err := s.printDifferences(all); err != nil {
@@ -287,8 +295,9 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		}
 	}
 
-	if len(all) == 0 && !bound {
-		return first, nil
+	// With --plan, the server must check the ID even if nothing differs.
+	if len(all) == 0 && !hasPlanID {
+		return initial, nil
 	}
 
 	if c.newOrganization {
@@ -296,13 +305,30 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		return all, nil
 	}
 
-	op, err := s.siteOp(c)
-	if err == nil {
-		err = s.checkPlan(op, secrets)
+	return s.sendSite(c, prunedSecrets)
+}
+
+// createSiteOrganization creates the organization of a site, and compares the site with it.
+func (s *session) createSiteOrganization(local *sitedir.Tree) (comparison, error) {
+	op := client.Op{Name: "organizations.create", Body: map[string]string{"name": local.Organization}}
+	if err := s.cl.Call(s.ctx, op, nil); err != nil {
+		return comparison{}, err
 	}
 
-	s.text("plan")
-	if err != nil || s.on("dry-run") || len(all) == 0 { // the dry run has compared the plan
+	s.note("%s", oneLine("created organization "+local.Organization))
+	return s.compareWithServer(local)
+}
+
+// sendSite checks the plan for a site's differences, and then applies them unless this is a dry run.
+func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Difference, error) {
+	all := c.site.Differences
+	op, err := s.siteOp(c)
+	if err == nil {
+		err = s.checkPlan(op, prunedSecrets)
+	}
+
+	s.text("plan") // marks the flag as used: the dry run in checkPlan has compared the ID
+	if err != nil || s.on("dry-run") || len(all) == 0 {
 		return all, err
 	}
 
@@ -313,7 +339,9 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 	return all, s.printApplied(all)
 }
 
-// checkPlan tries the writes of a site, prints the plan of a dry run, and returns an error if they must not be sent.
+// checkPlan tries the request that applies a site, and prints the plan if --dry-run is set. It returns an error if the
+// request must not be sent: the server refuses it, a step is known to fail and --force is not set, or the user does not
+// confirm the deletion of secrets.
 func (s *session) checkPlan(op client.Op, secrets []string) error {
 	p, err := s.planSite(op)
 	if err != nil && !strings.Contains(err.Error(), "nothing was done") {
@@ -337,12 +365,13 @@ func (s *session) checkPlan(op client.Op, secrets []string) error {
 	}
 
 	if failure := firstFailure(p); !s.on("force") && failure != "" {
-		return model.Errorf(model.Invalid, "%s; nothing was done: correct the site, or give --force to apply it all the same",
+		return model.Errorf(model.Invalid, "%s; nothing was done: correct the site, or pass --force to apply it all the same",
 			failure)
 	}
 
 	if p.Unchecked > 0 {
-		s.note("warning: %d of %d hosts were not checked for steps that would fail: give --canary, or waves to their environments", p.Unchecked, p.Count)
+		s.note("warning: %d of %d hosts were not checked for steps that would fail: "+
+			"pass --canary, or set waves for their environments", p.Unchecked, p.Count)
 	}
 
 	if len(secrets) == 0 {
@@ -380,59 +409,74 @@ func firstFailure(p *model.Plan) string {
 // formMarkdown is the output of muster diff for a pull request.
 const formMarkdown = "markdown"
 
-// printMarkdown prints the differences of a folder as a comment, for a site with the plan for its hosts. If applying
-// would be refused, the comment says so, and so does the error.
-func (s *session) printMarkdown(c comparison) (refused error) {
-	var b, objects, hosts strings.Builder
+// printMarkdown prints the differences as a comment for a pull request. For a site, it adds the plan for the hosts. If
+// applying the site would be refused, the comment says so, and the refusal is returned.
+func (s *session) printMarkdown(c comparison) error {
+	var b strings.Builder
 	fmt.Fprintf(&b, "### Muster: objects that differ: %d\n", len(c.all))
 	if len(c.all) > 0 {
+		var objects strings.Builder
 		writeDifferences(&objects, c.all)
 		writeBlock(&b, objects.String())
 	}
 
+	var refusal error
 	if c.site != nil && !c.newOrganization {
-		var p *model.Plan
-		op, err := s.siteOp(c)
-		if err == nil {
-			p, err = s.planSite(op)
-		}
-
-		switch {
-		case model.CodeOf(err) == model.Forbidden:
-			hosts.WriteString("There is no plan for hosts, since it needs the right to apply: " + oneLine(err.Error()) + "\n")
-		case err != nil:
-			refused = err
-		case firstFailure(p) != "":
-			refused = model.Errorf(model.Invalid, "%s", firstFailure(p))
-		}
-
-		if refused != nil {
-			hosts.WriteString("muster apply would be refused: " + oneLine(refused.Error()) + "\n")
-		}
-
-		if p != nil {
-			writePlanHosts(&hosts, p)
-		}
-
-		if len(c.all) > 0 || refused != nil {
-			b.WriteString("\n### Hosts\n")
-			writeBlock(&b, hosts.String())
-		}
-
-		if p != nil && refused == nil { // also without differences, so that a merge applies none that arise later
-			writePlanID(&b, p)
-		}
+		refusal = s.writeMarkdownPlan(&b, c)
 	}
 
-	_, err := io.WriteString(s.w, b.String())
-	return cmp.Or(err, refused)
+	if _, err := io.WriteString(s.w, b.String()); err != nil {
+		return err
+	}
+
+	return refusal
+}
+
+// writeMarkdownPlan requests the plan for a site, and formats the section about hosts and the plan's ID. It returns the
+// reason why applying the site would be refused. A reviewer's lack of permission to plan is not such a reason.
+func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal error) {
+	var p *model.Plan
+	op, err := s.siteOp(c)
+	if err == nil {
+		p, err = s.planSite(op)
+	}
+
+	var hosts strings.Builder
+	switch {
+	case model.CodeOf(err) == model.Forbidden:
+		hosts.WriteString("There is no plan for hosts, because it needs permission to apply: " + oneLine(err.Error()) + "\n")
+	case err != nil:
+		refusal = err
+	case firstFailure(p) != "":
+		refusal = model.Errorf(model.Invalid, "%s", firstFailure(p))
+	}
+
+	if refusal != nil {
+		hosts.WriteString("muster apply would be refused: " + oneLine(refusal.Error()) + "\n")
+	}
+
+	if p != nil {
+		writePlanHosts(&hosts, p)
+	}
+
+	if len(c.all) > 0 || refusal != nil {
+		b.WriteString("\n### Hosts\n")
+		writeBlock(b, hosts.String())
+	}
+
+	// Print the ID even if nothing differs, so that a merge does not apply differences that arise later.
+	if p != nil && refusal == nil {
+		writePlanID(b, p)
+	}
+
+	return refusal
 }
 
 // writeBlock writes text as a code block that it cannot end. Two blocks fit a comment of GitHub.
 func writeBlock(b *strings.Builder, text string) {
 	const most = 30_000
 	if len(text) > most {
-		text = text[:strings.LastIndexByte(text[:most], '\n')+1] + "... the rest is left out: see muster apply --dry-run\n"
+		text = text[:strings.LastIndexByte(text[:most], '\n')+1] + "... the rest is omitted: see muster apply --dry-run\n"
 	}
 
 	fence := "```"

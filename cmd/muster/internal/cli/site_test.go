@@ -138,7 +138,7 @@ func TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected(t *testing.T) {
 	e.edit("applications/web.yaml", "v1", "${missing}")
 	e.refuses("", exitFailed, "would fail on Dev/h00")
 	e.edit("applications/web.yaml", "${missing}", "broken")
-	for _, port := range []string{"81", "82"} { // an edit that is no correction stops there, too
+	for _, port := range []string{"81", "82"} { // an edit that is not a correction stops there, too
 		e.writeSite("muster.yaml", strings.Replace(strings.Split(shopFile, "hosts:")[0], "80", port, 1),
 			"applications/web.yaml", strings.Replace(webFile, "v1", "broken", 1))
 		e.ok("apply --canary h00 -f " + e.folder)
@@ -267,7 +267,7 @@ func TestExportedSiteHasEveryTypeAndDoesNotDiffer(t *testing.T) {
 	sh.ok("setting create odd -f " +
 		sh.file("odd.json", `{"value": [" a\n\tb\n", "0644", "true", "", null, "x \n\n", {"<<": 1.50}]}`))
 	e := exported{sh, filepath.Join(sh.dir, "site")}
-	e.expect("export --site "+e.folder, exitDone, "secret left out: environments/Dev settings/word")
+	e.expect("export --site "+e.folder, exitDone, "secret omitted: environments/Dev settings/word")
 	e.unchanged()
 	e.ok("apply -O copy -f " + e.folder)
 	e.expect("diff -O copy --detailed-exitcode "+e.folder, exitDone, "")

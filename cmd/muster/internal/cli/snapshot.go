@@ -33,12 +33,13 @@ func snapshotCommand() command {
 		short: "Snapshots of the whole cluster: save, restore and check them, or fetch them from S3",
 		long: `Save, restore and check snapshots of the whole cluster.
 
-A snapshot is a consistent copy of all data: organizations, hosts, settings, users, changes. Settings and other secrets in it
-are encrypted with the cluster key, which is in no snapshot: store a copy of the key separately (muster cluster key export).
-Names and hashes of passwords are not encrypted, so protect a snapshot like a password. save and restore call the node in --api,
-or the first in --server that responds, and need an administrator of the site. FILE may also be a directory in DATA/snapshots
-or DATA/cluster/raft/snapshots. inspect and verify need no server. Neither do list and fetch, which read the backups in S3. A backup is encrypted
-as a whole, so restore, inspect and verify need --key-file for it.`,
+A snapshot is a consistent copy of all data: organizations, hosts, settings, users, changes. Settings and other
+secrets in it are encrypted with the cluster key, which is in no snapshot: store a copy of the key separately
+(muster cluster key export). Names and hashes of passwords are not encrypted, so protect a snapshot like a password.
+save and restore call the node in --api, or the first in --server that responds, and need a cluster administrator.
+FILE may also be a directory in DATA/snapshots or DATA/cluster/raft/snapshots. inspect and verify need no server.
+Neither do list and fetch, which read the backups in S3. A backup is encrypted as a whole, so restore, inspect and
+verify need --key-file for it.`,
 		example: "  muster cluster snapshot save muster.snapshot\n  muster cluster snapshot verify muster.snapshot\n" +
 			"  muster cluster snapshot restore muster.snapshot",
 		sub: []command{
@@ -46,29 +47,31 @@ as a whole, so restore, inspect and verify need --key-file for it.`,
 				use:   "save FILE",
 				short: "Write a snapshot of the running cluster to a file",
 				run:   saveSnapshot,
-				long: `Write a snapshot of the running cluster to a file. It contains all writes that were acknowledged before.
-The file is created with mode 0600 once it is complete and checked, and replaces an existing one. FILE may also be a link, a pipe or a device, or - for the standard output.
-For the last three the snapshot is first written to $TMPDIR, which needs room for it.
+				long: `Write a snapshot of the running cluster to a file. It contains all changes that were
+acknowledged before. The file is created with mode 0600 once it is complete and checked, and replaces an existing
+one. FILE may also be a link, a pipe or a device, or - for the standard output. For the last three the snapshot is
+first written to $TMPDIR, which needs room for it.
 
 It contains secrets: protect it like a password.`,
 			},
 			listBackupsCommand(), fetchBackupCommand(),
 			{
 				use:   "restore FILE",
-				short: "Replace the state of the running cluster by that of a snapshot",
+				short: "Replace the state of the running cluster with a snapshot",
 				run:   restoreSnapshot,
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("yes", false, "do not ask")
 					keyFileFlags(f, ", of the cluster that the snapshot is of")
 				},
-				long: `Replace the state of the running cluster by a snapshot, on all nodes at once. The members, join tokens, node certificates and keys
-of the cluster remain. So a snapshot of three nodes can be restored into one, into five, or into a new cluster. That cluster
-takes over the id and the CA that agents pin, so they connect to it by themselves. The secrets in the snapshot need the key of the
-cluster in which it was saved: for another cluster, give the key with --key-file, and export that cluster's own keys afterwards.
+				long: `Replace the state of the running cluster by a snapshot, on all nodes at the same time. The
+members, join tokens, node certificates and keys of the cluster remain. So a snapshot of three nodes can be restored
+into one, into five, or into a new cluster. That cluster takes over the id and the CA that agents pin, so they
+connect to it automatically. The secrets in the snapshot need the key of the cluster in which it was saved: for
+another cluster, pass the key with --key-file, and export that cluster's own keys afterwards.
 
-A new epoch begins, so older cursors and ETags are invalid. Rollouts that were open in the snapshot are paused and listed,
-since they may have been canceled or reverted after it: resume, cancel or revert each. Users and passwords are those of the
-snapshot. The file is checked before anything changes, here and by the node.`,
+A new epoch begins, so older cursors and ETags are invalid. Rollouts that were open in the snapshot are paused and
+listed, because they may have been canceled or reverted later: resume, cancel or revert each. Users and passwords
+come from the snapshot. The file is checked before anything changes, here and by the node.`,
 			},
 			{
 				use:    "inspect FILE",
@@ -76,8 +79,8 @@ snapshot. The file is checked before anything changes, here and by the node.`,
 				access: offline,
 				flags:  keys(", for a backup from S3"),
 				run:    func(s *session) error { return inspectSnapshot(s, true) },
-				long: `Show the content of a snapshot: rows in each table, index, term, epoch, schema, time and size. For a damaged snapshot, show
-what could be read, and where the damage is. The exit status is then 1.`,
+				long: `Show the content of a snapshot: rows in each table, index, term, epoch, schema, time and
+size. For a damaged snapshot, show what could be read, and where the damage is. The exit status is then 1.`,
 			},
 			{
 				use:    "verify FILE",
@@ -85,8 +88,9 @@ what could be read, and where the damage is. The exit status is then 1.`,
 				access: offline,
 				flags:  keys(" that is to open it"),
 				run:    func(s *session) error { return inspectSnapshot(s, false) },
-				long: `Read a whole snapshot and check its checksums. The exit status is 0 if it is complete, and 1 if it is damaged; then it shows
-where. It lists the cluster keys that encrypt the snapshot. With --key-file it checks whether that file can decrypt it.`,
+				long: `Read a whole snapshot and check its checksums. The exit status is 0 if it is complete, and 1
+if it is damaged; then it shows where. It lists the cluster keys that encrypt the snapshot. With --key-file it
+checks whether that file can decrypt it.`,
 			},
 		},
 	}
@@ -116,6 +120,9 @@ func saveSnapshot(s *session) error {
 	return s.printSummary(sum, false)
 }
 
+// restoreSnapshot replaces the running cluster's state with a snapshot. It verifies the file locally, has the user
+// confirm by typing the start of the cluster's ID, and then uploads the keys from --key-file, if any, followed by the
+// snapshot.
 func restoreSnapshot(s *session) error {
 	ring, err := s.keyFile(s.text("key-file"))
 	if err != nil {
@@ -165,7 +172,7 @@ func restoreSnapshot(s *session) error {
 		return err
 	}
 
-	s.note("the snapshot was restored; users and passwords are now those of the snapshot")
+	s.note("the snapshot was restored; users and passwords now come from the snapshot")
 	if ring != nil && !ring.Has(st.Key.ID) {
 		s.note("%s does not open the snapshots that this cluster saves: run muster cluster key export on one of its nodes",
 			s.text("key-file"))
@@ -183,7 +190,7 @@ func (s *session) confirm(word, text string) error {
 	_, _ = fmt.Fprintf(s.cmd.ErrOrStderr(), "%s\nType %s to go on: ", text, word)
 	var typed string
 	if _, err := fmt.Fscanln(s.cmd.InOrStdin(), &typed); err != nil || typed != word {
-		return usagef("not confirmed, nothing was changed: type %s, or give --yes", word)
+		return usagef("not confirmed, nothing was changed: type %s, or pass --yes", word)
 	}
 
 	return nil
@@ -212,7 +219,7 @@ func openSnapshot(path string, keys *seal.Keyring) (io.ReadCloser, error) {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		r, err := cluster.OpenSnapshotDir(path)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, usagef("%s is no snapshot: give a file that muster cluster snapshot save wrote, "+
+			return nil, usagef("%s is not a snapshot: specify a file that muster cluster snapshot save wrote, "+
 				"or one of the entries of DATA/snapshots or DATA/cluster/raft/snapshots", path)
 		}
 
@@ -247,7 +254,8 @@ func summarize(path string, keys *seal.Keyring) (*summary, error) {
 	return sum, err
 }
 
-// readSnapshot reads a whole snapshot. For a damaged one, it returns what could be read, and an error.
+// readSnapshot reads a whole snapshot, and returns its summary and its encrypted data keys. keys is needed only for an
+// encrypted backup. For a damaged snapshot, it returns both a summary of what could be read and an error.
 func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys, error) {
 	f, err := openSnapshot(path, keys)
 	if err != nil {

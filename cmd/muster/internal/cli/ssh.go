@@ -25,11 +25,12 @@ func sshCommand() command {
 		run:   runSSH,
 		raw:   true,
 		in:    []string{"org", "env"},
-		long: `Run OpenSSH's ssh with a connection through the host's agent. The machine needs no sshd and no open port. DESTINATION is
-ACCOUNT@HOST or ACCOUNT@ENVIRONMENT/HOST. Words after -- go to ssh: its options, then a command. The exit status is that of ssh.
+		long: `Run OpenSSH's ssh with a connection through the host's agent. The machine needs no sshd and no open
+port. DESTINATION is ACCOUNT@HOST or ACCOUNT@ENVIRONMENT/HOST. Words after -- go to ssh: its options, then a
+command. The exit status comes from ssh.
 
-You need the group users or admin at the host. Sessions are audited and recorded: see muster host session. One ends after 30
-idle minutes, after 12 hours, or when you lose the right.
+You need the group users or admin at the host. Sessions are audited and recorded: see muster host session. One ends
+after 30 idle minutes, after 12 hours, or when you lose the permission.
 
 With the output of --config in ~/.ssh/config, ssh, scp, sftp, rsync and Ansible reach hosts as HOST.muster,
 ENVIRONMENT+HOST.muster or ORGANIZATION+ENVIRONMENT+HOST.muster. It needs OpenSSH 8.5 or later.`,
@@ -45,9 +46,11 @@ ENVIRONMENT+HOST.muster or ORGANIZATION+ENVIRONMENT+HOST.muster. It needs OpenSS
 	}
 }
 
+// runSSH implements "muster ssh". By default it runs OpenSSH, which calls this program back with --stdio to reach the
+// host and with --known-hosts to get the host key. --config prints the same options for ~/.ssh/config.
 func runSSH(s *session) error {
 	if s.on("dry-run") || s.peek("plan") != "" {
-		return usagef("a session has no dry run: leave out --dry-run and --plan")
+		return usagef("a session has no dry run: omit --dry-run and --plan")
 	}
 
 	config := s.on("config")
@@ -56,7 +59,7 @@ func runSSH(s *session) error {
 	switch {
 	case config && (stdio || knownHosts || len(s.args) > 0), stdio && knownHosts, (stdio || knownHosts) && len(s.args) > 1:
 		return usagef(
-			"give --config alone, or one of --stdio and --known-hosts with a DESTINATION only: see muster ssh --help")
+			"pass --config alone, or one of --stdio and --known-hosts with a DESTINATION only: see muster ssh --help")
 	case config:
 		return s.printSSHConfig()
 	case len(s.args) == 0:
@@ -78,10 +81,12 @@ func runSSH(s *session) error {
 		return err
 	}
 
-	return s.proposeHost(params["host"], s.execSSH(account, params, s.args[1:]))
+	return s.suggestHost(params["host"], s.execSSH(account, params, s.args[1:]))
 }
 
-// destination returns the account, which may be "", and the path parameters of a host.
+// destination parses an SSH destination, and returns the account, which may be "", and the host's path parameters. It
+// accepts [ACCOUNT@][ENVIRONMENT/]HOST, and names for OpenSSH such as Prod+web1.muster. Flags and defaults supply a
+// missing organization or environment.
 func (s *session) destination(text string) (account string, params map[string]string, err error) {
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
 		account = text[:at]
@@ -93,14 +98,14 @@ func (s *session) destination(text string) (account string, params map[string]st
 		names = strings.Split(name, "+")
 		for i := range names {
 			if names[i], err = url.PathUnescape(names[i]); err != nil || len(names) > 3 {
-				return "", nil, usagef("%q is no name of a host: write it like Prod+web1.muster", text)
+				return "", nil, usagef("%q is not a valid host name: write it like Prod+web1.muster", text)
 			}
 		}
 	} else if env := s.text("environment"); len(names) == 2 && env != "" && env != names[0] {
-		return "", nil, usagef("%s is not in environment %q: leave out --environment", text, env)
+		return "", nil, usagef("%s is not in environment %q: omit --environment", text, env)
 	}
 
-	// They are defaults here, so no warning is due if the name has both.
+	// Mark both flags as used. They are only defaults here, so a name that overrides them needs no warning.
 	_ = s.text("organization")
 	_ = s.text("environment")
 	params = map[string]string{}
@@ -134,7 +139,7 @@ func (s *session) hostKey(params map[string]string) (string, error) {
 
 func (s *session) relaySSH(account string, params map[string]string) error {
 	if account == "" {
-		return usagef("--stdio needs the account: give ACCOUNT@HOST")
+		return usagef("--stdio needs the account: specify ACCOUNT@HOST")
 	}
 
 	reason, err := s.cl.RelaySSH(s.ctx, params, account, s.cmd.InOrStdin(), s.w)
@@ -190,7 +195,8 @@ func (s *session) printSSHConfig() error {
 	return err
 }
 
-// execSSH runs ssh with arguments after the name of the host.
+// execSSH runs OpenSSH's client for a host, with arguments after the host's name. If ssh fails, the returned error
+// carries its exit status and is not printed again.
 func (s *session) execSSH(account string, params map[string]string, arguments []string) error {
 	if _, err := s.hostKey(params); err != nil { // for a precise error and exit status
 		return err
@@ -227,12 +233,13 @@ func (s *session) execSSH(account string, params map[string]string, arguments []
 
 func hostLogsCommand() command {
 	return command{
-		use:     "logs HOST",
-		short:   "Print the journal of a host's machine",
-		route:   "host.ssh.key.show",
-		raw:     true,
-		send:    printJournal,
-		long:    "A short form of muster ssh root@HOST -- journalctl. It needs the same right, and is a session like others.",
+		use:   "logs HOST",
+		short: "Print the journal of a host's machine",
+		route: "host.ssh.key.show",
+		raw:   true,
+		send:  printJournal,
+		long: "A short form of muster ssh root@HOST -- journalctl. " +
+			"It needs the same permission, and is a session like others.",
 		example: "  muster host logs web1\n  muster host logs web1 -u nginx -f",
 		flags: func(f *pflag.FlagSet) {
 			f.StringArrayP("unit", "u", nil, "only the lines of this systemd unit; repeat it for more")
@@ -245,7 +252,7 @@ func hostLogsCommand() command {
 
 func printJournal(s *session, op client.Op) error {
 	if s.on("dry-run") || s.peek("plan") != "" {
-		return usagef("a session has no dry run: leave out --dry-run and --plan")
+		return usagef("a session has no dry run: omit --dry-run and --plan")
 	}
 
 	lines, err := s.cmd.Flags().GetUint("lines")

@@ -12,14 +12,15 @@ import (
 )
 
 const (
-	tableWidth  = 100 // of tables in columns of the terminal; -o wide has no limit
-	leastColumn = 8   // the first column is only truncated when the others are narrower
-	shortColumn = 19  // columns up to the width of a time are only truncated when the long ones have leastColumn
-	mostLines   = 4   // of the last cell of a row in a list
+	tableWidth     = 100 // of tables in columns of the terminal; -o wide has no limit
+	minColumnWidth = 8   // the first column is only truncated when the others are narrower
+	shortColumn    = 19  // columns up to the width of a time are only truncated when the long ones have minColumnWidth
+	maxCellLines   = 4   // of the last cell of a row in a list
 )
 
-// printTable prints aligned rows with the same number of cells, without trailing spaces. Except for -o wide, it fits
-// tableWidth: long cells are truncated, and those of the last column are wrapped to a number of lines; 0 means any.
+// printTable prints rows, which must have equal lengths, as aligned columns. Except with -o wide, it fits the table
+// into tableWidth: the last column is wrapped to at most lines lines, where 0 means no limit, and the other columns are
+// truncated.
 func (p printer) printTable(rows [][]string, lines int) error {
 	if p.form == formCSV {
 		return p.writeCSV(rows)
@@ -57,8 +58,8 @@ func (p printer) printTable(rows [][]string, lines int) error {
 	return err
 }
 
-// shrink makes the widest columns narrower until the sum is at most most. Short columns come after the long ones, and
-// the first column, which has the names, is the last.
+// shrink reduces widths in place until their sum is at most most. It narrows long columns first, then short ones such
+// as times, and last the first column, which holds the names.
 func shrink(widths []int, most int) {
 	sum := 0
 	for _, w := range widths {
@@ -69,9 +70,9 @@ func shrink(widths []int, most int) {
 	excess := func(i int) int {
 		switch {
 		case i == 0:
-			return min(widths[0], leastColumn)
+			return min(widths[0], minColumnWidth)
 		case before[i] <= shortColumn:
-			return min(widths[i], leastColumn+1)
+			return min(widths[i], minColumnWidth+1)
 		}
 
 		return widths[i]
@@ -117,7 +118,7 @@ func wrap(text string, width, most int) (lines []string) {
 	return append(lines, text)
 }
 
-// readableLayout is the format of times for people.
+// readableLayout is the human-readable format of times.
 const readableLayout = time.DateTime + " UTC"
 
 // readableTime returns a timestamp of the API without fractions of a second, and with its zone. Other strings are

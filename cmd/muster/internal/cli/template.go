@@ -65,7 +65,8 @@ func templateCommand() command {
 				send:    printExpansion,
 				long: "Expand an application for a host, installed or not, and render its contents and attributes.\n" +
 					"Nothing is stored. Secrets are replaced by ********.",
-				example: "  muster template expand web1 --application nginx\n  muster template expand web1 -f nginx.yaml",
+				example: "  muster template expand web1 --application nginx\n" +
+					"  muster template expand web1 -f nginx.yaml",
 				flags: func(f *pflag.FlagSet) {
 					f.String("application", "", "name of a stored application")
 					f.StringP("file", "f", "", "application in JSON or YAML; - reads standard input")
@@ -75,13 +76,15 @@ func templateCommand() command {
 	}
 }
 
+// renderTemplate implements "muster template render", which renders a template with JSON data and needs no server. A
+// template error is printed without the usual prefix, and nothing is written to standard output.
 func renderTemplate(s *session) error {
 	file := s.text("template")
 	data := s.text("data")
 	opts := freemarker.Options{Start: s.text("start"), End: s.text("end")}
 	switch {
 	case file == "" || data == "":
-		return usagef("give both files: --template FILE --data FILE")
+		return usagef("specify both files: --template FILE --data FILE")
 	case file == "-" && data == "-":
 		return usagef("only one of --template and --data may be -")
 	}
@@ -147,7 +150,7 @@ func (s *session) readLimited(path string, limit int64) ([]byte, error) {
 
 func preview(s *session, op *client.Op) error {
 	if s.text("template") == "" {
-		return usagef("which template? give --template FILE, or - for standard input")
+		return usagef("which template? pass --template FILE, or - for standard input")
 	}
 
 	src, err := s.readLimited(s.text("template"), freemarker.MaxTemplateBytes)
@@ -166,7 +169,7 @@ func expandRequest(s *session, op *client.Op) error {
 	body := map[string]any{"application": s.text("application"), "expand": true}
 	op.Body = body
 	if s.text("file") == "" && s.text("application") == "" {
-		return usagef("which application? give --application NAME or -f FILE")
+		return usagef("which application? pass --application NAME or -f FILE")
 	}
 
 	doc, err := s.readDocument("applications.update")

@@ -9,19 +9,21 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const suspendHelp = `Suspend an organization. Only administrators of the site may.
+const suspendHelp = `Suspend an organization. Only cluster administrators may.
 
-Its users and keys get 403 with the reason, and their open sessions and consoles end. Changes, commands, jobs, rollouts,
-provisioning, webhooks and notifications wait. Its machines keep running, and finish the work that they already have.
-Run it again to replace the reason. muster organization quota list shows which organizations are suspended.`
+Its users and keys get 403 with the reason, and their open sessions and consoles end. Changes, commands, jobs,
+rollouts, provisioning, webhooks and notifications wait. Its machines keep running, and finish the work that they
+already have. Run it again to replace the reason. muster organization quota list shows which organizations are
+suspended.`
 
 const usageHelp = `List what organizations have used on each day, in UTC: by default on the last 31 days.
 
-HOST-HOURS adds up the largest number of hosts in each hour that has begun. CHANGES counts those that were sent to agents.
-BYTES is the most that the organization stored, measured every 5 minutes.
-Days are kept for at least 400 days, also after the organization's deletion.
+HOST-HOURS adds up the largest number of hosts in each hour that has started. CHANGES counts those that were sent to
+agents. BYTES is the most that the organization stored, measured every 5 minutes. Days are kept for at least 400
+days, also after the organization's deletion.
 
-Administrators of the site see all organizations. Administrators of an organization see theirs: without a name, the current one.`
+Cluster administrators see all organizations. Administrators of an organization see theirs: without a name, the
+current one.`
 
 // tenantCommands returns the commands that suspend organizations and report their usage.
 func tenantCommands() []command {
@@ -43,11 +45,12 @@ func tenantCommands() []command {
 			send:  noteSuspension("resumed"),
 		},
 		{
-			use:     "usage [ORGANIZATION]",
-			short:   "List host-hours, hosts, changes and bytes for each day",
-			long:    usageHelp,
-			run:     listUsage,
-			example: "  muster organization usage acme\n  muster organization usage --from 2026-01-01 --to 2026-01-31 -o csv",
+			use:   "usage [ORGANIZATION]",
+			short: "List host-hours, hosts, changes and bytes for each day",
+			long:  usageHelp,
+			run:   listUsage,
+			example: "  muster organization usage acme\n" +
+				"  muster organization usage --from 2026-01-01 --to 2026-01-31 -o csv",
 			flags: func(f *pflag.FlagSet) {
 				f.String("from", "", "first day, like 2026-01-01 (default 30 days before the last)")
 				f.String("to", "", "last day (default today)")
@@ -58,7 +61,7 @@ func tenantCommands() []command {
 
 func suspensionBody(s *session, op *client.Op) error {
 	if s.text("reason") == "" {
-		return usagef("give --reason: the organization's users read it")
+		return usagef("pass --reason: the organization's users read it")
 	}
 
 	op.Body = map[string]string{"reason": s.text("reason")}
@@ -83,7 +86,8 @@ func noteSuspension(done string) func(*session, client.Op) error {
 	}
 }
 
-// listUsage lists the usage that the site's administrators see, or else that of the caller's organization.
+// listUsage lists daily usage. It first tries the route for cluster administrators, which covers all organizations. If
+// that is forbidden, it falls back to the route for the named or current organization.
 func listUsage(s *session) error {
 	op := client.Op{Name: "usage.list"}
 	name := ""
@@ -103,7 +107,7 @@ func listUsage(s *session) error {
 		}
 
 		if name == "" {
-			return usagef("which organization? name it: only administrators of the site see the usage of all")
+			return usagef("which organization? name it: only cluster administrators see the usage of all")
 		}
 
 		op.Name = "organizations.usage.list"

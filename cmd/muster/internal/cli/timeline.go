@@ -24,7 +24,7 @@ func timelineCommand() command {
 		send:  printTimeline,
 		long: "Show the steps that made the machine of a host, its changes, drift that came and went, " +
 			"and the edits that reached it,\n" +
-			"also those of its environment, organization and applications. " +
+			"including edits of its environment, organization and applications. " +
 			"The provisioning of a deleted host stays for 30 days.",
 		example: "  muster host timeline web1 --since yesterday\n  muster host timeline web1 --follow\n" +
 			"  muster host timeline web1 --kind drift",
@@ -43,7 +43,7 @@ func printTimeline(s *session, op client.Op) error {
 	printed := map[string]bool{}
 	for first := true; ; first = false {
 		entries, err := client.List[spec.TimelineEntry](s.ctx, s.cl, op)
-		if err != nil && (first || (s.ctx.Err() == nil && !isPassing(err))) {
+		if err != nil && (first || (s.ctx.Err() == nil && !isTransient(err))) {
 			return err
 		}
 
@@ -84,6 +84,8 @@ func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]
 		"MESSAGE", "message", "ROLLOUT", "rollout"))
 }
 
+// timelineLine formats an entry of a host's timeline in columns of fixed width, so that entries printed later line up.
+// Additional lines of the message are indented below it.
 func timelineLine(e spec.TimelineEntry) string {
 	lines := strings.Split(strings.TrimSpace(e.Message), "\n")
 	took := ""

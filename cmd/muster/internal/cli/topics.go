@@ -24,7 +24,7 @@ func printFirstSteps(w io.Writer, env func(string) string) error {
   muster account show                                    who you are
 `, oneLine(at.User), oneLine(at.Server))
 	} else if env("MUSTER_USER") != "" || env("MUSTER_APPKEY_FILE") != "" {
-		text = `Muster keeps machines in the state that their owners described. Your login is in environment variables. Try one of:
+		text = `Muster keeps machines in the state that their owners described. Your login is in the environment. Try one of:
 
   muster organization list                               list your organizations
   muster host list -O ORGANIZATION -E ENVIRONMENT
@@ -49,11 +49,11 @@ func helpTopics() []*cobra.Command {
    2   done, and there are differences (only with --detailed-exitcode)
    3   some hosts failed: tasks failed during the wait, or a part of a cluster is not healthy
    4   the wait took too long (--timeout); the work continues
-   6   conflict: the name is taken, the object is in use or in the wrong state, or it changed meanwhile
-   7   stored: the write waits for approval or for its time, and has changed nothing yet
+   6   conflict: the name is taken, the object is in use or in the wrong state, or someone else changed it
+   7   stored: the request waits for approval or for its time, and has changed nothing yet
   64   usage: the command line or a file is invalid
   69   unreachable: no response, or the cluster has no leader
-  77   not allowed: wrong credentials, or no right
+  77   not allowed: wrong credentials, or no permission
 
 Errors are one line on standard error. Standard output has only the result.`,
 		},
@@ -62,15 +62,15 @@ Errors are one line on standard error. Standard output has only the result.`,
 			Short: "The formats of -o",
 			Long: `-o says how objects are printed:
 
-  table            columns for people, the default
+  table            human-readable columns, the default
   wide             the same with all other plain fields
   csv              the columns in full, with a heading; a cell that looks like a formula gets an apostrophe
   json, yaml       the documents of the server; create -f reads what show prints
   name             only the names, one in each line
   jsonpath=WHAT    what a JSONPath (RFC 9535) selects: strings unchanged, other values as JSON
 
-WHAT is one expression, which prints each value in a line, or a string with expressions in braces. Lists are printed as
-JSON arrays, so an expression for a list begins with [*]. Secrets are masked, unless you give --show-secrets.`,
+WHAT is one expression, which prints each value in a line, or a string with expressions in braces. Lists are printed
+as JSON arrays, so an expression for a list begins with [*]. Secrets are masked, unless you pass --show-secrets.`,
 			Example: `  muster host list -O acme -E Dev -o name
   muster host list -O acme -E Dev -o jsonpath='[*].name'
   muster host list -O acme -E Dev -o jsonpath='[?@.state == "READY"].name'
@@ -80,7 +80,7 @@ JSON arrays, so an expression for a list begins with [*]. Secrets are masked, un
 			Use:   "naming-hosts",
 			Short: "How commands name hosts",
 			Long: `One host is the first argument of a command, as HOST or ENVIRONMENT/HOST.
-For several, give -q SELECTOR in its place: see muster help selectors.
+For several, pass -q SELECTOR in its place: see muster help selectors.
 host list and host count also take the selector without -q.
 
 --host, like -O and -E, only says whose setting, change, group, log or drift
@@ -96,7 +96,7 @@ mode you mean. muster inventory run also takes -n NAME and -n all, as Vogeler di
 			Short: "The groups, and what their members may do",
 			Long: `Every organization, environment and host has these groups:
 
-  admin        everything, also groups, application keys, enrollment tokens and the organization itself
+  admin        everything, also groups, API keys, enrollment tokens and the organization itself
   users        everything else
   auditors     like users, but without seeing secrets
   architects   read, and change applications, platforms and distributions
@@ -111,8 +111,9 @@ docs/how-to/access.md has examples.`,
 		{
 			Use:   "fields",
 			Short: "What to write in the files given with -f",
-			Long: `docs/reference/applications.md lists the fields of an application, with an example. For other objects, look at one that exists,
-or at the schemas that a server describes at /api/docs. Files are YAML or JSON. An unknown field is an error.`,
+			Long: `docs/reference/applications.md lists the fields of an application, with an example. For other
+objects, look at one that exists, or at the schemas that a server describes at /api/docs. Files are YAML or JSON. An
+unknown field is an error.`,
 			Example: `  muster application show web -O acme -o yaml
   muster application create -f web.yaml -O acme --dry-run`,
 		},
@@ -126,7 +127,7 @@ with its default organization and environment (muster context set):
   MUSTER_SERVERS         nodes, separated by commas: the first that listens is used, unless --api is given
   MUSTER_USER            user name, with MUSTER_PASSWORD_FILE
   MUSTER_PASSWORD_FILE   file with the password
-  MUSTER_APPKEY_FILE     file with the token of an application key
+  MUSTER_APPKEY_FILE     file with the token of an API key
   MUSTER_ORGANIZATION    default organization
   MUSTER_ENVIRONMENT     default environment
   XDG_CONFIG_HOME        directory for the stored logins, muster/contexts.yaml (default: ~/.config)

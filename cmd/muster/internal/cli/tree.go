@@ -71,36 +71,38 @@ func groupTree(s *session, op client.Op) error {
 
 // settingTree prints the settings of all levels.
 func settingTree(s *session, op client.Op) error {
-	return printTree(s, op, func(tree model.SettingTree) []treeRow {
-		rows := rowsOf("", "", "", tree.Settings)
-		for _, p := range tree.Platforms {
-			rows = append(rows, rowsOf("", "", "platform "+p.Platform, p.Settings)...)
-		}
+	return printTree(s, op, settingRows, columns("KEY", "object.key", "VALUE", "object.value",
+		"ENVIRONMENT", "environment", "HOST", "host", "OF", "of", "LINK", "object.link"))
+}
 
-		for _, d := range tree.Distributions {
-			rows = append(rows, rowsOf("", "", "distribution "+d.Distribution, d.Settings)...)
-		}
+// settingRows flattens an organization's settings into one row per setting, each with the level that defines it.
+func settingRows(tree model.SettingTree) []treeRow {
+	rows := rowsOf("", "", "", tree.Settings)
+	for _, p := range tree.Platforms {
+		rows = append(rows, rowsOf("", "", "platform "+p.Platform, p.Settings)...)
+	}
 
-		for _, e := range tree.Environments {
-			rows = append(rows, rowsOf(e.Environment, "", "", e.Settings)...)
-			for _, h := range e.Hosts {
-				rows = append(rows, rowsOf(e.Environment, h.Host, "", h.Settings)...)
-				for _, a := range h.Applications {
-					rows = append(rows, rowsOf(e.Environment, h.Host, "application "+a.Application, a.Settings)...)
-				}
+	for _, d := range tree.Distributions {
+		rows = append(rows, rowsOf("", "", "distribution "+d.Distribution, d.Settings)...)
+	}
 
-				if h.Platform != nil {
-					rows = append(rows, rowsOf(e.Environment, h.Host, "platform "+h.Platform.Platform, h.Platform.Settings)...)
-				}
+	for _, e := range tree.Environments {
+		rows = append(rows, rowsOf(e.Environment, "", "", e.Settings)...)
+		for _, h := range e.Hosts {
+			rows = append(rows, rowsOf(e.Environment, h.Host, "", h.Settings)...)
+			for _, a := range h.Applications {
+				rows = append(rows, rowsOf(e.Environment, h.Host, "application "+a.Application, a.Settings)...)
+			}
 
-				if h.Distribution != nil {
-					rows = append(rows,
-						rowsOf(e.Environment, h.Host, "distribution "+h.Distribution.Distribution, h.Distribution.Settings)...)
-				}
+			if p := h.Platform; p != nil {
+				rows = append(rows, rowsOf(e.Environment, h.Host, "platform "+p.Platform, p.Settings)...)
+			}
+
+			if d := h.Distribution; d != nil {
+				rows = append(rows, rowsOf(e.Environment, h.Host, "distribution "+d.Distribution, d.Settings)...)
 			}
 		}
+	}
 
-		return rows
-	}, columns("KEY", "object.key", "VALUE", "object.value", "ENVIRONMENT", "environment", "HOST",
-		"host", "OF", "of", "LINK", "object.link"))
+	return rows
 }

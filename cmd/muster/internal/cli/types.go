@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// types are all object types with commands: those of the model, and others in the API.
+// types are all object types with commands: the model's types, and others that only the API has.
 var types = sync.OnceValue(func() []model.Type {
 	return append(model.Types(),
 		model.Type{
@@ -33,7 +33,8 @@ var types = sync.OnceValue(func() []model.Type {
 				Noun:     "file",
 				Argument: "FILE",
 				Summary:  "Files of applications, platforms and distributions, and their templates",
-				Example: "  muster file list --application nginx -O acme\n  muster file upload nginx.conf ./nginx.conf.ftl " +
+				Example: "  muster file list --application nginx -O acme\n" +
+					"  muster file upload nginx.conf ./nginx.conf.ftl " +
 					"--application nginx\n" +
 					"  muster file download nginx.conf - --application nginx\n" +
 					"  muster file upload ks.cfg ./ks.cfg --distribution centos",
@@ -122,7 +123,8 @@ var types = sync.OnceValue(func() []model.Type {
 				Noun:     "machine",
 				Argument: "ID",
 				Summary:  "Operations under way: machines that are being created, started, stopped or destroyed",
-				Example:  "  muster machine operation list -O acme\n  muster machine operation retry 0123456789ABCDEF0123456789ABCDEF",
+				Example: "  muster machine operation list -O acme\n" +
+					"  muster machine operation retry 0123456789ABCDEF0123456789ABCDEF",
 				Columns: columns("ID", "id", "HOST", "host", "PLATFORM", "platform", "DO", "do", "STEP", "step",
 					"ATTEMPTS", "attempts", "FAILED", "failed", "ERROR", "error"),
 			},
@@ -167,8 +169,9 @@ var types = sync.OnceValue(func() []model.Type {
 				Noun:     "quota",
 				Argument: "ORGANIZATION",
 				Summary:  "Quotas of organizations, and how much of them is used",
-				Example: "  muster organization quota mine -O acme\n  muster organization quota update acme -f quota.yaml      " +
-					"# administrators of the site\n  muster organization quota delete acme                    # back to the default",
+				Example: "  muster organization quota mine -O acme\n" +
+					"  muster organization quota update acme -f quota.yaml      " +
+					"# cluster administrators\n  muster organization quota delete acme                    # back to the default",
 				Columns: columns("ORGANIZATION", "organization", "HOSTS", "used.hosts", "OF", "quota.hosts", "APPLICATIONS",
 					"used.applications", "OF", "quota.applications",
 					"BYTES", "used.bytes", "OF", "quota.bytes", "CHANGES", "used.changesInFlight", "OF", "quota.changesInFlight",

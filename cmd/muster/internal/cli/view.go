@@ -37,7 +37,7 @@ func viewCommand() command {
 		sub: []command{
 			{
 				use:     "load DIR",
-				short:   "Load the design documents in a directory, and replace those of the same names",
+				short:   "Load the design documents in a directory, and replace any with the same names",
 				long:    viewHelp,
 				example: "  muster inventory view load ./_design",
 				route:   "inventory.designs.load",
@@ -71,7 +71,9 @@ func viewFlags(f *pflag.FlagSet) {
 	f.Int("limit", 0, "at most `N` rows (default: all)")
 }
 
-// readDesigns returns the design documents at or below a folder.
+// readDesigns collects the files DESIGN/views/VIEW/map.js and reduce.js below dir into design documents, which are
+// named sets of CouchDB-style views. It matches absolute paths, so dir may also be the directory of a single design or
+// view. Finding no files is an error.
 func readDesigns(dir string) (out spec.Designs, err error) {
 	root, err := filepath.Abs(dir)
 	if err != nil {
@@ -156,6 +158,8 @@ func listViews(s *session, op client.Op) error {
 	return printStructs(s, rows, columns("VIEW", "name", "REDUCES", "reduces"))
 }
 
+// queryView computes the view DESIGN/VIEW over the selected hosts and prints its rows. The HOST column is omitted if
+// the rows have no host.
 func queryView(s *session) error {
 	design, view, _ := strings.Cut(s.args[0], "/")
 	if design == "" || view == "" {

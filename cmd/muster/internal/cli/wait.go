@@ -20,12 +20,13 @@ const pollInterval = 500 * time.Millisecond
 // soakTimeout is the default of --timeout with --soak.
 const soakTimeout = 7 * 24 * time.Hour
 
-// wait runs until with the timeout in --timeout.
+// wait calls until with a context that expires after the duration in --timeout.
 func (s *session) wait(until func(ctx context.Context) error) error {
 	return s.waitShownBy("muster change list", until)
 }
 
-// waitShownBy is wait for work whose progress another command shows.
+// waitShownBy is like wait. progress is the command that shows how far the work is, which the error suggests after a
+// timeout or an interrupt.
 func (s *session) waitShownBy(progress string, until func(ctx context.Context) error) error {
 	timeout, err := s.cmd.Flags().GetDuration("timeout")
 	if err != nil {
@@ -45,44 +46,26 @@ func (s *session) waitShownBy(progress string, until func(ctx context.Context) e
 	return err
 }
 
-// waitForHost waits for the changes of a host after a number. On a terminal it shows finished tasks, and why the first
-// open change waits.
+// waitForHost waits until the host's changes with numbers above after have finished, and returns an error if a task
+// failed. host holds the host's path parameters. On a terminal, it also prints progress.
 func (s *session) waitForHost(host map[string]string, after int) error {
 	return s.wait(func(ctx context.Context) error {
-		shown := map[string]bool{}
-		waits := ""
-		var show func(changes []model.ChangeView)
+		progress := hostProgress{s: s, printed: map[string]bool{}}
+		var onPoll func(changes []model.ChangeView)
 		if isTerminal(s.cmd.ErrOrStderr()) {
-			show = func(changes []model.ChangeView) {
-				if why := waitingOf(changes); why != waits && why != "" {
-					s.note("%s", why)
-					waits = why
-				}
-
-				for _, ch := range changes {
-					for _, t := range ch.Tasks {
-						id := fmt.Sprintf("%d/%d", ch.OrderNum, t.OrderNum)
-						if t.Status == model.TaskOK && !shown[id] { // failed tasks are printed at the end with their errors
-							s.note("%s", oneLine(fmt.Sprintf("%s  %s", t.Status, t.Description)))
-							shown[id] = true
-						}
-					}
-				}
-			}
+			onPoll = progress.print
 		}
 
-		changes, err := s.cl.WaitChanges(ctx, host, after, pollInterval, show)
+		changes, err := s.cl.WaitChanges(ctx, host, after, pollInterval, onPoll)
 		if err != nil {
-			if why := waitingOf(changes); why != "" && why != waits {
-				s.note("%s", why)
-			}
-
+			// The reason explains a timeout, so print it even without a terminal.
+			progress.printWaitReason(changes)
 			return err
 		}
 
 		failed := 0
-		for _, ch := range changes {
-			failed += s.noteFailures(ch)
+		for _, change := range changes {
+			failed += s.noteFailures(change)
 		}
 
 		if failed > 0 {
@@ -93,8 +76,37 @@ func (s *session) waitForHost(host map[string]string, after int) error {
 	})
 }
 
-// waitingOf says why the first open change waits, or returns "".
-func waitingOf(changes []model.ChangeView) string {
+// hostProgress prints the progress of a host's changes across several polls, without repeating itself.
+type hostProgress struct {
+	s          *session
+	printed    map[string]bool // tasks that were printed, as CHANGE/TASK
+	lastReason string          // the reason for waiting that was printed last
+}
+
+// print prints the tasks that have succeeded since the last call. Failed tasks are printed at the end of the wait, with
+// their errors.
+func (p *hostProgress) print(changes []model.ChangeView) {
+	p.printWaitReason(changes)
+	for _, change := range changes {
+		for _, task := range change.Tasks {
+			id := fmt.Sprintf("%d/%d", change.OrderNum, task.OrderNum)
+			if task.Status == model.TaskOK && !p.printed[id] {
+				p.s.note("%s", oneLine(fmt.Sprintf("%s  %s", task.Status, task.Description)))
+				p.printed[id] = true
+			}
+		}
+	}
+}
+
+func (p *hostProgress) printWaitReason(changes []model.ChangeView) {
+	if reason := changeWaitReason(changes); reason != "" && reason != p.lastReason {
+		p.s.note("%s", reason)
+		p.lastReason = reason
+	}
+}
+
+// changeWaitReason says why the first open change waits, or returns "".
+func changeWaitReason(changes []model.ChangeView) string {
 	for _, ch := range changes {
 		if ch.Pending() && ch.Waiting != "" {
 			return oneLine(fmt.Sprintf("change %d waits: %s", ch.OrderNum, ch.Waiting))
@@ -104,8 +116,9 @@ func waitingOf(changes []model.ChangeView) string {
 	return ""
 }
 
-// noteFailures prints the first failed tasks of a change, and returns the number of all. Tasks that were skipped after
-// a failure do not count.
+// noteFailures prints the errors of up to five failed tasks of a change, and returns how many tasks failed. Tasks that
+// were skipped because of an earlier failure are only counted in a summary line. If the change was undone as a whole,
+// it prints that report, and all tasks count as failed.
 func (s *session) noteFailures(ch model.ChangeView) (failed int) {
 	const shown = 5
 	skipped := 0
@@ -124,7 +137,11 @@ func (s *session) noteFailures(ch model.ChangeView) (failed int) {
 
 		if failed > 0 && t.Error == model.SkippedText {
 			skipped++
-		} else if failed++; failed <= shown {
+			continue
+		}
+
+		failed++
+		if failed <= shown {
 			s.note("%s", oneLine(fmt.Sprintf("change %d, task %d, %s: %s", ch.OrderNum, t.OrderNum, t.Description, t.Error)))
 		}
 	}
@@ -140,7 +157,8 @@ func (s *session) noteFailures(ch model.ChangeView) (failed int) {
 	return failed
 }
 
-// waitForRollout waits for the changes that this command caused, on all hosts that the user may read.
+// waitForRollout waits for the changes that this command caused, on all hosts that the user may read, and prints a
+// summary. It returns an error if a change failed or the rollout did not reach all its hosts.
 func (s *session) waitForRollout() error {
 	return s.wait(func(ctx context.Context) error {
 		line := newStatusLine(s.cmd.ErrOrStderr())
@@ -152,7 +170,9 @@ func (s *session) waitForRollout() error {
 			}
 
 			line.set(text)
-			if line.width == nil && p.State == model.RolloutRunning && p.Wave != last.Wave { // a log gets one line for each wave
+
+			// Without a terminal there is no status line, so print one line per wave instead.
+			if line.width == nil && p.State == model.RolloutRunning && p.Wave != last.Wave {
 				s.note("%s", oneLine(progressText(p.Rollout)))
 			}
 
@@ -160,39 +180,55 @@ func (s *session) waitForRollout() error {
 		})
 
 		line.clear()
-		for _, f := range end.Failures {
-			s.note("%s",
-				oneLine(fmt.Sprintf("%s, %s: %s", hostChange(f.Environment, f.Host, f.OrderNum), f.Description, f.Error)))
+		s.noteRolloutEnd(end, err != nil)
+		if err != nil {
+			return err
 		}
 
-		if err != nil { // the changes continue without this command
-			for _, w := range end.Waiting {
-				s.note("%s", oneLine(planWait(w)))
-			}
-		}
-
-		if more := end.Failed - len(end.Failures); more > 0 {
-			s.note("and %d more changes failed", more)
-		}
-
-		if end.Hosts > 1 || (s.namedRollout && end.ID != "") {
-			s.note("%s", oneLine("rollout "+end.ID+": "+progressText(end.Rollout)))
-			s.noteNextSteps(end.Rollout)
-		}
-
-		switch controls := s.cmd.Name(); {
-		case err != nil || controls == "cancel":
-		case end.Failed > 0:
-			return failedError(end.Failed, "change")
-		case end.State == model.RolloutFailed && end.Reason != "":
-			return &statusError{status: exitTasksFailed, err: errors.New(oneLine(end.Reason))}
-		case controls != "retry" &&
-			(end.Counts.Canceled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced):
-			return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
-		}
-
-		return err
+		return rolloutError(end, s.cmd.Name())
 	})
+}
+
+// noteRolloutEnd prints the failures and the final state of a rollout. If the wait was cut short, it also prints what
+// the remaining hosts are waiting for, because their changes continue without this command.
+func (s *session) noteRolloutEnd(end model.RolloutProgress, cutShort bool) {
+	for _, f := range end.Failures {
+		change := hostChange(f.Environment, f.Host, f.OrderNum)
+		s.note("%s", oneLine(fmt.Sprintf("%s, %s: %s", change, f.Description, f.Error)))
+	}
+
+	if cutShort {
+		for _, w := range end.Waiting {
+			s.note("%s", oneLine(planWait(w)))
+		}
+	}
+
+	if more := end.Failed - len(end.Failures); more > 0 {
+		s.note("and %d more changes failed", more)
+	}
+
+	if end.Hosts > 1 || (s.namedRollout && end.ID != "") {
+		s.note("%s", oneLine("rollout "+end.ID+": "+progressText(end.Rollout)))
+		s.noteNextSteps(end.Rollout)
+	}
+}
+
+// rolloutError returns the outcome of a rollout as the error of the command with the given name. The command cancel
+// always succeeds, and retry is not blamed for hosts that the rollout never reached.
+func rolloutError(end model.RolloutProgress, commandName string) error {
+	incomplete := end.Counts.Canceled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced
+	switch {
+	case commandName == "cancel":
+		return nil
+	case end.Failed > 0:
+		return failedError(end.Failed, "change")
+	case end.State == model.RolloutFailed && end.Reason != "":
+		return &statusError{status: exitTasksFailed, err: errors.New(oneLine(end.Reason))}
+	case incomplete && commandName != "retry":
+		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
+	}
+
+	return nil
 }
 
 func planWait(w model.RolloutWait) string {
@@ -208,7 +244,7 @@ func hostChange(env, host string, num int) string {
 	return fmt.Sprintf("%s/%s, change %d", env, host, num)
 }
 
-// noteWaves names the writes of the command that reach their hosts in waves.
+// noteWaves prints the IDs of the command's rollouts that proceed in waves, unless the command has printed one already.
 func (s *session) noteWaves() {
 	if s.rollout == nil || s.namedRollout {
 		return
@@ -219,15 +255,17 @@ func (s *session) noteWaves() {
 	}
 }
 
-// paceWrites returns a function that waits for the command's writes so far, and fails if no more may follow. Otherwise
-// writes to one host each would reach all hosts at once. It returns nil unless the command or the organization's
-// default asks for waves.
+// paceWrites returns a function to call between the requests of a command that changes objects one by one. If the flags
+// or the organization's default ask for waves, the function waits for the changes so far, and returns an error if the
+// command must stop. Without it, many requests for one host each would bypass the waves. paceWrites returns nil for
+// --batch all.
 func (s *session) paceWrites(org string, line *statusLine) func() error {
 	if s.text("batch") == model.BatchAll {
 		return nil
 	}
 
-	defaults := sync.OnceValues(func() (model.Waves, error) { // after the first write, which may be that of the default
+	// Read the default lazily, because the first request may be the one that changes it.
+	defaults := sync.OnceValues(func() (model.Waves, error) {
 		var doc model.Organization
 		op := client.Op{
 			Name:   "organizations.show",
@@ -240,40 +278,47 @@ func (s *session) paceWrites(org string, line *statusLine) func() error {
 	})
 
 	return func() error {
+		// A user with permissions in only one environment cannot read the default.
 		waves, err := defaults()
-
-		// rights in one environment do not show the default
-		if model.CodeOf(err) == model.NotFound || model.CodeOf(err) == model.Forbidden {
-			err = nil
+		if err != nil && model.CodeOf(err) != model.NotFound && model.CodeOf(err) != model.Forbidden {
+			return err
 		}
 
-		if err != nil || (len(s.waves()) == 0 && cmp.Or(waves.Batch, model.BatchAll) == model.BatchAll) {
-			return err
+		if len(s.waves()) == 0 && cmp.Or(waves.Batch, model.BatchAll) == model.BatchAll {
+			return nil
 		}
 
 		limit := waves.MaxFailures
 		if s.cmd.Flags().Changed("max-failures") {
-			limit, _ = s.cmd.Flags().GetInt("max-failures") // the flag is there
+			limit, _ = s.cmd.Flags().GetInt("max-failures") // the flag exists
 		}
 
-		return s.wait(func(ctx context.Context) error {
-			end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
-				if len(p.Waiting) > 0 {
-					line.set(planWait(p.Waiting[0]))
-				}
-			})
-
-			switch {
-			case err != nil && len(end.Waiting) > 0:
-				return fmt.Errorf("%w; %s", err, oneLine(planWait(end.Waiting[0])))
-			case err == nil && (end.Failed >= max(limit, 1) || end.State == model.RolloutStopped || end.Counts.Canceled > 0):
-				return &statusError{
-					status: exitTasksFailed,
-					err:    fmt.Errorf("hosts have failed or were left out: see muster rollout show %s", end.ID),
-				}
-			}
-
-			return err
-		})
+		return s.waitBetweenWrites(max(limit, 1), line)
 	}
+}
+
+// waitBetweenWrites waits for the command's changes so far. It returns an error if at least maxFailures changes have
+// failed, a rollout has stopped, or hosts were canceled.
+func (s *session) waitBetweenWrites(maxFailures int, line *statusLine) error {
+	return s.wait(func(ctx context.Context) error {
+		end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
+			if len(p.Waiting) > 0 {
+				line.set(planWait(p.Waiting[0]))
+			}
+		})
+
+		switch {
+		case err != nil && len(end.Waiting) > 0:
+			return fmt.Errorf("%w; %s", err, oneLine(planWait(end.Waiting[0])))
+		case err != nil:
+			return err
+		case end.Failed >= maxFailures || end.State == model.RolloutStopped || end.Counts.Canceled > 0:
+			return &statusError{
+				status: exitTasksFailed,
+				err:    fmt.Errorf("hosts have failed or were skipped: see muster rollout show %s", end.ID),
+			}
+		}
+
+		return nil
+	})
 }

@@ -21,9 +21,9 @@ func webCommand() command {
 		run:   openWeb,
 		raw:   true,
 		in:    []string{"org"},
-		long: `Open the web interface at the current organization, signed in as you. The page names your account and asks first. The address
-works once, within 60 seconds. Without a desktop it is only printed. $BROWSER names the browser. Other users of a machine can see the arguments of its
-programs: on a shared machine use --print.`,
+		long: `Open the web interface at the current organization, signed in as you. The page names your account and
+asks first. The address works once, within 60 seconds. Without a desktop it is only printed. $BROWSER names the
+browser. Other users of a machine can see the arguments of its programs: on a shared machine use --print.`,
 		example: "  muster web\n  muster web --organization acme --print",
 		flags:   func(f *pflag.FlagSet) { f.Bool("print", false, "print the address, and open no browser") },
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 func settingFlag(f *pflag.FlagSet) {
-	f.StringArray("setting", nil, "KEY=VALUE of a setting that is a string and no secret; may be repeated")
+	f.StringArray("setting", nil, "KEY=VALUE of a setting that is a string and not a secret; may be repeated")
 }
 
 // addDriverAndSettings applies --driver and --setting to the document of a new object.
@@ -30,7 +30,8 @@ func (s *session) addDriverAndSettings(doc map[string]any) error {
 		}[strings.TrimSuffix(strings.ToLower(class), "driver")]; ok {
 			class = "com.guardis.cortex.server.driver." + name
 		} else if !strings.Contains(class, ".") {
-			return usagef("--driver %q: give libvirt, agent, ec2, pxe, free, program.NAME, or the full name of a class", class)
+			return usagef("--driver %q: specify libvirt, agent, ec2, pxe, free, program.NAME, or the full name of a class",
+				class)
 		}
 
 		doc["driver"] = map[string]any{"className": class}

@@ -86,9 +86,9 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 	}{
 		{"platform delete cloud", "Dev/web1", exitConflict},
 		{"environment delete Dev", "Dev/web1", exitConflict},
-		{"file list", "give one of --application, --platform and --distribution", exitUsage},
-		{"file list --application web --platform cloud", "give one of", exitUsage},
-		{"setting list --platform cloud --distribution os", "give one of", exitUsage},
+		{"file list", "specify one of --application, --platform and --distribution", exitUsage},
+		{"file list --application web --platform cloud", "specify one of", exitUsage},
+		{"setting list --platform cloud --distribution os", "specify one of", exitUsage},
 		{"rollout orchestration handler list", "which orchestration?", exitUsage},
 		{"application module list", "which application?", exitUsage},
 		{"distribution create x --flavor beos", "choose one of centos", exitFailed},

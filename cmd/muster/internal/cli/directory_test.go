@@ -54,7 +54,7 @@ func TestFolderRoundTrip(t *testing.T) {
 	a := filepath.Join(sh.dir, "a")
 	b := filepath.Join(sh.dir, "b")
 	_, errs, code := sh.run("export " + a)
-	if code != exitDone || !strings.Contains(errs, "secret left out: environments/Dev settings/word") ||
+	if code != exitDone || !strings.Contains(errs, "secret omitted: environments/Dev settings/word") ||
 		!strings.Contains(errs, "webhooks/hook token") {
 		t.Fatalf("export: %d %s", code, errs)
 	}
@@ -79,7 +79,7 @@ func TestFolderRoundTrip(t *testing.T) {
 	}
 
 	if got, _, code := sh.run("diff " + a + " --detailed-exitcode"); code != exitDone || got != "" {
-		t.Errorf("the folder and where it is from differ: %d %s", code, got)
+		t.Errorf("the directory and where it is from differ: %d %s", code, got)
 	}
 
 	if got := sh.ok("apply -f " + a + " --prune"); got != "" {
@@ -93,10 +93,10 @@ func TestFolderRoundTrip(t *testing.T) {
 
 	sh.ok("export " + b + " -O copy")
 	if got, _, code := sh.run("diff " + a + " -O copy --detailed-exitcode"); code != exitDone || got != "" {
-		t.Errorf("the folder and its copy differ: %d %s", code, got)
+		t.Errorf("the directory and its copy differ: %d %s", code, got)
 	}
 
-	// The copy lacks the secrets, which are not in the folder.
+	// The copy lacks the secrets, which are not in the directory.
 	want := "~ environment Dev\n    settings/word: \"********\" -> (none)\n~ webhook hook\n    token: \"********\" -> (none)\n"
 	if got, _, code := sh.run("diff " + b + " -O acme --detailed-exitcode"); code != exitDifferences || got != want {
 		t.Errorf("the copy lacks the secrets alone: %d %s", code, got)
@@ -111,7 +111,7 @@ func TestFolderRoundTrip(t *testing.T) {
 	}
 
 	if _, errs, code := sh.run("export " + a); code != exitConflict || !strings.Contains(errs, "not empty") {
-		t.Errorf("into a folder that holds something: %d %s", code, errs)
+		t.Errorf("into a directory that holds something: %d %s", code, errs)
 	}
 
 	kept := filepath.Join(a, ".git")
@@ -126,7 +126,7 @@ func TestFolderRoundTrip(t *testing.T) {
 	}
 
 	if _, err := os.Stat(filepath.Join(a, "notifications", "chat")); err == nil {
-		t.Error("what is no more is still in the folder")
+		t.Error("a deleted object is still in the directory")
 	}
 
 	sh.ok("export " + filepath.Join(sh.dir, "c") + " --with-secrets")
@@ -158,7 +158,7 @@ func edit(t *testing.T, file, old, now string) {
 	}
 }
 
-// apply deletes only with --prune, and only in collections that have a folder.
+// apply deletes only with --prune, and only in collections that have a directory.
 func TestApply(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).fill()
@@ -230,7 +230,7 @@ func TestApply(t *testing.T) {
 	}
 
 	if got := sh.ok("setting show word -E Dev -o json --show-secrets"); !strings.Contains(got, "planted-secret") {
-		t.Errorf("the secret that is not in the folder: %s", got)
+		t.Errorf("the secret that is not in the directory: %s", got)
 	}
 
 	if err := os.RemoveAll(filepath.Join(dir, "environments")); err != nil {
@@ -238,7 +238,7 @@ func TestApply(t *testing.T) {
 	}
 
 	if got := sh.ok("apply -f " + dir + " --prune"); got != "" {
-		t.Errorf("a folder without environments deletes %s", got)
+		t.Errorf("a directory without environments deletes %s", got)
 	}
 }
 
@@ -331,7 +331,7 @@ func TestApplyConflict(t *testing.T) {
 	}
 }
 
-// After an apply, a folder with a secret default has no differences. Secrets that an export leaves out are listed, and
+// After an apply, a directory with a secret default has no differences. Secrets that an export omits are listed, and
 // are not replaced by masks in an import.
 func TestFolderWithSecretDefault(t *testing.T) {
 	t.Parallel()
@@ -370,7 +370,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 		"webhooks/hook token",
 		"webhooks/hook headers/A",
 	} {
-		if code != exitDone || !strings.Contains(errs, "secret left out: "+left) {
+		if code != exitDone || !strings.Contains(errs, "secret omitted: "+left) {
 			t.Errorf("the export does not name %s: %d %s", left, code, errs)
 		}
 	}
@@ -395,7 +395,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 	}
 }
 
-// TestVariableDoesNotRenameFolder checks that MUSTER_ORGANIZATION does not apply the folder of one organization to
+// TestVariableDoesNotRenameFolder checks that MUSTER_ORGANIZATION does not apply the directory of one organization to
 // another, which would overwrite or delete its objects.
 func TestVariableDoesNotRenameFolder(t *testing.T) {
 	t.Parallel()
@@ -409,7 +409,7 @@ func TestVariableDoesNotRenameFolder(t *testing.T) {
 	for _, line := range []string{"diff " + dir, "apply --prune -f " + dir, "import " + dir} {
 		_, errs, code := sh.run(line)
 		if code != exitUsage ||
-			!strings.Contains(errs, `is of "other", and MUSTER_ORGANIZATION says "acme": give --organization`) {
+			!strings.Contains(errs, `is of "other", and MUSTER_ORGANIZATION says "acme": pass --organization`) {
 			t.Errorf("muster %s: exit %d, %s", line, code, errs)
 		}
 	}
@@ -422,7 +422,7 @@ func TestVariableDoesNotRenameFolder(t *testing.T) {
 	sh.ok("import " + dir + " -O other")
 }
 
-// A folder that is imported as a copy of its organization does not act like the original, and the command says so.
+// A directory that is imported as a copy of its organization does not act like the original, and the command says so.
 func TestImportOfACopyIsPaused(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
@@ -431,7 +431,7 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 	sh.ok("job create night --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 --date " +
 		"2050-01-01T00:00:00Z")
 	sh.ok("export " + dir)
-	for range 2 { // again, it is no conflict
+	for range 2 { // repeating it is not a conflict
 		_, errs, code := sh.run("import " + dir + " -O copy")
 		if code != exitDone {
 			t.Fatalf("import: %d %s", code, errs)

@@ -155,7 +155,8 @@ func (n noun) extend(c *command) {
 					"events, from the node\n" +
 					"that is called. After a timeout, 429, 502, 503 or 504 it tries again up to twice. " +
 					"Each attempt is listed as a delivery.",
-				example: "  muster notification webhook run chat -O acme\n  muster notification webhook run deploy -O acme -o " +
+				example: "  muster notification webhook run chat -O acme\n" +
+					"  muster notification webhook run deploy -O acme -o " +
 					"jsonpath='{.properties[0].value}'",
 			})
 	case "notification":
@@ -169,7 +170,8 @@ func (n noun) extend(c *command) {
 			})
 	case "job":
 		update := slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "update" })
-		c.sub[create].flags, c.sub[update].flags = plain(jobFlags), plain(jobFlags)
+		c.sub[create].flags = plain(jobFlags)
+		c.sub[update].flags = plain(jobFlags)
 		c.sub = append(c.sub, jobCommands()...)
 	case "machine":
 		c.use = "operation"
@@ -262,7 +264,7 @@ func groupCommands(n noun) []command {
 	}
 }
 
-// noteInvited tells the user if a name in a group is only invited, since it may be misspelled.
+// noteInvited tells the user if a name in a group is only invited, because it may be misspelled.
 func noteInvited(s *session, show client.Op, name string) error {
 	var now model.Group
 	if err := s.cl.Call(s.ctx, show, &now); err != nil {
@@ -277,12 +279,12 @@ func noteInvited(s *session, show client.Op, name string) error {
 	return nil
 }
 
-// userCommands returns the commands with which administrators of the site manage users.
+// userCommands returns the commands with which cluster administrators manage users.
 func userCommands(n noun) []command {
 	password := func(f *pflag.FlagSet) { f.String("new-password-file", "", "file holding the new password") }
 	read := func(s *session) (string, error) {
 		if s.text("new-password-file") == "" {
-			return "", usagef("give the new password in a file: --new-password-file")
+			return "", usagef("specify the new password in a file: --new-password-file")
 		}
 
 		return readSecret(s.text("new-password-file"))
@@ -298,8 +300,8 @@ func userCommands(n noun) []command {
 			flags: func(f *pflag.FlagSet) {
 				password(f)
 				f.String("fullname", "", "the person's name")
-				f.String("email", "", "mail address")
-				f.Bool("admin", false, "administrator of the site: manages users, organizations and the cluster")
+				f.String("email", "", "email address")
+				f.Bool("admin", false, "cluster administrator: manages users, organizations and the cluster")
 			},
 			request: func(s *session, op *client.Op) error {
 				secret, err := read(s)
@@ -350,12 +352,12 @@ func userCommands(n noun) []command {
 			columns: identityColumns(),
 			flags: func(f *pflag.FlagSet) {
 				f.String("issuer", "", "issuer of the provider")
-				f.String("subject", "", "subject at the provider, which is not a name or mail address")
+				f.String("subject", "", "subject at the provider, which is not a name or email address")
 			},
 			request: func(s *session, op *client.Op) error {
 				op.Body = map[string]string{"issuer": s.text("issuer"), "subject": s.text("subject")}
 				if s.text("issuer") == "" || s.text("subject") == "" {
-					return usagef("give --issuer and --subject, as the provider's tokens have them (iss and sub)")
+					return usagef("pass --issuer and --subject, as the provider's tokens have them (iss and sub)")
 				}
 
 				return confirmPassword(s, op)

@@ -14,9 +14,11 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// noteWritten prints to standard error what a write did, and where. answer is the server's response, if it is known.
+// noteWritten confirms a successful request on standard error, as in "acme: created host web1 of environment Dev". The
+// sentence is derived from the command's name and the route. If the work happens later, it says "requested" instead.
+// answer is the response body, or nil.
 func (c command) noteWritten(s *session, op client.Op, answer []byte) {
-	later := c.waits == waitsForHost || c.waits == waitsItself // the write only requests something
+	later := c.waits == waitsForHost || c.waits == waitsItself // the work happens after the request returns
 	route := routeNamed(op.Name, op.Level)
 	verb, _, _ := strings.Cut(s.cmd.Name(), "-")
 	var doc struct {
@@ -50,8 +52,9 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 	s.note("%s", oneLine(org+text))
 }
 
-// objectOf describes the object of a route in words, like "file motd of application web", and returns the organization
-// with a colon, unless that is the object. name is the name of a new object in a collection.
+// objectOf describes the object of a route in words, such as "file motd of application web", by reading the route's
+// path from the end. org is a prefix such as "acme: ", or "" if the organization itself is the object. name is used for
+// an object that is being created, whose name is not in the path.
 func objectOf(route spec.Route, params map[string]string, name string) (org, object string) {
 	words := map[string]string{
 		"instance":     "machine",

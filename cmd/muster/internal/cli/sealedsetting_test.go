@@ -121,9 +121,9 @@ func TestSetMakesSecretsThatOnlyShowSecretsPrints(t *testing.T) {
 	}
 
 	sh.expect("setting set k", exitUsage, "the value is missing")
-	sh.expect("setting set k --generate 16", exitUsage, "leave out the value")
+	sh.expect("setting set k --generate 16", exitUsage, "omit the value")
 	sh.expect("setting set k --hosts * --secret", exitUsage, "not both")
-	sh.expect("setting set k --generate -q name:web1", exitUsage, "leave out -q")
+	sh.expect("setting set k --generate -q name:web1", exitUsage, "omit -q")
 }
 
 func TestSiteResolvesListsAndSharedSecretsWithinItsPlan(t *testing.T) {

@@ -15,16 +15,16 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// folderFlags returns the flags of commands that read or write a folder.
-func folderFlags(more func(f *pflag.FlagSet)) func(f *pflag.FlagSet) {
+// directoryFlags returns the flags of commands that read or write a directory.
+func directoryFlags(more func(f *pflag.FlagSet)) func(f *pflag.FlagSet) {
 	return func(f *pflag.FlagSet) {
 		f.StringSlice("only", nil, "only what is at this path and below it, like applications/web; may be repeated")
 		more(f)
 	}
 }
 
-// foldersOf returns the folders with the other objects of an organization or application.
-func foldersOf(owner string) string {
+// subdirectoriesOf returns the directories with the other objects of an organization or application.
+func subdirectoriesOf(owner string) string {
 	var all []string
 	for _, t := range model.TypesOf(owner) {
 		if !t.Local && !t.Files && t.Name != "environment" {
@@ -35,30 +35,31 @@ func foldersOf(owner string) string {
 	return strings.Join(all, ", ")
 }
 
-// folderCommands returns the commands for folders in the layout of the published client.
-func folderCommands() []command {
+// directoryCommands returns the commands for directories in the layout of the published client.
+func directoryCommands() []command {
 	return []command{
 		{
 			use:   "export DIR",
-			short: "Write an organization into a folder: as a site, or in the layout of the published client",
-			run:   exportFolder,
+			short: "Write an organization into a directory: as a site, or in the layout of the published client",
+			run:   exportDirectory,
 			in:    []string{"org"},
-			long: `With --site, write an organization to a new folder as a site: muster.yaml, and a file or folder for each application, platform
-and distribution. Secrets are left out and named. Without --site, write the layout of the published client:
+			long: `With --site, write an organization to a new directory as a site: muster.yaml, and a file or
+directory for each application, platform and distribution. Secrets are omitted and named. Without --site, write the
+layout of the published client:
 
   definition.json
-  applications/APPLICATION/definition.json, files/FILE, trees/TREE/..., thumb, ` + foldersOf("application") + `
+  applications/APPLICATION/definition.json, files/FILE, trees/TREE/..., thumb, ` + subdirectoriesOf("application") + `
   distributions/DISTRIBUTION/..., platforms/PLATFORM/...
-  ` + foldersOf("organization") + `
+  ` + subdirectoriesOf("organization") + `
   environments/ENVIRONMENT/definition.json, hosts/HOST/definition.json, applications/APPLICATION.json,
                            platform.json, distribution.json, instance.json
 
-Secret values are left out and named, unless --with-secrets is given: then only their owner can read the files.
-A folder that holds something is refused; with --force the folders named above are replaced, and all else, like .git,
-stays. One file that holds a whole organization, with sealed secrets: muster organization export.`,
+Secret values are omitted and named, unless --with-secrets is given: then only their owner can read the files.
+A directory that is not empty is refused. With --force the directories named above are replaced, and all else, like
+.git, stays. One file that holds a whole organization, with sealed secrets: muster organization export.`,
 			example: "  muster export ./site --site -O acme\n  muster export ./acme -O acme\n" +
 				"  muster export ./acme -O acme --only applications/web --force",
-			flags: folderFlags(func(f *pflag.FlagSet) {
+			flags: directoryFlags(func(f *pflag.FlagSet) {
 				f.Bool("force", false, "replace what an export wrote there before")
 				f.Bool("site", false, "write a site in YAML, to be edited by hand")
 				f.Bool("with-secrets", false, "write the values of secrets, too")
@@ -66,68 +67,70 @@ stays. One file that holds a whole organization, with sealed secrets: muster org
 		},
 		{
 			use:   "import DIR",
-			short: "Create the objects of a folder that the server does not have",
-			run:   importFolder,
+			short: "Create the objects of a directory that the server does not have",
+			run:   importDirectory,
 			in:    []string{"org"},
-			long: `Create the objects of a folder that the server does not have. The folder has the layout of muster export and the
-published client. If an object exists and differs, nothing is done, unless --skip-conflicts is given. To change
-existing objects, use muster apply.
+			long: `Create the objects of a directory that the server does not have. The directory has the layout of
+muster export and the published client. If an object exists and differs, nothing is done, unless --skip-conflicts is
+given. To change existing objects, use muster apply.
 
-Secrets whose values are not in the folder are named, and not created.`,
+Secrets whose values are not in the directory are named, and not created.`,
 			example: "  muster import ./acme\n  muster import ./acme -O acme-copy\n" +
 				"  muster import ./demo-apps --only applications/wordpress -O acme",
-			flags: folderFlags(func(f *pflag.FlagSet) {
+			flags: directoryFlags(func(f *pflag.FlagSet) {
 				f.Bool("skip-conflicts", false, "skip objects that exist and differ")
 			}),
 		},
 		{
 			use:   "diff DIR",
-			short: "Compare a folder with the server",
-			run:   diffFolder,
+			short: "Compare a directory with the server",
+			run:   diffDirectory,
 			forms: []string{formMarkdown},
 			in:    []string{"org"},
-			long: `Compare a site, or a folder in the layout of muster export, with the server: what muster apply would create (+) and change (~), and
-what it would delete (-) with --prune. Missing fields, collections without a folder, and fields that
-only the server sets are ignored. Secrets are not shown.
+			long: `Compare a site, or a directory in the layout of muster export, with the server: what
+muster apply would create (+) and change (~), and what it would delete (-) with --prune. Missing fields, collections
+without a directory, and fields that only the server sets are ignored. Secrets are not shown.
 
--o markdown prints a comment for a pull request. For a site it also has the plan for hosts, and fails if apply would be refused.
-Its last line has the id of the plan, for muster apply --prune --plan ID.`,
+-o markdown prints a comment for a pull request. For a site it also has the plan for hosts, and fails if apply would
+be refused. Its last line has the id of the plan, for muster apply --prune --plan ID.`,
 			example: "  muster diff ./acme\n  muster diff ./acme --detailed-exitcode || echo drifted\n" +
 				"  muster diff ./site -o markdown > comment.md",
-			flags: folderFlags(func(f *pflag.FlagSet) {
+			flags: directoryFlags(func(f *pflag.FlagSet) {
 				f.Bool("detailed-exitcode", false, "exit with 2 if there are differences, with 0 only if there are none")
 			}),
 		},
 		{
 			use:   "apply -f DIR",
-			short: "Apply a folder to the server",
-			run:   applyFolder,
+			short: "Apply a directory to the server",
+			run:   applyDirectory,
 			in:    []string{"org"},
 			waits: waitsForAll,
-			long: `Apply a site (see muster init) as one transaction: all of it is written or nothing, each host gets one change, and all are one
-rollout, in the waves of their environments. A step that is known to fail on a host refuses it, unless --force is given. --dry-run
-prints the plan and its id, and --plan ID applies exactly that plan or nothing (exit status 6). --prune deletes only what this site has
-created, never a host with a machine, and a secret only after a question.
+			long: `Apply a site (see muster init) as one transaction: all of it is written or nothing, each host
+gets one change, and all are one rollout, in the waves of their environments. A step that is known to fail on a host
+refuses it, unless --force is given. --dry-run prints the plan and its id, and --plan ID applies exactly that plan
+or nothing (exit status 6). --prune deletes only what this site has created, never a host with a machine, and a
+secret only after a question.
 
-A folder in the layout of muster export is applied one object after the other: create missing objects, and update those that differ.
-With --prune also delete objects that only the server has, in collections that have a folder, and in lists that the documents
-have. For example, a folder without environments/ deletes no environment. Secrets and hosts with machines are never pruned.
+A directory in the layout of muster export is applied one object after the other: create missing objects, and update
+those that differ. With --prune also delete objects that only the server has, in collections that have a directory,
+and in lists that the documents have. For example, a directory without environments/ deletes no environment. Secrets
+and hosts with machines are never pruned.
 
-Before the first write, each step is tried, and nothing is done if one is known to fail, or if a masked secret is not on the server.
---dry-run shows the differences and how each would change hosts, and writes nothing. It cannot show the effect of a step that
-depends on an earlier one, like a host in an environment that does not exist yet.
+Before the first write, each step is tried, and nothing is done if one is known to fail, or if a masked secret is
+not on the server. --dry-run shows the differences and how each would change hosts, and writes nothing. It cannot
+show the effect of a step that depends on an earlier one, like a host in an environment that does not exist yet.
 
-With --wait the exit status is 0 only if the hosts have what the folder says, even if there was nothing to write.
+With --wait the exit status is 0 only if the hosts have what the directory says, even if there was nothing to write.
 
-With --batch, --max-failures, --canary or a default of the organization (muster rollout default), each object must have reached
-its hosts before the next is written. --batch all does not wait.
+With --batch, --max-failures, --canary or a default of the organization (muster rollout default), each object must
+have reached its hosts before the next is written. --batch all does not wait.
 
-If an object was changed or deleted on the server since the comparison, apply stops with a conflict (exit status 6): see
-muster diff, and apply again. It stops at the first error, which names the object; run it again to continue.`,
+If an object was changed or deleted on the server since the comparison, apply stops with a conflict (exit status 6):
+see muster diff, and apply again. It stops at the first error, which names the object; run it again to continue.`,
 			example: "  muster apply -f ./site --dry-run\n  muster apply -f ./site --prune --wait\n" +
 				"  muster apply -f ./acme --prune\n  muster apply -f ./acme --only environments/Dev",
-			flags: folderFlags(func(f *pflag.FlagSet) {
-				f.StringP("file", "f", "", "the folder")
+			flags: directoryFlags(func(f *pflag.FlagSet) {
+				f.StringP("file", "f", "", "the directory")
 				f.Bool("force", false, "apply a site although steps are known to fail on hosts")
 				f.Bool("yes", false, "prune the secrets of a site without a question")
 				f.Bool("prune", false, "delete what only the server has")
@@ -137,8 +140,10 @@ muster diff, and apply again. It stops at the first error, which names the objec
 	}
 }
 
-// readFolder reads a folder. If a flag names an organization, the folder is renamed to it.
-func (s *session) readFolder(dir string) (*sitedir.Tree, error) {
+// readDirectory reads a site or an exported directory, restricted to the paths in --only. The target organization is
+// the one in --organization, else the one that the directory names, else the default. It is an error if only
+// MUSTER_ORGANIZATION contradicts the directory, so that a forgotten variable cannot redirect an apply.
+func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
 	var tree *sitedir.Tree
 	var err error
 	if sitedir.IsSite(dir) {
@@ -154,13 +159,13 @@ func (s *session) readFolder(dir string) (*sitedir.Tree, error) {
 	org := s.text("organization")
 	variable := s.env("MUSTER_ORGANIZATION")
 	if org == "" && variable != "" && tree.Organization != "" && variable != tree.Organization {
-		return nil, usagef("which organization? %s is of %q, and MUSTER_ORGANIZATION says %q: give --organization",
+		return nil, usagef("which organization? %s is of %q, and MUSTER_ORGANIZATION says %q: pass --organization",
 			dir, tree.Organization, variable)
 	}
 
 	org = cmp.Or(org, tree.Organization, s.organization())
 	if org == "" {
-		return nil, usagef("which organization? %s names none: give --organization or set MUSTER_ORGANIZATION", dir)
+		return nil, usagef("which organization? %s names none: pass --organization or set MUSTER_ORGANIZATION", dir)
 	}
 
 	if org != tree.Organization {
@@ -181,19 +186,20 @@ func (s *session) readFolder(dir string) (*sitedir.Tree, error) {
 	return tree, nil
 }
 
-// comparison is a folder compared with the server.
+// comparison is a directory compared with the server.
 type comparison struct {
 	local   *sitedir.Tree
 	all     []sitedir.Difference
 	missing []string // secrets whose values neither has
 
-	site            *sitedir.SiteComparison // nil unless the folder is a site
+	site            *sitedir.SiteComparison // nil unless the directory is a site
 	newOrganization bool
 }
 
-// compare compares a folder with the server, after prepare has changed the folder. It warns of what has no effect.
+// compare compares a directory with the server, after prepare has changed the directory. It warns of what has no
+// effect.
 func (s *session) compare(dir string, prepare ...func(local *sitedir.Tree)) (c comparison, err error) {
-	if c.local, err = s.readFolder(dir); err != nil {
+	if c.local, err = s.readDirectory(dir); err != nil {
 		return c, err
 	}
 
@@ -204,11 +210,13 @@ func (s *session) compare(dir string, prepare ...func(local *sitedir.Tree)) (c c
 	return s.compareWithServer(c.local)
 }
 
+// compareWithServer fetches the organization of a local tree and computes the differences. It fetches secret values
+// only if the comparison needs them. A missing organization is not an error, and sets newOrganization.
 func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err error) {
 	c.local = local
-	server, err := s.fetchFolder(c.local.Organization, false)
+	server, err := s.fetchTree(c.local.Organization, false)
 	if err == nil && sitedir.NeedsSecrets(c.local, server) {
-		server, err = s.fetchFolder(c.local.Organization, true)
+		server, err = s.fetchTree(c.local.Organization, true)
 	}
 
 	switch {
@@ -237,20 +245,20 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 	return c, err
 }
 
-// checkOnly returns an error if a path in --only names nothing that the folder describes.
+// checkOnly returns an error if a path in --only names nothing that the directory describes.
 func (s *session) checkOnly(tree *sitedir.Tree) error {
 	for _, path := range s.list("only") {
 		part := tree.Only(path)
 		if len(part.Objects) == 0 && !part.HasCollection() {
 			return usagef(
-				"--only %s: nothing is described there: give the path of an object or a collection, like applications/web", path)
+				"--only %s: nothing is described there: specify the path of an object or a collection, like applications/web", path)
 		}
 	}
 
 	return nil
 }
 
-func (s *session) fetchFolder(org string, secrets bool) (*sitedir.Tree, error) {
+func (s *session) fetchTree(org string, secrets bool) (*sitedir.Tree, error) {
 	line := newStatusLine(s.cmd.ErrOrStderr())
 	defer line.clear()
 	return sitedir.Fetch(s.ctx, s.cl, org, sitedir.FetchOptions{
@@ -259,22 +267,28 @@ func (s *session) fetchFolder(org string, secrets bool) (*sitedir.Tree, error) {
 	})
 }
 
-func exportFolder(s *session) error {
+// exportDirectory implements "muster export". It writes an organization to a directory, as a site or in the layout of
+// ComodIT's client, and names the secrets whose values it omitted.
+func exportDirectory(s *session) error {
 	params := map[string]string{}
-	if err := cmp.Or(s.refuseDryRun(), s.named("org", params)); err != nil {
+	if err := s.refuseDryRun(); err != nil {
+		return err
+	}
+
+	if err := s.named("org", params); err != nil {
 		return err
 	}
 
 	if s.on("site") && (s.on("force") || s.on("with-secrets") || len(s.list("only")) > 0) {
-		return usagef("--site writes a whole organization without secrets into a new folder: " +
-			"leave out --force, --with-secrets and --only")
+		return usagef("--site writes a whole organization without secrets into a new directory: " +
+			"omit --force, --with-secrets and --only")
 	}
 
 	if !s.on("site") && sitedir.IsSite(s.args[0]) {
-		return usagef("%s is a site, which Muster never rewrites: choose another folder", s.args[0])
+		return usagef("%s is a site, which Muster never rewrites: choose another directory", s.args[0])
 	}
 
-	tree, err := s.fetchFolder(params["org"], s.on("with-secrets"))
+	tree, err := s.fetchTree(params["org"], s.on("with-secrets"))
 	if err != nil {
 		return err
 	}
@@ -297,13 +311,16 @@ func exportFolder(s *session) error {
 	}
 
 	for _, name := range tree.Masked() {
-		s.note("%s", oneLine("secret left out: "+name))
+		s.note("%s", oneLine("secret omitted: "+name))
 	}
 
 	return nil
 }
 
-func importFolder(s *session) error {
+// importDirectory implements "muster import". It creates the objects of a directory that the server lacks, and never
+// updates or deletes any. Objects that exist and differ abort the import, unless --skip-conflicts is set. When it
+// imports under another organization's name, it pauses the objects that would act like the original.
+func importDirectory(s *session) error {
 	if sitedir.IsSite(s.args[0]) {
 		return usagef("%s is a site: use muster apply", s.args[0])
 	}
@@ -332,7 +349,7 @@ func importFolder(s *session) error {
 
 	if !s.on("skip-conflicts") && len(conflicts) > 0 {
 		return model.Errorf(model.Conflict, "these exist and differ: %s; nothing was done: "+
-			"see muster diff, and give --skip-conflicts to leave them unchanged, or use muster apply",
+			"see muster diff, and pass --skip-conflicts to leave them unchanged, or use muster apply",
 			oneLine(strings.Join(conflicts, ", ")))
 	}
 
@@ -347,11 +364,11 @@ func importFolder(s *session) error {
 
 func (s *session) noteMissing(secrets []string) {
 	for _, name := range secrets {
-		s.note("%s", oneLine("warning: neither the folder nor the server has the value of the secret "+name))
+		s.note("%s", oneLine("warning: neither the directory nor the server has the value of the secret "+name))
 	}
 }
 
-func diffFolder(s *session) error {
+func diffDirectory(s *session) error {
 	c, err := s.compare(s.args[0])
 	if err == nil {
 		s.noteMissing(c.missing)
@@ -362,16 +379,19 @@ func diffFolder(s *session) error {
 		}
 	}
 
-	if err == nil && s.on("detailed-exitcode") && (len(c.all) > 0 || (c.site != nil && len(c.site.Added) > 0)) {
+	differs := len(c.all) > 0 || (c.site != nil && len(c.site.Added) > 0)
+	if err == nil && s.on("detailed-exitcode") && differs {
 		return errDifferences
 	}
 
 	return err
 }
 
-func applyFolder(s *session) error {
+// applyDirectory implements "muster apply". It applies a site as one transaction, or an exported directory object by
+// object. It also records the hosts that the directory concerns, so that --wait checks them even if nothing changed.
+func applyDirectory(s *session) error {
 	if s.text("file") == "" {
-		return usagef("which folder? give -f DIR")
+		return usagef("which directory? pass -f DIR")
 	}
 
 	c, err := s.compare(s.text("file"))
@@ -381,7 +401,8 @@ func applyFolder(s *session) error {
 
 	if c.missing != nil {
 		return model.Errorf(model.Conflict,
-			"the folder has masks for secrets that the server does not show there: %s; write their values into the folder, "+
+			"the directory has masks for secrets that the server does not show there: %s; "+
+				"write their values into the directory, "+
 				"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
 	}
 
@@ -405,8 +426,8 @@ func applyFolder(s *session) error {
 	return err
 }
 
-// applyObjects applies a folder that is no site, one object after the other. It returns the differences that were
-// applied.
+// applyObjects applies an exported directory, one object at a time, and returns the differences that it set out to
+// apply.
 func (s *session) applyObjects(c comparison) ([]sitedir.Difference, error) {
 	all, kept, err := sitedir.Deletable(c.all, s.on("prune"))
 	if err != nil {
@@ -423,9 +444,10 @@ func (s *session) applyObjects(c comparison) ([]sitedir.Difference, error) {
 	return all, s.apply(c.local.Organization, all)
 }
 
-// apply applies the differences to the server, and prints a line for each.
+// apply sends the differences to the server one at a time, and prints a line for each that succeeded. Because this is
+// not a transaction, it first tries every step as a dry run, and changes nothing if one is known to fail.
 func (s *session) apply(org string, all []sitedir.Difference) error {
-	if err := s.refusePlan("unlike a site, this folder is written one object after the other"); err != nil {
+	if err := s.refusePlan("unlike a site, this directory is written one object after the other"); err != nil {
 		return err
 	}
 

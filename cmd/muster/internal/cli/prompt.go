@@ -31,8 +31,9 @@ func askSecret(ctx context.Context, in io.Reader, prompt io.Writer, what string)
 	return strings.TrimSuffix(line, "\r"), err
 }
 
-// askText asks for a line without echo on a terminal, or else reads at most most bytes of in. It returns when ctx ends,
-// although the read continues until the process exits.
+// askText reads the user's input. On a terminal, it prints the prompt what and reads one line without echo. Otherwise
+// it reads up to most bytes from in. If ctx ends first, it restores the terminal and returns errCanceled. The blocked
+// read cannot be interrupted, so its goroutine lives until the process exits.
 func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, most int64) (string, error) {
 	type answer struct {
 		b   []byte

@@ -22,11 +22,12 @@ func clusterKeyCommand() command {
 		short: "The key for the cluster's secrets, on disk and in snapshots",
 		long: `The key for the cluster's secrets, on disk and in snapshots.
 
-The secrets of each organization are encrypted with a data key, and the data keys with the cluster key. Each node has it in
-the file DATA/cluster/pki/cluster-keys. It is in no log and no snapshot. Export it once, and after each rotation, and
-store it separately from the snapshots: without the key, a snapshot cannot be restored into another cluster. Store the
-passphrase separately from both.`,
-		example: "  muster cluster key export /media/safe/muster.keys --data /var/lib/muster\n  muster cluster key rotate\n" +
+The secrets of each organization are encrypted with a data key, and the data keys with the cluster key. Each node
+has it in the file DATA/cluster/pki/cluster-keys. It is in no log and no snapshot. Export it once, and after each
+rotation, and store it separately from the snapshots: without the key, a snapshot cannot be restored into another
+cluster. Store the passphrase separately from both.`,
+		example: "  muster cluster key export /media/safe/muster.keys --data /var/lib/muster\n" +
+			"  muster cluster key rotate\n" +
 			"  muster cluster snapshot verify muster.snapshot --key-file /media/safe/muster.keys",
 		sub: []command{
 			{
@@ -34,11 +35,12 @@ passphrase separately from both.`,
 				short:  "Copy the cluster's keys out of the data directory of a node, encrypted with a passphrase",
 				access: offline,
 				run:    exportKeys,
-				long: `Copy the cluster's keys, earlier ones included, out of the data directory of a node, which may run, and encrypt them with a
-passphrase of at least 12 characters. It is asked for on a terminal; elsewhere give --passphrase-file or --passphrase-fd. The command
-needs the right to read that directory, and no server. The file is created with mode 0600 and must not exist yet. It is a file of age
-(age -d opens it, too), armored, so that it can be printed on paper. If the command may write to the directory,
-it records the export there, and muster cluster status stops asking for one.
+				long: `Copy the cluster's keys, earlier ones included, out of the data directory of a node, which
+may run, and encrypt them with a passphrase of at least 12 characters. It is asked for on a terminal; elsewhere pass
+--passphrase-file or --passphrase-fd. The command needs permission to read that directory, and no server. The file
+is created with mode 0600 and must not exist yet. It is a file of age (age -d opens it, too), armored, so that it
+can be printed on paper. If the command may write to the directory, it records the export there, and
+muster cluster status stops asking for one.
 
 With --clear the keys are not encrypted: then the file and a snapshot reveal all secrets.`,
 				example: "  muster cluster key export /media/safe/muster.keys\n" +
@@ -55,10 +57,10 @@ With --clear the keys are not encrypted: then the file and a snapshot reveal all
 				short:  "Put exported keys of the cluster into the data directory of a stopped node",
 				access: offline,
 				run:    importKeys,
-				long: `Put the keys of a file that muster cluster key export wrote into the data directory of a stopped node, beside those that it has.
-That is for a node whose keys are lost, when no other node has them: a running node gets them from the others by itself. A file
-of keys there that is damaged is kept beside the new one, under a name that ends in .damaged. The passphrase of an
-encrypted file is asked for on a terminal.`,
+				long: `Put the keys of a file that muster cluster key export wrote into the data directory of a
+stopped node, beside those that it has. That is for a node whose keys are lost, when no other node has them: a
+running node gets them from the others automatically. A file of keys there that is damaged is kept beside the new
+one, under a name that ends in .damaged. The passphrase of an encrypted file is asked for on a terminal.`,
 				example: "  muster cluster key import /media/safe/muster.keys --data /var/lib/muster --passphrase-file /run/pass",
 				flags: func(f *pflag.FlagSet) {
 					dataFlag(f)
@@ -69,12 +71,13 @@ encrypted file is asked for on a terminal.`,
 				use:   "rotate",
 				short: "Create a new cluster key, and encrypt the keys of all organizations with it",
 				route: "cluster.key.rotate",
-				long: `Create a new cluster key, and encrypt the keys of all organizations with it. Export the keys again afterwards.
+				long: `Create a new cluster key, and encrypt the keys of all organizations with it. Export the keys
+again afterwards.
 
-With --ca, the CA of the nodes, the CA that agents pin, the gossip key and the keys for the site's own secrets are replaced
-too, without a restart. Every member must take part: if one is down, the rotation waits until it returns or is removed, and
-muster cluster status names it. Join tokens are revoked, and sessions and consoles that pass between two nodes end.
-Agents get the new CA when they connect, however late, and enrollment tokens stay valid.`,
+With --ca, the CA of the nodes, the CA that agents pin, the gossip key and the keys for the site's own secrets are
+replaced too, without a restart. Every member must take part: if one is down, the rotation waits until it returns or
+is removed, and muster cluster status names it. Join tokens are revoked, and sessions and consoles that pass between
+two nodes end. Agents get the new CA when they connect, however late, and enrollment tokens stay valid.`,
 				example: "  muster cluster key rotate\n  muster cluster key rotate --ca",
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("ca", false, "also replace the certificate authorities and the gossip key")
@@ -91,18 +94,21 @@ Agents get the new CA when they connect, however late, and enrollment tokens sta
 	}
 }
 
+// exportKeys copies the cluster keys from a node's data directory to a new file, encrypted with a passphrase unless
+// --clear is set. It never overwrites a file. It then records the export in the data directory, so that "muster cluster
+// status" stops asking for one.
 func exportKeys(s *session) error {
 	data := s.text("data")
 	path := s.args[0]
 	clear := s.on("clear")
 	if clear && s.hasPassphrase() {
-		return usagef("give a passphrase or --clear, not both")
+		return usagef("specify a passphrase or --clear, not both")
 	}
 
 	text, err := os.ReadFile(cluster.ClusterKeyPath(clusterDir(data)))
 	if err != nil {
 		return usageError(fmt.Errorf(
-			"%s has no keys of a cluster that can be read: give the data directory of a node with --data: %w", data, err))
+			"%s has no keys of a cluster that can be read: specify the data directory of a node with --data: %w", data, err))
 	}
 
 	ring, err := seal.ParseKeyring(text)
@@ -201,12 +207,13 @@ func organizationKey() command {
 		short: "The keys for an organization's stored secrets, and for the messages of its agents",
 		long: `The keys for an organization's stored secrets, and for the messages of its agents.
 
-A rotation replaces them all. Stored data is encrypted again in the background. Connected agents get the new keys within
-seconds, others when they return, and enrollment tokens stay valid. With --agents, each agent also replaces its own keys, which
-it otherwise does once a year. A machine that then returns to an older copy of its disk needs muster machine reenroll.
+A rotation replaces them all. Stored data is encrypted again in the background. Connected agents get the new keys
+within seconds, others when they return, and enrollment tokens stay valid. With --agents, each agent also replaces
+its own keys, which it otherwise does once a year. A machine that then returns to an older copy of its disk needs
+muster machine reenroll.
 
 After a theft, run muster cluster key rotate first: signing keys are derived from the cluster key. A thief of the old
-signing key can still deceive the agents that have old keys: give these new ones with muster machine reenroll.`,
+signing key can still deceive the agents that have old keys: replace their keys with muster machine reenroll.`,
 		example: "  muster organization key show acme\n  muster organization key rotate acme\n" +
 			"  muster organization key rotate acme --agents",
 		sub: []command{

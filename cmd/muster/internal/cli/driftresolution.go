@@ -16,27 +16,31 @@ import (
 
 const resourceHelp = `
 
-RESOURCE is the id that muster drift list prints, like applications/web/files/site. For one host, its name or path is enough.`
+RESOURCE is the id that muster drift list prints, like applications/web/files/site. For one host, its name or path
+is enough.`
 
-const adoptHelp = `Make the actual state of a resource the described one. Without --accept or --yes, this only prints a proposal: the diff of
-the description, and the plan for all hosts that it changes. --accept applies exactly that proposal, and fails if the machine
-or the description has changed since. muster rollout revert undoes it.
+const adoptHelp = `Make the actual state of a resource its desired state. Without --accept or --yes, this only
+prints a proposal: the diff of the desired state, and the plan for all hosts that it changes. --accept applies
+exactly that proposal, and fails if the machine or the desired state has changed since. muster rollout revert undoes
+it.
 
-Templates stay templates: edited lines go into the template, and another value of a setting becomes a setting of the host.
-A stopped or started service is overridden on the host. Everything else edits the application.`
+Templates stay templates: edited lines go into the template, and another value of a setting becomes a setting of the
+host. A stopped or started service is overridden on the host. Everything else edits the application.`
 
-const waiveHelp = `Accept drift for a time. It stays visible, but is not enforced, sends no notices and does not count for the state of the host.
-When the waiver ends, it counts again. If the resource changes further, that counts at once, unless you give --any.`
+const waiveHelp = `Accept drift for a time. It stays visible, but is not enforced, sends no notifications and does
+not count for the state of the host. When the waiver ends, it counts again. If the resource changes further, that
+counts immediately, unless you pass --any.`
 
-const askHelp = `Ask what to do about drift. The question goes to the notification channels that get drift, and to webhooks for question.*.
-It is repeated until somebody reapplies, adopts or waives, or the drift ends. Until then the resource is not enforced.`
+const askHelp = `Ask what to do about drift. The question goes to the notification channels that get drift, and to
+webhooks for question.*. It is repeated until someone reapplies, adopts or waives, or the drift ends. Until then the
+resource is not enforced.`
 
-// answerCommands returns the subcommands of muster drift for the answers to drift.
+// answerCommands returns the subcommands of "muster drift" that resolve, waive or ask about drift.
 func answerCommands() []command {
 	return append(closingAnswers(), []command{
 		{
 			use:     "ask HOST RESOURCE",
-			short:   "Ask somebody what to do about drift",
+			short:   "Ask someone what to do about drift",
 			long:    askHelp + resourceHelp,
 			route:   "host.drift.ask",
 			extra:   1,
@@ -44,7 +48,7 @@ func answerCommands() []command {
 			request: answerRequest,
 			send:    printAnswered(questionColumns(), "asked about"),
 			flags: func(f *pflag.FlagSet) {
-				f.String("to", "", "who should answer, such as a user or a team; the notice names them")
+				f.String("to", "", "who should answer, such as a user or a team; the notification names them")
 				f.StringP("message", "m", "", "the question")
 				f.String("remind", "1d", "time between reminders, from 1m to 30d")
 			},
@@ -83,25 +87,28 @@ func answerCommands() []command {
 func closingAnswers() []command {
 	return []command{
 		{
-			use:     "reapply HOST [RESOURCE]",
-			short:   "Put the described state back",
-			route:   "host.drift.reapply",
-			extra:   1,
-			waits:   waitsForHost,
-			run:     reapplyDrift,
-			long:    "Reapply one drifted resource, or all of a host. A waived resource is reapplied only if you name it and its host." + resourceHelp,
-			example: "  muster drift reapply web1 --wait\n  muster drift reapply applications/web/files/site -q env:Prod --batch 10%",
+			use:   "reapply HOST [RESOURCE]",
+			short: "Restore the desired state",
+			route: "host.drift.reapply",
+			extra: 1,
+			waits: waitsForHost,
+			run:   reapplyDrift,
+			long: "Reapply one drifted resource, or all of a host. " +
+				"A waived resource is reapplied only if you name it and its host." + resourceHelp,
+			example: "  muster drift reapply web1 --wait\n" +
+				"  muster drift reapply applications/web/files/site -q env:Prod --batch 10%",
 		},
 		{
-			use:     "adopt HOST RESOURCE",
-			short:   "Make the actual state the described one, after a review",
-			long:    adoptHelp + resourceHelp,
-			route:   "host.drift.adopt",
-			extra:   1,
-			waits:   waitsForAll,
-			flags:   adoptFlags,
-			send:    adoptDrift,
-			example: "  muster drift adopt web1 /etc/motd\n  muster drift adopt web1 /etc/motd --accept PROPOSAL --batch 10% --wait",
+			use:   "adopt HOST RESOURCE",
+			short: "Make the actual state the desired state, after a review",
+			long:  adoptHelp + resourceHelp,
+			route: "host.drift.adopt",
+			extra: 1,
+			waits: waitsForAll,
+			flags: adoptFlags,
+			send:  adoptDrift,
+			example: "  muster drift adopt web1 /etc/motd\n" +
+				"  muster drift adopt web1 /etc/motd --accept PROPOSAL --batch 10% --wait",
 		},
 		{
 			use:     "waive HOST RESOURCE",
@@ -112,7 +119,7 @@ func closingAnswers() []command {
 			flags:   waiveFlags,
 			request: answerRequest,
 			send:    printAnswered(waiverColumns(), "waived"),
-			example: "  muster drift waive web1 /etc/motd --until 2030-03-31 --reason 'notice of the migration'\n" +
+			example: "  muster drift waive web1 /etc/motd --until 2030-03-31 --reason 'migration banner'\n" +
 				"  muster drift waive applications/web/services/nginx -q env:Dev --for 12h --reason 'load test'",
 		},
 	}
@@ -163,7 +170,8 @@ func answerRequest(s *session, op *client.Op) error {
 	return answerAction(s, a)
 }
 
-// printAnswered returns a function that sends a waiver or a question, and prints it with what was done.
+// printAnswered returns a send function for a waiver or a question about drift. The function prints the response, and
+// confirms the request with the phrase did, such as "waived".
 func printAnswered(cols []model.Column, did string) func(*session, client.Op) error {
 	return func(s *session, op client.Op) error {
 		var doc json.RawMessage
@@ -214,7 +222,8 @@ func readAnswers[T any](s *session, route string) ([]T, error) {
 	return client.List[T](s.ctx, s.cl, op)
 }
 
-// printOpenAnswers prints the open questions and the waivers of the selected hosts, below their drift.
+// printOpenAnswers prints the open questions about drift and the waivers of the selected hosts, limited to --resource
+// if that is set. It is called below the list of drift.
 func (s *session) printOpenAnswers() error {
 	questions, err := readAnswers[model.HostQuestion](s, "questions.list")
 	if err != nil {
@@ -289,7 +298,8 @@ func adoptDrift(s *session, op client.Op) error {
 	return nil
 }
 
-// proposeAdoption prints a proposal and returns its id.
+// proposeAdoption asks the server how it would edit the desired state to match a drifted resource. It prints that
+// proposal and returns its ID. Nothing is changed.
 func (s *session) proposeAdoption(op client.Op) (string, error) {
 	op.Query.Set("dry_run", "true")
 	defer op.Query.Del("dry_run")

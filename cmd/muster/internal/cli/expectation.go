@@ -14,18 +14,18 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// expectation names the hosts that must have their description when --wait ends. A command that is repeated writes
-// nothing, so its own changes do not tell.
+// expectation selects the hosts that must be in their desired state when --wait ends. Repeating a command that failed
+// on hosts causes no new changes, so waiting for the command's own changes would wrongly report success.
 type expectation struct {
 	org       string
 	selector  string // "" for all hosts
 	concerns  func(h model.HostSummary) bool
 	roles     []string // their hosts are concerned, too
-	withDrift bool     // a drifted host does not have its description
+	withDrift bool     // a drifted host counts as a failure
 }
 
-// expectDescription makes --wait check the hosts below the object of a write.
-func (s *session) expectDescription(op client.Op) {
+// expectDesiredState makes --wait check the hosts that are affected by the object that op changes.
+func (s *session) expectDesiredState(op client.Op) {
 	p := op.Params
 	s.expected = &expectation{
 		org: p["org"],
@@ -45,7 +45,7 @@ func (s *session) expectDescription(op client.Op) {
 	}
 }
 
-// updateAndExpect sends an update. If that changes nothing, --wait checks the hosts, since the same update may have
+// updateAndExpect sends an update. If that changes nothing, --wait checks the hosts, because the same update may have
 // failed before.
 func (n noun) updateAndExpect(s *session, op client.Op) error {
 	shown := func() string {
@@ -64,13 +64,13 @@ func (n noun) updateAndExpect(s *session, op client.Op) error {
 	before := shown()
 	err := command{columns: n.Command.Columns}.print(s, op)
 	if err == nil && !s.rollout.HasChanges() && shown() == before {
-		s.expectDescription(op)
+		s.expectDesiredState(op)
 	}
 
 	return err
 }
 
-// waitForExpected waits until no expected host is updating, and returns an error if one lacks its description.
+// waitForExpected waits until no expected host is updating, and returns an error if one is not in its desired state.
 func (s *session) waitForExpected() error {
 	if s.expected == nil || s.on("dry-run") {
 		return nil
@@ -80,7 +80,7 @@ func (s *session) waitForExpected() error {
 		inRoles := map[string]bool{}
 		for {
 			done, err := s.checkExpected(ctx, inRoles)
-			if done || (err != nil && ctx.Err() == nil && !isPassing(err)) {
+			if done || (err != nil && ctx.Err() == nil && !isTransient(err)) {
 				return err
 			}
 
@@ -116,7 +116,11 @@ func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []m
 	}
 }
 
-// checkExpected checks the hosts once. It moves the roles of the expectation to inRoles, as the ids of their hosts.
+// checkExpected checks the expected hosts once. done is false while one of them is still updating. Once done, it
+// returns an error if a host is not in its desired state. Offline hosts only cause a warning.
+//
+// inRoles caches the IDs of the hosts that have one of the expectation's roles. Each role is removed from the
+// expectation after it has been looked up, so later calls must pass the same map.
 func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (done bool, err error) {
 	e := s.expected
 	for ; len(e.roles) > 0; e.roles = e.roles[1:] {
@@ -161,14 +165,15 @@ func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (d
 	if behind != nil {
 		return true, &statusError{
 			status: exitTasksFailed,
-			err:    fmt.Errorf("not all hosts have their description: %s; see muster host show", someHosts(behind)),
+			err:    fmt.Errorf("not all hosts are in their desired state: %s; see muster host show", someHosts(behind)),
 		}
 	}
 
 	return true, nil
 }
 
-// checkNotStopped returns an error if one of the hosts, given by id, waits for a rollout that has stopped.
+// checkNotStopped returns an error if one of the hosts, given by ID, is pending in a stopped rollout. Such a host would
+// stay "updating" until someone resumes the rollout, so waiting for it is pointless.
 func (s *session) checkNotStopped(ctx context.Context, hosts map[string]bool) error {
 	op := client.Op{
 		Name:   "rollouts.list",

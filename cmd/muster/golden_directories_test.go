@@ -41,7 +41,7 @@ func goldenWhole() []golden {
 	}...)...)
 }
 
-// Muster's client and the published client can import each other's folders.
+// Muster's client and the published client can import each other's directories.
 func TestPublishedClientFolders(t *testing.T) {
 	dir := testenv.PublishedClient(t)
 	info, password := devProcess(t)
@@ -115,7 +115,7 @@ func ownFields() []string {
 	return []string{"uuid", "version", "access", "nextRun", "lastRun", "state", "sync"}
 }
 
-// sameFolders checks that all files of one folder exist in another with the same content. The other may have more
+// sameFolders checks that all files of one directory exist in another with the same content. The other may have more
 // files.
 func sameFolders(t *testing.T, of, in string) {
 	t.Helper()
