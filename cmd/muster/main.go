@@ -1,5 +1,5 @@
-// Command muster is the orchestrator and its client: `muster server` runs a node, `muster dev` a whole
-// installation to try things out, and every other command talks to the REST API.
+// Command muster is the Muster server and its command-line client. "muster server" runs a node, "muster dev" runs a
+// complete installation for experiments, and most other commands call the REST API.
 package main
 
 import (

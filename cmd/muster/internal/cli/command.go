@@ -550,7 +550,9 @@ func argumentsOf(use string) (words []string) {
 	return words
 }
 
-// checkArguments makes a command and its subcommands check the number of arguments.
+// checkArguments installs a check of the number of arguments on cmd and its subcommands, derived from each usage line.
+// Where the first argument is HOST, -q replaces it. A command that only groups subcommands prints its help, and rejects
+// unknown names.
 func checkArguments(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		checkArguments(sub)

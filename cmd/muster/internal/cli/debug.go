@@ -120,6 +120,8 @@ func debugLog(s *session) (err error) {
 	return err
 }
 
+// printLogLine prints one Raft log entry as text: a heading, each commit, and the rows that the commit wrote. It shows
+// the sizes of values but never the values, which may be secret.
 func printLogLine(w io.Writer, l cluster.LogLine) error {
 	var b strings.Builder
 	at := ""
@@ -151,6 +153,8 @@ func printLogLine(w io.Writer, l cluster.LogLine) error {
 // maskedValue replaces a secret.
 const maskedValue = `"(secret)"`
 
+// debugState implements "muster cluster debug state". It rebuilds the state from a stopped node's data directory and
+// prints the requested part. If some data was damaged, it prints what it could read and returns errDamage.
 func debugState(s *session) (err error) {
 	f, err := openDataDir(s.args[0])
 	if err != nil {
@@ -251,7 +255,8 @@ func (s *session) printContents(view *state.View, sizes map[string]state.TableSi
 	return s.printTables(sizes)
 }
 
-// maskedRow returns a value without secrets.
+// maskedRow returns a row's value as JSON that is safe to print. Encrypted values are described by their key, and
+// secret tables and fields are masked.
 func maskedRow(f *cluster.DataDir, r state.RawRow) []byte {
 	if seal.Sealed(r.Value) {
 		if doc, ok := sealedValue(r.Value); ok {

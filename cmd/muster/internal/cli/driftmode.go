@@ -51,6 +51,9 @@ func driftModeCommand() command {
 	}
 }
 
+// driftMode implements "muster drift mode", which controls whether agents only report drift or also correct it. It
+// stores any new values at the level that the flags select, and then prints that level's settings. For a host, it
+// prints the effective settings of each resource.
 func driftMode(s *session) error {
 	patch, err := s.driftPatch()
 	if err != nil {
@@ -80,7 +83,9 @@ func driftMode(s *session) error {
 	return s.printDriftRule(level, show)
 }
 
-// setDriftRule changes the object that show reads, or the resource in it.
+// setDriftRule stores the drift settings in patch on the object that show reads, or with --resource on one resource of
+// that application. A resource other than a file has no route of its own, so its whole list is read, modified and
+// written back.
 func (s *session) setDriftRule(level string, show client.Op, patch map[string]any) error {
 	update := client.Op{Name: level + "s.update", Params: show.Params, Body: patch}
 	resource := s.text("resource")
@@ -121,7 +126,8 @@ func driftLevel(s *session) (string, error) {
 	return scopeLevel(s)
 }
 
-// driftPatch returns the fields that the command line sets.
+// driftPatch returns the drift settings on the command line as fields for an update. The mode "inherit" becomes an
+// empty string. The result is empty if the command only shows the settings.
 func (s *session) driftPatch() (map[string]any, error) {
 	patch := map[string]any{}
 	flags := s.cmd.Flags()
@@ -150,7 +156,9 @@ func (s *session) driftPatch() (map[string]any, error) {
 	return patch, nil
 }
 
-// findResource returns a resource COLLECTION/NAME of an application's document, and the name of its list.
+// findResource looks up a resource, written as COLLECTION/NAME, in an application's document. It returns the name of
+// the list that holds the resource, and the resource itself, which the caller may modify in place. The error lists the
+// resources that exist.
 func findResource(doc map[string]any, resource string) (list string, item map[string]any, err error) {
 	var known []string
 	for _, list := range []string{
@@ -255,7 +263,8 @@ func (s *session) printEnforcement(host map[string]string) error {
 // confirmTimeout is how long pauseHost waits for the agent. A new leader first needs one of its heartbeats.
 const confirmTimeout = 15 * time.Second
 
-// pauseHost begins a maintenance window, and waits until the agent knows of it.
+// pauseHost pauses a host, and waits for up to confirmTimeout until its agent confirms. An agent that has not confirmed
+// may still correct drift, so that causes a warning, but not an error.
 func pauseHost(s *session, op client.Op) error {
 	var pause json.RawMessage
 	if err := s.cl.Call(s.ctx, op, &pause); err != nil {

@@ -16,7 +16,9 @@ func settingFlag(f *pflag.FlagSet) {
 	f.StringArray("setting", nil, "KEY=VALUE of a setting that is a string and not a secret; may be repeated")
 }
 
-// addDriverAndSettings applies --driver and --setting to the document of a new object.
+// addDriverAndSettings applies --driver and --setting to the document of a new object. A short driver name is expanded
+// to ComodIT's class name, and --driver implies --default. A --setting replaces a setting with the same key from the
+// file.
 func (s *session) addDriverAndSettings(doc map[string]any) error {
 	flags := s.cmd.Flags()
 	if flags.Changed("driver") {

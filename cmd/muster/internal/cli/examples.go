@@ -43,6 +43,8 @@ func addExamples(root *cobra.Command) {
 	addUsageExamples(root)
 }
 
+// addUsageExamples generates an example for each runnable subcommand of cmd that has none, from its usage line and its
+// required flags.
 func addUsageExamples(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		addUsageExamples(sub)

@@ -167,7 +167,8 @@ func showRequests(s *session) error {
 	return err
 }
 
-// requestDetails formats what an approver must know of a request.
+// requestDetails formats a stored request for the person who reviews it: why it is waiting, its outcome so far, the
+// command or script that it would run, and its plan.
 func requestDetails(req *model.StoredRequest) string {
 	var b strings.Builder
 	lines := append([]string{""}, req.Reasons...)
@@ -292,7 +293,8 @@ func gateFlags(f *pflag.FlagSet) {
 		"changes begin only in this `WINDOW`, like 'sat 02:00-06:00 Europe/Brussels'; repeat it for more; none removes all")
 }
 
-// changedGates returns gates with the values of the flags, and whether one was given.
+// changedGates returns g updated with --approval-above, --max-hosts and --window, where "none" removes a gate. changed
+// reports whether any of these flags was passed. Invalid values cause a usage error.
 func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err error) {
 	const none = "none"
 	if text := s.text("approval-above"); text == none {

@@ -158,7 +158,8 @@ var (
 	unfinished    = regexp.MustCompile(`^\x1b(\[[0-?]{0,64}|\()?$`)
 )
 
-// pass returns what may be printed of the next output.
+// pass filters the next piece of recorded output. It keeps text and the escape sequences that draw, and drops other
+// sequences and control characters. A sequence that is cut off at the end is held back until the next call.
 func (f *screenFilter) pass(text string) string {
 	var out strings.Builder
 	text = f.partial + text

@@ -137,7 +137,8 @@ func (s *session) addJobSelection(doc map[string]any) (err error) {
 	return err
 }
 
-// jobArguments parses the values of --arg. The server refuses those that the action does not have.
+// jobArguments parses the NAME=VALUE pairs of --arg. A value is a string, unless it is valid JSON and some action
+// declares that name with another type. Checking the names is left to the server.
 func jobArguments(given []string) (map[string]any, error) {
 	var known []model.ActionArgument
 	for _, action := range rollout.Definitions() {

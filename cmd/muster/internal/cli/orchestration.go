@@ -244,6 +244,8 @@ func runColumns() []model.Column {
 	return columns("ID", "uuid", "TIME", "created", "USER", "createdBy", "STATE", "state", "REASON", "reason")
 }
 
+// showRuns lists the runs of an orchestration or a pipeline. With an ID, it prints the steps of that run. With --wait,
+// it follows that run, or the newest if there is no ID.
 func (n noun) showRuns(s *session) error {
 	if len(s.args) == 1 && !s.on("wait") {
 		return command{route: n.Route + ".contexts.list", list: true, columns: runColumns()}.call(s)

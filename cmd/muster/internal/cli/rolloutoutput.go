@@ -267,7 +267,8 @@ func (f *outputFollower) printLines(prefix, text string) error {
 	return err
 }
 
-// printResults prints the results that are new.
+// printResults prints the results of finished hosts, skipping hosts whose result was already printed. It returns the
+// first error. For formats other than tables it does nothing, because finish prints the whole output.
 func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
 	if !f.s.tabular() {
 		return nil

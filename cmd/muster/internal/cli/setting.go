@@ -207,9 +207,10 @@ func (s *session) valueSources() []string {
 	})
 }
 
-// fillSecret gives a setting the secret value of the command line. The rest of its schema stays.
+// fillSecret sets doc's value to the secret on the command line, or asks for the secret if there is none. It reads the
+// existing setting, so that marking it as secret keeps the rest of its schema.
 func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
-	s.on("secret")
+	s.on("secret") // marks the flag as used
 	if len(s.args) == 1 {
 		s.args = append(s.args, "-")
 	} else if s.args[1] != "-" {

@@ -250,6 +250,8 @@ func hostLogsCommand() command {
 	}
 }
 
+// printJournal implements "muster host logs" by running journalctl on the host through ssh. Interrupting --follow is
+// not an error.
 func printJournal(s *session, op client.Op) error {
 	if s.on("dry-run") || s.peek("plan") != "" {
 		return usagef("a session has no dry run: omit --dry-run and --plan")

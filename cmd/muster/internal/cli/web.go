@@ -29,6 +29,8 @@ browser. Other users of a machine can see the arguments of its programs: on a sh
 	}
 }
 
+// openWeb implements "muster web". It requests a one-time sign-in code, prints an address of the web interface that
+// contains it, and opens that in a browser unless --print is set.
 func openWeb(s *session) error {
 	var answer spec.SignInCode
 	if err := s.cl.Call(s.ctx, client.Op{Name: "account.signin_code"}, &answer); err != nil {
