@@ -1,4 +1,5 @@
-// Package answerfiles has the templates with which distributions of each flavor begin.
+// Package answerfiles provides the default templates for unattended installation, such as kickstart and preseed files.
+// A new distribution starts with the template for its flavor.
 package answerfiles
 
 import (
@@ -12,7 +13,8 @@ import (
 //go:embed templates
 var templates embed.FS
 
-// Of returns the answer file of a flavor and the parameters that it uses, or nil for an unknown flavor.
+// Of returns the answer file template for a flavor such as "debian", along with the parameters that the template refers
+// to. Both results are nil for an unknown flavor.
 func Of(flavor string) (content []byte, used []model.Parameter) {
 	name := map[string]string{
 		"centos":     "kickstart",
@@ -42,7 +44,8 @@ func Of(flavor string) (content []byte, used []model.Parameter) {
 	return content, used
 }
 
-// parameters returns the parameters of all answer files. Their patterns keep values within their lines and quotes.
+// parameters returns the parameters that any of the answer files use. Their patterns reject characters that would let a
+// value break out of its line or quotes in the rendered file.
 func parameters() []model.Parameter {
 	const (
 		word = `{"type":"string","pattern":"^[A-Za-z0-9_./:@+-]+$"}`

@@ -1,5 +1,8 @@
-// Package archive defines how an organization is stored in files: the folder layout of the published client, and an
-// archive of such a folder. See docs/reference/organization-file.md.
+// Package archive defines the file format of an exported organization.
+//
+// An export is a directory in the layout of ComodIT's client (see [Layout]). An archive packs that directory into a
+// zstd-compressed tar file, with a manifest at the start and a checksum at the end. See
+// docs/reference/organization-file.md.
 package archive
 
 import (
@@ -50,7 +53,7 @@ type Manifest struct {
 	Format       string `json:"format"`
 	Version      int    `json:"version"`
 	Organization string `json:"organization"`
-	Epoch        uint64 `json:"epoch,omitempty"` // with Index, the state of the export; 0 for a packed folder
+	Epoch        uint64 `json:"epoch,omitempty"` // with Index, the state of the export; 0 for a packed directory
 	Index        uint64 `json:"index,omitempty"`
 	Time         string `json:"time"`
 	Sealed       bool   `json:"sealed"` // has a SecretsFile
@@ -153,7 +156,7 @@ func Indent(doc any) ([]byte, error) {
 	return text.Bytes(), err
 }
 
-// File writes a file. Error: TooLarge.
+// File adds a file to the archive. It returns a TooLarge error if a Reader would reject the file for its size.
 func (w *Writer) File(name string, content []byte) error {
 	if limit := limitOf(name); len(content) > limit {
 		return model.Errorf(model.TooLarge, "%s has %d bytes, more than the %d that an archive takes: make it smaller",
@@ -179,7 +182,7 @@ func (w *Writer) File(name string, content []byte) error {
 	return nil
 }
 
-// Folder writes a folder. An empty folder means that there are no objects of this type.
+// Folder writes a directory. An empty directory means that there are no objects of this type.
 func (w *Writer) Folder(name string) error {
 	if err := w.tar.WriteHeader(&tar.Header{
 		Typeflag: tar.TypeDir,
@@ -218,7 +221,8 @@ type Reader struct {
 	counter
 }
 
-// tap calls a function with the number of bytes read. Its error becomes the reader's.
+// tap is an io.Writer that passes the length of each write to a function. With io.TeeReader, it counts the bytes that
+// are read, and can abort the read by returning an error.
 type tap func(n int64) error
 
 // Write counts the bytes.
@@ -248,7 +252,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return out, nil
 }
 
-// Unpacked counts unpacked bytes, also of archives inside this one. It returns TooLarge if they are too many.
+// Unpacked adds n to the count of decompressed bytes, and returns a TooLarge error if the total or the compression
+// ratio exceeds its limit. Callers use it to account for archives nested in this one.
 func (r *Reader) Unpacked(n int64) error {
 	r.unpacked += n
 	if r.unpacked > maxBytes {
@@ -273,7 +278,8 @@ func (r *Reader) manifest() error {
 	}
 
 	if err := json.Unmarshal(f.Content, &r.Manifest); f.Name != ManifestFile || err != nil || r.Manifest.Format != Format {
-		return model.Errorf(model.Invalid, "this is no archive of an organization: it does not begin with a %s of format %q",
+		return model.Errorf(model.Invalid,
+			"this is not an archive of an organization: it does not begin with a %s of format %q",
 			ManifestFile, Format)
 	}
 
@@ -286,13 +292,14 @@ func (r *Reader) manifest() error {
 	return nil
 }
 
-// Next returns the next file, or io.EOF after the last file, if the checksum is right and nothing follows it. Errors:
-// Invalid, with the name of the file; TooLarge.
+// Next returns the next regular file, skipping directories. After the last file, it verifies the checksum and returns
+// io.EOF, so callers must read to the end before they trust the contents. A malformed archive, or one with links or
+// unsafe paths, is an Invalid error. Exceeding a limit is a TooLarge error.
 func (r *Reader) Next() (*File, error) {
 	for {
 		head, err := r.tar.Next()
 		if err != nil {
-			return nil, r.ended(err)
+			return nil, r.streamError(err)
 		}
 
 		name := head.Name
@@ -304,14 +311,15 @@ func (r *Reader) Next() (*File, error) {
 		case r.done:
 			return nil, model.Errorf(model.Invalid, "there are files after %s", ChecksumFile)
 		case !fs.ValidPath(name):
-			return nil, model.Errorf(model.Invalid, "%q is not a path inside the folder", name)
+			return nil, model.Errorf(model.Invalid, "%q is not a path inside the directory", name)
 		case head.Typeflag == tar.TypeDir:
 			continue
 		case head.Typeflag != tar.TypeReg:
-			return nil, model.Errorf(model.Invalid, "%s is a link or a device: an archive holds plain files and folders only",
+			return nil, model.Errorf(model.Invalid,
+				"%s is a link or a device: an archive holds plain files and directories only",
 				name)
 		case head.PAXRecords["GNU.sparse.major"]+head.PAXRecords["GNU.sparse.map"] != "":
-			// Its holes would not count as unpacked.
+			// The holes in a sparse file would bypass the limit on decompressed bytes.
 			return nil, model.Errorf(model.Invalid, "%s is a sparse file: pack it without the option --sparse", name)
 		}
 
@@ -319,6 +327,8 @@ func (r *Reader) Next() (*File, error) {
 	}
 }
 
+// file reads the content of the current tar entry. The checksum file is not returned to the caller. Instead, file
+// verifies it and calls Next, which checks that nothing follows.
 func (r *Reader) file(name string, size int64) (*File, error) {
 	limit := limitOf(name)
 	if size > int64(limit) || r.files > maxFiles {
@@ -328,7 +338,7 @@ func (r *Reader) file(name string, size int64) (*File, error) {
 
 	content, err := io.ReadAll(r.tar)
 	if err != nil {
-		return nil, r.ended(err)
+		return nil, r.streamError(err)
 	}
 
 	r.last = name
@@ -351,8 +361,9 @@ func (r *Reader) file(name string, size int64) (*File, error) {
 	return r.Next()
 }
 
-// ended translates the error or the end of the stream.
-func (r *Reader) ended(err error) error {
+// streamError converts an error from the underlying stream to the error that Next returns. It only returns io.EOF if
+// the checksum has been verified and no data follows the archive.
+func (r *Reader) streamError(err error) error {
 	var ours *model.Error
 	switch {
 	case errors.As(err, &ours):

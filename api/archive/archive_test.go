@@ -161,17 +161,17 @@ func TestReaderRefusesHostileArchives(t *testing.T) {
 		"a path that climbs": {
 			raw(t, tar.Header{Name: "../definition.json", Typeflag: tar.TypeReg}),
 			model.Invalid,
-			"not a path inside the folder",
+			"not a path inside the directory",
 		},
 		"an absolute path": {
 			raw(t, tar.Header{Name: "/etc/passwd", Typeflag: tar.TypeReg}),
 			model.Invalid,
-			"not a path inside the folder",
+			"not a path inside the directory",
 		},
-		"a folder that leads": {
+		"a directory that leads": {
 			raw(t, tar.Header{Name: "a/../../b/", Typeflag: tar.TypeDir}),
 			model.Invalid,
-			"not a path inside the folder",
+			"not a path inside the directory",
 		},
 		"a huge file": {
 			raw(t, tar.Header{Name: "definition.json", Typeflag: tar.TypeReg, Size: 1 << 40}),

@@ -13,12 +13,12 @@ import (
 
 // Files in the layout that are not named after an object.
 const (
-	Definition  = "definition.json" // the document of the folder's object
+	Definition  = "definition.json" // the document of the directory's object
 	GroupsFile  = "groups.json"     // usernames by group, of an organization, environment or host
 	QuotaFile   = "quota.json"      // of the organization
 	PictureFile = "thumb"
 	FilesFolder = "files" // contents of the object's files
-	TreesFolder = "trees" // contents of an application's trees: a folder or an archive for each
+	TreesFolder = "trees" // contents of an application's trees: a directory or an archive for each
 )
 
 // Layout defines the paths of objects, from the object types.
@@ -42,10 +42,11 @@ func (l Layout) Organization() model.Type { return l.under[""][0] }
 // Children returns the types whose objects belong to an object of type t, in the order of creation.
 func (l Layout) Children(t model.Type) []model.Type { return l.under[t.Name] }
 
-// Flat reports whether an object of this type is a single file, not a folder.
+// Flat reports whether an object of this type is a single file, not a directory.
 func Flat(t model.Type) bool { return t.Owner == "host" }
 
-// Paths returns the file of an object's document, and the object's folder. owner is the folder of its owner.
+// Paths returns the path of an object's document (file), and the directory for its files and children (home). owner is
+// the home of the object's owner.
 func Paths(t model.Type, owner, name string) (file, home string) {
 	switch {
 	case t.Owner == "":
@@ -62,8 +63,8 @@ func Paths(t model.Type, owner, name string) (file, home string) {
 	return path.Join(home, Definition), home
 }
 
-// Find returns the type of the object that a file describes. The path is relative to the folder of the object's owner.
-// It returns false for other files.
+// Find returns the type of the object that a file describes. The path is relative to the directory of the object's
+// owner. It returns false for other files.
 func (l Layout) Find(owner model.Type, file string) (model.Type, bool) {
 	for _, t := range l.Children(owner) {
 		pattern := t.Path + "/*/" + Definition
@@ -103,10 +104,12 @@ func HasGroups(t model.Type) bool {
 // maxFileName is the longest file name in bytes.
 const maxFileName = 255
 
-// FileName returns the file or folder name of an object on this system: its name and the ending. Names that the system
-// does not allow are escaped with %, which no object name contains.
+// FileName returns the file or directory name of an object on this system: its name and the ending. Names that the
+// system does not allow are escaped with %, which no object name contains.
 func FileName(name, ending string) string { return fileNameOn(runtime.GOOS, name, ending) }
 
+// fileNameOn is FileName for the given operating system. A name that is too long is truncated, and gets a hash of the
+// full name to keep it unique.
 func fileNameOn(system, name, ending string) string {
 	if system == "windows" {
 		name = windowsName(name)
@@ -136,11 +139,18 @@ func windowsName(name string) string {
 	out := b.String()
 	base, _, _ := strings.Cut(strings.ToUpper(out), ".")
 	base = strings.TrimRight(base, " ")
-	if slices.Contains([]string{"CON", "PRN", "AUX", "NUL"}, base) ||
-		(len(base) == 4 && (strings.HasPrefix(base, "COM") || strings.HasPrefix(base, "LPT")) &&
-			base[3] >= '0' && base[3] <= '9') {
+	if isWindowsDevice(base) {
 		return fmt.Sprintf("%%%02X%s", out[0], out[1:])
 	}
 
 	return out
+}
+
+// isWindowsDevice reports whether Windows reserves the uppercase name for a device.
+func isWindowsDevice(name string) bool {
+	if strings.HasPrefix(name, "COM") || strings.HasPrefix(name, "LPT") {
+		return len(name) == 4 && name[3] >= '0' && name[3] <= '9'
+	}
+
+	return slices.Contains([]string{"CON", "PRN", "AUX", "NUL"}, name)
 }

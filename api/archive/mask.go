@@ -13,8 +13,8 @@ import (
 // Mask replaces a secret in a document (docs/reference/api-contract.md, section 1.3).
 const Mask = "********"
 
-// MaskedFields returns the paths of masked secrets in a value: "token", "settings/port", "headers/Authorization". at is
-// the path of the value itself.
+// MaskedFields returns the paths of the masked secrets in a decoded JSON value, such as "token", "settings/port" or
+// "headers/Authorization". at is the path of v itself.
 func MaskedFields(at string, v any) (names []string) {
 	switch v := v.(type) {
 	case string:
@@ -23,16 +23,7 @@ func MaskedFields(at string, v any) (names []string) {
 		}
 	case []any:
 		for i, item := range v {
-			name := strconv.Itoa(i)
-			if o, ok := item.(*ordered.Object); ok {
-				for _, id := range []string{"key", "name"} {
-					if text, ok := o.Get(id).(string); ok {
-						name = text
-					}
-				}
-			}
-
-			names = append(names, MaskedFields(at+"/"+name, item)...)
+			names = append(names, MaskedFields(at+"/"+ItemName(item, i), item)...)
 		}
 	case *ordered.Object:
 		for _, key := range v.Keys() {
@@ -43,7 +34,21 @@ func MaskedFields(at string, v any) (names []string) {
 	return names
 }
 
-// WithoutMasks returns a value without masked fields. In a new object, the mask itself would become the secret.
+// ItemName returns the path segment that identifies a list item: its name, or else its key, or else its index.
+func ItemName(item any, index int) string {
+	if o, ok := item.(*ordered.Object); ok {
+		for _, field := range []string{"name", "key"} {
+			if name, ok := o.Get(field).(string); ok {
+				return name
+			}
+		}
+	}
+
+	return strconv.Itoa(index)
+}
+
+// WithoutMasks returns a deep copy of v without the fields and list items that equal Mask. Use it before creating an
+// object, because the mask would otherwise be stored as the secret.
 func WithoutMasks(v any) any {
 	switch v := v.(type) {
 	case []any:
@@ -91,8 +96,9 @@ func RenameOrganization(t model.Type, doc *ordered.Object, from, to string) {
 	}
 }
 
-// Pause changes a new document so that a job, webhook or notification channel does nothing until it is updated. It
-// reports whether it would have acted.
+// Pause modifies the document of a job, webhook or notification channel so that it is created inactive. This keeps a
+// copy of an organization from acting alongside the original. Pause reports whether it changed doc, which it only does
+// if the object would have been active.
 func Pause(t model.Type, doc *ordered.Object) bool {
 	field := "paused"
 	paused := any(true)

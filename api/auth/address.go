@@ -25,7 +25,7 @@ func ParseProxies(texts []string) (Proxies, error) {
 		}
 
 		if err != nil {
-			return nil, fmt.Errorf("%q is no address and no network like 10.0.0.0/8", s)
+			return nil, fmt.Errorf("%q is not an IP address or a network like 10.0.0.0/8", s)
 		}
 
 		p = append(p, netip.PrefixFrom(prefix.Addr().Unmap(), prefix.Bits()).Masked())
@@ -45,8 +45,9 @@ func (p Proxies) Trusts(a netip.Addr) bool {
 	return false
 }
 
-// Client returns the address that a request comes from, or the zero value if it is invalid. X-Forwarded-For is read
-// from its end, as each proxy adds the address of its client, and only as far as trusted proxies wrote it.
+// Client returns the address of the client that sent r, or the zero value if it is invalid. Each proxy appends its own
+// client's address to X-Forwarded-For, so the header is read from the end, and only as far as trusted proxies wrote it.
+// The client could have forged anything before that.
 func (p Proxies) Client(r *http.Request) netip.Addr {
 	ap, err := netip.ParseAddrPort(r.RemoteAddr)
 	if err != nil {

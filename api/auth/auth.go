@@ -1,5 +1,8 @@
-// Package auth has the credentials in requests, passwords, one-time codes, session tokens, and the roles of
-// contract section 3.1. It does not depend on the HTTP routes or on where users are stored.
+// Package auth provides the building blocks for authenticating API callers and determining their roles.
+//
+// It covers credentials, password hashes, one-time codes, session tokens, OpenID logins, protection against guessing,
+// and the roles in section 3.1 of docs/reference/api-contract.md. It does not depend on the routes or on how users are
+// stored.
 package auth
 
 import (
@@ -12,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Credentials are the credentials in a request: the token of an application key, the JWT of a session, or a user and
+// Credentials are the credentials in a request: the token of an API key, the JWT of a session, or a user and
 // password. Users has one entry per possible encoding of the Basic header, since the published client uses Latin-1 and
 // others UTF-8.
 type Credentials struct {
@@ -28,9 +31,9 @@ type Login struct{ User, Password string }
 // maxCredential is the largest credential in bytes, since an unknown caller can make this server hash it.
 const maxCredential = 1024
 
-// FromRequest reads the credentials of a request. A token takes precedence over a JWT, a JWT over user and password,
-// and all of them over the cookie with this name. The errors have code Unauthenticated and do not quote the
-// credentials.
+// FromRequest extracts the credentials from a request's headers, without verifying them. In order of precedence, it
+// looks for an API key, a session JWT, a user and password, and a session cookie with the given name. Errors have the
+// code Unauthenticated and never quote the credentials.
 func FromRequest(h http.Header, cookie string) (Credentials, error) {
 	value := h.Get("Authorization")
 	scheme, encoded, _ := strings.Cut(value, " ")
@@ -41,7 +44,7 @@ func FromRequest(h http.Header, cookie string) (Credentials, error) {
 
 	if token != "" {
 		if len(token) > maxCredential {
-			return Credentials{}, model.Errorf(model.Unauthenticated, "the application key is unknown")
+			return Credentials{}, model.Errorf(model.Unauthenticated, "the API key is unknown")
 		}
 
 		return Credentials{Token: token}, nil
@@ -57,14 +60,20 @@ func FromRequest(h http.Header, cookie string) (Credentials, error) {
 		}
 
 		return Credentials{}, model.Errorf(model.Unauthenticated,
-			"credentials are needed: send a user and password (Basic), or the token of an application key (Bearer)")
+			"credentials are needed: send a user and password (Basic), or the token of an API key (Bearer)")
 	}
 
 	if !strings.EqualFold(scheme, "Basic") {
 		return Credentials{}, model.Errorf(model.Unauthenticated,
-			"the Authorization header must be Basic, or Bearer with the token of an application key")
+			"the Authorization header must be Basic, or Bearer with the token of an API key")
 	}
 
+	return parseBasic(encoded)
+}
+
+// parseBasic decodes the base64 part of a Basic header. The header doesn't say whether it is UTF-8 or Latin-1, so the
+// result has a Login for each distinct reading.
+func parseBasic(encoded string) (Credentials, error) {
 	raw, err := base64.StdEncoding.DecodeString(strings.TrimSpace(encoded))
 	if err != nil || len(raw) > maxCredential {
 		return Credentials{}, model.Errorf(model.Unauthenticated,

@@ -150,7 +150,7 @@ func basic(raw string) string { return "Basic " + base64.StdEncoding.EncodeToStr
 func TestFromRequest(t *testing.T) {
 	c, err := auth.FromRequest(header("X-Comodit-Appkey", "tok", "Authorization", basic("a:b")), "s")
 	if err != nil || c.Token != "tok" || len(c.Users) != 0 {
-		t.Errorf("an application key does not win: %+v, %v", c, err)
+		t.Errorf("an API key does not win: %+v, %v", c, err)
 	}
 
 	c, err = auth.FromRequest(header("Authorization", "bearer  tok", "Cookie", "s=k"), "s")

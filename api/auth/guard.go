@@ -24,7 +24,8 @@ const (
 	maxDelay     = 10 * time.Second
 )
 
-// counter counts the failures of an account or an address, and delays further attempts.
+// counter identifies one thing whose failures are counted, such as an account or an address, and holds its delay
+// policy. The count itself is in a failures value.
 type counter struct {
 	key     [sha256.Size]byte
 	free    int // failures without a delay, for typing errors
@@ -58,8 +59,9 @@ type failures struct {
 	changed chan struct{} // closed when an attempt has its result
 }
 
-// free reports whether another attempt may run beside those that are running.
-func (f *failures) free(c counter) bool { return f.running < max(c.free-f.count, 1) }
+// hasCapacity reports whether another attempt may start now. Running attempts count as failures until they end, so
+// parallel guesses cannot outrun the delay. One attempt is always allowed.
+func (f *failures) hasCapacity(c counter) bool { return f.running < max(c.free-f.count, 1) }
 
 // Guard delays callers that guess credentials, by account and by address. It keeps a limited number of entries in this
 // node's memory. It is safe for concurrent use.
@@ -71,7 +73,7 @@ type Guard struct {
 
 // NewGuard returns an empty guard.
 func NewGuard() *Guard {
-	// The only error is that of a size below 1.
+	// NewLRU only fails for a size below 1.
 	failed, _ := simplelru.NewLRU[[sha256.Size]byte, *failures](guardEntries, nil)
 	known, _ := simplelru.NewLRU[[sha256.Size]byte, time.Time](guardEntries, nil)
 	return &Guard{failed: failed, known: known}
@@ -96,20 +98,20 @@ func (e *DelayError) Error() string {
 		max(e.After.Round(time.Second), time.Second))
 }
 
-func ofAddress(from netip.Addr) counter {
+func addressCounter(from netip.Addr) counter {
 	return newCounter(10, 10*time.Second, "address", limits.Network(from))
 }
 
-// BeginAttempt waits until an attempt for an account from an address may be checked. No more attempts run at once than
-// may fail without a delay. The caller ends the attempt with Done or Cancel. Errors: *DelayError, or that of ctx.
+// BeginAttempt blocks until the caller may check a login for account from the given address. The caller must end the
+// attempt with Done or Cancel. The error is a *DelayError if the wait would be too long, or wraps ctx's error.
 //
-// A caller that logged in from the same address before is delayed only by failures of that pair, so that others cannot
-// lock out the owner of an account.
+// If the account has logged in from this address before, only failures for that combination cause a delay. That keeps
+// an attacker from locking out the account's owner.
 func (g *Guard) BeginAttempt(ctx context.Context, account string, from netip.Addr) (*Attempt, error) {
 	pair := newCounter(10, time.Second, "pair", account, limits.Network(from))
 	a := &Attempt{g: g, pair: &pair, counters: []counter{pair}, known: g.isKnown(pair), from: from}
 	if !a.known {
-		a.counters = []counter{newCounter(5, 5*time.Second, "account", account), ofAddress(from)}
+		a.counters = []counter{newCounter(5, 5*time.Second, "account", account), addressCounter(from)}
 	}
 
 	return a, g.wait(ctx, a)
@@ -124,7 +126,7 @@ func (g *Guard) BeginCodeAttempt(ctx context.Context, account string) (*Attempt,
 
 // BeginAddressAttempt is BeginAttempt without an account, for a token or a registration.
 func (g *Guard) BeginAddressAttempt(ctx context.Context, from netip.Addr) (*Attempt, error) {
-	a := &Attempt{g: g, counters: []counter{ofAddress(from)}}
+	a := &Attempt{g: g, counters: []counter{addressCounter(from)}}
 	return a, g.wait(ctx, a)
 }
 
@@ -135,7 +137,8 @@ func (g *Guard) isKnown(pair counter) bool {
 	return time.Now().Before(until)
 }
 
-// wait waits until the attempt may run.
+// wait blocks until all of the attempt's counters allow it to run, and marks it as running. It returns a *DelayError if
+// that takes longer than maxDelay, or an error that wraps ctx's error.
 func (g *Guard) wait(ctx context.Context, a *Attempt) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, maxDelay, &DelayError{maxDelay})
 	defer cancel()
@@ -145,6 +148,7 @@ func (g *Guard) wait(ctx context.Context, a *Attempt) error {
 			return err
 		}
 
+		// Wait either for a running attempt to end, or for the delay to pass. The other channel is nil.
 		var due <-chan time.Time
 		if busy == nil {
 			due = time.After(after)
@@ -156,6 +160,7 @@ func (g *Guard) wait(ctx context.Context, a *Attempt) error {
 		case <-ctx.Done():
 		}
 
+		// start counted this attempt as waiting.
 		if busy != nil {
 			g.mu.Lock()
 			busy.waiting--
@@ -174,17 +179,22 @@ func (g *Guard) wait(ctx context.Context, a *Attempt) error {
 	}
 }
 
-// start begins the attempt if it may run now. Otherwise it returns the counter whose attempts must end first, with a
-// channel that is closed when one does, or how long to wait.
+// start tries to mark the attempt as running, without blocking. If it succeeds, all results are zero. Otherwise one of
+// these applies:
+//
+//   - busy is a counter with too many running attempts, and changed is closed when one of them ends. The caller must
+//     decrement busy.waiting when it stops waiting.
+//   - after is the remaining delay from an earlier failure.
+//   - err is a *DelayError, because the delay or the queue is too long.
 func (g *Guard) start(a *Attempt) (busy *failures, changed <-chan struct{}, after time.Duration, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
 	now := time.Now()
 	for _, c := range a.counters {
-		f := g.of(c, now)
+		f := g.stateOf(c, now)
 		after = max(after, f.next.Sub(now))
-		if busy == nil && !f.free(c) {
+		if busy == nil && !f.hasCapacity(c) {
 			busy = f
 		}
 	}
@@ -202,7 +212,7 @@ func (g *Guard) start(a *Attempt) (busy *failures, changed <-chan struct{}, afte
 	}
 
 	for _, c := range a.counters {
-		f := g.of(c, now)
+		f := g.stateOf(c, now)
 		f.running++
 		g.failed.Add(c.key, f)
 	}
@@ -210,8 +220,9 @@ func (g *Guard) start(a *Attempt) (busy *failures, changed <-chan struct{}, afte
 	return nil, nil, 0, nil
 }
 
-// of returns the state of a counter, which is new if its last failure is forgotten. The caller holds the lock.
-func (g *Guard) of(c counter, now time.Time) *failures {
+// stateOf returns the state of a counter, after resetting it if its last failure is older than guardForget. A new state
+// is not added to the cache. The caller must hold g.mu.
+func (g *Guard) stateOf(c counter, now time.Time) *failures {
 	f, ok := g.failed.Get(c.key)
 	if !ok {
 		return &failures{changed: make(chan struct{})}
@@ -228,13 +239,13 @@ func (g *Guard) of(c counter, now time.Time) *failures {
 // Cancel ends the attempt without a result. It does nothing after Done.
 func (a *Attempt) Cancel() { a.end(func(*failures, counter, time.Time) {}) }
 
-// Done reports whether the credentials were right. If so, the account is known at the address from then on. Failures
-// from other addresses remain counted.
+// Done ends the attempt, and records whether the credentials were correct. A success marks the address as known for the
+// account. It does not reset the account's or the address's own counter.
 func (a *Attempt) Done(right bool) {
 	a.end(func(f *failures, c counter, now time.Time) {
 		switch {
 		case !right:
-			f.count = f.count + 1
+			f.count++
 			f.last = now
 			f.next = now.Add(c.delay(f.count))
 		case a.pair != nil && c.key == a.pair.key:
@@ -263,7 +274,7 @@ func (a *Attempt) end(record func(*failures, counter, time.Time)) {
 
 	a.ended = true
 	for _, c := range a.counters {
-		f := g.of(c, now)
+		f := g.stateOf(c, now)
 		f.running = max(f.running-1, 0) // the counter may have been forgotten meanwhile
 		record(f, c, now)
 		close(f.changed)

@@ -21,8 +21,8 @@ const maxToken = 4096
 // KeyFinder finds a login key by its id; false if it does not exist, or no longer does.
 type KeyFinder func(id string) (model.LoginKey, bool)
 
-// SessionToken returns the token of a session: a JWT with the session's id only, since the rights are looked up at each
-// request.
+// SessionToken returns a signed JWT that identifies a session. It contains no permissions, because those are looked up
+// on every request.
 func SessionToken(key model.LoginKey, s *model.SessionRow) (string, error) {
 	return sign(key, jwt.RegisteredClaims{
 		Audience:  jwt.ClaimStrings{audienceSession},
@@ -63,7 +63,7 @@ type flowClaims struct {
 	jwt.RegisteredClaims
 }
 
-// FlowToken returns the signed token of a flow, which is valid for life.
+// FlowToken returns a signed token that contains f and expires after the duration life.
 func FlowToken(key model.LoginKey, f Flow, now time.Time, life time.Duration) (string, error) {
 	return sign(key, flowClaims{
 		f,

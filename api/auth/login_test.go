@@ -126,7 +126,7 @@ func FuzzVerifySessionToken(f *testing.F) {
 	})
 }
 
-// The values are those of RFC 6238, appendix B, cut to six digits.
+// The values come from RFC 6238, appendix B, cut to six digits.
 func TestTOTP(t *testing.T) {
 	secret := []byte("12345678901234567890")
 	for at, code := range map[int64]string{

@@ -29,8 +29,8 @@ type Hasher struct {
 
 func (h Hasher) memory() uint32 { return cmp.Or(h.MemoryKiB, 19456) }
 
-// form returns the prefix of stored hashes in PHC format. A change of the cost changes the prefix.
-func (h Hasher) form() string { return fmt.Sprintf("$argon2id$v=19$m=%d,t=2,p=1$", h.memory()) }
+// prefix returns the prefix of stored hashes in PHC format. A change of the cost changes the prefix.
+func (h Hasher) prefix() string { return fmt.Sprintf("$argon2id$v=19$m=%d,t=2,p=1$", h.memory()) }
 
 func encode64(b []byte) string { return base64.RawStdEncoding.EncodeToString(b) }
 
@@ -42,12 +42,12 @@ func (h Hasher) derive(password string, salt []byte) string {
 func (h Hasher) Hash(password string) string {
 	salt := make([]byte, 16)
 	_, _ = rand.Read(salt) // never fails: crypto/rand would end the program
-	return h.form() + encode64(salt) + "$" + h.derive(password, salt)
+	return h.prefix() + encode64(salt) + "$" + h.derive(password, salt)
 }
 
 // Verify reports whether password matches a stored hash. An invalid hash, or one of another cost, matches nothing.
 func (h Hasher) Verify(stored, password string) bool {
-	rest, ours := strings.CutPrefix(stored, h.form())
+	rest, ours := strings.CutPrefix(stored, h.prefix())
 	text, want, _ := strings.Cut(rest, "$")
 	salt, err := base64.RawStdEncoding.DecodeString(text)
 	return ours && err == nil && len(salt) == 16 &&
@@ -60,13 +60,15 @@ func HashPassword(password string) string { return Hasher{}.Hash(password) }
 // VerifyPassword reports whether password matches a stored hash of the default cost.
 func VerifyPassword(stored, password string) bool { return Hasher{}.Verify(stored, password) }
 
-// remembered is how long a match is cached.
-const remembered = time.Minute
+// cacheTTL is how long a match is cached.
+const cacheTTL = time.Minute
 
-// Passwords hashes and verifies passwords, and caches a match for a minute. The cache has only hashes that are keyed
-// with a secret of this process. A hash takes 19 MiB and tens of milliseconds, so only a few are computed at a time:
-// addresses take turns, and those where an account logged in before wait for one another only. It is safe for
-// concurrent use.
+// Passwords hashes and verifies passwords, and caches successful checks for a minute. The cache only holds HMACs with a
+// per-process key.
+//
+// Each hash costs 19 MiB and tens of milliseconds, so only a few are computed concurrently, and client addresses take
+// turns. Addresses from which the account has logged in before have their own queue, so that an attack doesn't delay
+// regular users. Passwords is safe for concurrent use.
 type Passwords struct {
 	hasher        Hasher
 	secret        []byte
@@ -86,12 +88,12 @@ func NewPasswords(h Hasher, l limits.Limits, now func() time.Time) *Passwords {
 
 	random := make([]byte, 32)
 	_, _ = rand.Read(random)
-	seen, _ := simplelru.NewLRU[[sha256.Size]byte, time.Time](1024, nil) // the only error is that of a size below 1
+	seen, _ := simplelru.NewLRU[[sha256.Size]byte, time.Time](1024, nil) // only fails for a size below 1
 	turns := func() *limits.Turns { return limits.NewTurns(l.Passwords, 1, l.PasswordsWaiting) }
 	return &Passwords{
 		hasher: h,
 		secret: random,
-		decoy:  h.form() + encode64(random[:16]) + "$",
+		decoy:  h.prefix() + encode64(random[:16]) + "$",
 		known:  turns(),
 		others: turns(),
 		now:    now,
@@ -101,10 +103,11 @@ func NewPasswords(h Hasher, l limits.Limits, now func() time.Time) *Passwords {
 
 // Remembers reports whether password matched the stored hash of user within the last minute.
 func (p *Passwords) Remembers(user, stored, password string) bool {
-	return stored != "" && p.recall(p.id(user, stored, password))
+	return stored != "" && p.isCached(p.cacheKey(user, stored, password))
 }
 
-// Hash returns the hash to store for a password that came from an address. Errors: *DelayError, or that of ctx.
+// Hash returns the hash to store for a password. from is the client's address, which determines its place in the queue.
+// The error is a *DelayError if the queue is full, or wraps ctx's error.
 func (p *Passwords) Hash(ctx context.Context, from netip.Addr, password string) (string, error) {
 	release, err := p.turn(ctx, &Attempt{from: from})
 	if err != nil {
@@ -135,12 +138,12 @@ func (p *Passwords) turn(ctx context.Context, a *Attempt) (release func(), err e
 	return release, nil
 }
 
-// Verify reports whether password matches the stored hash of user, in an attempt that was begun. An empty hash means
-// that the user does not exist: then a hash is computed, too, so that the response takes the same time. Errors:
-// *DelayError, or that of ctx.
+// Verify reports whether password matches the user's stored hash. a is the attempt from Guard.BeginAttempt, and may be
+// nil. Pass an empty hash for an unknown user: Verify then checks a decoy, so that the response time doesn't reveal
+// whether the user exists. The error is a *DelayError if the queue is full, or wraps ctx's error.
 func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, password string) (bool, error) {
-	id := p.id(user, stored, password)
-	if stored != "" && p.recall(id) {
+	id := p.cacheKey(user, stored, password)
+	if stored != "" && p.isCached(id) {
 		return true, nil
 	}
 
@@ -150,7 +153,7 @@ func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, passwo
 	}
 	defer release()
 
-	if stored != "" && p.recall(id) { // an equal attempt was right meanwhile
+	if stored != "" && p.isCached(id) { // a concurrent request may have verified it while this one waited
 		return true, nil
 	}
 
@@ -164,12 +167,12 @@ func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, passwo
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.seen.Add(id, p.now().Add(remembered))
+	p.seen.Add(id, p.now().Add(cacheTTL))
 	return true, nil
 }
 
-// id returns the cache key of a match. It includes the stored hash, so a new password invalidates the match.
-func (p *Passwords) id(user, stored, password string) [sha256.Size]byte {
+// cacheKey returns the cache key of a match. It includes the stored hash, so a new password invalidates the match.
+func (p *Passwords) cacheKey(user, stored, password string) [sha256.Size]byte {
 	mac := hmac.New(sha256.New, p.secret)
 	for _, s := range []string{user, stored, password} {
 		_, _ = fmt.Fprintf(mac, "%d:%s", len(s), s)
@@ -178,7 +181,7 @@ func (p *Passwords) id(user, stored, password string) [sha256.Size]byte {
 	return [sha256.Size]byte(mac.Sum(nil))
 }
 
-func (p *Passwords) recall(id [sha256.Size]byte) bool {
+func (p *Passwords) isCached(id [sha256.Size]byte) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	until, ok := p.seen.Get(id)

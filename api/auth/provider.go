@@ -20,10 +20,10 @@ import (
 // provider's keys and addresses are requested at the first login, so that the server starts without the provider. It is
 // safe for concurrent use.
 type Provider struct {
-	cfg    ProviderConfig
-	client *http.Client
-	asking chan struct{}  // semaphore for the discovery
-	found  *oidc.Provider // nil before the discovery; protected by asking
+	cfg         ProviderConfig
+	client      *http.Client
+	discovering chan struct{}  // semaphore for the discovery
+	found       *oidc.Provider // nil before the discovery; protected by asking
 }
 
 // ProviderConfig configures a Provider.
@@ -44,14 +44,15 @@ type Subject struct {
 
 // Limits of requests to a provider.
 const (
-	providerWait   = 10 * time.Second // timeout of a request
-	providerAnswer = 1 << 20          // largest response in bytes
+	providerTimeout     = 10 * time.Second // timeout of a request
+	maxProviderResponse = 1 << 20          // largest response in bytes
 )
 
-// NewProvider returns a provider. It checks the configuration, but does not connect yet. Error: Invalid.
+// NewProvider validates cfg and returns a Provider, without contacting it. The issuer must use HTTPS unless it is a
+// loopback address. Errors have the code Invalid.
 func NewProvider(cfg ProviderConfig) (*Provider, error) {
 	u, err := url.Parse(cfg.Issuer)
-	if err != nil || u.Host == "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
+	if err != nil || !isBaseURL(u) {
 		return nil, model.Errorf(model.Invalid, "issuer %q is not an address like https://login.example.org", cfg.Issuer)
 	}
 
@@ -61,7 +62,7 @@ func NewProvider(cfg ProviderConfig) (*Provider, error) {
 	}
 
 	if cfg.ClientID == "" {
-		return nil, model.Errorf(model.Invalid, "the provider must know this server by a client id: give one")
+		return nil, model.Errorf(model.Invalid, "the provider must know this server by a client id: specify one")
 	}
 
 	if cfg.Scopes == nil {
@@ -69,10 +70,10 @@ func NewProvider(cfg ProviderConfig) (*Provider, error) {
 	}
 
 	return &Provider{
-		cfg:    cfg,
-		asking: make(chan struct{}, 1),
+		cfg:         cfg,
+		discovering: make(chan struct{}, 1),
 		client: &http.Client{
-			Timeout:       providerWait,
+			Timeout:       providerTimeout,
 			Transport:     limitedTransport{http.DefaultTransport},
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
@@ -88,7 +89,7 @@ func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		res.Body = struct {
 			io.Reader
 			io.Closer
-		}{io.LimitReader(res.Body, providerAnswer), res.Body}
+		}{io.LimitReader(res.Body, maxProviderResponse), res.Body}
 	}
 
 	return res, err
@@ -99,20 +100,22 @@ func unavailable(err error) error {
 	return &model.Error{
 		Code:       model.Unavailable,
 		Err:        err,
-		RetryAfter: providerWait,
-		Messages:   []string{"the OpenID provider does not answer as it should: try again later, or log in with your password"},
+		RetryAfter: providerTimeout,
+		Messages: []string{
+			"the OpenID provider does not answer as it should: try again later, or log in with your password",
+		},
 	}
 }
 
 // discover requests the provider's addresses and keys, once.
 func (p *Provider) discover(ctx context.Context) (*oidc.Provider, error) {
 	select {
-	case p.asking <- struct{}{}:
+	case p.discovering <- struct{}{}:
 	case <-ctx.Done():
 		return nil, unavailable(ctx.Err())
 	}
 
-	defer func() { <-p.asking }()
+	defer func() { <-p.discovering }()
 	if p.found == nil {
 		found, err := oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.cfg.Issuer)
 		if err != nil {
@@ -150,8 +153,11 @@ func (p *Provider) Begin(ctx context.Context, f Flow, redirect string) (string, 
 	return p.oauth(found, redirect).AuthCodeURL(f.State, oidc.Nonce(f.Nonce), oauth2.S256ChallengeOption(f.Verifier)), nil
 }
 
-// Redeem returns who logged in, for the code with which the browser returned to redirect. Errors: Unauthenticated (the
-// code or the provider's response does not belong to this login), Unavailable.
+// Redeem completes an OpenID login. It exchanges the authorization code for an ID token, verifies the token and its
+// nonce against the flow f, and returns who logged in. redirect must be the URL that was passed to Begin.
+//
+// The error is Unauthenticated if the code or the token does not belong to this login, and Unavailable if the provider
+// failed or rejected this server's credentials.
 func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (Subject, error) {
 	found, err := p.discover(ctx)
 	if err != nil {
@@ -163,7 +169,7 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 	var refused *oauth2.RetrieveError
 	switch {
 	case errors.As(err, &refused) && refused.Response.StatusCode < 500 && refused.ErrorCode != "invalid_client":
-		return Subject{}, invalidAnswer(errors.New("the provider does not take the code: " + refused.ErrorCode))
+		return Subject{}, invalidResponse(errors.New("the provider does not take the code: " + refused.ErrorCode))
 	case err != nil: // the error's text may contain a token
 		return Subject{}, unavailable(errors.New("the provider gave no token for a code"))
 	}
@@ -175,11 +181,11 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 
 	id, err := found.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, text)
 	if err != nil {
-		return Subject{}, invalidAnswer(fmt.Errorf("id_token: %w", err))
+		return Subject{}, invalidResponse(fmt.Errorf("id_token: %w", err))
 	}
 
 	if id.Nonce != f.Nonce || f.Nonce == "" {
-		return Subject{}, invalidAnswer(errors.New("id_token: another nonce"))
+		return Subject{}, invalidResponse(errors.New("id_token: another nonce"))
 	}
 
 	var claims struct {
@@ -191,20 +197,25 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 	}
 
 	if err := id.Claims(&claims); err != nil {
-		return Subject{}, invalidAnswer(fmt.Errorf("id_token: %w", err))
+		return Subject{}, invalidResponse(fmt.Errorf("id_token: %w", err))
 	}
 
-	if claims.Party != "" && claims.Party != p.cfg.ClientID { // Core 3.1.3.7, 5
-		return Subject{}, invalidAnswer(errors.New("id_token: made for another client"))
+	if claims.Party != "" && claims.Party != p.cfg.ClientID { // OpenID Connect Core, section 3.1.3.7, step 5
+		return Subject{}, invalidResponse(errors.New("id_token: made for another client"))
 	}
 
 	return Subject{id.Issuer, id.Subject, claims.Username, claims.Name, claims.Email, claims.EmailVerified}, nil
 }
 
-func invalidAnswer(err error) error {
+func invalidResponse(err error) error {
 	return &model.Error{
 		Code:     model.Unauthenticated,
 		Err:      err,
 		Messages: []string{"the OpenID provider's response does not belong to this login: start again"},
 	}
+}
+
+// isBaseURL reports whether u has a host, and no query, fragment or credentials.
+func isBaseURL(u *url.URL) bool {
+	return u.Host != "" && u.RawQuery == "" && u.Fragment == "" && u.User == nil
 }

@@ -37,7 +37,7 @@ const (
 	Design                   // change applications, distributions and platforms: Architect
 	Operate                  // change environments, hosts and settings, run live actions: Auditor
 	ReadSecret               // see values of secret settings: User
-	Manage                   // groups, application keys, enrollment, the organization itself: Admin
+	Manage                   // groups, API keys, enrollment, the organization itself: Admin
 )
 
 // May reports whether the role allows the action.
@@ -60,8 +60,9 @@ func (r Role) May(a Action) bool {
 	return false
 }
 
-// GroupRole returns the role that groups of one object give: the greatest, or none if "no access" is among them.
-// decided is false if no group is known, so that the level above decides.
+// GroupRole returns the role that a caller has through its groups at one level: the highest role among them, or NoRole
+// if one of them is "no access". decided is false if none of the groups is known, in which case the enclosing level
+// applies.
 func GroupRole(groups []string) (role Role, decided bool) {
 	if slices.Contains(groups, GroupNoAccess) {
 		return NoRole, true

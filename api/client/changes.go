@@ -15,8 +15,8 @@ import (
 // pinnedHost is the key of a host's id among path parameters.
 const pinnedHost = "host_id"
 
-// PinHost returns path parameters with which reads find the same host after it was renamed or moved. If the host does
-// not exist, they are those given.
+// PinHost returns a copy of a host's path parameters that includes the host's ID, so that reads still find the host
+// after it is renamed or moved. If the host does not exist, the copy is unchanged.
 func (c *Client) PinHost(ctx context.Context, params map[string]string) (map[string]string, error) {
 	var host struct {
 		UUID string `json:"uuid"`
@@ -53,20 +53,16 @@ func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, e
 // blockFor is how long the server may wait for something new before it responds.
 const blockFor = 30 * time.Second
 
-// changesAfter returns a host's changes with a number above after once there is something newer than position at, or
-// immediately if at is "". coming means that more changes are being planned. next is the position of this response.
+// changesAfter returns the host's changes whose number is greater than after. at is the position ("EPOCH-INDEX") of an
+// earlier response. If it is not empty, the server holds the request until it has something newer or a timeout passes.
+// coming reports that more changes are still being planned, and next is the position of this response.
 func (c *Client) changesAfter(
 	ctx context.Context, host map[string]string, after int, at string,
 ) (list []model.ChangeView, coming bool, next string, err error) {
 	q := url.Values{"show_processed": {"true"}, "from": {strconv.Itoa(max(after+1, 0))}}
 	if at != "" {
-		wait := blockFor
-		if limit := c.cfg.HTTP.Timeout; limit > 0 {
-			wait = min(wait, limit/2)
-		}
-
 		q.Set("index", at)
-		q.Set("wait", wait.String())
+		q.Set("wait", c.longPollTimeout().String())
 	}
 
 	op := Op{Name: "host.changes.list", Params: host, Query: q}
@@ -86,9 +82,11 @@ func (c *Client) changesAfter(
 	return l.Items, len(l.ToCome) > 0, next, err
 }
 
-// WaitChanges waits until all changes of a host with a number above after are processed, and returns them. report,
-// unless nil, is called with each response. If the server does not respond, or is unavailable, WaitChanges tries again
-// after the interval, so that it survives the loss of a node. If ctx ends, it returns the last response and the cause.
+// WaitChanges waits until the host has processed all changes whose number is greater than after, and returns them. If
+// report is not nil, it is called with each intermediate result.
+//
+// If the server is unreachable or unavailable, WaitChanges retries after interval, so it survives the loss of a node.
+// If ctx ends, it returns the last result and the context's cause.
 func (c *Client) WaitChanges(
 	ctx context.Context,
 	host map[string]string,
@@ -96,37 +94,39 @@ func (c *Client) WaitChanges(
 	interval time.Duration,
 	report func([]model.ChangeView),
 ) ([]model.ChangeView, error) {
+	if report == nil {
+		report = func([]model.ChangeView) {}
+	}
+
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 
 	var last []model.ChangeView
-	at := ""
+	position := ""
 	for {
-		all, coming, next, err := c.changesAfter(ctx, host, after, at)
-		code := model.CodeOf(err)
-		news := false
+		all, coming, next, err := c.changesAfter(ctx, host, after, position)
+		advanced := false
 		switch {
 		case ctx.Err() != nil:
 			return last, context.Cause(ctx)
-		case code == model.Gone && at != "": // the position belongs to an earlier epoch
-			at = ""
-		case err != nil && !IsUnreachable(err) && code != model.Unavailable && code != model.Unknown:
-			return last, err
 		case err == nil:
 			last = slices.DeleteFunc(all, func(ch model.ChangeView) bool { return ch.OrderNum <= after })
-			if report != nil {
-				report(last)
-			}
-
+			report(last)
 			if !coming && !slices.ContainsFunc(last, model.ChangeView.Pending) {
 				return last, nil
 			}
 
-			news = next != "" && next != at
-			at = next
+			advanced = next != "" && next != position
+			position = next
+		case model.CodeOf(err) == model.Gone && position != "":
+			// The cluster was restored, so the position belongs to an earlier epoch. Start over without one.
+			position = ""
+		case !isTemporary(err):
+			return last, err
 		}
 
-		if news {
+		// With a new position the next request blocks on the server, so there is no need to pause here.
+		if advanced {
 			continue
 		}
 
@@ -136,4 +136,13 @@ func (c *Client) WaitChanges(
 		case <-tick.C:
 		}
 	}
+}
+
+// longPollTimeout returns how long the server may hold a blocking read. It stays well below the HTTP client's timeout.
+func (c *Client) longPollTimeout() time.Duration {
+	if limit := c.cfg.HTTP.Timeout; limit > 0 {
+		return min(blockFor, limit/2)
+	}
+
+	return blockFor
 }

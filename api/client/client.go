@@ -1,15 +1,15 @@
-// Package client is the Go client of the REST API.
+// Package client is the Go client for Muster's REST API.
 //
-// Each route has a typed method, such as [Client.ListHosts], which is generated from the route table in api/spec. Query
-// parameters are options, such as [WithQ]. A method that returns a slice returns all pages, unless it is given
+// Each route has a typed method, such as [Client.ListHosts], that is generated from the route table in api/spec. Query
+// parameters are passed as options, such as [WithQ]. A method that returns a slice fetches all pages unless you pass
 // [WithLimit].
 //
-// An update replaces the fields that its body has, and a struct also sends its empty fields. So get the object, change
-// it, and send it back, with [SaveTag] and [IfMatch] if others may write it too. To send only some fields, or to choose
-// the route at run time, use [Client.Call].
+// An update replaces every field in its body, and a typed method sends empty fields too. To change an object, get it,
+// modify it, and send it back. Use [SaveTag] and [IfMatch] if others may change it concurrently. To send only some
+// fields, or to choose the route at run time, use [Client.Call].
 //
-// Errors of the server are of type *model.Error: see model.CodeOf. A write that must wait for approval or for its time
-// returns a [*StoredError].
+// Errors from the server have the type *model.Error; use model.CodeOf to inspect them. A request that must wait for
+// approval or for a scheduled time returns a [*StoredError].
 package client
 
 import (
@@ -40,18 +40,19 @@ type Config struct {
 	URL      string // URL of the API root, ending in /api
 	User     string // with Password
 	Password string
-	AppKey   string // token of an application key; used instead of JWT and User
+	AppKey   string // token of an API key; used instead of JWT and User
 	JWT      string // token of a session; used instead of User
 	Code     string // one-time code, sent with user and password
-	// RetryFor is how long a write is retried while the cluster has no leader or the connection
-	// breaks. An idempotency key ensures that it is done once. 0 means no retries. Reads are not retried.
+	// RetryFor is how long to retry a mutating request while the cluster has no leader or the connection fails. An
+	// idempotency key ensures that it takes effect only once. Zero disables retries. Reads are never retried.
 	RetryFor time.Duration
 	// DryRun makes all writes dry runs. They return a *PlanError with the plan.
 	DryRun bool
-	// Plan is the id of a dry run's plan. Each write that would do something else fails with model.Conflict. To bind one
-	// write of many, use WithPlan.
+	// Plan is the ID of a plan from a dry run. A mutating request whose effect would differ from that plan fails with
+	// model.Conflict. To apply a plan to only one request, use WithPlan.
 	Plan string
-	// Waves has the parameters batch, max_failures, canary, check, soak, at and emergency for all writes.
+	// Waves holds query parameters that are added to every mutating request: batch, max_failures, canary, check, soak, at
+	// and emergency.
 	Waves url.Values
 	// Warn gets the warnings of a write. It may be nil, and may be called concurrently.
 	Warn func(warnings []string)
@@ -78,7 +79,7 @@ func New(cfg Config) (*Client, error) {
 
 	if u.User != nil {
 		return nil, model.Errorf(model.Invalid,
-			"the address of the API must not hold a user or password: give them separately")
+			"the address of the API must not hold a user or password: specify them separately")
 	}
 
 	if strings.Contains(cfg.User, ":") {
@@ -116,13 +117,13 @@ type Op struct {
 	IfMatch string
 	Code    string // one-time code, for operations that need one; "" sends Config.Code
 	Strict  bool   // refuse a body of which a part would have no effect, instead of warning
-	// Password is the caller's own, which a session needs to change how an account logs in.
+	// Password is the caller's own password. A session must send it to change an account's credentials.
 	Password string
 
 	header http.Header // additional headers
 }
 
-// response is the body and the tag of a response.
+// response is a successful HTTP response whose body has been read.
 type response struct {
 	body   []byte
 	header http.Header
@@ -137,7 +138,7 @@ func (c *Client) Trying() *Client {
 	return &out
 }
 
-// Direct returns a client like c whose writes are no dry runs, have no plan and no waves, and are not tracked.
+// Direct returns a copy of c with dry runs, the plan, wave parameters and rollout tracking turned off.
 func (c *Client) Direct() *Client {
 	out := *c
 	out.cfg.DryRun = false
@@ -157,8 +158,8 @@ func (c *Client) Call(ctx context.Context, op Op, out any) error {
 	return err
 }
 
-// CallTagged is like Call, and returns the response's tag (ETag), which a later write to the same path can send as
-// IfMatch. It is "" if the response has none. Only reads without a query have a tag that fits.
+// CallTagged is like Call, but also returns the response's ETag, or "" if there is none. A later request to the same
+// path can send it as Op.IfMatch. That only works for the ETag of a read without query parameters.
 func (c *Client) CallTagged(ctx context.Context, op Op, out any) (tag string, err error) {
 	var body []byte
 	if op.Body != nil {
@@ -175,7 +176,8 @@ func (c *Client) CallTagged(ctx context.Context, op Op, out any) (tag string, er
 	return a.header.Get("ETag"), op.decode(a.body, out)
 }
 
-// decode decodes a response.
+// decode unmarshals a response body into out. If out is a *[]byte, it receives the raw body. Otherwise an empty body
+// leaves out unchanged.
 func (op Op) decode(b []byte, out any) error {
 	if p, ok := out.(*[]byte); ok {
 		*p = b
@@ -217,9 +219,9 @@ func List[T any](ctx context.Context, c *Client, op Op) ([]T, error) {
 	return l.Items, err
 }
 
-// Stream calls an operation whose body or response may be too large for memory. It sends size bytes of body, unless
-// that is nil, and writes the response to w. It has no timeout except that of ctx. After an error, w may have a part of
-// the response. It returns the errors of Call.
+// Stream calls an operation whose request or response may be too large for memory. It sends size bytes from body, which
+// may be nil, and copies the response to w. It is not retried, and only ctx limits its duration. It returns the same
+// errors as Call, and w may then have received part of the response.
 func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, w io.Writer) error {
 	route, path, err := c.target(op)
 	if err != nil {
@@ -235,7 +237,8 @@ func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, 
 	defer resp.Body.Close() //nolint:errcheck // read only
 
 	from := io.Reader(resp.Body)
-	if c.cfg.DryRun && resp.Header.Get("Content-Type") == "application/json" { // small: a plan, or a document
+	if c.cfg.DryRun && resp.Header.Get("Content-Type") == "application/json" {
+		// The response may be a plan, which must not be written to w. JSON responses are small enough to buffer.
 		b, err := io.ReadAll(from)
 		if err == nil {
 			err = c.planError(b)
@@ -261,7 +264,9 @@ func (op Op) Target() (method, path string, err error) {
 	return route.Method, path, err
 }
 
-// target returns the route of an operation and the path for the request.
+// target looks up op's route and builds the request path, relative to the API root. The query combines op.Query with
+// the client's wave, plan and dry run options. The error is Invalid if the route is unknown, a path parameter is
+// missing or empty, or a plan is set for a route that cannot honor it.
 func (c *Client) target(op Op) (spec.Route, string, error) {
 	route, ok := routes()[routeKey{op.Name, op.Level}]
 	if !ok {
@@ -286,10 +291,12 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 		query.Set(pinnedHost, id)
 	}
 
-	if c.sendsPlan(route) && route.NoTransaction {
-		return route, "", model.Errorf(model.Invalid,
-			"%s is no transaction, so no plan can bind it: leave the plan out; nothing was done", op.Name)
-	} else if c.sendsPlan(route) {
+	if c.sendsPlan(route) {
+		if route.NoTransaction {
+			return route, "", model.Errorf(model.Invalid,
+				"%s is not a transaction, so no plan can bind it: omit the plan; nothing was done", op.Name)
+		}
+
 		query.Set(spec.ParamPlan, c.cfg.Plan)
 	}
 
@@ -305,7 +312,8 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 	return route, path, nil
 }
 
-// send sends a request, with retries if it is a write.
+// send performs op with an encoded body. It retries mutating requests if Config.RetryFor allows it and the route
+// accepts an idempotency key. It also records the rollout that the request started, and passes warnings to Config.Warn.
 func (c *Client) send(ctx context.Context, op Op, body []byte, contentType string) (response, error) {
 	route, path, err := c.target(op)
 	if err != nil {
@@ -325,7 +333,7 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	}
 
 	if err == nil {
-		c.rollout.note(op.Params["org"], a.header.Get(spec.HeaderRollout), a.header.Get(spec.HeaderBatch) != "")
+		c.rollout.track(op.Params["org"], a.header.Get(spec.HeaderRollout), a.header.Get(spec.HeaderBatch) != "")
 	}
 
 	if warnings := a.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
@@ -361,7 +369,9 @@ func (c *Client) once(
 	return response{b, resp.Header}, c.planError(b)
 }
 
-// do sends a request and returns a successful response. The caller must close its body.
+// do sends one authenticated request using the HTTP client with, and returns the response if its status is 2xx. The
+// caller must close the body. Any other status becomes a *model.Error, and a connection failure becomes an
+// *UnreachableError.
 func (c *Client) do(
 	ctx context.Context,
 	with *http.Client,
@@ -386,6 +396,7 @@ func (c *Client) do(
 		req.Header.Set("If-Match", op.IfMatch)
 	}
 
+	// Let the server store a request that must wait for approval or for its time, instead of rejecting it.
 	req.Header.Set("Prefer", spec.PreferAsync)
 	if op.Strict {
 		req.Header.Add("Prefer", spec.PreferStrict)
@@ -452,7 +463,8 @@ func (c *Client) authorize(req *http.Request, code string) {
 	}
 }
 
-// decodeError returns the server's error from its response.
+// decodeError converts an error response to a *model.Error. A body that is not one of Muster's problem documents
+// probably came from a proxy or another server, so the message then suggests what to check.
 func decodeError(resp *http.Response, b []byte) error {
 	var p spec.Problem
 	e := &model.Error{Code: spec.CodeOf(resp.StatusCode), RetryAfter: retryAfter(resp.Header)}
@@ -479,4 +491,11 @@ func decodeError(resp *http.Response, b []byte) error {
 func IsUnreachable(err error) bool {
 	var e *UnreachableError
 	return errors.As(err, &e)
+}
+
+// isTemporary reports whether err may go away when another node takes over: the server was unreachable or unavailable,
+// or the outcome is unknown.
+func isTemporary(err error) bool {
+	code := model.CodeOf(err)
+	return IsUnreachable(err) || code == model.Unavailable || code == model.Unknown
 }

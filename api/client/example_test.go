@@ -102,7 +102,7 @@ func Example() {
 	// changed
 }
 
-// Names of operations and parameters are those of the route table (docs/reference/api.md).
+// Names of operations and parameters come from the route table (docs/reference/api.md).
 func ExampleClient_Call() {
 	c, stop := begin()
 	defer stop()
@@ -136,7 +136,7 @@ func ExampleClient_Call() {
 	// <nil>
 }
 
-// Errors have a code for programs, and messages for people.
+// Errors have a code for programs, and human-readable messages.
 func ExampleClient_Call_errors() {
 	c, stop := begin()
 	defer stop()
@@ -236,7 +236,7 @@ func ExampleClient_ListSiteEvents() {
 		return
 	}
 
-	for _, e := range next.Items { // the events include those of its groups
+	for _, e := range next.Items { // its groups have events too
 		if e.Kind == "organization.created" {
 			fmt.Println(e.Kind, e.Actor)
 		}

@@ -32,7 +32,7 @@ func (c *Client) UsedPlan() bool { return c.planUsed.Load() }
 func (c *Client) planError(body []byte) error {
 	e := PlanError{Raw: body}
 	if !c.cfg.DryRun || json.Unmarshal(body, &e.Plan) != nil || !e.Plan.DryRun {
-		return nil
+		return nil //nolint:nilerr // a body that doesn't decode as a plan is an ordinary response
 	}
 
 	return &e

@@ -19,9 +19,10 @@ const (
 	maxPause   = 2 * time.Second
 )
 
-// worthRetrying reports whether another attempt may succeed: the server had no leader, or the result is unknown. After
-// a refused connection it is only true if the server responded before.
-func worthRetrying(err error, responded bool) bool {
+// isRetryable reports whether another attempt may succeed, because the cluster had no leader or the outcome is
+// unknown. A failure to connect only counts if responded is set. On a first attempt it more likely means a wrong
+// address.
+func isRetryable(err error, responded bool) bool {
 	switch model.CodeOf(err) {
 	case model.Unavailable, model.Unknown:
 		return true
@@ -31,14 +32,16 @@ func worthRetrying(err error, responded bool) bool {
 	return IsUnreachable(err) && (responded || !errors.As(err, &op) || op.Op != "dial")
 }
 
-// retry repeats a write with the same key until it gets a response, or for c.cfg.RetryFor.
+// retry calls once until it succeeds, fails permanently, or Config.RetryFor has passed, and returns the last result.
+// All attempts use the same idempotency key, so the request takes effect at most once. The pause between attempts grows
+// exponentially, and honors Retry-After.
 func (c *Client) retry(ctx context.Context, once func(key string) (response, error)) (response, error) {
 	key := rand.Text()
 	start := time.Now()
 	pause := firstPause
 	for tried := false; ; tried = true {
 		a, err := once(key)
-		if err == nil || !worthRetrying(err, tried) || ctx.Err() != nil {
+		if err == nil || !isRetryable(err, tried) || ctx.Err() != nil {
 			return a, err
 		}
 
@@ -63,9 +66,9 @@ func (c *Client) retry(ctx context.Context, once func(key string) (response, err
 // maxModify is how long Modify tries.
 const maxModify = time.Minute
 
-// Modify changes an object without losing concurrent changes: it reads the object with show, and sends what change
-// makes of it with update. If the object has changed in between, it starts again, so change may be called many times.
-// Both operations must have the same path.
+// Modify performs a read-modify-write without losing concurrent changes. It reads the object with show, passes it to
+// change, and sends the result with update. If someone else changed the object in between, it starts over for up to a
+// minute, so change may be called many times. Both operations must have the same path.
 func Modify[T any](ctx context.Context, c *Client, show, update Op, change func(old T) (body any, err error)) error {
 	for start := time.Now(); ; {
 		var old T

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Rollout tracks the changes of hosts that writes caused. It can ask any node, so it survives the loss of one.
+// Rollout tracks the host changes that a client's requests caused. Any node can report their progress, so tracking
+// survives the loss of a node.
 type Rollout struct {
 	c *Client
 
@@ -34,7 +35,7 @@ func (c *Client) TrackRollout() (*Client, *Rollout) {
 }
 
 // Add tracks the rollout with an id, too.
-func (f *Rollout) Add(org, id string) { f.note(org, id, false) }
+func (f *Rollout) Add(org, id string) { f.track(org, id, false) }
 
 // HasChanges reports whether a write has caused changes of hosts.
 func (f *Rollout) HasChanges() bool {
@@ -56,8 +57,8 @@ func (f *Rollout) InWaves() (ids []string) {
 	return ids
 }
 
-// note adds the changes that the response to a write names.
-func (f *Rollout) note(org, id string, inWaves bool) {
+// track adds the changes that the response to a write names.
+func (f *Rollout) track(org, id string, inWaves bool) {
 	if f == nil || id == "" || org == "" {
 		return
 	}
@@ -69,8 +70,9 @@ func (f *Rollout) note(org, id string, inWaves bool) {
 	}
 }
 
-// Progress counts the hosts that the caller may read by state. Of several writes it describes one that has stopped, or
-// else the first that has not succeeded. It returns the errors of Call.
+// Progress adds up the progress of all tracked rollouts, counting only hosts that the caller may read. The result's
+// Rollout field describes a rollout that has stopped, if there is one, and otherwise the first that has not succeeded.
+// Progress returns the same errors as Client.Call.
 func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	f.mu.Lock()
 	writes := slices.Clone(f.writes)
@@ -79,7 +81,7 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	for _, p := range writes {
 		one, err := f.progressOf(ctx, p)
 		if model.CodeOf(err) == model.NotFound {
-			// Else it was renamed, and the outcome is unknown.
+			// NotFound is only harmless if the organization still exists. If it was renamed, the outcome is unknown.
 			if _, err = f.c.GetOrganization(ctx, p.org, WithObfuscate(true)); err == nil {
 				continue // the changes were deleted, or concern hosts that the caller may not read
 			}
@@ -89,19 +91,18 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 			return all, err
 		}
 
-		if slices.ContainsFunc(writes, func(later trackedWrite) bool {
-			return later.id == one.ReplacedBy
-		}) && one.Pending == 0 {
-			continue // the later write has its hosts
+		isReplaced := slices.ContainsFunc(writes, func(later trackedWrite) bool { return later.id == one.ReplacedBy })
+		if isReplaced && one.Pending == 0 {
+			continue // a later rollout took over its hosts, so don't count them twice
 		}
 
 		if all.State == "" || all.State == model.RolloutSucceeded || one.State == model.RolloutStopped {
 			all.Rollout = one.Rollout
 		}
 
-		all.Processed = all.Processed + one.Processed
-		all.Failed = all.Failed + one.Failed
-		all.Pending = all.Pending + one.Pending
+		all.Processed += one.Processed
+		all.Failed += one.Failed
+		all.Pending += one.Pending
 		all.Failures = append(all.Failures, one.Failures...)
 		all.Waiting = append(all.Waiting, one.Waiting...)
 	}
@@ -122,9 +123,9 @@ func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress mode
 	return progress, err
 }
 
-// Wait asks for the progress each interval until no host is pending or a rollout stops, and returns the last progress.
-// report, unless nil, is called with each progress. While no node responds or leads, Wait tries again. If ctx ends, the
-// error is its cause.
+// Wait polls Progress at the given interval until no host is pending or a rollout stops, and returns the last progress.
+// If report is not nil, it is called after each successful poll. Wait keeps polling while the cluster is unreachable or
+// has no leader. If ctx ends, the error is the context's cause.
 func (f *Rollout) Wait(
 	ctx context.Context, interval time.Duration, report func(model.RolloutProgress),
 ) (last model.RolloutProgress, err error) {
@@ -142,8 +143,7 @@ func (f *Rollout) Wait(
 			if now.Pending == 0 || now.State == model.RolloutStopped {
 				return now, nil
 			}
-		case ctx.Err() == nil && !IsUnreachable(err) && model.CodeOf(err) != model.Unavailable &&
-			model.CodeOf(err) != model.Unknown:
+		case ctx.Err() == nil && !isTemporary(err):
 			return last, err
 		}
 

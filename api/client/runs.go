@@ -9,9 +9,9 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// FollowRun calls report with the progress of a run whenever it changes, until report returns false or an error. Each
-// result of a host is reported once, with its value if values is set. FollowRun tries again while the server is
-// unavailable. If ctx ends, it returns the cause.
+// FollowRun follows a run of an inventory command, and calls report with its progress until report returns false or an
+// error. Each host's result is reported once, and includes the value if values is set. FollowRun retries while the
+// server is unavailable. If ctx ends, it returns the context's cause.
 func (c *Client) FollowRun(
 	ctx context.Context,
 	org, id string,
@@ -22,11 +22,6 @@ func (c *Client) FollowRun(
 		Name:   "inventory.runs.show",
 		Params: map[string]string{"org": org, "run": id},
 		Query:  url.Values{"values": {strconv.FormatBool(values)}},
-	}
-
-	wait := blockFor
-	if limit := c.cfg.HTTP.Timeout; limit > 0 {
-		wait = min(wait, limit/2)
 	}
 
 	for responded := false; ctx.Err() == nil; responded = true {
@@ -42,10 +37,11 @@ func (c *Client) FollowRun(
 				return err
 			}
 
+			// Make the next request skip these results, and block until there is something new.
 			op.Query.Set("after", strconv.Itoa(progress.Next))
 			op.Query.Set("index", a.header.Get(spec.HeaderEpoch)+"-"+a.header.Get(spec.HeaderIndex))
-			op.Query.Set("wait", wait.String())
-		case ctx.Err() == nil && !worthRetrying(err, responded):
+			op.Query.Set("wait", c.longPollTimeout().String())
+		case ctx.Err() == nil && !isRetryable(err, responded):
 			return err
 		default:
 			pause = maxPause / 2

@@ -14,9 +14,11 @@ import (
 // sshBuffer holds the largest packet that OpenSSH sends.
 const sshBuffer = 64 << 10
 
-// RelaySSH opens a session for an account on a host, whose names are in params. It copies SSH from in to the machine
-// and from there to out, until either ends. reason says why the session has ended if neither SSH nor in ended it. A
-// read of in may continue after it returns. It returns the errors of Call.
+// RelaySSH opens a session for an account on the host that params names, and relays the raw SSH protocol over a
+// WebSocket: from in to the host, and from the host to out. It returns when either side ends the session.
+//
+// If the server ended the session, reason says why. A read from in may still be in progress after RelaySSH returns. The
+// errors are the same as for Call.
 func (c *Client) RelaySSH(
 	ctx context.Context, params map[string]string, account string, in io.Reader, out io.Writer,
 ) (reason string, err error) {
@@ -30,6 +32,7 @@ func (c *Client) RelaySSH(
 		return "", fmt.Errorf("opening a session: %w", err)
 	}
 
+	// req is never sent. It only provides the headers for the WebSocket handshake, and context for errors.
 	c.authorize(req, "")
 	socket, resp, err := websocket.Dial(ctx, c.base+path, &websocket.DialOptions{
 		HTTPClient: c.cfg.HTTP,
@@ -44,7 +47,10 @@ func (c *Client) RelaySSH(
 	defer socket.CloseNow() //nolint:errcheck // it may be closed
 
 	socket.SetReadLimit(-1)
-	go func() { // after an error in writing, reading fails too
+
+	// The anonymous structs hide WriterTo and ReaderFrom, so that io.CopyBuffer uses our buffers. A write error needs no
+	// handling here, because the read loop below then fails too.
+	go func() {
 		if _, err := io.CopyBuffer(websocket.NetConn(ctx, socket, websocket.MessageBinary),
 			struct{ io.Reader }{in}, make([]byte, sshBuffer)); err == nil {
 			_ = socket.Close(websocket.StatusNormalClosure, closedNormally)

@@ -13,7 +13,7 @@ func account() []Section {
 				Status:   200,
 				Response: jsonOf[Account](),
 				Func:     "GetAccount",
-				Doc:      "returns the caller's account and rights.",
+				Doc:      "returns the caller's account and permissions.",
 			},
 			{
 				Name:     "account.sessions.list",
@@ -33,7 +33,7 @@ func account() []Section {
 				Body:          jsonOf[SessionRequest](),
 				Response:      jsonOf[model.Session](),
 				Func:          "CreateSession",
-				Doc:           "opens a session. Only this response has its token, which a browser gets as a cookie.",
+				Doc:           "creates a session. Its token is only returned once, as a cookie for browsers.",
 			},
 			{
 				Name:   "account.sessions.delete",
@@ -41,7 +41,7 @@ func account() []Section {
 				Path:   "/account/sessions/{id}",
 				Status: 204,
 				Func:   "DeleteSession",
-				Doc:    "ends a session of the caller. The ID current stands for that of the request.",
+				Doc:    "ends one of the caller's sessions. Use the ID current for the session that sent the request.",
 			},
 			{
 				Name:     "account.totp.begin",
@@ -50,7 +50,7 @@ func account() []Section {
 				Status:   200,
 				Response: jsonOf[TOTPSecret](),
 				Func:     "BeginTOTP",
-				Doc:      "creates a secret for one-time codes. Only this response has it. A session must send the password.",
+				Doc:      "creates a secret for one-time codes. It is only returned once. A session must also send the password.",
 			},
 			{
 				Name:     "account.totp.confirm",
@@ -60,7 +60,7 @@ func account() []Section {
 				Body:     jsonOf[TOTPCode](),
 				Response: jsonOf[Done](),
 				Func:     "ConfirmTOTP",
-				Doc:      "turns one-time codes on, given a first valid code.",
+				Doc:      "enables one-time codes. The body must contain a valid code.",
 			},
 			{
 				Name:   "account.totp.delete",
@@ -68,7 +68,7 @@ func account() []Section {
 				Path:   "/account/totp",
 				Status: 204,
 				Func:   "DeleteTOTP",
-				Doc:    "turns the caller's one-time codes off. It needs a current code, and the password.",
+				Doc:    "disables the caller's one-time codes. It requires a current code and the password.",
 			},
 			{
 				Name:          "account.register",
@@ -80,7 +80,7 @@ func account() []Section {
 				Body:          jsonOf[UserAccount](),
 				Response:      jsonOf[Done](),
 				Func:          "Register",
-				Doc:           "asks for an account, and sends a confirmation by mail.",
+				Doc:           "registers an account and sends a confirmation email.",
 			},
 			{
 				Name:          "account.confirm",
@@ -92,7 +92,7 @@ func account() []Section {
 				Body:          jsonOf[Confirmation](),
 				Response:      jsonOf[model.User](),
 				Func:          "ConfirmRegistration",
-				Doc:           "activates an account with the token from the mail.",
+				Doc:           "activates an account with the token from the confirmation email.",
 			},
 			{
 				Name:     "account.identities.list",
@@ -128,7 +128,7 @@ func account() []Section {
 				Status:   200,
 				Response: jsonOf[SignInCode](),
 				Func:     "CreateSignInCode",
-				Doc:      "creates a code that signs a browser in. Only this response has it.",
+				Doc:      "creates a code that signs a browser in. The code is only returned once.",
 			},
 			{
 				Name:     "login.show",
@@ -138,7 +138,7 @@ func account() []Section {
 				Public:   true,
 				Response: jsonOf[LoginMethods](),
 				Func:     "GetLoginMethods",
-				Doc:      "returns what the server offers besides passwords.",
+				Doc:      "returns the login methods that the server offers besides passwords.",
 			},
 			{
 				Name:          "login.code",
@@ -149,7 +149,7 @@ func account() []Section {
 				NoTransaction: true,
 				Body:          jsonOf[SignIn](),
 				Response:      jsonOf[SignedIn](),
-				Doc:           "redeems a sign-in code, and sets the cookie of a session; or only names the code's account.",
+				Doc:           "redeems a sign-in code and sets a session cookie. With preview, it only returns the code's account.",
 			},
 			{
 				Name:   "login.oidc.begin",
@@ -158,7 +158,7 @@ func account() []Section {
 				Status: 302,
 				Writes: true,
 				Public: true,
-				Query:  []Param{param[string]("return", "Path of this site to return to.")},
+				Query:  []Param{param[string]("return", "Path in the web interface to open after the login.")},
 				Doc:    "redirects a browser to the OpenID provider, and sets a cookie.",
 			},
 			{
@@ -170,10 +170,10 @@ func account() []Section {
 				Public: true,
 				Query: []Param{
 					param[string]("code", "Authorization code of the provider."),
-					param[string]("state", "State that the login began with."),
+					param[string]("state", "State value from the start of the login."),
 					param[string]("error", "Error code of the provider."),
 				},
-				Doc: "ends a login at the OpenID provider: it sets the cookie of a session, and redirects to the path to return to.",
+				Doc: "completes an OpenID login. It sets a session cookie and redirects to the return path.",
 			},
 			{
 				Name:     "users.identities.list",
@@ -279,10 +279,12 @@ type Account struct {
 	SessionExpires string  `json:"sessionExpires,omitempty"` // when this session ends
 	Rights         []Right `json:"rights"`                   // what the caller may do, and where
 
-	Suspended []model.SuspendedOrganization `json:"suspended,omitempty"` // the caller's suspended organizations, which Rights leaves out
+	// Suspended lists the caller's suspended organizations. The caller has no permissions in them.
+	Suspended []model.SuspendedOrganization `json:"suspended,omitempty"`
 }
 
-// Right lists what the caller may do in an organization, environment or host. The innermost one that is listed decides.
+// Right lists the caller's permissions in an organization, environment or host. The most specific entry takes
+// precedence.
 type Right struct {
 	Organization string   `json:"organization"`
 	Environment  string   `json:"environment,omitempty"`
@@ -299,7 +301,7 @@ type SessionRequest struct {
 
 // LoginMethods says what a server offers besides passwords.
 type LoginMethods struct {
-	Registration bool   `json:"registration"`   // anybody may ask for an account
+	Registration bool   `json:"registration"`   // anyone may register an account
 	OIDC         string `json:"oidc,omitempty"` // name of the OpenID provider
 	Session      bool   `json:"session"`        // the request has the cookie of a valid session
 }
@@ -339,5 +341,5 @@ type TOTPCode struct {
 
 // Confirmation is the body that confirms a registration.
 type Confirmation struct {
-	Token string `json:"token"` // from the mail
+	Token string `json:"token"` // from the confirmation email
 }

@@ -103,13 +103,13 @@ func writeMethod(b *strings.Builder, r spec.Route) {
 	switch {
 	case r.Body.Type != nil:
 		args = append(args, "body "+r.Body.Type.String())
-		request = request + ".json(body)"
+		request += ".json(body)"
 	case r.Body.Stream:
 		args = append(args, "body io.Reader, size int64")
-		request = request + ".stream(body, size)"
+		request += ".stream(body, size)"
 	case r.Body.Media == spec.MediaForm:
 		args = append(args, "content []byte")
-		request = request + ".form(content)"
+		request += ".form(content)"
 	}
 
 	results := "error"

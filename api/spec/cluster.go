@@ -2,33 +2,39 @@ package spec
 
 // ClusterStatus is what a node knows about its cluster. Durations are in milliseconds, sizes in bytes.
 type ClusterStatus struct {
-	Node      string          `json:"node"`                    // the node that responds
-	Cluster   string          `json:"cluster"`                 // id of the cluster
-	Leader    string          `json:"leader"`                  // name of the leader; "" if there is none
-	Term      uint64          `json:"term"`                    // of Raft
-	Epoch     uint64          `json:"epoch"`                   // grows with each restore, recovery or reset of the time
-	Schema    int             `json:"schema"`                  // version of the state's schema
-	Voters    int             `json:"voters"`                  // number of voting members
-	Healthy   bool            `json:"healthy"`                 // there is a leader, all expected voters are healthy, the clocks agree, the brokers work, and the disks have room
-	Warnings  []string        `json:"warnings,omitempty"`      // what an administrator should look after, and how
-	Tolerance int             `json:"failureTolerance"`        // voters that may fail while the cluster still works
-	Elections int             `json:"elections,omitempty"`     // of leaders in the last 15 minutes
-	TimeAhead int64           `json:"timeAheadMs,omitempty"`   // how far the cluster's time is ahead of the nodes' clocks, if more than a minute
-	Bus       string          `json:"bus"`                     // the message bus in use
-	Unheard   int             `json:"agentsUnheard,omitempty"` // agents that have not reported yet what they did before a restore; their hosts get no changes
-	Backups   []Backup        `json:"backups,omitempty"`       // one for each target that this node is configured with
-	Key       ClusterKey      `json:"key"`
-	CA        ClusterCA       `json:"ca"`
-	Members   []ClusterMember `json:"members"` // all nodes
+	Node    string `json:"node"`    // the node that responds
+	Cluster string `json:"cluster"` // id of the cluster
+	Leader  string `json:"leader"`  // name of the leader; "" if there is none
+	Term    uint64 `json:"term"`    // current Raft term
+	Epoch   uint64 `json:"epoch"`   // grows with each restore, recovery or reset of the time
+	Schema  int    `json:"schema"`  // version of the state's schema
+	Voters  int    `json:"voters"`  // number of voting members
+	// Healthy is true if there is a leader, all expected voters are healthy, the clocks agree, the brokers work, and the
+	// disks have room.
+	Healthy   bool     `json:"healthy"`
+	Warnings  []string `json:"warnings,omitempty"`  // what an administrator should fix, and how
+	Tolerance int      `json:"failureTolerance"`    // voters that may fail while the cluster still works
+	Elections int      `json:"elections,omitempty"` // leader elections in the last 15 minutes
+	// TimeAhead is how far the cluster's time is ahead of the nodes' clocks, if that is more than a minute.
+	TimeAhead int64  `json:"timeAheadMs,omitempty"`
+	Bus       string `json:"bus"` // the message bus in use
+	// Unheard is the number of agents that have not yet reported what they did before a restore. Their hosts receive no
+	// changes.
+	Unheard int             `json:"agentsUnheard,omitempty"`
+	Backups []Backup        `json:"backups,omitempty"` // one for each target that this node is configured with
+	Key     ClusterKey      `json:"key"`
+	CA      ClusterCA       `json:"ca"`
+	Members []ClusterMember `json:"members"` // all nodes
 }
 
 // Backup is the state of scheduled snapshots to one target. File, Time and Bytes describe the last one that succeeded,
 // and are absent before the first.
 type Backup struct {
-	Target       string  `json:"target" enum:"local,s3"` // the disk of the node that responds, or the bucket that the leader uploads to
-	Location     string  `json:"location"`               // the directory, or the URL of the bucket
-	EverySeconds float64 `json:"everySeconds"`           // the interval
-	File         string  `json:"file,omitempty"`         // path on the node, or name of the object
+	// Target is either the disk of the responding node, or the bucket that the leader uploads to.
+	Target       string  `json:"target" enum:"local,s3"`
+	Location     string  `json:"location"`       // the directory, or the URL of the bucket
+	EverySeconds float64 `json:"everySeconds"`   // the interval
+	File         string  `json:"file,omitempty"` // path on the node, or name of the object
 	Time         string  `json:"time,omitempty"`
 	Bytes        uint64  `json:"bytes,omitempty"` // size of the file
 	Error        string  `json:"error,omitempty"` // why the last attempt failed, or old snapshots were not deleted
@@ -37,7 +43,9 @@ type Backup struct {
 // LogLevelRequest changes the log level of all nodes for a time.
 type LogLevelRequest struct {
 	Level string `json:"level" enum:"debug,info,warn,error,reset"` // reset returns to the configured level now
-	For   string `json:"for,omitempty"`                            // until the configured level returns; default "10m", at most "24h"
+	// For is how long to use this level before returning to the configured one. The default is "10m", and the maximum is
+	// "24h".
+	For string `json:"for,omitempty"`
 }
 
 // LogLevel is the log level of a node.
@@ -69,42 +77,47 @@ type ClusterKey struct {
 	Next      string `json:"next,omitempty"` // id of the next key, which is being distributed
 	Rotating  bool   `json:"rotating"`       // a rotation is under way
 	Keys      int    `json:"keys"`           // data keys of organizations and of the site
-	Behind    int    `json:"behind"`         // of these, not yet encrypted with the current cluster key
-	Resealing int    `json:"resealing"`      // of these, being rotated
+	Behind    int    `json:"behind"`         // data keys not yet encrypted with the current cluster key
+	Resealing int    `json:"resealing"`      // data keys that are being rotated
 }
 
 // ClusterCA describes the certificate authorities of a cluster, and the progress of a rotation.
 type ClusterCA struct {
-	Nodes   string   `json:"nodes"`             // SHA-256 of the one that nodes trust
-	Bus     string   `json:"bus,omitempty"`     // SHA-256 of the one that agents pin; absent with an external broker
-	Created string   `json:"created,omitempty"` // when the one of the nodes came into use
+	Nodes   string   `json:"nodes"`             // SHA-256 of the CA that nodes trust
+	Bus     string   `json:"bus,omitempty"`     // SHA-256 of the CA that agents pin; absent with an external broker
+	Created string   `json:"created,omitempty"` // when the nodes' CA came into use
 	Phase   string   `json:"phase,omitempty"`   // what a rotation is doing; absent if there is none
 	Waiting []string `json:"waiting,omitempty"` // members that the rotation waits for
-	Agents  int      `json:"agentsWithOldCA"`   // have not confirmed the new one yet, usually because they are offline; they can still connect
+	// Agents is the number of agents that have not confirmed the new CA yet, usually because they are offline. They can
+	// still connect.
+	Agents int `json:"agentsWithOldCA"`
 }
 
 // ClusterMember is one node of a cluster. Without a response from the node, some fields are missing.
 type ClusterMember struct {
-	Name           string `json:"name"`
-	Address        string `json:"address"`                                  // for other nodes
-	API            string `json:"api,omitempty"`                            // address of its REST API
-	State          string `json:"state" enum:"leader,follower,unreachable"` // leader, follower, unreachable
-	Voter          bool   `json:"voter"`                                    // it votes in elections
-	Healthy        bool   `json:"healthy"`                                  // it responds, and keeps up with the leader
-	Problem        string `json:"problem,omitempty"`                        // why it is not healthy
-	Version        string `json:"version,omitempty"`                        // of its program
-	Schema         int    `json:"schema,omitempty"`                         // the highest version that it supports
-	Applied        uint64 `json:"applied"`                                  // index of the last log entry that it has applied
-	Lag            uint64 `json:"lag"`                                      // log entries behind the newest
-	LastContact    int64  `json:"lastContactMs"`                            // time since the leader heard from it
-	LogStore       string `json:"logStore,omitempty"`                       // kind of its log store
-	SnapshotIndex  uint64 `json:"snapshotIndex"`                            // of its newest snapshot; 0 for none
-	SnapshotAge    int64  `json:"snapshotAgeMs,omitempty"`                  // of its newest snapshot
-	DiskFree       int64  `json:"diskFree,omitempty"`                       // free space for its data
-	DiskTotal      int64  `json:"diskTotal,omitempty"`                      // size of the disk with its data
-	CertExpires    string `json:"certificateExpires,omitempty"`             // when its certificate for other nodes expires; the node replaces it in time
-	APICertExpires string `json:"apiCertificateExpires,omitempty"`          // when the certificate of its API expires; absent without TLS
-	Bus            string `json:"bus,omitempty"`                            // state of its message bus
+	Name    string `json:"name"`
+	Address string `json:"address"`                                  // for other nodes
+	API     string `json:"api,omitempty"`                            // address of its REST API
+	State   string `json:"state" enum:"leader,follower,unreachable"` // leader, follower, unreachable
+	Voter   bool   `json:"voter"`                                    // it votes in elections
+	Healthy bool   `json:"healthy"`                                  // it responds, and keeps up with the leader
+	Problem string `json:"problem,omitempty"`                        // why it is not healthy
+	Version string `json:"version,omitempty"`                        // of its program
+	Schema  int    `json:"schema,omitempty"`                         // the highest version that it supports
+	// Applied is the index of the last log entry that the node has applied.
+	Applied       uint64 `json:"applied"`
+	Lag           uint64 `json:"lag"`                     // log entries behind the newest
+	LastContact   int64  `json:"lastContactMs"`           // time since the leader heard from it
+	LogStore      string `json:"logStore,omitempty"`      // kind of its log store
+	SnapshotIndex uint64 `json:"snapshotIndex"`           // of its newest snapshot; 0 for none
+	SnapshotAge   int64  `json:"snapshotAgeMs,omitempty"` // of its newest snapshot
+	DiskFree      int64  `json:"diskFree,omitempty"`      // free space for its data
+	DiskTotal     int64  `json:"diskTotal,omitempty"`     // size of the disk with its data
+	// CertExpires is when the node's certificate for other nodes expires. The node renews it automatically.
+	CertExpires string `json:"certificateExpires,omitempty"`
+	// APICertExpires is when the node's API certificate expires. It is absent without TLS.
+	APICertExpires string `json:"apiCertificateExpires,omitempty"`
+	Bus            string `json:"bus,omitempty"` // state of its message bus
 }
 
 // JoinTokenRequest is the body that creates a join token.

@@ -17,21 +17,24 @@ import (
 //go:embed collections.json
 var collectionsJSON []byte
 
-// Collection describes a kind of resource.
+// Collection describes a resource type, such as packages or files.
 type Collection struct {
-	Name        string          `json:"name"`
-	Noun        string          `json:"noun"` // for one resource
-	Description string          `json:"description"`
-	List        string          `json:"list"`            // the field of an application that lists the resources
-	Place       model.Place     `json:"place,omitempty"` // when they are applied, if List is "resources"
-	Schema      json.RawMessage `json:"schema"`          // JSON Schema 2020-12: of the attributes in "resources", else of an item of List
-	Example     json.RawMessage `json:"example"`         // a value for Schema
+	Name        string      `json:"name"`
+	Noun        string      `json:"noun"` // for one resource
+	Description string      `json:"description"`
+	List        string      `json:"list"`            // the field of an application that lists the resources
+	Place       model.Place `json:"place,omitempty"` // when they are applied, if List is "resources"
+	// Schema is a JSON Schema (2020-12). It describes the attributes of an entry if List is "resources", and otherwise an
+	// item of List.
+	Schema  json.RawMessage `json:"schema"`
+	Example json.RawMessage `json:"example"` // a value for Schema
 }
 
 // ListCollections returns the built-in collections by name.
 func ListCollections() ([]Collection, error) { return model.Decode[[]Collection](collectionsJSON) }
 
-// GetCollection returns a built-in collection. Error: NotFound.
+// GetCollection returns the built-in resource type with the given name. If there is none, the error is NotFound and
+// suggests what the caller may have meant.
 func GetCollection(name string) (Collection, error) {
 	all, err := ListCollections()
 	if err != nil {
@@ -76,6 +79,8 @@ func (c Collection) Attributes() ([][]string, error) {
 	return attributeRows("", schema), nil
 }
 
+// attributeRows returns a {name, type, description} row for each property of schema, each followed by the rows of its
+// nested properties. prefix is prepended to the names.
 func attributeRows(prefix string, schema *ordered.Object) (rows [][]string) {
 	properties, ok := schema.Get("properties").(*ordered.Object)
 	if !ok {
@@ -101,7 +106,7 @@ func attributeRows(prefix string, schema *ordered.Object) (rows [][]string) {
 		rows = append(rows, []string{prefix + name, kind, fmt.Sprint(p.Get("description"))})
 		if items, ok := p.Get("items").(*ordered.Object); ok {
 			p = items
-			name = name + "[]"
+			name += "[]"
 		}
 
 		rows = append(rows, attributeRows(prefix+name+".", p)...)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"go/ast"
@@ -261,7 +262,7 @@ func TestExamplesPassSchemaAndValidation(t *testing.T) {
 		schema := compiler.MustCompile("schema.json")
 		example, _ := collection.ParseObject(c.Example)
 		app, err := model.Merge(model.Application{Name: "shop"}, c.Application())
-		if err := cmp.Or(err, app.Validate(), schema.Validate(example)); err != nil || len(app.Resources()) != 1 {
+		if err := errors.Join(err, app.Validate(), schema.Validate(example)); err != nil || len(app.Resources()) != 1 {
 			t.Errorf("%s: %d resources, error %v", c.Name, len(app.Resources()), err)
 		}
 

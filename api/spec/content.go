@@ -19,7 +19,7 @@ const (
 
 // Content describes a body or a response. The zero value means that there is none.
 type Content struct {
-	Type    reflect.Type // of the JSON document; nil if it is no JSON
+	Type    reflect.Type // of the JSON document; nil if it is not JSON
 	List    bool         // it is a List whose items have Type
 	Unpaged bool         // the list is always complete: it takes no limit and no cursor
 	OrDone  bool         // it is a Done if there was nothing to do

@@ -28,6 +28,7 @@ func core() []Section {
 	}
 }
 
+// coreAccount returns the routes for checking credentials.
 func coreAccount() []Row {
 	return []Row{
 		{
@@ -43,6 +44,7 @@ func coreAccount() []Row {
 	}
 }
 
+// coreOrganizations returns the routes for organizations, their keys and their groups.
 func coreOrganizations() []Row {
 	create := []Param{param[bool]("populate",
 		"Also create an example environment, platform, distribution and application.")}
@@ -65,7 +67,7 @@ func coreOrganizations() []Row {
 			Status:   200,
 			Response: jsonOf[model.ApplicationKey](),
 			Func:     "ResetApplicationKey",
-			Doc:      "replaces the credentials of an application key.",
+			Doc:      "replaces the credentials of an API key.",
 		}))
 }
 
@@ -116,6 +118,7 @@ func groupRows(owner, prefix, level string) []Row {
 	}
 }
 
+// coreSettings returns the routes for settings at every level.
 func coreSettings() []Row {
 	return []Row{
 		{
@@ -178,7 +181,7 @@ func coreSettings() []Row {
 			Response: listOf[model.Setting](),
 			Query:    triggerParams(noDeleteParam()),
 			Func:     "Set{Level}Settings",
-			Doc:      "replaces the settings of the {level} in one write, and returns them.",
+			Doc:      "replaces the settings of the {level} in one transaction, and returns them.",
 		},
 		{
 			Name:     "settings.impact.show",
@@ -187,7 +190,7 @@ func coreSettings() []Row {
 			Status:   200,
 			Response: jsonOf[model.SettingImpact](),
 			Func:     "Get{Level}SettingImpact",
-			Doc:      "returns the hosts and handlers that a change of a setting of the {level} would reach.",
+			Doc:      "returns the hosts and handlers that would be affected by changing a setting of the {level}.",
 		},
 		{
 			Name:     "tree.settings.list",
@@ -216,11 +219,12 @@ func coreSettings() []Row {
 			Status:   200,
 			Response: listOf[ResourceProperty](),
 			Query:    secretParams(keyParam()),
-			Doc:      "returns the properties of packages and modules of the {level}. The list is empty, since these are not built.",
+			Doc:      "returns the properties of packages and modules of the {level}. They are not implemented, so it is empty.",
 		},
 	}
 }
 
+// coreEnvironments returns the routes for environments.
 func coreEnvironments() []Row {
 	return slices.Concat(typeRows("environment", objects{renames: true}), []Row{
 		{
@@ -236,6 +240,7 @@ func coreEnvironments() []Row {
 	})
 }
 
+// coreHosts returns the routes for hosts.
 func coreHosts() []Row {
 	return slices.Concat(typeRows("host", objects{renames: true, list: []Param{selectorParam()}}), []Row{
 		{
@@ -250,6 +255,7 @@ func coreHosts() []Row {
 	})
 }
 
+// coreContexts returns the routes for a host's applications, platform and distribution, and their rendered files.
 func coreContexts() []Row {
 	contexts := typeRows("context", objects{
 		create: []Param{libraryParam()},
@@ -380,6 +386,7 @@ func coreContexts() []Row {
 	})
 }
 
+// coreLiveActionsOnAHost returns the routes for queuing one-time actions on a host, such as restarting a service.
 func coreLiveActionsOnAHost() []Row {
 	return []Row{
 		{
@@ -416,7 +423,7 @@ func coreLiveActionsOnAHost() []Row {
 			Status:   200,
 			Response: jsonOrDone[model.ChangeView](),
 			Func:     "ReapplyService",
-			Doc:      "queues a change that puts a service of a host in its described state.",
+			Doc:      "queues a change that puts a host's service in its desired state.",
 		},
 		{
 			Name:     "host.applications.services.enable",
@@ -459,6 +466,7 @@ func coreLiveActionsOnAHost() []Row {
 	}
 }
 
+// coreInstance returns the routes for provisioning and controlling the machine of a host (its "instance").
 func coreInstance() []Row {
 	return []Row{
 		{
@@ -588,7 +596,7 @@ func coreInstance() []Row {
 			Path:   "{H}/instance/unlock",
 			Status: 200,
 			Func:   "UnlockMachine",
-			Doc:    "ends the protection of a machine.",
+			Doc:    "removes a machine's protection from being destroyed.",
 		},
 		{
 			Name:   "host.instance.create_image",
@@ -606,7 +614,7 @@ func coreInstance() []Row {
 			Status:   200,
 			Response: listOf[model.MonitoringAlert](),
 			Func:     "ListAlerts",
-			Doc:      "returns the monitoring alerts of a machine. The list is empty, since nothing raises alerts yet.",
+			Doc:      "returns the monitoring alerts of a machine. The list is empty, because nothing raises alerts yet.",
 		},
 		{
 			Name:   "host.instance.alerts.clear",
@@ -619,6 +627,7 @@ func coreInstance() []Row {
 	}
 }
 
+// coreChanges returns the routes for a host's queued changes and its drift reports.
 func coreChanges() []Row {
 	return []Row{
 		{
@@ -633,7 +642,7 @@ func coreChanges() []Row {
 				param[int]("last", "Only this many of the newest changes."),
 			},
 			Func: "ListChanges",
-			Doc:  "returns the changes of a host, the oldest first.",
+			Doc:  "returns the changes of a host, oldest first.",
 		},
 		{
 			Name:     "host.changes.show",
@@ -641,7 +650,7 @@ func coreChanges() []Row {
 			Path:     "{H}/changes/{num}",
 			Status:   200,
 			Response: jsonOf[model.ChangeView](),
-			Query:    secretParams(param[bool]("diff", "Include the differences that it made to files.")),
+			Query:    secretParams(param[bool]("diff", "Include diffs of the files that it changed.")),
 			Func:     "GetChange",
 			Doc:      "returns a change of a host.",
 		},
@@ -660,7 +669,7 @@ func coreChanges() []Row {
 			Status: 204,
 			Query:  []Param{param[bool]("processed_only", "With false, delete open changes too.")},
 			Func:   "DeleteChanges",
-			Doc:    "deletes the changes of a host that are done.",
+			Doc:    "deletes a host's processed changes.",
 		},
 		{
 			Name:     "host.compliance.list",
@@ -714,7 +723,7 @@ func coreChanges() []Row {
 			Path:   "{H}/compliance/applications/{app}/{type}/{id...}",
 			Status: 204,
 			Func:   "DeleteDrift",
-			Doc:    "deletes the report of a resource's drift, and leaves the machine as it is.",
+			Doc:    "deletes a resource's drift report, without changing the host.",
 		},
 		{
 			Name:   "host.compliance.clear",
@@ -722,7 +731,7 @@ func coreChanges() []Row {
 			Path:   "{H}/compliance/",
 			Status: 204,
 			Func:   "DeleteAllDrift",
-			Doc:    "deletes all reports of a host's drift, and leaves the machine as it is.",
+			Doc:    "deletes all drift reports of a host, without changing the host.",
 		},
 		{
 			Name:     "host.compliance.rebuild",
@@ -736,6 +745,7 @@ func coreChanges() []Row {
 	}
 }
 
+// coreLogs returns the routes for the logs of organizations, environments and hosts.
 func coreLogs() []Row {
 	return []Row{
 		{
@@ -776,7 +786,7 @@ func coreLogs() []Row {
 			Response: jsonOf[LogList](),
 			Query:    logParams(),
 			Func:     "ListOrganizationOtherLog",
-			Doc:      "returns the remaining log entries of an organization.",
+			Doc:      "returns an organization's log entries that belong to none of its other logs.",
 		},
 		{
 			Name:     "environment.audit.list",
@@ -816,7 +826,7 @@ func coreLogs() []Row {
 			Response: jsonOf[LogList](),
 			Query:    logParams(),
 			Func:     "ListEnvironmentOtherLog",
-			Doc:      "returns the remaining log entries of an environment.",
+			Doc:      "returns an environment's log entries that belong to none of its other logs.",
 		},
 		{
 			Name:     "host.audit.list",
@@ -846,11 +856,12 @@ func coreLogs() []Row {
 			Response: jsonOf[LogList](),
 			Query:    logParams(),
 			Func:     "ListHostOtherLog",
-			Doc:      "returns the remaining log entries of a host.",
+			Doc:      "returns a host's log entries that belong to none of its other logs.",
 		},
 	}
 }
 
+// corePlatforms returns the routes for platforms, on which machines are provisioned.
 func corePlatforms() []Row {
 	create := []Param{
 		param[bool]("default", "Add the default settings, parameters and files of its driver."),
@@ -889,10 +900,11 @@ func corePlatforms() []Row {
 	})
 }
 
+// coreDistributions returns the routes for distributions (operating systems to install) and their flavors.
 func coreDistributions() []Row {
 	create := []Param{
 		param[string]("flavor", "Flavor whose parameters it gets."),
-		param[bool]("default", "With false, leave out the files and settings of the flavor."),
+		param[bool]("default", "With false, omit the files and settings of the flavor."),
 	}
 
 	return slices.Concat(typeRows("distribution", objects{renames: true, create: create}), []Row{
@@ -912,7 +924,7 @@ func coreDistributions() []Row {
 			Path:   "{O}/distributions/{dist}/lock",
 			Status: 200,
 			Func:   "LockDistribution",
-			Doc:    "protects a distribution from changes.",
+			Doc:    "locks a distribution against changes.",
 		},
 		{
 			Name:   "distributions.unlock",
@@ -920,7 +932,7 @@ func coreDistributions() []Row {
 			Path:   "{O}/distributions/{dist}/unlock",
 			Status: 200,
 			Func:   "UnlockDistribution",
-			Doc:    "ends the protection of a distribution.",
+			Doc:    "unlocks a distribution, so that it can be changed.",
 		},
 		{
 			Name:     "flavors.list",
@@ -944,13 +956,14 @@ func coreDistributions() []Row {
 	})
 }
 
+// coreApplications returns the routes for applications.
 func coreApplications() []Row {
 	return slices.Concat(typeRows("application", objects{
 		renames: true,
 		show: []Param{param[bool]("contents",
-			"With format 2, add the content to each file, if it is text. Up to 512 KiB are added.")},
+			"Include the content of text files, up to 512 KiB in total. Not for applications in ComodIT's format.")},
 		update: []Param{param[bool]("parts", "Also write files, their contents and parameters, as one change. "+
-			"A body with format 2 and a name is then the whole application.")},
+			"A body with a name then replaces the whole application, unless it is in ComodIT's format.")},
 	}), []Row{
 		{
 			Name:     "applications.clone",
@@ -968,7 +981,7 @@ func coreApplications() []Row {
 			Path:   "{O}/applications/{app}/lock",
 			Status: 200,
 			Func:   "LockApplication",
-			Doc:    "protects an application from changes.",
+			Doc:    "locks an application against changes.",
 		},
 		{
 			Name:   "applications.unlock",
@@ -976,11 +989,12 @@ func coreApplications() []Row {
 			Path:   "{O}/applications/{app}/unlock",
 			Status: 200,
 			Func:   "UnlockApplication",
-			Doc:    "ends the protection of an application.",
+			Doc:    "unlocks an application, so that it can be changed.",
 		},
 	})
 }
 
+// coreFiles returns the routes for the files, parameters and pictures of objects.
 func coreFiles() []Row {
 	files := objects{
 		collection: "{T}/files/",
@@ -1042,6 +1056,7 @@ func coreFiles() []Row {
 	})
 }
 
+// coreJobs returns the routes for scheduled jobs.
 func coreJobs() []Row {
 	return slices.Concat(typeRows("job", objects{}), []Row{
 		{

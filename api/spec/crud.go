@@ -17,11 +17,14 @@ type objects struct {
 	title      string       // in Doc
 	doc        reflect.Type // nil if the routes are not built
 
-	list, create, show, update, remove []Param // further query parameters
-	renames                            bool    // the contract has a row for renaming, whose path differs from the update's only in the final slash
+	list, create, show, update, remove []Param // additional query parameters
+	// renames adds the contract's separate route for renaming, whose path only differs from the update's by a trailing
+	// slash.
+	renames bool
 }
 
-// rows returns the routes of the collection.
+// rows returns the collection's standard routes, in this order: list, create, show, update, rename (if o.renames is
+// set) and delete. If o.doc is nil, they are all marked as Planned.
 func (o objects) rows() []Row {
 	one := o.collection + "{" + o.param + "}"
 	doc := Content{Type: o.doc}
@@ -66,7 +69,7 @@ func (o objects) rows() []Row {
 			Body:     doc,
 			Response: doc,
 			Func:     "Update" + o.noun,
-			Doc:      "replaces the fields of one " + o.title + " that the body has.",
+			Doc:      "updates one " + o.title + ". Fields that the body omits stay unchanged.",
 		},
 		{
 			Name:   o.route + ".delete",
@@ -100,7 +103,8 @@ func (o objects) rows() []Row {
 	return rows
 }
 
-// typeRows returns the routes of an object type. o has what does not follow from the type.
+// typeRows returns the standard routes for the named object type. o supplies the options that cannot be derived from
+// the type, such as additional query parameters.
 func typeRows(name string, o objects) []Row {
 	t, _ := model.TypeNamed(name)
 	o.collection = pathOf(t)

@@ -10,12 +10,13 @@ type Discovery struct {
 	AutoAccept  []string `json:"autoAccept"`         // networks whose machines are accepted without a person
 	Rejected    []string `json:"rejected"`           // codes of the machines that are kept out of the waiting list
 	Discover    string   `json:"discover,omitempty"` // the agent's setting discover; it stays the same after a rename
-	Trust       string   `json:"trust,omitempty"`    // the agent's setting trust: the fingerprint of the CA and the organization
-	Line        string   `json:"line,omitempty"`     // shell command that installs the agent; it has no secret
-	Warnings    []string `json:"warnings,omitempty"` // why the line may not work
+	// Trust is the value for the agent's trust setting: the fingerprint of the CA and the organization.
+	Trust    string   `json:"trust,omitempty"`
+	Line     string   `json:"line,omitempty"`     // shell command that installs the agent; it has no secret
+	Warnings []string `json:"warnings,omitempty"` // why the line may not work
 }
 
-// DiscoveryRequest changes a Discovery. What it leaves out stays as it is.
+// DiscoveryRequest changes a Discovery. Omitted fields stay unchanged.
 type DiscoveryRequest struct {
 	Enabled    *bool     `json:"enabled,omitempty"`    // false also deletes autoAccept
 	AutoAccept *[]string `json:"autoAccept,omitempty"` // networks like 10.1.0.0/16; an empty list is none
@@ -36,13 +37,14 @@ type PendingMachine struct {
 
 func (m PendingMachine) sortKey() string { return m.Environment + "\x00" + m.Name + "\x00" + m.Code }
 
-// AcceptRequest accepts all of some pending machines, or none.
+// AcceptRequest accepts pending machines as hosts. Either all of them are accepted, or none.
 type AcceptRequest struct {
-	Codes []string `json:"codes"`          // at most 200
-	Host  string   `json:"host,omitempty"` // for one machine: the host that it becomes, whatever its name; an existing host is taken over
+	Codes []string `json:"codes"` // at most 200
+	// Host is the host that a single machine becomes, regardless of the machine's name. An existing host is taken over.
+	Host string `json:"host,omitempty"`
 }
 
-// RejectRequest rejects all of some pending machines, or none.
+// RejectRequest rejects pending machines. Either all of them are rejected, or none.
 type RejectRequest struct {
 	Codes []string `json:"codes"`          // at most 200
 	Undo  bool     `json:"undo,omitempty"` // let these rejected machines ask again
@@ -56,7 +58,7 @@ type Decisions struct {
 // Decision is a machine that was accepted or rejected.
 type Decision struct {
 	Code string `json:"code"`           // of the machine
-	Host string `json:"host,omitempty"` // that it has become
+	Host string `json:"host,omitempty"` // the host that it became
 }
 
 // discoverySection returns the routes for machines without a token.
@@ -69,7 +71,7 @@ func discoverySection() Section {
 			Status:   200,
 			Response: jsonOf[Discovery](),
 			Func:     "GetDiscovery",
-			Doc:      "returns whether machines without a token may ask to join an environment, and the line that installs them.",
+			Doc:      "returns whether machines may ask to join an environment without a token, and the install command.",
 		},
 		{
 			Name:     "discovery.update",
@@ -79,7 +81,7 @@ func discoverySection() Section {
 			Body:     jsonOf[DiscoveryRequest](),
 			Response: jsonOf[Discovery](),
 			Func:     "UpdateDiscovery",
-			Doc:      "turns discovery on or off, and sets the networks whose machines are accepted without a person.",
+			Doc:      "turns discovery on or off, and sets the networks whose machines are accepted automatically.",
 		},
 		{
 			Name:     "discovery.machines.list",
@@ -99,7 +101,7 @@ func discoverySection() Section {
 			Body:     jsonOf[AcceptRequest](),
 			Response: jsonOf[Decisions](),
 			Func:     "AcceptMachines",
-			Doc:      "makes pending machines hosts. Their agents connect when they ask next.",
+			Doc:      "accepts pending machines as hosts. Their agents connect on their next attempt.",
 		},
 		{
 			Name:     "discovery.reject",
@@ -109,7 +111,7 @@ func discoverySection() Section {
 			Body:     jsonOf[RejectRequest](),
 			Response: jsonOf[Decisions](),
 			Func:     "RejectMachines",
-			Doc:      "keeps pending machines out of the waiting list, or undoes that.",
+			Doc:      "rejects pending machines, or undoes a rejection.",
 		},
 	}}
 }

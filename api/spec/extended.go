@@ -22,6 +22,7 @@ func extended() []Section {
 	}
 }
 
+// extendedHostgroups returns the routes for host groups and their settings.
 func extendedHostgroups() []Row {
 	return slices.Concat(typeRows("hostgroup", objects{}), []Row{
 		{
@@ -84,7 +85,7 @@ func extendedHostgroups() []Row {
 			Response: listOf[model.Setting](),
 			Query:    triggerParams(noDeleteParam()),
 			Func:     "SetHostgroupSettings",
-			Doc:      "replaces the settings of a host group in one write, and returns them.",
+			Doc:      "replaces the settings of a host group in one transaction, and returns them.",
 		},
 		{
 			Name:     "hostgroups.application_properties.list",
@@ -93,7 +94,7 @@ func extendedHostgroups() []Row {
 			Status:   200,
 			Response: listOf[ResourceProperty](),
 			Query:    secretParams(),
-			Doc:      "returns the properties of packages and modules of a host group. The list is empty, since these are not built.",
+			Doc:      "returns the properties of packages and modules of a host group. They are not implemented, so it is empty.",
 		},
 	})
 }
@@ -121,6 +122,7 @@ func extendedApplicationParts() []Row {
 	})
 }
 
+// extendedOrchestrations returns the routes for orchestrations and their runs.
 func extendedOrchestrations() []Row {
 	return slices.Concat(typeRows("orchestration", objects{}), []Row{
 		{
@@ -181,7 +183,7 @@ func runRows[T any](collection, route, of string) []Row {
 			Status:   200,
 			Response: listOf[T](),
 			Func:     "List" + noun + "s",
-			Doc:      "returns the last 100 runs of " + of + ", the newest first.",
+			Doc:      "returns the last 100 runs of " + of + ", newest first.",
 		},
 		{
 			Name:     route + ".show",
@@ -190,7 +192,7 @@ func runRows[T any](collection, route, of string) []Row {
 			Status:   200,
 			Response: doc,
 			Func:     "Get" + noun,
-			Doc:      "returns how far a run of " + of + " is.",
+			Doc:      "returns the progress of a run of " + of + ".",
 		},
 		{
 			Name:     route + ".pause",
@@ -199,7 +201,7 @@ func runRows[T any](collection, route, of string) []Row {
 			Status:   200,
 			Response: doc,
 			Func:     "Pause" + noun,
-			Doc:      "keeps a run of " + of + " from beginning further operations.",
+			Doc:      "pauses a run of " + of + ", so that it starts no more operations.",
 		},
 		{
 			Name:     route + ".cancel",
@@ -208,7 +210,7 @@ func runRows[T any](collection, route, of string) []Row {
 			Status:   200,
 			Response: doc,
 			Func:     "Cancel" + noun,
-			Doc:      "ends a run of " + of + " after the operations that have begun.",
+			Doc:      "ends a run of " + of + " after the operations that have already started.",
 		},
 		{
 			Name:     route + ".resume",
@@ -217,7 +219,7 @@ func runRows[T any](collection, route, of string) []Row {
 			Status:   200,
 			Response: doc,
 			Func:     "Resume" + noun,
-			Doc:      "continues a run of " + of + " that is paused.",
+			Doc:      "resumes a paused run of " + of + ".",
 		},
 		{
 			Name:     route + ".restart",
@@ -227,11 +229,12 @@ func runRows[T any](collection, route, of string) []Row {
 			Body:     jsonOf[model.RestartRequest](),
 			Response: doc,
 			Func:     "Restart" + noun,
-			Doc:      "continues a run of " + of + " at what has failed, or without it.",
+			Doc:      "continues a run of " + of + " after a failure, by retrying or skipping what failed.",
 		},
 	}
 }
 
+// extendedPipelines returns the routes for pipelines and their runs.
 func extendedPipelines() []Row {
 	const stages = "{O}/pipelines/{pipe}/stages/"
 	return slices.Concat(typeRows("pipeline", objects{}), []Row{
@@ -273,6 +276,7 @@ func extendedPipelines() []Row {
 		}.rows())
 }
 
+// extendedWebhooks returns the routes for webhooks and notification channels.
 func extendedWebhooks() []Row {
 	return slices.Concat(typeRows("webhook", objects{}), []Row{
 		{
@@ -292,7 +296,7 @@ func extendedWebhooks() []Row {
 			Status:   200,
 			Response: jsonOf[Done](),
 			Func:     "TestNotificationChannel",
-			Doc:      "sends a test notice to a channel.",
+			Doc:      "sends a test notification to a channel.",
 		},
 	})
 }

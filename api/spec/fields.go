@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// IgnoredField is a field of a body that a write does not store.
+// IgnoredField is a field of a request body that the server does not store.
 type IgnoredField struct {
 	Name   string
 	Remedy string // the commands that change it; "" if only the server sets it
@@ -80,7 +80,7 @@ func OptionalFields() map[string]bool {
 // Nearest returns the known word that is most similar to another one, or "" if none is similar.
 func Nearest(word string, known []string) string { return typo.Nearest(word, known) }
 
-// Field is a field that a body may state.
+// Field is a field that clients may set in a request body.
 type Field struct {
 	Name, Doc string
 	Type      reflect.Type

@@ -57,7 +57,7 @@ func fleet() []Section {
 				Response: jsonOf[AnsibleInventory](),
 				Query:    []Param{param[string]("q", "Selector of the hosts.")},
 				Func:     "GetAnsibleInventory",
-				Doc:      "returns the hosts that a selector matches as an inventory of Ansible.",
+				Doc:      "returns the hosts that a selector matches as an Ansible inventory.",
 			},
 			{
 				Name:     "fleet.drift.list",
@@ -77,7 +77,7 @@ func fleet() []Section {
 				Response: jsonOf[SearchResults](),
 				Query:    pageParams(param[string]("q", "Words to search for.")),
 				Func:     "Search",
-				Doc:      "returns the objects of an organization that match a search, the best first.",
+				Doc:      "returns the objects of an organization that match a search, best match first.",
 			},
 		}},
 		{Own, "Roles", typeRows("role", objects{})},
@@ -97,7 +97,7 @@ type HostList struct {
 	Warnings  []string                 `json:"warnings,omitempty"`  // about the selector
 }
 
-// SearchResults is a page of the objects that a search found, the best first.
+// SearchResults is a page of the objects that a search found, best match first.
 type SearchResults struct {
 	Count  int                   `json:"count"`
 	Items  []*model.SearchResult `json:"items"`

@@ -2,14 +2,14 @@ package spec
 
 import "github.com/muster-hq/muster/fsm/model"
 
-// The parameters with which a write runs later, or passes the gates of environments.
+// Query parameters that schedule a request for later, or bypass the gates of environments.
 const (
 	ParamAt        = "at"
 	ParamEmergency = "emergency"
 )
 
-// PreferAsync is the value of the header Prefer (RFC 7240) with which a write that must wait is stored, and gets the
-// status 202. Without it, the write is refused.
+// PreferAsync is the value of the Prefer header (RFC 7240) that lets the server store a request that must wait, and
+// respond with status 202. Without it, such a request is rejected.
 const PreferAsync = "respond-async"
 
 // SessionGrant says until when the caller may have sessions on a host.
@@ -24,14 +24,14 @@ func RequestStates() []string {
 
 func gateParams() []Param {
 	return []Param{
-		param[string](ParamAt, "Store the write, and run it at this time within 7 days, such as 2026-01-31T02:00:00Z or "+
+		param[string](ParamAt, "Store the request, and run it at this time within 7 days, such as 2026-01-31T02:00:00Z or "+
 			"sat 02:00 Europe/Brussels. It needs Prefer: respond-async."),
 		param[string](ParamEmergency,
-			"Pass the gates of environments for this reason. Only for administrators; it is audited and notified."),
+			"Reason for bypassing environment gates. Only administrators may do this. It is audited and announced."),
 	}
 }
 
-// storedRequests returns the routes for writes that wait.
+// storedRequests returns the routes for requests that wait for approval or for a scheduled time.
 func storedRequests() []Section {
 	return []Section{{Own, "Requests that wait for approval or for their time", []Row{
 		{
@@ -42,7 +42,7 @@ func storedRequests() []Section {
 			Response: unpagedListOf[model.StoredRequest](),
 			Query:    []Param{param[string]("state", "Only requests in this state.", RequestStates()...)},
 			Func:     "ListStoredRequests",
-			Doc:      "returns the writes that were stored to run later, the newest first.",
+			Doc:      "returns the requests that were stored to run later, newest first.",
 		},
 		{
 			Name:     "requests.show",
@@ -51,7 +51,7 @@ func storedRequests() []Section {
 			Status:   200,
 			Response: jsonOf[model.StoredRequest](),
 			Func:     "GetStoredRequest",
-			Doc:      "returns a stored write, and its plan if the caller could make it.",
+			Doc:      "returns a stored request. It includes the plan if the caller could make the same request.",
 		},
 		{
 			Name:     "requests.approve",
@@ -60,7 +60,7 @@ func storedRequests() []Section {
 			Status:   200,
 			Response: jsonOf[model.StoredRequest](),
 			Func:     "ApproveStoredRequest",
-			Doc:      "approves the write of another person, and runs it if it is due. The state of the result says whether it has run.",
+			Doc:      "approves another user's request, and runs it if it is due. The returned state says whether it ran.",
 		},
 		{
 			Name:     "requests.reject",
@@ -68,9 +68,9 @@ func storedRequests() []Section {
 			Path:     "{O}/requests/{request}/_reject",
 			Status:   200,
 			Response: jsonOf[model.StoredRequest](),
-			Query:    []Param{param[string]("reason", "Why, for the person who made the request.")},
+			Query:    []Param{param[string]("reason", "Reason to show to the person who made the request.")},
 			Func:     "RejectStoredRequest",
-			Doc:      "ends a stored write without running it.",
+			Doc:      "rejects a stored request, so that it never runs.",
 		},
 		{
 			Name:     "requests.withdraw",
@@ -79,7 +79,7 @@ func storedRequests() []Section {
 			Status:   200,
 			Response: jsonOf[model.StoredRequest](),
 			Func:     "WithdrawStoredRequest",
-			Doc:      "ends a stored write of the caller without running it.",
+			Doc:      "withdraws one of the caller's stored requests, so that it never runs.",
 		},
 		{
 			Name:     "host.ssh.request",
@@ -88,7 +88,7 @@ func storedRequests() []Section {
 			Status:   200,
 			Response: jsonOf[SessionGrant](),
 			Func:     "RequestSessions",
-			Doc:      "asks for an hour of sessions on a host whose environment needs approval for them.",
+			Doc:      "requests an hour of SSH access to a host whose environment requires approval for it.",
 		},
 	}}}
 }

@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// DefaultTargetPort is the port of targets for Prometheus: that of the node exporter.
+// DefaultTargetPort is the default port of Prometheus targets, on which the node exporter listens.
 const DefaultTargetPort = 9100
 
 // PrometheusTarget is a host in the format of Prometheus's http_sd and file_sd.
 type PrometheusTarget struct {
-	Targets []string          `json:"targets"` // its address with the port
-	Labels  map[string]string `json:"labels"`  // host, environment, and those for relabeling, which begin with __meta_muster_
+	Targets []string `json:"targets"` // its address with the port
+	// Labels are host, environment, and the labels for relabeling, whose names start with __meta_muster_.
+	Labels map[string]string `json:"labels"`
 }
 
 // AnsibleInventory is what an inventory script prints for --list: groups by name, and the entry _meta.

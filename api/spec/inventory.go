@@ -152,7 +152,7 @@ func inventory() []Section {
 				Body:     jsonOf[Designs](),
 				Response: listOf[Design](),
 				Func:     "LoadDesigns",
-				Doc:      "stores design documents, which replace those of the same names.",
+				Doc:      "stores design documents, replacing any that have the same names.",
 			},
 			{
 				Name:   "inventory.designs.delete",
@@ -240,8 +240,8 @@ type InstalledPackage struct {
 	HostName
 	Package     string    `json:"package"`     // name of the package
 	Version     string    `json:"version"`     // of the package
-	Since       time.Time `json:"since"`       // in this version
-	Installed   time.Time `json:"installed"`   // in any version
+	Since       time.Time `json:"since"`       // when this version was installed
+	Installed   time.Time `json:"installed"`   // when any version was first installed
 	FirstReport time.Time `json:"firstReport"` // of the host; a time that equals it means "or earlier"
 
 	Offered  string `json:"offered,omitempty"`  // with updates or security: the newer version
@@ -261,17 +261,20 @@ type RunRequest struct {
 
 // Run is a request to hosts to execute an inventory command. It counts the hosts that the caller may see.
 type Run struct {
-	ID       string    `json:"id"`
-	Command  string    `json:"command"`     // name of the inventory command
-	Q        string    `json:"q,omitempty"` // only for callers who see all secrets
-	By       string    `json:"by"`          // who started it
-	Created  time.Time `json:"created"`
-	Expires  time.Time `json:"expires"`
-	State    string    `json:"state" enum:"open,done,canceled,expired,superseded"` // open, done, canceled, expired or superseded
-	Hosts    int       `json:"hosts"`                                              // number of hosts that were asked
-	Answered int       `json:"answered"`                                           // number of hosts that have reported
-	Failed   int       `json:"failed"`                                             // number of hosts on which the command failed
-	// WithoutAgent counts the selected hosts that were left out. Only the response to the creation has it.
+	ID      string    `json:"id"`
+	Command string    `json:"command"`     // name of the inventory command
+	Q       string    `json:"q,omitempty"` // only for callers who see all secrets
+	By      string    `json:"by"`          // who started it
+	Created time.Time `json:"created"`
+	Expires time.Time `json:"expires"`
+	// State is one of open, done, canceled, expired or superseded.
+	State    string `json:"state" enum:"open,done,canceled,expired,superseded"`
+	Hosts    int    `json:"hosts"`    // number of hosts that were asked
+	Answered int    `json:"answered"` // number of hosts that have reported
+	// Failed is the number of hosts on which the command failed.
+	Failed int `json:"failed"`
+	// WithoutAgent is the number of selected hosts that were skipped because they have no agent. It is only returned when
+	// the run is created.
 	WithoutAgent int `json:"withoutAgent,omitempty"`
 }
 
@@ -309,14 +312,14 @@ type Design struct {
 	Views map[string]model.View `json:"views"` // by name
 }
 
-// Designs are design documents that replace those of the same names.
+// Designs are design documents to store. They replace any that have the same names.
 type Designs struct {
 	Designs []Design `json:"designs"` // the documents to store
 }
 
 // ViewResult is the result of a view, in CouchDB's shape.
 type ViewResult struct {
-	TotalRows int       `json:"total_rows"`         // that the map function emitted
+	TotalRows int       `json:"total_rows"`         // number of rows that the map function emitted
 	Rows      []ViewRow `json:"rows"`               // in the order of their keys
 	Warnings  []string  `json:"warnings,omitempty"` // about hosts that the view could not use
 }

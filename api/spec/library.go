@@ -11,7 +11,7 @@ type Published struct {
 	Definition    json.RawMessage `json:"definition"`             // the application, with the contents of its files
 	Source        string          `json:"source,omitempty"`       // its YAML file; not in lists
 	Publisher     Publisher       `json:"publishingOrganization"` // always Muster
-	Authorized    []string        `json:"authorized"`             // empty, since all organizations may copy it
+	Authorized    []string        `json:"authorized"`             // empty, because all organizations may copy it
 }
 
 // Publisher is the maker of an application of the store.
@@ -22,8 +22,8 @@ type Publisher struct {
 // Purchased is an application of an organization that was copied from the library.
 type Purchased struct {
 	UUID      string `json:"uuid"`                    // of the application
-	Name      string `json:"name"`                    // of the application; default that in the library
-	Published string `json:"published"`               // ID of the application in the library; requests may give its name
+	Name      string `json:"name"`                    // of the application; defaults to its name in the library
+	Published string `json:"published"`               // ID of the application in the library; requests may use its name
 	Library   string `json:"library" readonly:"true"` // its name in the library
 	CanPull   bool   `json:"canPull" readonly:"true"` // the library has another version
 	Edited    bool   `json:"edited" readonly:"true"`  // it was edited since it was copied
@@ -38,6 +38,7 @@ func libraryParam() Param {
 	return param[bool]("library", "If only the library has the application to install, add it to the organization.")
 }
 
+// extendedStore returns the routes for ComodIT's application store, which Muster serves from its built-in library.
 func extendedStore() []Row {
 	const built = "application"
 	return []Row{
@@ -48,9 +49,10 @@ func extendedStore() []Row {
 			Status:   200,
 			Only:     built,
 			Response: listOf[Published](),
-			Query:    []Param{param[string]("filter", "Which to list; none is private.", "public", "featured", "private")},
-			Func:     "ListLibrary",
-			Doc:      "returns the applications of the library.",
+			Query: []Param{param[string]("filter", "Which applications to list. There are no private ones.",
+				"public", "featured", "private")},
+			Func: "ListLibrary",
+			Doc:  "returns the applications of the library.",
 		},
 		{Name: "store.create", Method: POST, Path: "/store/{K}/", Status: Planned},
 		{

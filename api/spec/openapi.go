@@ -18,8 +18,8 @@ import (
 // jsonObject is a part of the OpenAPI document.
 type jsonObject = map[string]any
 
-// OpenAPI returns the built routes as an OpenAPI 3.1 document. The schemas are made from the Go types and their
-// comments.
+// OpenAPI returns an OpenAPI 3.1 document that describes all implemented routes. Its schemas are derived from the Go
+// types and their comments.
 func OpenAPI() ([]byte, error) {
 	s := &schemas{types: map[string]reflect.Type{}, done: jsonObject{}}
 	if err := json.Unmarshal(descriptionsJSON, &s.described); err != nil {
@@ -76,13 +76,14 @@ func OpenAPI() ([]byte, error) {
 			"parameters": common,
 			"securitySchemes": jsonObject{
 				"basic":          jsonObject{"type": "http", "scheme": "basic"},
-				"bearer":         jsonObject{"type": "http", "scheme": "bearer", "description": "The token of an application key."},
+				"bearer":         jsonObject{"type": "http", "scheme": "bearer", "description": "The token of an API key."},
 				"applicationKey": jsonObject{"type": "apiKey", "in": "header", "name": HeaderAppKey},
 				"session":        jsonObject{"type": "apiKey", "in": "header", "name": HeaderJWT},
 			},
 		}},
 	}
 
+	// Assemble the JSON by hand, with one section or path per line, so that the checked-in copy has readable diffs.
 	var b bytes.Buffer
 	b.WriteByte('{')
 	for _, part := range doc {
@@ -161,8 +162,8 @@ func refTo(kind, name string) jsonObject {
 	return jsonObject{"$ref": "#/components/" + kind + "/" + name}
 }
 
-// parameters returns the parameters of the path, the query and the header. Those that are equal in many routes refer to
-// common.
+// parameters returns a route's path, query and header parameters for the OpenAPI document. Parameters that many routes
+// share are added to common and returned as references.
 func parameters(r Route, common map[string]jsonObject) []jsonObject {
 	var all []jsonObject
 	for _, p := range r.PathParams() {
@@ -177,6 +178,7 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 			continue
 		}
 
+		// "wait" means something different for reads, so the two need separate shared definitions.
 		if p.Name == "wait" && r.Method != GET {
 			key = "waitChanges"
 		}
@@ -225,15 +227,15 @@ func headerParameters() map[string]jsonObject {
 	return map[string]jsonObject{
 		"requestId": header(HeaderRequestID, "ID of the request in the response and in the log."),
 		"ifNoneMatch": header("If-None-Match",
-			"ETags that the caller has, or * for any. If one is current, a read gets 304, and a write gets 412."),
-		"ifMatch": header("If-Match", "ETag of the last read. The write gets 412 if the object has changed."),
+			"ETags that the caller has, or * for any. If one matches, a read returns 304 and an update returns 412."),
+		"ifMatch": header("If-Match", "ETag of the last read. The request fails with status 412 if the object has changed."),
 		"idempotencyKey": header(HeaderIdempotencyKey,
-			"16 to 128 characters. The write is done once, even if it is sent again with this key."),
+			"16 to 128 characters. The request takes effect only once, even if it is sent again with this key."),
 	}
 }
 
-// problems returns the statuses of errors. A built route responds with 501 if the server runs without a part that the
-// route needs.
+// problems returns the error statuses that a route can respond with. Even an implemented route returns 501 if the
+// server runs without a component that the route needs.
 func problems(r Route) []int {
 	all := []int{400, 401, 403, 404, 414, 429, 500, 501, 503}
 	if r.Method == GET {
@@ -253,9 +255,9 @@ func problems(r Route) []int {
 	return all
 }
 
-// responses returns the possible responses of a route, by status. It leaves out the plan of a dry run: OpenAPI cannot
-// tie a response to a parameter, so generated clients would have to check each result of a write for being a plan. The
-// same holds for a stored request.
+// responses returns the possible responses of a route, by status. It omits the plan of a dry run and the response for a
+// stored request. OpenAPI cannot tie a response to a parameter, so listing them would force generated clients to check
+// for them after every call.
 func (s *schemas) responses(r Route) jsonObject {
 	out := jsonObject{}
 	for _, status := range problems(r) {
@@ -279,7 +281,8 @@ func (s *schemas) responses(r Route) jsonObject {
 	return out
 }
 
-// content returns a body or a response by media type.
+// content returns the OpenAPI content map, keyed by media type, for a request body (if input is set) or a response. The
+// map is empty if there is no body.
 func (s *schemas) content(c Content, input bool) map[string]jsonObject {
 	out := map[string]jsonObject{}
 	switch c.Media {

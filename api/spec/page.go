@@ -10,8 +10,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Page returns at most limit items after a sort key, ordered by identifier. last is the sort key of the last item, and
-// more reports whether there are items after it.
+// Page returns the page of l that follows the sort key after, as a List with at most limit items in the order of
+// SortKey. If more items follow, more is true and last is the key to pass for the next page. Paging by key instead of
+// by offset keeps pages stable when items are added or removed.
 func (l List[T]) Page(after string, limit int) (page any, last string, more bool) {
 	type placed struct {
 		place string
@@ -47,8 +48,8 @@ func identifiers() []string {
 	return []string{"OrderNum", "Name", "Key", "Application", "Username", "ID", "UUID"}
 }
 
-// SortKey returns the sort key of an item in its list: its identifier, and what distinguishes it from others with the
-// same one. It is "" for items without an identifier.
+// SortKey returns the string by which an item is ordered and paged. It usually consists of the item's first nonempty
+// identifier, followed by fields that break ties. It is "" for an item without an identifier.
 func SortKey(item any) string {
 	if own, ok := item.(interface{ sortKey() string }); ok {
 		return own.sortKey()

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// ParamPlan is the query parameter that binds a write to the plan of its dry run.
+// ParamPlan is the query parameter that makes a request fail unless it would do what an earlier dry run planned.
 const ParamPlan = "plan"
 
 // Param is a parameter of a path or a query.
@@ -38,8 +38,8 @@ func (r Row) HasQuery(name string) bool {
 	return slices.ContainsFunc(r.Query, func(p Param) bool { return p.Name == name })
 }
 
-// MasksSecrets reports whether a route takes the parameter obfuscate. Every route does that responds with settings or
-// parameters.
+// MasksSecrets reports whether a route takes the obfuscate parameter. That includes every route that returns settings
+// or parameters.
 func (r Row) MasksSecrets() bool {
 	holds := func(t reflect.Type) bool {
 		return t == reflect.TypeFor[model.Setting]() || t == reflect.TypeFor[model.Parameter]()
@@ -54,7 +54,9 @@ func (r Row) MasksSecrets() bool {
 	})
 }
 
-// Params returns all query parameters of a route: its own, then those that all such routes have.
+// Params returns all query parameters of a route: first its own, then the common ones for its kind, such as paging for
+// lists and dry_run for requests that change something. If both have a parameter with the same name, the route's own
+// takes precedence.
 func (r Route) Params() []Param {
 	var common []Param
 	switch {
@@ -63,7 +65,7 @@ func (r Route) Params() []Param {
 		common = []Param{
 			param[string]("index", "EPOCH-INDEX of an earlier response: respond from a state that is at least as new."),
 			param[time.Duration]("wait", "With index: wait up to this long for a response that differs."),
-			param[string]("consistency", "With stale, the node responds at once from its own state, which may be old.",
+			param[string]("consistency", "With stale, the node responds immediately from its own state, which may be old.",
 				"linearizable", "stale"),
 		}
 
@@ -77,7 +79,7 @@ func (r Route) Params() []Param {
 		}
 	case !r.NoTransaction && strings.HasPrefix(r.Pattern, orgPath):
 		common = waveParams(param[time.Duration]("wait",
-			"Wait up to this long until the changes that the write causes are processed. "+HeaderChanges+" has their progress."))
+			"Wait up to this long for hosts to process the resulting changes. "+HeaderChanges+" reports their progress."))
 		common = append(common, gateParams()...)
 	}
 
@@ -87,22 +89,22 @@ func (r Route) Params() []Param {
 
 	if r.Method != GET || r.Writes {
 		common = append(common, param[bool]("dry_run",
-			"Change nothing. The response then has status 200 and the schema Plan, in place of the usual one."))
+			"Change nothing, and return a Plan with status 200 instead of the usual response."))
 	}
 
 	if (r.Method != GET || r.Writes) && !r.NoTransaction {
 		common = append(common, param[string](ParamPlan, "ID of the plan that a dry run of this request has returned. "+
-			"If the write would now do something else, the status is 409."))
+			"If the request would now have a different effect, it fails with status 409."))
 	}
 
 	return slices.Concat(r.Query, slices.DeleteFunc(common, func(p Param) bool { return r.HasQuery(p.Name) }))
 }
 
-// PathParams returns the parameters of the path, in order.
+// PathParams returns the parameters in the route's path, in order and with their descriptions for the API reference.
 func (r Route) PathParams() []Param {
 	docs := map[string]string{
 		"id": "ID of the object, as its list shows it.", "name": "Name of the object.",
-		"key":          "Key of the setting, or name of the application key.",
+		"key":          "Key of the setting, or name of the API key.",
 		"organization": "Name of the organization.", "group": "Name of the group.", "file": "Name of the file or resource.",
 		"param": "Name of the parameter.", "svc": "Name of the service.",
 		"pkg": "Name of the package.", "tree": "Name of the tree.",
@@ -146,11 +148,11 @@ func pageParams(more ...Param) []Param {
 
 func waveParams(more ...Param) []Param {
 	return append(more,
-		param[string]("batch", "Reach the hosts in waves of this size: a number, or a percentage such as 25%."),
+		param[string]("batch", "Roll out to hosts in waves of this size: a number, or a percentage such as 25%."),
 		param[int]("max_failures", "Stop the rollout when this many hosts have failed."),
-		param[string]("canary", "Host that gets the change first, and alone."),
+		param[string]("canary", "Host that receives the change before all others."),
 		param[string]("check",
-			"Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes."),
+			"Shell command that must succeed on each host after the change. It is retried for up to 5 minutes."),
 		param[string]("soak", "Watch each host for this long after its check, such as 10m, and check it again."))
 }
 
@@ -180,7 +182,7 @@ func exportParams(more ...Param) []Param {
 		param[string]("kind", "Only records of this kind of actor.", model.ActorUser, model.ActorKey, model.ActorOpen),
 		param[string]("action", "Only records of this operation, such as settings.update."),
 		param[string]("object", "Only records about the object with this path."),
-		param[bool]("read", "With true, only reads of secrets; with false, only writes."),
+		param[bool]("read", "With true, only reads of secrets; with false, only changes."),
 		textParam(), param[string]("cursor", "Continue after the record or response that has this cursor."))...)
 }
 
@@ -193,7 +195,8 @@ func logParams() []Param { return pageParams(periodParams(textParam(), orderPara
 func eventParams() []Param {
 	return []Param{
 		param[string]("after",
-			`Cursor of an event or of a response, or "now". Without it, a list starts with the oldest event. A cursor that is too old gets 410.`),
+			`Cursor of an event or of a response, or "now". Without it, a list starts with the oldest event. `+
+				"A cursor that is too old fails with status 410."),
 		param[time.Duration]("wait", "If there is no event, wait up to this long for one."),
 		param[int]("limit", "Return at most this many events."),
 	}
@@ -219,11 +222,11 @@ func orderParam() Param {
 }
 
 func forceParam() Param {
-	return param[bool]("force", "Apply everything that the write concerns to its hosts, even if nothing differs.")
+	return param[bool]("force", "Apply all affected resources to their hosts again, even if nothing differs.")
 }
 
 func linkParams() []Param {
-	return []Param{param[bool]("short", "Leave the name of the file out of the URL.")}
+	return []Param{param[bool]("short", "Omit the file name from the URL.")}
 }
 
 func releaseParams() []Param { return []Param{param[string]("release", "Version of the package.")} }
@@ -237,5 +240,5 @@ func pathParam() Param {
 }
 
 func noDeleteParam() Param {
-	return param[bool]("no_delete", "Keep the settings that the body does not have.")
+	return param[bool]("no_delete", "Keep the settings that the body omits.")
 }

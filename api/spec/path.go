@@ -25,8 +25,8 @@ func SplitPath(escaped string) ([]string, error) {
 	return segs, nil
 }
 
-// Path replaces the parameters in a pattern by their escaped values; {name...} keeps its slashes. Parameters without a
-// value remain.
+// Path fills in the parameters of a route pattern with their escaped values. The value of a {name...} parameter may
+// span several segments, so its slashes are not escaped. Parameters that have no value are left in place.
 func Path(pattern string, params map[string]string) string {
 	segs := strings.Split(pattern, "/")
 	for i, s := range segs {
@@ -55,5 +55,5 @@ func Path(pattern string, params map[string]string) string {
 	return strings.Join(segs, "/")
 }
 
-// escape encodes one segment. "." and ".." need no escape, since the server does not interpret them.
+// escape encodes one segment. "." and ".." need no escaping, because the server does not interpret them.
 func escape(s string) string { return url.PathEscape(s) }

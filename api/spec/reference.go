@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Reference returns the reference page of the route table in Markdown.
+// Reference returns the Markdown source of docs/reference/api.md: a count of implemented and planned routes, followed
+// by a table of routes for each section.
 func Reference() string {
 	var b strings.Builder
 	b.WriteString("# REST API: routes\n\n")
@@ -15,11 +16,11 @@ func Reference() string {
 		"[the contract](api-contract.md). All paths are below the API root, `/api`. " +
 		"A final `/` and double ones are ignored.\n" +
 		"`{O}`, `{E}` and `{H}` are the paths of an organization, an environment and a host. " +
-		"Every write accepts `dry_run=true`: it\n" +
+		"Every request that changes something accepts `dry_run=true`: it\n" +
 		"returns a Plan with status 200, and changes nothing (contract section 7.8).\n\n" +
 		"[openapi.json](openapi.json) describes each parameter and field. " +
 		"It omits [the routes that are not built](compatibility.md#what-is-not-built-of-comodit), which respond with 501.\n" +
-		"The Go methods are those of `api/client`.\n\n")
+		"The Go methods are in `api/client`.\n\n")
 	built := map[Part]int{}
 	planned := map[Part]int{}
 	for _, r := range Routes() {

@@ -16,7 +16,7 @@ func rollouts() []Section {
 					"succeeded", "failed", "canceled", "reverted", "replaced"),
 				param[string]("actor", "Only rollouts of this user or key."))...),
 			Func: "ListRollouts",
-			Doc:  "returns the writes that changed hosts, the newest first.",
+			Doc:  "returns an organization's rollouts, newest first.",
 		},
 		{
 			Name:     "rollouts.hosts.list",
@@ -37,10 +37,11 @@ func rollouts() []Section {
 			Response: jsonOf[model.RolloutOutput](),
 			Query: []Param{
 				param[string]("host", "Only this host."),
-				param[int]("after", "Leave out the hosts that had ended at this index of an earlier response."),
+				param[int]("after",
+					"Omit the hosts that had already finished at this index, which comes from an earlier response."),
 			},
 			Func: "GetRolloutOutput",
-			Doc:  "returns what the commands of a rollout have printed, with equal results in one group.",
+			Doc:  "returns the output of a rollout's commands. Hosts with identical results are grouped.",
 		},
 		{
 			Name:     "rollouts.live.show",
@@ -59,7 +60,7 @@ func rollouts() []Section {
 			Status:   200,
 			Response: jsonOf[model.Rollout](),
 			Func:     "PauseRollout",
-			Doc:      "keeps a rollout from starting further hosts.",
+			Doc:      "pauses a rollout, so that it starts on no more hosts.",
 		},
 		{
 			Name:     "rollouts.resume",
@@ -68,7 +69,7 @@ func rollouts() []Section {
 			Status:   200,
 			Response: jsonOf[model.Rollout](),
 			Func:     "ResumeRollout",
-			Doc:      "continues a rollout that is paused or has stopped.",
+			Doc:      "resumes a paused or stopped rollout.",
 		},
 		{
 			Name:     "rollouts.cancel",
@@ -88,7 +89,7 @@ func rollouts() []Section {
 			Response: jsonOf[model.Rollout](),
 			Query:    []Param{param[string]("host", "Only this host.")},
 			Func:     "RetryRollout",
-			Doc:      "tries the failed hosts of a rollout again.",
+			Doc:      "retries a rollout on its failed hosts.",
 		},
 		{
 			Name:     "rollouts.revert",
@@ -120,7 +121,7 @@ func rollouts() []Section {
 			Response: jsonOf[model.Site](),
 			Query:    waveParams(),
 			Func:     "ApplySite",
-			Doc:      "runs the writes of a site folder as one transaction, with one rollout and one change for each host.",
+			Doc:      "applies a site's requests in one transaction, with one rollout and one change per host.",
 		},
 		{
 			Name:     "sites.list",
@@ -129,7 +130,7 @@ func rollouts() []Section {
 			Status:   200,
 			Response: unpagedListOf[model.Site](),
 			Func:     "ListSites",
-			Doc:      "returns what the writes of each site folder have created.",
+			Doc:      "returns the objects that each site has created.",
 		},
 		{
 			Name:     "actions.list",
@@ -158,7 +159,7 @@ func rollouts() []Section {
 			Body:     jsonOf[model.HostAction](),
 			Response: jsonOrDone[model.ChangeView](),
 			Func:     "PatchHost",
-			Doc: "queues a change that installs the updates that a host has last reported. It reads security, reboot, " +
+			Doc: "queues a change that installs the updates that a host has last reported. It uses security, reboot, " +
 				"restart and for.",
 		},
 		{
@@ -169,7 +170,7 @@ func rollouts() []Section {
 			Body:     jsonOf[model.HostAction](),
 			Response: jsonOrDone[model.ChangeView](),
 			Func:     "RebootHost",
-			Doc:      "queues a change that reboots a host through its agent, and ends when the host is back. It reads for.",
+			Doc:      "queues a change that reboots a host through its agent, and ends when the host is back. It uses the field for.",
 		},
 		{
 			Name:     "hosts.pause",
@@ -179,7 +180,7 @@ func rollouts() []Section {
 			Body:     jsonOf[model.HostAction](),
 			Response: jsonOf[model.Pause](),
 			Func:     "PauseHost",
-			Doc:      "holds back changes and enforcement on a host for a time. It reads for and reason.",
+			Doc:      "pauses changes and enforcement on a host temporarily. It uses the fields for and reason.",
 		},
 		{
 			Name:     "host.enforcement.show",
@@ -187,7 +188,7 @@ func rollouts() []Section {
 			Path:     "{H}/enforcement",
 			Status:   200,
 			Response: jsonOf[model.Enforcement](),
-			Query:    []Param{param[bool]("resources", "With false, leave out the list of resources.")},
+			Query:    []Param{param[bool]("resources", "With false, omit the list of resources.")},
 			Func:     "GetEnforcement",
 			Doc:      "returns how a host handles drift.",
 		},
@@ -198,7 +199,7 @@ func rollouts() []Section {
 			Status:   200,
 			Response: jsonOf[Done](),
 			Func:     "ResumeHost",
-			Doc:      "ends the pause of a host.",
+			Doc:      "resumes a paused host.",
 		},
 		{
 			Name:     "host.drift.reapply",
@@ -230,7 +231,7 @@ func rollouts() []Section {
 					TimelineChange, TimelineDrift, TimelineNotice),
 				param[int]("limit", "Return at most this many entries.")),
 			Func: "GetTimeline",
-			Doc:  "returns the newest entries about what happened to a host, the oldest first.",
+			Doc:  "returns the latest entries in a host's timeline, oldest first.",
 		},
 	}}}
 }
@@ -238,7 +239,7 @@ func rollouts() []Section {
 // The kinds of entries in the timeline of a host.
 const (
 	TimelineProvisioning = "provisioning" // a step or event of its machine
-	TimelineEdit         = "edit"         // a write to the host, or one elsewhere that changed it
+	TimelineEdit         = "edit"         // an edit of the host, or of something that affects it
 	TimelineChange       = "change"
 	TimelineDrift        = "drift"
 	TimelineNotice       = "notice"

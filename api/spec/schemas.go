@@ -30,7 +30,7 @@ func TypeKey(t reflect.Type) string {
 	return key
 }
 
-// everyRouteTypes returns the types that no row has to name: those of errors, dry runs and lists.
+// everyRouteTypes returns the types that routes use without declaring them: errors, dry run plans and lists.
 func everyRouteTypes() []reflect.Type {
 	return []reflect.Type{reflect.TypeFor[Problem](), reflect.TypeFor[model.Plan](), reflect.TypeFor[List[any]]()}
 }
@@ -44,8 +44,8 @@ func schemaName(t reflect.Type) string {
 	return t.Name()
 }
 
-// schemas creates the JSON schemas of Go types. A type has one for responses and one for bodies, since a body may omit
-// any field, and may have null and unknown fields (contract section 1.6).
+// schemas builds JSON Schemas for Go types. Each type has one schema for responses and a looser one for request bodies
+// ("input"), which may omit any field and may contain null and unknown fields (contract section 1.6).
 type schemas struct {
 	described map[string]TypeDescription // by TypeKey
 	types     map[string]reflect.Type    // by the name of their schema
@@ -64,7 +64,7 @@ func (s *schemas) named(t reflect.Type, input bool) jsonObject {
 	case t.Name() == "", ok && known != t: // two packages may have types of the same name
 		return s.object(t, input)
 	case !ok:
-		s.types[name] = t // first, since the type may contain itself
+		s.types[name] = t // register it first, because the type may contain itself
 		s.done[name] = s.object(t, input)
 	}
 
@@ -111,19 +111,32 @@ func (f field) readOnly() bool {
 		(stored && (f.name == "uuid" || f.name == "version" || f.name == "organization"))
 }
 
-// object returns the schema of a struct. In a response, a struct that keeps unknown fields allows any, and requires
-// only its name. Handlers need no name.
+// object returns the schema of a struct, for a request body if input is set and otherwise for a response.
+//
+// Some structs have a field named "preserved", and return documents as the client sent them. Their response schemas
+// allow unknown fields and require at most a name.
 func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	_, preserves := t.FieldByName("preserved")
 	properties := jsonObject{}
 	required := []string{}
+
+	// The parts of an application, which have a When condition, may use a template for any field.
+	_, hasCondition := t.FieldByName("When")
+	allowsTemplates := (hasCondition && preserves) || t == reflect.TypeFor[model.Risky]()
 	for _, f := range fieldsOf(t) {
-		properties[f.name] = s.property(f, input, preserves)
-		if _, isPart := t.FieldByName("When"); (isPart && preserves) || t == reflect.TypeFor[model.Risky]() {
-			properties[f.name] = orTemplate(properties[f.name].(jsonObject))
+		property := s.property(f, input, preserves)
+		if allowsTemplates {
+			property = orTemplate(property)
 		}
 
-		if (!f.optional && !preserves) || (preserves && f.name == "name" && t != reflect.TypeFor[model.Handler]()) {
+		properties[f.name] = property
+
+		isRequired := !f.optional
+		if preserves {
+			isRequired = f.name == "name" && t != reflect.TypeFor[model.Handler]()
+		}
+
+		if isRequired {
 			required = append(required, f.name)
 		}
 	}
@@ -146,11 +159,12 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	return out
 }
 
-// orTemplate returns the schema of a field that may be a template in an application of format 2.
+// orTemplate extends a field's schema to also accept a template string. A schema that already accepts any string is
+// returned unchanged.
 func orTemplate(schema jsonObject) jsonObject {
-	kind := fmt.Sprint(schema["type"])
-	if (strings.Contains(kind, "string") && schema["enum"] == nil) ||
-		(schema["type"] == nil && schema["anyOf"] == nil && schema["$ref"] == nil) {
+	acceptsAnyString := strings.Contains(fmt.Sprint(schema["type"]), "string") && schema["enum"] == nil
+	acceptsAnything := schema["type"] == nil && schema["anyOf"] == nil && schema["$ref"] == nil
+	if acceptsAnyString || acceptsAnything {
 		return schema
 	}
 
@@ -163,7 +177,9 @@ func orTemplate(schema jsonObject) jsonObject {
 	return out
 }
 
-// property returns the schema of a field. preserves means that its struct returns empty values as they were sent.
+// property returns the schema of a struct field, with its allowed values and description. input is set for request
+// bodies, where an enum may also be empty or null. preserves is set if the struct returns values as they were sent, so
+// an enum may be empty in a response too.
 func (s *schemas) property(f field, input, preserves bool) jsonObject {
 	t := f.typ
 	if (f.optional || input) && t.Kind() == reflect.Pointer {
@@ -196,20 +212,20 @@ func (s *schemas) property(f field, input, preserves bool) jsonObject {
 // commonDescription describes the fields that mean the same in all types, and so have no comment.
 func commonDescription(name string) string {
 	return map[string]string{
-		"uuid": "Unique ID, which never changes.", "id": "Unique ID.", "version": "Grows with each update.",
-		"name": "Name.", "description": "Description for people.",
+		"uuid": "Unique ID, which never changes.", "id": "Unique ID.", "version": "Increases with each update.",
+		"name": "Name.", "description": "Human-readable description.",
 		"organization": "Name of the organization.", "environment": "Name of the environment.", "host": "Name of the host.",
 		"application": "Name of the application.", "platform": "Name of the platform.",
 		"distribution": "Name of the distribution.",
 		"settings":     "Settings at this level.", "username": "Name with which the user logs in.",
 		"actor": "User or key that caused it.",
 		"count": "Number of items.", "items": "The items.",
-		"cursor":  "Value of the parameter cursor that returns what follows.",
+		"cursor":  "Pass this as the cursor parameter to get the next items.",
 		"created": "When it was created.", "started": "When it started.",
 		"ended": "When it ended.", "expires": "When it expires.",
 		"time": "When it happened.", "timestamp": "When it happened.",
-		"message": "Message for people.", "error": "Why it failed.",
-		"orderNum": "Number, which gives the order.",
+		"message": "Human-readable message.", "error": "Why it failed.",
+		"orderNum": "Sequence number.",
 	}[name]
 }
 
@@ -221,7 +237,7 @@ func enum(values []string) (all []any) {
 	return all
 }
 
-// kindOf returns the JSON type of a Go type; "" if there are several.
+// kindOf returns the JSON Schema type that t is encoded as, or "" if that can vary.
 func kindOf(t reflect.Type) string {
 	switch t {
 	case reflect.TypeFor[json.RawMessage]():
@@ -249,7 +265,8 @@ func kindOf(t reflect.Type) string {
 	return ""
 }
 
-// of returns the schema of a type, in a body if input is set.
+// of returns the schema of a Go type. Named structs are added to s and returned as references. If input is set, the
+// schema is for a request body, so it also accepts null and the alternative forms that the server tolerates.
 func (s *schemas) of(t reflect.Type, input bool) jsonObject {
 	or := func(a jsonObject, kind string) jsonObject {
 		return jsonObject{"anyOf": []any{a, jsonObject{"type": kind}}}

@@ -1,6 +1,10 @@
-// Package spec has the route table of the REST API, and the JSON types that are
-// not in fsm/model. The server, the tests, the reference page, the OpenAPI document and the
-// methods of the Go client follow from it.
+// Package spec defines the REST API as a table of routes, along with the JSON types that are not in fsm/model.
+//
+// The server's router, the Go client's methods, the reference page and the OpenAPI document are all derived from this
+// table. The Doc strings of routes and the comments on JSON types appear in the API reference, so run "go generate
+// ./api/spec" after changing them.
+//
+// "The contract" means docs/reference/api-contract.md, which specifies the routes that ComodIT's client relies on.
 package spec
 
 import (
@@ -18,7 +22,7 @@ const (
 	DELETE = "DELETE"
 )
 
-// Part is where a route is described.
+// Part says which part of the contract specifies a route, if any.
 type Part string
 
 // The parts of the route table.
@@ -49,7 +53,7 @@ type Row struct {
 
 	Public        bool // needs no credentials
 	Writes        bool // a GET that changes something, so it has a dry run
-	NoTransaction bool // a write that is no transaction, so it takes no idempotency key
+	NoTransaction bool // changes something outside a transaction, so it takes no idempotency key
 }
 
 // Section is a table of the contract with its title.
@@ -61,7 +65,7 @@ type Section struct {
 
 // Sections returns the whole table, in the order of the contract.
 func Sections() []Section {
-	return slices.Concat(core(), extended(), own(), rollouts(), storedRequests(), answers(), fleet(),
+	return slices.Concat(core(), extended(), own(), rollouts(), storedRequests(), driftResponses(), fleet(),
 		inventory(), hostSessions(), ownSiteRoutes(), account())
 }
 
@@ -71,7 +75,8 @@ const (
 	hostPath = envPath + "/hosts/{host}"
 )
 
-// levels returns which types each placeholder in the path of a row stands for.
+// levels maps each path placeholder, such as {S}, to a test for the object types that it stands for. A row with a
+// placeholder expands to one route per matching type, and that type is the route's level.
 func levels() map[string]func(t model.Type) bool {
 	named := func(names ...string) func(t model.Type) bool {
 		return func(t model.Type) bool { return slices.Contains(names, t.Name) }
@@ -116,7 +121,8 @@ func Routes() []Route {
 	return all
 }
 
-// at returns the row with the words for a level in Func and Doc.
+// at returns the row as it applies to one level, with the placeholders in Func and Doc filled in. If the row is only
+// implemented at another level, the result is marked as Planned.
 func (r Row) at(level string) Row {
 	if r.Only != "" && level != r.Only {
 		return Row{Name: r.Name, Method: r.Method, Path: r.Path, Status: Planned}
@@ -139,7 +145,8 @@ func capitalize(s string) string {
 	return strings.ToUpper(s[:1]) + s[1:]
 }
 
-// levelPaths returns the levels of a row, each with its path. A row without a placeholder has one, without a name.
+// levelPaths expands the placeholder in the row's path, and returns a {level, path} pair for each type that it stands
+// for. A row without a placeholder yields one pair with an empty level.
 func (r Row) levelPaths() (all [][2]string) {
 	for placeholder, has := range levels() {
 		if !strings.Contains(r.Path, placeholder) {

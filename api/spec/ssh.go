@@ -42,7 +42,7 @@ func hostSessions() []Section {
 				Status:   200,
 				Response: jsonOf[SSHHostKey](),
 				Func:     "GetSSHHostKey",
-				Doc:      "returns the key with which a machine identifies itself in sessions.",
+				Doc:      "returns a host's SSH host key.",
 			},
 			{
 				Name:     "hostsessions.list",

@@ -25,11 +25,11 @@ func (l List[T]) WithCursor(cursor string) any {
 // ChangeList is the list of a host's changes.
 type ChangeList struct {
 	List[model.ChangeView]
-	// ToCome are writes whose changes for this host are not planned yet.
+	// ToCome lists the rollouts whose changes for this host are not planned yet.
 	ToCome []model.UpcomingChange `json:"toCome,omitempty"`
 }
 
-// Done is the response of a write that has nothing else to return.
+// Done is the response to a successful request that has nothing else to return.
 type Done struct {
 	Done bool `json:"done"` // always true
 }
@@ -49,9 +49,10 @@ type PausedRollout struct {
 
 // JobResult is the response to running a job. It has the rollout only for a job with a selector that was run with wait.
 type JobResult struct {
-	Done    bool               `json:"done"`              // always true: the job was run
-	Rollout string             `json:"rollout,omitempty"` // id of its rollout
-	Result  model.RolloutState `json:"result,omitempty"`  // the state in which that rollout has ended, stopped or paused; skipped if no host matched
+	Done    bool   `json:"done"`              // always true: the job was run
+	Rollout string `json:"rollout,omitempty"` // id of its rollout
+	// Result is the state in which the rollout ended, stopped or paused. It is skipped if no host matched.
+	Result model.RolloutState `json:"result,omitempty"`
 }
 
 // Verification is the response to valid credentials.
@@ -80,11 +81,12 @@ type SensorStatus struct {
 // ResourceProperty is a property of a package or module. They are not built, so their lists are empty.
 type ResourceProperty struct{}
 
-// FileDiff compares a file of a machine with its description.
+// FileDiff compares a file on a host with its desired content.
 type FileDiff struct {
-	Path  string `json:"path"`           // on the machine
-	Diff  string `json:"diff"`           // unified, between the versions that its first two lines name; "" if nothing differs
-	Lines int    `json:"lines"`          // how many differ
+	Path string `json:"path"` // on the machine
+	// Diff is a unified diff between the versions that its first two lines name. It is empty if nothing differs.
+	Diff  string `json:"diff"`
+	Lines int    `json:"lines"`          // number of differing lines
 	Note  string `json:"note,omitempty"` // why there is no diff
 }
 
@@ -93,7 +95,7 @@ type Problem struct {
 	Error     []string   `json:"error"`  // messages that say what to change
 	Type      string     `json:"type"`   // URI of the kind of error
 	Title     string     `json:"title"`  // short name of the kind of error
-	Status    int        `json:"status"` // of HTTP
+	Status    int        `json:"status"` // HTTP status code
 	Code      model.Code `json:"code"`
 	RequestID string     `json:"requestId"` // id of the request in the server's log
 }
@@ -108,7 +110,7 @@ const (
 	HeaderTOTP   = "X-ComodIT-TotpToken"
 )
 
-// Headers of responses. Index and Epoch are those of the state that was read, or of the write. For a stale read,
+// Response headers. Index and Epoch identify the state that the request read or produced. For a stale read,
 // Age is how old that state may be in milliseconds, or "unknown".
 const (
 	HeaderRequestID = "X-Request-Id"
@@ -116,18 +118,18 @@ const (
 	HeaderEpoch     = "X-Muster-Epoch"
 	HeaderAge       = "X-Muster-Age-Ms"
 	HeaderReplayed  = "Idempotency-Replayed"
-	HeaderBatch     = "X-Muster-Batch"    // of a write that reaches its hosts in waves: their size
-	HeaderRollout   = "X-Muster-Rollout"  // of a write that causes changes: their id in GET {O}/rollouts/{rollout}
-	HeaderDeleting  = "X-Muster-Deleting" // of a deletion that continues after its response: "under way"
-	HeaderWarning   = "X-Muster-Warning"  // of a write whose body or changes have warnings, or of a selector: one for each
-	HeaderChanges   = "X-Muster-Changes"  // of a write that waited: "processed=3, failed=1, pending=0"
+	HeaderBatch     = "X-Muster-Batch"    // wave size, if the rollout proceeds in waves
+	HeaderRollout   = "X-Muster-Rollout"  // ID of the resulting rollout, for GET {O}/rollouts/{rollout}
+	HeaderDeleting  = "X-Muster-Deleting" // "under way" if a deletion continues after the response
+	HeaderWarning   = "X-Muster-Warning"  // one per warning about the body, the changes or a selector
+	HeaderChanges   = "X-Muster-Changes"  // progress after waiting: "processed=3, failed=1, pending=0"
 )
 
-// HeaderIdempotencyKey identifies a write, which is done once even if it is sent again with the same key.
+// HeaderIdempotencyKey identifies a request, so that it takes effect only once even if it is sent again.
 const HeaderIdempotencyKey = "Idempotency-Key"
 
-// PreferStrict is the value of the header Prefer (RFC 7240) that refuses a body of which a part would have no effect.
-// Without it, the response has a HeaderWarning for each such part.
+// PreferStrict is the value of the Prefer header (RFC 7240) that makes the server reject a body if any part of it would
+// have no effect. Without it, the response has a HeaderWarning for each such part.
 const PreferStrict = "handling=strict"
 
 // HeaderPassword is the header in which a session sends its user's password, percent-encoded, to change how an account
@@ -138,7 +140,7 @@ const HeaderPassword = "X-Muster-Password"
 const HeaderUnseal = "X-Muster-Unseal"
 
 // ExportRequest is the body that exports an organization. Its secrets are encrypted with a passphrase (at least 12
-// characters) or for age public keys. Without either they are left out.
+// characters) or for age public keys. Without either, they are omitted.
 type ExportRequest struct {
 	Passphrase string   `json:"passphrase,omitempty"` // encrypts the secrets
 	Recipients []string `json:"recipients,omitempty"` // age public keys that can decrypt the secrets
@@ -150,8 +152,9 @@ type ImportResult struct {
 	UUID         string         `json:"uuid"`
 	Imported     map[string]int `json:"imported"`          // number of objects of each type
 	LeftOut      []string       `json:"leftOut,omitempty"` // secrets, and a quota, that must be set again; the first 1000
-	LeftOutCount int            `json:"leftOutCount"`      // number of all that were left out
-	Paused       []string       `json:"paused,omitempty"`  // jobs, webhooks and notification channels that are paused, since the organization is a copy
+	LeftOutCount int            `json:"leftOutCount"`      // total number of omitted items
+	// Paused lists the jobs, webhooks and notification channels that were paused because the organization is a copy.
+	Paused []string `json:"paused,omitempty"`
 }
 
 // UserAccount is the body that creates a user.
@@ -159,24 +162,29 @@ type UserAccount struct {
 	Username string `json:"username"`
 	Password string `json:"password"`           // at least 8 characters
 	Fullname string `json:"fullname,omitempty"` // the person's name
-	Email    string `json:"email,omitempty"`    // mail address
-	Admin    bool   `json:"admin,omitempty"`    // administrator of the site: manages users, organizations and the cluster
+	Email    string `json:"email,omitempty"`    // email address
+	Admin    bool   `json:"admin,omitempty"`    // cluster administrator, who manages users, organizations and the cluster
 }
 
 // Password is the body that replaces a user's password.
 type Password struct {
-	Password string `json:"password"`          // the new one; at least 8 characters
-	Current  string `json:"current,omitempty"` // the caller's present password; needed in a session, here or in X-Muster-Password
+	Password string `json:"password"` // the new one; at least 8 characters
+	// Current is the caller's current password. A session must send it, either here or in X-Muster-Password.
+	Current string `json:"current,omitempty"`
 }
 
 // Preview is the body that renders a template for a host.
 type Preview struct {
-	Template    string           `json:"template"`              // in FreeMarker
-	Application string           `json:"application,omitempty"` // application on the host whose settings are used; default the host's settings
-	Context     string           `json:"context,omitempty"`     // "platform" or "distribution" of the host, in place of an application
-	Delimiter   *model.Delimiter `json:"delimiter,omitempty"`   // default ${ and }
+	Template string `json:"template"` // in FreeMarker
+	// Application is the application on the host whose settings are used. By default, the host's settings are used.
+	Application string `json:"application,omitempty"`
+	// Context is "platform" or "distribution", to use that part of the host instead of an application.
+	Context   string           `json:"context,omitempty"`
+	Delimiter *model.Delimiter `json:"delimiter,omitempty"` // default ${ and }
 
-	Expand   bool               `json:"expand,omitempty"`   // in place of a template: return the application as JSON, as the host would get it, installed or not
+	// Expand is true to return the application as JSON, as the host would receive it, instead of rendering a template. The
+	// application need not be installed.
+	Expand   bool               `json:"expand,omitempty"`
 	Document *model.Application `json:"document,omitempty"` // expand this document in place of the stored application
 }
 
@@ -188,12 +196,16 @@ type ConsoleOutput struct {
 
 // EnrollTokenRequest is the body that creates an enrollment token.
 type EnrollTokenRequest struct {
-	Uses         *int              `json:"uses,omitempty"`         // how many agents may enroll with it; default 1; 0 is any number
+	// Uses is how many agents may enroll with the token. The default is 1, and 0 means unlimited.
+	Uses         *int              `json:"uses,omitempty"`
 	Expires      string            `json:"expires"`                // from now: "24h" (the default), "30m"
-	Labels       map[string]string `json:"labels,omitempty"`       // of its hosts
+	Labels       map[string]string `json:"labels,omitempty"`       // labels for the hosts that enroll
 	Applications []string          `json:"applications,omitempty"` // installed on its hosts
-	Host         string            `json:"host,omitempty"`         // the only host that the token is for; it must have no machine
-	TakeOver     bool              `json:"takeOver,omitempty"`     // a machine may become any host without a machine by its name, even one with secrets or other labels
+	// Host is the only host that the token is valid for. The host must not have a machine.
+	Host string `json:"host,omitempty"`
+	// TakeOver is true if a machine may take over any host with its name that has no machine, even a host with secrets or
+	// different labels.
+	TakeOver bool `json:"takeOver,omitempty"`
 }
 
 // EnrollToken is an enrollment token. Token, Line and Warnings are only in the response to its creation.
@@ -206,24 +218,29 @@ type EnrollToken struct {
 	Expires      string `json:"expires"`
 	Token        string `json:"token,omitempty"` // the secret
 
-	Labels       map[string]string `json:"labels,omitempty"`       // of its hosts
+	Labels       map[string]string `json:"labels,omitempty"`       // labels for the hosts that enroll
 	Applications []string          `json:"applications,omitempty"` // installed on its hosts
 	Host         string            `json:"host,omitempty"`         // the only host that it is for
-	TakeOver     bool              `json:"takeOver,omitempty"`     // machines may become hosts that have secrets or other labels
-	Line         string            `json:"line,omitempty"`         // shell command that installs the agent; it contains the token
-	Warnings     []string          `json:"warnings,omitempty"`     // why the line may not work
+	// TakeOver is true if machines may take over hosts that have secrets or different labels.
+	TakeOver bool `json:"takeOver,omitempty"`
+	// Line is the shell command that installs the agent. It contains the token.
+	Line     string   `json:"line,omitempty"`
+	Warnings []string `json:"warnings,omitempty"` // why the line may not work
 }
 
-// Event says that an object was written. Its content must be read separately.
+// Event reports that an object changed. It does not include the object's content.
 type Event struct {
 	Cursor       string `json:"cursor"` // cursor for the events after this one
 	Time         string `json:"time"`
 	Organization string `json:"organization,omitempty"` // its name, or its id after it was deleted
 	Kind         string `json:"kind"`                   // "host.created", "setting.updated", "change.deleted"
 	Object       string `json:"object"`                 // id of the object
-	Path         string `json:"path"`                   // of the object below the root of the API, at the time of the event
-	Actor        string `json:"actor,omitempty"`        // who wrote it
-	Waiting      string `json:"waiting,omitempty"`      // of an open change, or a host whose agent came or went: why it waits, when this is sent
+	// Path is the object's path below the API root at the time of the event.
+	Path  string `json:"path"`
+	Actor string `json:"actor,omitempty"` // who changed it
+	// Waiting is why an open change is waiting when the event is sent. It is also set for a host whose agent connected or
+	// disconnected.
+	Waiting string `json:"waiting,omitempty"`
 	model.EventNote
 }
 

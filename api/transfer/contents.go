@@ -17,10 +17,11 @@ type upload struct {
 	file *archive.File
 }
 
-// fileContent imports the content of an object's file. Contents in one batch share a step, so that the object is
-// written once.
-func (i *importer) fileContent(ctx context.Context, of *folder, name string, f *archive.File) error {
-	if len(f.Content) > batchBytes { // so that the batch need not run twice
+// fileContent adds the content of one of an object's files to the batch. All of an object's contents in a batch share
+// one step, so that its row is written only once.
+func (i *importer) fileContent(ctx context.Context, of *objectDir, name string, f *archive.File) error {
+	// Store large content in advance. Otherwise the transaction would have to store it and then run a second time.
+	if len(f.Content) > batchBytes {
 		if _, err := state.StageContent(ctx, i.store, i.orgID, f.Content); err != nil {
 			return err
 		}
@@ -45,7 +46,7 @@ func (i *importer) fileContent(ctx context.Context, of *folder, name string, f *
 }
 
 // tree imports the content of an application's tree.
-func (i *importer) tree(ctx context.Context, of *folder, name string, f *archive.File) error {
+func (i *importer) tree(ctx context.Context, of *objectDir, name string, f *archive.File) error {
 	tree, err := filetree.Unpack(f.Content)
 	if err != nil {
 		return err

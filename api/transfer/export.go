@@ -1,5 +1,7 @@
-// Package transfer exports an organization to an archive, and creates one from an archive, in another cluster or with
-// another name. See docs/reference/organization-file.md for the format, and package archive for the layout.
+// Package transfer exports an organization to an archive and imports one from an archive.
+//
+// The import may be in another cluster or under another name. Package archive defines the layout, and
+// docs/reference/organization-file.md documents the format.
 package transfer
 
 import (
@@ -24,8 +26,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Export writes an organization to an archive, from one view of the state. Errors: NotFound, Invalid (seal), TooLarge,
-// and those of w and ctx.
+// Export writes a consistent archive of an organization to w, from a single view of the state.
+//
+// Secrets are masked in all documents. If seal has a passphrase or recipients, the archive also contains a second,
+// encrypted archive with the unmasked versions of those documents.
+//
+// The error is NotFound if the organization does not exist, Invalid if seal is invalid, TooLarge if a file exceeds the
+// archive's limits, or an error from w or ctx.
 func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io.Writer) error {
 	to, err := seal.recipients()
 	if err != nil {
@@ -47,7 +54,7 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 
 	manifest := archive.Manifest{Organization: org.Name, Epoch: view.Epoch(), Index: view.Index()}
 	var sealed bytes.Buffer
-	if len(to) > 0 { // written first, since an import needs them with the documents
+	if len(to) > 0 { // the secrets come first, because an import needs them before the documents
 		hidden, err := age.Encrypt(&sealed, to...)
 		if err == nil {
 			e.secrets = true
@@ -73,7 +80,7 @@ type exporter struct {
 	layout     archive.Layout
 	operations map[string]operations
 	out        *archive.Writer
-	secrets    bool // write only documents with secrets, in clear
+	secrets    bool // write only documents with secrets, in plaintext
 }
 
 // write writes an archive, with the files of first at its beginning.
@@ -105,7 +112,7 @@ func (e *exporter) all() error {
 	}})
 }
 
-// object writes an object and everything in it.
+// object writes an object of type t and all its descendants. owner is the directory of the object's owner.
 func (e *exporter) object(t model.Type, owner string, o object) error {
 	if err := e.ctx.Err(); err != nil {
 		return fmt.Errorf("export the organization: %w", err)
@@ -120,29 +127,39 @@ func (e *exporter) object(t model.Type, owner string, o object) error {
 		return err
 	}
 
-	for _, sub := range e.layout.Children(t) {
-		if !e.secrets && !sub.Single {
-			if err := e.out.Folder(path.Join(home, sub.Path)); err != nil {
-				return err
-			}
-		}
-
-		all, err := e.operations[sub.Name].list(e.r, e.org.ID, o.id)
-		if err != nil {
+	for _, childType := range e.layout.Children(t) {
+		if err := e.children(childType, home, o.id); err != nil {
 			return err
-		}
-
-		for _, below := range all {
-			if err := e.object(sub, home, below); err != nil {
-				return err
-			}
 		}
 	}
 
 	return nil
 }
 
-// document writes an object's document, and returns it with the object's folder.
+// children writes the objects of type t that belong to the object with the given directory and ID.
+func (e *exporter) children(t model.Type, ownerDir, ownerID string) error {
+	if !e.secrets && !t.Single {
+		if err := e.out.Folder(path.Join(ownerDir, t.Path)); err != nil {
+			return err
+		}
+	}
+
+	children, err := e.operations[t.Name].list(e.r, e.org.ID, ownerID)
+	if err != nil {
+		return err
+	}
+
+	for _, child := range children {
+		if err := e.object(t, ownerDir, child); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// document writes an object's document, and returns the masked document and the object's directory. When writing the
+// archive of secrets, it writes the unmasked document instead, and only if that differs.
 func (e *exporter) document(t model.Type, owner string, o object) (doc *ordered.Object, home string, err error) {
 	text, err := json.Marshal(o.doc(lookup.Show{AsGiven: true, Obfuscate: true}))
 	if err == nil {
@@ -167,7 +184,8 @@ func (e *exporter) document(t model.Type, owner string, o object) (doc *ordered.
 	return doc, home, e.out.JSON(file, json.RawMessage(clear))
 }
 
-// contents writes the contents of an object's files, and its picture.
+// contents writes the contents of the files that doc lists, and the object's picture, to the directory home. It skips
+// files whose content was never uploaded.
 func (e *exporter) contents(t model.Type, home, id string, doc *ordered.Object) error {
 	files, _ := doc.Get("files").([]any)
 	for _, f := range files {
@@ -202,7 +220,8 @@ func (e *exporter) contents(t model.Type, home, id string, doc *ordered.Object) 
 	return e.out.File(path.Join(home, archive.PictureFile), b)
 }
 
-// extras writes the members of groups, and the organization's quota if it was changed.
+// extras writes the members of the object's user groups. For the organization, it also writes the quota, unless that is
+// the default.
 func (e *exporter) extras(t model.Type, home, id string) error {
 	if quota, own := state.Get[model.QuotaRow](e.r, id); own && home == "" {
 		if err := e.out.JSON(archive.QuotaFile, quota.Quota); err != nil {

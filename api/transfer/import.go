@@ -30,7 +30,7 @@ type Options struct {
 	Actor   string // username of the importing user
 	AdminID string // id of that user, who becomes administrator if no other user does
 	Quotas  bool   // the importing user may set quotas; else the archive's quota is ignored
-	// Check returns an error for documents that requests could not have.
+	// Check, if not nil, is called with each document, to apply the same checks as for a request body.
 	Check func(doc []byte) error
 	// Done runs in the last commit, which makes the organization visible; may be nil.
 	Done func(tx *state.Tx, row *model.OrganizationRow) error
@@ -46,9 +46,11 @@ const (
 	cleanTimeout = 2 * time.Minute
 )
 
-// Import creates an organization from an archive. It is invisible until it is complete, and is deleted after an error.
-// Errors: Invalid (the archive, with the name of the file; the key), Conflict (the name is taken), TooLarge, and those
-// of ctx.
+// Import creates an organization from the archive in r. The import takes many commits, so the organization stays hidden
+// until the last one. If the import fails, Import deletes what it has created.
+//
+// The error is Invalid for a bad archive (naming the file) or a wrong key, Conflict if the name is taken, TooLarge if a
+// limit is exceeded, or an error from ctx.
 func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.ImportResult, error) {
 	in, err := archive.NewReader(r)
 	if err != nil {
@@ -73,10 +75,10 @@ func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.Impo
 		res:        spec.ImportResult{Imported: map[string]int{}},
 	}
 
-	i.uploads = map[*folder][]upload{}
+	i.uploads = map[*objectDir][]upload{}
 	err = i.run(ctx)
-	if i.hidden != nil {
-		i.hidden.Close()
+	if i.secrets != nil {
+		i.secrets.Close()
 	}
 
 	if err == nil {
@@ -95,6 +97,7 @@ func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.Impo
 	return spec.ImportResult{}, err
 }
 
+// importer reads an archive file by file. Each file adds steps to a batch, which is committed when it is full.
 type importer struct {
 	store      Store
 	in         *archive.Reader
@@ -103,18 +106,18 @@ type importer struct {
 	operations map[string]operations
 	res        spec.ImportResult
 
-	orgID   string
-	hidden  *archive.Reader // the documents with secrets; nil to leave them out
-	next    *archive.File   // the next file of hidden; nil after the last
-	open    []*folder       // the folders of the current file, outermost first
-	batch   []step
-	uploads map[*folder][]upload // of the batch
-	bytes   int
-	at      string // the file to name in an error, if any
+	orgID      string
+	secrets    *archive.Reader // the documents with secrets; nil to leave them out
+	nextSecret *archive.File   // the next file of hidden; nil after the last
+	open       []*objectDir    // the directories of the current file, outermost first
+	batch      []step
+	uploads    map[*objectDir][]upload // of the batch
+	bytes      int
+	at         string // the file to name in an error, if any
 }
 
-// folder is an object whose files are being read.
-type folder struct {
+// objectDir is an imported object whose directory is still being read.
+type objectDir struct {
 	t      model.Type
 	home   string
 	id     string // set when its step has run
@@ -127,6 +130,8 @@ type step struct {
 	do   func(tx *state.Tx) error
 }
 
+// run imports every file in the archive, checks that nothing is missing, and makes the organization visible in a final
+// commit.
 func (i *importer) run(ctx context.Context) error {
 	for {
 		f, err := i.in.Next()
@@ -144,15 +149,15 @@ func (i *importer) run(ctx context.Context) error {
 		}
 	}
 
-	if i.next != nil {
-		return model.Errorf(model.Invalid, "%s has secrets of %s, which is missing", archive.SecretsFile, i.next.Name)
+	if i.nextSecret != nil {
+		return model.Errorf(model.Invalid, "%s has secrets of %s, which is missing", archive.SecretsFile, i.nextSecret.Name)
 	}
 
 	if len(i.open) == 0 {
 		return model.Errorf(model.Invalid, "the archive has no organization: %s is missing", archive.Definition)
 	}
 
-	if err := i.closeFolders(ctx, ""); err != nil {
+	if err := i.closeDirs(ctx, ""); err != nil {
 		return i.withFile(err)
 	}
 
@@ -183,6 +188,7 @@ func (i *importer) update(ctx context.Context, fn func(tx *state.Tx) error) erro
 	})
 }
 
+// drop deletes the partially imported organization, in as many commits as it takes.
 func (i *importer) drop(ctx context.Context) error {
 	for more := true; more; {
 		err := i.update(ctx, func(tx *state.Tx) error {
@@ -198,14 +204,15 @@ func (i *importer) drop(ctx context.Context) error {
 	return nil
 }
 
-// file imports a file, with the next batch.
+// file imports one file of the archive, usually by adding a step to the batch. Owners come before their contents in an
+// archive, so the file's path is interpreted relative to the innermost open directory that contains it.
 func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 	if f.Name == archive.SecretsFile {
 		if i.o.Key == "" {
 			return nil
 		}
 
-		if i.hidden, err = open(f.Content, i.o.Key); err != nil {
+		if i.secrets, err = openSecrets(f.Content, i.o.Key); err != nil {
 			return err
 		}
 
@@ -220,7 +227,7 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 		return i.document(ctx, i.layout.Organization(), nil, f)
 	}
 
-	if err := i.closeFolders(ctx, f.Name); err != nil {
+	if err := i.closeDirs(ctx, f.Name); err != nil {
 		return err
 	}
 
@@ -255,15 +262,17 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 
 // nextSecrets reads the next document with secrets.
 func (i *importer) nextSecrets() (err error) {
-	if i.next, err = i.hidden.Next(); errors.Is(err, io.EOF) {
+	if i.nextSecret, err = i.secrets.Next(); errors.Is(err, io.EOF) {
 		return nil
 	}
 
 	return err
 }
 
-// closeFolders closes the folders that do not contain file, all for "". It locks the objects that were locked.
-func (i *importer) closeFolders(ctx context.Context, file string) error {
+// closeDirs pops the open directories that do not contain file, except for the organization's. Pass "" at the end of
+// the archive. An object that was exported as locked is only locked now, because the lock would have blocked the import
+// of its files.
+func (i *importer) closeDirs(ctx context.Context, file string) error {
 	for len(i.open) > 1 {
 		last := i.open[len(i.open)-1]
 		if strings.HasPrefix(file, last.home+"/") {
@@ -288,14 +297,16 @@ func (i *importer) closeFolders(ctx context.Context, file string) error {
 	return nil
 }
 
-// document creates an object. Its settings are added separately, as they may not fit into one commit.
-func (i *importer) document(ctx context.Context, t model.Type, owner *folder, f *archive.File) error {
+// document adds the steps that create the object described by the file f, and opens the object's directory. owner is
+// nil for the organization, which is created immediately. Each setting gets its own step, because all of them together
+// may not fit in one commit.
+func (i *importer) document(ctx context.Context, t model.Type, owner *objectDir, f *archive.File) error {
 	doc, err := i.decode(t, f)
 	if err != nil {
 		return err
 	}
 
-	this := &folder{t: t, home: homeOf(f.Name), locked: doc.Get("locked") == true}
+	this := &objectDir{t: t, home: homeOf(f.Name), locked: doc.Get("locked") == true}
 	var settings []any
 	if t.Settings {
 		if list, ok := doc.Get("settings").([]any); ok { // anything else is an error of the document
@@ -305,7 +316,8 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *folder, f 
 	}
 
 	for _, field := range t.Computed {
-		if field != t.NameField && field != "byRole" { // or the application would count as installed by hand
+		// Keep byRole, or an application that a role installed would count as installed by hand.
+		if field != t.NameField && field != "byRole" {
 			doc.RemoveValueForKey(field)
 		}
 	}
@@ -342,7 +354,7 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *folder, f 
 	return nil
 }
 
-// homeOf returns the folder of the object that a file describes, "" for the organization.
+// homeOf returns the directory of the object that a file describes, "" for the organization.
 func homeOf(file string) string {
 	if file == archive.Definition {
 		return ""
@@ -351,10 +363,12 @@ func homeOf(file string) string {
 	return strings.TrimSuffix(strings.TrimSuffix(file, "/"+archive.Definition), ".json")
 }
 
-// decode decodes a document with its secrets, or records that they were left out.
+// decode parses the document in f and prepares it for import. It uses the unmasked version from the archive of secrets
+// if there is one, and removes and reports any secrets that are still masked. If the organization gets a new name,
+// decode also updates references to it and pauses its jobs, webhooks and notification channels.
 func (i *importer) decode(t model.Type, f *archive.File) (*ordered.Object, error) {
-	if i.next != nil && i.next.Name == f.Name {
-		f = i.next
+	if i.nextSecret != nil && i.nextSecret.Name == f.Name {
+		f = i.nextSecret
 		if err := i.nextSecrets(); err != nil {
 			return nil, err
 		}
@@ -384,7 +398,7 @@ func (i *importer) decode(t model.Type, f *archive.File) (*ordered.Object, error
 }
 
 // begin creates the organization, which is invisible until the import is complete.
-func (i *importer) begin(ctx context.Context, this *folder, text []byte) error {
+func (i *importer) begin(ctx context.Context, this *objectDir, text []byte) error {
 	doc, err := model.Decode[model.Organization](text)
 	if err != nil {
 		return err
@@ -404,7 +418,7 @@ func (i *importer) begin(ctx context.Context, this *folder, text []byte) error {
 	})
 }
 
-func (i *importer) setting(ctx context.Context, of *folder, file string, item any) error {
+func (i *importer) setting(ctx context.Context, of *objectDir, file string, item any) error {
 	text, err := json.Marshal(item)
 	if err != nil {
 		return err
@@ -422,8 +436,8 @@ func (i *importer) setting(ctx context.Context, of *folder, file string, item an
 	})
 }
 
-// groups adds users to groups. If none of the archive's administrators exists here, the importing user becomes one.
-func (i *importer) groups(ctx context.Context, in *folder, f *archive.File) error {
+// groups adds a step that sets the members of an object's user groups from the file f.
+func (i *importer) groups(ctx context.Context, owner *objectDir, f *archive.File) error {
 	members, err := model.Decode[map[string][]string](f.Content)
 	if err != nil {
 		return err
@@ -431,30 +445,8 @@ func (i *importer) groups(ctx context.Context, in *folder, f *archive.File) erro
 
 	i.res.Imported["group"] += len(members)
 	return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
-		for group, names := range members {
-			users := []model.User{}
-			known := false
-			for _, name := range names {
-				users = append(users, model.User{Username: name})
-				_, err := account.UserByName(tx, name)
-				known = known || err == nil
-			}
-
-			if in.home == "" && group == model.GroupAdmin && !known {
-				admin, err := account.UserByID(tx, i.o.AdminID)
-				if err != nil {
-					return err
-				}
-
-				users = append(users, model.User{Username: admin.Username})
-			}
-
-			patch, err := json.Marshal(map[string]any{"users": users})
-			if err != nil {
-				return err
-			}
-
-			if _, err := account.UpdateGroup(tx, ownerOf(in.t, i.orgID, in.id), group, patch, true); err != nil {
+		for group, usernames := range members {
+			if err := i.setGroupMembers(tx, owner, group, usernames); err != nil {
 				return err
 			}
 		}
@@ -463,13 +455,43 @@ func (i *importer) groups(ctx context.Context, in *folder, f *archive.File) erro
 	})
 }
 
+// setGroupMembers sets the members of one group. If none of the organization's administrators exists in this cluster,
+// it adds the importing user, so that someone can manage the organization.
+func (i *importer) setGroupMembers(tx *state.Tx, owner *objectDir, group string, usernames []string) error {
+	users := []model.User{}
+	anyExists := false
+	for _, name := range usernames {
+		users = append(users, model.User{Username: name})
+		if _, err := account.UserByName(tx, name); err == nil {
+			anyExists = true
+		}
+	}
+
+	if owner.home == "" && group == model.GroupAdmin && !anyExists {
+		admin, err := account.UserByID(tx, i.o.AdminID)
+		if err != nil {
+			return err
+		}
+
+		users = append(users, model.User{Username: admin.Username})
+	}
+
+	patch, err := json.Marshal(map[string]any{"users": users})
+	if err != nil {
+		return err
+	}
+
+	_, err = account.UpdateGroup(tx, ownerOf(owner.t, i.orgID, owner.id), group, patch, true)
+	return err
+}
+
 func (i *importer) quota(ctx context.Context, f *archive.File) error {
 	if _, err := model.Decode[model.Quota](f.Content); err != nil {
 		return err
 	}
 
 	if !i.o.Quotas {
-		i.leaveOut("the quota of the organization: an administrator of the site sets it")
+		i.leaveOut("the quota of the organization: a cluster administrator sets it")
 		return nil
 	}
 
@@ -513,7 +535,8 @@ func (i *importer) flush(ctx context.Context) error {
 	return i.commit(ctx, batch)
 }
 
-// commit runs steps in one transaction, or in two halves if it is too large.
+// commit runs a batch of steps in one transaction. If the commit is too large, it splits the batch in half and commits
+// each half in turn. After an error, i.at names the file that caused it, if that is known.
 func (i *importer) commit(ctx context.Context, batch []step) error {
 	if len(batch) == 0 {
 		return nil
@@ -535,6 +558,8 @@ func (i *importer) commit(ctx context.Context, batch []step) error {
 		i.at = ""
 		return nil
 	})
+
+	// If i.at is set, one step failed, and splitting the batch would not help.
 	if model.CodeOf(err) != model.TooLarge || i.at != "" {
 		return err
 	}
@@ -552,7 +577,8 @@ func (i *importer) commit(ctx context.Context, batch []step) error {
 	return i.commit(ctx, batch[half:])
 }
 
-// withFile adds the file's name to an error. A conflict within the archive is an Invalid archive.
+// withFile prefixes err with the name of the file that is being imported. It changes the codes Conflict and NotFound to
+// Invalid, because in a new organization they mean that the archive is inconsistent.
 func (i *importer) withFile(err error) error {
 	var e *model.Error
 	switch {

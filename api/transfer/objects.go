@@ -26,7 +26,8 @@ type operations struct {
 	create func(tx *state.Tx, orgID, ownerID string, doc []byte) (id string, err error)
 }
 
-// operationsByType returns the operations by type name. Imported jobs run with the rights of maker.
+// operationsByType returns the functions that list and create each type of object in an archive, keyed by type name.
+// Imported jobs run with the permissions of maker.
 func operationsByType(maker model.JobActor) map[string]operations {
 	all := map[string]operations{
 		"application": organizationOperations(lookup.All[model.ApplicationRow],
@@ -72,7 +73,7 @@ func operationsByType(maker model.JobActor) map[string]operations {
 	return all
 }
 
-// rowOperations returns the operations of a type whose objects are rows.
+// rowOperations builds the operations for a type that is stored as rows of type R and shown as documents of type D.
 func rowOperations[R interface{ Key() string }, D any](
 	list func(r state.Reader, orgID, ownerID string) []R, show func(state.Reader, R, lookup.Show) D,
 	create func(tx *state.Tx, orgID, ownerID string, doc D) (R, error),
@@ -103,13 +104,16 @@ func rowOperations[R interface{ Key() string }, D any](
 
 // organizationOperations is rowOperations for types whose owner is the organization.
 func organizationOperations[R interface{ Key() string }, D any](
-	list func(r state.Reader, orgID string) []R, show func(state.Reader, R, lookup.Show) D, create func(tx *state.Tx, orgID string, doc D) (R, error),
+	list func(r state.Reader, orgID string) []R,
+	show func(state.Reader, R, lookup.Show) D,
+	create func(tx *state.Tx, orgID string, doc D) (R, error),
 ) operations {
 	return rowOperations(func(r state.Reader, orgID, _ string) []R { return list(r, orgID) }, show,
 		func(tx *state.Tx, orgID, _ string, doc D) (R, error) { return create(tx, orgID, doc) })
 }
 
-// storedOperations returns the operations of a stored type, whose documents are kept as they were sent.
+// storedOperations builds the operations for a type whose documents are stored as they were sent. Its objects have no
+// children or files, so they need no IDs.
 func storedOperations(of orchestrate.AnyStoredType) operations {
 	return operations{
 		func(r state.Reader, orgID, ownerID string) ([]object, error) {

@@ -23,16 +23,17 @@ const (
 // scryptWork is the cost of a passphrase as a power of two: 32 MiB for encryption. Decryption accepts up to twice that.
 const scryptWork = 15
 
-// recipients returns who can decrypt the secrets. Error: Invalid.
+// recipients validates s and returns the age recipients that can decrypt the secrets. The result is empty if s has
+// neither a passphrase nor public keys. Errors have the code Invalid.
 func (s Seal) recipients() ([]age.Recipient, error) {
 	switch {
 	case s.Passphrase != "" && len(s.Recipients) > 0:
-		return nil, model.Errorf(model.Invalid, "give a passphrase or recipients, not both")
+		return nil, model.Errorf(model.Invalid, "specify a passphrase or recipients, not both")
 	case len(s.Recipients) > maxRecipients:
-		return nil, model.Errorf(model.Invalid, "recipients: give at most %d", maxRecipients)
+		return nil, model.Errorf(model.Invalid, "recipients: specify at most %d", maxRecipients)
 	case s.Passphrase != "":
 		if len(s.Passphrase) < minPassphrase {
-			return nil, model.Errorf(model.Invalid, "passphrase: give at least %d characters", minPassphrase)
+			return nil, model.Errorf(model.Invalid, "passphrase: use at least %d characters", minPassphrase)
 		}
 
 		r, err := age.NewScryptRecipient(s.Passphrase)
@@ -48,7 +49,7 @@ func (s Seal) recipients() ([]age.Recipient, error) {
 	for i, text := range s.Recipients {
 		r, err := age.ParseX25519Recipient(strings.TrimSpace(text))
 		if err != nil { // do not quote the key, which may be a private one by mistake
-			return nil, model.Errorf(model.Invalid, "recipient %d is no age public key, which begins with age1", i+1)
+			return nil, model.Errorf(model.Invalid, "recipient %d is not an age public key, which begins with age1", i+1)
 		}
 
 		list = append(list, r)
@@ -63,9 +64,9 @@ func (s Seal) Check() error {
 	return err
 }
 
-// open decrypts secrets with a passphrase or an age identity (AGE-SECRET-KEY-1...). They are an archive of the
-// documents that have secrets. Error: Invalid.
-func open(sealed []byte, key string) (*archive.Reader, error) {
+// openSecrets decrypts an archive's secrets, and returns a reader for the nested archive of unmasked documents. key is
+// either an age identity (AGE-SECRET-KEY-1...) or a passphrase. A wrong key is an Invalid error.
+func openSecrets(sealed []byte, key string) (*archive.Reader, error) {
 	var id age.Identity
 	if strings.HasPrefix(key, "AGE-SECRET-KEY-") {
 		own, err := age.ParseX25519Identity(strings.TrimSpace(key))
@@ -80,6 +81,7 @@ func open(sealed []byte, key string) (*archive.Reader, error) {
 			return nil, model.Errorf(model.Invalid, "the passphrase cannot be used: %s", err)
 		}
 
+		// The archive specifies the work factor, so limit it, or an upload could exhaust the server's memory.
 		own.SetMaxWorkFactor(scryptWork + 1)
 		id = own
 	}

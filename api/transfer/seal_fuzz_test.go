@@ -39,7 +39,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add(good.Bytes(), "AGE-SECRET-KEY-1X")
 	f.Add([]byte("age-encryption.org/v1\n-> scrypt c2FsdA 63\nx\n--- x\n"), "passphrase")
 	f.Fuzz(func(t *testing.T, sealed []byte, key string) {
-		r, err := open(sealed, key)
+		r, err := openSecrets(sealed, key)
 		if err == nil {
 			r.Close()
 		} else if model.CodeOf(err) != model.Invalid {

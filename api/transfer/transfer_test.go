@@ -270,8 +270,8 @@ func TestImportOfWrongDocumentsNamesTheFile(t *testing.T) {
 	}
 }
 
-// The archive's quota is only set if the user may set quotas. Jobs have the rights of the importing user, do not run
-// before the organization is complete, and do not catch up on missed runs.
+// The archive's quota is only set if the user may set quotas. Jobs have the permissions of the importing user, do not
+// run before the organization is complete, and do not catch up on missed runs.
 func TestImportOfQuotaAndJobs(t *testing.T) {
 	c := newTestStore(t)
 	input := "organizations/acme/environments/e/hosts/h"

@@ -28,6 +28,9 @@ type file struct {
 	gzipped func() []byte // compresses once, on first use
 }
 
+// readBundle loads the web interface from static. It trims our own scripts and styles, combines the style sheets, and
+// renders the HTML pages. The bundle's base URL contains a digest of all source files, so any change produces new URLs
+// and browsers can cache the files forever.
 func readBundle(static fs.FS) (*bundle, error) {
 	b := &bundle{files: map[string]*file{}}
 	var styles []byte
@@ -60,7 +63,7 @@ func readBundle(static fs.FS) (*bundle, error) {
 
 	b.files["style.css"] = newFile("style.css", styles) // as one file they compress better
 
-	// For boot.js.
+	// boot.js uses this list to fetch every file of one version.
 	b.files["files.txt"] = newFile("files.txt", []byte(strings.Join(slices.Sorted(maps.Keys(b.files)), "\n")))
 	b.base = fmt.Sprintf("/ui/%x/", digest.Sum(nil)[:8])
 	if b.page, err = b.renderPage("app.js"); err != nil {

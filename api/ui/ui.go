@@ -1,4 +1,4 @@
-// Package ui serves the web interface: static modules that are a client of the REST API.
+// Package ui serves the web interface, a set of static JavaScript modules that use the REST API.
 package ui
 
 import (
@@ -17,7 +17,8 @@ import (
 //go:embed static index.html
 var embedded embed.FS
 
-// policy lets a page load and contact nothing but its own origin, and turn no text into code.
+// policy is the Content Security Policy. It restricts the page to its own origin, and forbids evaluating strings as
+// code.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; " +
 	"connect-src 'self'; " +
 	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types muster"
@@ -52,6 +53,8 @@ type handler struct {
 	current     atomic.Pointer[bundle]
 }
 
+// ServeHTTP serves the HTML page for the path of any screen, because routing happens in the browser, and static files
+// below /ui/. Only files under the bundle's versioned URL may be cached.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	header := w.Header()
 	header.Set("Content-Security-Policy", policy)
@@ -77,7 +80,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if hasTerminal(r.URL.EscapedPath()) {
 			header.Set("Content-Security-Policy", terminalPolicy())
 		}
-	case r.URL.Path == "/ui/boot.js":
+	case r.URL.Path == "/ui/boot.js": // unversioned, so that it loads from any node during an upgrade
 		found = b.files["boot.js"]
 	case !strings.HasPrefix(r.URL.Path, "/ui/"):
 		http.Error(w, "there is nothing at this path: the web interface is at /, the API below /api, "+
@@ -98,8 +101,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	found.send(w, r)
 }
 
-// isScreen reports whether routes.js may have a screen for a path. Below an organization, the page itself says what it
-// does not know.
+// isScreen reports whether routes.js may have a screen for path. It accepts every path below an organization (/o/NAME),
+// where the page shows its own "not found" screen.
 func isScreen(path string) bool {
 	switch parts := strings.FieldsFunc(path, func(r rune) bool { return r == '/' }); {
 	case len(parts) == 0:

@@ -1,5 +1,8 @@
-// Package views computes CouchDB views. The JavaScript of tenants runs in a child process, package worker: an
-// interpreter can neither bound its memory nor interrupt its built-in functions, but the kernel can.
+// Package views computes CouchDB-style map/reduce views over the inventory documents of hosts.
+//
+// The map and reduce functions are JavaScript written by tenants, so each job runs in a child process (see package
+// worker). The interpreter cannot limit its own memory or interrupt its built-in functions, but the kernel can do both
+// for a process.
 package views
 
 import (
@@ -67,7 +70,8 @@ func OwnProgram() Runner {
 	return Runner{Command: []string{"/proc/self/exe", WorkerArgument}}
 }
 
-// Run computes a job over documents. The error is Invalid if a function is wrong or exceeds a limit.
+// Run starts a worker process, sends it the job and the documents, and returns its result. The error is Invalid if a
+// JavaScript function is faulty or exceeds the limits on time, memory or output.
 func (r Runner) Run(ctx context.Context, job Job, documents iter.Seq[Document]) (spec.ViewResult, error) {
 	var out Output
 	if len(r.Command) == 0 {
@@ -102,7 +106,8 @@ func (r Runner) Run(ctx context.Context, job Job, documents iter.Seq[Document]) 
 	return out.ViewResult, nil
 }
 
-// execute returns what the worker prints.
+// execute runs the worker, writes the job and the documents to its standard input, and returns its standard output.
+// Once the worker has started, a deferred function sets both results.
 func (r Runner) execute(ctx context.Context, job Job, documents iter.Seq[Document]) (printed []byte, err error) {
 	var stdout bytes.Buffer
 	cmd := exec.CommandContext(ctx, r.Command[0], r.Command[1:]...)
@@ -118,7 +123,8 @@ func (r Runner) execute(ctx context.Context, job Job, documents iter.Seq[Documen
 		return nil, err
 	}
 
-	defer func() { // also if a document cannot be read, which panics
+	// Wait in a deferred function, because the documents iterator panics if it cannot read a document.
+	defer func() {
 		_ = stdin.Close()
 		err = cmd.Wait()
 		printed = stdout.Bytes()

@@ -19,8 +19,11 @@ type ApplyOptions struct {
 	Before  func(d *Difference) // called before each difference is applied
 }
 
-// Apply applies the differences in order, and returns how many were applied. It stops at the first error, which names
-// the object. Run Compare again to get the remaining differences.
+// Apply sends the requests that remove the differences, in order, and returns how many differences it applied.
+// Differences that would only delete something are skipped unless how.Prune is set.
+//
+// Apply is not a transaction. It stops at the first error, which names the object. Call Compare again to get the
+// remaining differences.
 func Apply(
 	ctx context.Context, c *client.Client, org string, all []Difference, how ApplyOptions,
 ) (done int, err error) {
@@ -57,10 +60,12 @@ type applier struct {
 	org string
 	how ApplyOptions
 	d   *Difference
-	tag string // tag of the checked object; "" after the first write
+	// tag is the ETag that checkUnchanged read. The first request makes it stale, so it is then cleared.
+	tag string
 
-	trial  *trial             // nil unless the writes are dry runs
-	writes *[]model.SiteWrite // unless nil, the writes are added here, and not sent
+	trial *trial // nil unless the writes are dry runs
+	// writes, if not nil, collects the requests instead of sending them.
+	writes *[]model.SiteWrite
 }
 
 func (a *applier) apply(ctx context.Context) error {
@@ -80,17 +85,22 @@ func (a *applier) apply(ctx context.Context) error {
 	return a.call(ctx, op, nil)
 }
 
-// checkUnchanged returns an error if the object has changed since it was compared. It stores the object's tag for the
-// write.
+// checkUnchanged reads the object again and returns a Conflict error if someone changed or deleted it after the
+// comparison. Otherwise it saves the object's ETag, so that the next request can be made conditional on it.
 func (a *applier) checkUnchanged(ctx context.Context) error {
 	old := a.d.server
-	if old == nil || a.trial != nil ||
-		(a.d.Action == Delete && (old.Type.Name == "hostgroup" || old.Type.Name == "orchestration")) {
-		return nil // creating fails if the name is taken
+	if old == nil || a.trial != nil {
+		// A dry run overwrites nothing, and a creation fails anyway if the name has been taken.
+		return nil
+	}
+
+	// The documents of these types list other objects, which earlier steps may have changed or deleted.
+	if a.d.Action == Delete && (old.Type.Name == "hostgroup" || old.Type.Name == "orchestration") {
+		return nil
 	}
 
 	now := newObject(old.Type, old.owner, old.name)
-	f := &fetcher{c: a.c, org: a.org, how: FetchOptions{Secrets: old.clear}, slots: make(chan struct{}, 1)}
+	f := &fetcher{c: a.c, org: a.org, how: FetchOptions{Secrets: old.hasSecrets}, slots: make(chan struct{}, 1)}
 	err := f.show(ctx, now)
 	if model.CodeOf(err) == model.NotFound {
 		return model.Errorf(model.Conflict,
@@ -101,7 +111,8 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 		return err
 	}
 
-	if len(fields(now, old)) > 0 || len(fields(old, now)) > 0 {
+	// Compare in both directions, because a comparison ignores the keys that its first argument lacks.
+	if len(diffObject(now, old)) > 0 || len(diffObject(old, now)) > 0 {
 		return model.Errorf(model.Conflict, "it was changed on the server after the comparison, "+
 			"so it was not changed here: see muster diff, merge the changes, and apply again")
 	}
@@ -110,7 +121,7 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 	return nil
 }
 
-// call does a write. A dry run is no error.
+// call sends or records a request with a JSON body. A successful dry run returns nil.
 func (a *applier) call(ctx context.Context, op client.Op, body any) error {
 	op.Body = body
 	a.tag = ""
@@ -118,16 +129,16 @@ func (a *applier) call(ctx context.Context, op client.Op, body any) error {
 		return a.record(op, nil)
 	}
 
-	return a.tried(a.c.Call(ctx, op, nil))
+	return a.filterTrialError(a.c.Call(ctx, op, nil))
 }
 
-// tried returns the error of a write, unless it belongs to a trial.
-func (a *applier) tried(err error) error {
+// filterTrialError returns err unchanged for a real request. For a dry run, the trial decides whether err is a failure.
+func (a *applier) filterTrialError(err error) error {
 	if a.trial == nil {
 		return err
 	}
 
-	return a.trial.judge(a.d, err)
+	return a.trial.filterError(a.d, err)
 }
 
 // upload uploads a file or a picture.
@@ -143,14 +154,14 @@ func (a *applier) upload(ctx context.Context, o *Object, content string) error {
 	return nil
 }
 
-// send does a write whose body is a file.
+// send sends or records a request whose body is a file.
 func (a *applier) send(ctx context.Context, op client.Op, name string, content []byte) error {
 	a.tag = ""
 	if a.writes != nil {
 		return a.record(op, content)
 	}
 
-	return a.tried(a.c.Upload(ctx, op, name, content))
+	return a.filterTrialError(a.c.Upload(ctx, op, name, content))
 }
 
 // create creates an object with its lists, and uploads its files.
@@ -160,9 +171,12 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 		verb = ".set"
 	}
 
-	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.withInlineContents(o.newDoc(a.org))); err != nil ||
-		a.trial != nil {
+	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.withInlineContents(o.newDoc(a.org))); err != nil {
 		return err
+	}
+
+	if a.trial != nil {
+		return nil // the dry run created no object to upload to
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
@@ -178,8 +192,8 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 	return a.uploadTrees(ctx)
 }
 
-// newDoc returns the document for creating an object. It leaves out fields that the server sets, fields that are
-// separate files in the layout, and secrets with unknown values.
+// newDoc returns the request body that creates the object in the organization org. It omits fields that the server sets
+// or computes, and secrets whose values are unknown, because the mask would become the secret.
 func (o *Object) newDoc(org string) *ordered.Object {
 	out := ordered.New()
 	for _, key := range o.Doc.Keys() {
@@ -189,14 +203,14 @@ func (o *Object) newDoc(org string) *ordered.Object {
 			v = org
 		case key == "settings" && o.embeds(key):
 			known := []any{}
-			for _, name := range order(o.Doc, key) {
+			for _, name := range itemNames(o.Doc, key) {
 				if s := items(o.Doc, key)[name]; !isUnknownSecret(s) {
 					known = append(known, s)
 				}
 			}
 
 			v = known
-		case key != o.Type.NameField && !o.sent(key) && !o.embeds(key), v == archive.Mask:
+		case key != o.Type.NameField && !o.isOwnField(key) && !o.embeds(key), v == archive.Mask:
 			continue
 		}
 
@@ -218,11 +232,15 @@ func withOrigin(setting, exported *ordered.Object) *ordered.Object {
 	return setting
 }
 
-// update updates an object: first the files and parameters that its document may refer to, then the document, the
-// settings and the contents. Deletions follow, and last the trees, which may take the paths of deleted files.
+// update changes an existing object to match its local version.
+//
+// The order matters. Files and parameters come first, because the document may refer to them. The document and the
+// settings follow, then file contents and deletions. Trees come last, because they may reuse the paths of deleted
+// files.
 func (a *applier) update(ctx context.Context) error {
 	o := a.d.local
-	if o.Type.Single && o.name != a.d.server.name { // another platform or distribution, with its settings
+	if o.Type.Single && o.name != a.d.server.name {
+		// The host switches to another platform or distribution. One request replaces it with its settings.
 		return a.call(ctx, o.op(o.Type.Route+".set", a.org), o.newDoc(a.org))
 	}
 
@@ -230,75 +248,118 @@ func (a *applier) update(ctx context.Context) error {
 		return a.replaceApplication(ctx)
 	}
 
-	var settings []any
-	document := false
-	for _, f := range a.d.Fields {
-		document = document || f.list == ""
-		item := without(items(o.Doc, f.list)[f.item])
-		var err error
-		switch {
-		case f.extra, f.list == "", f.list == contentPart, f.list == treePart:
-		case f.list == "settings":
-			if old := items(a.d.server.Doc, f.list)[f.item]; old != nil && isUnknownSecret(item) {
-				item.SetValueForKey("value", old.Get("value")) // a mask keeps the value, too
-			}
-
-			if !isEmpty(item.Get("hosts")) || !isEmpty(item.Get("sealed")) {
-				item = withOrigin(item, items(o.Doc, f.list)[f.item])
-			}
-
-			settings = append(settings, item)
-		case items(a.d.server.Doc, f.list)[f.item] == nil:
-			err = a.call(ctx, o.op(f.list+".create", a.org), archive.WithoutMasks(item))
-		default: // a mask does not change a secret
-			err = a.call(ctx, o.op(f.list+".update", a.org, param(f.list), f.item), item)
-		}
-
-		if err != nil {
-			return fmt.Errorf("%s: %w", f.Name, err)
-		}
+	if err := a.putFilesAndParameters(ctx); err != nil {
+		return err
 	}
 
-	if document {
-		if err := a.document(ctx); err != nil {
+	documentDiffers := slices.ContainsFunc(a.d.Fields, func(f Field) bool { return f.list == "" })
+	if documentDiffers {
+		if err := a.putDocument(ctx); err != nil {
 			return err
 		}
 	}
 
-	if len(settings) > 0 {
-		op := o.settingsOp("bulk", a.org)
-		op.Query = map[string][]string{"no_delete": {"true"}}
-		if err := a.call(ctx, op, map[string]any{"newOrUpdatedSettings": settings}); err != nil {
-			return err
-		}
+	if err := a.putSettings(ctx); err != nil {
+		return err
 	}
 
-	for _, f := range a.d.Fields {
-		var err error
-		switch {
-		case f.list == contentPart:
-			err = a.upload(ctx, o, f.item)
-		case f.extra && a.how.Prune && f.list == "settings":
-			err = a.call(ctx, o.settingsOp("delete", a.org, "key", f.item), nil)
-		case f.extra && a.how.Prune:
-			err = a.call(ctx, o.op(f.list+".delete", a.org, param(f.list), f.item), nil)
-		}
-
-		if err != nil {
-			return fmt.Errorf("%s: %w", f.Name, err)
-		}
+	if err := a.uploadAndPrune(ctx); err != nil {
+		return err
 	}
 
 	return a.uploadTrees(ctx)
 }
 
-// param returns the path parameter for an item of a list.
-func param(list string) string {
+// putFilesAndParameters creates or updates each file and parameter that differs. It does not upload file contents.
+func (a *applier) putFilesAndParameters(ctx context.Context) error {
+	o := a.d.local
+	for _, f := range a.d.Fields {
+		if f.extra || (f.list != "files" && f.list != "parameters") {
+			continue
+		}
+
+		item := withoutServerFields(items(o.Doc, f.list)[f.item])
+		var err error
+		if items(a.d.server.Doc, f.list)[f.item] == nil {
+			err = a.call(ctx, o.op(f.list+".create", a.org), archive.WithoutMasks(item))
+		} else {
+			// Masks can stay in an update, where they keep the stored secret.
+			err = a.call(ctx, o.op(f.list+".update", a.org, itemParam(f.list), f.item), item)
+		}
+
+		if err != nil {
+			return fmt.Errorf("%s: %w", f.Name, err)
+		}
+	}
+
+	return nil
+}
+
+// putSettings creates or updates all settings that differ, in one request. It deletes none.
+func (a *applier) putSettings(ctx context.Context) error {
+	var settings []any
+	for _, f := range a.d.Fields {
+		if f.list == "settings" && !f.extra {
+			settings = append(settings, a.settingBody(f.item))
+		}
+	}
+
+	if len(settings) == 0 {
+		return nil
+	}
+
+	op := a.d.local.settingsOp("bulk", a.org)
+	op.Query = map[string][]string{"no_delete": {"true"}}
+	return a.call(ctx, op, map[string]any{"newOrUpdatedSettings": settings})
+}
+
+// settingBody returns the local setting with the given key, in the form that is sent to the server.
+func (a *applier) settingBody(key string) *ordered.Object {
+	local := items(a.d.local.Doc, "settings")[key]
+	body := withoutServerFields(local)
+	if old := items(a.d.server.Doc, "settings")[key]; old != nil && isUnknownSecret(body) {
+		// Send back what the server returned. Both the value and its mask leave the secret unchanged.
+		body.SetValueForKey("value", old.Get("value"))
+	}
+
+	if !isEmpty(body.Get("hosts")) || !isEmpty(body.Get("sealed")) {
+		return withOrigin(body, local)
+	}
+
+	return body
+}
+
+// uploadAndPrune uploads the file contents that differ. If pruning is enabled, it also deletes the settings, files and
+// parameters that only the server has.
+func (a *applier) uploadAndPrune(ctx context.Context) error {
+	o := a.d.local
+	for _, f := range a.d.Fields {
+		prune := f.extra && a.how.Prune
+		var err error
+		switch {
+		case f.list == contentPart:
+			err = a.upload(ctx, o, f.item)
+		case prune && f.list == "settings":
+			err = a.call(ctx, o.settingsOp("delete", a.org, "key", f.item), nil)
+		case prune:
+			err = a.call(ctx, o.op(f.list+".delete", a.org, itemParam(f.list), f.item), nil)
+		}
+
+		if err != nil {
+			return fmt.Errorf("%s: %w", f.Name, err)
+		}
+	}
+
+	return nil
+}
+
+// itemParam returns the path parameter for an item of a list.
+func itemParam(list string) string {
 	return map[string]string{"files": "file", "parameters": "param"}[list]
 }
 
-// without returns an item without the fields that the server sets.
-func without(item *ordered.Object) *ordered.Object {
+// withoutServerFields returns an item without the fields that the server sets.
+func withoutServerFields(item *ordered.Object) *ordered.Object {
 	if item == nil {
 		return nil
 	}
@@ -311,12 +372,12 @@ func without(item *ordered.Object) *ordered.Object {
 	return out
 }
 
-// document sends the object's own fields.
-func (a *applier) document(ctx context.Context) error {
+// putDocument sends the object's own fields.
+func (a *applier) putDocument(ctx context.Context) error {
 	o := a.d.local
 	doc := ordered.New()
 	for _, key := range o.Doc.Keys() {
-		if o.sent(key) && (o.owner != nil || key != o.Type.NameField) {
+		if o.isOwnField(key) && (o.owner != nil || key != o.Type.NameField) {
 			doc.SetValueForKey(key, o.Doc.Get(key))
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/api/archive"
@@ -12,41 +11,65 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// Check returns a warning for each part of a folder that Apply ignores. server is nil if the organization does not
-// exist. The error is Invalid if the folder contradicts itself.
+// Check returns a warning for each part of the local directory that Apply would ignore. server is nil if the
+// organization does not exist. Check returns an Invalid error if the directory contradicts itself.
 func Check(local, server *Tree) (warnings []string, err error) {
 	warnings = local.ignoredFiles()
-	have := server.objectsByPath()
-	below := map[string][]string{}
+	onServer := server.objectsByPath()
+	members := map[string][]string{} // object names by collection path
 	for _, o := range local.all().Objects {
 		if o.owner != nil {
-			below[collection(o.owner, o.Type)] = append(below[collection(o.owner, o.Type)], o.name)
+			members[collection(o.owner, o.Type)] = append(members[collection(o.owner, o.Type)], o.name)
 		}
 	}
 
 	for _, o := range local.Objects {
-		old := ordered.New()
-		if have[o.home] != nil {
-			old = have[o.home].Doc
+		exists := onServer[o.home] != nil
+		serverDoc := ordered.New()
+		if exists {
+			serverDoc = onServer[o.home].Doc
 		}
 
-		warnings = append(warnings, o.ignoredParts(old)...)
-		for _, t := range model.TypesOf(o.Type.Name) {
-			if !o.Doc.Has(t.Path) || !slices.Contains(o.Type.Computed, t.Path) {
-				continue
-			}
+		warnings = append(warnings, o.ignoredParts(serverDoc)...)
+		mismatches, err := o.checkChildLists(members, serverDoc, exists)
+		if err != nil {
+			return nil, err
+		}
 
-			listed := names(o.Doc.Get(t.Path))
-			files := slices.Sorted(slices.Values(below[collection(o, t)]))
-			edited := !slices.Equal(listed, names(old.Get(t.Path)))
-			text := fmt.Sprintf("%s: %q is %q, but the files beside it describe %q", o.file, t.Path, listed, files)
-			switch {
-			case slices.Equal(listed, files):
-			case o.Type.Name == "host" && edited:
-				return nil, model.Errorf(model.Invalid, "%s: make them agree, or remove the field; nothing was done", text)
-			case o.Type.Name == "host", edited && have[o.home] != nil:
-				warnings = append(warnings, text+": the files count, so correct or remove the field")
-			}
+		warnings = append(warnings, mismatches...)
+	}
+
+	return warnings, nil
+}
+
+// checkChildLists compares the lists of child names in the object's document, such as a host's applications, with the
+// files that describe those children. members holds the names in the files, by collection path. exists reports whether
+// the server has the object.
+//
+// The server computes these lists, so editing one has no effect, and a mismatch is worth a warning. For an edited list
+// of a host it is an Invalid error.
+func (o *Object) checkChildLists(
+	members map[string][]string, serverDoc *ordered.Object, exists bool,
+) ([]string, error) {
+	var warnings []string
+	for _, t := range model.TypesOf(o.Type.Name) {
+		if !o.Doc.Has(t.Path) || !slices.Contains(o.Type.Computed, t.Path) {
+			continue
+		}
+
+		listed := names(o.Doc.Get(t.Path))
+		files := slices.Sorted(slices.Values(members[collection(o, t)]))
+		if slices.Equal(listed, files) {
+			continue
+		}
+
+		edited := !slices.Equal(listed, names(serverDoc.Get(t.Path)))
+		text := fmt.Sprintf("%s: %q is %q, but the files beside it describe %q", o.file, t.Path, listed, files)
+		switch {
+		case o.Type.Name == "host" && edited:
+			return nil, model.Errorf(model.Invalid, "%s: make them agree, or remove the field; nothing was done", text)
+		case o.Type.Name == "host", edited && exists:
+			warnings = append(warnings, text+": the files count, so correct or remove the field")
 		}
 	}
 
@@ -55,7 +78,7 @@ func Check(local, server *Tree) (warnings []string, err error) {
 
 func (t *Tree) ignoredFiles() (warnings []string) {
 	for _, file := range t.ignored {
-		warnings = append(warnings, file+" is ignored: the layout has no such file or folder")
+		warnings = append(warnings, file+" is ignored: the layout has no such file or directory")
 	}
 
 	return warnings
@@ -97,14 +120,14 @@ func names(v any) (all []string) {
 	return all
 }
 
-// ignoredParts returns a warning for each field and file of an object that says something which Apply does not make
-// true.
+// ignoredParts returns a warning for each field and file of the object that Apply ignores. server is the object's
+// document on the server.
 func (o *Object) ignoredParts(server *ordered.Object) (warnings []string) {
 	for at := o.owner; at != nil; at = at.owner {
 		if v := o.Doc.Get(at.Type.Name); at.owner != nil && !isEmpty(v) && v != at.name &&
 			slices.Contains(o.Type.Computed, at.Type.Name) {
 			warnings = append(warnings,
-				fmt.Sprintf("%s: %q is ignored: the folder says that it is %q", o.file, at.Type.Name, at.name))
+				fmt.Sprintf("%s: %q is ignored: its directory says that it is %q", o.file, at.Type.Name, at.name))
 		}
 	}
 
@@ -122,8 +145,9 @@ func (o *Object) ignoredParts(server *ordered.Object) (warnings []string) {
 	return warnings
 }
 
-// values returns all values in a document by path, like "settings/port/value".
-func values(doc *ordered.Object) map[string]any {
+// flatten flattens a document into a map from paths, such as "settings/port/value", to values. Nested objects and lists
+// get an entry too.
+func flatten(doc *ordered.Object) map[string]any {
 	all := map[string]any{}
 	var add func(at string, v any)
 	add = func(at string, v any) {
@@ -131,14 +155,7 @@ func values(doc *ordered.Object) map[string]any {
 		switch v := v.(type) {
 		case []any:
 			for i, item := range v {
-				name := strconv.Itoa(i)
-				for _, id := range []string{"key", "name"} {
-					if text, ok := field(item, id).(string); ok {
-						name = text
-					}
-				}
-
-				add(at+"/"+name, item)
+				add(at+"/"+archive.ItemName(item, i), item)
 			}
 		case *ordered.Object:
 			for _, key := range v.Keys() {
@@ -151,14 +168,14 @@ func values(doc *ordered.Object) map[string]any {
 	return all
 }
 
-// isMask reports whether a value stands for a secret, or for a URL with one.
+// isMask reports whether v is the placeholder for a hidden secret, or a URL that contains the placeholder.
 func isMask(v any) bool {
 	text, ok := v.(string)
 	return ok && archive.MaskedFields("", text) != nil
 }
 
-// NeedsSecrets reports whether a folder has a value where the server's tree has a mask. Then only the secret can tell
-// whether they differ.
+// NeedsSecrets reports whether the local tree has a real value where the server's tree has a mask. In that case the
+// caller must fetch the secrets to find out whether the two differ.
 func NeedsSecrets(local, server *Tree) bool {
 	have := server.byPath()
 	for _, o := range local.Objects {
@@ -166,8 +183,8 @@ func NeedsSecrets(local, server *Tree) bool {
 			continue
 		}
 
-		ours := values(o.Doc)
-		for at, v := range values(have[o.home].Doc) {
+		ours := flatten(o.Doc)
+		for at, v := range flatten(have[o.home].Doc) {
 			if isMask(v) && ours[at] != nil && !isMask(ours[at]) {
 				return true
 			}
@@ -177,15 +194,15 @@ func NeedsSecrets(local, server *Tree) bool {
 	return false
 }
 
-// MissingSecrets returns the secrets whose values neither the folder nor the same place on the server has, like
-// "environments/Dev settings/password". server may be nil.
+// MissingSecrets returns the paths of the secrets that would have no value after Apply, such as "environments/Dev
+// settings/password". These are masked or absent locally, and the server has no value to keep. server may be nil.
 func MissingSecrets(local, server *Tree) (missing []string) {
 	have := server.objectsByPath()
 	for _, o := range local.Objects {
-		ours := values(o.Doc)
+		ours := flatten(o.Doc)
 		theirs := map[string]any{}
 		if old := have[o.home]; old != nil && old.name == o.name { // another platform of a host has new settings
-			theirs = values(old.Doc)
+			theirs = flatten(old.Doc)
 		}
 
 		for key, setting := range items(o.Doc, "settings") {
@@ -210,20 +227,17 @@ func holdsSecret(item *ordered.Object) bool {
 	return v != nil && (archive.MaskedFields("", v) != nil || model.ParseSecrecy(model.ToJSON(item.Get("schema"))) != nil)
 }
 
-// Deletable returns the differences that may be applied. Without prune that is all but deletions. Secrets and hosts
-// with machines are never pruned, since a folder cannot bring them back: kept has a message for each. The error is
-// Conflict if an object would be deleted or replaced together with a secret.
+// Deletable filters the differences down to the ones that are safe to apply. Without prune, it drops those that only
+// delete.
+//
+// Secrets and hosts with machines are never pruned, because a directory cannot restore them. kept has a message for
+// each one that was spared. If deleting or replacing an object would also destroy a secret inside it, Deletable returns
+// a Conflict error.
 func Deletable(all []Difference, prune bool) (out []Difference, kept []string, err error) {
 	for _, d := range all {
-		d.Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f Field) bool {
-			secret := prune && f.extra && holdsSecret(items(d.server.Doc, f.list)[f.item])
-			if secret {
-				kept = append(kept, fmt.Sprintf("%s of %s is not pruned, since it is a secret: delete it with muster %s delete",
-					f.Name, d.Title(), strings.TrimSuffix(f.list, "s")))
-			}
-
-			return secret
-		})
+		if prune {
+			kept = append(kept, d.spareSecrets()...)
+		}
 
 		if (d.Extra() && !prune) || (d.Action == Update && len(d.Fields) == 0) {
 			continue
@@ -231,17 +245,16 @@ func Deletable(all []Difference, prune bool) (out []Difference, kept []string, e
 
 		lost := d.lostObjects()
 		if i := slices.IndexFunc(lost, func(o *Object) bool { return o.Instance != nil }); i >= 0 {
-			kept = append(kept,
-				fmt.Sprintf(
-					"%s is not pruned, since %s has a machine: add it to the folder, or use muster machine destroy or forget",
-					d.Title(), lost[i].Title()))
+			kept = append(kept, fmt.Sprintf(
+				"%s is not pruned, since %s has a machine: add it to the directory, or use muster machine destroy or forget",
+				d.Title(), lost[i].Title()))
 			continue
 		}
 
 		for _, o := range lost {
 			if name := d.lostSecret(o); name != "" {
 				return nil, nil, model.Errorf(model.Conflict, "%s would be deleted with the secret %s of %s: "+
-					"delete the secret first, or add it to the folder; nothing was done",
+					"delete the secret first, or add it to the directory; nothing was done",
 					d.Title(), name, o.Title())
 			}
 		}
@@ -250,6 +263,23 @@ func Deletable(all []Difference, prune bool) (out []Difference, kept []string, e
 	}
 
 	return out, kept, nil
+}
+
+// spareSecrets removes the deletions of secret settings and parameters from d, and returns a message for each. It
+// replaces d.Fields instead of modifying the slice.
+func (d *Difference) spareSecrets() (messages []string) {
+	d.Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f Field) bool {
+		if !f.extra || !holdsSecret(items(d.server.Doc, f.list)[f.item]) {
+			return false
+		}
+
+		messages = append(messages, fmt.Sprintf(
+			"%s of %s is not pruned, since it is a secret: delete it with muster %s delete",
+			f.Name, d.Title(), strings.TrimSuffix(f.list, "s")))
+		return true
+	})
+
+	return messages
 }
 
 // lostObjects returns the objects of the server that applying the difference deletes or replaces.
@@ -265,7 +295,7 @@ func (d *Difference) lostObjects() []*Object {
 func (d *Difference) lostSecret(o *Object) string {
 	for _, list := range []string{"settings", "parameters"} {
 		byName := items(o.Doc, list)
-		for _, name := range order(o.Doc, list) {
+		for _, name := range itemNames(o.Doc, list) {
 			if o.embeds(list) && holdsSecret(byName[name]) && (d.local == nil || items(d.local.Doc, list)[name] == nil) {
 				return list + "/" + name
 			}

@@ -20,12 +20,12 @@ import (
 
 // Actions of a Difference.
 const (
-	Create = "create" // only the folder has the object
+	Create = "create" // only the directory has the object
 	Update = "update" // both have the object, with differences
 	Delete = "delete" // only the server has the object
 )
 
-// Difference is an object that differs between the server and the folder.
+// Difference is an object that differs between the server and the directory.
 type Difference struct {
 	Action string  `json:"action"`
 	Kind   string  `json:"kind"`
@@ -33,7 +33,8 @@ type Difference struct {
 	Fields []Field `json:"fields,omitempty"` // of an update
 
 	local, server *Object
-	all           []*Object // of the server, also outside of the compared part
+	// all lists every object on the server, including objects outside the compared part. Only deletions set it.
+	all []*Object
 }
 
 // Field is one difference in an object. It never contains a secret.
@@ -41,7 +42,8 @@ type Field struct {
 	Name   string `json:"field"` // "description", "settings/port", "files/nginx.conf content"
 	Server any    `json:"server,omitempty"`
 	Folder any    `json:"folder,omitempty"`
-	Diff   string `json:"diff,omitempty"` // for texts of several lines: a diff from the server's to the folder's
+	// Diff is a unified diff from the server's value to the local value. It replaces both for multiline strings.
+	Diff string `json:"diff,omitempty"`
 
 	list, item string // a list and the name of an item; or contentPart and the name of the content
 	extra      bool   // only the server has it
@@ -49,7 +51,7 @@ type Field struct {
 
 const contentPart = "content"
 
-// Title returns the object's name for people, like "host Dev/web1".
+// Title returns a human-readable name for the object, such as "host Dev/web1".
 func (d *Difference) Title() string {
 	if d.local != nil {
 		return d.local.Title()
@@ -58,14 +60,17 @@ func (d *Difference) Title() string {
 	return d.server.Title()
 }
 
-// Extra reports whether the difference is only that the server has more, so that applying it means deleting.
+// Extra reports whether applying the difference would only delete things that the server has and the directory lacks.
 func (d *Difference) Extra() bool {
 	return d.Action == Delete ||
 		(d.Action == Update && !slices.ContainsFunc(d.Fields, func(f Field) bool { return !f.extra }))
 }
 
-// Compare compares a folder with a server; server is nil if the organization does not exist. The differences are in the
-// order in which they can be applied: first creations and updates, then deletions, innermost first.
+// Compare returns the differences between a local tree and the server's tree. server is nil if the organization does
+// not exist.
+//
+// The differences are in an order in which they can be applied: creations and updates first, then deletions in reverse
+// order of creation. An object is only deleted if the local tree lists its collection completely.
 func Compare(local, server *Tree) []Difference {
 	have := map[string]*Object{}
 	if server != nil {
@@ -77,7 +82,7 @@ func Compare(local, server *Tree) []Difference {
 		d := Difference{Action: Create, Kind: o.Type.Title, Path: o.home, local: o, server: have[o.home]}
 		if d.server != nil {
 			d.Action = Update
-			d.Fields = fields(o, d.server)
+			d.Fields = diffObject(o, d.server)
 		}
 
 		if d.server == nil || len(d.Fields) > 0 {
@@ -137,8 +142,8 @@ func isSetOnOneSide(key string, a, b any) bool {
 	return (a == nil) != (b == nil) && optionalFields()[key]
 }
 
-// sent reports whether a field is compared and sent as a whole.
-func (o *Object) sent(field string) bool {
+// isOwnField reports whether a field is compared and sent as part of the object's own document.
+func (o *Object) isOwnField(field string) bool {
 	return !slices.Contains(o.Type.Computed, field) && !slices.Contains(serverFields(), field) && !o.embeds(field)
 }
 
@@ -147,56 +152,76 @@ func (o *Object) embeds(field string) bool {
 	return (field == "settings" && o.Type.Settings) || ((field == "files" || field == "parameters") && o.Type.Files)
 }
 
-// fields returns the differences of one object.
-func fields(local, server *Object) []Field {
+// diffObject returns the differences between the local and the server's version of one object: first in its document,
+// then in its file contents and trees. Keys that the local document lacks are not compared.
+func diffObject(local, server *Object) []Field {
 	var out []Field
 	for _, key := range local.Doc.Keys() {
-		a := server.plain(key)
-		b := local.plain(key)
-		if local.whole && isProcedure(local.Type) {
-			a = rewrite(key, a, withoutRanks)
-		}
-
-		switch {
-		case local.embeds(key) && b != nil:
-			out = append(out, itemFields(key, server.Doc, local)...)
-		case key == "labels" && local.Type.Name == "host": // replaced as a whole, and no key has a special meaning
-			if !equal(a, b) && (a != nil || !isEmpty(b)) {
-				out = append(out, newField(Field{Name: key}, a, b))
-			}
-		case local.sent(key) &&
-			(!matches(a, b) || isSetOnOneSide(key, a, b) || ((local.whole || key == "waves") && !matches(b, a))):
-			shownA := local.withoutSecrets(key, a)
-			shownB := local.withoutSecrets(key, b)
-			out = append(out, newField(Field{Name: key}, shownA, shownB))
-		}
+		out = append(out, diffKey(local, server, key)...)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(local.Contents)) {
-		a := server.Contents[name]
-		b := local.Contents[name]
-		if !isContent(name) || string(a) == string(b) {
+		current := server.Contents[name]
+		desired := local.Contents[name]
+		if !isContent(name) || string(current) == string(desired) {
 			continue
 		}
 
-		out = append(out, contentField(Field{Name: name, list: contentPart, item: name}, a, b))
+		out = append(out, contentField(Field{Name: name, list: contentPart, item: name}, current, desired))
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(local.trees)) {
-		out = append(out, treeFields(name, server.trees[name], local.trees[name])...)
+		out = append(out, diffTree(name, server.trees[name], local.trees[name])...)
 	}
 
 	return out
 }
 
-// contentField adds two contents to a difference, or their sizes if they are binary.
-func contentField(f Field, server, folder []byte) Field {
-	f.Name += " content"
-	if utf8.Valid(server) && utf8.Valid(folder) {
-		return newField(f, string(server), string(folder))
+// diffKey returns the differences in one top-level key of an object's document. A list of settings, files or parameters
+// yields one difference per item.
+func diffKey(local, server *Object, key string) []Field {
+	current := server.plain(key)
+	desired := local.plain(key)
+	if local.whole && isProcedure(local.Type) {
+		current = rewrite(key, current, withoutRanks)
 	}
 
-	return newField(f, len(server), len(folder))
+	if local.embeds(key) && desired != nil {
+		return diffList(key, server.Doc, local)
+	}
+
+	// Labels are compared exactly. They are replaced as a whole, and a label named "version" is just a label.
+	if key == "labels" && local.Type.Name == "host" {
+		if equal(current, desired) || (current == nil && isEmpty(desired)) {
+			return nil
+		}
+
+		return []Field{newField(Field{Name: key}, current, desired)}
+	}
+
+	if !local.isOwnField(key) {
+		return nil
+	}
+
+	// Where the local value is complete, keys that only the server has are differences too.
+	isComplete := local.whole || key == "waves"
+	differs := !matches(current, desired) || isSetOnOneSide(key, current, desired) ||
+		(isComplete && !matches(desired, current))
+	if !differs {
+		return nil
+	}
+
+	return []Field{newField(Field{Name: key}, local.withoutSecrets(key, current), local.withoutSecrets(key, desired))}
+}
+
+// contentField adds two contents to a difference, or their sizes if they are binary.
+func contentField(f Field, server, local []byte) Field {
+	f.Name += " content"
+	if utf8.Valid(server) && utf8.Valid(local) {
+		return newField(f, string(server), string(local))
+	}
+
+	return newField(f, len(server), len(local))
 }
 
 // isContent reports whether a file of an object can be uploaded separately.
@@ -205,14 +230,14 @@ func isContent(name string) bool {
 }
 
 // newField adds the values to a difference.
-func newField(f Field, server, folder any) Field {
+func newField(f Field, server, local any) Field {
 	a, okA := server.(string)
-	b, okB := folder.(string)
+	b, okB := local.(string)
 	if okA && okB && strings.Contains(a+b, "\n") {
 		f.Diff = udiff.Unified("server", "folder", a, b)
 	} else {
 		f.Server = server
-		f.Folder = folder
+		f.Folder = local
 	}
 
 	return f
@@ -232,26 +257,30 @@ func (o *Object) plain(key string) any {
 	return v
 }
 
-// itemFields compares the items of a list.
-func itemFields(list string, server *ordered.Object, o *Object) []Field {
+// diffList compares one list ("settings", "files" or "parameters") of the server's document with the same list of the
+// local object o, matching items by name.
+//
+// An item that only the server has is normally marked as extra, so it is deleted only when pruning. If o describes the
+// list completely, such an item is an ordinary difference, and so is a different order.
+func diffList(list string, server *ordered.Object, o *Object) []Field {
 	var out []Field
 	local := o.Doc
 	whole := o.whole && list != "settings"
 	old := items(server, list)
 	is := items(local, list)
-	for _, name := range order(local, list) {
+	for _, name := range itemNames(local, list) {
 		a := old[name]
 		b := is[name]
 		f := Field{Name: list + "/" + name, list: list, item: name}
 		if list == "settings" {
-			b = statedSetting(b)
+			b = withoutServerValues(b)
 		}
 
 		switch {
 		case list == "settings" && a == nil && isUnknownSecret(b):
-		case list == "settings" && a != nil && !isEmpty(b.Get("generate")) &&
-			!b.Has("value") && isSecret(a) && sameSource(a, b):
-			// It is generated once.
+			// The secret cannot be created without its value. MissingSecrets reports it.
+		case list == "settings" && isAlreadyGenerated(a, b):
+			// A secret is generated only once.
 		case a == nil:
 			out = append(out, newField(f, nil, withoutSecrets(b)))
 		case !matches(a, b), whole && !matches(b, a), list == "settings" && o.source != "" && !sameSource(a, b):
@@ -259,7 +288,7 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 		}
 	}
 
-	for _, name := range order(server, list) {
+	for _, name := range itemNames(server, list) {
 		if is[name] == nil {
 			out = append(out, Field{
 				Name:   list + "/" + name,
@@ -271,8 +300,8 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 		}
 	}
 
-	if whole && out == nil && !slices.Equal(order(server, list), order(local, list)) {
-		out = append(out, Field{Name: "order of " + list, Server: order(server, list), Folder: order(local, list)})
+	if whole && out == nil && !slices.Equal(itemNames(server, list), itemNames(local, list)) {
+		out = append(out, Field{Name: "order of " + list, Server: itemNames(server, list), Folder: itemNames(local, list)})
 	}
 
 	return out
@@ -285,8 +314,9 @@ func sameSource(a, b *ordered.Object) bool {
 	})
 }
 
-// statedSetting returns a setting without what the server supplies. An export has that, too.
-func statedSetting(s *ordered.Object) *ordered.Object {
+// withoutServerValues returns a copy of a setting without the fields that the server fills in, which an export also
+// contains.
+func withoutServerValues(s *ordered.Object) *ordered.Object {
 	s = s.Clone()
 	s.RemoveValueForKey("generated")
 	s.RemoveValueForKey("problem")
@@ -309,8 +339,8 @@ func isUnknownSecret(setting *ordered.Object) bool {
 		(isSecret(setting) && !ok && isEmpty(setting.Get("generate")) && sameSource(setting, ordered.New()))
 }
 
-// withoutSecrets returns a value without secrets and without fields that the server sets. A plain setting becomes its
-// value.
+// withoutSecrets returns a copy of v that is safe to display: secrets are masked, and fields that the server sets are
+// removed. Simple settings are shortened to their value.
 func withoutSecrets(v any) any {
 	switch v := v.(type) {
 	case []any:
@@ -321,38 +351,70 @@ func withoutSecrets(v any) any {
 
 		return out
 	case *ordered.Object:
-		if hosts, ok := v.Get("hosts").(string); ok && v.Has("key") {
-			return tagHosts + " " + hosts
+		if short, ok := shortSetting(v); ok {
+			return short
 		}
 
-		if sealed, ok := v.Get("sealed").(string); ok && v.Has("key") { // its end differs for each value
-			return tagSealed + " ..." + sealed[max(len(sealed)-8, 0):]
-		}
-
-		value, ok := v.ValueForKey("value")
-		if ok && v.Has("key") && !v.Has("name") && v.Get("link") == nil && v.Get("property") == nil {
-			if isSecret(v) || holdsSecret(v) {
-				return archive.Mask
-			}
-
-			return value
-		}
-
-		out := ordered.New()
-		for _, key := range v.Keys() {
-			switch item := v.Get(key); {
-			case isServerField(key, item):
-			case !isEmpty(item) && (isCredential(key) || (key == "value" && (isSecret(v) || holdsSecret(v) || hiddenPair(v)))):
-				out.SetValueForKey(key, archive.Mask)
-			default:
-				out.SetValueForKey(key, withoutSecrets(item))
-			}
-		}
-
-		return out
+		return maskFields(v)
 	}
 
 	return v
+}
+
+// shortSetting returns the single value that displays a setting, masked if it is secret. It returns false if v is not a
+// setting, or is a setting that needs all its fields shown, such as a link.
+func shortSetting(v *ordered.Object) (any, bool) {
+	if !v.Has("key") {
+		return nil, false
+	}
+
+	if hosts, ok := v.Get("hosts").(string); ok {
+		return tagHosts + " " + hosts, true
+	}
+
+	if sealed, ok := v.Get("sealed").(string); ok {
+		// The last characters are enough to tell two sealed values apart.
+		return tagSealed + " ..." + sealed[max(len(sealed)-8, 0):], true
+	}
+
+	value, ok := v.ValueForKey("value")
+	isParameter := v.Has("name")
+	if !ok || isParameter || v.Get("link") != nil || v.Get("property") != nil {
+		return nil, false
+	}
+
+	if isSecret(v) || holdsSecret(v) {
+		return archive.Mask, true
+	}
+
+	return value, true
+}
+
+// maskFields is withoutSecrets for an object that is displayed with all its fields.
+func maskFields(v *ordered.Object) *ordered.Object {
+	out := ordered.New()
+	for _, key := range v.Keys() {
+		item := v.Get(key)
+		switch {
+		case isServerField(key, item):
+			continue
+		case !isEmpty(item) && isSecretField(v, key):
+			out.SetValueForKey(key, archive.Mask)
+		default:
+			out.SetValueForKey(key, withoutSecrets(item))
+		}
+	}
+
+	return out
+}
+
+// isSecretField reports whether the given field of v holds a secret.
+func isSecretField(v *ordered.Object, key string) bool {
+	if key == "value" {
+		return isSecret(v) || holdsSecret(v) || isSecretPair(v)
+	}
+
+	return isCredential(key)
 }
 
 // withoutSecrets returns a field's value without secrets.
@@ -373,55 +435,68 @@ func isCredential(name string) bool {
 	return slices.Contains([]string{"token", "password", "secretKey", "signingSecret"}, name)
 }
 
-// hiddenPair reports whether an object is a header or parameter of a webhook with a secret value.
-func hiddenPair(v *ordered.Object) bool {
+// isSecretPair reports whether an object is a header or parameter of a webhook with a secret value.
+func isSecretPair(v *ordered.Object) bool {
 	name, _ := v.Get("name").(string)
 	marked, pair := v.Get("secret").(bool)
 	return pair && model.Pair{Name: name, Secret: marked}.Hidden()
 }
 
-// matches reports whether the server's value equals the folder's. Fields that the folder does not have are ignored, and
-// null, false, 0 and empty values are equal. Values and schemas of settings and parameters are compared exactly, and so
-// are the entries of "resources". Masked values are unknown, so they are always equal.
+// matches reports whether the server's value satisfies the local value. The comparison is loose: fields that the local
+// value lacks are ignored, and null, false, 0 and empty values are all equal. A local mask matches anything, because
+// the secret behind it is unknown. See fieldMatches for the fields that are compared exactly.
 func matches(server, local any) bool {
-	switch b := local.(type) {
+	switch local := local.(type) {
 	case *ordered.Object:
-		a, ok := server.(*ordered.Object)
-		if !ok {
-			break
+		if server, ok := server.(*ordered.Object); ok {
+			return objectMatches(server, local)
 		}
-
-		keys := b.Keys()
-		isEntry := b.Has("collection")
-		if isEntry {
-			keys = slices.Concat(keys, a.Keys())
-		}
-
-		return !slices.ContainsFunc(keys, func(key string) bool {
-			old := a.Get(key)
-			is := b.Get(key)
-			switch {
-			case key == "risky" && ((old == true && equal(is, ordered.New())) || (is == true && equal(old, ordered.New()))):
-				return false
-			case isEntry, key == "risky", key == "when", key == "each":
-				return !equal(old, is)
-			case isServerField(key, is) && isServerField(key, old):
-				return false
-			case isSetOnOneSide(key, old, is):
-				return true
-			case key == "value" || key == "schema":
-				return old != archive.Mask && is != archive.Mask && !equal(old, is)
-			}
-
-			return !matches(old, is)
-		})
 	case []any:
-		if a, ok := server.([]any); ok {
-			return slices.EqualFunc(a, b, matches)
+		if server, ok := server.([]any); ok {
+			return slices.EqualFunc(server, local, matches)
 		}
 	}
 
 	return local == archive.Mask || (isEmpty(local) && isEmpty(server)) || equal(server, local)
+}
+
+// objectMatches is matches for two objects.
+func objectMatches(server, local *ordered.Object) bool {
+	// An entry of an application's "resources" is compared exactly, including the keys that only the server has.
+	keys := local.Keys()
+	isResource := local.Has("collection")
+	if isResource {
+		keys = slices.Concat(keys, server.Keys())
+	}
+
+	for _, key := range keys {
+		if !fieldMatches(key, server.Get(key), local.Get(key), isResource) {
+			return false
+		}
+	}
+
+	return true
+}
+
+// fieldMatches is matches for one field of an object. The comparison is exact if exact is set, and for fields in which
+// an empty value has a meaning, such as the value of a setting.
+func fieldMatches(key string, server, local any, exact bool) bool {
+	switch {
+	case key == "risky":
+		// Both true and {} mean "risky, with the default options".
+		isShorthand := (server == true && equal(local, ordered.New())) || (local == true && equal(server, ordered.New()))
+		return isShorthand || equal(server, local)
+	case exact, key == "when", key == "each":
+		return equal(server, local)
+	case isServerField(key, local) && isServerField(key, server):
+		return true
+	case isSetOnOneSide(key, server, local):
+		return false
+	case key == "value" || key == "schema":
+		return server == archive.Mask || local == archive.Mask || equal(server, local)
+	}
+
+	return matches(server, local)
 }
 
 func isEmpty(v any) bool {
@@ -437,7 +512,8 @@ func isEmpty(v any) bool {
 	return v == nil || v == "" || v == false
 }
 
-// equal compares values exactly: numbers by value, objects regardless of the order of keys.
+// equal reports whether two decoded JSON values are the same. Numbers are compared by value, so 1 equals 1.0, and the
+// order of an object's keys does not matter.
 func equal(a, b any) bool {
 	switch a := a.(type) {
 	case json.Number:
@@ -498,8 +574,8 @@ func items(doc *ordered.Object, list string) map[string]*ordered.Object {
 	return out
 }
 
-// order returns the names of the items of a list in order.
-func order(doc *ordered.Object, list string) []string {
+// itemNames returns the names of the items of a list in order.
+func itemNames(doc *ordered.Object, list string) []string {
 	var out []string
 	all, _ := doc.Get(list).([]any)
 	for _, item := range all {
@@ -509,4 +585,14 @@ func order(doc *ordered.Object, list string) []string {
 	}
 
 	return out
+}
+
+// isAlreadyGenerated reports whether the local setting asks for a generated secret that the server already has. server
+// may be nil.
+func isAlreadyGenerated(server, local *ordered.Object) bool {
+	if server == nil || isEmpty(local.Get("generate")) || local.Has("value") {
+		return false
+	}
+
+	return isSecret(server) && sameSource(server, local)
 }

@@ -120,7 +120,7 @@ func TestFieldsThatDiffer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var got []string
-			for _, f := range fields(as(t, c.kind, c.local), as(t, c.kind, c.server)) {
+			for _, f := range diffObject(as(t, c.kind, c.local), as(t, c.kind, c.server)) {
 				got = append(got, f.Name)
 			}
 
@@ -134,11 +134,11 @@ func TestFieldsThatDiffer(t *testing.T) {
 // Differences contain no secrets.
 func TestDifferencesHideSecrets(t *testing.T) {
 	const server = `{"token":"planted1","headers":[{"name":"h","value":"planted2","secret":true},{"name":"g","value":"plain"}]}`
-	got := fields(as(t, "webhook", strings.ReplaceAll(server, "planted", "planted-new")), as(t, "webhook", server))
+	got := diffObject(as(t, "webhook", strings.ReplaceAll(server, "planted", "planted-new")), as(t, "webhook", server))
 	got = append(got,
-		fields(as(t, "environment", `{"settings":[{"key":"a","value":"planted3\n","schema":{"secret":true}}]}`),
+		diffObject(as(t, "environment", `{"settings":[{"key":"a","value":"planted3\n","schema":{"secret":true}}]}`),
 			as(t, "environment", `{"settings":[{"key":"a","value":"planted4\n","schema":{"secret":true}}]}`))...)
-	got = append(got, fields(as(t, "application", `{"users":[{"name":"u","password":"planted5"}]}`),
+	got = append(got, diffObject(as(t, "application", `{"users":[{"name":"u","password":"planted5"}]}`),
 		as(t, "application", `{"users":[]}`))...)
 	if len(got) != 4 {
 		t.Errorf("%d fields differ: %+v", len(got), got)
@@ -170,9 +170,9 @@ func FuzzCompare(f *testing.F) {
 		for _, kind := range []string{"application", "environment", "orchestration"} {
 			x := as(t, kind, a)
 			y := as(t, kind, b)
-			_ = fields(x, y)
-			_ = fields(y, x)
-			if got := fields(x, x); len(got) > 0 {
+			_ = diffObject(x, y)
+			_ = diffObject(y, x)
+			if got := diffObject(x, x); len(got) > 0 {
 				t.Errorf("%s differs from itself in %+v", a, got)
 			}
 		}

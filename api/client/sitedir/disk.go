@@ -15,19 +15,21 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// Limits for reading a folder, so that a malicious one cannot fill the memory. The server's limits are lower.
+// Limits for reading a directory, so that a malicious one cannot fill the memory. The server's limits are lower.
 const (
 	maxDocument = 16 << 20  // bytes of a document
 	maxContent  = 64 << 20  // bytes of a content
 	maxBytes    = 512 << 20 // total
-	maxEntries  = 200_000   // files and folders
+	maxEntries  = 200_000   // files and directories
 )
 
-// Read reads a folder. Errors have code model.Invalid and name the file, and the line if its JSON is invalid.
+// Read reads an exported organization from dir. If dir has no definition.json at the top, it is read as part of an
+// organization, such as just its applications. Errors have the code model.Invalid and name the file, and also the line
+// if the file is not valid JSON.
 func Read(dir string) (*Tree, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return nil, model.Errorf(model.Invalid, "the folder cannot be read: %s", err)
+		return nil, model.Errorf(model.Invalid, "the directory cannot be read: %s", err)
 	}
 	defer func() { _ = root.Close() }()
 
@@ -41,11 +43,12 @@ func Read(dir string) (*Tree, error) {
 
 	org := r.layout.Organization()
 
-	// The folder has a part of an organization.
-	if err = r.object(nil, org, archive.Definition, ""); errors.Is(err, fs.ErrNotExist) {
+	err = r.object(nil, org, archive.Definition, "")
+	if errors.Is(err, fs.ErrNotExist) {
+		// The directory holds only part of an organization. Its objects get a placeholder as their owner.
 		part := newObject(org, nil, "")
 		part.Doc = ordered.New()
-		err = cmp.Or(r.below(part, ""), r.noteIgnored(part, ""))
+		err = r.readChildren(part, "")
 	}
 
 	if err != nil {
@@ -54,7 +57,7 @@ func Read(dir string) (*Tree, error) {
 
 	if len(r.tree.Objects) == 0 {
 		return nil, model.Errorf(model.Invalid,
-			"%s is no export of an organization: it has neither %s nor a folder like applications or environments",
+			"%s is not an export of an organization: it has neither %s nor a directory like applications or environments",
 			dir, archive.Definition)
 	}
 
@@ -65,6 +68,7 @@ func Read(dir string) (*Tree, error) {
 	return r.tree, nil
 }
 
+// reader builds a Tree from a directory, and enforces the limits on its size.
 type reader struct {
 	root    *os.Root
 	dir     string
@@ -79,9 +83,9 @@ func (r *reader) errorf(at, format string, args ...any) error {
 	return model.Errorf(model.Invalid, "%s: %s", path.Join(r.dir, at), fmt.Sprintf(format, args...))
 }
 
-// object reads an object from its file, and everything in its folder. If the file does not exist, the error is
-// fs.ErrNotExist.
-func (r *reader) object(owner *Object, t model.Type, file, folder string) error {
+// object reads the object of type t from file, validates it, and adds it to the tree, followed by everything in its
+// directory. owner is nil for the organization. If the file does not exist, the error wraps fs.ErrNotExist.
+func (r *reader) object(owner *Object, t model.Type, file, dir string) error {
 	b, err := r.file(file, maxDocument)
 	if err != nil {
 		return err
@@ -94,7 +98,7 @@ func (r *reader) object(owner *Object, t model.Type, file, folder string) error 
 
 	name, ok := doc.Get(t.NameField).(string)
 	if !ok {
-		return r.errorf(file, "%q is missing: it must be a text, the name", t.NameField)
+		return r.errorf(file, "%q is missing: set it to the object's name", t.NameField)
 	}
 
 	if err := model.CheckName(t.Title, name); err != nil {
@@ -119,16 +123,16 @@ func (r *reader) object(owner *Object, t model.Type, file, folder string) error 
 		return nil
 	}
 
-	if err := r.contents(o, folder); err != nil {
+	if err := r.contents(o, dir); err != nil {
 		return err
 	}
 
-	return cmp.Or(r.below(o, folder), r.noteIgnored(o, folder))
+	return r.readChildren(o, dir)
 }
 
-// noteIgnored records the entries of an object's folder that the layout has no place for. Hidden files and
-// documentation do not count.
-func (r *reader) noteIgnored(o *Object, folder string) error {
+// noteIgnored records the entries in an object's directory that are not part of the layout, so that Check can warn
+// about them. Hidden files, READMEs and licenses are expected there and are not recorded.
+func (r *reader) noteIgnored(o *Object, dir string) error {
 	known := []string{archive.Definition, archive.GroupsFile}
 	for name, has := range map[string]bool{
 		archive.ManifestFile: o.owner == nil,
@@ -150,20 +154,20 @@ func (r *reader) noteIgnored(o *Object, folder string) error {
 		}
 	}
 
-	entries, err := r.list(cmp.Or(folder, "."))
+	entries, err := r.list(cmp.Or(dir, "."))
 	for _, e := range entries {
 		name := e.Name()
-		if !slices.Contains(known, name) && name[0] != '.' && !strings.HasPrefix(name, "README") &&
-			!strings.HasPrefix(name, "LICENSE") {
-			r.tree.ignored = append(r.tree.ignored, path.Join(folder, name))
+		if !slices.Contains(known, name) && !isHiddenOrDoc(name) {
+			r.tree.ignored = append(r.tree.ignored, path.Join(dir, name))
 		}
 	}
 
 	return err
 }
 
-// named adds the applications, the platform or the distribution that a host's document names, if they have no files.
-func (r *reader) named(host *Object, t model.Type) error {
+// addListedChildren adds the applications, platform or distribution (depending on t) that a host's document lists by
+// name. It is used when they have no files of their own, and does nothing for owners other than hosts.
+func (r *reader) addListedChildren(host *Object, t model.Type) error {
 	if host.Type.Name != "host" || host.Doc.Get(t.Path) == nil {
 		return nil
 	}
@@ -207,47 +211,60 @@ func (r *reader) checkList(doc *ordered.Object, list, file string) error {
 	return nil
 }
 
-// below reads the collections in an object's folder.
-func (r *reader) below(owner *Object, folder string) error {
+// readChildren reads all objects that belong to owner from its directory, and records the entries that it ignores.
+func (r *reader) readChildren(owner *Object, dir string) error {
 	for _, t := range r.layout.Children(owner.Type) {
-		at := path.Join(folder, t.Path)
+		read := r.readCollection
 		if t.Single {
-			err := r.object(owner, t, at+".json", "")
-			v, ok := owner.Doc.ValueForKey(t.NameField)
-			if errors.Is(err, fs.ErrNotExist) {
-				r.tree.complete[collection(owner, t)] = ok && (v == nil || v == "") // the owner's document says that there is none
-				err = r.named(owner, t)
-			}
-
-			if err != nil {
-				return err
-			}
-
-			continue
+			read = r.readSingle
 		}
 
-		entries, err := r.list(at)
-		if errors.Is(err, fs.ErrNotExist) {
-			err = r.named(owner, t)
-		} else if err == nil {
-			r.tree.complete[collection(owner, t)] = true
-		}
-
-		if err != nil {
+		if err := read(owner, t, path.Join(dir, t.Path)); err != nil {
 			return err
 		}
+	}
 
-		for _, e := range entries {
-			if err := r.entry(owner, t, path.Join(at, e.Name()), e); err != nil {
-				return err
-			}
+	return r.noteIgnored(owner, dir)
+}
+
+// readSingle reads a child of which owner has at most one, such as a host's platform, from the file base+".json".
+func (r *reader) readSingle(owner *Object, t model.Type, base string) error {
+	err := r.object(owner, t, base+".json", "")
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	// A missing file only means "there is none" if the owner's document says so explicitly.
+	name, ok := owner.Doc.ValueForKey(t.NameField)
+	r.tree.complete[collection(owner, t)] = ok && (name == nil || name == "")
+	return r.addListedChildren(owner, t)
+}
+
+// readCollection reads the children of type t from dir. If dir exists, the collection is complete, so the server's
+// other objects in it can be pruned.
+func (r *reader) readCollection(owner *Object, t model.Type, dir string) error {
+	entries, err := r.list(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r.addListedChildren(owner, t)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	r.tree.complete[collection(owner, t)] = true
+	for _, e := range entries {
+		if err := r.entry(owner, t, path.Join(dir, e.Name()), e); err != nil {
+			return err
 		}
 	}
 
 	return nil
 }
 
-// entry reads the object for an entry of a collection's folder.
+// entry reads the object at path at, which is the entry e of a collection's directory. Depending on t, an object is
+// either a file NAME.json or a directory with definition.json. Anything else is an error, unless it belongs to a tool
+// such as Git.
 func (r *reader) entry(owner *Object, t model.Type, at string, e fs.DirEntry) error {
 	file := at
 	if !archive.Flat(t) {
@@ -267,7 +284,7 @@ func (r *reader) entry(owner *Object, t model.Type, at string, e fs.DirEntry) er
 			return nil
 		}
 
-		return r.errorf(at, "this must be a folder with %s, not a %s", archive.Definition, what(e.Type()))
+		return r.errorf(at, "this must be a directory with %s, not a %s", archive.Definition, describeMode(e.Type()))
 	}
 
 	err := r.object(owner, t, file, at)
@@ -281,30 +298,20 @@ func (r *reader) entry(owner *Object, t model.Type, at string, e fs.DirEntry) er
 	return r.errorf(file, "the file is missing: every object has one")
 }
 
-// contents reads the contents of an object's files, its picture, and the files that only archives use.
-func (r *reader) contents(o *Object, folder string) error {
-	read := func(name, file string) (err error) {
-		b, err := r.file(path.Join(folder, file), maxContent)
-		if err == nil {
-			o.Contents[name] = b
-		} else if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-
-		return err
-	}
-
-	own := []string{archive.GroupsFile}
+// contents reads the files in dir that belong to o but are not objects: its groups, quota, picture, trees, and the
+// contents of its files. All of them are optional.
+func (r *reader) contents(o *Object, dir string) error {
+	extras := []string{archive.GroupsFile}
 	if o.owner == nil {
-		own = append(own, archive.QuotaFile)
+		extras = append(extras, archive.QuotaFile)
 	}
 
 	if o.Type.Picture {
-		own = append(own, archive.PictureFile)
+		extras = append(extras, archive.PictureFile)
 	}
 
-	for _, name := range own {
-		if err := read(name, name); err != nil {
+	for _, name := range extras {
+		if err := r.readOptional(o, name, path.Join(dir, name)); err != nil {
 			return err
 		}
 	}
@@ -313,35 +320,56 @@ func (r *reader) contents(o *Object, folder string) error {
 		return nil
 	}
 
-	if err := r.trees(o, folder); err != nil {
+	if err := r.trees(o, dir); err != nil {
 		return err
 	}
 
-	entries, err := r.list(path.Join(folder, archive.FilesFolder))
+	return r.readFileContents(o, path.Join(dir, archive.FilesFolder))
+}
+
+// readFileContents reads the contents of o's files from dir. A file that o's document does not list is an error.
+func (r *reader) readFileContents(o *Object, dir string) error {
+	entries, err := r.list(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	known := map[string]string{}
-	for _, name := range order(o.Doc, "files") {
-		known[archive.FileName(name, "")] = name
+	// Names may be escaped or shortened on disk, so map them back.
+	declared := map[string]string{}
+	for _, name := range itemNames(o.Doc, "files") {
+		declared[archive.FileName(name, "")] = name
 	}
 
 	for _, e := range entries {
-		at := path.Join(archive.FilesFolder, e.Name())
-		if name, ok := known[e.Name()]; ok {
-			if err := read(path.Join(archive.FilesFolder, name), at); err != nil {
+		file := path.Join(dir, e.Name())
+		if name, ok := declared[e.Name()]; ok {
+			if err := r.readOptional(o, path.Join(archive.FilesFolder, name), file); err != nil {
 				return err
 			}
 		} else if !isForeign(e.Name()) {
-			return r.errorf(path.Join(folder, at), "%s has no file of this name: add it to \"files\", or remove it", o.Title())
+			return r.errorf(file, "%s has no file of this name: add it to \"files\", or remove it", o.Title())
 		}
 	}
 
 	return nil
 }
 
-// list returns the entries of a folder by name. The folder must not be a link.
+// readOptional reads file into o.Contents[name], if the file exists.
+func (r *reader) readOptional(o *Object, name, file string) error {
+	content, err := r.file(file, maxContent)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	if err != nil {
+		return err
+	}
+
+	o.Contents[name] = content
+	return nil
+}
+
+// list returns the entries of a directory by name. The directory must not be a link.
 func (r *reader) list(dir string) ([]fs.DirEntry, error) {
 	info, err := r.root.Lstat(dir)
 	if err != nil {
@@ -349,7 +377,7 @@ func (r *reader) list(dir string) ([]fs.DirEntry, error) {
 	}
 
 	if !info.IsDir() {
-		return nil, r.errorf(dir, "this must be a folder, not a %s", what(info.Mode()))
+		return nil, r.errorf(dir, "this must be a directory, not a %s", describeMode(info.Mode()))
 	}
 
 	all, err := fs.ReadDir(r.root.FS(), dir)
@@ -359,7 +387,7 @@ func (r *reader) list(dir string) ([]fs.DirEntry, error) {
 
 	r.entries += len(all)
 	if r.entries > maxEntries {
-		return nil, r.errorf(dir, "the folder holds more than %d files", maxEntries)
+		return nil, r.errorf(dir, "the directory holds more than %d files", maxEntries)
 	}
 
 	return all, nil
@@ -379,7 +407,7 @@ func (r *reader) file(name string, limit int64) ([]byte, error) {
 	}
 
 	if !info.Mode().IsRegular() {
-		return nil, r.errorf(name, "this must be a plain file, not a %s", what(info.Mode()))
+		return nil, r.errorf(name, "this must be a plain file, not a %s", describeMode(info.Mode()))
 	}
 
 	r.bytes += info.Size()
@@ -404,15 +432,20 @@ func (r *reader) readError(name string, err error) error {
 	return r.errorf(name, "%s", err)
 }
 
-func what(mode fs.FileMode) string {
+func describeMode(mode fs.FileMode) string {
 	switch {
 	case mode&fs.ModeSymlink != 0:
 		return "symbolic link"
 	case mode.IsDir():
-		return "folder"
+		return "directory"
 	case mode.IsRegular():
 		return "plain file"
 	}
 
 	return "device or pipe"
+}
+
+// isHiddenOrDoc reports whether a file is hidden, a README or a license. Such files are ignored without a warning.
+func isHiddenOrDoc(name string) bool {
+	return name[0] == '.' || strings.HasPrefix(name, "README") || strings.HasPrefix(name, "LICENSE")
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// put writes a file, and creates its folders.
+// put writes a file, and creates its directories.
 func put(t testing.TB, dir, file, content string) {
 	t.Helper()
 	path := filepath.Join(dir, file)
@@ -22,7 +22,7 @@ func put(t testing.TB, dir, file, content string) {
 	}
 }
 
-// small returns a folder with an application and a host.
+// small returns a directory with an application and a host.
 func small(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -64,7 +64,7 @@ func TestReadFolder(t *testing.T) {
 	}
 }
 
-// Errors in a folder name the file and the line, before anything is sent.
+// Errors in a directory name the file and the line, before anything is sent.
 func TestHostileFolders(t *testing.T) {
 	link := func(target, name string) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
@@ -91,21 +91,21 @@ func TestHostileFolders(t *testing.T) {
 		make func(*testing.T, string)
 		want string
 	}{
-		"a content that is a link": {
+		"content that is a link": {
 			link("/etc/passwd", "applications/web/files/motd"),
 			"applications/web/files/motd: this must be a plain file, not a symbolic link",
 		},
-		"a link within the folder": {link("definition.json", "applications/web/definition.json"), "symbolic link"},
+		"a link within the directory": {link("definition.json", "applications/web/definition.json"), "symbolic link"},
 		"an object that is a link": {
 			link("../applications/web", "applications/two"),
-			"applications/two: this must be a folder with definition.json, not a symbolic link",
+			"applications/two: this must be a directory with definition.json, not a symbolic link",
 		},
 		"a collection that is a link": {
 			link("applications", "distributions"),
-			"distributions: this must be a folder, not a symbolic link",
+			"distributions: this must be a directory, not a symbolic link",
 		},
-		"a folder that leads outside": {link("/etc", "platforms"), "symbolic link"},
-		"a picture that is a link":    {link("/etc/passwd", "applications/web/thumb"), "symbolic link"},
+		"a directory that leads outside": {link("/etc", "platforms"), "symbolic link"},
+		"a picture that is a link":       {link("/etc/passwd", "applications/web/thumb"), "symbolic link"},
 		"wrong JSON": {
 			with("applications/web/definition.json", "{\n  \"name\": \"web\",\n  oops\n}"),
 			"applications/web/definition.json: the document is not JSON: line 3, column 3",
@@ -147,12 +147,12 @@ func TestHostileFolders(t *testing.T) {
 			with("definition.json", `{"name": "acme", "settings": [1]}`),
 			`item 1 of "settings"`,
 		},
-		"settings that are no list": {
+		"settings that are not a list": {
 			with("definition.json", `{"name": "acme", "settings": {}}`),
 			`"settings" must be a list`,
 		},
 		"an unknown file among contexts": {with("environments/Dev/hosts/h/applications/x.yaml", ""), "only files NAME.json"},
-		"a plain file for a folder":      {with("platforms", "x"), "platforms: this must be a folder, not a plain file"},
+		"a plain file for a directory":   {with("platforms", "x"), "platforms: this must be a directory, not a plain file"},
 		"a huge document": {func(t *testing.T, dir string) {
 			t.Helper()
 			huge(t, filepath.Join(dir, "definition.json"), maxDocument+1)
@@ -161,11 +161,11 @@ func TestHostileFolders(t *testing.T) {
 			t.Helper()
 			huge(t, filepath.Join(dir, "applications/web/files/motd"), maxContent+1)
 		}, "more than"},
-		"a folder of one's own name": {func(t *testing.T, dir string) {
+		"a directory of one's own name": {func(t *testing.T, dir string) {
 			t.Helper()
 			must(t, os.RemoveAll(filepath.Join(dir, "definition.json")),
 				os.MkdirAll(filepath.Join(dir, "definition.json"), 0o700))
-		}, "not a folder"},
+		}, "not a directory"},
 		"nothing that we know": {func(t *testing.T, dir string) {
 			t.Helper()
 			for _, n := range []string{"definition.json", "applications", "environments"} {

@@ -1,10 +1,11 @@
-// Package sitedir stores an organization as a folder of files, in the layout of the published client
-// (docs/reference/api-contract.md, section 4.5). It reads and writes the folder, reads the same from a server, compares
-// both, and applies the folder to the server.
+// Package sitedir compares a directory that describes an organization with a server, and applies the differences.
 //
-// Fields that a document does not have are not changed on the server, and neither are
-// collections without a folder. Fields that only the server sets (uuid, version, state, ...) are not compared.
+// The directory is either a site (muster.yaml and related YAML files) or an export in the JSON layout of ComodIT's
+// client (docs/reference/api-contract.md, section 4.5). The package reads and writes both formats.
 //
-// A folder may come from an untrusted source. Links in it are not followed, its files must be regular and not too
-// large, and its documents are checked before anything is sent.
+// A field or collection that an export omits is left unchanged on the server. Fields that only the server sets, such as
+// uuid, version and state, are never compared.
+//
+// A directory may come from an untrusted source. Symbolic links are not followed, files must be regular and limited in
+// size, and all documents are checked before anything is sent.
 package sitedir

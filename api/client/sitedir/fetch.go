@@ -25,8 +25,8 @@ type FetchOptions struct {
 // maxRequests is the number of concurrent requests.
 const maxRequests = 8
 
-// Fetch reads an organization from a server. It is no snapshot: concurrent changes may be included or not. It returns
-// errors of the client; if the organization does not exist, the code is model.NotFound.
+// Fetch reads an organization from a server, using several concurrent requests. The result is not a snapshot, so it may
+// or may not include concurrent changes. If the organization does not exist, the error has the code model.NotFound.
 func Fetch(ctx context.Context, c *client.Client, org string, how FetchOptions) (*Tree, error) {
 	f := &fetcher{c: c, org: org, how: how, slots: make(chan struct{}, maxRequests), layout: archive.NewLayout()}
 	top := newObject(f.layout.Organization(), nil, org)
@@ -55,7 +55,7 @@ type fetcher struct {
 	done   int
 }
 
-// call sends one request when a slot is free, and returns the answer's tag.
+// call sends one request as soon as a slot is free, and returns the response's ETag.
 func (f *fetcher) call(ctx context.Context, op client.Op, out any) (tag string, err error) {
 	select {
 	case f.slots <- struct{}{}:
@@ -67,7 +67,8 @@ func (f *fetcher) call(ctx context.Context, op client.Op, out any) (tag string, 
 	return f.c.CallTagged(ctx, op, out)
 }
 
-// show reads an object and its contents.
+// show fills in o from the server: its document and ETag, and then either its machine record (for a provisioned host)
+// or its file contents. It does not read o's children.
 func (f *fetcher) show(ctx context.Context, o *Object) error {
 	op := o.op(o.Type.Route+".show", f.org)
 	if !f.how.Secrets {
@@ -84,7 +85,7 @@ func (f *fetcher) show(ctx context.Context, o *Object) error {
 		return fmt.Errorf("read %s: %w", o.Title(), err)
 	}
 
-	o.clear = f.how.Secrets
+	o.hasSecrets = f.how.Secrets
 	if o.owner == nil {
 		o.Doc.RemoveValueForKey("access") // credentials of agents and boot media are not exported
 	}
@@ -113,7 +114,7 @@ func (f *fetcher) show(ctx context.Context, o *Object) error {
 func (f *fetcher) contents(ctx context.Context, o *Object) error {
 	var names []string
 	if o.Type.Files {
-		for _, name := range order(o.Doc, "files") {
+		for _, name := range itemNames(o.Doc, "files") {
 			names = append(names, archive.FilesFolder+"/"+name)
 		}
 	}
@@ -135,12 +136,14 @@ func (f *fetcher) contents(ctx context.Context, o *Object) error {
 	return f.trees(ctx, o)
 }
 
-// onlyByRole reports whether an object is an application on a host of which its roles say everything.
-func onlyByRole(o *Object) bool {
-	return o.Doc.Get("byRole") == true && len(order(o.Doc, "settings"))+len(order(o.Doc, "services")) == 0
+// isOnlyByRole reports whether o is an application that a role installed on a host, with no settings or services of its
+// own. The role already describes it, so it is not exported.
+func isOnlyByRole(o *Object) bool {
+	return o.Doc.Get("byRole") == true && len(itemNames(o.Doc, "settings"))+len(itemNames(o.Doc, "services")) == 0
 }
 
-// subtree reads an object and everything in it, and returns the objects in the order of creation.
+// subtree reads all descendants of o concurrently. It returns o, whose document must already be loaded, followed by the
+// descendants in the order in which they can be created.
 func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	var below []*Object
 	for _, t := range f.layout.Children(o.Type) {
@@ -156,7 +159,7 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	g, ctx := errgroup.WithContext(ctx)
 	for i, sub := range below {
 		g.Go(func() (err error) {
-			if err = f.show(ctx, sub); err == nil && !onlyByRole(sub) {
+			if err = f.show(ctx, sub); err == nil && !isOnlyByRole(sub) {
 				all[i], err = f.subtree(ctx, sub)
 			}
 
@@ -168,7 +171,9 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	out := []*Object{o}
 	for i, list := range all {
 		out = append(out, list...)
-		if names, ok := o.Doc.Get("applications").([]any); ok && err == nil && list == nil { // it was left to its roles
+
+		// An application that was skipped because it comes from a role must also leave the host's list.
+		if names, ok := o.Doc.Get("applications").([]any); ok && err == nil && list == nil {
 			o.Doc.SetValueForKey("applications", slices.DeleteFunc(names, func(name any) bool { return name == below[i].name }))
 		}
 	}
@@ -176,8 +181,8 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	return out, err
 }
 
-// list returns the objects of a collection without their documents. A collection that an older server does not know is
-// empty.
+// list returns owner's children of type t, without their documents. If the server is too old to know the type, the
+// result is empty.
 func (f *fetcher) list(ctx context.Context, owner *Object, t model.Type) (found []*Object, err error) {
 	var list struct {
 		Items []map[string]any `json:"items"`
@@ -196,7 +201,7 @@ func (f *fetcher) list(ctx context.Context, owner *Object, t model.Type) (found 
 			continue
 		}
 
-		if err := model.CheckName(t.Title, name); err != nil { // it becomes a file name
+		if err := model.CheckName(t.Title, name); err != nil { // the name becomes a path, so don't trust the server
 			return nil, fmt.Errorf("list %s of %s: %w", t.Path, owner.Title(), err)
 		}
 

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/library"
 )
 
-// addLibrary adds the applications that the key library names, as if the site described them in that line.
+// addLibrary adds the built-in applications listed under the site's "library" key. Errors in them are reported at the
+// line that lists them.
 func (r *siteReader) addLibrary(top *node) {
 	for _, item := range cmp.Or(top.get("library"), &node{}).items {
 		if item.kind != "string" { // check reports it
@@ -52,7 +53,7 @@ func missingApplication(name string, known []string) string {
 	return chooseOrAdd(name, known, "applications/")
 }
 
-// nameInLibrary names the objects that are as the library has them in the key library of top, and returns the others.
+// nameInLibrary lists the unmodified library applications under top's "library" key, and returns the other objects.
 func nameInLibrary(top *ordered.Object, objects []*Object, docs map[*Object]*ordered.Object) (others []*Object) {
 	var names []any
 	for _, o := range objects {
@@ -70,7 +71,7 @@ func nameInLibrary(top *ordered.Object, objects []*Object, docs map[*Object]*ord
 	return others
 }
 
-// isAsInLibrary reports whether the key library describes all of an object, whose document in a site is doc.
+// isAsInLibrary reports whether o is an unmodified copy of a library application. doc is o's document in site form.
 func (o *Object) isAsInLibrary(doc *ordered.Object) bool {
 	app, err := library.Get(o.name)
 	if err != nil || o.Type.Name != "application" {

@@ -35,7 +35,8 @@ type node struct {
 	items  []*node
 	keys   []string
 	fields map[string]*node
-	folder string // with the files and trees of the object that it describes, or ""
+	// dir is the directory with the files and trees of the object that this node describes, or "".
+	dir string
 }
 
 // at returns the position for messages.
@@ -110,8 +111,9 @@ func (n *node) entry(label string) *node {
 	return nil
 }
 
-// locate returns the node within n that a message of the model is about: that of its leading path like files[1].mode,
-// or else of what it quotes.
+// locate returns the node within n that a validation message refers to, so that the message can be given a line number.
+// It is a heuristic: it follows the path at the start of the message, such as files[1].mode, and then searches there
+// for the first two strings that the message quotes. If nothing matches, it returns n.
 func (n *node) locate(message string) *node {
 	at := n
 	number := 0
@@ -143,7 +145,7 @@ func (n *node) locate(message string) *node {
 	return at
 }
 
-// mistakes collects what is wrong with a site.
+// mistakes collects the errors found in a site, so that the user sees several at a time.
 type mistakes struct {
 	messages []string
 	nodes    int // read so far
@@ -188,10 +190,10 @@ func (m *mistakes) parse(file string, text []byte) *node {
 	case err != nil:
 		line, problem := syntaxError(text, err)
 		m.add(&node{file: file, line: line},
-			"this is not YAML (%s): indent with spaces, give the keys of one object the same indentation, "+
+			"this is not YAML (%s): indent with spaces, align the keys of each object, "+
 				`and quote strings that begin with * or { or contain ": "`, problem)
 	case len(docs) > 1:
-		m.add(&node{file: file, line: docs[1].Line}, "there is a second document: give each its own file")
+		m.add(&node{file: file, line: docs[1].Line}, "there is a second document: put each document in its own file")
 	case len(docs) == 1:
 		return m.convert(file, docs[0], 0)
 	}
@@ -199,7 +201,7 @@ func (m *mistakes) parse(file string, text []byte) *node {
 	return empty
 }
 
-// decodeYAML returns the documents of a text that are not empty.
+// decodeYAML returns the nonempty YAML documents in text.
 func decodeYAML(text []byte) (docs []*yaml.Node, err error) {
 	in := yaml.NewDecoder(bytes.NewReader(text))
 	for {
@@ -216,8 +218,9 @@ func decodeYAML(text []byte) (docs []*yaml.Node, err error) {
 	}
 }
 
-// syntaxError returns the first line with which a text has an error. The parser names the line where the enclosing
-// object begins.
+// syntaxError returns the line that causes the parse error err, and the error's message without a position. The parser
+// only reports where the enclosing object starts, so syntaxError searches for the shortest prefix of text that fails
+// with the same message.
 func syntaxError(text []byte, err error) (line int, problem string) {
 	prefix := regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 	problem = prefix.ReplaceAllString(err.Error(), "")
@@ -234,6 +237,8 @@ func syntaxError(text []byte, err error) (line int, problem string) {
 	}), problem
 }
 
+// convert turns a parsed YAML value into a node, expanding aliases. Aliases can make a small file expand exponentially,
+// so the number of nodes and the depth are limited. Problems are recorded in m, and the result is never nil.
 func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
 	n := &node{file: file, line: y.Line, kind: "null"}
 	m.nodes++
@@ -269,6 +274,8 @@ func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
 	return n
 }
 
+// convertFields fills n with the keys of the YAML mapping y, and reports duplicate keys. It resolves merge keys ("<<")
+// last, so that explicit keys take precedence wherever they appear.
 func (m *mistakes) convertFields(n *node, y *yaml.Node, depth int) {
 	n.kind = "object"
 	n.fields = map[string]*node{}

@@ -18,17 +18,18 @@ import (
 type Object struct {
 	Type     model.Type
 	Doc      *ordered.Object
-	Contents map[string][]byte // by path in the object's folder: "files/nginx.conf", "thumb"
+	Contents map[string][]byte // by path in the object's directory: "files/nginx.conf", "thumb"
 	Instance *ordered.Object   // of a host that has one; only for export
 
 	trees      map[string]*filetree.Tree // of an application, by name
 	name       string
 	file, home string // paths in the layout, from archive.Paths
 	owner      *Object
-	tag        string // tag of the answer
-	clear      bool   // the document has the secrets, not masks
+	tag        string // ETag of the server's response
+	hasSecrets bool   // the document has the secrets, not masks
 	source     string // file and line in a site
-	whole      bool   // what the document lacks is removed on the server
+	// whole means that Doc is complete, so fields that it omits are cleared on the server.
+	whole bool
 }
 
 // newObject returns an object without a document. owner is nil for the organization.
@@ -56,7 +57,7 @@ func (o *Object) within(other *Object) bool {
 // Path returns the object's path in the layout, like "environments/Dev/hosts/web1"; "" for the organization.
 func (o *Object) Path() string { return o.home }
 
-// Title returns the object's name for people, like "host Dev/web1".
+// Title returns a human-readable name for the object, such as "host Dev/web1".
 func (o *Object) Title() string {
 	var names []string
 	for at := o; at.owner != nil; at = at.owner {
@@ -113,14 +114,14 @@ func collection(owner *Object, t model.Type) string { return owner.home + "/" + 
 type Tree struct {
 	Organization string
 	Site         string          // name of the site that it is from, or ""
-	Renamed      bool            // it was written of another organization
+	Renamed      bool            // Rename replaced the organization's original name
 	Objects      []*Object       // in the order of creation
-	ignored      []string        // files in the folder that describe nothing
-	whole        *Tree           // of which Only has made this a part; nil if it is the whole
+	ignored      []string        // files in the directory that describe nothing
+	whole        *Tree           // the tree that Only selected this one from, or nil
 	complete     map[string]bool // the collections of which the tree has all objects
 }
 
-// all returns the tree with what Only has left out.
+// all returns the full tree, including the objects that Only filtered out.
 func (t *Tree) all() *Tree { return cmp.Or(t.whole, t) }
 
 // byPath returns the objects by path.
@@ -133,7 +134,8 @@ func (t *Tree) byPath() map[string]*Object {
 	return all
 }
 
-// Only returns the objects at the paths and below them, or all if there are no paths.
+// Only returns a tree with just the objects at or below the given paths, or t itself if there are no paths. Collections
+// outside the paths no longer count as complete, so nothing in them is pruned.
 func (t *Tree) Only(paths ...string) *Tree {
 	if len(paths) == 0 {
 		return t
@@ -222,7 +224,7 @@ func (t *Tree) Concerns(h model.HostSummary) bool {
 	})
 }
 
-// GivingRoles returns the names of the roles that give applications or settings.
+// GivingRoles returns the names of the roles that assign applications or settings.
 func (t *Tree) GivingRoles() (names []string) {
 	for _, o := range t.Objects {
 		if o.Type.Name == "role" && (!isEmpty(o.Doc.Get("applications")) || !isEmpty(o.Doc.Get("settings"))) {

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// isProcedure reports whether a type is that of orchestrations or pipelines. A site writes their lists in order,
-// without numbers, and their host groups as names.
+// isProcedure reports whether t is the orchestration or pipeline type. In a site, their lists have no position numbers,
+// and their host groups are plain names.
 func isProcedure(t model.Type) bool { return t.Name == "orchestration" || t.Name == "pipeline" }
 
 func isGroupList(key string) bool { return key == "orderedHostGroup" || key == "orderedHostGroups" }
@@ -35,8 +35,8 @@ func (s *shape) simplifyProcedure() {
 	}
 }
 
-// rewrite returns a copy of the value of a key, in which change has replaced the value of each key at any depth. Nil
-// removes a key.
+// rewrite returns a deep copy of v, the value of key, in which change has replaced each value from the top down. List
+// items are passed with an empty key. If change returns nil for a key, the key is removed.
 func rewrite(key string, v any, change func(key string, v any) any) any {
 	switch v := change(key, v).(type) {
 	case []any:
@@ -99,8 +99,8 @@ func withoutRanks(key string, v any) any {
 	return v
 }
 
-// checkProcedure reports the objects that an orchestration or a pipeline names and that the site lacks, and a wrong
-// selector.
+// checkProcedure walks n, which is part of an orchestration or pipeline. It reports invalid selectors, and references
+// to objects that the site top does not define.
 func (r *siteReader) checkProcedure(top, n *node) {
 	for _, item := range n.items {
 		r.checkProcedure(top, item)

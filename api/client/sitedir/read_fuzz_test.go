@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// FuzzRead reads a folder with one random file.
+// FuzzRead reads a directory with one random file.
 func FuzzRead(f *testing.F) {
 	files := []string{
 		"definition.json", "applications/web/definition.json",
@@ -46,7 +46,7 @@ func FuzzRead(f *testing.F) {
 		}
 
 		if got := Compare(tree, tree); len(got) > 0 {
-			t.Fatalf("a folder differs from itself: %+v", got)
+			t.Fatalf("a directory differs from itself: %+v", got)
 		}
 	})
 }

@@ -2,7 +2,8 @@ package sitedir
 
 import "github.com/muster-hq/muster/internal/selector"
 
-// usedFirst returns the objects in their order, except that a role comes after those that it uses.
+// usedFirst returns the objects in their original order, except that each role comes after the roles that its selector
+// refers to, because those must exist first.
 func usedFirst(objects []*Object) []*Object {
 	roles := map[string]*Object{}
 	for _, o := range objects {

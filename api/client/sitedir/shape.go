@@ -25,8 +25,8 @@ const (
 
 func allTags() []string { return []string{tagFile, tagEnv, tagSetting, tagHosts, tagSealed} }
 
-// shape is what may be written at one place of a site. It follows from the types of the model. The checks, the export
-// and the JSON Schema follow from it.
+// shape describes the values that are allowed at one place in a site. Shapes are derived from the model's types, and
+// drive validation, export and the JSON Schema.
 type shape struct {
 	kind     string // as JSON Schema names it; "" for any value
 	doc      string
@@ -52,7 +52,8 @@ func (s *shape) remove(key string) {
 	s.keys = slices.DeleteFunc(s.keys, func(k string) bool { return k == key })
 }
 
-// shapeOf returns the shape of a Go type. template says that it is part of an application.
+// shapeOf derives a shape from a Go type of the model, including only the fields that clients may write. template is
+// set inside applications, where a template string may replace any value.
 func shapeOf(t reflect.Type, template bool) *shape {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -89,7 +90,8 @@ func shapeOf(t reflect.Type, template bool) *shape {
 	return s
 }
 
-// objectShape returns the shape of an object with its settings and the objects in it.
+// objectShape returns the shape of an object of type t as a site writes it. Unlike the API's document, it has no
+// computed fields, its settings are a map, and its children are nested in it by name.
 func objectShape(t model.Type) *shape {
 	s := shapeOf(reflect.TypeOf(t.New()), t.Name == "application")
 	s.template = false
@@ -279,8 +281,9 @@ func proposal(s *shape, n *node) string {
 	return "write one, without quotes"
 }
 
-// Schema returns the JSON Schema of muster.yaml for "site", of the file of one object for the name of its type, and of
-// a file that is split off for its key. Error: Invalid.
+// Schema returns the JSON Schema for a file of a site. The argument is "site" for muster.yaml, a type name such as
+// "role" for a file with one object, or a top-level key such as "roles" for a file that holds that key's value. Any
+// other name is an Invalid error.
 func Schema(of string) ([]byte, error) {
 	site := siteShape()
 	shapes := map[string]*shape{"site": site}
@@ -307,6 +310,8 @@ func Schema(of string) ([]byte, error) {
 	return append(b, '\n'), err
 }
 
+// schema converts the shape to a JSON Schema. Alternative forms of a value, including a template string, are combined
+// with anyOf.
 func (s *shape) schema() map[string]any {
 	out := map[string]any{}
 	if s.kind != "" {

@@ -1,7 +1,6 @@
 package sitedir
 
 import (
-	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -15,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// SiteFile is the file that makes a folder a site.
+// SiteFile is the file that makes a directory a site.
 const SiteFile = "muster.yaml"
 
 // SiteOptions are the options of ReadSite.
@@ -26,18 +25,19 @@ type SiteOptions struct {
 	CheckTemplates func(app *model.Application, contents map[string][]byte) error
 }
 
-// IsSite reports whether a folder is a site.
+// IsSite reports whether a directory is a site.
 func IsSite(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, SiteFile))
 	return err == nil
 }
 
-// ReadSite reads a site folder, and translates it to objects. It needs no server. The error is a *model.Error with code
-// Invalid, and a message with file and line for each of the first mistakes.
+// ReadSite reads and validates the site in dir, and translates it into objects. It does not contact a server. If the
+// site is invalid, the error is a *model.Error with the code Invalid, which lists the first mistakes with their files
+// and lines.
 func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return nil, model.Errorf(model.Invalid, "the folder cannot be read: %s", err)
+		return nil, model.Errorf(model.Invalid, "the directory cannot be read: %s", err)
 	}
 	defer func() { _ = root.Close() }()
 
@@ -48,11 +48,16 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 
 	top, err := r.assemble()
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, model.Errorf(model.Invalid, "%s is no site, since it has no %s: create one with muster init",
+		return nil, model.Errorf(model.Invalid, "%s is not a site, because it has no %s: create one with muster init",
 			dir, SiteFile)
 	}
 
-	if err := cmp.Or(err, r.err()); err != nil {
+	if err != nil {
+		return nil, err
+	}
+
+	// Each stage relies on the previous one, so stop at the first stage that finds mistakes.
+	if err := r.err(); err != nil {
 		return nil, err
 	}
 
@@ -61,7 +66,11 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 		return nil, r.err()
 	}
 
-	if err := cmp.Or(r.translate(top), r.err()); err != nil {
+	if err := r.translate(top); err != nil {
+		return nil, err
+	}
+
+	if err := r.err(); err != nil {
 		return nil, err
 	}
 
@@ -85,7 +94,8 @@ func (r *siteReader) document(name string) (*node, error) {
 	return r.parse(path.Join(r.dir, name), text), nil
 }
 
-// assemble returns muster.yaml with all that is split off into other files.
+// assemble reads all YAML files of the site and merges them into one document, as if everything were written in
+// muster.yaml. Mistakes in the files are recorded in r. The error is for files that cannot be read.
 func (r *siteReader) assemble() (*node, error) {
 	top, err := r.document(SiteFile)
 	if err != nil || (top.kind != "object" && top.kind != "null") {
@@ -100,37 +110,55 @@ func (r *siteReader) assemble() (*node, error) {
 	keys := siteShape().keys
 	types := r.layout.Children(r.layout.Organization())
 	for _, e := range entries {
-		key, isYAML := cutYAML(e.Name())
-		at := &node{file: path.Join(r.dir, e.Name()), line: 1}
-		switch near := typo.Nearest(key, keys); {
-		case e.Name() == SiteFile || key == "" || key[0] == '.':
-		case isYAML && near == key && top.get(key) != nil:
-			r.add(at, "%q is also in %s: keep one", key, top.get(key).at())
-		case isYAML && near == key:
-			part, err := r.document(e.Name())
-			if err != nil {
-				return nil, err
-			}
+		if slices.ContainsFunc(types, func(t model.Type) bool { return t.Path == e.Name() }) {
+			continue // a collection's directory, which is read below
+		}
 
-			top.set(key, part)
-		case slices.ContainsFunc(types, func(t model.Type) bool { return t.Path == e.Name() }):
-		case near == key:
-			r.add(at, "%q cannot be split off in this way: write it in %s, or in %s.yaml", key, SiteFile, key)
-		case (isYAML || e.IsDir()) && near != "":
-			r.add(at, "a site has no such file or folder: did you mean %q?", near+strings.TrimPrefix(e.Name(), key))
-		case isYAML || e.Name() == archive.Definition:
-			r.tree.ignored = append(r.tree.ignored, e.Name())
+		if err := r.addTopLevelFile(top, e, keys); err != nil {
+			return nil, err
 		}
 	}
 
 	for _, t := range types {
-		if err := r.addFolder(top, t); err != nil {
+		if err := r.addCollectionDir(top, t); err != nil {
 			return nil, err
 		}
 	}
 
 	r.addLibrary(top)
 	return top, nil
+}
+
+// addTopLevelFile handles an entry next to muster.yaml. A file KEY.yaml provides the value for one of the top-level
+// keys. A name that resembles a key is reported as a mistake, because ignoring it would silently drop part of the site.
+func (r *siteReader) addTopLevelFile(top *node, e fs.DirEntry, keys []string) error {
+	key, isYAML := cutYAML(e.Name())
+	if e.Name() == SiteFile || key == "" || key[0] == '.' {
+		return nil
+	}
+
+	at := &node{file: path.Join(r.dir, e.Name()), line: 1}
+	nearest := typo.Nearest(key, keys)
+	isKey := nearest == key
+	switch {
+	case isKey && isYAML && top.get(key) != nil:
+		r.add(at, "%q is also in %s: keep one", key, top.get(key).at())
+	case isKey && isYAML:
+		part, err := r.document(e.Name())
+		if err != nil {
+			return err
+		}
+
+		top.set(key, part)
+	case isKey:
+		r.add(at, "%q cannot be split off in this way: write it in %s, or in %s.yaml", key, SiteFile, key)
+	case (isYAML || e.IsDir()) && nearest != "":
+		r.add(at, "a site has no such file or directory: did you mean %q?", nearest+strings.TrimPrefix(e.Name(), key))
+	case isYAML || e.Name() == archive.Definition:
+		r.tree.ignored = append(r.tree.ignored, e.Name())
+	}
+
+	return nil
 }
 
 func cutYAML(name string) (base string, ok bool) {
@@ -141,9 +169,9 @@ func cutYAML(name string) (base string, ok bool) {
 	return strings.CutSuffix(name, ".yml")
 }
 
-// addFolder adds the objects in the folder of a collection: each is NAME.yaml, or a folder NAME with TYPE.yaml, files
-// and trees.
-func (r *siteReader) addFolder(top *node, t model.Type) error {
+// addCollectionDir adds the objects in the directory for type t, such as applications/, to top. Each object is either a
+// file NAME.yaml, or a directory NAME that holds TYPE.yaml and the object's files and trees. The directory is optional.
+func (r *siteReader) addCollectionDir(top *node, t model.Type) error {
 	entries, err := r.list(t.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -152,10 +180,10 @@ func (r *siteReader) addFolder(top *node, t model.Type) error {
 	for _, e := range entries {
 		name, isYAML := cutYAML(e.Name())
 		file := path.Join(t.Path, e.Name())
-		folder := ""
+		dir := ""
 		if e.IsDir() {
 			name = e.Name()
-			folder = file
+			dir = file
 			file = path.Join(file, t.Name+".yaml")
 		}
 
@@ -165,7 +193,7 @@ func (r *siteReader) addFolder(top *node, t model.Type) error {
 
 		if _, err := r.root.Lstat(file); err != nil || (!isYAML && !e.IsDir()) {
 			r.add(&node{file: path.Join(r.dir, t.Path, e.Name()), line: 1},
-				"each %s is a file NAME.yaml, or a folder with %s.yaml: rename or remove this", t.Title, t.Name)
+				"each %s is a file NAME.yaml, or a directory with %s.yaml: rename or remove this", t.Title, t.Name)
 			continue
 		}
 
@@ -174,7 +202,7 @@ func (r *siteReader) addFolder(top *node, t model.Type) error {
 			return err
 		}
 
-		n.folder = folder
+		n.dir = dir
 		r.addObject(top, t.Path, name, n)
 	}
 

@@ -22,16 +22,18 @@ import (
 // maxSecret is the largest file of !file, in bytes.
 const maxSecret = 1 << 20
 
-// translate adds the objects of a site whose shape is checked. It returns only errors of the file system.
+// translate converts the assembled site, whose shape has been checked, into objects in r.tree. Mistakes in the site are
+// recorded in r. The error is only for files that cannot be read.
 func (r *siteReader) translate(top *node) error {
 	r.tree.Site = top.get("site").text()
 	r.tree.Organization = top.get("organization").text()
 	if r.tree.Site == "" {
-		r.add(top, `"site" is missing: give the site a name, like site: shop`)
+		r.add(top, `"site" is missing: name the site, like site: shop`)
 	} else {
 		r.addError(top.get("site"), "site", model.CheckName("site", r.tree.Site))
 	}
 
+	// A site lists hosts at the top as ENVIRONMENT/HOST. Move them into their environments, where the API has them.
 	environments := cmp.Or(top.get("environments"), &node{})
 	for _, key := range cmp.Or(top.get("hosts"), &node{}).keys {
 		n := top.get("hosts").fields[key]
@@ -61,7 +63,9 @@ func chooseOrAdd(name string, known []string, where string) string {
 	return "add it to " + where
 }
 
-// addTranslated adds the object that n describes, and those in it.
+// addTranslated converts n into an object of type t, validates it, and adds it to the tree, followed by its children.
+// top is the whole site, for checking references. owner is nil for the organization, whose name may be empty. Mistakes
+// are recorded in r, and the error is only for files that cannot be read.
 func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name string, n *node) error {
 	if err := model.CheckName(t.Title, name); err != nil && (owner != nil || name != "") {
 		r.add(n, "%v", err)
@@ -69,25 +73,9 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 	}
 
 	o := newObject(t, owner, name)
-	children := r.layout.Children(t)
-	o.Doc = ordered.New()
 	o.source = n.at()
 	o.whole = isProcedure(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
-	o.Doc.SetValueForKey(t.NameField, name)
-	for _, key := range n.keys {
-		switch value := n.get(key); {
-		case value == nil, key == "settings" && t.Settings, t.Single && key == "name":
-		case slices.ContainsFunc(children, func(sub model.Type) bool { return sub.Path == key }):
-		case key == t.NameField && value.text() != name:
-			r.add(value, "%s is %.80q, but its key or file says %q: remove it, or make them agree", key, value.text(), name)
-		case key == "hosts" && t.Name == "role":
-			r.checkSelector(value, value.text())
-			o.Doc.SetValueForKey("q", value.text())
-		default:
-			o.Doc.SetValueForKey(key, r.value(value))
-		}
-	}
-
+	o.Doc = r.ownFields(t, name, n)
 	if isProcedure(t) {
 		r.checkProcedure(top, n)
 		o.Doc = rewrite("", o.Doc, namesAsGroups).(*ordered.Object)
@@ -106,17 +94,40 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 
 	r.validate(top, o, n)
 	r.tree.Objects = append(r.tree.Objects, o)
-	for _, sub := range children {
-		r.tree.complete[collection(o, sub)] = true
-		all := r.members(sub, n.get(sub.Path))
-		for _, key := range all.keys {
-			if err := r.addTranslated(top, o, sub, key, all.fields[key]); err != nil {
+	for _, childType := range r.layout.Children(t) {
+		r.tree.complete[collection(o, childType)] = true
+		children := r.members(childType, n.get(childType.Path))
+		for _, key := range children.keys {
+			if err := r.addTranslated(top, o, childType, key, children.fields[key]); err != nil {
 				return err
 			}
 		}
 	}
 
 	return nil
+}
+
+// ownFields returns the API document for the object that n describes, without its settings and children.
+func (r *siteReader) ownFields(t model.Type, name string, n *node) *ordered.Object {
+	doc := ordered.New()
+	doc.SetValueForKey(t.NameField, name)
+	for _, key := range n.keys {
+		value := n.get(key)
+		isChild := slices.ContainsFunc(r.layout.Children(t), func(child model.Type) bool { return child.Path == key })
+		switch {
+		case value == nil, isChild, key == "settings" && t.Settings, t.Single && key == "name":
+			continue
+		case key == t.NameField && value.text() != name:
+			r.add(value, "%s is %.80q, but its key or file says %q: remove it, or make them agree", key, value.text(), name)
+		case key == "hosts" && t.Name == "role": // the API calls a role's selector "q"
+			r.checkSelector(value, value.text())
+			doc.SetValueForKey("q", value.text())
+		default:
+			doc.SetValueForKey(key, r.value(value))
+		}
+	}
+
+	return doc
 }
 
 // members returns a collection as an object by names. It may be written as a list of names, and a single object as its
@@ -145,7 +156,7 @@ func numberAsString(v any, key string) {
 	}
 }
 
-// value returns a node as a JSON value.
+// value converts a node to a JSON value, replacing !env and !file with the secrets that they refer to.
 func (r *siteReader) value(n *node) any {
 	switch {
 	case n.tag == tagFile || n.tag == tagEnv:
@@ -163,7 +174,7 @@ func (r *siteReader) value(n *node) any {
 			out.SetValueForKey(key, r.value(n.fields[key]))
 		}
 
-		// A header or parameter of a webhook.
+		// Outside of settings, only a webhook's header or parameter can have a tagged value. Mark it as secret.
 		if tag := cmp.Or(n.get("value"), &node{}).tag; tag != "" && n.tag != tagSetting {
 			out.SetValueForKey("secret", true)
 		}
@@ -174,7 +185,9 @@ func (r *siteReader) value(n *node) any {
 	return n.scalar
 }
 
-// secret returns the value of !env or !file. A file of one line loses its newline.
+// secret returns the secret that an !env or !file node refers to, and records a mistake if it is missing or invalid.
+// The trailing newline of a single-line file is removed. Without SiteOptions.Getenv, secret reads nothing and returns a
+// mask.
 func (r *siteReader) secret(n *node) string {
 	if r.how.Getenv == nil {
 		return archive.Mask
@@ -194,7 +207,7 @@ func (r *siteReader) secret(n *node) string {
 	}
 
 	var b []byte
-	f, err := os.Open(name) // it may be outside of the folder, or a pipe
+	f, err := os.Open(name) // not r.root, because a secret may be outside the site, or a pipe
 	if err == nil {
 		b, err = io.ReadAll(io.LimitReader(f, maxSecret+1))
 		_ = f.Close()
@@ -214,7 +227,8 @@ func (r *siteReader) secret(n *node) string {
 	return text
 }
 
-// settings returns the list of settings that an object by keys stands for.
+// settings converts a site's map of settings, which may be nil, to the list that the API expects, and validates each
+// setting. A value that comes from !env or !file is marked as secret.
 func (r *siteReader) settings(all *node) []any {
 	list := []any{}
 	for _, key := range cmp.Or(all, &node{}).keys {
@@ -244,20 +258,19 @@ func (r *siteReader) settings(all *node) []any {
 			doc.SetValueForKey("schema", schema)
 		}
 
-		if s, err := model.Decode[model.Setting](model.ToJSON(doc)); err != nil ||
-			(len(doc.Keys()) > 1 && s.Validate() != nil) {
-			r.add(n, "setting %.80q: %v", key, cmp.Or(err, s.Validate()))
+		if err := validateSetting(doc); err != nil {
+			r.add(n, "setting %.80q: %v", key, err)
 		}
 
-		r.checkSupplied(n, doc)
+		r.checkValueSource(n, doc)
 		list = append(list, doc)
 	}
 
 	return list
 }
 
-// checkSupplied checks the selector or the sealed text of a setting.
-func (r *siteReader) checkSupplied(n *node, doc *ordered.Object) {
+// checkValueSource checks the selector or the sealed text of a setting.
+func (r *siteReader) checkValueSource(n *node, doc *ordered.Object) {
 	hosts, _ := doc.Get("hosts").(string)
 	sealed, _ := doc.Get("sealed").(string)
 	switch {
@@ -270,29 +283,16 @@ func (r *siteReader) checkSupplied(n *node, doc *ordered.Object) {
 
 func (r *siteReader) checkSelector(n *node, text string) {
 	if _, err := selector.Parse(text); err != nil {
-		r.add(n, "this is no selector: %v; see muster help selectors", err)
+		r.add(n, "this is not a selector: %v; see muster help selectors", err)
 	}
 }
 
-// addContents reads the files and trees of an object, and moves the contents in its document to where these are.
+// addContents fills o.Contents from the object's directory, if it has one, and from the contents that are written
+// inline in its document, which it removes there. It also names each unnamed parameter after its key.
 func (r *siteReader) addContents(o *Object, n *node) error {
-	if n.folder != "" {
-		if err := r.contents(o, n.folder); err != nil {
+	if n.dir != "" {
+		if err := r.readObjectDir(o, n.dir); err != nil {
 			return err
-		}
-
-		entries, err := r.list(n.folder)
-		if err != nil {
-			return err
-		}
-
-		for _, e := range entries {
-			known := slices.Contains([]string{o.Type.Name + ".yaml", archive.FilesFolder,
-				archive.TreesFolder, archive.PictureFile}, e.Name())
-			if !known && e.Name()[0] != '.' && !strings.HasPrefix(e.Name(), "README") &&
-				!strings.HasPrefix(e.Name(), "LICENSE") {
-				r.tree.ignored = append(r.tree.ignored, path.Join(n.folder, e.Name()))
-			}
 		}
 	}
 
@@ -316,7 +316,7 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 
 		if o.Contents[archive.FilesFolder+"/"+name] != nil {
 			r.add(cmp.Or(n.get("files").find(name), n), "file %q has a content here, and one in %s/%s: keep one",
-				name, n.folder, archive.FilesFolder)
+				name, n.dir, archive.FilesFolder)
 		}
 
 		o.Contents[archive.FilesFolder+"/"+name] = []byte(content)
@@ -325,7 +325,29 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 	return nil
 }
 
-// validate checks what the server would check of an object alone, and that the site has the applications that it names.
+// readObjectDir reads the files, trees and picture in an object's directory, and records the entries that it ignores.
+func (r *siteReader) readObjectDir(o *Object, dir string) error {
+	if err := r.contents(o, dir); err != nil {
+		return err
+	}
+
+	entries, err := r.list(dir)
+	if err != nil {
+		return err
+	}
+
+	known := []string{o.Type.Name + ".yaml", archive.FilesFolder, archive.TreesFolder, archive.PictureFile}
+	for _, e := range entries {
+		if !slices.Contains(known, e.Name()) && !isHiddenOrDoc(e.Name()) {
+			r.tree.ignored = append(r.tree.ignored, path.Join(dir, e.Name()))
+		}
+	}
+
+	return nil
+}
+
+// validate records the mistakes in o, which was translated from n. It checks that the site defines the applications
+// that a role or host refers to, and runs the server's checks that need no other objects.
 func (r *siteReader) validate(top *node, o *Object, n *node) {
 	var named []*node
 	switch {
@@ -333,7 +355,7 @@ func (r *siteReader) validate(top *node, o *Object, n *node) {
 		named = []*node{{file: n.file, line: n.line, scalar: o.name}}
 	case o.Type.Name != "role":
 	case n.get("hosts") == nil:
-		r.add(n, `%s: "hosts" is missing: give a selector like label.role:web, or "*" for all hosts`, o.Title())
+		r.add(n, `%s: "hosts" is missing: specify a selector like label.role:web, or "*" for all hosts`, o.Title())
 		return
 	case n.get("applications") != nil:
 		named = n.get("applications").items
@@ -355,7 +377,8 @@ func (r *siteReader) validate(top *node, o *Object, n *node) {
 	r.addError(n, o.Title(), o.validate(r.how))
 }
 
-// validate checks the document of an object of a site.
+// validate runs the checks that the server would run on the object's document in isolation, and returns the first
+// error. An application's templates are only checked once the rest of it is valid.
 func (o *Object) validate(how SiteOptions) error {
 	doc := o.Type.New()
 	text := model.ToJSON(o.withInlineContents(o.Doc))
@@ -381,7 +404,11 @@ func (o *Object) validate(how SiteOptions) error {
 	}
 
 	waves, err := model.Decode[model.Waves](model.ToJSON(o.Doc.Get("waves")))
-	if err = cmp.Or(err, waves.Validate()); err != nil {
+	if err == nil {
+		err = waves.Validate()
+	}
+
+	if err != nil {
 		all = append(all, model.Errorf(model.Invalid, "waves: %v", err))
 	}
 
@@ -400,8 +427,8 @@ func (o *Object) validate(how SiteOptions) error {
 	return how.CheckTemplates(app, contents)
 }
 
-// isInline reports whether a content is sent in the document of its object: those of a site in format 2 are, unless
-// they are binary or large.
+// isInline reports whether the named file's content is sent inside the object's document instead of being uploaded
+// separately. That applies to small text files of a site's applications in format 2.
 func (o *Object) isInline(content string) bool {
 	const most = 64 << 10
 	b := o.Contents[content]
@@ -428,4 +455,15 @@ func (o *Object) withInlineContents(doc *ordered.Object) *ordered.Object {
 
 	doc.SetValueForKey("files", files)
 	return doc
+}
+
+// validateSetting validates the document of a setting. It accepts a document that has only a key, because the missing
+// value is reported separately.
+func validateSetting(doc *ordered.Object) error {
+	setting, err := model.Decode[model.Setting](model.ToJSON(doc))
+	if err != nil || len(doc.Keys()) <= 1 {
+		return err
+	}
+
+	return setting.Validate()
 }

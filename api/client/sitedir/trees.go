@@ -23,20 +23,21 @@ func (o *Object) treeNames() []string {
 		return nil
 	}
 
-	return order(o.Doc, "trees")
+	return itemNames(o.Doc, "trees")
 }
 
-// trees reads the trees of an application. Each is a folder or an archive.
-func (r *reader) trees(o *Object, folder string) error {
-	folder = path.Join(folder, archive.TreesFolder)
-	entries, err := r.list(folder)
+// trees reads the directory trees that an application deploys, from the trees/ subdirectory of its own directory. Each
+// tree is stored as a directory or an archive. A tree that the application's document does not declare is an error.
+func (r *reader) trees(o *Object, dir string) error {
+	dir = path.Join(dir, archive.TreesFolder)
+	entries, err := r.list(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
 	names := o.treeNames()
 	for _, e := range entries {
-		at := path.Join(folder, e.Name())
+		at := path.Join(dir, e.Name())
 		i := slices.IndexFunc(names, func(name string) bool { return archive.FileName(name, "") == e.Name() })
 		if i < 0 && isForeign(e.Name()) {
 			continue
@@ -57,7 +58,7 @@ func (r *reader) trees(o *Object, folder string) error {
 
 		r.entries += len(tree.Entries)
 		if r.entries > maxEntries || r.bytes > maxBytes {
-			return r.errorf(at, "the folder holds more than %d files or %d bytes", maxEntries, maxBytes)
+			return r.errorf(at, "the directory holds more than %d files or %d bytes", maxEntries, maxBytes)
 		}
 
 		o.trees[names[i]] = tree
@@ -106,8 +107,10 @@ func (a *applier) uploadTrees(ctx context.Context) error {
 	return nil
 }
 
-// treeFields returns the entries of a tree that differ. server is nil if it has no such tree.
-func treeFields(name string, server, local *filetree.Tree) (out []Field) {
+// diffTree compares two versions of an application's directory tree. It returns a difference for each entry that was
+// added or removed or changed its type or mode, and for each changed file content. server is nil if the server does not
+// have the tree.
+func diffTree(name string, server, local *filetree.Tree) (out []Field) {
 	if server == nil {
 		server = &filetree.Tree{}
 	}

@@ -17,26 +17,16 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// each calls file for each file of the tree, folder for each collection, and tree for each tree of an application, in
-// the order of creation.
+// each walks the tree in the layout of an export, in the order of creation. It calls file for each file, mkdir for each
+// collection's directory, and tree for each directory tree of an application. It stops at the first error.
 func (t *Tree) each(
 	file func(name string, content []byte) error,
-	folder func(name string) error,
+	mkdir func(name string) error,
 	tree func(name string, t *filetree.Tree) error,
 ) error {
 	layout := archive.NewLayout()
 	for _, o := range t.Objects {
-		if err := writeDocument(o.file, o.Doc, file); err != nil {
-			return err
-		}
-
-		if o.Instance != nil {
-			if err := writeDocument(path.Join(o.home, "instance.json"), o.Instance, file); err != nil {
-				return err
-			}
-		}
-
-		if err := o.eachContent(slices.Sorted(maps.Keys(o.Contents)), file); err != nil {
+		if err := o.eachFile(file); err != nil {
 			return err
 		}
 
@@ -44,18 +34,34 @@ func (t *Tree) each(
 			return err
 		}
 
-		for _, sub := range layout.Children(o.Type) {
-			if sub.Single {
+		// Empty collections get a directory too. It means "no objects", while a missing one means "unspecified".
+		for _, child := range layout.Children(o.Type) {
+			if child.Single {
 				continue
 			}
 
-			if err := folder(path.Join(o.home, sub.Path)); err != nil { // an empty folder means that there are no objects
+			if err := mkdir(path.Join(o.home, child.Path)); err != nil {
 				return err
 			}
 		}
 	}
 
 	return nil
+}
+
+// eachFile calls file for the object's document, its machine record if it has one, and its contents.
+func (o *Object) eachFile(file func(name string, content []byte) error) error {
+	if err := writeDocument(o.file, o.Doc, file); err != nil {
+		return err
+	}
+
+	if o.Instance != nil {
+		if err := writeDocument(path.Join(o.home, "instance.json"), o.Instance, file); err != nil {
+			return err
+		}
+	}
+
+	return o.eachContent(slices.Sorted(maps.Keys(o.Contents)), file)
 }
 
 // eachContent calls f with the path of each of the named contents.
@@ -116,15 +122,17 @@ func (t *Tree) Pack(w io.Writer) error {
 	return out.Close()
 }
 
-// Write writes the tree to a folder, and creates it if necessary. If the folder is not empty, it returns
+// Write writes the tree to a directory, and creates it if necessary. If the directory is not empty, it returns
 // model.Conflict, unless replace is true: then it first removes the files of an earlier export, and keeps others.
 // private makes the files readable only by their owner, for trees with secrets.
 func (t *Tree) Write(dir string, replace, private bool) error {
-	return writeFolder(dir, replace, private, t.each)
+	return writeDir(dir, replace, private, t.each)
 }
 
-// writeFolder is Write for the files, folders and trees with which each calls its arguments.
-func writeFolder(
+// writeDir prepares dir as Tree.Write describes, and then calls each with three functions that create a file, a
+// directory, and a directory tree inside dir. Files are never overwritten, so names that collide on a case-insensitive
+// file system cause a Conflict error.
+func writeDir(
 	dir string,
 	replace, private bool,
 	each func(func(string, []byte) error, func(string) error, func(string, *filetree.Tree) error) error,
@@ -137,22 +145,22 @@ func writeFolder(
 	}
 
 	if err := os.MkdirAll(dir, dirMode); err != nil {
-		return fmt.Errorf("create the folder: %w", err)
+		return fmt.Errorf("create the directory: %w", err)
 	}
 
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return fmt.Errorf("open the folder: %w", err)
+		return fmt.Errorf("open the directory: %w", err)
 	}
 	defer func() { _ = root.Close() }()
 
-	if err := clearFolder(root, replace); err != nil {
+	if err := clearDir(root, replace); err != nil {
 		return err
 	}
 
-	folder := func(name string) error { return root.MkdirAll(name, dirMode) }
+	mkdir := func(name string) error { return root.MkdirAll(name, dirMode) }
 	return each(func(name string, content []byte) error {
-		if err := folder(path.Dir(name)); err != nil {
+		if err := mkdir(path.Dir(name)); err != nil {
 			return err
 		}
 
@@ -168,8 +176,8 @@ func writeFolder(
 
 		_, err = f.Write(content)
 		return errors.Join(err, f.Close())
-	}, folder, func(name string, tree *filetree.Tree) error {
-		if err := folder(name); err != nil {
+	}, mkdir, func(name string, tree *filetree.Tree) error {
+		if err := mkdir(name); err != nil {
 			return err
 		}
 
@@ -177,15 +185,16 @@ func writeFolder(
 	})
 }
 
-// clearFolder removes the files of an earlier export, or returns an error if the folder is not empty.
-func clearFolder(root *os.Root, replace bool) error {
+// clearDir removes the files of an earlier export and keeps all others. Unless replace is set, it returns a Conflict
+// error instead if the directory contains anything but the files of tools such as Git.
+func clearDir(root *os.Root, replace bool) error {
 	entries, err := fs.ReadDir(root.FS(), ".")
 	if err != nil {
-		return fmt.Errorf("read the folder: %w", err)
+		return fmt.Errorf("read the directory: %w", err)
 	}
 
 	if !replace && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !isForeign(e.Name()) }) {
-		return model.Errorf(model.Conflict, "%s is not empty: choose another folder, or replace what it holds (--force)",
+		return model.Errorf(model.Conflict, "%s is not empty: choose another directory, or replace what it holds (--force)",
 			root.Name())
 	}
 
@@ -197,7 +206,7 @@ func clearFolder(root *os.Root, replace bool) error {
 
 	for _, name := range ours {
 		if err := root.RemoveAll(name); err != nil {
-			return fmt.Errorf("make room in the folder: %w", err)
+			return fmt.Errorf("make room in the directory: %w", err)
 		}
 	}
 

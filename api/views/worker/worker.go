@@ -1,5 +1,6 @@
-// Package worker is the process in which the JavaScript of a view runs. The functions can reach neither files nor the
-// network.
+// Package worker implements the child process that runs a view's JavaScript functions for package views.
+//
+// The functions have no access to files or the network, and the kernel limits their memory and CPU time.
 package worker
 
 import (
@@ -27,10 +28,11 @@ var prelude string
 
 const maxCallDepth = 1000
 
-var errTooMuch = fmt.Errorf("the view has more than %d rows or %d MiB: emit less, or select fewer hosts",
+var errOutputLimit = fmt.Errorf("the view has more than %d rows or %d MiB: emit less, or select fewer hosts",
 	views.MaxRows, views.MaxOutput>>20)
 
-// Main limits the resources of this process for good, and computes one job.
+// Main permanently limits this process's resources, reads one job and its documents from stdin, and writes a
+// views.Output to stdout. Errors are reported in that output.
 func Main(stdin io.Reader, stdout io.Writer) {
 	debug.SetMemoryLimit(views.MaxMemory / 2)
 	debug.SetMaxStack(views.MaxMemory / 8)
@@ -44,7 +46,7 @@ func Main(stdin io.Reader, stdout io.Writer) {
 	}
 
 	if len(printed) > views.MaxOutput {
-		err = errTooMuch
+		err = errOutputLimit
 	}
 
 	if err != nil {
@@ -65,6 +67,8 @@ type engine struct {
 	bytes int
 }
 
+// compute reads a job and its documents from input, and runs the view that the job queries. A job without a query only
+// checks that its views compile. A panic in the JavaScript engine is returned as an error.
 func compute(input *gob.Decoder) (result spec.ViewResult, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -87,35 +91,51 @@ func compute(input *gob.Decoder) (result spec.ViewResult, err error) {
 	}
 
 	result.TotalRows = len(e.rows)
-	result.Rows = []spec.ViewRow{}
-	order := newKeyOrder()
-	for rest := order.selectRows(e.rows, job); len(rest) > 0 && len(result.Rows) < job.Limit; {
-		next := rest[0].ViewRow
-		n := 1
-		if e.reducer != nil {
-			key := groupKey(rest[0].key, job.GroupLevel)
-			for n < len(rest) && order.compare(key, groupKey(rest[n].key, job.GroupLevel)) == 0 {
-				n++
-			}
-
-			if next, err = e.reduce(key, rest[:n]); err != nil {
-				return result, fmt.Errorf("the reduce function failed: %w", err)
-			}
-		}
-
-		result.Rows = append(result.Rows, next)
-		rest = rest[n:]
-	}
-
-	return result, nil
+	result.Rows, err = e.query(job)
+	return result, err
 }
 
-// newEngine compiles all views of a job.
+// query returns up to job.Limit of the emitted rows in the job's key range, in order. If the view has a reduce
+// function, each group of rows with the same group key is reduced to one row.
+func (e *engine) query(job views.Job) ([]spec.ViewRow, error) {
+	out := []spec.ViewRow{}
+	order := newKeyOrder()
+	remaining := order.selectRows(e.rows, job)
+	for len(remaining) > 0 && len(out) < job.Limit {
+		if e.reducer == nil {
+			out = append(out, remaining[0].ViewRow)
+			remaining = remaining[1:]
+			continue
+		}
+
+		// The rows are sorted, so a group's rows are adjacent.
+		key := groupKey(remaining[0].key, job.GroupLevel)
+		size := 1
+		for size < len(remaining) && order.compare(key, groupKey(remaining[size].key, job.GroupLevel)) == 0 {
+			size++
+		}
+
+		reduced, err := e.reduce(key, remaining[:size])
+		if err != nil {
+			return out, fmt.Errorf("the reduce function failed: %w", err)
+		}
+
+		out = append(out, reduced)
+		remaining = remaining[size:]
+	}
+
+	return out, nil
+}
+
+// newEngine creates a JavaScript runtime and compiles all of the job's views, so that errors in any of them are
+// reported. It keeps only the functions of the view that the job queries.
 func newEngine(job views.Job) (*engine, error) {
 	e := &engine{vm: goja.New()}
 	e.vm.SetParserOptions(parser.WithDisableSourceMaps) // a comment could otherwise make the parser read a file
 	e.vm.SetMaxCallStackSize(maxCallDepth)
 	_, err := e.vm.RunScript("couch.js", prelude)
+
+	// After the first error, compile does nothing, so err only needs to be checked at the end.
 	compile := func(file, source string) (f goja.Callable) {
 		if err == nil {
 			f, err = e.compile(file, source)
@@ -124,8 +144,9 @@ func newEngine(job views.Job) (*engine, error) {
 		return f
 	}
 
-	e.stringify, e.parse, e.defineField = compile("", "JSON.stringify"), compile("",
-		"JSON.parse"), compile("", "_defineField")
+	e.stringify = compile("", "JSON.stringify")
+	e.parse = compile("", "JSON.parse")
+	e.defineField = compile("", "_defineField")
 	for _, name := range slices.Sorted(maps.Keys(job.Views)) {
 		var reducer goja.Callable
 		mapper := compile(name+"/map.js", job.Views[name].Map)
@@ -165,7 +186,9 @@ func (e *engine) compile(file, source string) (goja.Callable, error) {
 	return f, nil
 }
 
-// mapAll maps all documents. As in CouchDB, one for which the function throws an error has no rows.
+// mapAll runs the map function on every document from input, and collects the emitted rows in e.rows. As in CouchDB, a
+// document for which the function throws contributes no rows. A single warning summarizes those failures. Exceeding the
+// limits on output or call depth is an error.
 func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
 	failed := 0
 	first := ""
@@ -179,8 +202,8 @@ func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
 
 		before := len(e.rows)
 		switch err := e.mapOne(doc); {
-		case e.tooMuch():
-			return nil, errTooMuch
+		case e.isOverLimit():
+			return nil, errOutputLimit
 		case errors.As(err, new(*goja.StackOverflowError)):
 			return nil, fmt.Errorf("the map function nests more than %d calls", maxCallDepth)
 		case err != nil:
@@ -214,7 +237,7 @@ func (e *engine) mapOne(doc views.Document) error {
 	return err
 }
 
-func (e *engine) tooMuch() bool { return len(e.rows) > views.MaxRows || e.bytes > views.MaxOutput }
+func (e *engine) isOverLimit() bool { return len(e.rows) > views.MaxRows || e.bytes > views.MaxOutput }
 
 // emit adds a row. JavaScript gets its error as an exception.
 func (e *engine) emit(key, value goja.Value) (err error) {
@@ -228,8 +251,8 @@ func (e *engine) emit(key, value goja.Value) (err error) {
 	}
 
 	e.bytes += len(r.Key) + len(r.Value)
-	if e.tooMuch() {
-		e.vm.Interrupt(errTooMuch) // unlike an exception, it cannot be caught
+	if e.isOverLimit() {
+		e.vm.Interrupt(errOutputLimit) // unlike an exception, it cannot be caught
 		return nil
 	}
 
@@ -251,7 +274,8 @@ func (e *engine) toJSON(value goja.Value) (json.RawMessage, error) {
 	return json.RawMessage(text.String()), nil
 }
 
-// reduce reduces all rows of a group in one call, so rereduce is always false.
+// reduce calls the reduce function on the rows of one group, and returns a row with the group's key and the result. All
+// rows are passed in one call, so CouchDB's rereduce argument is always false.
 func (e *engine) reduce(key any, rows []row) (out spec.ViewRow, err error) {
 	var keys, values []any
 	for _, r := range rows {
@@ -259,6 +283,7 @@ func (e *engine) reduce(key any, rows []row) (out spec.ViewRow, err error) {
 		values = append(values, r.Value)
 	}
 
+	// Go through JSON, so that the function receives native JavaScript values instead of wrapped Go values.
 	text, err := json.Marshal([]any{keys, values})
 	if err != nil {
 		return out, err

@@ -1,5 +1,5 @@
-// Command types prints the documents of the REST API as TypeScript declarations, against which make ui-check checks the
-// web interface.
+// Command types prints the REST API's document types as TypeScript declarations. "make ui-check" uses them to
+// type-check the web interface.
 package main
 
 import (
@@ -36,7 +36,8 @@ func main() {
 	}
 }
 
-// typeOf returns the TypeScript type of a JSON Schema. All types allow null.
+// typeOf returns the TypeScript type for a JSON Schema, or "any" if it has no simple equivalent. It makes all
+// properties optional and ignores null, which every type allows.
 func typeOf(value any) string {
 	schema, _ := value.(map[string]any)
 	if ref, ok := schema["$ref"].(string); ok {

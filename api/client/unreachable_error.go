@@ -40,7 +40,7 @@ func (e *UnreachableError) Unwrap() error { return e.Err }
 // errWantsTLS is the error for a request without TLS to a port with TLS.
 var errWantsTLS = errors.New("it speaks HTTPS only")
 
-// hintFor returns how to fix a network error, "" if unknown.
+// hintFor returns advice on fixing a common network or TLS error, or "" if it has none.
 func hintFor(err error) string {
 	var unknown x509.UnknownAuthorityError
 	var invalid x509.CertificateInvalidError

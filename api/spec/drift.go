@@ -2,8 +2,8 @@ package spec
 
 import "github.com/muster-hq/muster/fsm/model"
 
-// answers returns the routes for adopting, waiving and asking about drift.
-func answers() []Section {
+// driftResponses returns the routes for adopting, waiving and asking about drift.
+func driftResponses() []Section {
 	return []Section{{Own, "Answers to drift", []Row{
 		{
 			Name:     "host.drift.adopt",
@@ -14,7 +14,7 @@ func answers() []Section {
 			Response: jsonOf[model.Adoption](),
 			Query:    waveParams(),
 			Func:     "AdoptDrift",
-			Doc:      "changes the description to match a drifted resource. A dry run returns the proposal that the body must name.",
+			Doc:      "changes the desired state to match a drifted resource. A dry run returns the proposal to send.",
 		},
 		{
 			Name:     "host.drift.waive",
@@ -24,7 +24,7 @@ func answers() []Section {
 			Body:     jsonOf[model.HostAction](),
 			Response: jsonOf[model.HostWaiver](),
 			Func:     "WaiveDrift",
-			Doc:      "accepts the drift of a resource for a time. It reads resource, reason, any, and until or for.",
+			Doc:      "accepts the drift of a resource temporarily. It uses the fields resource, reason, any, and until or for.",
 		},
 		{
 			Name:     "host.drift.revoke",
@@ -34,7 +34,7 @@ func answers() []Section {
 			Body:     jsonOf[model.HostAction](),
 			Response: jsonOf[model.HostWaiver](),
 			Func:     "RevokeWaiver",
-			Doc:      "ends the waiver for a resource. It reads only resource.",
+			Doc:      "ends the waiver for a resource. It only uses the field resource.",
 		},
 		{
 			Name:     "host.drift.ask",
@@ -44,7 +44,7 @@ func answers() []Section {
 			Body:     jsonOf[model.HostAction](),
 			Response: jsonOf[model.HostQuestion](),
 			Func:     "AskAboutDrift",
-			Doc:      "asks a person about the drift of a resource. It reads resource, to, message and remind.",
+			Doc:      "asks a person about the drift of a resource. It uses the fields resource, to, message and remind.",
 		},
 		{
 			Name:     "waivers.list",

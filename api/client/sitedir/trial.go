@@ -14,9 +14,11 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// Try does a dry run of each write of Apply, and returns the first refusal that Apply would get, too. The server tries
-// each write on its current state, so a refusal does not count if an earlier step may remove its cause. report, unless
-// nil, is called for each write with its plan, or with nil if it could not be tried.
+// Try does a dry run of each request that Apply would send, and returns the first error that Apply would also get.
+//
+// The server evaluates each dry run against its current state, so Try ignores a rejection if an earlier step may remove
+// its cause. If report is not nil, it is called with the plan of each request, or with a nil plan if the rejection was
+// ignored.
 func Try(
 	ctx context.Context,
 	c *client.Client,
@@ -44,7 +46,7 @@ func Try(
 	return nil
 }
 
-// trial is what the earlier steps of Try would have done.
+// trial tracks what the earlier steps of Try would have changed if they had been real.
 type trial struct {
 	report  func(d *Difference, p *client.PlanError)
 	names   map[string]bool        // of objects and keys that later steps may need
@@ -62,33 +64,40 @@ func (t *trial) hasNewOwner(d *Difference) bool {
 	return earlier != nil && earlier.Action == Create
 }
 
+// record notes that d would have been applied, along with the names that later requests may depend on.
 func (t *trial) record(d *Difference) {
 	t.changed[d.Path] = d
-	if d.local != nil &&
-		(d.Action == Create || !slices.Contains([]string{"organization", "environment", "host"}, d.local.Type.Name)) {
-		t.names[d.local.name] = true
+	if d.local != nil {
+		isScope := slices.Contains([]string{"organization", "environment", "host"}, d.local.Type.Name)
+		if d.Action == Create || !isScope {
+			t.names[d.local.name] = true
+		}
 	}
 
 	for _, o := range []*Object{d.local, d.server} {
-		if o == nil {
-			continue
-		}
-
-		for _, list := range []string{"parameters", "settings"} {
-			for name, item := range items(o.Doc, list) {
-				written := d.Action != Update || slices.ContainsFunc(d.Fields, func(f Field) bool {
-					return f.list == list && f.item == name
-				})
-				if key, ok := item.Get("key").(string); ok && written && (item.Get("schema") != nil || item.Get("link") != nil) {
-					t.names[key] = true // it may restrict other settings of this key
-				}
-			}
+		if o != nil {
+			t.recordKeys(d, o.Doc, "parameters")
+			t.recordKeys(d, o.Doc, "settings")
 		}
 	}
 }
 
-// judge returns the error of a dry run if the real write would get it, too.
-func (t *trial) judge(d *Difference, err error) error {
+// recordKeys notes the keys of the items in one list of doc that d changes and that have a schema or a link. Such an
+// item may restrict other settings with the same key.
+func (t *trial) recordKeys(d *Difference, doc *ordered.Object, list string) {
+	for name, item := range items(doc, list) {
+		isChanged := d.Action != Update || slices.ContainsFunc(d.Fields, func(f Field) bool {
+			return f.list == list && f.item == name
+		})
+		restrictsOthers := item.Get("schema") != nil || item.Get("link") != nil
+		if key, ok := item.Get("key").(string); ok && isChanged && restrictsOthers {
+			t.names[key] = true
+		}
+	}
+}
+
+// filterError returns the error of a dry run if the real write would get it, too.
+func (t *trial) filterError(d *Difference, err error) error {
 	var plan *client.PlanError
 	refused := slices.Contains([]model.Code{model.Invalid, model.NotFound, model.Conflict}, model.CodeOf(err))
 	if err != nil && !errors.As(err, &plan) && !(refused && t.dependsOnEarlier(d)) {
@@ -103,8 +112,9 @@ func (t *trial) judge(d *Difference, err error) error {
 	return nil
 }
 
-// dependsOnEarlier reports whether an earlier step may decide if a write is accepted. Objects refer to one another only
-// by name.
+// dependsOnEarlier reports whether an earlier step may affect whether the server accepts d. Objects only refer to each
+// other by name, so it searches the values that d sends for the names that earlier steps changed. It errs on the side
+// of true.
 func (t *trial) dependsOnEarlier(d *Difference) bool {
 	if d.Action == Delete {
 		return t.releases(d)
@@ -138,7 +148,8 @@ func (t *trial) dependsOnEarlier(d *Difference) bool {
 	return false
 }
 
-// releases reports whether an object is in use, and earlier steps end all its uses.
+// releases reports whether the object that d deletes is in use, and earlier steps remove all those uses. It returns
+// false for a locked object, which cannot be deleted anyway.
 func (t *trial) releases(d *Difference) bool {
 	used := false
 	for _, o := range d.all {
@@ -183,7 +194,7 @@ func mentions(v any, name string) bool {
 	word := regexp.MustCompile(`(^|[^\pL\pN])` + regexp.QuoteMeta(name) + `($|[^\pL\pN])`)
 	doc := ordered.New()
 	doc.SetValueForKey("", v)
-	for _, v := range values(doc) {
+	for _, v := range flatten(doc) {
 		if text, ok := v.(string); ok && word.MatchString(text) {
 			return true
 		}
@@ -192,7 +203,8 @@ func mentions(v any, name string) bool {
 	return false
 }
 
-// validate checks an application as it is after all its writes, which no dry run of one of them can.
+// validate checks an application as it will be after all of d's requests, which no dry run of a single request can do.
+// It returns nil for other types of objects.
 func (d *Difference) validate(prune bool) error {
 	if d.local == nil || d.local.Type.Name != "application" {
 		return nil
@@ -202,27 +214,13 @@ func (d *Difference) validate(prune bool) error {
 	if d.server != nil {
 		doc = overlay(d.server.Doc, doc)
 		for _, list := range []string{"files", "parameters"} {
-			old := items(d.server.Doc, list)
-			is := items(d.local.Doc, list)
-			all := []any{}
-			for _, name := range order(d.local.Doc, list) {
-				all = append(all, overlay(old[name], is[name]))
-			}
-
-			for _, name := range order(d.server.Doc, list) {
-				if is[name] == nil && (!prune || d.local.Doc.Get(list) == nil) {
-					all = append(all, old[name])
-				}
-			}
-
-			doc.SetValueForKey(list, all)
+			doc.SetValueForKey(list, d.mergedList(list, prune))
 		}
 	}
 
-	if slices.ContainsFunc(archive.MaskedFields("", doc), func(at string) bool {
-		return !strings.HasPrefix(at, "parameters/")
-	}) {
-		return nil // a mask may not be a valid value
+	isOutsideParameters := func(at string) bool { return !strings.HasPrefix(at, "parameters/") }
+	if slices.ContainsFunc(archive.MaskedFields("", doc), isOutsideParameters) {
+		return nil // the mask could fail a check that the real value passes
 	}
 
 	app, err := model.Decode[model.Application](model.ToJSON(doc))
@@ -233,7 +231,29 @@ func (d *Difference) validate(prune bool) error {
 	return app.Validate()
 }
 
-// overlay returns the fields of base, which may be nil, replaced by those of top.
+// mergedList returns the files or parameters that the server will have after the update d.
+func (d *Difference) mergedList(list string, prune bool) []any {
+	current := items(d.server.Doc, list)
+	desired := items(d.local.Doc, list)
+	merged := []any{}
+	for _, name := range itemNames(d.local.Doc, list) {
+		merged = append(merged, overlay(current[name], desired[name]))
+	}
+
+	if prune && d.local.Doc.Get(list) != nil {
+		return merged
+	}
+
+	for _, name := range itemNames(d.server.Doc, list) {
+		if desired[name] == nil {
+			merged = append(merged, current[name])
+		}
+	}
+
+	return merged
+}
+
+// overlay returns base with top's fields added or replaced. It does not modify base, which may be nil.
 func overlay(base, top *ordered.Object) *ordered.Object {
 	if base == nil {
 		return top

@@ -18,7 +18,7 @@ func own() []Section {
 				Status:   200,
 				Response: listOf[model.User](),
 				Func:     "ListUsers",
-				Doc:      "returns the users of the site.",
+				Doc:      "returns all users in the cluster.",
 			},
 			{
 				Name:     "users.create",
@@ -47,7 +47,7 @@ func own() []Section {
 				Body:     jsonOf[model.User](),
 				Response: jsonOf[model.User](),
 				Func:     "UpdateUser",
-				Doc:      "replaces the fields of a user that the body has.",
+				Doc:      "updates a user. Fields that the body omits stay unchanged.",
 			},
 			{
 				Name:     "users.password",
@@ -111,7 +111,7 @@ func own() []Section {
 				Body:     jsonOf[EnrollTokenRequest](),
 				Response: jsonOf[EnrollToken](),
 				Func:     "CreateEnrollToken",
-				Doc:      "creates an enrollment token. Only this response has its secret.",
+				Doc:      "creates an enrollment token. Its secret is only returned once.",
 			},
 			{
 				Name:   "enrolltokens.delete",
@@ -142,7 +142,7 @@ func own() []Section {
 				Response: jsonOf[EnrollToken](),
 				Func:     "ReenrollMachine",
 				Doc: "revokes the keys of a machine's agent, and returns a token with which it enrolls again. " +
-					"Only this response has the secret.",
+					"The secret is only returned once.",
 			},
 			{
 				Name:     "host.machine.separate",
@@ -152,7 +152,7 @@ func own() []Section {
 				Response: jsonOf[EnrollToken](),
 				Func:     "SeparateMachine",
 				Doc: "revokes keys that two machines share, and returns a token for the one that keeps the host. " +
-					"Only this response has the secret.",
+					"The secret is only returned once.",
 			},
 			{
 				Name:     "host.sync.show",
@@ -161,7 +161,7 @@ func own() []Section {
 				Status:   200,
 				Response: jsonOf[model.SyncStatus](),
 				Func:     "GetSyncStatus",
-				Doc:      "returns whether the machine of a host matches its description, for each resource that does not.",
+				Doc:      "returns whether a host matches its desired state, and lists the resources that differ.",
 			},
 			{
 				Name:     "host.applications.files.diff.show",
@@ -170,7 +170,7 @@ func own() []Section {
 				Status:   200,
 				Response: jsonOf[FileDiff](),
 				Func:     "DiffMachineFile",
-				Doc:      "compares a file of a machine with its description.",
+				Doc:      "compares a file on a host with its desired content.",
 			},
 			{
 				Name:     "host.machine.token",
@@ -187,7 +187,7 @@ func own() []Section {
 				Path:   "{H}/machine/_reboot",
 				Status: 202,
 				Func:   "RebootMachine",
-				Doc:    "reboots a machine through its platform. The work ends when its agent is back.",
+				Doc:    "reboots a machine through its platform. The operation finishes when its agent reconnects.",
 			},
 			{
 				Name:     "host.machine.adopt",
@@ -197,7 +197,7 @@ func own() []Section {
 				Response: jsonOf[model.Instance](),
 				Query:    []Param{required("machine", "ID of the machine in the platform's list.")},
 				Func:     "AdoptMachine",
-				Doc:      "gives a host an orphaned machine of its platform.",
+				Doc:      "attaches an orphaned machine on a host's platform to that host.",
 			},
 			{
 				Name:     "host.machine.timeline.show",
@@ -206,7 +206,7 @@ func own() []Section {
 				Status:   200,
 				Response: listOf[model.MachineEntry](),
 				Func:     "ListMachineTimeline",
-				Doc:      "returns the steps and events of a machine, the oldest first.",
+				Doc:      "returns the steps and events of a machine, oldest first.",
 			},
 			{
 				Name:     "platforms.machines.list",
@@ -215,7 +215,7 @@ func own() []Section {
 				Status:   200,
 				Response: listOf[model.PlatformObject](),
 				Func:     "ListPlatformObjects",
-				Doc:      "returns the machines and disks on a platform, and whom they belong to.",
+				Doc:      "returns the machines and disks on a platform, and their owners.",
 			},
 			{
 				Name:     "platforms.dhcp.show",
@@ -224,7 +224,7 @@ func own() []Section {
 				Status:   200,
 				Response: jsonOf[model.DHCPConfig](),
 				Func:     "GetDHCPConfig",
-				Doc:      "returns the lines with which a DHCP server sends the machines of a PXE platform to the cluster.",
+				Doc:      "returns the DHCP configuration that makes a PXE platform's machines boot from the cluster.",
 			},
 			{
 				Name:   "platforms.machines.delete",
@@ -241,7 +241,7 @@ func own() []Section {
 				Status:   200,
 				Response: listOf[model.Machine](),
 				Func:     "ListMachineWork",
-				Doc:      "returns the pending work of drivers.",
+				Doc:      "returns the pending operations on machines.",
 			},
 			{
 				Name:     "machines.retry",
@@ -250,7 +250,7 @@ func own() []Section {
 				Status:   200,
 				Response: jsonOf[model.Machine](),
 				Func:     "RetryMachineWork",
-				Doc:      "starts failed work on a machine again.",
+				Doc:      "retries a failed operation on a machine.",
 			},
 			{
 				Name:   "machines.delete",
@@ -258,7 +258,7 @@ func own() []Section {
 				Path:   "{O}/machines/{id}",
 				Status: 204,
 				Func:   "DeleteMachineWork",
-				Doc:    "gives up the work on a machine, and leaves the machine as it is.",
+				Doc:    "abandons the operation on a machine, without changing the machine.",
 			},
 		}},
 		{Own, "One-time links to rendered files", []Row{
@@ -303,7 +303,7 @@ func own() []Section {
 				NoTransaction: true,
 				Body:          raw(MediaBytes),
 				Response:      raw(MediaPlain),
-				Doc:           "records the progress of an installer. The body is its log, after a line that names the step or the question.",
+				Doc:           "records an installer's progress. The body is a line with the step or question, then the log.",
 			},
 			{
 				Name:     "host.machine.console.show",
@@ -325,7 +325,7 @@ func own() []Section {
 				Status:   200,
 				Response: raw(MediaPNG),
 				Func:     "GetScreenshot",
-				Doc:      "returns a picture of a machine's screen.",
+				Doc:      "returns a screenshot of a machine.",
 			},
 			{
 				Name:   "host.machine.vnc.ws.show",
@@ -345,7 +345,7 @@ func own() []Section {
 				Body:          jsonOf[ExportRequest](),
 				Response:      stream(MediaBytes),
 				Func:          "ExportOrganization",
-				Doc:           "returns an organization as one file. A file that was cut off cannot be imported.",
+				Doc:           "returns an organization as one file. A truncated file cannot be imported.",
 			},
 			{
 				Name:          "organizations.import",
@@ -355,7 +355,7 @@ func own() []Section {
 				NoTransaction: true,
 				Body:          stream(MediaBytes),
 				Response:      jsonOf[ImportResult](),
-				Query:         []Param{param[string]("name", "Name of the new organization; by default that in the file.")},
+				Query:         []Param{param[string]("name", "Name of the new organization; by default the name in the file.")},
 				Func:          "ImportOrganization",
 				Doc: "creates an organization from an exported file. The header " +
 					HeaderUnseal + " has the key for its secrets.",
@@ -378,7 +378,7 @@ func own() []Section {
 				Status: 200,
 				Body:   raw(MediaForm),
 				Func:   "UploadTree",
-				Doc:    "replaces the files of a tree with those of a tar, tar.gz or zip archive.",
+				Doc:    "replaces the files of a tree with the contents of a tar, tar.gz or zip archive.",
 			},
 		}},
 		{Own, "Templates", []Row{
@@ -412,7 +412,7 @@ func own() []Section {
 				Path:     "{S}/settings/{key}/explain",
 				Status:   200,
 				Response: jsonOf[model.Explanation](),
-				Query:    []Param{obfuscateParam(), param[bool]("check_use", "Also report whether nothing uses the key.")},
+				Query:    []Param{obfuscateParam(), param[bool]("check_use", "Also report whether the key is unused.")},
 				Func:     "Explain{Level}Setting",
 				Doc:      "returns why a setting has its value for the {level}.",
 			},
@@ -425,7 +425,7 @@ func own() []Section {
 				Status:   200,
 				Response: listOf[model.PendingRollout](),
 				Func:     "ListPendingRollouts",
-				Doc:      "returns the writes whose changes are being planned.",
+				Doc:      "returns the rollouts whose changes are still being planned.",
 			},
 			{
 				Name:     "rollouts.show",
@@ -434,7 +434,7 @@ func own() []Section {
 				Status:   200,
 				Response: jsonOf[model.RolloutProgress](),
 				Func:     "GetRollout",
-				Doc:      "returns the progress of the changes that a write caused.",
+				Doc:      "returns the progress of a rollout, which is the set of host changes that one request caused.",
 			},
 			{
 				Name:     "host.changes.cancel",
@@ -451,7 +451,7 @@ func own() []Section {
 				Path:     "{H}/changes/{num}/_retry",
 				Status:   200,
 				Response: jsonOrDone[model.ChangeView](),
-				Query:    []Param{param[bool]("skip_interrupted", "Leave out the tasks that were interrupted.")},
+				Query:    []Param{param[bool]("skip_interrupted", "Skip the tasks that were interrupted.")},
 				Func:     "RetryChange",
 				Doc:      "queues the failed tasks of a change again.",
 			},
@@ -465,7 +465,7 @@ func own() []Section {
 				Response: Content{Type: reflect.TypeFor[EventList](), Media: MediaEvents},
 				Query:    eventParams(),
 				Func:     "ListSiteEvents",
-				Doc: "returns the events of all organizations, the oldest first. It streams them to a client that accepts " +
+				Doc: "returns the events of all organizations, oldest first. It streams them to a client that accepts " +
 					MediaEvents + ".",
 			},
 			{
@@ -476,7 +476,7 @@ func own() []Section {
 				Response: Content{Type: reflect.TypeFor[EventList](), Media: MediaEvents},
 				Query:    eventParams(),
 				Func:     "ListEvents",
-				Doc: "returns the events of an organization, the oldest first. It streams them to a client that accepts " +
+				Doc: "returns the events of an organization, oldest first. It streams them to a client that accepts " +
 					MediaEvents + ".",
 			},
 		}},
@@ -511,7 +511,7 @@ func own() []Section {
 				Response: jsonOf[AuditList](),
 				Query:    auditParams(),
 				Func:     "ListSiteAudit",
-				Doc:      "returns the audit log of the site.",
+				Doc:      "returns the cluster's audit log.",
 			},
 			{
 				Name:     "site.audit.export",
@@ -521,7 +521,7 @@ func own() []Section {
 				Response: stream(MediaLines),
 				Query:    exportParams(),
 				Func:     "ExportSiteAudit",
-				Doc:      "returns the audit log of the site, one AuditLog in each line.",
+				Doc:      "returns the cluster's audit log, one AuditLog per line.",
 			},
 			{
 				Name:     "audit.export",
@@ -531,7 +531,7 @@ func own() []Section {
 				Response: stream(MediaLines),
 				Query:    exportParams(),
 				Func:     "ExportOrganizationAudit",
-				Doc:      "returns the audit log of an organization, one AuditLog in each line.",
+				Doc:      "returns the audit log of an organization, one AuditLog per line.",
 			},
 		}},
 		{Own, "Keys at rest", []Row{
@@ -590,7 +590,7 @@ func ownSiteRoutes() []Section {
 				Status:   200,
 				Response: jsonOf[model.QuotaUse](),
 				Func:     "GetOwnQuota",
-				Doc:      "returns the quota of an organization and its use, to its members.",
+				Doc:      "returns the quota of an organization and its usage. It is for members of the organization.",
 			},
 			{
 				Name:     "quotas.list",
@@ -599,7 +599,7 @@ func ownSiteRoutes() []Section {
 				Status:   200,
 				Response: listOf[model.QuotaUse](),
 				Func:     "ListQuotas",
-				Doc:      "returns the quotas of all organizations and their use.",
+				Doc:      "returns the quotas of all organizations and their usage.",
 			},
 			{
 				Name:     "quotas.show",
@@ -608,7 +608,7 @@ func ownSiteRoutes() []Section {
 				Status:   200,
 				Response: jsonOf[model.QuotaUse](),
 				Func:     "GetQuota",
-				Doc:      "returns the quota of an organization and its use, to administrators of the site.",
+				Doc:      "returns the quota of an organization and its usage. It is for cluster administrators.",
 			},
 			{
 				Name:     "quotas.update",
@@ -626,7 +626,7 @@ func ownSiteRoutes() []Section {
 				Path:   "/quotas/{name}",
 				Status: 204,
 				Func:   "DeleteQuota",
-				Doc:    "gives an organization the default quota.",
+				Doc:    "resets an organization's quota to the default.",
 			},
 		}},
 		tenantSection(),
@@ -649,7 +649,7 @@ func ownSiteRoutes() []Section {
 				Public:   true,
 				Response: listOf[Collection](),
 				Func:     "ListCollections",
-				Doc:      "returns the built-in kinds of resources.",
+				Doc:      "returns the built-in resource types.",
 			},
 			{
 				Name:     "collections.show",
@@ -659,7 +659,7 @@ func ownSiteRoutes() []Section {
 				Public:   true,
 				Response: jsonOf[Collection](),
 				Func:     "GetCollection",
-				Doc:      "returns a built-in kind of resource, with the schema of its attributes.",
+				Doc:      "returns a built-in resource type, with the schema of its attributes.",
 			},
 		}},
 		{Own, "Cluster", []Row{
@@ -681,7 +681,7 @@ func ownSiteRoutes() []Section {
 				Body:          jsonOf[JoinTokenRequest](),
 				Response:      jsonOf[JoinToken](),
 				Func:          "CreateJoinToken",
-				Doc:           "creates a token with which nodes join. Only this response has its secret.",
+				Doc:           "creates a token with which nodes join. Its secret is only returned once.",
 			},
 			{
 				Name:     "cluster.tokens.list",
@@ -710,7 +710,7 @@ func ownSiteRoutes() []Section {
 				Body:          jsonOf[LeaderRequest](),
 				Response:      jsonOf[Done](),
 				Func:          "TransferLeadership",
-				Doc:           "hands leadership to another voter.",
+				Doc:           "transfers leadership to another voter.",
 			},
 			{
 				Name:          "cluster.key.rotate",
@@ -783,7 +783,7 @@ func ownSiteRoutes() []Section {
 				Status:   200,
 				Response: unpagedListOf[LogLevel](),
 				Func:     "ListLogLevels",
-				Doc:      "returns the log level of each node. It needs no leader.",
+				Doc:      "returns the log level of each node. It works without a leader.",
 			},
 			{
 				Name:          "cluster.loglevel.set",
@@ -794,7 +794,7 @@ func ownSiteRoutes() []Section {
 				Body:          jsonOf[LogLevelRequest](),
 				Response:      unpagedListOf[LogLevel](),
 				Func:          "SetLogLevel",
-				Doc:           "changes the log level of all nodes that respond, for a time. It needs no leader.",
+				Doc:           "changes the log level of all nodes that respond, temporarily. It works without a leader.",
 			},
 			{
 				Name:     "cluster.debug.bundle",
@@ -804,10 +804,10 @@ func ownSiteRoutes() []Section {
 				Writes:   true,
 				Response: stream(MediaBytes),
 				Query: []Param{param[int]("seconds",
-					"Duration of the CPU profiles, up to 20; default 5. With 0 there are none.")},
+					"Duration of the CPU profiles, up to 20; default 5. Use 0 to skip them.")},
 				Func: "SaveDebugBundle",
 				Doc: "returns a tar.gz with the status, and the settings, recent log, metrics and profiles of each node " +
-					"that responds. It needs no leader.",
+					"that responds. It works without a leader.",
 			},
 			{
 				Name:     "cluster.snapshot.save",

@@ -23,15 +23,48 @@ type tagged struct {
 	value any
 }
 
-// WriteSite writes an organization that Fetch has read without secrets as a site with a name. It leaves out secrets
-// that are not sealed, and enrolled hosts that have nothing of their own. Error: Conflict if the folder is not empty.
+// WriteSite writes the tree to dir as a site with the given name. The tree must have been fetched without secrets.
+// Secrets that are not sealed are omitted, and so are hosts with a machine that have nothing but labels. If dir is not
+// empty, the error has the code Conflict.
 func (t *Tree) WriteSite(dir, site string) error {
 	top := ordered.New()
-	hosts := ordered.New()
 	top.SetValueForKey("site", site)
 	top.SetValueForKey("organization", t.Organization)
-	docs := map[*Object]*ordered.Object{}
-	var separate []*Object
+
+	hosts := ordered.New()
+	docs, separate := t.nestDocuments(top, hosts)
+	separate = nameInLibrary(top, separate, docs)
+
+	// A host's document is only complete now that its applications have been nested in it.
+	isNotLabels := func(key string) bool { return key != "labels" }
+	for _, o := range t.Objects {
+		if o.Instance != nil && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
+			hosts.RemoveValueForKey(o.owner.name + "/" + o.name)
+		}
+	}
+
+	if len(hosts.Keys()) > 0 {
+		top.SetValueForKey("hosts", hosts)
+	}
+
+	return writeDir(dir, false, false, func(
+		file func(string, []byte) error, _ func(string) error, tree func(string, *filetree.Tree) error,
+	) error {
+		for _, o := range separate {
+			if err := o.writeSeparately(docs[o], file, tree); err != nil {
+				return err
+			}
+		}
+
+		return writeYAML(SiteFile, top, file)
+	})
+}
+
+// nestDocuments converts each object to its site form and nests it in its owner's document. The organization's fields
+// go into top, and hosts go into hosts. It returns all documents, and the objects that have files, which are not nested
+// because they are written separately.
+func (t *Tree) nestDocuments(top, hosts *ordered.Object) (docs map[*Object]*ordered.Object, separate []*Object) {
+	docs = map[*Object]*ordered.Object{}
 	for _, o := range t.Objects {
 		doc := o.siteDocument()
 		docs[o] = doc
@@ -58,31 +91,12 @@ func (t *Tree) WriteSite(dir, site string) error {
 		}
 	}
 
-	separate = nameInLibrary(top, separate, docs)
-	for _, o := range t.Objects {
-		if o.Instance != nil && !slices.ContainsFunc(docs[o].Keys(), func(key string) bool { return key != "labels" }) {
-			hosts.RemoveValueForKey(o.owner.name + "/" + o.name)
-		}
-	}
-
-	if len(hosts.Keys()) > 0 {
-		top.SetValueForKey("hosts", hosts)
-	}
-
-	return writeFolder(dir, false, false, func(
-		file func(string, []byte) error, _ func(string) error, tree func(string, *filetree.Tree) error,
-	) error {
-		for _, o := range separate {
-			if err := o.writeSeparately(docs[o], file, tree); err != nil {
-				return err
-			}
-		}
-
-		return writeYAML(SiteFile, top, file)
-	})
+	return docs, separate
 }
 
-// siteDocument returns the fields of an object as a site writes them.
+// siteDocument converts the object's API document to the form used in a site. It omits the name, computed and empty
+// fields, and masked secrets. Settings become a map, in which each setting has its shortest form: a plain value,
+// !hosts, !sealed, or else !setting.
 func (o *Object) siteDocument() *ordered.Object {
 	from := o.Doc.Clone()
 	for _, key := range slices.Concat(o.Type.Computed, []string{o.Type.NameField, "settings"}) {
@@ -97,15 +111,15 @@ func (o *Object) siteDocument() *ordered.Object {
 		from = rewrite("", from, groupsAsNames).(*ordered.Object)
 	}
 
-	doc := stated(from, objectShape(o.Type)).(*ordered.Object)
+	doc := trimToShape(from, objectShape(o.Type)).(*ordered.Object)
 	settings := ordered.New()
 	for _, key := range o.Type.Secrets {
 		doc.RemoveValueForKey(key)
 	}
 
 	byKey := items(o.Doc, "settings")
-	for _, key := range order(o.Doc, "settings") {
-		s := stated(statedSetting(byKey[key]), settingShape()).(*ordered.Object)
+	for _, key := range itemNames(o.Doc, "settings") {
+		s := trimToShape(withoutServerValues(byKey[key]), settingShape()).(*ordered.Object)
 		if s.Has("sealed") {
 			s.RemoveValueForKey("value")
 			if schema, ok := s.Get("schema").(*ordered.Object); ok && len(schema.Keys()) == 1 { // it only marks the secret
@@ -115,6 +129,7 @@ func (o *Object) siteDocument() *ordered.Object {
 
 		switch keys := s.Keys(); {
 		case archive.MaskedFields("", s) != nil:
+			// The value is unknown, so the setting is omitted.
 		case len(keys) == 1 && (keys[0] == "hosts" || keys[0] == "sealed"):
 			settings.SetValueForKey(key, tagged{"!" + keys[0], s.Get(keys[0])})
 		case !slices.ContainsFunc(s.Keys(), func(k string) bool { return k != "value" }):
@@ -131,12 +146,13 @@ func (o *Object) siteDocument() *ordered.Object {
 	return doc
 }
 
-// stated returns the parts of a value that a shape has and that are not empty, in the order of the shape.
-func stated(v any, s *shape) any {
+// trimToShape returns v with only the fields that s allows, in the order of s. It also drops empty fields, except where
+// an empty value means something different from no value.
+func trimToShape(v any, s *shape) any {
 	if list, ok := v.([]any); ok && s.item != nil {
 		out := make([]any, len(list))
 		for i := range list {
-			out[i] = stated(list[i], s.item)
+			out[i] = trimToShape(list[i], s.item)
 		}
 
 		return out
@@ -149,7 +165,7 @@ func stated(v any, s *shape) any {
 
 	out := ordered.New()
 	for _, key := range s.keys {
-		value := stated(from.Get(key), s.fields[key])
+		value := trimToShape(from.Get(key), s.fields[key])
 		inner := s.fields[key]
 		meaningful := inner.kind == "" || inner.or != nil || inner.kind == "boolean" || optionalFields()[key]
 		if value != nil && (meaningful || !isEmpty(value) || from.Has("collection")) {
@@ -160,7 +176,8 @@ func stated(v any, s *shape) any {
 	return out
 }
 
-// writeSeparately writes an object with files: as one file if all its contents can be in it, and else as a folder.
+// writeSeparately writes an object that has files. The result is a single YAML file if all contents can be inlined, and
+// a directory otherwise.
 func (o *Object) writeSeparately(
 	doc *ordered.Object, file func(string, []byte) error, tree func(string, *filetree.Tree) error,
 ) error {
@@ -194,6 +211,7 @@ func writeYAML(name string, doc any, file func(string, []byte) error) error {
 	return file(name, b.Bytes())
 }
 
+// toYAML converts a decoded JSON value, which may contain tagged values, to a YAML node. It keeps the order of keys.
 func toYAML(v any) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode}
 	switch v := v.(type) {

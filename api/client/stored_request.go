@@ -8,8 +8,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// StoredError is returned by a write that waits for approval or for its time. It has changed nothing yet, and needs no
-// repetition: follow it with [Client.GetStoredRequest].
+// StoredError means that the server stored a request to run it after approval or at a scheduled time. Nothing has
+// changed yet. Don't repeat the request; follow it with [Client.GetStoredRequest].
 type StoredError struct {
 	Request model.StoredRequest
 }

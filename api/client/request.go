@@ -69,7 +69,8 @@ type request struct {
 	size        int64     // of reader
 }
 
-// request prepares a call. values are those of the path parameters, then of the required query parameters.
+// request prepares a call of a typed method. values holds the path parameters, followed by the required query
+// parameters.
 func (c *Client) request(name, level string, opts []Option, values ...any) *request {
 	r := &request{c: c, route: routes()[routeKey{name, level}], contentType: spec.MediaJSON}
 	r.op = Op{Name: name, Level: level, Params: map[string]string{}, Query: url.Values{}, header: http.Header{}}
@@ -105,8 +106,8 @@ func (r *request) json(body any) *request {
 	return r
 }
 
-// withEmptyFields adds the fields that the encoding of a struct leaves out when they are empty. An update would keep
-// their values.
+// withEmptyFields adds the empty fields of type t that omitempty dropped from body. Without them, an update could not
+// clear a field.
 func withEmptyFields(body []byte, t reflect.Type) ([]byte, error) {
 	fields := spec.EmptyFields(t)
 	if err := json.Unmarshal(body, &fields); err != nil {
@@ -172,7 +173,7 @@ func result[T any](ctx context.Context, r *request) (out T, err error) {
 	return out, err
 }
 
-// items returns the items of a list: those of all pages, unless the request has a limit.
+// items returns the items of a list. It fetches all pages, unless the request has a limit.
 func items[T any](ctx context.Context, r *request) (all []T, err error) {
 	for {
 		page, err := result[spec.List[T]](ctx, r)

@@ -18,15 +18,18 @@ import (
 // SiteComparison is a site compared with a server.
 type SiteComparison struct {
 	Differences []Difference
-	Warnings    []string // what only the server has, and --prune would leave
-	Added       []string // ids of the settings among these that are no secrets
-	forget      []string
-	site        string
+	// Warnings describes what exists only on the server and would survive --prune.
+	Warnings []string
+	// Added holds the IDs of the settings in Warnings that are not secret.
+	Added []string
+	// forget holds the IDs of things that the site created and that no longer exist.
+	forget []string
+	site   string
 }
 
-// CompareSite is Compare for a site. created has the ids of what the site has created: nothing else is a deletion, and
-// neither is a host with a machine, or an object that contains what must stay. server is nil if the organization does
-// not exist.
+// CompareSite is like Compare, but only deletes what the site created. created holds the IDs of those objects and
+// settings. Even among these, it spares hosts with machines and objects that contain something that must stay. server
+// is nil if the organization does not exist.
 func CompareSite(local, server *Tree, created []string) SiteComparison {
 	c := SiteComparison{site: local.Site}
 	if server == nil {
@@ -40,50 +43,68 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 	}
 
 	c.forget = own.missingIn(server.all())
-	stated := *server
-	stated.Objects = slices.DeleteFunc(slices.Clone(server.Objects), isByRole)
-	described := local.byPath()
-	have := stated.byPath()
-	kept := own.kept(stated.Objects)
-	want := &Tree{complete: server.complete}
+
+	// Applications that roles installed follow from those roles, so they are not compared.
+	current := *server
+	current.Objects = slices.DeleteFunc(slices.Clone(server.Objects), isByRole)
+
+	inSite := local.byPath()
+	onServer := current.byPath()
+	desired := &Tree{complete: server.complete}
 	for _, o := range local.Objects {
-		want.Objects = append(want.Objects, o.withEmptyFields(have[o.home]))
+		desired.Objects = append(desired.Objects, o.withEmptyFields(onServer[o.home]))
 	}
 
-	for _, o := range stated.Objects {
-		if described[o.home] != nil || kept[o] == nil {
+	// Compare deletes every object that desired lacks, so add a placeholder for each one that must stay.
+	protected := own.protectedObjects(current.Objects)
+	for _, o := range current.Objects {
+		if inSite[o.home] != nil || protected[o] == nil {
 			continue
 		}
 
-		want.Objects = append(want.Objects, o.withoutContent())
+		desired.Objects = append(desired.Objects, o.withoutContent())
 		if own.has(o) {
 			c.Warnings = append(c.Warnings,
-				fmt.Sprintf("%s is no longer in the site, but is not pruned: %s", o.Title(), whyKept(kept[o])))
+				fmt.Sprintf("%s is no longer in the site, but is not pruned: %s", o.Title(), protectedReason(protected[o])))
 		}
 	}
 
-	for _, d := range Compare(want, &stated) {
-		d.Fields = slices.DeleteFunc(d.Fields, func(f Field) bool {
-			foreign := f.extra && ((f.list == "settings" && !own[idIn(items(d.server.Doc, f.list)[f.item])]) ||
-				(f.list != "settings" && !own.has(d.server)))
-			generated := foreign && f.list == "settings" && items(d.server.Doc, f.list)[f.item].Get("generated") == true
-			if foreign && !generated && described[d.Path] != nil {
-				c.Warnings = append(c.Warnings,
-					fmt.Sprintf("%s of %s is not in the site, which did not create it, so it stays", f.Name, d.Title()))
-				if setting := items(d.server.Doc, f.list)[f.item]; f.list == "settings" && !holdsSecret(setting) {
-					c.Added = append(c.Added, idIn(setting))
-				}
-			}
-
-			return foreign
-		})
-
+	for _, d := range Compare(desired, &current) {
+		c.spareForeignItems(&d, own, inSite[d.Path] != nil)
 		if d.Action != Update || len(d.Fields) > 0 {
 			c.Differences = append(c.Differences, d)
 		}
 	}
 
 	return c
+}
+
+// spareForeignItems removes from d the deletions of settings, files and parameters that the site did not create. If
+// warn is set, it adds a warning for each, except for settings that the server generated.
+func (c *SiteComparison) spareForeignItems(d *Difference, own ownership, warn bool) {
+	d.Fields = slices.DeleteFunc(d.Fields, func(f Field) bool {
+		if !f.extra {
+			return false
+		}
+
+		// Ownership is tracked for each setting. Files and parameters belong to whoever created their object.
+		item := items(d.server.Doc, f.list)[f.item]
+		isSetting := f.list == "settings"
+		if (isSetting && own[idIn(item)]) || (!isSetting && own.has(d.server)) {
+			return false
+		}
+
+		isGenerated := isSetting && item.Get("generated") == true
+		if warn && !isGenerated {
+			c.Warnings = append(c.Warnings,
+				fmt.Sprintf("%s of %s is not in the site, which did not create it, so it stays", f.Name, d.Title()))
+			if isSetting && !holdsSecret(item) {
+				c.Added = append(c.Added, idIn(item))
+			}
+		}
+
+		return true
+	})
 }
 
 // isByRole reports whether an object is an application that a host has only because of its roles.
@@ -118,8 +139,9 @@ func (own ownership) missingIn(t *Tree) []string {
 	return slices.Sorted(maps.Keys(left))
 }
 
-// kept returns the objects that must not be deleted, each with the cause: itself, or an object in it.
-func (own ownership) kept(objects []*Object) map[*Object]*Object {
+// protectedObjects returns the objects that must not be deleted: hosts with machines, objects that the site did not
+// create, and the ancestors of both. Each maps to the object that is the reason.
+func (own ownership) protectedObjects(objects []*Object) map[*Object]*Object {
 	kept := map[*Object]*Object{}
 	for _, o := range objects {
 		for at := o; at != nil && kept[at] == nil && (o.Instance != nil || !own.has(o)); at = at.owner {
@@ -130,7 +152,7 @@ func (own ownership) kept(objects []*Object) map[*Object]*Object {
 	return kept
 }
 
-func whyKept(cause *Object) string {
+func protectedReason(cause *Object) string {
 	if cause.Instance != nil {
 		return cause.Title() + " has a machine"
 	}
@@ -138,7 +160,7 @@ func whyKept(cause *Object) string {
 	return "the site did not create " + cause.Title()
 }
 
-// withoutContent returns a description of an object that states only that it exists and has no settings.
+// withoutContent returns a placeholder for o that has only its name and an empty list of settings.
 func (o *Object) withoutContent() *Object {
 	out := newObject(o.Type, o.owner, o.name)
 	out.Doc = ordered.New()
@@ -150,8 +172,9 @@ func (o *Object) withoutContent() *Object {
 	return out
 }
 
-// withEmptyFields returns a whole object with empty values for the fields that only the server states. server may be
-// nil.
+// withEmptyFields returns a copy of o with an explicit empty value for each field that is set on the server but omitted
+// locally, so that applying it clears the field. It returns o itself unless o is a complete description and server is
+// not nil.
 func (o *Object) withEmptyFields(server *Object) *Object {
 	if !o.whole || server == nil {
 		return o
@@ -174,8 +197,8 @@ func (o *Object) withEmptyFields(server *Object) *Object {
 	return &out
 }
 
-// Select keeps the differences that are applied: without prune, none that deletes. It returns the secrets that they
-// delete.
+// Select reduces c.Differences to the ones to apply: unless prune is set, it drops all deletions. It returns the names
+// of the secrets that the remaining differences would destroy.
 func (c *SiteComparison) Select(prune bool) (secrets []string) {
 	var out []Difference
 	for _, d := range c.Differences {
@@ -227,7 +250,7 @@ func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org stri
 	return out, nil
 }
 
-// record adds a write to those of a site.
+// record appends a request to a.writes instead of sending it.
 func (a *applier) record(op client.Op, content []byte) (err error) {
 	w := model.SiteWrite{Title: a.d.Title(), IfMatch: op.IfMatch, Content: content}
 	if o := cmp.Or(a.d.local, a.d.server); o.source != "" {
