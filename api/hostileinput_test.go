@@ -87,7 +87,7 @@ func hostileFiles(t *testing.T) []hostileBody {
 		{"no file", "PK\x03\x04 something else", nil, 400, "cannot be unpacked"},
 		{"a bomb", tarOf(t, "manifest.json", strings.Repeat(" ", 40<<20)), nil, 413, "more than"},
 		{"nothing", "", nil, 400, "it is incomplete"},
-		{"a name that climbs", tarOf(t, "../../etc/passwd", "x"), nil, 400, "not a path inside the folder"},
+		{"a name that climbs", tarOf(t, "../../etc/passwd", "x"), nil, 400, "not a path inside the directory"},
 	}
 }
 

@@ -355,7 +355,7 @@ func TestExportSealsSecrets(t *testing.T) {
 
 	for body, want := range map[string]string{
 		`{"passphrase": "short"}`:                                       "at least 12",
-		`{"recipients": ["` + id.String() + `"]}`:                       "no age public key",
+		`{"recipients": ["` + id.String() + `"]}`:                       "not an age public key",
 		`{"passphrase": "` + passphrase + `", "recipients": ["age1x"]}`: "not both",
 		`{"passphrase": 1}`:                                             "must be a string",
 	} {

@@ -144,7 +144,7 @@ func TestReaderRefusesHostileArchives(t *testing.T) {
 			model.Invalid,
 			"data after the end",
 		},
-		"another format":  {change("muster-organ", "master-organ"), model.Invalid, "no archive of an organization"},
+		"another format":  {change("muster-organ", "master-organ"), model.Invalid, "not an archive of an organization"},
 		"another version": {change(`"version": 1`, `"version": 2`), model.Invalid, "reads version 1"},
 		"a symbolic link": {
 			raw(t, tar.Header{Name: "definition.json", Typeflag: tar.TypeSymlink, Linkname: "/etc/passwd"}),

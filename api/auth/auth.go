@@ -15,9 +15,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Credentials are the credentials in a request: the token of an API key, the JWT of a session, or a user and
-// password. Users has one entry per possible encoding of the Basic header, since the published client uses Latin-1 and
-// others UTF-8.
+// Credentials holds what a request presents to identify its caller: an API key's token, a session JWT, or a user and
+// password. Users has one entry for each possible decoding of the Basic header, because ComodIT's client uses Latin-1
+// and other clients use UTF-8.
 type Credentials struct {
 	Token  string
 	JWT    string
@@ -28,7 +28,7 @@ type Credentials struct {
 // Login is a user and password from a Basic header.
 type Login struct{ User, Password string }
 
-// maxCredential is the largest credential in bytes, since an unknown caller can make this server hash it.
+// maxCredential limits the size of a credential in bytes, because anyone can make the server hash one.
 const maxCredential = 1024
 
 // FromRequest extracts the credentials from a request's headers, without verifying them. In order of precedence, it

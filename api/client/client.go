@@ -129,7 +129,7 @@ type response struct {
 	header http.Header
 }
 
-// Trying returns a client like c whose writes are dry runs. It reports no warnings.
+// Trying returns a copy of c that turns every mutating request into a dry run. The copy reports no warnings.
 func (c *Client) Trying() *Client {
 	out := *c
 	out.cfg.DryRun = true

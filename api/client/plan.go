@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// PlanError is returned by a dry run. It has the plan of the write, which was not done.
+// PlanError is returned by a successful dry run. Nothing was changed, and Plan describes what the request would do.
 type PlanError struct {
 	Plan model.Plan
 	Raw  json.RawMessage // the plan as JSON

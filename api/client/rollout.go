@@ -34,7 +34,7 @@ func (c *Client) TrackRollout() (*Client, *Rollout) {
 	return &out, rollout
 }
 
-// Add tracks the rollout with an id, too.
+// Add starts tracking an existing rollout by its ID.
 func (f *Rollout) Add(org, id string) { f.track(org, id, false) }
 
 // HasChanges reports whether a write has caused changes of hosts.
@@ -57,7 +57,7 @@ func (f *Rollout) InWaves() (ids []string) {
 	return ids
 }
 
-// track adds the changes that the response to a write names.
+// track adds the rollout that a response named. It does nothing if f is nil or the response named none.
 func (f *Rollout) track(org, id string, inWaves bool) {
 	if f == nil || id == "" || org == "" {
 		return

@@ -12,8 +12,8 @@ import (
 	"syscall"
 )
 
-// UnreachableError means that there was no response: the connection was refused, or it broke. In the latter case a
-// write may have been done.
+// UnreachableError means that no response arrived, because the connection was refused or broke. If it broke, the
+// request may still have taken effect.
 type UnreachableError struct {
 	URL string
 	Err error

@@ -149,7 +149,7 @@ func account() []Section {
 				NoTransaction: true,
 				Body:          jsonOf[SignIn](),
 				Response:      jsonOf[SignedIn](),
-				Doc:           "redeems a sign-in code and sets a session cookie. With preview, it only returns the code's account.",
+				Doc:           "redeems a sign-in code for a session cookie. With preview, it only returns the account.",
 			},
 			{
 				Name:   "login.oidc.begin",

@@ -72,7 +72,8 @@ func (c Content) String() string {
 	return strings.Join(all, " or ")
 }
 
-// WireTypes returns the structs that bodies, responses and errors are made of, including embedded ones.
+// WireTypes returns every struct type that can appear in a request body, response or error, including nested and
+// embedded structs.
 func WireTypes() []reflect.Type {
 	var all []reflect.Type
 	var add func(t reflect.Type)

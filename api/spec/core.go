@@ -219,7 +219,7 @@ func coreSettings() []Row {
 			Status:   200,
 			Response: listOf[ResourceProperty](),
 			Query:    secretParams(keyParam()),
-			Doc:      "returns the properties of packages and modules of the {level}. They are not implemented, so it is empty.",
+			Doc:      "returns an empty list, because package and module properties of the {level} are not implemented.",
 		},
 	}
 }

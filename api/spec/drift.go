@@ -2,7 +2,8 @@ package spec
 
 import "github.com/muster-hq/muster/fsm/model"
 
-// driftResponses returns the routes for adopting, waiving and asking about drift.
+// driftResponses returns the routes for responding to drift: adopting it into the desired state, tolerating it for a
+// while (a waiver), or asking a person about it.
 func driftResponses() []Section {
 	return []Section{{Own, "Answers to drift", []Row{
 		{

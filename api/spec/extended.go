@@ -94,7 +94,7 @@ func extendedHostgroups() []Row {
 			Status:   200,
 			Response: listOf[ResourceProperty](),
 			Query:    secretParams(),
-			Doc:      "returns the properties of packages and modules of a host group. They are not implemented, so it is empty.",
+			Doc:      "returns an empty list, because package and module properties of a host group are not implemented.",
 		},
 	})
 }
@@ -170,7 +170,8 @@ func extendedOrchestrations() []Row {
 	})
 }
 
-// runRows returns the routes for the runs of a pipeline or orchestration, whose document is T.
+// runRows returns the routes that list, show and control the runs of a pipeline or an orchestration. T is the type of a
+// run's document, route is the prefix of the route names, and of names the owner in the descriptions.
 func runRows[T any](collection, route, of string) []Row {
 	one := collection + "{ctx}"
 	noun := reflect.TypeFor[T]().Name()

@@ -2,7 +2,7 @@ package spec
 
 import "github.com/muster-hq/muster/fsm/model"
 
-// fleet returns the routes that ask about all hosts of an organization.
+// fleet returns the routes that query all hosts of an organization, such as summaries, drift and search.
 func fleet() []Section {
 	return []Section{
 		{Own, "All hosts of an organization", []Row{

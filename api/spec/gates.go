@@ -27,7 +27,7 @@ func gateParams() []Param {
 		param[string](ParamAt, "Store the request, and run it at this time within 7 days, such as 2026-01-31T02:00:00Z or "+
 			"sat 02:00 Europe/Brussels. It needs Prefer: respond-async."),
 		param[string](ParamEmergency,
-			"Reason for bypassing environment gates. Only administrators may do this. It is audited and announced."),
+			"Reason for bypassing environment gates. Only for administrators. It is audited and causes a notification."),
 	}
 }
 

@@ -8,7 +8,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// inventory returns the routes of the configuration database.
+// inventory returns the routes for the inventory: commands that collect data on hosts, the versioned documents that
+// they produce, installed packages, and views that query those documents.
 func inventory() []Section {
 	return []Section{
 		{Own, "Inventory", []Row{

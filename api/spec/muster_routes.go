@@ -7,7 +7,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// own returns the routes that are not in the contract, for organizations and users.
+// own returns the routes that Muster adds to ComodIT's API for users and for the objects in an organization, such as
+// enrollment tokens, machines and events.
 func own() []Section {
 	return []Section{
 		{Own, "Users", []Row{
@@ -567,7 +568,8 @@ func own() []Section {
 	}
 }
 
-// ownSiteRoutes returns the routes that are not in the contract, for the site.
+// ownSiteRoutes returns the routes that Muster adds to ComodIT's API for running the cluster, such as quotas,
+// membership and snapshots.
 func ownSiteRoutes() []Section {
 	return []Section{
 		{Own, "Schedules of jobs", []Row{

@@ -2,7 +2,8 @@ package spec
 
 import "github.com/muster-hq/muster/fsm/model"
 
-// rollouts returns the routes for changing many hosts, and for following what changed one.
+// rollouts returns the routes for rollouts, which apply one request to many hosts, and for related operations: applying
+// a site, running actions and commands, pausing a host, and reading its timeline.
 func rollouts() []Section {
 	return []Section{{Own, "Rollouts and actions on selections", []Row{
 		{
@@ -170,7 +171,7 @@ func rollouts() []Section {
 			Body:     jsonOf[model.HostAction](),
 			Response: jsonOrDone[model.ChangeView](),
 			Func:     "RebootHost",
-			Doc:      "queues a change that reboots a host through its agent, and ends when the host is back. It uses the field for.",
+			Doc:      "queues a reboot through the agent, which finishes when the host is back. It uses the field for.",
 		},
 		{
 			Name:     "hosts.pause",

@@ -11,7 +11,8 @@ type SSHHostKey struct {
 	Fingerprint string `json:"fingerprint"` // as ssh prints it
 }
 
-// hostSessions returns the routes of SSH through the agent.
+// hostSessions returns the routes for SSH and browser terminal sessions, which reach a host through its agent, and for
+// their recordings.
 func hostSessions() []Section {
 	return []Section{
 		{Own, "Sessions on hosts", []Row{

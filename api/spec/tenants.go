@@ -62,7 +62,7 @@ func tenantSection() Section {
 			Status:   200,
 			Response: raw(MediaPlain),
 			Func:     "GetMetrics",
-			Doc:      "returns gauges of the hosts, changes, rollouts and quota of an organization, in the text format of Prometheus.",
+			Doc:      "returns Prometheus metrics for the hosts, changes, rollouts and quota of an organization.",
 		},
 	}}
 }

@@ -108,7 +108,7 @@ type importer struct {
 
 	orgID      string
 	secrets    *archive.Reader // the documents with secrets; nil to leave them out
-	nextSecret *archive.File   // the next file of hidden; nil after the last
+	nextSecret *archive.File   // the next file in secrets; nil after the last
 	open       []*objectDir    // the directories of the current file, outermost first
 	batch      []step
 	uploads    map[*objectDir][]upload // of the batch
@@ -501,7 +501,7 @@ func (i *importer) quota(ctx context.Context, f *archive.File) error {
 	})
 }
 
-// leaveOut records a secret that has to be set again.
+// leaveOut records a secret or quota that was not imported, so that the user knows to set it again.
 func (i *importer) leaveOut(what string) {
 	i.res.LeftOutCount++
 	if len(i.res.LeftOut) < maxLeftOut {
@@ -515,7 +515,7 @@ func (i *importer) add(ctx context.Context, file string, size int, do func(tx *s
 	return i.grow(ctx, size)
 }
 
-// grow counts bytes of the batch, and commits it if it is full.
+// grow adds size, plus an allowance for overhead, to the batch's byte count, and commits the batch if it is full.
 func (i *importer) grow(ctx context.Context, size int) error {
 	i.bytes += size + 512
 	if i.bytes < batchBytes && len(i.batch) < batchSteps {

@@ -164,7 +164,8 @@ func (a *applier) send(ctx context.Context, op client.Op, name string, content [
 	return a.filterTrialError(a.c.Upload(ctx, op, name, content))
 }
 
-// create creates an object with its lists, and uploads its files.
+// create creates an object on the server with one request, which includes its settings, parameters and file
+// definitions. It then uploads the file contents, picture and trees that the request did not contain.
 func (a *applier) create(ctx context.Context, o *Object) error {
 	verb := ".create"
 	if o.Type.Single {

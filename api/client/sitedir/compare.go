@@ -45,8 +45,10 @@ type Field struct {
 	// Diff is a unified diff from the server's value to the local value. It replaces both for multiline strings.
 	Diff string `json:"diff,omitempty"`
 
-	list, item string // a list and the name of an item; or contentPart and the name of the content
-	extra      bool   // only the server has it
+	// list is the list that differs, and item is the name of the item in it. For a file's content, list is contentPart,
+	// and for a tree it is treePart. Both are empty for a field of the object's own document.
+	list, item string
+	extra      bool // only the server has it
 }
 
 const contentPart = "content"
@@ -307,7 +309,8 @@ func diffList(list string, server *ordered.Object, o *Object) []Field {
 	return out
 }
 
-// sameSource reports whether two settings get their values in the same way.
+// sameSource reports whether two settings get their values in the same way: directly, or from a link, a property, a
+// host selector or a sealed secret.
 func sameSource(a, b *ordered.Object) bool {
 	return !slices.ContainsFunc([]string{"link", "property", "hosts", "sealed"}, func(key string) bool {
 		return isEmpty(a.Get(key)) != isEmpty(b.Get(key))

@@ -171,7 +171,7 @@ func TestHostileFolders(t *testing.T) {
 			for _, n := range []string{"definition.json", "applications", "environments"} {
 				must(t, os.RemoveAll(filepath.Join(dir, n)))
 			}
-		}, "no export of an organization"},
+		}, "not an export of an organization"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := small(t)

@@ -69,7 +69,8 @@ func (o *Object) Title() string {
 	return strings.TrimSpace(o.Type.Title + " " + strings.Join(names, "/"))
 }
 
-// op returns an operation on the object. more has the name and value of an additional path parameter.
+// op returns the named API operation with the path parameters that identify o. more optionally holds the name and value
+// of one additional path parameter.
 func (o *Object) op(name, org string, more ...string) client.Op {
 	op := client.Op{Name: name, Params: map[string]string{"org": org}}
 	if word, _, _ := strings.Cut(name, "."); slices.Contains([]string{"settings", "files", "parameters", "thumb"}, word) {
@@ -200,7 +201,7 @@ func (t *Tree) Rename(org string) {
 	t.Organization = org
 }
 
-// Concerns reports whether the tree describes a host, or something that the host uses.
+// Concerns reports whether the tree describes the host h, one of its applications, or settings that apply to it.
 func (t *Tree) Concerns(h model.HostSummary) bool {
 	return slices.ContainsFunc(t.Objects, func(o *Object) bool {
 		hasSettings := !isEmpty(o.Doc.Get("settings"))

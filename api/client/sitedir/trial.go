@@ -96,7 +96,8 @@ func (t *trial) recordKeys(d *Difference, doc *ordered.Object, list string) {
 	}
 }
 
-// filterError returns the error of a dry run if the real write would get it, too.
+// filterError takes the result of a dry run and returns it only if the real request would fail too. A plan is a
+// success, and so is a rejection that an earlier step may resolve. Both are passed to t.report.
 func (t *trial) filterError(d *Difference, err error) error {
 	var plan *client.PlanError
 	refused := slices.Contains([]model.Code{model.Invalid, model.NotFound, model.Conflict}, model.CodeOf(err))
@@ -173,7 +174,7 @@ func (t *trial) releases(d *Difference) bool {
 	return used && d.server.Doc.Get("locked") != true
 }
 
-// uses reports whether an object keeps another one from being deleted.
+// uses reports whether o refers to used in a way that prevents deleting used.
 func uses(o, used *Object) bool {
 	switch {
 	case o.Type.Owner == "host":

@@ -273,7 +273,7 @@ func TestImportConflicts(t *testing.T) {
 
 	for _, c := range []struct{ line, want string }{
 		{"import " + filepath.Join(sh.dir, "nowhere"), "no such file"},
-		{"diff " + sh.dir + "/more/applications/web/files", "no export of an organization"},
+		{"diff " + sh.dir + "/more/applications/web/files", "not an export of an organization"},
 		{"apply", "-f DIR"},
 		{"export x -O", "flag needs an argument"},
 	} {

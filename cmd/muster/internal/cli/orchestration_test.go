@@ -70,7 +70,7 @@ func TestMistakeInAnOrchestrationOrPipelineNamesItsLine(t *testing.T) {
 	sh := newShell(t)
 	for _, mistake := range [][3]string{
 		{"[second, first]", "[second, frist]", `:18: the site has no host group "frist": did you mean "first"?`},
-		{"orderedHostGroup: [second, first]", "query: 'app:web ('", ":18: this is no selector"},
+		{"orderedHostGroup: [second, first]", "query: 'app:web ('", ":18: this is not a selector"},
 		{"host: Dev/h00", "host: h00", `:21: host: write "h00" as ENVIRONMENT/HOST`},
 		{"_host.name", "_host.ip", ":21: orchestration roll: operation 1: ${_host.ip} is unknown"},
 		{"action: patch", "action: pach",

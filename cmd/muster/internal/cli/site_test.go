@@ -192,7 +192,7 @@ func TestTypicalMistakesInASiteNameFileAndLine(t *testing.T) {
 		{top, "hello", "!env UNSET", "muster.yaml:4: !env: the variable UNSET is not set"},
 		{top, "hello", "!file missing", "muster.yaml:4: !file: open"},
 		{top, "hello", "!sealed AQ", "this is not a sealed value"},
-		{top, "hello", "!hosts (role:web", "muster.yaml:4: this is no selector"},
+		{top, "hello", "!hosts (role:web", "muster.yaml:4: this is not a selector"},
 		{top, "settings:", "library: [node-exportr]\nsettings:",
 			`muster.yaml:3: the library has no application "node-exportr": did you mean "node-exporter"?`},
 		{top, "    settings: {port", "    drift: enforse\n    settings: {port",
@@ -211,7 +211,7 @@ func TestTypicalMistakesInASiteNameFileAndLine(t *testing.T) {
 
 	e.writeSite("enviroments.yaml", "")
 	e.expect("validate "+e.folder, exitUsage,
-		`enviroments.yaml:1: a site has no such file or folder: did you mean "environments.yaml"?`)
+		`enviroments.yaml:1: a site has no such file or directory: did you mean "environments.yaml"?`)
 }
 
 func TestSiteThatTheServerRefusesChangesNothing(t *testing.T) {
