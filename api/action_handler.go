@@ -190,7 +190,7 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 		return nil, err
 	}
 
-	bare := selected.BareWords && req.Hosts == nil
+	bare := selected.NeedsConfirmation && req.Hosts == nil
 	if bare && !req.Yes && !tx.IsDryRun() {
 		return nil, &orchestrate.InUseError{
 			Hosts: hosts,

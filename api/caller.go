@@ -67,7 +67,7 @@ func (c caller) checkKeyStillValid(r state.Reader) error {
 
 	isChanged := key.TokenHash != c.key.TokenHash || key.SecretHash != c.key.SecretHash || key.Group != c.key.Group
 	isExpired := !key.Expires.IsZero() && !r.Now().Before(key.Expires)
-	if isChanged || isExpired || !lookup.OrganizationThere(r, key.OrgID) {
+	if isChanged || isExpired || !lookup.IsOrganizationReady(r, key.OrgID) {
 		return errUnauthenticated()
 	}
 

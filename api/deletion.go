@@ -60,7 +60,7 @@ func (d *backgroundDeletion) await(c *call) {
 		ws := state.NewWatchSet()
 
 		// On a node that has not applied the mark yet, the object still exists.
-		if orchestrate.Deleted(c.srv.cfg.Store.Local().Watched(ws), d.markedID) {
+		if orchestrate.IsDeleted(c.srv.cfg.Store.Local().Watched(ws), d.markedID) {
 			return
 		}
 

@@ -192,7 +192,7 @@ func describePendingMachine(view *state.View, env *model.EnvironmentRow, m enrol
 		OS:          strings.TrimSpace(m.Facts["os"] + " " + m.Facts["osVersion"]),
 		Since:       model.FormatTime(m.Since),
 		Seen:        model.FormatTime(m.Seen),
-		Duplicate:   m.Duplicate(view),
+		Duplicate:   m.DuplicateReason(view),
 		Facts:       m.Facts,
 	}
 
@@ -299,7 +299,7 @@ func acceptMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candid
 	var out spec.Decisions
 	var hosts []*model.HostRow
 	for _, m := range machines {
-		if why := m.Duplicate(tx.Before()); why != "" && len(machines) > 1 {
+		if why := m.DuplicateReason(tx.Before()); why != "" && len(machines) > 1 {
 			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and %s: leave it out, and accept it alone",
 				m.Code, m.Name, why)
 		}

@@ -245,11 +245,11 @@ func waitingOf(r state.Reader, e *state.Event) string {
 	switch table, _, _ := strings.Cut(e.Kind, "."); table {
 	case (*model.Change)(nil).Table():
 		if c, ok := state.Get[model.Change](r, e.Object); ok && !c.Done {
-			return agents.ChangeWaits(r, agents.FirstOpen(r, c.HostID), c)
+			return agents.ChangeWaitReason(r, agents.FirstOpen(r, c.HostID), c)
 		}
 	case (*model.Presence)(nil).Table():
 		if _, ok := state.Get[model.InstanceRow](r, e.Object); ok {
-			return agents.HostWaits(r, e.Object)
+			return agents.HostWaitReason(r, e.Object)
 		}
 	}
 

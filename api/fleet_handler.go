@@ -89,7 +89,7 @@ func listFleet(c *call, r state.Reader, at scope) (any, error) {
 		Cursor:    nextCursor(c, r, next),
 		Total:     len(selection.Hosts),
 		All:       selection.All,
-		BareWords: selection.BareWords,
+		BareWords: selection.NeedsConfirmation,
 		Facets:    facets,
 		Warnings:  selection.Warnings,
 	}

@@ -124,7 +124,7 @@ func beginFlow(c *call, back, link string) (string, error) {
 
 	// Anyone can start a login, so commit only if a new signing key is needed.
 	local := c.srv.cfg.Store.Local()
-	key, ok := account.YoungLoginKey(local)
+	key, ok := account.CurrentLoginKey(local)
 	now := local.Now()
 	if !ok {
 		err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) (err error) {

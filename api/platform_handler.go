@@ -236,6 +236,6 @@ func createDistribution(c *call, tx *state.Tx, at scope, doc model.Distribution)
 		return orchestrate.CreateDistribution(tx, at.org.ID, doc, c.query.Get("flavor"))
 	}
 
-	content, parameters := answerfiles.Of(flavor.Name)
+	content, parameters := answerfiles.ForFlavor(flavor.Name)
 	return orchestrate.CreateDistributionWithAnswerFile(tx, at.org.ID, doc, flavor, content, parameters)
 }

@@ -72,7 +72,7 @@ func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 // changed roles, and the roles must still be valid. A host that the transaction changes must not join a role with
 // secrets that the caller may not see, because the caller could then read them on that host.
 func checkRoles(c *call, tx *state.Tx, at scope) error {
-	if at.org == nil || !lookup.OrgKept(tx.Untracked(), at.org.ID) {
+	if at.org == nil || !lookup.OrganizationExists(tx.Untracked(), at.org.ID) {
 		return nil
 	}
 

@@ -56,7 +56,7 @@ func tenantEndpoints() map[string]endpoint {
 		},
 		"organizations.usage.list": reading(auth.Manage, noSecrets,
 			reportUsage(func(_ *call, r state.Reader, at scope, p usage.Period) ([]model.Usage, error) {
-				return usage.Of(r, at.org.ID, p), nil
+				return usage.OfOrganization(r, at.org.ID, p), nil
 			})),
 	}
 }
@@ -153,8 +153,8 @@ func parsePeriod(c *call, now time.Time) (p usage.Period, err error) {
 	case err != nil:
 	case p.From.After(p.To):
 		err = model.Errorf(model.Invalid, "from: specify a day that is not after %s", p.To.Format(time.DateOnly))
-	case p.To.Sub(p.From) >= usage.KeptDays*usage.Day:
-		err = model.Errorf(model.Invalid, "from, to: specify a period of at most %d days", usage.KeptDays)
+	case p.To.Sub(p.From) >= usage.RetentionDays*usage.Day:
+		err = model.Errorf(model.Invalid, "from, to: specify a period of at most %d days", usage.RetentionDays)
 	}
 
 	return p, err

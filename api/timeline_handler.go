@@ -203,7 +203,7 @@ func (t *timeline) addChanges() {
 		switch {
 		case !c.Done:
 			e.Result = "pending"
-			e.Message += "; " + agents.ChangeWaits(t.r, first, c)
+			e.Message += "; " + agents.ChangeWaitReason(t.r, first, c)
 		case c.Failed() && c.Canceled:
 			e.Result = "canceled"
 		case c.Failed():

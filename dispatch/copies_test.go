@@ -85,8 +85,8 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 		r.heartbeat = 2 * time.Second
 		m.heartbeat = 2 * time.Second
 		r.newTerm()
-		copied := func() bool { return agents.Copied(r.db.Local(), m.id) }
-		waits := func() string { return agents.WaitsFor(r.db.Local(), m.host) }
+		copied := func() bool { return agents.IsCopied(r.db.Local(), m.id) }
+		waits := func() string { return agents.BlockedReason(r.db.Local(), m.host) }
 		c := copyMachine(m)
 		m.start()
 		c.start()

@@ -179,7 +179,7 @@ func TestMachineThatClaimsExistingNameIsShownAndNoRuleAcceptsIt(t *testing.T) {
 	r.startDiscovery("127.0.0.0/8")
 	r.discover("web1", trust).becomes("web1")
 	for _, c := range []*candidate{impostor, twin, otherTwin, r.discover("web1", trust)} {
-		if listed := c.hears("Waiting").hears("Waiting").listed(); listed.Duplicate(r.db.Local()) == "" {
+		if listed := c.hears("Waiting").hears("Waiting").listed(); listed.DuplicateReason(r.db.Local()) == "" {
 			t.Errorf("%s is not marked", listed.Name)
 		}
 	}

@@ -156,7 +156,7 @@ func (d *Dispatcher) followFacts(ctx context.Context, orgID string, answers []in
 // half recursively, so that one bad response does not block the others.
 func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []inventory.Answer) {
 	view := d.cfg.Store.Local()
-	room := orchestrate.Room(view, orgID)
+	room := orchestrate.RemainingBytes(view, orgID)
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		return inventory.Record(tx, orgID, answers, d.cfg.Documents, room)
 	})

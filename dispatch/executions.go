@@ -133,7 +133,7 @@ func (d *Dispatcher) runReports(ctx context.Context) error {
 // If the commit is refused, the batch is split in half recursively, so that one bad report does not block the others.
 // Reports that are not recorded are dropped here and arrive again later.
 func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []report) {
-	room := orchestrate.Room(d.cfg.Store.Local(), orgID)
+	room := orchestrate.RemainingBytes(d.cfg.Store.Local(), orgID)
 	var outcomes []agents.ExecutionOutcome
 	for _, r := range reports {
 		if r.outcome != nil {
@@ -267,18 +267,18 @@ func (d *Dispatcher) offerDue(
 	for _, exec := range open {
 		rollouts[exec.Rollout] = true
 		next = now.Add(d.cfg.MinBackoff / 2)
-		if agents.Overdue(view, exec, clusterNow) != "" {
+		if agents.OverdueReason(view, exec, clusterNow) != "" {
 			d.reports.add(exec.OrgID, report{agentID: exec.AgentID, id: exec.ID})
 			continue
 		}
 
-		if isOffline(view, exec.AgentID) || agents.Halted(view, exec) {
+		if isOffline(view, exec.AgentID) || agents.IsHalted(view, exec) {
 			continue
 		}
 
 		// A request to kill the execution travels in the offer, and does not wait for the retry time.
 		retry := previous[exec.ID]
-		kill := agents.Killed(view, exec)
+		kill := agents.IsKilled(view, exec)
 		if !now.Before(retry.next) || kill != retry.cancel {
 			d.sendOffer(ctx, exec, kill, retry.wait > 0)
 			retry.wait = min(2*max(retry.wait, d.cfg.MinBackoff), d.cfg.Heartbeat)

@@ -198,7 +198,7 @@ func (d *Dispatcher) isReadyForOrder(r state.Reader, a *model.Agent) bool {
 
 // isCopied reports whether two machines are known or suspected to run the same agent. Such an agent gets no orders.
 func (d *Dispatcher) isCopied(r state.Reader, agentID string) bool {
-	return agents.Copied(r, agentID) || d.presence.mayBeCopied(agentID)
+	return agents.IsCopied(r, agentID) || d.presence.mayBeCopied(agentID)
 }
 
 // createOrders commits the next order for each of the hosts, in batches, and reports whether it created any. If a batch

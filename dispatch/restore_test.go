@@ -345,7 +345,7 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 	row, _ := state.Get[model.Agent](r.db.Local(), a.id)
 	poll.Until(r.t, "the host to say why it waits", func() bool {
 		a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "0.1", Started: time.Unix(1, 0)})
-		return strings.Contains(agents.WaitsFor(r.db.Local(), row.HostID), "waiting for its report")
+		return strings.Contains(agents.BlockedReason(r.db.Local(), row.HostID), "waiting for its report")
 	})
 
 	// A reply to an unknown order is not confirmed, since the order may become known later.

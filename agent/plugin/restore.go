@@ -124,7 +124,7 @@ func (d *Description) resetAttributes(attributes, found, current resource.State,
 		switch {
 		case !hadValue:
 			delete(attributes, name)
-		case release.States(name) || attributes[name] != nil || current["present"] == false:
+		case release.Declares(name) || attributes[name] != nil || current["present"] == false:
 			attributes[name] = value
 		}
 	}
@@ -139,7 +139,7 @@ func (d *Description) restoreDiff(r request, found, current resource.State, rele
 	// An attribute that originally had no value is missing from the request, but the plugin may unset it for that very
 	// reason.
 	for name, p := range d.properties {
-		if release.States(name) && !p.WriteOnly && found[name] == nil && current[name] != nil {
+		if release.Declares(name) && !p.WriteOnly && found[name] == nil && current[name] != nil {
 			diff.Add(name, nil, nil)
 		}
 	}

@@ -75,8 +75,8 @@ type History struct {
 	Stated []string `json:"stated,omitempty"`
 }
 
-// States reports whether an application has declared the attribute.
-func (h History) States(attribute string) bool { return slices.Contains(h.Stated, attribute) }
+// Declares reports whether an application has declared the attribute.
+func (h History) Declares(attribute string) bool { return slices.Contains(h.Stated, attribute) }
 
 // Release asks a Restorer to give up a resource that no application declares any more.
 type Release struct {
@@ -97,9 +97,9 @@ func (r Release) WasAbsent() bool {
 	return json.Unmarshal(r.Applied, &applied) == nil && applied.Ensure == Absent
 }
 
-// PutsBack reports whether the release should recreate the resource: it existed originally, and the agent removed it
-// because an application declared it absent.
-func (r Release) PutsBack() bool { return r.WasAbsent() && r.Exists && !r.Added && !r.Purge }
+// ShouldRecreate reports whether the release should recreate the resource: it existed originally, and the agent removed
+// it because an application declared it absent.
+func (r Release) ShouldRecreate() bool { return r.WasAbsent() && r.Exists && !r.Added && !r.Purge }
 
 // Change tells a Restorer about the other steps of the change that releases a resource. It returns the same results in
 // a dry run.

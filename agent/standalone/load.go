@@ -161,7 +161,7 @@ func parseApplication(text []byte) (doc model.Application, err error) {
 func (d *description) loadContents(dir string) error {
 	doc := &d.app.Document
 	source := func(i int) string {
-		return filepath.Join(dir, archive.FilesFolder, archive.FileName(doc.Files[i].Name, ""))
+		return filepath.Join(dir, archive.FilesDir, archive.FileName(doc.Files[i].Name, ""))
 	}
 
 	// An application may have thousands of files, so read them in parallel.
@@ -231,7 +231,7 @@ func (d *description) warnMissingContent(file *model.File, source string) {
 // loadTree reads the directory or archive with the files of a tree, adds them to the application as ordinary resources,
 // and validates their templates. A missing tree counts as empty and causes a warning.
 func (d *description) loadTree(dir string, t *model.Tree) error {
-	dir = filepath.Join(dir, archive.TreesFolder)
+	dir = filepath.Join(dir, archive.TreesDir)
 	name := archive.FileName(t.Name, "")
 	tree, err := filetree.Read(os.DirFS(dir), name)
 	if errors.Is(err, fs.ErrNotExist) {

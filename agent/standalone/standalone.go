@@ -317,7 +317,7 @@ func (r *run) plan(ctx context.Context) error {
 		return err
 	}
 
-	triggers := r.history.attempt(&r.expanded().Document, plan.Computed(r.rows, r.context, settings))
+	triggers := r.history.attempt(&r.expanded().Document, plan.WithComputedDefaults(r.rows, r.context, settings))
 	draft := plan.Converge(r.rows, r.context, triggers)
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
 	timed := map[string]string{}

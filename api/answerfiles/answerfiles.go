@@ -13,9 +13,9 @@ import (
 //go:embed templates
 var templates embed.FS
 
-// Of returns the answer file template for a flavor such as "debian", along with the parameters that the template refers
-// to. Both results are nil for an unknown flavor.
-func Of(flavor string) (content []byte, used []model.Parameter) {
+// ForFlavor returns the answer file template for a flavor such as "debian", along with the parameters that the template
+// refers to. Both results are nil for an unknown flavor.
+func ForFlavor(flavor string) (content []byte, used []model.Parameter) {
 	name := map[string]string{
 		"centos":     "kickstart",
 		"fedora":     "kickstart",

@@ -182,8 +182,8 @@ func (w *Writer) File(name string, content []byte) error {
 	return nil
 }
 
-// Folder writes a directory. An empty directory means that there are no objects of this type.
-func (w *Writer) Folder(name string) error {
+// Dir writes a directory. An empty directory means that there are no objects of this type.
+func (w *Writer) Dir(name string) error {
 	if err := w.tar.WriteHeader(&tar.Header{
 		Typeflag: tar.TypeDir,
 		Name:     name + "/",

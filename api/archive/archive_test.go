@@ -24,7 +24,7 @@ func pack(t testing.TB, files ...string) []byte {
 	}
 
 	if err == nil {
-		err = errors.Join(w.Folder("environments"), w.Close())
+		err = errors.Join(w.Dir("environments"), w.Close())
 	}
 
 	if err != nil {

@@ -17,8 +17,8 @@ const (
 	GroupsFile  = "groups.json"     // usernames by group, of an organization, environment or host
 	QuotaFile   = "quota.json"      // of the organization
 	PictureFile = "thumb"
-	FilesFolder = "files" // contents of the object's files
-	TreesFolder = "trees" // contents of an application's trees: a directory or an archive for each
+	FilesDir    = "files" // contents of the object's files
+	TreesDir    = "trees" // contents of an application's trees: a directory or an archive for each
 )
 
 // Layout defines the paths of objects, from the object types.
@@ -42,8 +42,8 @@ func (l Layout) Organization() model.Type { return l.under[""][0] }
 // Children returns the types whose objects belong to an object of type t, in the order of creation.
 func (l Layout) Children(t model.Type) []model.Type { return l.under[t.Name] }
 
-// Flat reports whether an object of this type is a single file, not a directory.
-func Flat(t model.Type) bool { return t.Owner == "host" }
+// IsFlat reports whether an object of this type is a single file, not a directory.
+func IsFlat(t model.Type) bool { return t.Owner == "host" }
 
 // Paths returns the path of an object's document (file), and the directory for its files and children (home). owner is
 // the home of the object's owner.
@@ -54,7 +54,7 @@ func Paths(t model.Type, owner, name string) (file, home string) {
 	case t.Single:
 		home = path.Join(owner, t.Path)
 		return home + ".json", home
-	case Flat(t):
+	case IsFlat(t):
 		file = path.Join(owner, t.Path, FileName(name, ".json"))
 		return file, strings.TrimSuffix(file, ".json")
 	}
@@ -71,7 +71,7 @@ func (l Layout) Find(owner model.Type, file string) (model.Type, bool) {
 		switch {
 		case t.Single:
 			pattern = t.Path + ".json"
-		case Flat(t):
+		case IsFlat(t):
 			pattern = t.Path + "/*.json"
 		}
 
@@ -85,14 +85,14 @@ func (l Layout) Find(owner model.Type, file string) (model.Type, bool) {
 
 // IsDocument reports whether a file is the document of an object.
 func IsDocument(file string) bool {
-	content, _ := path.Match("*/*/"+FilesFolder+"/*", file)
+	content, _ := path.Match("*/*/"+FilesDir+"/*", file)
 	return !content && !isTree(file) && strings.HasSuffix(file, ".json") &&
 		!slices.Contains([]string{GroupsFile, QuotaFile}, path.Base(file))
 }
 
 // isTree reports whether a file is the archive of a tree.
 func isTree(file string) bool {
-	ok, _ := path.Match("applications/*/"+TreesFolder+"/*", file)
+	ok, _ := path.Match("applications/*/"+TreesDir+"/*", file)
 	return ok
 }
 

@@ -129,8 +129,8 @@ type response struct {
 	header http.Header
 }
 
-// Trying returns a copy of c that turns every mutating request into a dry run. The copy reports no warnings.
-func (c *Client) Trying() *Client {
+// DryRun returns a copy of c that turns every mutating request into a dry run. The copy reports no warnings.
+func (c *Client) DryRun() *Client {
 	out := *c
 	out.cfg.DryRun = true
 	out.cfg.Warn = nil

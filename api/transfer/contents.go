@@ -80,7 +80,7 @@ func (e *exporter) trees(home, id string) error {
 			return err
 		}
 
-		if err := e.out.Tree(path.Join(home, archive.TreesFolder, archive.FileName(t.Name, "")), tree); err != nil {
+		if err := e.out.Tree(path.Join(home, archive.TreesDir, archive.FileName(t.Name, "")), tree); err != nil {
 			return err
 		}
 	}

@@ -139,7 +139,7 @@ func (e *exporter) object(t model.Type, owner string, o object) error {
 // children writes the objects of type t that belong to the object with the given directory and ID.
 func (e *exporter) children(t model.Type, ownerDir, ownerID string) error {
 	if !e.secrets && !t.Single {
-		if err := e.out.Folder(path.Join(ownerDir, t.Path)); err != nil {
+		if err := e.out.Dir(path.Join(ownerDir, t.Path)); err != nil {
 			return err
 		}
 	}
@@ -199,7 +199,7 @@ func (e *exporter) contents(t model.Type, home, id string, doc *ordered.Object) 
 			continue
 		}
 
-		if err := e.out.File(path.Join(home, archive.FilesFolder, archive.FileName(name, "")), b); err != nil {
+		if err := e.out.File(path.Join(home, archive.FilesDir, archive.FileName(name, "")), b); err != nil {
 			return err
 		}
 	}

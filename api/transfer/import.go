@@ -233,8 +233,8 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 
 	in := i.open[len(i.open)-1]
 	rest := strings.TrimPrefix(strings.TrimPrefix(f.Name, in.home), "/")
-	tree, isTree := strings.CutPrefix(rest, archive.TreesFolder+"/")
-	content, isContent := strings.CutPrefix(rest, archive.FilesFolder+"/")
+	tree, isTree := strings.CutPrefix(rest, archive.TreesDir+"/")
+	content, isContent := strings.CutPrefix(rest, archive.FilesDir+"/")
 	switch {
 	case isContent && in.t.Files:
 		return i.fileContent(ctx, in, content, f)
@@ -341,7 +341,7 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *objectDir,
 	}
 
 	i.res.Imported[t.Name]++
-	if !archive.Flat(t) {
+	if !archive.IsFlat(t) {
 		i.open = append(i.open, this)
 	}
 

@@ -259,7 +259,7 @@ func reachesMachine(r state.Reader, o model.Owner) bool {
 		hosts = state.Keys[model.InstanceRow](r, model.InstancesOf(o.OrgID))
 	}
 
-	return lookup.OwnerExists(r, o) == nil && slices.ContainsFunc(hosts, func(id string) bool {
+	return lookup.CheckOwnerExists(r, o) == nil && slices.ContainsFunc(hosts, func(id string) bool {
 		if i, ok := state.Get[model.InstanceRow](r, id); !ok || i.Handle == "" || i.Provisioning {
 			return false
 		}

@@ -164,7 +164,7 @@ func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int
 		err = errors.Join(err,
 			w.JSON(path.Join("applications", name, archive.Definition), h.files.application(name, from, to)))
 		for i := from; i < to && err == nil; i++ {
-			err = w.File(path.Join("applications", name, archive.FilesFolder, fileName(i)), []byte(content(i)))
+			err = w.File(path.Join("applications", name, archive.FilesDir, fileName(i)), []byte(content(i)))
 		}
 	}
 

@@ -99,7 +99,7 @@ func (ch *change) nearestDirectory() (string, sys.Info, error) {
 // resolveOwner returns the owner and group of the members. name is the destination or its nearest existing parent, and
 // dir is its metadata. By default the members belong to that directory's owner and that user's primary group. It
 // refuses to put one user's members into a directory of another unprivileged user, who could replace them.
-func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (posix.Stated, error) {
+func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (posix.Declared, error) {
 	owner, err := posix.Resolve(ctx, ch.sys, ch.want.Owner, ch.want.Group, "")
 	if err != nil || os.Geteuid() != 0 || ch.sys.Unprivileged() {
 		return owner, err

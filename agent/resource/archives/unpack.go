@@ -149,7 +149,7 @@ func (ch *change) makeDirectory(name string, m *member) error {
 	case err != nil:
 		return err
 	case i.Type.IsDir():
-		return posix.Stated{UID: m.UID, GID: m.GID, Perm: &m.Perm}.Set(ch.sys, name, i)
+		return posix.Declared{UID: m.UID, GID: m.GID, Perm: &m.Perm}.Set(ch.sys, name, i)
 	default:
 		if err := ch.sys.Remove(name); err != nil {
 			return err

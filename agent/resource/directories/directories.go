@@ -76,7 +76,7 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 
 func (c *Collection) resolve(
 	ctx context.Context, id string, raw json.RawMessage,
-) (absent bool, st posix.Stated, err error) {
+) (absent bool, st posix.Declared, err error) {
 	w, err := parse(id, raw)
 	if err == nil && w.Ensure != resource.Absent {
 		st, err = posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
@@ -135,7 +135,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	return d, err
 }
 
-func (c *Collection) compare(id string, absent bool, st posix.Stated) (resource.Diff, sys.Info, error) {
+func (c *Collection) compare(id string, absent bool, st posix.Declared) (resource.Diff, sys.Info, error) {
 	var d resource.Diff
 	i, exists, err := c.lstat(id)
 	switch {

@@ -51,7 +51,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a directory is in its place"}, nil
 	case err != nil && !errors.Is(err, syscall.ENOTDIR):
 		return resource.Plan{}, err
-	case !exists && r.PutsBack():
+	case !exists && r.ShouldRecreate():
 		return c.planCreation(id, r)
 	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil
@@ -88,16 +88,16 @@ func (c *Collection) planAttributes(
 	target := current
 
 	// A directory that the agent removed may have come back as the parent of something else, with default attributes.
-	all := r.PutsBack()
-	if all || r.States("owner") {
+	all := r.ShouldRecreate()
+	if all || r.Declares("owner") {
 		target.UID = old.UID
 	}
 
-	if all || r.States("group") {
+	if all || r.Declares("group") {
 		target.GID = old.GID
 	}
 
-	if all || r.States("mode") {
+	if all || r.Declares("mode") {
 		target.Perm = old.Perm
 	}
 
@@ -109,7 +109,7 @@ func (c *Collection) planAttributes(
 		Effect: resource.Restored,
 		Detail: strings.Join(posix.Changes(c.sys, current, target), ", "),
 		Do: func(context.Context) error {
-			return posix.Stated{UID: target.UID, GID: target.GID, Perm: &target.Perm}.Set(c.sys, id, info)
+			return posix.Declared{UID: target.UID, GID: target.GID, Perm: &target.Perm}.Set(c.sys, id, info)
 		},
 	}, nil
 }

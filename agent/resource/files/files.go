@@ -95,7 +95,7 @@ type wanted struct {
 	absent    bool
 	content   []byte // nil if it is not declared, or must be loaded by its digest
 	digest    string // empty if no content is declared
-	declared  posix.Stated
+	declared  posix.Declared
 	validator []string
 }
 
@@ -403,7 +403,7 @@ func (c *Collection) updateExisting(id string, w wanted, info sys.Info, contentD
 // the others are inherited from the file. The exception is anything that would let an unprivileged user gain access by
 // planting a file: the owner in a world-writable directory, write permission on a file of root, and setuid or setgid
 // for another account.
-func (c *Collection) inheritedAttr(id string, declared posix.Stated, i sys.Info) sys.Attr {
+func (c *Collection) inheritedAttr(id string, declared posix.Declared, i sys.Info) sys.Attr {
 	a := declared.Attr(i.Perm)
 	if c.sys.Unprivileged() {
 		return a

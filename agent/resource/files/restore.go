@@ -217,7 +217,7 @@ func (r *restoration) planKeepContent(ctx context.Context, digest string, conten
 			Effect: resource.Restored,
 			Detail: strings.Join(changes, ", "),
 			Do: func(context.Context) error {
-				return posix.Stated{UID: r.recorded.UID, GID: r.recorded.GID, Perm: &r.recorded.Perm}.Set(r.sys, r.id, i)
+				return posix.Declared{UID: r.recorded.UID, GID: r.recorded.GID, Perm: &r.recorded.Perm}.Set(r.sys, r.id, i)
 			},
 		}, err
 	}
@@ -272,7 +272,7 @@ func (r *restoration) writeOriginal(context.Context) (err error) {
 	// have it open.
 	intact := r.recorded.MD5 != "" && r.recorded.MD5 == r.current.MD5 && !r.lostXattrs()
 	if i, err := r.sys.Lstat(r.id); err == nil && intact && r.recorded.UID == posix.AttrOf(r.sys, i).UID {
-		err := posix.Stated{UID: r.recorded.UID, GID: r.recorded.GID, Perm: &r.recorded.Perm}.Set(r.sys, r.id, i)
+		err := posix.Declared{UID: r.recorded.UID, GID: r.recorded.GID, Perm: &r.recorded.Perm}.Set(r.sys, r.id, i)
 		if !errors.Is(err, sys.ErrUnsafePath) {
 			return err
 		}

@@ -42,7 +42,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	// A removed group may have been recreated for a restored user, but without its members.
 	lacksMembers := group.GID == old.GID && !slices.Equal(group.Members, old.Members)
 	switch {
-	case r.PutsBack() && !r.Dropped && (!exists || lacksMembers):
+	case r.ShouldRecreate() && !r.Dropped && (!exists || lacksMembers):
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: "it was removed",
@@ -54,7 +54,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Foreign(), nil
 	case r.Added && r.Package == "":
 		return c.planRemoval(ctx, id, group, r)
-	case old.GID == group.GID || !r.States("gid"):
+	case old.GID == group.GID || !r.Declares("gid"):
 		return resource.Unchanged(), nil
 	}
 

@@ -80,7 +80,7 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 // change is the result of a comparison.
 type change struct {
 	collection.Link
-	owner     posix.Stated
+	owner     posix.Declared
 	found     entry
 	linkable  bool // the target of a hard link is a regular file
 	displaces bool // a file or directory is in the way
@@ -269,7 +269,7 @@ func (c *Collection) create(ch change) error {
 // It stays next to the link, because the state directory may be on another file system. It goes into a hidden
 // directory, because programs such as logrotate load hidden files but do not enter subdirectories. Its name looks like
 // a backup, so programs that search a whole tree skip it.
-func originalOf(id string) string { return posix.Beside(id, "original") + "/original~" }
+func originalOf(id string) string { return posix.HiddenPath(id, "original") + "/original~" }
 
 // moveAside renames the file or directory that is in the way of a link, and returns its new path, or "" if it moved
 // nothing. Only the first original is kept at originalOf. After that, a file is left to be overwritten, and a directory
@@ -286,7 +286,7 @@ func (c *Collection) moveAside(ch change) (string, error) {
 	}
 
 	if kept.exists {
-		aside = posix.Beside(ch.Path, rand.Text()[:8]) + "/" + path.Base(aside)
+		aside = posix.HiddenPath(ch.Path, rand.Text()[:8]) + "/" + path.Base(aside)
 	}
 
 	if err := c.sys.Mkdir(path.Dir(aside), sys.Attr{Perm: 0o700, UID: -1, GID: -1}); err != nil &&

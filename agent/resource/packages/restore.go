@@ -67,7 +67,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 
 	p := resource.Plan{Effect: resource.Removed}
 	w := Want{Ensure: resource.Absent, uninstalls: true}
-	if r.States("hold") {
+	if r.Declares("hold") {
 		w.Hold = new(bool)
 	}
 
@@ -121,7 +121,7 @@ func (c *Collection) planOriginal(
 	ctx context.Context, m manager, id string, r resource.Release,
 ) (resource.Plan, error) {
 	var old original
-	if err := r.Decode(&old); err != nil || (!old.Replaced && !r.States("hold")) {
+	if err := r.Decode(&old); err != nil || (!old.Replaced && !r.Declares("hold")) {
 		return resource.Unchanged(), err
 	}
 
@@ -149,7 +149,7 @@ func (c *Collection) planOriginal(
 		}
 	}
 
-	if r.States("hold") {
+	if r.Declares("hold") {
 		want["hold"] = old.Held
 		if db.isHeld(s.name) != old.Held {
 			changes = append(changes, "hold")

@@ -6,9 +6,9 @@ import (
 	"path"
 )
 
-// Beside returns a hidden name in the directory of name, such as /etc/.motd.muster-original, to which it can be
+// HiddenPath returns a hidden name in the directory of name, such as /etc/.motd.muster-original, to which it can be
 // renamed.
-func Beside(name, purpose string) string {
+func HiddenPath(name, purpose string) string {
 	base := path.Base(name)
 	if len(base) > 200 {
 		base = fmt.Sprintf("%x", sha256.Sum256([]byte(base)))

@@ -19,11 +19,11 @@ type System interface {
 	GroupName(gid int) string
 }
 
-// Stated holds the declared owner, group and mode. (words:allow)
+// Declared holds the declared owner, group and mode.
 //
 // An undeclared UID or GID is -1, and an undeclared Perm is nil. For an unprivileged agent UID and GID are always -1,
 // because it only validates the names.
-type Stated struct {
+type Declared struct {
 	UID, GID int
 	Perm     *uint32
 	owner    string
@@ -32,8 +32,8 @@ type Stated struct {
 
 // Resolve parses an octal mode and looks up an owner and a group, each of which may be a name or a number. An empty
 // string leaves the attribute undeclared. It returns an error if the mode is invalid or an account does not exist.
-func Resolve(ctx context.Context, s System, owner, group, mode string) (Stated, error) {
-	st := Stated{UID: -1, GID: -1, owner: owner, group: group}
+func Resolve(ctx context.Context, s System, owner, group, mode string) (Declared, error) {
+	st := Declared{UID: -1, GID: -1, owner: owner, group: group}
 	if mode != "" {
 		perm, err := ParseMode(mode)
 		if err != nil {
@@ -94,7 +94,7 @@ func ParseMode(text string) (uint32, error) {
 func FormatMode(perm uint32) string { return fmt.Sprintf("%04o", perm) }
 
 // Compare adds the attributes that differ to d.
-func (st Stated) Compare(s System, i sys.Info, d *resource.Diff) {
+func (st Declared) Compare(s System, i sys.Info, d *resource.Diff) {
 	if st.UID >= 0 && st.UID != int(i.UID) {
 		d.Add("owner", st.owner, s.UserName(int(i.UID)))
 	}
@@ -116,7 +116,7 @@ type Setter interface {
 
 // Set applies the declared owner, group and mode to the file name, whose current state is i. It changes the owner
 // first, because chown clears setuid and setgid. If no mode is declared, Set restores those bits.
-func (st Stated) Set(s Setter, name string, i sys.Info) error {
+func (st Declared) Set(s Setter, name string, i sys.Info) error {
 	perm := i.Perm
 	if st.Perm != nil {
 		perm = *st.Perm
@@ -139,7 +139,7 @@ func (st Stated) Set(s Setter, name string, i sys.Info) error {
 }
 
 // Attr returns the attributes for a new file. It uses perm if no mode is declared.
-func (st Stated) Attr(perm uint32) sys.Attr {
+func (st Declared) Attr(perm uint32) sys.Attr {
 	if st.Perm != nil {
 		perm = *st.Perm
 	}

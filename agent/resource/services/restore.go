@@ -68,7 +68,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	target := old.switches
 	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() ||
 		r.Change.Effect(ctx, "packages", old.Package).Gone()
-	addedByApplication := r.Added && r.Package == "" && (r.Exists || r.States("running"))
+	addedByApplication := r.Added && r.Package == "" && (r.Exists || r.Declares("running"))
 	ends := r.Purge || addedByApplication || withPackage
 	switch {
 	case ends && !r.Stop:
@@ -83,7 +83,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		// Keep the unit of a removed package enabled. Debian remembers that it was disabled, and would not start it when the
 		// package is installed again.
 		target = switches{Enabled: target.Enabled && withPackage && !r.Purge}
-	case !r.States("running"): // it was left alone, but may have failed because of the application's files
+	case !r.Declares("running"): // it was left alone, but may have failed because of the application's files
 		target = switches{Running: current.Running || (target.Running && s.failed), Enabled: current.Enabled}
 	}
 

@@ -85,7 +85,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	// recreate sets the password last, so an interrupted call leaves the account with a locked one.
 	halfRestored := current.UID == old.UID && current.Hash == "!" && old.Hash != "!"
 	switch {
-	case r.PutsBack() && !r.Dropped && (!exists || halfRestored):
+	case r.ShouldRecreate() && !r.Dropped && (!exists || halfRestored):
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: "it was removed",
@@ -207,7 +207,7 @@ func (c *Collection) planAttributes(id string, r resource.Release, old, current 
 		"passwordHash": old.Hash != current.Hash,
 	}
 
-	maps.DeleteFunc(differs, func(attribute string, differs bool) bool { return !differs || !r.States(attribute) })
+	maps.DeleteFunc(differs, func(attribute string, differs bool) bool { return !differs || !r.Declares(attribute) })
 	if err != nil || len(differs) == 0 {
 		return resource.Unchanged(), err
 	}

@@ -228,7 +228,7 @@ func contentField(f Field, server, local []byte) Field {
 
 // isContent reports whether a file of an object can be uploaded separately.
 func isContent(name string) bool {
-	return name == archive.PictureFile || path.Dir(name) == archive.FilesFolder
+	return name == archive.PictureFile || path.Dir(name) == archive.FilesDir
 }
 
 // newField adds the values to a difference.

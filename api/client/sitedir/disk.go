@@ -119,7 +119,7 @@ func (r *reader) object(owner *Object, t model.Type, file, dir string) error {
 
 	r.seen[o.home] = true
 	r.tree.Objects = append(r.tree.Objects, o)
-	if archive.Flat(t) {
+	if archive.IsFlat(t) {
 		return nil
 	}
 
@@ -138,8 +138,8 @@ func (r *reader) noteIgnored(o *Object, dir string) error {
 		archive.ManifestFile: o.owner == nil,
 		archive.QuotaFile:    o.owner == nil,
 		archive.PictureFile:  o.Type.Picture,
-		archive.FilesFolder:  o.Type.Files,
-		archive.TreesFolder:  o.Type.Name == "application",
+		archive.FilesDir:     o.Type.Files,
+		archive.TreesDir:     o.Type.Name == "application",
 		"instance.json":      o.Type.Name == "host",
 	} {
 		if has {
@@ -267,19 +267,19 @@ func (r *reader) readCollection(owner *Object, t model.Type, dir string) error {
 // such as Git.
 func (r *reader) entry(owner *Object, t model.Type, at string, e fs.DirEntry) error {
 	file := at
-	if !archive.Flat(t) {
+	if !archive.IsFlat(t) {
 		file = path.Join(at, archive.Definition)
 	}
 
 	foreign := isForeign(e.Name())
 	switch {
-	case archive.Flat(t) && !strings.HasSuffix(at, ".json"):
+	case archive.IsFlat(t) && !strings.HasSuffix(at, ".json"):
 		if foreign {
 			return nil
 		}
 
 		return r.errorf(at, "only files NAME.json belong here: remove it")
-	case !archive.Flat(t) && !e.IsDir():
+	case !archive.IsFlat(t) && !e.IsDir():
 		if foreign {
 			return nil
 		}
@@ -324,7 +324,7 @@ func (r *reader) contents(o *Object, dir string) error {
 		return err
 	}
 
-	return r.readFileContents(o, path.Join(dir, archive.FilesFolder))
+	return r.readFileContents(o, path.Join(dir, archive.FilesDir))
 }
 
 // readFileContents reads the contents of o's files from dir. A file that o's document does not list is an error.
@@ -343,7 +343,7 @@ func (r *reader) readFileContents(o *Object, dir string) error {
 	for _, e := range entries {
 		file := path.Join(dir, e.Name())
 		if name, ok := declared[e.Name()]; ok {
-			if err := r.readOptional(o, path.Join(archive.FilesFolder, name), file); err != nil {
+			if err := r.readOptional(o, path.Join(archive.FilesDir, name), file); err != nil {
 				return err
 			}
 		} else if !isForeign(e.Name()) {

@@ -115,7 +115,7 @@ func (f *fetcher) contents(ctx context.Context, o *Object) error {
 	var names []string
 	if o.Type.Files {
 		for _, name := range itemNames(o.Doc, "files") {
-			names = append(names, archive.FilesFolder+"/"+name)
+			names = append(names, archive.FilesDir+"/"+name)
 		}
 	}
 

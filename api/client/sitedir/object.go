@@ -101,7 +101,7 @@ func (o *Object) settingsOp(verb, org string, more ...string) client.Op {
 
 // contentOp returns an operation on a file or the picture of the object.
 func (o *Object) contentOp(verb, org, content string) client.Op {
-	if file, ok := strings.CutPrefix(content, archive.FilesFolder+"/"); ok {
+	if file, ok := strings.CutPrefix(content, archive.FilesDir+"/"); ok {
 		return o.op("files.content."+verb, org, "file", file)
 	}
 
@@ -225,8 +225,8 @@ func (t *Tree) Concerns(h model.HostSummary) bool {
 	})
 }
 
-// GivingRoles returns the names of the roles that assign applications or settings.
-func (t *Tree) GivingRoles() (names []string) {
+// AssigningRoles returns the names of the roles that assign applications or settings.
+func (t *Tree) AssigningRoles() (names []string) {
 	for _, o := range t.Objects {
 		if o.Type.Name == "role" && (!isEmpty(o.Doc.Get("applications")) || !isEmpty(o.Doc.Get("settings"))) {
 			names = append(names, o.name)

@@ -314,12 +314,12 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 			continue
 		}
 
-		if o.Contents[archive.FilesFolder+"/"+name] != nil {
+		if o.Contents[archive.FilesDir+"/"+name] != nil {
 			r.add(cmp.Or(n.get("files").find(name), n), "file %q has a content here, and one in %s/%s: keep one",
-				name, n.dir, archive.FilesFolder)
+				name, n.dir, archive.FilesDir)
 		}
 
-		o.Contents[archive.FilesFolder+"/"+name] = []byte(content)
+		o.Contents[archive.FilesDir+"/"+name] = []byte(content)
 	}
 
 	return nil
@@ -336,7 +336,7 @@ func (r *siteReader) readObjectDir(o *Object, dir string) error {
 		return err
 	}
 
-	known := []string{o.Type.Name + ".yaml", archive.FilesFolder, archive.TreesFolder, archive.PictureFile}
+	known := []string{o.Type.Name + ".yaml", archive.FilesDir, archive.TreesDir, archive.PictureFile}
 	for _, e := range entries {
 		if !slices.Contains(known, e.Name()) && !isHiddenOrDoc(e.Name()) {
 			r.tree.ignored = append(r.tree.ignored, path.Join(dir, e.Name()))
@@ -419,7 +419,7 @@ func (o *Object) validate(how SiteOptions) error {
 
 	contents := map[string][]byte{}
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
-		if file, ok := strings.CutPrefix(name, archive.FilesFolder+"/"); ok {
+		if file, ok := strings.CutPrefix(name, archive.FilesDir+"/"); ok {
 			contents[file] = o.Contents[name]
 		}
 	}
@@ -432,7 +432,7 @@ func (o *Object) validate(how SiteOptions) error {
 func (o *Object) isInline(content string) bool {
 	const most = 64 << 10
 	b := o.Contents[content]
-	return o.whole && fmt.Sprint(o.Doc.Get("format")) == "2" && path.Dir(content) == archive.FilesFolder &&
+	return o.whole && fmt.Sprint(o.Doc.Get("format")) == "2" && path.Dir(content) == archive.FilesDir &&
 		b != nil && len(b) <= most && utf8.Valid(b)
 }
 
@@ -446,9 +446,9 @@ func (o *Object) withInlineContents(doc *ordered.Object) *ordered.Object {
 	doc = doc.Clone()
 	files = slices.Clone(files)
 	for i, f := range files {
-		if name, _ := field(f, "name").(string); o.isInline(archive.FilesFolder + "/" + name) {
+		if name, _ := field(f, "name").(string); o.isInline(archive.FilesDir + "/" + name) {
 			file := f.(*ordered.Object).Clone()
-			file.SetValueForKey("content", string(o.Contents[archive.FilesFolder+"/"+name]))
+			file.SetValueForKey("content", string(o.Contents[archive.FilesDir+"/"+name]))
 			files[i] = file
 		}
 	}

@@ -29,7 +29,7 @@ func (o *Object) treeNames() []string {
 // trees reads the directory trees that an application deploys, from the trees/ subdirectory of its own directory. Each
 // tree is stored as a directory or an archive. A tree that the application's document does not declare is an error.
 func (r *reader) trees(o *Object, dir string) error {
-	dir = path.Join(dir, archive.TreesFolder)
+	dir = path.Join(dir, archive.TreesDir)
 	entries, err := r.list(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -127,7 +127,7 @@ func diffTree(name string, server, local *filetree.Tree) (out []Field) {
 	for _, at := range slices.Sorted(maps.Keys(pairs)) {
 		a := pairs[at][0]
 		b := pairs[at][1]
-		f := Field{Name: path.Join(archive.TreesFolder, name, at), list: treePart, item: name}
+		f := Field{Name: path.Join(archive.TreesDir, name, at), list: treePart, item: name}
 		old := describeEntry(a)
 		is := describeEntry(b)
 		if old != is {

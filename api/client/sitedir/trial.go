@@ -33,7 +33,7 @@ func Try(
 		err := d.validate(prune)
 		t.started = false
 		if err == nil && !t.hasNewOwner(d) {
-			err = (&applier{c: c.Trying(), org: org, how: ApplyOptions{Prune: prune}, d: d, trial: t}).apply(ctx)
+			err = (&applier{c: c.DryRun(), org: org, how: ApplyOptions{Prune: prune}, d: d, trial: t}).apply(ctx)
 		}
 
 		if err != nil {

@@ -87,7 +87,7 @@ func (o *Object) eachTree(f func(name string, t *filetree.Tree) error) error {
 			return err
 		}
 
-		if err := f(path.Join(o.home, archive.TreesFolder, archive.FileName(name, "")), o.trees[name]); err != nil {
+		if err := f(path.Join(o.home, archive.TreesDir, archive.FileName(name, "")), o.trees[name]); err != nil {
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func (t *Tree) Pack(w io.Writer) error {
 
 	out, err := archive.NewWriter(w, archive.Manifest{Organization: t.Organization}, time.Now())
 	if err == nil {
-		err = t.each(out.File, out.Folder, out.Tree)
+		err = t.each(out.File, out.Dir, out.Tree)
 	}
 
 	if err != nil {

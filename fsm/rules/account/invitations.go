@@ -109,7 +109,7 @@ func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Grou
 func InvitationsOfUser(r state.Reader, u *model.UserRow) []model.Invitation {
 	out := []model.Invitation{}
 	for _, i := range state.List[model.InvitationRow](r, model.InvitationsFor(u.Username)) {
-		if lookup.OrganizationThere(r, i.Owner.OrgID) {
+		if lookup.IsOrganizationReady(r, i.Owner.OrgID) {
 			out = append(out, InvitationDoc(r, i))
 		}
 	}
@@ -179,7 +179,7 @@ func noInvitation() error {
 // InvitingOrganization returns the organization with this name if the user is invited to it. Error: NotFound.
 func InvitingOrganization(r state.Reader, name string, u *model.UserRow) (orgID string, err error) {
 	for _, i := range state.List[model.InvitationRow](r, model.InvitationsFor(u.Username)) {
-		if lookup.OrganizationThere(r, i.Owner.OrgID) && lookup.OrganizationName(r, i.Owner.OrgID) == name {
+		if lookup.IsOrganizationReady(r, i.Owner.OrgID) && lookup.OrganizationName(r, i.Owner.OrgID) == name {
 			return i.Owner.OrgID, nil
 		}
 	}

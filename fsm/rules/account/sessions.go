@@ -105,8 +105,8 @@ func SigningLoginKey(tx *state.Tx) (model.LoginKey, error) {
 	return k, state.Put(tx, row)
 }
 
-// YoungLoginKey is a read-only SigningLoginKey. It returns false if SigningLoginKey would create a new key.
-func YoungLoginKey(r state.Reader) (model.LoginKey, bool) {
+// CurrentLoginKey is a read-only SigningLoginKey. It returns false if SigningLoginKey would create a new key.
+func CurrentLoginKey(r state.Reader) (model.LoginKey, bool) {
 	row, ok := state.Get[model.LoginKeys](r, model.LoginKeysKey)
 	if !ok || len(row.Keys) == 0 || r.Now().Sub(row.Keys[0].Created) >= loginKeyAge {
 		return model.LoginKey{}, false

@@ -45,7 +45,7 @@ func codeID(key model.LoginKey, code string) string { return model.HashSecret(ke
 
 // OpenSignInCode returns the row of a valid code and its user. Error: Unauthenticated.
 func OpenSignInCode(r state.Reader, code string) (*model.SessionRow, *model.UserRow, error) {
-	key, _ := YoungLoginKey(r)
+	key, _ := CurrentLoginKey(r)
 	row, user, err := OpenSession(r, codeID(key, code))
 	if err != nil || row.Expires.Sub(r.Now()) < time.Minute {
 		return nil, nil, model.Errorf(model.Unauthenticated,

@@ -256,7 +256,7 @@ func GetGroup(r state.Reader, o model.Owner, name string) (model.Group, error) {
 
 // checkGroupExists returns NotFound unless the owner exists and has a group with the given name.
 func checkGroupExists(r state.Reader, o model.Owner, name string) error {
-	if err := lookup.OwnerExists(r, o); err != nil {
+	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return err
 	}
 
@@ -369,7 +369,7 @@ func isMember(r state.Reader, orgID, userID string) bool {
 // each environment and each host. See section 3.1 of docs/reference/api-contract.md for the format. It returns NotFound
 // if the owner does not exist.
 func GroupTree(r state.Reader, o model.Owner) (model.GroupTree, error) {
-	if err := lookup.OwnerExists(r, o); err != nil {
+	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return model.GroupTree{}, err
 	}
 
@@ -426,7 +426,7 @@ func KeyByAccess(r state.Reader, accessKey, secret string) (*model.ApplicationKe
 // validKey returns k if the credentials matched (ok), its organization still exists, and it has not expired. Otherwise
 // it returns Unauthenticated.
 func validKey(r state.Reader, k *model.ApplicationKeyRow, ok bool) (*model.ApplicationKeyRow, error) {
-	if !ok || !lookup.OrgKept(r, k.OrgID) {
+	if !ok || !lookup.OrganizationExists(r, k.OrgID) {
 		return nil, model.Errorf(model.Unauthenticated, "unknown API key")
 	}
 

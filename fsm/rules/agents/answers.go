@@ -146,7 +146,7 @@ func Deviations(c *model.ComplianceRow) []string {
 		out = append(out, resourceID(name, string(observed[name])))
 	}
 
-	if reason := plan.Ineffective(c); reason != "" {
+	if reason := plan.IneffectiveReason(c); reason != "" {
 		out = append(out, resourceID("reason", reason))
 	}
 
@@ -178,7 +178,7 @@ func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.Complian
 	}
 
 	c := *found
-	c.Sync, _ = plan.Sentence(&c, w.ID)
+	c.Sync, _ = plan.DescribeDrift(&c, w.ID)
 	return &c, state.Put(tx, &c)
 }
 

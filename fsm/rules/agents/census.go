@@ -44,7 +44,7 @@ func TakeCensus(r state.Reader) (c Census) {
 
 // dueSince reports whether the first open change of a connected agent is due, and since when.
 func dueSince(r state.Reader, c *model.Change, p *model.Presence) (time.Time, bool) {
-	if Withheld(r, c) != "" || HostWaits(r, c.HostID) != "" {
+	if WithheldReason(r, c) != "" || HostWaitReason(r, c.HostID) != "" {
 		return time.Time{}, false
 	}
 

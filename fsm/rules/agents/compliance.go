@@ -137,7 +137,7 @@ func fillComplianceRow(tx *state.Tx, row *model.ComplianceRow, o Observation, by
 	}
 
 	hideOutput(tx, row)
-	row.Sync, row.Message = plan.Sentence(row, o.Resource)
+	row.Sync, row.Message = plan.DescribeDrift(row, o.Resource)
 }
 
 // isSameReport reports whether two compliance errors come from the same alert and show the same drift.

@@ -65,9 +65,9 @@ func ExecutionOf(r state.Reader, row *model.RolloutHostRow, name string) (*model
 	return state.Get[model.ExecutionRow](r, model.ExecutionKey(row.Rollout, row.HostID, name))
 }
 
-// Halted reports whether an execution that has not started must not start now, because its organization is suspended or
-// its rollout is paused, canceled or gone.
-func Halted(r state.Reader, e *model.ExecutionRow) bool {
+// IsHalted reports whether an execution that has not started must not start now, because its organization is suspended
+// or its rollout is paused, canceled or gone.
+func IsHalted(r state.Reader, e *model.ExecutionRow) bool {
 	if e.Token == "" && lookup.Suspended(r, e.OrgID) {
 		return true
 	}
@@ -80,8 +80,8 @@ func Halted(r state.Reader, e *model.ExecutionRow) bool {
 	return !ok || ro.Halt == model.RolloutPaused || ro.Halt == model.RolloutCanceled
 }
 
-// Overdue returns the reason to give up on an open execution at the time now, or "" if it may still run.
-func Overdue(r state.Reader, e *model.ExecutionRow, now time.Time) string {
+// OverdueReason returns the reason to give up on an open execution at the time now, or "" if it may still run.
+func OverdueReason(r state.Reader, e *model.ExecutionRow, now time.Time) string {
 	_, enrolled := state.Get[model.Agent](r, e.AgentID)
 	switch begun := e.Token != ""; {
 	case !begun && e.Epoch < r.Epoch():
@@ -106,7 +106,7 @@ func EndOverdue(tx *state.Tx, agentID, id string) error {
 		return nil
 	}
 
-	e.Failure = Overdue(tx, e, tx.Now())
+	e.Failure = OverdueReason(tx, e, tx.Now())
 	if e.Failure == "" {
 		return nil
 	}
@@ -132,11 +132,11 @@ func editOpenExecution(tx *state.Tx, agentID, id string) (*model.ExecutionRow, b
 // ends as interrupted. It also ends if it is overdue or was created before a restore.
 func ClaimExecution(tx *state.Tx, agentID, id, token string) (*model.ExecutionRow, error) {
 	e, ok := editOpenExecution(tx, agentID, id)
-	if !ok || Halted(tx, e) {
+	if !ok || IsHalted(tx, e) {
 		return nil, nil
 	}
 
-	e.Failure = Overdue(tx, e, tx.Now())
+	e.Failure = OverdueReason(tx, e, tx.Now())
 	switch {
 	case e.Failure != "":
 	case e.Epoch < tx.Epoch():
@@ -147,7 +147,7 @@ func ClaimExecution(tx *state.Tx, agentID, id, token string) (*model.ExecutionRo
 		return e, state.Put(tx, e)
 	case e.Token != token:
 		e.Failure = "interrupted: the agent was restarted, so it is unknown how far it ran"
-	case Killed(tx, e) || tx.Now().After(e.Started.Add(e.Expires)): // this may be a late copy, while the execution runs
+	case IsKilled(tx, e) || tx.Now().After(e.Started.Add(e.Expires)): // this may be a late copy, while the execution runs
 		return nil, nil
 	default:
 		return e, nil
@@ -156,8 +156,8 @@ func ClaimExecution(tx *state.Tx, agentID, id, token string) (*model.ExecutionRo
 	return nil, endExecution(tx, e)
 }
 
-// Killed reports whether a user has asked to kill the running executions of the rollout.
-func Killed(r state.Reader, e *model.ExecutionRow) bool {
+// IsKilled reports whether a user has asked to kill the running executions of the rollout.
+func IsKilled(r state.Reader, e *model.ExecutionRow) bool {
 	ro, ok := state.Get[model.RolloutRow](r, e.Rollout)
 	return ok && !ro.Killed.Before(e.Created)
 }
@@ -189,7 +189,7 @@ func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err 
 			continue
 		}
 
-		e.Canceled = o.Killed && Killed(tx, e)
+		e.Canceled = o.Killed && IsKilled(tx, e)
 		e.Failure = o.Failure
 		e.ExitStatus = o.ExitStatus
 
@@ -287,15 +287,15 @@ func ExecutionState(e *model.ExecutionRow) model.RolloutState {
 	return model.RolloutSucceeded
 }
 
-// ExecutionWaits returns why an open execution is not done yet.
-func ExecutionWaits(r state.Reader, e *model.ExecutionRow) string {
-	why := HostWaits(r, e.RunsOn())
+// ExecutionWaitReason returns why an open execution is not done yet.
+func ExecutionWaitReason(r state.Reader, e *model.ExecutionRow) string {
+	why := HostWaitReason(r, e.RunsOn())
 	switch {
 	case e.Token != "" && why != "":
 		return why + "; it had begun the " + e.Name
 	case e.Token != "":
 		return "the " + e.Name + " is running"
-	case Halted(r, e):
+	case IsHalted(r, e):
 		return "the rollout is paused or canceled"
 	}
 

@@ -31,7 +31,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 	}
 
 	first := FirstOpen(tx, hostID)
-	if first == nil || Withheld(tx, first) != "" {
+	if first == nil || WithheldReason(tx, first) != "" {
 		return nil, false, nil
 	}
 

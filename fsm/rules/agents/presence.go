@@ -40,9 +40,9 @@ func (t Transition) changesCopied(p *model.Presence) bool {
 	return (t.Copied && !p.Copied) || (t.Single && p.Copied)
 }
 
-// Copied reports whether two machines run an agent with the same identity. It must not get orders then, since only one
-// of the machines would carry out each.
-func Copied(r state.Reader, agentID string) bool {
+// IsCopied reports whether two machines run an agent with the same identity. It must not get orders then, since only
+// one of the machines would carry out each.
+func IsCopied(r state.Reader, agentID string) bool {
 	p, ok := state.Get[model.Presence](r, agentID)
 	return ok && p.Copied
 }

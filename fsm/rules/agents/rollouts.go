@@ -9,9 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Withheld returns why a change must not be sent to its agent yet, or "" if it may be. The organization may be
+// WithheldReason returns why a change must not be sent to its agent yet, or "" if it may be. The organization may be
 // suspended, the host paused, or the change held back by its rollout.
-func Withheld(r state.Reader, c *model.Change) string {
+func WithheldReason(r state.Reader, c *model.Change) string {
 	if lookup.Suspended(r, c.OrgID) {
 		return "the organization is suspended"
 	}
@@ -20,11 +20,11 @@ func Withheld(r state.Reader, c *model.Change) string {
 		return h.Pause.String()
 	}
 
-	return HeldBack(r, c)
+	return HeldBackReason(r, c)
 }
 
-// HeldBack returns why its rollout does not let a change go yet, or "".
-func HeldBack(r state.Reader, c *model.Change) string {
+// HeldBackReason returns why its rollout does not let a change go yet, or "".
+func HeldBackReason(r state.Reader, c *model.Change) string {
 	if c.Rollout == "" {
 		return ""
 	}
@@ -49,15 +49,15 @@ func HeldBack(r state.Reader, c *model.Change) string {
 // before it begins.
 func MaySend(r state.Reader, a *model.Agent) bool {
 	first := FirstOpen(r, a.HostID)
-	if first == nil || Withheld(r, first) != "" {
+	if first == nil || WithheldReason(r, first) != "" {
 		return false
 	}
 
-	return first.Rollout == "" || !Offline(r, a)
+	return first.Rollout == "" || !IsOffline(r, a)
 }
 
-// Offline reports whether an agent is known to be disconnected.
-func Offline(r state.Reader, a *model.Agent) bool {
+// IsOffline reports whether an agent is known to be disconnected.
+func IsOffline(r state.Reader, a *model.Agent) bool {
 	p, known := state.Get[model.Presence](r, a.ID)
 	return known && !p.Up
 }

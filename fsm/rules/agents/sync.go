@@ -88,8 +88,8 @@ func KnownUpTo(r state.Reader, a *model.Agent) uint64 {
 	return known
 }
 
-// WaitsFor returns why a host gets no orders even if its agent is connected, or "".
-func WaitsFor(r state.Reader, hostID string) string {
+// BlockedReason returns why a host gets no orders even if its agent is connected, or "".
+func BlockedReason(r state.Reader, hostID string) string {
 	if why := Problem(r, hostID); why != "" {
 		return why
 	}

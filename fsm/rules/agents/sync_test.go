@@ -105,8 +105,8 @@ func (r *restoredWorld) next(id string) bool {
 func TestNoOrderBeforeTheSyncState(t *testing.T) {
 	t.Parallel()
 	r := newRestored(t, func(r *restoredWorld) { r.queue() })
-	if r.next("o1") || !strings.Contains(agents.WaitsFor(r.DB.Local(), r.hostID), "waiting for its report") {
-		t.Errorf("an order was written; it waits for %q", agents.WaitsFor(r.DB.Local(), r.hostID))
+	if r.next("o1") || !strings.Contains(agents.BlockedReason(r.DB.Local(), r.hostID), "waiting for its report") {
+		t.Errorf("an order was written; it waits for %q", agents.BlockedReason(r.DB.Local(), r.hostID))
 	}
 
 	for _, s := range []agents.SyncState{
@@ -129,7 +129,7 @@ func TestNoOrderBeforeTheSyncState(t *testing.T) {
 
 	r.reportSync(6)
 	l, _ := state.Get[model.AgentSync](r.DB.Local(), "a1")
-	if !r.next("o2") || l.LastSequence != 6 || agents.WaitsFor(r.DB.Local(), r.hostID) != "" {
+	if !r.next("o2") || l.LastSequence != 6 || agents.BlockedReason(r.DB.Local(), r.hostID) != "" {
 		t.Errorf("no order after the sync state, sync row %+v", l)
 	}
 

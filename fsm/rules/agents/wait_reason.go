@@ -8,9 +8,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// HostWaits returns a message for users that explains why a host cannot receive changes now. It returns "" if the agent
-// is connected and accepts orders.
-func HostWaits(r state.Reader, hostID string) string {
+// HostWaitReason returns a message for users that explains why a host cannot receive changes now. It returns "" if the
+// agent is connected and accepts orders.
+func HostWaitReason(r state.Reader, hostID string) string {
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {
 		if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Agentless {
@@ -24,7 +24,7 @@ func HostWaits(r state.Reader, hostID string) string {
 		return why
 	}
 
-	if why := WaitsFor(r, hostID); why != "" {
+	if why := BlockedReason(r, hostID); why != "" {
 		return why
 	}
 
@@ -46,21 +46,21 @@ func HostWaits(r state.Reader, hostID string) string {
 	return text
 }
 
-// ChangeWaits returns a message for users that explains why change c has not finished, or "" if it has. first is the
-// host's open change with the lowest number, or nil. If c is queued behind first, the message explains what first is
-// waiting for.
-func ChangeWaits(r state.Reader, first, c *model.Change) string {
+// ChangeWaitReason returns a message for users that explains why change c has not finished, or "" if it has. first is
+// the host's open change with the lowest number, or nil. If c is queued behind first, the message explains what first
+// is waiting for.
+func ChangeWaitReason(r state.Reader, first, c *model.Change) string {
 	if c.Done {
 		return ""
 	}
 
 	if first != nil && first.OrderNum < c.OrderNum {
-		return fmt.Sprintf("behind change %d: %s", first.OrderNum, ChangeWaits(r, nil, first))
+		return fmt.Sprintf("behind change %d: %s", first.OrderNum, ChangeWaitReason(r, nil, first))
 	}
 
 	o, sent := state.Get[model.Order](r, c.Order)
-	if why := Withheld(r, c); why != "" && !sent {
-		if also := WaitsFor(r, c.HostID); also != "" {
+	if why := WithheldReason(r, c); why != "" && !sent {
+		if also := BlockedReason(r, c.HostID); also != "" {
 			return why + "; " + also
 		}
 
@@ -71,7 +71,7 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 		return orderWaitReason(r, c, o)
 	}
 
-	why := HostWaits(r, c.HostID)
+	why := HostWaitReason(r, c.HostID)
 	switch {
 	case why == "":
 		return "about to be sent to the agent"
@@ -95,7 +95,7 @@ func orderWaitReason(r state.Reader, c *model.Change, o *model.Order) string {
 		}
 	}
 
-	if why := HostWaits(r, c.HostID); why != "" {
+	if why := HostWaitReason(r, c.HostID); why != "" {
 		deadline, _ := rebootDeadline(r, o)
 		switch {
 		case !deadline.IsZero():

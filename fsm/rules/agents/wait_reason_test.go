@@ -108,7 +108,7 @@ func TestChangeSaysThatNoBrokerWorks(t *testing.T) {
 
 		w.Do(func(tx *state.Tx) error { return state.Put(tx, &row) })
 		waits(w, c, want)
-		if got := agents.HostWaits(w.DB.Local(), h); strings.Contains(got, "secret") {
+		if got := agents.HostWaitReason(w.DB.Local(), h); strings.Contains(got, "secret") {
 			t.Errorf("users read the broker's address: %s", got)
 		}
 	}

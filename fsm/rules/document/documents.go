@@ -256,8 +256,8 @@ func Orchestration(
 	return doc
 }
 
-// DescribeOrchestrationHandler returns the index of the named handler in o.Handlers, or NotFound.
-func DescribeOrchestrationHandler(o *model.OrchestrationRow, name string) (int, error) {
+// OrchestrationHandlerIndex returns the index of the named handler in o.Handlers, or NotFound.
+func OrchestrationHandlerIndex(o *model.OrchestrationRow, name string) (int, error) {
 	i := slices.IndexFunc(o.Handlers, func(h model.OrchestrationHandler) bool { return h.Name == name })
 	if i < 0 {
 		return 0, model.Errorf(model.NotFound, "orchestration %q has no handler %q", o.Name, name)
@@ -268,7 +268,7 @@ func DescribeOrchestrationHandler(o *model.OrchestrationRow, name string) (int, 
 
 // OrchestrationHandler returns the named handler of an orchestration, or NotFound.
 func OrchestrationHandler(o *model.OrchestrationRow, name string) (model.OrchestrationHandler, error) {
-	i, err := DescribeOrchestrationHandler(o, name)
+	i, err := OrchestrationHandlerIndex(o, name)
 	if err != nil {
 		return model.OrchestrationHandler{}, err
 	}

@@ -89,7 +89,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 			doc.State = model.HostProvisioning
 		}
 
-		doc.Reason = fmt.Sprintf("change %d: %s", first.OrderNum, agents.ChangeWaits(r, nil, first))
+		doc.Reason = fmt.Sprintf("change %d: %s", first.OrderNum, agents.ChangeWaitReason(r, nil, first))
 		return false
 	}
 
@@ -107,7 +107,7 @@ func setMachineState(r state.Reader, doc *model.Host, instance *model.InstanceRo
 		doc.Sync = model.SyncUnknown
 	case instance.Provisioning:
 		doc.State = model.HostProvisioning
-		doc.Reason = cmp.Or(machineWaitReason(r, instance), agents.HostWaits(r, instance.HostID))
+		doc.Reason = cmp.Or(machineWaitReason(r, instance), agents.HostWaitReason(r, instance.HostID))
 		if instance.State == model.InstanceError {
 			doc.State = model.HostError
 			doc.Reason = "its machine could not be made: " + instance.Error
@@ -159,7 +159,7 @@ func setIdleState(
 	roleProblems := roleReasons(r, hostID)
 	reasons = append(reasons, roleProblems...)
 	reasons = appendPauseReasons(reasons, r, hostID)
-	waitReason := agents.HostWaits(r, hostID)
+	waitReason := agents.HostWaitReason(r, hostID)
 	if waitReason != "" {
 		reasons = append(reasons, waitReason)
 	}

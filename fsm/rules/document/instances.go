@@ -155,7 +155,7 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 		}
 	}
 
-	doc.Waiting = agents.WaitsFor(r, hostID)
+	doc.Waiting = agents.BlockedReason(r, hostID)
 	doc.Error = i.Error
 	doc.Reason = i.Reason
 	if doc.Waiting == "" {

@@ -202,9 +202,9 @@ func (p *Proposal) checkObserved() error {
 	case p.observed[collection.Differs] != nil:
 		return errors.New(
 			"the machine reports no values that a description could state: edit the application, reapply or waive")
-	case plan.Ineffective(p.Drift) != "":
+	case plan.IneffectiveReason(p.Drift) != "":
 		return fmt.Errorf("no description can state this (%s): edit the application, reapply or waive",
-			plan.Ineffective(p.Drift))
+			plan.IneffectiveReason(p.Drift))
 	case isIncomplete(p.Drift):
 		return errors.New(
 			"the machine has more than the description can state, and would lose it: edit the application, reapply or waive")

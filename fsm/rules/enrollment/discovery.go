@@ -69,8 +69,8 @@ func (c *Candidate) Trim() error {
 	return nil
 }
 
-// Duplicate explains what else has the candidate's name, or returns "" if the name is unique.
-func (c *Candidate) Duplicate(r state.Reader) string {
+// DuplicateReason explains what else has the candidate's name, or returns "" if the name is unique.
+func (c *Candidate) DuplicateReason(r state.Reader) string {
 	if _, ok := state.Find[model.HostRow](r, model.ObjectNamed(c.EnvID, c.Name)); ok {
 		return "a host has this name"
 	}
@@ -93,16 +93,17 @@ func (c *Candidate) Pending(r state.Reader) bool {
 // automatically. Rules use only the address, because a machine could lie about everything else.
 func (c *Candidate) MatchesRule(r state.Reader) bool {
 	d, ok := state.Get[model.DiscoveryRow](r, c.EnvID)
-	return ok && c.Pending(r) && c.Duplicate(r) == "" && slices.ContainsFunc(d.AutoAccept, func(p netip.Prefix) bool {
-		return p.Contains(c.Address)
-	})
+	return ok && c.Pending(r) && c.DuplicateReason(r) == "" &&
+		slices.ContainsFunc(d.AutoAccept, func(p netip.Prefix) bool {
+			return p.Contains(c.Address)
+		})
 }
 
 // DiscoveryOfToken returns the discovery that machines reach with a token. It prefers one that is on, and otherwise
 // returns the one that was turned off most recently, within closedLogins.
 func DiscoveryOfToken(r state.Reader, tokenID string) (found *model.DiscoveryRow, ok bool) {
 	for _, d := range state.List[model.DiscoveryRow](r, model.DiscoveriesWithToken(tokenID)) {
-		if _, err := lookup.EnvironmentByID(r, d.OrgID, d.EnvID); err != nil || !lookup.OrgKept(r, d.OrgID) {
+		if _, err := lookup.EnvironmentByID(r, d.OrgID, d.EnvID); err != nil || !lookup.OrganizationExists(r, d.OrgID) {
 			continue
 		}
 

@@ -30,7 +30,7 @@ func CreateEnrollToken(
 	tx *state.Tx, envID, id string, key ed25519.PublicKey, uses int, expires time.Time, creator string,
 ) (*model.EnrollToken, error) {
 	env, ok := state.Get[model.EnvironmentRow](tx, envID)
-	if !ok || env.Deleting != nil || !lookup.OrgKept(tx, env.OrgID) {
+	if !ok || env.Deleting != nil || !lookup.OrganizationExists(tx, env.OrgID) {
 		return nil, model.Errorf(model.NotFound, "environment not found")
 	}
 

@@ -16,9 +16,9 @@ import (
 func (f *seededFleet) expectQuestions(cases map[string]string) {
 	f.T.Helper()
 	for selector, want := range cases {
-		if s := f.selection(selector); s.BareWords != (want != "") ||
+		if s := f.selection(selector); s.NeedsConfirmation != (want != "") ||
 			!strings.Contains(strings.Join(s.Warnings, "\n"), want) {
-			f.T.Errorf("%s asks: %v, with the warnings %q; want %q", selector, s.BareWords, s.Warnings, want)
+			f.T.Errorf("%s asks: %v, with the warnings %q; want %q", selector, s.NeedsConfirmation, s.Warnings, want)
 		}
 	}
 }

@@ -125,7 +125,7 @@ func (x *Index) findLarge(view *state.View, events *state.EventCursor, large map
 
 	for _, orgID := range changed {
 		delete(large, orgID)
-		if !lookup.OrgKept(view, orgID) {
+		if !lookup.OrganizationExists(view, orgID) {
 			x.mu.Lock()
 			delete(x.orgs, orgID)
 			x.mu.Unlock()

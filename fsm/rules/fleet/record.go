@@ -251,7 +251,7 @@ func (rec *record) readStatus(r state.Reader) {
 	case host.State == model.HostUpdating || host.State == model.HostProvisioning:
 		s.Status = model.StatusUpdating
 		if c := agents.FirstOpen(r, s.UUID); c != nil {
-			s.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaits(r, nil, c))
+			s.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaitReason(r, nil, c))
 			since = c.Created
 			rec.rollout = c.Rollout
 			if host.State == model.HostUpdating && isHalted(r, c) {
@@ -294,7 +294,7 @@ func (rec *record) readStatus(r state.Reader) {
 
 // isHalted reports whether a change waits for a user to resume its rollout.
 func isHalted(r state.Reader, c *model.Change) bool {
-	if c.Order != "" || agents.HeldBack(r, c) == "" {
+	if c.Order != "" || agents.HeldBackReason(r, c) == "" {
 		return false
 	}
 
@@ -304,7 +304,7 @@ func isHalted(r state.Reader, c *model.Change) bool {
 
 // currentStep describes the step at which an open change is, or returns "" if the change waits.
 func currentStep(r state.Reader, c *model.Change) string {
-	if c.Order == "" || c.Canceled || agents.HostWaits(r, c.HostID) != "" {
+	if c.Order == "" || c.Canceled || agents.HostWaitReason(r, c.HostID) != "" {
 		return ""
 	}
 

@@ -133,7 +133,7 @@ func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 	for orgID, p := range r.active {
 		switch {
 		case p.result != nil || p.pausedUntil.After(now):
-		case !lookup.OrganizationThere(view, orgID):
+		case !lookup.IsOrganizationReady(view, orgID):
 			delete(r.active, orgID)
 			delete(r.orgs, orgID)
 		default:

@@ -127,7 +127,7 @@ func TestFleetSelectorsMatchHosts(t *testing.T) {
 		"-state:updating":        false,
 		"os:debain":              false,
 	} {
-		if f.selection(selector).BareWords != asks {
+		if f.selection(selector).NeedsConfirmation != asks {
 			t.Errorf("%s needs confirmation: want %v", selector, asks)
 		}
 	}

@@ -28,11 +28,11 @@ func FullAccess() Access {
 type Selection struct {
 	Hosts []*Host
 	All   int // number of hosts that the caller may read
-	// BareWords means that an action on the selection must be confirmed. Either the selector matches parts of names, or a
-	// warning explains why it may match other hosts than intended.
-	BareWords bool
-	// Unsafe is a stronger form of BareWords. The selector may match hosts that were meant to be excluded, so jobs must
-	// not use it.
+	// NeedsConfirmation means that an action on the selection must be confirmed. Either the selector matches parts of
+	// names, or a warning explains why it may match other hosts than intended.
+	NeedsConfirmation bool
+	// Unsafe is a stronger form of NeedsConfirmation. The selector may match hosts that were meant to be excluded, so jobs
+	// must not use it.
 	Unsafe   bool
 	Warnings []string
 
@@ -66,8 +66,8 @@ func (f *Fleet) Select(text string, access Access) (*Selection, error) {
 
 // selectWith compiles the selector text with q and evaluates it for each host that q may read. Along the way it
 // determines whether an exclusion might have missed a host, because the host has not reported the necessary data or a
-// label rule could not be evaluated. The result's BareWords, Unsafe and Warnings report such doubts. It returns Invalid
-// for an invalid selector or if the work budget is exceeded.
+// label rule could not be evaluated. The result's NeedsConfirmation, Unsafe and Warnings report such doubts. It returns
+// Invalid for an invalid selector or if the work budget is exceeded.
 func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 	conditions, err := q.conditions(text)
 	if err != nil {
@@ -97,7 +97,7 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 		}
 	}
 
-	s.BareWords = q.doubts >= unusual
+	s.NeedsConfirmation = q.doubts >= unusual
 	s.Unsafe = q.doubts == unsafe
 	s.Warnings = q.warnings
 	if q.access.Complete {

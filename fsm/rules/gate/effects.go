@@ -144,7 +144,7 @@ func inService(r state.Reader, hostID string) bool {
 // changedHosts returns the ids of the hosts whose description or machine a transaction changes, now or through a
 // rollout.
 func changedHosts(tx *state.Tx, gates map[string]model.Gates) ([]string, error) {
-	ids, err := orchestrate.ConcernedHosts(tx, state.Created[model.DeferredPlan](tx), gates)
+	ids, err := orchestrate.AffectedHosts(tx, state.Created[model.DeferredPlan](tx), gates)
 	if err != nil {
 		return nil, err
 	}

@@ -46,9 +46,9 @@ func (p *Places) closedReason() string {
 	return ""
 }
 
-// Waits explains why a host may not start a change now, or returns "" if it may. If anyTime is set, maintenance windows
-// are ignored.
-func (p *Places) Waits(hostID string, anyTime bool) string {
+// WaitReason explains why a host may not start a change now, or returns "" if it may. If anyTime is set, maintenance
+// windows are ignored.
+func (p *Places) WaitReason(hostID string, anyTime bool) string {
 	if !p.gates.Paces() || !inService(p.r, hostID) {
 		return ""
 	}
@@ -74,7 +74,7 @@ func (p *Places) Waits(hostID string, anyTime bool) string {
 
 // Take is like Waits, but also reserves a place for a host that may start.
 func (p *Places) Take(hostID string, anyTime bool) string {
-	why := p.Waits(hostID, anyTime)
+	why := p.WaitReason(hostID, anyTime)
 	if why == "" && p.busy != nil && inService(p.r, hostID) {
 		p.busy[hostID] = true
 	}

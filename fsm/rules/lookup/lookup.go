@@ -77,14 +77,14 @@ func OrganizationByID(r state.Reader, orgID string) (*model.OrganizationRow, err
 	return o, nil
 }
 
-// OrgKept reports whether an organization exists and is not being deleted.
-func OrgKept(r state.Reader, orgID string) bool {
+// OrganizationExists reports whether an organization exists and is not being deleted.
+func OrganizationExists(r state.Reader, orgID string) bool {
 	_, err := OrganizationByID(r, orgID)
 	return err == nil
 }
 
-// OrganizationThere reports whether an organization exists and is neither being imported nor being deleted.
-func OrganizationThere(r state.Reader, orgID string) bool {
+// IsOrganizationReady reports whether an organization exists and is neither being imported nor being deleted.
+func IsOrganizationReady(r state.Reader, orgID string) bool {
 	o, ok := state.Get[model.OrganizationRow](r, orgID)
 	return ok && o.Importing == nil && o.Deleting == nil
 }

@@ -83,7 +83,7 @@ func TestObjectsAreFoundOnlyInTheirOrganization(t *testing.T) {
 			return err
 		},
 		"owner": func(org string) error {
-			return lookup.OwnerExists(view, model.Owner{Level: context.Level, OrgID: org, ID: context.ID})
+			return lookup.CheckOwnerExists(view, model.Owner{Level: context.Level, OrgID: org, ID: context.ID})
 		},
 	} {
 		own := find(w.Org)
@@ -113,7 +113,7 @@ func TestDeletingObjectsAreNotFound(t *testing.T) {
 	w.ExpectError(rulestest.Err(lookup.OrganizationByID(view, w.Org)), model.NotFound, "organization")
 	w.ExpectError(rulestest.Err(lookup.OrganizationByName(view, "Demo")), model.NotFound, `"Demo"`)
 	w.ExpectError(rulestest.Err(lookup.EnvironmentByID(view, w.Org, kept)), model.NotFound, "organization")
-	if lookup.OrganizationThere(view, w.Org) || len(lookup.Organizations(view)) > 0 {
+	if lookup.IsOrganizationReady(view, w.Org) || len(lookup.Organizations(view)) > 0 {
 		t.Error("the organization is still listed")
 	}
 }

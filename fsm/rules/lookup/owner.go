@@ -75,9 +75,9 @@ func hasOwnParameters(o model.Owner) bool {
 	return false
 }
 
-// OwnerExists returns NotFound unless an owner of settings exists in the organization o.OrgID. An organization or
+// CheckOwnerExists returns NotFound unless an owner of settings exists in the organization o.OrgID. An organization or
 // environment that is being deleted does not count.
-func OwnerExists(r state.Reader, o model.Owner) error {
+func CheckOwnerExists(r state.Reader, o model.Owner) error {
 	var err error
 	switch o.Level {
 	case model.LevelOrganization:

@@ -28,8 +28,8 @@ func checkByteQuota(tx *state.Tx) error {
 	return nil
 }
 
-// Room returns how many more bytes an organization may store.
-func Room(r state.Reader, org string) int64 {
+// RemainingBytes returns how many more bytes an organization may store.
+func RemainingBytes(r state.Reader, org string) int64 {
 	if state.GrowthRefused(r) != nil {
 		return 0
 	}

@@ -206,7 +206,7 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 		Done:         c.Done,
 		Canceled:     c.Canceled,
 		From:         c.Cause,
-		Waiting:      agents.ChangeWaits(r, first, c),
+		Waiting:      agents.ChangeWaitReason(r, first, c),
 		Started:      model.FormatTime(c.Started),
 		Ended:        model.FormatTime(c.Ended),
 		Warnings:     c.Warnings,

@@ -146,7 +146,7 @@ func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*mod
 	for _, ctx := range contexts {
 		d := scope.Draft(tx, ctx)
 		compare = compare || d.Compare
-		if err := storeRetainedInputs(tx, ctx, d.Kept); err != nil {
+		if err := storeRetainedInputs(tx, ctx, d.Carryover); err != nil {
 			return err
 		}
 

@@ -122,8 +122,8 @@ func DeletionPending(r state.Reader) bool {
 		len(state.Keys[model.EnvironmentRow](r, model.AllDeleting)) > 0
 }
 
-// Deleted reports whether the deletion of an organization or environment is complete.
-func Deleted(r state.Reader, id string) bool {
+// IsDeleted reports whether the deletion of an organization or environment is complete.
+func IsDeleted(r state.Reader, id string) bool {
 	_, org := state.Get[model.OrganizationRow](r, id)
 	_, env := state.Get[model.EnvironmentRow](r, id)
 	return !org && !env

@@ -226,7 +226,7 @@ func applyWithNewFacts(tx *state.Tx, ctx *model.ContextRow) error {
 	}
 
 	d := plan.Reapply(before, tx, ctx)
-	if err := storeRetainedInputs(tx, ctx, d.Kept); err != nil {
+	if err := storeRetainedInputs(tx, ctx, d.Carryover); err != nil {
 		return err
 	}
 

@@ -35,9 +35,9 @@ func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	return doc.Gates, doc.Gates.Validate()
 }
 
-// ConcernedHosts returns the ids of the hosts whose desired state the given deferred plans change. It considers only
+// AffectedHosts returns the ids of the hosts whose desired state the given deferred plans change. It considers only
 // hosts in the environments that have gates in envs. Its reads are untracked.
-func ConcernedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]model.Gates) (ids []string, err error) {
+func AffectedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]model.Gates) (ids []string, err error) {
 	r := tx.Untracked()
 	for _, p := range plans {
 		scope, err := plan.DeferredScope(tx.Before(), r, p)
@@ -79,7 +79,7 @@ func MarkPaced(tx *state.Tx, ro *model.RolloutRow, hostIDs []string, plans []*mo
 		return nil
 	}
 
-	later, err := ConcernedHosts(tx, plans, envs)
+	later, err := AffectedHosts(tx, plans, envs)
 	r := tx.Untracked()
 	ro.Paced = len(later) > 0 || slices.ContainsFunc(hostIDs, func(id string) bool {
 		h, ok := state.Get[model.HostRow](r, id)

@@ -112,7 +112,7 @@ func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow
 	}
 
 	for i, ctx := range contexts {
-		if err := storeRetainedInputs(tx, ctx, drafts[i].Kept); err != nil {
+		if err := storeRetainedInputs(tx, ctx, drafts[i].Carryover); err != nil {
 			return err
 		}
 	}

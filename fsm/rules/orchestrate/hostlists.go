@@ -90,7 +90,7 @@ func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) e
 // HostListSettings returns an organization's host lists, except for lists whose owner is being deleted.
 func HostListSettings(r state.Reader, orgID string) (all []*model.SettingRow) {
 	for _, row := range state.List[model.SettingRow](r, model.HostListsOf(orgID)) {
-		if lookup.OwnerExists(r, row.Owner) == nil {
+		if lookup.CheckOwnerExists(r, row.Owner) == nil {
 			all = append(all, row)
 		}
 	}
@@ -299,7 +299,7 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	now := view.Now()
 	start := time.Now()
 	s.settled.Store(nil)
-	if now.Before(s.next) || !lookup.OrgKept(view, orgID) || isImporting(view, orgID) {
+	if now.Before(s.next) || !lookup.OrganizationExists(view, orgID) || isImporting(view, orgID) {
 		return nil
 	}
 

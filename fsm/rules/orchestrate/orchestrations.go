@@ -218,7 +218,7 @@ func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte)
 	at := len(o.Handlers) // a new handler is appended
 	old := model.OrchestrationHandler{UUID: model.NewID()}
 	if name != "" {
-		if at, err = document.DescribeOrchestrationHandler(o, name); err != nil {
+		if at, err = document.OrchestrationHandlerIndex(o, name); err != nil {
 			return none, err
 		}
 
@@ -244,7 +244,7 @@ func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte)
 		return none, model.Errorf(model.Invalid, "triggers contains an empty string: specify a setting key")
 	}
 
-	if _, err := document.DescribeOrchestrationHandler(o, doc.Name); err == nil && doc.Name != name {
+	if _, err := document.OrchestrationHandlerIndex(o, doc.Name); err == nil && doc.Name != name {
 		return none, model.NameTaken("handler", doc.Name)
 	}
 
@@ -265,7 +265,7 @@ func DeleteOrchestrationHandler(tx *state.Tx, orgID, id, name string) error {
 		return err
 	}
 
-	i, err := document.DescribeOrchestrationHandler(o, name)
+	i, err := document.OrchestrationHandlerIndex(o, name)
 	if err != nil {
 		return err
 	}

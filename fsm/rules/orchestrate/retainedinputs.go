@@ -9,7 +9,7 @@ import (
 
 // storeRetainedInputs stores the earlier expansion or the earlier facts that a context continues to use after a write,
 // if the draft has any.
-func storeRetainedInputs(tx *state.Tx, ctx *model.ContextRow, kept plan.Kept) error {
+func storeRetainedInputs(tx *state.Tx, ctx *model.ContextRow, kept plan.Carryover) error {
 	if kept.Expansion != nil {
 		return agents.RecordExpansion(tx, ctx, kept.Expansion)
 	}

@@ -16,7 +16,7 @@ import (
 // through the role, or by renaming or deleting an environment that the role's selector names. Call it after the last
 // write of every request, so that no route can bypass it. Errors: Invalid, Conflict.
 func CheckRoles(tx *state.Tx, orgID string) error {
-	if !mayAffectRoles(tx) || !lookup.OrgKept(tx.Untracked(), orgID) ||
+	if !mayAffectRoles(tx) || !lookup.OrganizationExists(tx.Untracked(), orgID) ||
 		len(state.Keys[model.RoleRow](tx, model.AssignedRolesOf(orgID))) == 0 {
 		return nil
 	}

@@ -446,7 +446,7 @@ func pointLinksIntoCopy(tx *state.Tx, original, copied state.Row) error {
 
 // checkOwner checks that the settings of an owner can be changed. Errors: NotFound, Conflict (a locked distribution).
 func checkOwner(r state.Reader, o model.Owner) error {
-	if err := lookup.OwnerExists(r, o); err != nil {
+	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return err
 	}
 

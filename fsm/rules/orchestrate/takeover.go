@@ -53,14 +53,14 @@ func unsentBefore(r state.Reader, c *model.Change) (earlier []*model.Change, n i
 	}
 
 	a, enrolled := state.Find[model.Agent](r, model.AgentOfHost(c.HostID))
-	offline := enrolled && agents.Offline(r, a)
+	offline := enrolled && agents.IsOffline(r, a)
 	waits := false
 	for _, e := range open {
 		if e.Order != "" || e.OrderNum >= c.OrderNum {
 			continue
 		}
 
-		waits = waits || agents.Withheld(r, e) != ""
+		waits = waits || agents.WithheldReason(r, e) != ""
 		e = lookup.WithTasks(r, e)
 		if slices.Contains(applicationsOf(e), c.Tasks[0].Origin.Application) {
 			earlier = append(earlier, e)
@@ -108,9 +108,10 @@ func outdated(r state.Reader, ro *model.RolloutRow, c *model.Change) []*model.Ch
 
 		// A paused restart has nothing that could be out of date.
 		return slices.DeleteFunc(earlier[i:], func(e *model.Change) bool {
-			return agents.HeldBack(r, e) != "" && len(e.Keys) == 0 && !slices.ContainsFunc(e.Tasks, func(t model.Task) bool {
-				return t.Monitor != nil || t.Content+t.Fail != ""
-			})
+			return agents.HeldBackReason(r, e) != "" && len(e.Keys) == 0 &&
+				!slices.ContainsFunc(e.Tasks, func(t model.Task) bool {
+					return t.Monitor != nil || t.Content+t.Fail != ""
+				})
 		})
 	}
 
@@ -129,7 +130,7 @@ func writtenAt(r state.Reader, c *model.Change) time.Time {
 // mayTake reports whether a change of ro may take over an earlier one: it replaces all of it, or keeps the limits of
 // its rollout.
 func mayTake(r state.Reader, ro *model.RolloutRow, c, earlier *model.Change) bool {
-	if _, all := corrects(c, earlier.Keys); all || agents.HeldBack(r, earlier) == "" {
+	if _, all := corrects(c, earlier.Keys); all || agents.HeldBackReason(r, earlier) == "" {
 		return true
 	}
 
@@ -327,7 +328,7 @@ func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Chang
 func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts int, asked bool) error {
 	for _, e := range outdated(r, ro, c) {
 		other, ok := state.Get[model.RolloutRow](r, e.Rollout)
-		held := agents.HeldBack(r, e) != ""
+		held := agents.HeldBackReason(r, e) != ""
 		if !ok || other.ID == ro.ID || (!held && !other.InWaves()) { // a released change gives its place in the wave away
 			continue
 		}

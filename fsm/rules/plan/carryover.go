@@ -9,9 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Kept is state from before a request that an application on a host must retain. The request must store it before it
-// plans anything else for the host.
-type Kept struct {
+// Carryover is state from before a request that an application on a host must retain. The request must store it before
+// it plans anything else for the host.
+type Carryover struct {
 	// Expansion is the last successful expansion, if the request makes the expansion fail.
 	Expansion *model.ApplicationRow
 	// Held has the earlier values, if new ones that a machine reported would release a resource or make the expansion
@@ -21,12 +21,12 @@ type Kept struct {
 
 // keptExpansion returns the earlier expansion to keep if an application could be expanded before a request but cannot
 // afterwards. Otherwise it returns the zero value.
-func keptExpansion(prev, cur *planner) Kept {
+func keptExpansion(prev, cur *planner) Carryover {
 	if prev == nil || cur == nil || prev.failed != nil || cur.failed == nil {
-		return Kept{}
+		return Carryover{}
 	}
 
-	return Kept{Expansion: prev.app}
+	return Carryover{Expansion: prev.app}
 }
 
 // lastExpansion returns the last successful expansion of a context. If none is stored, it returns failed, which
@@ -92,7 +92,7 @@ func propertiesDraft(prev, cur *planner, keys []string) Draft {
 		}
 	}
 
-	return Draft{Compare: true, Kept: Kept{Held: &held}}
+	return Draft{Compare: true, Carryover: Carryover{Held: &held}}
 }
 
 // unheldKeys returns the keys whose values differ because a context has stopped keeping earlier properties.

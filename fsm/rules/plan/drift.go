@@ -27,7 +27,7 @@ func Differences(c *model.ComplianceRow) []string {
 		return []string{"it differs"}
 	}
 
-	if reason := Ineffective(c); reason != "" {
+	if reason := IneffectiveReason(c); reason != "" {
 		return []string{reason}
 	}
 
@@ -49,9 +49,9 @@ func Differences(c *model.ComplianceRow) []string {
 	return out
 }
 
-// Ineffective returns the agent's explanation of why a resource that it reports as not present has no effect. It
+// IneffectiveReason returns the agent's explanation of why a resource that it reports as not present has no effect. It
 // returns "" if the resource is present or simply missing.
-func Ineffective(c *model.ComplianceRow) string {
+func IneffectiveReason(c *model.ComplianceRow) string {
 	found := struct {
 		Present bool
 		Reason  string
@@ -64,9 +64,9 @@ func Ineffective(c *model.ComplianceRow) string {
 	return model.PlainText(found.Reason)
 }
 
-// Sentence returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600 instead
-// of 0644". key is the path or name of the resource on the machine.
-func Sentence(c *model.ComplianceRow, key string) (model.Sync, string) {
+// DescribeDrift returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600
+// instead of 0644". key is the path or name of the resource on the machine.
+func DescribeDrift(c *model.ComplianceRow, key string) (model.Sync, string) {
 	kind := model.SyncDrifted
 	words := cmp.Or(strings.Join(Differences(c), ", "), "it differs")
 	if why, ok := strings.CutPrefix(words, cannotBeChecked); ok {

@@ -67,7 +67,7 @@ func TestComplianceErrorReadsLikeASentence(t *testing.T) {
 		"group ops: missing":                        {"groups", "ops", `{"present":true}`, `{"present":false}`},
 		"repository main: it differs":               {"repos", "main", `{}`, `{}`},
 	} {
-		kind, got := plan.Sentence(
+		kind, got := plan.DescribeDrift(
 			&model.ComplianceRow{Type: c[0], Expected: json.RawMessage(c[2]), Observed: json.RawMessage(c[3])}, c[1])
 		if got != sentence || (kind == model.SyncUnchecked) != strings.Contains(c[2], "error") {
 			t.Errorf("%s %q, want %q", kind, got, sentence)

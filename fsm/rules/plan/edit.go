@@ -48,7 +48,7 @@ func (e edit) draft() Draft {
 	p := e.after
 	if p.failed != nil {
 		d := p.failure(e.description, p.failed)
-		d.Kept = keptExpansion(e.before, p)
+		d.Carryover = keptExpansion(e.before, p)
 		return d
 	}
 

@@ -32,7 +32,7 @@ func explain(
 	see See,
 	computed func(key string) (json.RawMessage, error),
 ) (model.Explanation, error) {
-	if err := lookup.OwnerExists(r, o); err != nil {
+	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return model.Explanation{}, err
 	}
 

@@ -34,7 +34,7 @@ type Draft struct {
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
 	Warnings  []string          // about resources that other applications describe differently
-	Kept      Kept              // to store, also if there are no tasks
+	Carryover Carryover         // to store, also if there are no tasks
 	templates map[string]string // what files and entries are rendered from, by doneKey; "": nothing was uploaded
 }
 

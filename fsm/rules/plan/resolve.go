@@ -137,7 +137,7 @@ func Resolve(r state.Reader, orgID, hostID, appID string) ([]Effective, error) {
 // ResolveAt returns the effective settings at an owner, by key. For a platform or distribution context these are the
 // settings for its driver. Error: NotFound.
 func ResolveAt(r state.Reader, o model.Owner) ([]Effective, error) {
-	if err := lookup.OwnerExists(r, o); err != nil {
+	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return nil, err
 	}
 

@@ -352,7 +352,7 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if s.Write.Unsent {
 		d := Draft{Compare: len(s.keys(ctx, false)) > 0}
 		if d.Compare && expansionError(r, ctx.HostID, ctx.AppID) != nil {
-			d.Kept = keptExpansion(newPlanner(s.before, ctx), newPlanner(r, ctx))
+			d.Carryover = keptExpansion(newPlanner(s.before, ctx), newPlanner(r, ctx))
 		}
 
 		return d

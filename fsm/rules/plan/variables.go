@@ -244,9 +244,9 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 	return r, nil, nil
 }
 
-// Computed returns the settings of a context, with each default that is a template replaced by its value. The values
-// may contain secrets.
-func Computed(r state.Reader, ctx *model.ContextRow, settings []Effective) []Effective {
+// WithComputedDefaults returns the settings of a context, with each default that is a template replaced by its value.
+// The values may contain secrets.
+func WithComputedDefaults(r state.Reader, ctx *model.ContextRow, settings []Effective) []Effective {
 	p := newPlanner(r, ctx)
 	if p == nil || p.app.Document.Format != model.Format2 {
 		return settings

@@ -49,7 +49,7 @@ func hasOpenChanges(r state.Reader, row *model.RolloutHostRow) bool {
 
 func isAgentLost(r state.Reader, row *model.RolloutHostRow) bool {
 	a, enrolled := state.Find[model.Agent](r, model.AgentOfHost(row.HostID))
-	return !enrolled || agents.Offline(r, a)
+	return !enrolled || agents.IsOffline(r, a)
 }
 
 // check starts the health check of a host that has finished its work or its soak, as an execution on its agent, and

@@ -377,7 +377,7 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 
 	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
 	case awaits && row.State == model.RolloutRunning:
-		doc.Reason = agents.ExecutionWaits(v.State, e)
+		doc.Reason = agents.ExecutionWaitReason(v.State, e)
 	case s.stateOf(row) == model.RolloutPending && s.Halt != "" && !s.retries(row):
 		doc.Reason = "the rollout is " + string(s.Halt)
 	case s.stateOf(row) == model.RolloutPending:
@@ -386,7 +386,7 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 		doc.Reason = checkWaitReason(row)
 	case row.State == model.RolloutRunning:
 		if c, _ := v.findStep(&doc, row, model.TaskPending); c != nil {
-			doc.Reason = agents.ChangeWaits(v.State, agents.FirstOpen(v.State, row.HostID), c)
+			doc.Reason = agents.ChangeWaitReason(v.State, agents.FirstOpen(v.State, row.HostID), c)
 		}
 	case row.State == model.RolloutFailed:
 		_, t := v.findStep(&doc, row, model.TaskError)

@@ -88,7 +88,7 @@ func (p pacer) waitReason(row *model.RolloutHostRow) string {
 	}
 
 	if places := p.placesOf(row); places != nil {
-		return places.Waits(row.HostID, p.ro.Clearance.AnyTime)
+		return places.WaitReason(row.HostID, p.ro.Clearance.AnyTime)
 	}
 
 	return ""
@@ -111,7 +111,7 @@ func (p pacer) otherHostWaitReason() string {
 		}
 
 		windows := model.Gates{Windows: p.gates[h.EnvID()].Windows}
-		if why := gate.NewPlaces(p.r, h.OrgID, h.EnvID(), windows).Waits(id, p.ro.Clearance.AnyTime); why != "" {
+		if why := gate.NewPlaces(p.r, h.OrgID, h.EnvID(), windows).WaitReason(id, p.ro.Clearance.AnyTime); why != "" {
 			return "for a host that runs its commands, " + why
 		}
 	}

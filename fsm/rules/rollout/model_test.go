@@ -276,7 +276,7 @@ func (f *fleet) noteTurns(host string) {
 	view := f.DB.Local()
 	waits := f.offline[host]
 	for _, c := range agents.ByNumber(state.List[model.Change](view, model.OpenChangesOf(f.IDs[host]))) {
-		waits = waits || (c.Order == "" && agents.Withheld(view, c) != "")
+		waits = waits || (c.Order == "" && agents.WithheldReason(view, c) != "")
 		if _, known := f.due[c.ID]; !known && !waits {
 			f.due[c.ID] = turn{valuesOf(f.description(host)), orchestrate.HasDeferredPlans(view)}
 		}
@@ -496,7 +496,7 @@ func (f *fleet) checkNothingWaits() error {
 	view := f.DB.Local()
 	for _, host := range f.Names {
 		if c := agents.FirstOpen(view, f.IDs[host]); c != nil {
-			return fmt.Errorf("%s waits for ever with %q: %s", host, c.Description, agents.Withheld(view, c))
+			return fmt.Errorf("%s waits for ever with %q: %s", host, c.Description, agents.WithheldReason(view, c))
 		}
 	}
 

@@ -100,7 +100,7 @@ func (p *procedures) round() bool {
 
 	p.Work()
 	for _, e := range state.List[model.ExecutionRow](view, model.OpenExecutions) {
-		if agents.Halted(view, e) || agents.HostWaits(view, e.RunsOn()) != "" {
+		if agents.IsHalted(view, e) || agents.HostWaitReason(view, e.RunsOn()) != "" {
 			continue
 		}
 

@@ -132,8 +132,8 @@ func (v Viewer) results(
 		}
 
 		if !e.Done {
-			g.Reason = agents.ExecutionWaits(v.State, e)
-			g.Offline = e.BeginsTurn && e.Token == "" && agents.HostWaits(v.State, e.RunsOn()) != ""
+			g.Reason = agents.ExecutionWaitReason(v.State, e)
+			g.Offline = e.BeginsTurn && e.Token == "" && agents.HostWaitReason(v.State, e.RunsOn()) != ""
 		} else if e.Output == "" && e.OutputSize > 0 {
 			g.Reason = cmp.Or(g.Reason, "exit status 0") + "; the output was deleted after 7 days"
 		}

@@ -99,7 +99,7 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
 	for _, ro := range slices.Backward(active) {
 		shares := func(other *model.RolloutRow) bool { return ro.Halt == "" && ro.Unlisted == 0 && sharesEdit(ro, other) }
-		if served[ro.OrgID] || !lookup.OrganizationThere(view, ro.OrgID) || lookup.Suspended(view, ro.OrgID) ||
+		if served[ro.OrgID] || !lookup.IsOrganizationReady(view, ro.OrgID) || lookup.Suspended(view, ro.OrgID) ||
 			slices.ContainsFunc(unknown, shares) {
 			continue
 		}

@@ -378,7 +378,7 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 	case s.action.executes() && h.Pause != nil: // it is skipped
 		return ""
 	case s.action.executes():
-		return agents.HostWaits(r, h.ID)
+		return agents.HostWaitReason(r, h.ID)
 	case h.Pause != nil:
 		return h.Pause.String()
 	}
@@ -390,10 +390,10 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 
 		// A change that the action is going to replace is not in its way.
 		replaced := row.State == model.RolloutPending && !row.Follows && s.Action.Replaces(c.Keys)
-		if why := agents.Withheld(r, c); why != "" && isUnsent(c) && !replaced {
+		if why := agents.WithheldReason(r, c); why != "" && isUnsent(c) && !replaced {
 			return fmt.Sprintf("behind change %d: %s", c.OrderNum, why)
 		}
 	}
 
-	return agents.HostWaits(r, h.ID)
+	return agents.HostWaitReason(r, h.ID)
 }

@@ -78,7 +78,7 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 	isFuture := func(row *model.UsageRow) bool { return row.Hour.Sub(view.Now().Truncate(Day)) >= Day }
 	due, _ := lookup.ResizedOrganizations(view, &u.events)
 	due = slices.DeleteFunc(due, func(id string) bool {
-		if !lookup.OrganizationThere(view, id) {
+		if !lookup.IsOrganizationReady(view, id) {
 			return true
 		}
 
@@ -128,7 +128,7 @@ func record(tx *state.Tx, orgIDs []string) error {
 
 func deleteOld(ctx context.Context, store Store, view *state.View) error {
 	for _, latest := range state.List[model.UsageRow](view, model.LatestUsage) {
-		if !latest.Deleted || view.Now().Sub(latest.Hour) <= KeptDays*Day {
+		if !latest.Deleted || view.Now().Sub(latest.Hour) <= RetentionDays*Day {
 			continue
 		}
 

@@ -12,9 +12,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// KeptDays is how many daily rows are retained per organization, and for how many days they are retained after the
+// RetentionDays is how many daily rows are retained per organization, and for how many days they are retained after the
 // organization is deleted.
-const KeptDays = 400
+const RetentionDays = 400
 
 // Day is the length of a day in UTC.
 const Day = 24 * time.Hour
@@ -73,10 +73,10 @@ func update(tx *state.Tx, orgID string, edit func(*model.UsageRow)) error {
 	return state.Put(tx, &row)
 }
 
-// archive stores the row of a day that has ended, and deletes the oldest ones beyond KeptDays.
+// archive stores the row of a day that has ended, and deletes the oldest ones beyond RetentionDays.
 func archive(tx *state.Tx, row model.UsageRow) error {
 	keys := state.Keys[model.UsageRow](tx, model.ObjectsOf(row.OrgID))
-	for _, key := range keys[:max(len(keys)+1-KeptDays, 0)] {
+	for _, key := range keys[:max(len(keys)+1-RetentionDays, 0)] {
 		state.Delete[model.UsageRow](tx, key)
 	}
 
@@ -133,9 +133,9 @@ func advance(row model.UsageRow, hour time.Time) model.UsageRow {
 // Period is the days from From to To, including both. Each is the start of a day in UTC.
 type Period struct{ From, To time.Time }
 
-// Of returns an organization's usage for each day in a period, oldest first. It omits the days on which the
+// OfOrganization returns an organization's usage for each day in a period, oldest first. It omits the days on which the
 // organization did not exist. Days without a row of their own are extrapolated from the previous row.
-func Of(r state.Reader, orgID string, p Period) (days []model.Usage) {
+func OfOrganization(r state.Reader, orgID string, p Period) (days []model.Usage) {
 	latest, ok := state.Get[model.UsageRow](r, orgID)
 	if !ok {
 		return nil
@@ -185,7 +185,7 @@ func All(r state.Reader, name string, p Period) (days []model.Usage, err error) 
 
 	for _, latest := range state.List[model.UsageRow](r, model.LatestUsage) {
 		if name == "" || name == nameOf(r, latest) {
-			days = append(days, Of(r, latest.OrgID, p)...)
+			days = append(days, OfOrganization(r, latest.OrgID, p)...)
 			err = nil
 		}
 	}

@@ -57,7 +57,7 @@ func (w *world) countChange() {
 }
 
 func (w *world) days(orgID string) []model.Usage {
-	return usage.Of(w.DB.Local(), orgID, usage.Period{
+	return usage.OfOrganization(w.DB.Local(), orgID, usage.Period{
 		From: w.first.Add(-usage.Day),
 		To:   w.now.Truncate(usage.Day).Add(usage.Day),
 	})
@@ -177,7 +177,7 @@ func TestUsageOutlivesItsOrganizationForALimitedTime(t *testing.T) {
 		t.Errorf("the new organization has %+v, and the site %+v, %v", own, all, err)
 	}
 
-	w.now = w.now.Add((usage.KeptDays - 1) * usage.Day)
+	w.now = w.now.Add((usage.RetentionDays - 1) * usage.Day)
 	w.step(true)
 	w.expect("28 2 0", "22 2 0")
 	w.now = w.now.Add(usage.Day)
@@ -191,12 +191,12 @@ func TestUsageOutlivesItsOrganizationForALimitedTime(t *testing.T) {
 func TestOldestDaysAreDeleted(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	for range usage.KeptDays + 10 {
+	for range usage.RetentionDays + 10 {
 		w.now = w.now.Add(usage.Day)
 		w.countChange()
 	}
 
-	if days := w.days(w.Org); len(days) != usage.KeptDays+1 || days[0].Changes != 1 {
+	if days := w.days(w.Org); len(days) != usage.RetentionDays+1 || days[0].Changes != 1 {
 		t.Errorf("%d days, from %+v", len(days), days[0])
 	}
 }

@@ -409,7 +409,7 @@ func applyDirectory(s *session) error {
 	s.expected = &expectation{
 		org:       c.local.Organization,
 		concerns:  c.local.Concerns,
-		roles:     c.local.GivingRoles(),
+		roles:     c.local.AssigningRoles(),
 		withDrift: true,
 	}
 

@@ -252,7 +252,7 @@ func (s *session) siteOp(c comparison) (client.Op, error) {
 
 // planSite returns what a request of siteOp would change on hosts.
 func (s *session) planSite(op client.Op) (*model.Plan, error) {
-	err := s.cl.Trying().Call(s.ctx, op, nil)
+	err := s.cl.DryRun().Call(s.ctx, op, nil)
 	if tried, ok := errors.AsType[*client.PlanError](err); ok {
 		return &tried.Plan, nil
 	}

@@ -192,6 +192,6 @@ func (g *gauges) logOverdue(r state.Reader, c *model.Change, due time.Duration) 
 	if host, ok := state.Get[model.HostRow](r, c.HostID); ok && hasOrg {
 		g.server.log.Warn("a change is overdue", "organization", org.Name, "host", host.Name,
 			"change", c.OrderNum, "due", due.Round(time.Second).String(),
-			"state", agents.ChangeWaits(r, nil, c))
+			"state", agents.ChangeWaitReason(r, nil, c))
 	}
 }
