@@ -187,6 +187,8 @@ type idleCollection struct {
 	machine *idleMachine
 }
 
+var _ resource.Actor = idleCollection{}
+
 // Name implements resource.Collection.
 func (c idleCollection) Name() string { return c.name }
 

@@ -240,7 +240,8 @@ func (e *exhauster) useLink(ctx context.Context) int {
 	var wg sync.WaitGroup
 	for range 40 {
 		wg.Go(func() {
-			status, _ := e.send(ctx, "GET", link.URL[strings.Index(link.URL, "/links/"):], "")
+			_, rest, _ := strings.Cut(link.URL, "/links/")
+			status, _ := e.send(ctx, "GET", "/links/"+rest, "")
 			e.count(usesOfLinks, status)
 		})
 	}

@@ -222,7 +222,7 @@ func (h *hostile) useToken(ctx context.Context, token wire.EnrollToken) {
 			}
 		}
 
-		return nil // it stays open
+		return nil //nolint:nilerr // a refused queue is expected, and the connection stays open
 	})
 }
 

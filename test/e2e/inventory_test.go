@@ -39,7 +39,7 @@ func (r *rig) tryMuster(node, status int, line string, wanted ...string) (string
 	}
 
 	if !ok {
-		return "", fmt.Errorf("muster %s: %v\n%.3000s\nwant status %d and %q", line, err, out, status, wanted)
+		return "", fmt.Errorf("muster %s: %s\n%.3000s\nwant status %d and %q", line, fmt.Sprint(err), out, status, wanted)
 	}
 
 	return string(out), nil

@@ -91,7 +91,7 @@ func (r *platformRig) waitForOutput(line, part string) (out string) {
 	err := poll.Wait(r.ctx, "muster "+line+" to print "+part, 3*limit, func(context.Context) (ok bool, err error) {
 		if out, err = r.try(line); err != nil || !strings.Contains(out, part) {
 			<-tick
-			return false, nil
+			return false, nil //nolint:nilerr // the command may fail until the output appears
 		}
 
 		return true, nil

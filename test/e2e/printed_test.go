@@ -166,7 +166,8 @@ func (r *printedRig) startHAProxy(config pages.Block) {
 	r.wait("HAProxy", "muster organization update acme --description 'all of it' --api http://localhost/api")
 
 	const plain, mark = "bind :80 ", "# with TLS: "
-	line, _, found := strings.Cut(config.Text[strings.Index(config.Text, plain):], "\n")
+	_, rest, _ := strings.Cut(config.Text, plain)
+	line, _, found := strings.Cut(plain+rest, "\n")
 	_, tls, hasTLS := strings.Cut(line, mark)
 	if !found || !hasTLS {
 		r.t.Fatalf("%s: no line has %q and %q", config, plain, mark)
