@@ -91,8 +91,7 @@ func (n *Node) info() info {
 		AuthorityStep: step,
 	}
 
-	// Raft exposes the term of its last entry only through Stats.
-	in.LastTerm, _ = strconv.ParseUint(n.raft.Stats()["last_log_term"], 10, 64)
+	in.LastTerm = lastEntryTerm(n.raft.Stats())
 	if n.raft.State() == raft.Leader {
 		in.ContactMs = 0
 	} else if t := n.raft.LastContact(); !t.IsZero() {
@@ -418,4 +417,22 @@ func unhealthyReason(in info, leader string, lag uint64, lastContact time.Durati
 	}
 
 	return ""
+}
+
+// lastEntryTerm returns the term of the newest entry that a node has, from the result of raft's Stats, which is the
+// only place where raft exposes it.
+//
+// A node that has caught up through a snapshot has no log entries after it until the next write. Its snapshot's term
+// must count then. Otherwise the node would look unhealthy, and would not get a vote while the cluster is idle.
+func lastEntryTerm(stats map[string]string) uint64 {
+	number := func(name string) uint64 {
+		value, _ := strconv.ParseUint(stats[name], 10, 64) // raft formats these from a uint64
+		return value
+	}
+
+	if number("last_snapshot_index") > number("last_log_index") {
+		return number("last_snapshot_term")
+	}
+
+	return number("last_log_term")
 }
