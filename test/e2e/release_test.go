@@ -55,6 +55,7 @@ umask 077; TZ=Asia/Tokyo make -C second release VERSION=v1.2.0-rc.1; wait $!`)
 	sh("cd first/dist; echo >> muster-image_*_amd64.tar; if " + verify + "; then exit 1; fi")
 
 	sh(`cd second/dist; tar -xzf muster_1.2.0-rc.1_linux_amd64.tar.gz; cmp muster ../.cache/packages/muster-linux-amd64
+[ "$(stat -c %Y muster)" = "$(git log -1 --format=%ct)" ] # two concurrent builds may also match by chance
 ./muster --version | grep -F 1.2.0-rc.1
 tar -xzOf muster-1.2.0-rc.1.tgz muster/Chart.yaml | grep -x 'appVersion: "1.2.0-rc.1"'
 jq -e '[.components[].name] | contains(["github.com/hashicorp/raft", "preact"])' muster_1.2.0-rc.1.cdx.json`)
