@@ -70,9 +70,9 @@ func digest(doc *model.Application) string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-// editableFields returns, as decoded JSON, the fields of doc in which a change counts as an edit. It omits empty
-// fields, fields that the server adds, and fields that an update from the library preserves, such as the name and the
-// drift mode.
+// editableFields returns, as decoded JSON, the fields of an application that are compared to find out whether an
+// organization has edited its copy of a library application. It omits empty fields, fields that the server adds, and
+// fields that an update from the library preserves, such as the name and the drift mode.
 func editableFields(doc *model.Application) map[string]any {
 	var fields map[string]any
 	_ = json.Unmarshal(model.ToJSON(doc), &fields) // it is an object
@@ -89,6 +89,8 @@ func editableFields(doc *model.Application) map[string]any {
 	}
 
 	maps.DeleteFunc(fields, isUnset)
+
+	// Also drop the empty fields of list items, such as files and packages. For other values, the assertions yield nil.
 	for _, list := range fields {
 		items, _ := list.([]any)
 		for _, item := range items {

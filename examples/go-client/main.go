@@ -65,6 +65,7 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 		fmt.Fprintln(out, h.Name, h.Applications)
 	}
 
+	// The returned client records the changes that its requests cause on hosts, so that we can wait for them.
 	c, rollout := c.TrackRollout()
 	settings := []model.Setting{{Key: key, Value: model.ToJSON(value)}}
 
@@ -74,6 +75,7 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 		return fmt.Errorf("set %s: %w", key, err)
 	}
 
+	// Poll every 200 ms, without a progress callback.
 	progress, err := rollout.Wait(ctx, 200*time.Millisecond, nil)
 	if err != nil {
 		return fmt.Errorf("wait for the rollout: %w", err)

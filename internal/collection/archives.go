@@ -52,7 +52,7 @@ func archives() Definition {
 	}
 }
 
-// ID returns the path and the name, since several archives may share a directory.
+// ID returns PATH#NAME, because several archives may share a directory.
 func (a *Archive) ID(name string) string { return a.Path + "#" + name }
 
 // Remote reports whether the source is a URL.
@@ -76,7 +76,8 @@ var downloadMode = regexp.MustCompile(`^0?[0-7][0145]{2}$`)
 
 var archiveChecksum = regexp.MustCompile(`^((sha256:)?[[:xdigit:]]{64}|(sha512:)?[[:xdigit:]]{128})$`)
 
-// Validate implements Attributes. The source is checked only if the archive is to be present.
+// Validate implements Attributes. It checks the attributes of an archive resource, and returns an error for the first
+// one that is invalid. The source is not checked if ensure is "absent".
 func (a *Archive) Validate(string) error {
 	if err := checkPath("path", a.Path); err != nil {
 		return err

@@ -57,6 +57,7 @@ func (c *Certificate) Validate(string) error {
 		Signature asn1.BitString
 	}
 
+	// A certificate's body has at least six fields (RFC 5280).
 	if rest, err := asn1.Unmarshal(block.Bytes, &outline); err != nil || len(rest) > 0 || len(outline.Body) < 6 {
 		return errors.New("content is not a valid certificate: check it with openssl x509")
 	}

@@ -76,7 +76,8 @@ func (c *Command) Validate(string) error {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.Environment)) {
-		if err := checkVariables(map[string]string{name: ""}); err != nil { // a value may have several lines
+		// Check only the name here, because checkVariables would reject a value with several lines.
+		if err := checkVariables(map[string]string{name: ""}); err != nil {
 			return err
 		}
 

@@ -67,6 +67,7 @@ func (c *CronEntry) Validate(string) error {
 	switch command := strings.TrimSpace(c.Command); {
 	case command == "":
 		return errors.New("command is missing")
+	// Each % takes an extra byte, because the crontab escapes it with a backslash.
 	case len(command)+strings.Count(command, "%") > maxCronText:
 		return fmt.Errorf("command is longer than %d bytes: put it into a script", maxCronText)
 	case strings.Contains(command, `\\`) || strings.HasSuffix(command, `\`):

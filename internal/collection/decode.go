@@ -95,9 +95,9 @@ func checkPath(attribute, name string) error {
 	return nil
 }
 
-// Unmarshal strictly decodes the JSON object want into the struct that into points to. Each attribute must match a json
-// tag exactly, and the error for an unknown attribute lists the known ones. Null attributes count as unset, and an
-// empty want sets nothing.
+// Unmarshal strictly decodes want, a JSON object with a resource's desired attributes, into the struct that into points
+// to. Each attribute must match a json tag exactly, and the error for an unknown attribute lists the known ones. Null
+// attributes count as unset, and an empty want sets nothing.
 func Unmarshal(want json.RawMessage, into any) error {
 	if len(bytes.TrimSpace(want)) == 0 {
 		return nil

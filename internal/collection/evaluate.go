@@ -34,7 +34,7 @@ func Evaluate(value any, t reflect.Type, evaluate Evaluator) (_ any, err error) 
 	return convert(value, t), err
 }
 
-// omitted stands for a template that gives null.
+// omitted marks a template that evaluated to null, so that convert can drop it from its list or object.
 type omitted struct{}
 
 // convert adapts a decoded JSON value to the Go type t. A number or boolean becomes a string if t is a string, and a
@@ -43,6 +43,7 @@ type omitted struct{}
 func convert(value any, t reflect.Type) any {
 	t = concreteType(t)
 	switch v := value.(type) {
+	// This is a template that evaluated to null. Inside a list or object, it is dropped instead.
 	case omitted:
 		return nil
 	case json.Number, bool:

@@ -27,30 +27,33 @@ type Secrets struct {
 // Secrets, to which it adds every string found in a secret attribute. If the member is missing or malformed, it returns
 // want unchanged and the zero Secrets.
 func CutSecrets(want json.RawMessage) (json.RawMessage, Secrets) {
-	var s Secrets
+	var secrets Secrets
+
+	// Most resources have no secrets, so avoid decoding them.
 	if !bytes.Contains(want, []byte(`"`+SecretsMember+`"`)) {
-		return want, s
+		return want, secrets
 	}
 
-	given, _ := ParseObject(want)
-	if given[SecretsMember] == nil || json.Unmarshal(encode(given[SecretsMember]), &s) != nil {
+	attributes, _ := ParseObject(want)
+	if attributes[SecretsMember] == nil || json.Unmarshal(encode(attributes[SecretsMember]), &secrets) != nil {
 		return want, Secrets{}
 	}
 
-	delete(given, SecretsMember)
-	for name, value := range given {
-		if !slices.Contains(s.Attributes, name) {
-			s.public = append(s.public, name)
+	delete(attributes, SecretsMember)
+	for name, value := range attributes {
+		if !slices.Contains(secrets.Attributes, name) {
+			secrets.public = append(secrets.public, name)
 			continue
 		}
 
+		// MapTexts is used only to visit every string in the value.
 		MapTexts(value, func(text string) any {
-			s.Texts = append(s.Texts, text)
+			secrets.Texts = append(secrets.Texts, text)
 			return nil
 		})
 	}
 
-	return encode(given), s
+	return encode(attributes), secrets
 }
 
 // MaskState returns an expected or observed state with its secrets masked. Attributes that the resource does not set

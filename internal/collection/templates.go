@@ -157,10 +157,12 @@ func encode(v any) json.RawMessage {
 	return data
 }
 
-// Check validates the attributes of a resource as they are written in an application, before rendering. templated lists
-// the attributes that contain templates, whose values can only be validated after rendering. Attributes that form the
-// id must not be templates, and secret attributes must be.
+// Check validates the attributes of a resource as they are written in an application, before their templates are
+// rendered. templated lists the attributes that contain templates, whose values can only be validated after rendering.
+// Attributes that form the id must not be templates. Secret attributes must be templates, so that the secret itself is
+// stored in a setting.
 func (d Definition) Check(id string, given map[string]any, templated []string) error {
+	// shapes is a copy with null in place of each template. Decoding it checks the names and the remaining types.
 	shapes := maps.Clone(given)
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		switch isTemplate := slices.Contains(templated, name); {
@@ -200,13 +202,13 @@ func nullIfTemplate(text string) any {
 // cannot have caused it.
 func (d Definition) checkLiterals(id string, given map[string]any, templated []string) error {
 	example, _ := ParseObject([]byte(d.Example))
-	trial := maps.Clone(given)
+	withStandIns := maps.Clone(given)
 	into := d.New()
 	for _, name := range templated {
-		trial[name] = example[name]
+		withStandIns[name] = example[name]
 	}
 
-	if err := Unmarshal(encode(trial), into); err != nil {
+	if err := Unmarshal(encode(withStandIns), into); err != nil {
 		return err
 	}
 

@@ -151,7 +151,9 @@ func onText(f func(string) string) builtin {
 	return builtin{fn: func(c *call) *Value { return Text(f(c.text())) }}
 }
 
-// missingBuiltin looks up the built-ins that accept a missing operand, such as ?has_content and ?default.
+// missingBuiltin looks up the FreeMarker built-ins (functions written as value?name) that accept a missing operand,
+// such as ?has_content and ?default. It returns false for other names. In the returned functions, c.v is the operand,
+// and nil means that it is missing.
 func missingBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "has_content":
@@ -163,7 +165,8 @@ func missingBuiltin(name string) (builtin, bool) {
 			maybe: true,
 			fn: func(c *call) *Value {
 				if c.v == nil {
-					// The non-nil more field distinguishes this result from x!, because it may also be used as false.
+					// The non-nil extra field distinguishes this empty value from the result of x!, because only this one may also be
+					// used as false.
 					return &Value{kind: kindEmpty, extra: struct{}{}}
 				}
 
@@ -201,31 +204,32 @@ func hasContent(v *Value) bool {
 	return true
 }
 
-// loopBuiltin looks up the built-ins that describe the current iteration of a #list, such as item?index. Their operand
-// is the loop variable.
+// loopBuiltin looks up the FreeMarker built-ins that describe the current iteration of a #list, such as item?index.
+// Their operand is the loop variable. It returns false for other names.
 func loopBuiltin(name string) (builtin, bool) {
-	of := func(f func(l *loop) *Value) (builtin, bool) {
+	onLoop := func(f func(l *loop) *Value) (builtin, bool) {
 		return builtin{loop: true, fn: func(c *call) *Value { return f(c.loop()) }}, true
 	}
 	switch name {
 	case "index":
-		return of(func(l *loop) *Value { return Int(l.index) })
+		return onLoop(func(l *loop) *Value { return Int(l.index) })
 	case "counter":
-		return of(func(l *loop) *Value { return Int(l.index + 1) })
+		return onLoop(func(l *loop) *Value { return Int(l.index + 1) })
 	case "has_next":
-		return of(func(l *loop) *Value { return Bool(!l.isLast()) })
+		return onLoop(func(l *loop) *Value { return Bool(!l.isLast()) })
 	case "is_first":
-		return of(func(l *loop) *Value { return Bool(l.index == 0) })
+		return onLoop(func(l *loop) *Value { return Bool(l.index == 0) })
 	case "is_last":
-		return of(func(l *loop) *Value { return Bool(l.isLast()) })
+		return onLoop(func(l *loop) *Value { return Bool(l.isLast()) })
+	// FreeMarker counts items from 1 for parity, so index 0 is odd.
 	case "is_even_item":
-		return of(func(l *loop) *Value { return Bool(l.index%2 == 1) })
+		return onLoop(func(l *loop) *Value { return Bool(l.index%2 == 1) })
 	case "is_odd_item":
-		return of(func(l *loop) *Value { return Bool(l.index%2 == 0) })
+		return onLoop(func(l *loop) *Value { return Bool(l.index%2 == 0) })
 	case "item_parity":
-		return of(func(l *loop) *Value { return Text([]string{"odd", "even"}[l.index%2]) })
+		return onLoop(func(l *loop) *Value { return Text([]string{"odd", "even"}[l.index%2]) })
 	case "item_parity_cap":
-		return of(func(l *loop) *Value { return Text([]string{"Odd", "Even"}[l.index%2]) })
+		return onLoop(func(l *loop) *Value { return Text([]string{"Odd", "Even"}[l.index%2]) })
 	case "item_cycle":
 		return builtin{
 			loop: true,
@@ -250,8 +254,9 @@ func (c *call) loop() *loop {
 	return l
 }
 
-// kindBuiltin looks up the type tests, such as ?is_string, and the conditionals ?then and ?switch. Tests for types that
-// this engine lacks are always false.
+// kindBuiltin looks up FreeMarker's type tests, such as ?is_string, and the conditionals ?then and ?switch. It returns
+// false for other names. In the returned functions, c.v is the operand left of the "?". Tests for types that this
+// engine lacks are always false.
 func kindBuiltin(name string) (builtin, bool) {
 	is := func(f func(v *Value) bool) (builtin, bool) {
 		return builtin{fn: func(c *call) *Value { return Bool(f(c.v)) }}, true

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// dataBuiltin looks up Muster's own built-ins, which help with configuration files and do not exist in FreeMarker.
+// dataBuiltin looks up Muster's own template built-ins (functions written as value?name), which help with configuration
+// files and do not exist in FreeMarker. It returns false for other names.
 func dataBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "to_json":
@@ -20,6 +21,8 @@ func dataBuiltin(name string) (builtin, bool) {
 	case "sha256":
 		return builtin{fn: func(c *call) *Value {
 			s := c.text()
+
+			// The result is short, so count the input against the rendering's limit instead.
 			c.r.charge(c.x.start, len(s))
 			return Text(fmt.Sprintf("%x", sha256.Sum256([]byte(s))))
 		}}, true
@@ -35,6 +38,8 @@ func dataBuiltin(name string) (builtin, bool) {
 			max: 1,
 			fn: func(c *call) *Value {
 				other := c.arg(0)
+
+				// This fails unless the operand is an object.
 				c.object()
 				if !other.isObject() {
 					c.r.fail(c.x.args[0], Type, "?merge needs an object here, and %s is %s", c.r.code(c.x.args[0]), other.kindName())
@@ -142,6 +147,8 @@ func (c *call) writeYAML(v *Value, depth int) {
 		if v.kind == kindObject {
 			head = c.scalarYAML(Text(v.obj.keys[i])) + ": "
 			item = v.obj.get(v.obj.keys[i])
+
+			// A nested list or object starts on the line below its key.
 			if isBlock(item) {
 				head = strings.TrimSuffix(head, " ") + newLine + "  "
 			}

@@ -41,6 +41,8 @@ func dateBuiltin(name string) (builtin, bool) {
 	case "number_to_datetime":
 		return builtin{fn: func(c *call) *Value {
 			ms, ok := c.num().int64()
+
+			// 1e15 milliseconds are about 30,000 years.
 			if !ok || ms > 1e15 || ms < -1e15 {
 				c.fail(BadValue, "the number is too large for a date")
 			}
@@ -260,14 +262,14 @@ func (d date) named(name string) (string, bool) {
 		"full":   "3:04:05 PM MST",
 	}
 
-	first, second, two := strings.Cut(name, "_")
-	if !two {
-		second = first
+	dateStyle, timeStyle, hasBoth := strings.Cut(name, "_")
+	if !hasBoth {
+		timeStyle = dateStyle
 	}
 
-	day, ok1 := days[first]
-	clock, ok2 := times[second]
-	if !ok1 || !ok2 {
+	day, dateOK := days[dateStyle]
+	clock, timeOK := times[timeStyle]
+	if !dateOK || !timeOK {
 		return "", false
 	}
 

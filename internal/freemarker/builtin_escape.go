@@ -48,6 +48,8 @@ func scriptText(s string, isJSON bool) string {
 		switch {
 		case shortEscape >= 0:
 			b.WriteByte('\\')
+
+			// This string has the escape letters in the same order as the characters above.
 			b.WriteByte(`"\nrtbf`[shortEscape])
 		case c == '\'' && !isJSON:
 			b.WriteString(`\'`)

@@ -79,12 +79,13 @@ func (c *call) interpret() *Value {
 // its macros stay defined afterward. Errors are reported at the call and name only their kind, because the template's
 // text may come from a secret setting.
 func (r *renderer) runInterpreted(n *callNode, v *Value) (s signal) {
-	t := v.extra.(*Template)
+	interpreted := v.extra.(*Template)
 	r.enterCall(n.start)
 	outer := r.t
 	defer func() {
 		if p := recover(); p != nil {
-			if e, ok := p.(*Error); ok && r.t == t {
+			// Errors travel as panics. Replace one from the interpreted template with an error that quotes nothing.
+			if e, ok := p.(*Error); ok && r.t == interpreted {
 				r.t = outer
 				kind := e.Kind
 				r.failAt(n.start, kind, "the interpreted template %s fails (%s)", r.code(n.macro), kind)
@@ -94,12 +95,12 @@ func (r *renderer) runInterpreted(n *callNode, v *Value) (s signal) {
 		}
 	}()
 
-	r.t = t
-	for _, m := range t.macros {
+	r.t = interpreted
+	for _, m := range interpreted.macros {
 		r.main.Set(m.name, &Value{kind: kindMacro, extra: m})
 	}
 
-	r.exec(t.body)
+	r.exec(interpreted.body)
 	r.t = outer
 	r.calls--
 	return sigNone

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// listBuiltin looks up the built-ins for lists and objects, except for the built-ins that take a lambda (see
-// lambdaBuiltin).
+// listBuiltin looks up the FreeMarker built-ins (functions written as value?name) for lists and objects, except for
+// those that take a lambda (see lambdaBuiltin). It returns false for other names. min and max bound the number of
+// arguments.
 func listBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "size":
@@ -70,6 +71,7 @@ func (c *call) join() *Value {
 
 		switch v.kind {
 		case kindBool:
+			// A boolean can be printed only if the template has set boolean_format.
 			if c.r.format.yes == "" {
 				c.fail(Type, "item %d of %s is a boolean, which ?join cannot print; write ?map(x -> x?c) before it",
 					i+1, c.r.code(c.x.of))
@@ -372,6 +374,7 @@ func (c *call) each() *Value {
 		}
 	}
 
+	// Count the new list against the rendering's memory limit.
 	c.r.chargeSlots(c.x.start, int64(len(out)))
 	return List(out...)
 }

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// numberBuiltin looks up the built-ins that round numbers, or convert between numbers, booleans and strings.
+// numberBuiltin looks up the FreeMarker built-ins (functions written as value?name) that round numbers, or convert
+// between numbers, booleans and strings. It returns false for other names.
 func numberBuiltin(name string) (builtin, bool) {
 	rounded := func(how rounding) (builtin, bool) {
 		return builtin{fn: func(c *call) *Value { return number(c.num().round(0, how)) }}, true
@@ -20,6 +21,7 @@ func numberBuiltin(name string) (builtin, bool) {
 		return rounded(toCeiling)
 	case "int", "long":
 		return builtin{fn: func(c *call) *Value {
+			// On a date, ?long returns the milliseconds since the Unix epoch.
 			if d, ok := c.v.extra.(date); ok && c.v.kind == kindDate && name == "long" {
 				return Int(d.at.UnixMilli())
 			}

@@ -36,10 +36,13 @@ func regexBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// pattern compiles a search string according to FreeMarker's flags: r makes it a regular expression, i ignores case, m
-// and s work as in Java, and f (first match only) is left to the caller. If how is "r", text is always a regular
-// expression. If how is "keep", the flags m and s require r. The estimated cost of matching the operand is charged to
-// the step limit.
+// pattern compiles the search string of a built-in such as ?replace or ?matches according to FreeMarker's flags: r
+// makes it a regular expression, i ignores case, m and s work as in Java, and f (first match only) is left to the
+// caller.
+//
+// how selects the calling built-in's rules. With "r", text is always a regular expression. With "keep", used by
+// ?keep_before and its relatives, the flags m and s require r. With "", the flags alone decide. The estimated cost of
+// matching the operand counts against the rendering's step limit. Errors panic with *Error.
 func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 	mode := ""
 	regex := how == "r"
@@ -139,6 +142,7 @@ func (c *call) replaceLiteral(s, old, replacement string, limit int) *Value {
 func (c *call) replaceMatches(s string, re *regexp.Regexp, replacement string, limit int, expandGroups bool) *Value {
 	bytesPerMatch := 16 * (re.NumSubexp() + 3)
 	if limit < 0 {
+		// Collect only as many matches as fit in the memory limit. If there are more, the charge below fails.
 		limit = c.maxCount(bytesPerMatch)
 	}
 
@@ -186,36 +190,37 @@ func insertBetweenUnits(s, with string, n int) string {
 	return fromUTF16(out)
 }
 
-// expand writes the replacement with for one match in s, where m holds the offsets of the match's groups. It follows
+// expand writes replacement to b for one match in s, where match holds the offsets of the match's groups. It follows
 // Java's syntax: $1 inserts a group, and a backslash makes the next character literal.
-func (c *call) expand(b *strings.Builder, s, with string, m []int) {
-	groups := len(m)/2 - 1
-	for i := 0; i < len(with); i++ {
+func (c *call) expand(b *strings.Builder, s, replacement string, match []int) {
+	groups := len(match)/2 - 1
+	for i := 0; i < len(replacement); i++ {
 		switch {
-		case with[i] == '\\' && i+1 < len(with):
+		case replacement[i] == '\\' && i+1 < len(replacement):
 			i++
-			b.WriteByte(with[i])
-		case with[i] == '$' && i+1 < len(with) && isASCIIDigit(with[i+1]):
+			b.WriteByte(replacement[i])
+		case replacement[i] == '$' && i+1 < len(replacement) && isASCIIDigit(replacement[i+1]):
 			i++
 
 			// More digits belong to the number only while it still names a group, so with one group, $12 is $1 followed by 2.
-			g := int(with[i] - '0')
-			for i+1 < len(with) && isASCIIDigit(with[i+1]) && g*10+int(with[i+1]-'0') <= groups {
+			group := int(replacement[i] - '0')
+			for i+1 < len(replacement) && isASCIIDigit(replacement[i+1]) && group*10+int(replacement[i+1]-'0') <= groups {
 				i++
-				g = g*10 + int(with[i]-'0')
+				group = group*10 + int(replacement[i]-'0')
 			}
 
-			if g > groups {
-				c.fail(BadValue, "the replacement names group %d, and the expression has %d", g, groups)
+			if group > groups {
+				c.fail(BadValue, "the replacement names group %d, and the expression has %d", group, groups)
 			}
 
-			if m[2*g] >= 0 {
-				b.WriteString(s[m[2*g]:m[2*g+1]])
+			// A group that took no part in the match has the offset -1, and inserts nothing.
+			if match[2*group] >= 0 {
+				b.WriteString(s[match[2*group]:match[2*group+1]])
 			}
-		case with[i] == '$' || with[i] == '\\':
+		case replacement[i] == '$' || replacement[i] == '\\':
 			c.fail(BadValue, "a $ or \\ stands alone in the replacement; write \\$ or \\\\ for the character itself")
 		default:
-			b.WriteByte(with[i])
+			b.WriteByte(replacement[i])
 		}
 	}
 }
@@ -229,6 +234,7 @@ func (c *call) split() *Value {
 	var parts []string
 	switch {
 	case flags == "" && sep != "":
+		// Count the parts against the rendering's memory limit before allocating them.
 		c.r.chargeValues(c.x.start, int64(strings.Count(s, sep)+1))
 		parts = strings.Split(s, sep)
 	case flags == "":

@@ -8,8 +8,9 @@ import (
 	"unicode/utf16"
 )
 
-// textBuiltin looks up the built-ins that change the case of strings, or trim, pad, search or shorten them. Lengths and
-// indexes are in UTF-16 units, as in Java.
+// textBuiltin looks up the FreeMarker built-ins (functions written as value?name) that change the case of strings, or
+// trim, pad, search or shorten them. It returns false for other names. Lengths and indexes are in UTF-16 units, as in
+// Java.
 func textBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "upper_case":
@@ -126,17 +127,18 @@ func capitalize(s string) string {
 // string, as if the string were written over a row of filler. That matches FreeMarker.
 func (c *call) pad() *Value {
 	s := utf16Of(c.text())
-	n := c.intArg(0)
+	width := c.intArg(0)
 	fill := utf16Of(c.textArgOr(1, " "))
-	if len(fill) == 0 && n > len(s) {
+	if len(fill) == 0 && width > len(s) {
 		c.fail(BadValue, "the filling of ?%s may not be empty", c.x.name)
 	}
 
-	if n > MaxTextBytes {
-		c.r.charge(c.x.start, n)
+	// charge always fails for this size, which rejects a huge length before anything is allocated.
+	if width > MaxTextBytes {
+		c.r.charge(c.x.start, width)
 	}
 
-	need := max(n-len(s), 0)
+	need := max(width-len(s), 0)
 	c.r.charge(c.x.start, need)
 	padding := make([]uint16, need)
 	right := snakeCase(c.x.name) == "right_pad"
@@ -168,6 +170,7 @@ func (c *call) indexOf() *Value {
 			from = min(max(c.intArg(1), 0), len(s))
 		}
 
+		// Count the length of the search against the rendering's limits.
 		c.r.charge(c.x.start, max(last-from, 0))
 		for i := from; i <= last; i++ {
 			if slices.Equal(s[i:i+len(sub)], sub) {
@@ -211,40 +214,44 @@ func (c *call) substring() *Value {
 // ?truncate cuts between words unless that loses too much.
 func (c *call) truncate() *Value {
 	s := utf16Of(c.text())
-	n := c.intArg(0)
+	maxLength := c.intArg(0)
 	mark := utf16Of(c.textArgOr(1, "[...]"))
-	if n < 0 {
+	if maxLength < 0 {
 		c.fail(BadValue, "the length given to ?%s is negative", c.x.name)
 	}
 
-	length := len(mark)
+	markLength := len(mark)
 	if c.has(2) {
-		length = c.intArg(2)
-		if length < 0 {
+		markLength = c.intArg(2)
+		if markLength < 0 {
 			c.fail(BadValue, "the length of the mark given to ?%s is negative", c.x.name)
 		}
 	}
 
-	if len(s) <= n {
+	if len(s) <= maxLength {
 		return Text(fromUTF16(s))
 	}
 
-	t := truncation{s: s, max: n, mark: length, dots: len(mark) > 0 && isDotUnit(mark[0])}
+	t := truncation{s: s, max: maxLength, mark: markLength, dots: len(mark) > 0 && isDotUnit(mark[0])}
+
+	// last is the index of the last unit that fits before the mark, ignoring trailing spaces, or -1 if there is none.
 	last := t.skip(t.max-t.mark-1, isSpaceUnit)
 	kept := []uint16(nil)
-	ok := false
+	isCut := false
 	if name := snakeCase(c.x.name); last >= 0 && name != "truncate_c" {
-		least := 0
+		minIndex := 0
 		if name == "truncate" {
 			// Accept a word boundary only if the result keeps about three quarters of the allowed length.
-			least = max((3*n+3)/4-(t.mark+1)-1, 0)
+			minIndex = max((3*maxLength+3)/4-(t.mark+1)-1, 0)
 		}
 
-		kept, ok = t.word(last, least)
-		ok = ok || name == "truncate_w"
+		kept, isCut = t.word(last, minIndex)
+
+		// ?truncate_w never cuts inside a word. Without a word boundary, only the mark remains.
+		isCut = isCut || name == "truncate_w"
 	}
 
-	if last >= 0 && !ok {
+	if last >= 0 && !isCut {
 		kept = t.letter(last)
 	}
 
@@ -316,7 +323,8 @@ func (t truncation) letter(last int) []uint16 {
 	return kept
 }
 
-// partBuiltin looks up the built-ins that keep, remove or add the beginning or end of a string.
+// partBuiltin looks up the FreeMarker built-ins (functions written as value?name) that keep, remove or add the
+// beginning or end of a string. It returns false for other names.
 func partBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "keep_before", "keep_after", "keep_before_last", "keep_after_last":
@@ -360,13 +368,15 @@ func partBuiltin(name string) (builtin, bool) {
 func (c *call) keep() *Value {
 	s := c.text()
 	name := snakeCase(c.x.name)
-	var at []int
+
+	// match holds the start and end of the separator, and stays nil if it is not found.
+	var match []int
 	if c.has(1) {
 		re := c.pattern(c.textArg(0), c.textArg(1), "keep")
 		if !strings.HasSuffix(name, "_last") {
-			at = re.FindStringIndex(s)
+			match = re.FindStringIndex(s)
 		} else if m := lastMatchPattern(re).FindStringSubmatchIndex(s); m != nil {
-			at = m[2:4]
+			match = m[2:4]
 		}
 	} else {
 		sep := c.textArg(0)
@@ -378,21 +388,21 @@ func (c *call) keep() *Value {
 		}
 
 		if i >= 0 {
-			at = []int{i, i + len(sep)}
+			match = []int{i, i + len(sep)}
 		}
 	}
 
 	before := strings.HasPrefix(name, "keep_before")
 	switch {
-	case at == nil && before:
+	case match == nil && before:
 		return Text(s)
-	case at == nil:
+	case match == nil:
 		return Text("")
 	case before:
-		return Text(s[:at[0]])
+		return Text(s[:match[0]])
 	}
 
-	return Text(s[at[1]:])
+	return Text(s[match[1]:])
 }
 
 // lastMatchPattern returns an expression whose first group is the match of re that starts last, even if that match

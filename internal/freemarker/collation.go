@@ -13,12 +13,12 @@ const firstOrder = "_,;:!?/.`^~'\"()[]{}@$*\\&#%+<=>|0123456789abcdefghijklmnopq
 // by accents, then by case (lowercase first), and finally by the characters that were ignored so far. Each level ends
 // with -1, so that a string sorts before longer strings that start with it.
 func collationKey(s string) []int {
-	var first, second, third, fourth []int
+	var letters, accents, cases, ignored []int
 	for _, c := range s {
 		base, accent := unaccent(c)
 		lower := unicode.ToLower(base)
 		if lower == '-' || base <= ' ' || base == 0x7F {
-			fourth = append(fourth, len(first)+1, int(c))
+			ignored = append(ignored, len(letters)+1, int(c))
 			continue
 		}
 
@@ -32,15 +32,15 @@ func collationKey(s string) []int {
 			upper = 1
 		}
 
-		first = append(first, weight)
-		second = append(second, accent)
-		third = append(third, upper)
+		letters = append(letters, weight)
+		accents = append(accents, accent)
+		cases = append(cases, upper)
 	}
 
-	key := append(first, -1)
-	key = append(append(key, second...), -1)
-	key = append(append(key, third...), -1)
-	return append(key, fourth...)
+	key := append(letters, -1)
+	key = append(append(key, accents...), -1)
+	key = append(append(key, cases...), -1)
+	return append(key, ignored...)
 }
 
 // unaccent splits an accented letter from Latin-1 or Latin Extended-A into its base letter and a weight for the accent.

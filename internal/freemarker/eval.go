@@ -159,32 +159,33 @@ func (r *renderer) whole(x expr) int64 {
 // and a.. has no end. A range counts down if b is less than a, or if n is negative.
 func (x *rangeExpr) eval(r *renderer) *Value {
 	from := r.whole(x.from)
-	g := &numberRange{from: from, step: 1}
-	v := &Value{kind: kindList, rng: g}
+	numbers := &numberRange{from: from, step: 1}
+	v := &Value{kind: kindList, rng: numbers}
 	if x.to == nil {
-		g.open = true
-		g.clamps = true
+		// clamps makes a slice with this range stop at the end of the list instead of failing.
+		numbers.open = true
+		numbers.clamps = true
 		return v
 	}
 
 	to := r.whole(x.to)
 	switch x.op {
 	case "..*":
-		g.clamps = true
-		g.size = to
+		numbers.clamps = true
+		numbers.size = to
 		if to < 0 {
-			g.size = -to
-			g.step = -1
+			numbers.size = -to
+			numbers.step = -1
 		}
 	default:
-		g.size = to - from
-		if g.size < 0 {
-			g.size = -g.size
-			g.step = -1
+		numbers.size = to - from
+		if numbers.size < 0 {
+			numbers.size = -numbers.size
+			numbers.step = -1
 		}
 
 		if x.op == ".." {
-			g.size++
+			numbers.size++
 		}
 	}
 
@@ -252,40 +253,41 @@ func (x *member) eval(r *renderer) *Value {
 // eval evaluates x[index]. A range takes a slice, a number selects a list item or a character, and a string selects an
 // object's field. An unknown field or list index yields a missing value, but an index outside a string is an error.
 func (x *indexExpr) eval(r *renderer) *Value {
-	of := r.evalRequired(x.of)
+	container := r.evalRequired(x.of)
 	index := r.evalRequired(x.index)
 	switch {
 	case index.rng != nil:
-		return r.slice(x, of, index.rng)
+		return r.slice(x, container, index.rng)
 	case index.kind == kindNumber:
-		i, ok := index.num.int64()
+		i, fits := index.num.int64()
 		switch {
-		case of.isList():
-			if !ok {
+		case container.isList():
+			if !fits {
 				return nil
 			}
 
-			return of.at(i)
-		case of.isText() || of.kind == kindNumber: // a number is indexed like its text
-			units := utf16Of(r.text(x.of, of))
-			if !ok || i < 0 || i >= int64(len(units)) {
+			return container.at(i)
+		case container.isText() || container.kind == kindNumber: // a number is indexed like its text
+			units := utf16Of(r.text(x.of, container))
+			if !fits || i < 0 || i >= int64(len(units)) {
 				r.fail(x, BadValue, "the text %s is shorter than the index %s asks for", r.code(x.of), r.code(x.index))
 			}
 
 			return Text(fromUTF16(units[i : i+1]))
 		}
 
-		r.fail(x.of, Type, "only a list or text has numbered items, and %s is %s", r.code(x.of), of.kindName())
+		r.fail(x.of, Type, "only a list or text has numbered items, and %s is %s", r.code(x.of), container.kindName())
 	case index.isText():
-		if !of.isObject() {
-			r.fail(x.of, Type, "%s is %s, so it has no field %s", r.code(x.of), of.kindName(), r.code(x.index))
+		if !container.isObject() {
+			r.fail(x.of, Type, "%s is %s, so it has no field %s", r.code(x.of), container.kindName(), r.code(x.index))
 		}
 
-		if of.obj == nil {
+		// The empty value of x! counts as an object, but has no fields.
+		if container.obj == nil {
 			return nil
 		}
 
-		return of.obj.get(index.text)
+		return container.obj.get(index.text)
 	}
 
 	r.fail(x.index, Type, "an index must be a number, a string or a range, and %s is %s",
@@ -293,39 +295,42 @@ func (x *indexExpr) eval(r *renderer) *Value {
 	return nil
 }
 
-// slice returns the part of the list or string of that the range g selects. Strings are indexed in UTF-16 units and,
-// unlike lists, cannot be sliced backward.
-func (r *renderer) slice(x *indexExpr, of *Value, g *numberRange) *Value {
+// slice returns the part of container, a list or string, that the range bounds selects. Strings are indexed in UTF-16
+// units and, unlike lists, cannot be sliced backward.
+func (r *renderer) slice(x *indexExpr, container *Value, bounds *numberRange) *Value {
 	var units []uint16
 	var size int64
-	text := (of.isText() && of.kind != kindEmpty) || of.kind == kindNumber // a number is cut like its text
+
+	// A number is cut like its text.
+	isString := (container.isText() && container.kind != kindEmpty) || container.kind == kindNumber
 	switch {
-	case text:
-		units = utf16Of(r.text(x.of, of))
+	case isString:
+		units = utf16Of(r.text(x.of, container))
 		size = int64(len(units))
-	case of.isList():
-		size = of.size()
+	case container.isList():
+		size = container.size()
 	default:
-		r.fail(x.of, Type, "only a list or text has slices, and %s is %s", r.code(x.of), of.kindName())
+		r.fail(x.of, Type, "only a list or text has slices, and %s is %s", r.code(x.of), container.kindName())
 	}
 
-	cut := r.sliceLength(x, g, size)
-	if text {
-		if g.step < 0 && cut > 1 {
+	count := r.sliceLength(x, bounds, size)
+	if isString {
+		if bounds.step < 0 && count > 1 {
 			r.fail(x.index, BadValue, "a string is not sliced backwards; %s counts down", r.code(x.index))
 		}
 
-		if cut == 0 {
+		if count == 0 {
 			return Text("")
 		}
 
-		return Text(fromUTF16(units[g.from : g.from+cut]))
+		return Text(fromUTF16(units[bounds.from : bounds.from+count]))
 	}
 
-	r.chargeCopy(x.start, of, cut)
-	v := &Value{kind: kindList, items: make([]*Value, 0, cut)}
-	for i := range cut {
-		v.items = append(v.items, of.at(g.from+i*g.step))
+	// Count the copy against the rendering's memory limit.
+	r.chargeCopy(x.start, container, count)
+	v := &Value{kind: kindList, items: make([]*Value, 0, count)}
+	for i := range count {
+		v.items = append(v.items, container.at(bounds.from+i*bounds.step))
 	}
 
 	return v
@@ -362,6 +367,7 @@ func (r *renderer) sliceLength(x *indexExpr, g *numberRange, size int64) int64 {
 			r.code(x.index), r.code(x.of))
 	}
 
+	// A descending range stops at index 0.
 	if last < 0 {
 		return g.from + 1
 	}

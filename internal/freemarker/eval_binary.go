@@ -176,7 +176,7 @@ func (r *renderer) joinObjects(x *binaryExpr, a, b *Value) *Value {
 }
 
 // compare applies the comparison operator of x to a and b, which must have the same type. Numbers and dates support all
-// operators. Strings and booleans support only == and !=.
+// operators. Strings and booleans support only == and !=. Anything else ends the rendering with a Type error.
 func (r *renderer) compare(x *binaryExpr, a, b *Value) bool {
 	var order int
 	switch {
@@ -193,6 +193,7 @@ func (r *renderer) compare(x *binaryExpr, a, b *Value) bool {
 	case strings.ContainsAny(x.op, "<>"):
 		r.fail(x, Type, "%s compares numbers and dates only, and here are %s and %s", x.op, a.kindName(), b.kindName())
 	case a.isText() && b.isText():
+		// Comparing long strings takes time, so it counts against the step limit.
 		r.spend(x.start, min(len(a.text), len(b.text))/stepBytes)
 		order = strings.Compare(a.text, b.text)
 	case a.isBool() && b.isBool():

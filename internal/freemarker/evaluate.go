@@ -32,6 +32,8 @@ func (t *Template) Evaluate(ctx context.Context, data *Value) (value []byte, rea
 	defer cancel()
 
 	r := newRenderer(ctx, t, data)
+
+	// Rendering errors are panics, which catch turns into err. Report the variables read so far in that case too.
 	defer func() { read = r.read }()
 	defer catch(&err)
 	r.writeJSON(only.start, only.of, r.evalRequired(only.of), 0)

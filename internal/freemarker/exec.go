@@ -144,17 +144,19 @@ func (r *renderer) newLoop(x expr, v *Value, vars loopVars) *loop {
 // walk runs body once for each item of the loop, with the loop variables in scope. It handles #break and #continue
 // itself, and passes a #return on to the caller.
 func (r *renderer) walk(l *loop, body []node) signal {
-	before := r.scope
-	out := sigNone
+	outerScope := r.scope
+	result := sigNone
 	at, _ := l.expr.span()
 	for l.index = 0; l.index < l.size; l.index++ {
 		r.step(at)
 		if l.vars.second != "" {
 			key := l.keys[l.index]
-			r.scope = &scope{parent: before, name: l.vars.first, value: Text(key), loop: l}
+
+			// Two variables iterate over an object's keys and values. Each link of the scope chain holds one variable.
+			r.scope = &scope{parent: outerScope, name: l.vars.first, value: Text(key), loop: l}
 			r.scope = &scope{parent: r.scope, name: l.vars.second, value: l.of.obj.get(key), loop: l}
 		} else {
-			r.scope = &scope{parent: before, name: l.vars.first, value: l.of.at(l.index), loop: l}
+			r.scope = &scope{parent: outerScope, name: l.vars.first, value: l.of.at(l.index), loop: l}
 		}
 
 		s := r.exec(body)
@@ -163,13 +165,13 @@ func (r *renderer) walk(l *loop, body []node) signal {
 		}
 
 		if s == sigReturn {
-			out = s
+			result = s
 			break
 		}
 	}
 
-	r.scope = before
-	return out
+	r.scope = outerScope
+	return result
 }
 
 func (n *itemsNode) exec(r *renderer) signal {
@@ -414,6 +416,7 @@ func compress(text string) string {
 			b.WriteByte(text[i])
 			i++
 			continue
+		// Drop white space at the start and at the end.
 		case b.Len() == 0, j == len(text):
 		case strings.ContainsAny(text[i:j], "\r\n"): // the first one, as it is
 			n := i + strings.IndexAny(text[i:j], "\r\n")

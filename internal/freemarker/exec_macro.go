@@ -165,8 +165,10 @@ func (r *renderer) unsetParams(at int, f *frame) []param {
 // exec runs <#nested>, which renders the content between the tags of the current macro's call. The content runs in the
 // caller's scope, with the arguments of #nested bound to the variables that the call declares, as in <@m; a, b>.
 func (n *nestedNode) exec(r *renderer) signal {
-	f := r.frame
-	if f == nil || f.call == nil || !f.call.block {
+	macroFrame := r.frame
+
+	// A call without content, as in <@m/>, has nothing to render.
+	if macroFrame == nil || macroFrame.call == nil || !macroFrame.call.block {
 		return sigNone
 	}
 
@@ -177,9 +179,9 @@ func (n *nestedNode) exec(r *renderer) signal {
 	}
 
 	scopeBefore := r.scope
-	r.frame = f.caller
-	r.scope = f.scope
-	for i, name := range f.call.vars {
+	r.frame = macroFrame.caller
+	r.scope = macroFrame.scope
+	for i, name := range macroFrame.call.vars {
 		if i < len(values) {
 			r.push(name, values[i])
 		} else {
@@ -187,9 +189,9 @@ func (n *nestedNode) exec(r *renderer) signal {
 		}
 	}
 
-	s := r.exec(f.call.body)
+	s := r.exec(macroFrame.call.body)
 	r.scope = scopeBefore
-	r.frame = f
+	r.frame = macroFrame
 	r.calls--
 	return s
 }
@@ -207,22 +209,24 @@ func (n *returnNode) exec(r *renderer) signal {
 // function's body writes is discarded.
 func (x *callExpr) eval(r *renderer) *Value {
 	v := r.evalRequired(x.fn)
-	m, ok := v.extra.(*macroNode)
-	if v.kind != kindMacro || !ok || !m.function {
+	function, ok := v.extra.(*macroNode)
+	if v.kind != kindMacro || !ok || !function.function {
 		r.fail(x.fn, Type, "%s is %s and no function, so it cannot be called", r.code(x.fn), v.kindName())
 	}
 
 	r.enterCall(x.start)
-	f := &frame{macro: m, scope: r.scope, caller: r.frame, locals: NewObject()}
+	f := &frame{macro: function, scope: r.scope, caller: r.frame, locals: NewObject()}
 	r.positional(x.place, f, x.args)
-	before := r.checkpoint()
+	caller := r.checkpoint()
 	r.frame = f
 	r.scope = &scope{frame: f}
 	r.applyDefaults(x.start, f)
+
+	// #return stores its value in r.result.
 	r.result = nil
-	_, s := r.capture(m.body)
-	r.scope = before.scope
-	r.frame = before.frame
+	_, s := r.capture(function.body)
+	r.scope = caller.scope
+	r.frame = caller.frame
 	r.calls--
 	result := r.result
 	r.result = nil

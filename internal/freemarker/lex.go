@@ -81,6 +81,8 @@ func lex(src *source, o Options) []*piece {
 		}
 
 		l.pos = p.end
+
+		// The content of these two tags is not template code, so skip to their closing tag.
 		if p.kind == pieceOpen && (p.name == "noparse" || p.name == "comment") && p.isEmpty() {
 			if !l.verbatim(p) {
 				break
@@ -227,22 +229,22 @@ func (l *lexer) customInterpolation() *piece {
 // the characters are ordinary text. Unknown, unsupported and malformed tags produce a pieceBad.
 func (l *lexer) tag(rest string) *piece {
 	p := l.piece(piece{kind: pieceOpen, start: l.pos})
-	skip := 2
+	nameStart := 2
 	if rest[1] == '/' {
 		p.kind = pieceClose
-		skip = 3
+		nameStart = 3
 	}
 
-	n := skip
-	for n < len(rest) && (isASCIILetter(rest[n]) || rest[n] == '_') {
-		n++
+	nameEnd := nameStart
+	for nameEnd < len(rest) && (isASCIILetter(rest[nameEnd]) || rest[nameEnd] == '_') {
+		nameEnd++
 	}
 
-	if n == skip || (rest[skip] >= 'A' && rest[skip] <= 'Z') {
+	if nameEnd == nameStart || (rest[nameStart] >= 'A' && rest[nameStart] <= 'Z') {
 		return nil
 	}
 
-	p.name = rest[skip:n]
+	p.name = rest[nameStart:nameEnd]
 	known, supported := directiveKnown(p.name)
 	switch {
 	case !known:
@@ -251,11 +253,12 @@ func (l *lexer) tag(rest string) *piece {
 		return l.bad(l.pos, Unsupported, "the directive #%s is not supported here", p.name)
 	}
 
-	l.expression(p, l.pos+n, endTag)
+	l.expression(p, l.pos+nameEnd, endTag)
 	if p.kind == pieceClose && !p.isEmpty() {
 		return l.bad(p.tokens[0].start, Syntax, "</#%s takes nothing but >", p.name)
 	}
 
+	// Only a space, an operator or the end of the tag may follow the name. The parser reports an error token later.
 	if p.tokens[0].kind == tokEnd || p.tokens[0].kind == tokError || p.tokens[0].spaced || p.tokens[0].kind == tokOp {
 		return p
 	}
@@ -282,6 +285,7 @@ func (l *lexer) verbatim(open *piece) bool {
 			end++
 		}
 
+		// This only looks like the closing tag, as in </#noparsed, so keep searching.
 		if end >= len(l.text) || l.text[end] != '>' {
 			at += len(closing)
 			continue

@@ -79,6 +79,7 @@ func (p *pattern) affixes(s string, prefix, suffix *string) (body string, err er
 		if c == '\'' {
 			// Two quotes in a row stand for one. Within the digits, that quote goes to the prefix.
 			if strings.HasPrefix(s[i+1:], "'") && !quoted {
+				// The mask maps sectionDigits to sectionPrefix, and leaves the other two unchanged.
 				out[section&sectionSuffix].WriteByte('\'')
 			}
 
@@ -166,6 +167,7 @@ func (p *pattern) digits(body string) error {
 // digits, and adds the prefix and suffix for the number's sign.
 func (p *pattern) format(d decimal) string {
 	if p.shift > 0 {
+		// Multiply by 100 for percent, or by 1000 for per mille, by moving the decimal point.
 		d = decimal{d.big(), d.scale - p.shift}
 		if d.scale < 0 {
 			d = decimal{d.big(), 0}.scaled(-d.scale)
@@ -203,6 +205,7 @@ func (p *pattern) format(d decimal) string {
 	switch {
 	case positive:
 		return p.prefix + whole + p.suffix
+	// The pattern has its own form for negative numbers, as in "0;(0)".
 	case p.negative:
 		return p.negPrefix + whole + p.negSuffix
 	}

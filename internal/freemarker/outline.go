@@ -144,29 +144,30 @@ func (b *outliner) file() *element {
 	return root
 }
 
-// block adds children to e up to the next closing tag or clause, such as #else, which it does not consume. It returns
-// the last line of the last child. Without children, it returns the optional argument other, or 0.
-func (b *outliner) block(e *element, other ...int) int {
+// block reads a block of the template into the outline, the tree that white space stripping works on. It adds children
+// to e up to the next closing tag or clause, such as #else, which it does not consume. It returns the line on which the
+// last child ends. Without children, it returns the optional argument emptyEnd, or 0.
+func (b *outliner) block(e *element, emptyEnd ...int) int {
 	b.depth++
 	if b.depth > maxNesting {
 		b.bad = true
 	}
 
 	for ; b.i < len(b.pieces) && !b.bad; b.i++ {
-		x := b.pieces[b.i]
-		if x.kind == pieceClose || x.kind == pieceCallEnd || isClause(x) {
+		next := b.pieces[b.i]
+		if next.kind == pieceClose || next.kind == pieceCallEnd || isClause(next) {
 			break
 		}
 
-		if x.kind == pieceOpen || x.kind == pieceCall {
+		if next.kind == pieceOpen || next.kind == pieceCall {
 			// tag expects x to be consumed already. Step back afterward, because the loop advances too.
 			b.i++
-			e.add(b.tag(x))
+			e.add(b.tag(next))
 			b.i--
 			continue
 		}
 
-		if c := b.leaf(x); c != nil {
+		if c := b.leaf(next); c != nil {
 			e.add(c)
 		}
 	}
@@ -176,15 +177,17 @@ func (b *outliner) block(e *element, other ...int) int {
 		return e.children[n-1].end
 	}
 
-	return append(other, 0)[0]
+	return append(emptyEnd, 0)[0]
 }
 
-// leaf returns the element for a run of text, an interpolation or a comment. It returns nil for top-level text that
-// <#ftl strip_text=true> discards.
+// leaf returns the node of the outline (the tree that white space stripping works on) for a run of text, an
+// interpolation or a comment. It returns nil for top-level text that <#ftl strip_text=true> discards. Any other piece
+// marks the outline as bad.
 func (b *outliner) leaf(x *piece) *element {
 	e := b.element(element{begin: b.first(x), end: b.last(x)})
 	switch x.kind {
 	case pieceText:
+		// x.to is set only for the text of a <#noparse>, which is never discarded.
 		if b.stripText && b.depth == 1 && x.to == 0 {
 			return nil
 		}
@@ -198,6 +201,7 @@ func (b *outliner) leaf(x *piece) *element {
 			e.end = b.lines.line(x.to - 1)
 		}
 
+		// col1 says that the run starts in column 1. FreeMarker counts a leading tab as column 8.
 		e.col1 = b.lines[e.begin-1] == from && (x.to > 0 || x.text == "" || x.text[0] != '\t')
 	case pieceInterp, pieceNumber:
 		e.kind = elOutput
@@ -240,8 +244,9 @@ func (b *outliner) next(name string) *piece {
 	return b.pieces[b.i-1]
 }
 
-// tag returns the element for the opening tag x, which has already been consumed. For a directive with a body, it also
-// consumes the body, any clauses, and the closing tag.
+// tag returns the node of the outline (the tree that white space stripping works on) for the opening tag x, which has
+// already been consumed. For a directive with a body, it also consumes the body, any clauses, and the closing tag. The
+// node's begin and end are line numbers.
 func (b *outliner) tag(x *piece) *element {
 	e := b.element(element{begin: b.first(x), end: b.last(x)})
 	if x.kind == pieceCall {
@@ -255,6 +260,7 @@ func (b *outliner) tag(x *piece) *element {
 
 	switch x.name {
 	case "t", "lt", "rt", "nt":
+		// <#lt> trims its line on the left, <#rt> on the right, and <#t> on both sides. <#nt> disables stripping.
 		e.kind = elTrim
 		e.left = x.name == "t" || x.name == "lt"
 		e.right = x.name == "t" || x.name == "rt"
@@ -276,6 +282,7 @@ func (b *outliner) tag(x *piece) *element {
 	case "list":
 		return b.list(e, x)
 	case "sep":
+		// The closing tag of #sep is optional.
 		e.end = b.block(e, e.end)
 		if b.i < len(b.pieces) && b.pieces[b.i].kind == pieceClose && b.pieces[b.i].name == "sep" {
 			e.end = b.end(pieceClose, "sep")
@@ -333,7 +340,8 @@ func (b *outliner) list(e *element, x *piece) *element {
 	return both
 }
 
-// switchTag reads the body of a #switch into e, with one child for each #case and #default.
+// switchTag reads the body of a #switch into e, a node of the tree that white space stripping works on. e gets one
+// child for each #case and #default.
 func (b *outliner) switchTag(e *element, x *piece) {
 	b.block(e)
 	if len(e.children) == 1 && e.children[0].kind == elText {
@@ -351,6 +359,7 @@ func (b *outliner) switchTag(e *element, x *piece) {
 			break
 		}
 
+		// end is the line on which the clause ends if its body is empty.
 		end := b.last(c)
 		if c.name == "case" {
 			end = b.first(c)
@@ -385,8 +394,9 @@ func (b *outliner) attempt(e *element) {
 	e.end = b.end(pieceClose, "recover", "attempt")
 }
 
-// assign completes e for an #assign, #global or #local tag. The form <#assign x>...</#assign> is a capture with a body.
-// A tag with several comma-separated assignments gets one child for each, and a tag with a single assignment is a leaf.
+// assign completes e, a node of the tree that white space stripping works on, for an #assign, #global or #local tag.
+// The form <#assign x>...</#assign> captures its body. A tag with several comma-separated assignments gets one child
+// for each, as in FreeMarker's tree, and a tag with a single assignment is a leaf.
 func (b *outliner) assign(e *element, x *piece) {
 	if !x.assigns() {
 		e.kind = elCapture
@@ -403,6 +413,7 @@ func (b *outliner) assign(e *element, x *piece) {
 		}
 	}
 
+	// Split the tokens at the commas that are outside brackets.
 	for i, t := range x.tokens {
 		switch {
 		case t.kind != tokOp:

@@ -187,6 +187,7 @@ func (p *parser) at(name string) bool {
 func (p *parser) node(x *piece) node {
 	switch x.kind {
 	case pieceText:
+		// <#ftl strip_text=true> discards top-level text, except inside <#noparse>, where x.to is set.
 		if x.text == "" || (p.stripText && p.depth == 1 && x.to == 0) {
 			return nil
 		}
@@ -194,6 +195,8 @@ func (p *parser) node(x *piece) node {
 		return &textNode{x.text, x.start}
 	case pieceInterp:
 		e := p.exprs(x)
+
+		// A ${...} that fails to parse may be meant for a shell, so let errors say how to escape it.
 		e.shell = !p.opts.hasCustomDelimiters()
 		of := e.expression()
 		e.end()
@@ -307,6 +310,8 @@ func (p *parser) list(x *piece) node {
 
 	e.end()
 	n.place = place{x.start, x.end}
+
+	// #break and #continue are allowed only while inList is positive, so not in the #else.
 	p.inList++
 	n.body = p.withVars(x, n.vars)
 	p.inList--

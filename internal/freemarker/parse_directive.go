@@ -84,6 +84,8 @@ func (p *parser) switchTag(x *piece) node {
 	e := p.exprs(x)
 	n := &switchNode{of: e.expression(), place: place{x.start, x.end}}
 	e.end()
+
+	// This permits #break inside the cases.
 	p.inSwitch++
 	defer func() { p.inSwitch-- }()
 
@@ -213,44 +215,45 @@ func (p *parser) returnTag(x *piece) node {
 // positional or name=value pairs. The variables after the semicolon receive the values that the macro passes to
 // #nested.
 func (p *parser) call(x *piece) node {
-	e := p.exprs(x)
+	args := p.exprs(x)
 
 	// Spaces separate the macro's name from its arguments, and positional arguments from each other.
-	e.narrow = true
-	e.tight = true
+	args.narrow = true
+	args.tight = true
 	n := &callNode{place: place{x.start, x.end}}
-	n.macro = e.unary()
-	e.tight = false
-	for !e.atEnd() && !e.isOp(";") {
-		t := e.peek()
-		if t.kind == tokName && e.toks[e.i+1].kind == tokOp && e.toks[e.i+1].text == "=" {
-			e.i += 2
-			e.narrow = false
-			value := e.expression()
+	n.macro = args.unary()
+	args.tight = false
+	for !args.atEnd() && !args.isOp(";") {
+		t := args.peek()
+		if t.kind == tokName && args.toks[args.i+1].kind == tokOp && args.toks[args.i+1].text == "=" {
+			// Skip the name and the "=". The value of a named argument may contain spaces.
+			args.i += 2
+			args.narrow = false
+			value := args.expression()
 			n.named = append(n.named, namedArg{place{t.start, t.end}, t.text, value})
 			continue
 		}
 
 		if len(n.named) > 0 {
-			e.unexpected("name=value, or the end")
+			args.unexpected("name=value, or the end")
 		}
 
 		if len(n.args) > 0 {
-			e.accept(",")
+			args.accept(",")
 		}
 
-		n.args = append(n.args, e.expression())
+		n.args = append(n.args, args.expression())
 	}
 
-	if e.accept(";") {
-		for !e.atEnd() {
-			n.vars = append(n.vars, e.name("the name of a loop variable"))
-			e.accept(",")
+	if args.accept(";") {
+		for !args.atEnd() {
+			n.vars = append(n.vars, args.name("the name of a loop variable"))
+			args.accept(",")
 		}
 	}
 
-	closed := e.peek().text == "/>"
-	e.end()
+	closed := args.peek().text == "/>"
+	args.end()
 	if closed {
 		return n
 	}
@@ -291,8 +294,8 @@ func (p *parser) closeCall(x *piece, n *callNode) {
 		}
 
 		e.end()
-		if result := p.src.snippet(from, e.lastEnd()); result != p.src.snippet(start, stop) {
-			p.fail(end.start, "</@%s> does not fit the <@...> of line %d", result, line)
+		if closingName := p.src.snippet(from, e.lastEnd()); closingName != p.src.snippet(start, stop) {
+			p.fail(end.start, "</@%s> does not fit the <@...> of line %d", closingName, line)
 		}
 	}
 
@@ -360,6 +363,8 @@ func (p *parser) escape(x *piece) node {
 		e.take()
 		rule.body = p.escaped(e.expression())
 		e.end()
+
+		// Limit the capacity, so that append cannot overwrite a rule that an enclosing #noescape has only hidden.
 		p.escapes = append(before[:len(before):len(before)], rule)
 	} else {
 		p.expectNoArgs(x)
@@ -399,7 +404,11 @@ type escapedExpr struct {
 // number of decimals.
 func (p *parser) numberInterp(x *piece) node {
 	e := p.exprs(x)
+
+	// If this fails to parse, let the error say how to keep the text literal.
 	e.shell = true
+
+	// A maximum of -1 means that there is no format.
 	n := &interpNode{place: place{x.start, x.end}, of: e.expression(), format: &hashFormat{0, -1}}
 	if e.accept(";") {
 		t := e.peek()

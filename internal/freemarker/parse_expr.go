@@ -166,6 +166,7 @@ func (e *exprParser) level(n int) expr {
 			return e.rangeRest(a, op)
 		}
 
+		// Each operator counts toward the template's size limit.
 		e.p.count(e.peek().start)
 		b := e.level(n + 1)
 		e.operand(op, a)
@@ -177,12 +178,13 @@ func (e *exprParser) level(n int) expr {
 	}
 }
 
-// operand fails if x is a literal of a type that the operator op never accepts, as in "a" * 2. Other operands are
-// checked while rendering.
+// operand fails with a parse error if x is a literal of a type that the operator op never accepts, as in "a" * 2. Other
+// operands are checked while rendering.
 func (e *exprParser) operand(op string, x expr) {
 	found := ""
 	want := "a number"
 	switch {
+	// + also joins strings, lists and objects.
 	case op == "+":
 		return
 	case op == "==" || op == "=" || op == "!=":
@@ -268,6 +270,8 @@ func (e *exprParser) unary() expr {
 func (e *exprParser) postfix(x expr) expr {
 	for {
 		t := e.peek()
+
+		// While e.tight is set, a space ends the expression, so that <@m (a)> passes an argument instead of calling m.
 		if t.kind != tokOp || (e.tight && t.spaced) {
 			return x
 		}
@@ -307,6 +311,7 @@ func (e *exprParser) postfix(x expr) expr {
 			return x
 		}
 
+		// Each operator counts toward the template's size limit.
 		e.p.count(t.start)
 	}
 }
@@ -340,6 +345,7 @@ func (e *exprParser) defaulted(x expr) expr {
 // args parses an argument list and consumes its closing parenthesis. Commas between arguments are optional. If lambdas
 // is set, an argument may have the form x -> expr.
 func (e *exprParser) args(lambdas bool) []expr {
+	// In a macro call, these two flags make spaces end an expression. That does not apply inside parentheses.
 	narrow := e.narrow
 	tight := e.tight
 	e.narrow = false
@@ -390,42 +396,42 @@ func (e *exprParser) lambdaOr() expr {
 	return &lambda{place: place{start, e.lastEnd()}, name: name, body: body}
 }
 
-// builtin parses ?name and its arguments, applied to the operand of. Unknown or unsupported built-ins and wrong
+// builtin parses ?name and its arguments, applied to operand. Unknown or unsupported built-ins and wrong
 // argument counts are parse errors, so they surface even in branches that never run. Some built-ins also take their
 // argument as a key, as in ?string.short or ?string["0.0"].
-func (e *exprParser) builtin(of expr) expr {
+func (e *exprParser) builtin(operand expr) expr {
 	e.take()
-	t := e.peek()
-	if t.kind != tokName {
+	nameToken := e.peek()
+	if nameToken.kind != tokName {
 		e.unexpected("the name of a built-in")
 	}
 
 	e.take()
-	spec, ok := findBuiltin(t.text)
+	spec, ok := findBuiltin(nameToken.text)
 	switch {
 	case !ok:
-		e.failAt(t.start, "unknown built-in ?%s", t.text)
+		e.failAt(nameToken.start, "unknown built-in ?%s", nameToken.text)
 	case spec.refused != "":
-		panic(e.p.src.errorAt(t.start, ParsePhase, Unsupported,
-			"the built-in ?%s is not supported here: %s", t.text, spec.refused))
+		panic(e.p.src.errorAt(nameToken.start, ParsePhase, Unsupported,
+			"the built-in ?%s is not supported here: %s", nameToken.text, spec.refused))
 	case spec.loop:
-		n, isName := of.(*nameExpr)
+		n, isName := operand.(*nameExpr)
 		if !isName || !e.p.isLoopVariable(n.name) {
-			e.failAt(t.start, "?%s is for the loop variable of a list only", t.text)
+			e.failAt(nameToken.start, "?%s is for the loop variable of a list only", nameToken.text)
 		}
 	}
 
-	b := &builtinExpr{of: of, name: t.text, spec: spec}
+	b := &builtinExpr{of: operand, name: nameToken.text, spec: spec}
 	next := e.peek()
-	follows := next.kind == tokOp
+	isOperator := next.kind == tokOp
 	switch {
-	case follows && next.text == "(" && spec.max > 0:
+	case isOperator && next.text == "(" && spec.max > 0:
 		e.take()
 		b.args = e.args(spec.lambda)
 		if len(b.args) < max(spec.min, 1) || len(b.args) > spec.max {
-			e.failAt(t.start, "?%s does not take %d arguments", t.text, len(b.args))
+			e.failAt(nameToken.start, "?%s does not take %d arguments", nameToken.text, len(b.args))
 		}
-	case follows && spec.keyed && next.text == ".":
+	case isOperator && spec.keyed && next.text == ".":
 		e.take()
 		n := e.peek()
 		if n.kind != tokName {
@@ -435,16 +441,16 @@ func (e *exprParser) builtin(of expr) expr {
 		e.take()
 		b.args = []expr{&literal{place{n.start, n.end}, Text(n.text)}}
 		b.byKey = true
-	case follows && spec.keyed && next.text == "[":
+	case isOperator && spec.keyed && next.text == "[":
 		e.take()
 		b.args = []expr{e.inner()}
 		b.byKey = true
 		e.expect("]")
 	case spec.min > 0:
-		e.failAt(t.start, "?%s needs an argument in brackets", t.text)
+		e.failAt(nameToken.start, "?%s needs an argument in brackets", nameToken.text)
 	}
 
-	b.place = e.from(of)
+	b.place = e.from(operand)
 	return b
 }
 

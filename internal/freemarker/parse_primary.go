@@ -96,6 +96,8 @@ func (e *exprParser) listLiteral() expr {
 // objectLiteral parses {"key": value, ...}. A comma is accepted in place of the colon.
 func (e *exprParser) objectLiteral() expr {
 	start := e.take().start
+
+	// In a macro call, these two flags make spaces end an expression. That does not apply inside braces.
 	narrow := e.narrow
 	tight := e.tight
 	e.narrow = false
@@ -140,6 +142,8 @@ func (p *parser) textLiteral(t *token) expr {
 func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 	text := t.text
 	at := t.start
+
+	// braces holds the offsets of escaped braces, which don't start an interpolation.
 	braces := t.braces
 
 	// Escapes make the decoded string shorter than its source, so offsets within it would be wrong. In that case, errors

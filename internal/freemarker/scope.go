@@ -96,11 +96,13 @@ func (r *renderer) lookup(name string) *Value {
 			if v := s.frame.locals.get(name); v != nil {
 				return v
 			}
+		// The variable of an #escape stands for an expression, which is evaluated outside the #escape's scope.
 		case s.name == name && s.lazy != nil:
 			return r.within(s.parent, s.lazy)
 		case s.name == name && (s.value != nil || s.shadows):
 			return s.value
 		case s.name == name: // a null item does not shadow outer variables
+		// FreeMarker defines item_index and item_has_next for a loop variable named item.
 		case s.loop != nil && name == s.loop.vars.first+"_index":
 			return Int(s.loop.index)
 		case s.loop != nil && name == s.loop.vars.first+"_has_next":
@@ -206,6 +208,8 @@ func (r *renderer) code(x expr) string {
 // template.
 func (r *renderer) failMissing(x expr) {
 	x = r.errorTarget(x)
+
+	// Report the expression inside a wrapper. These calls panic, so they don't return.
 	switch inner := x.(type) {
 	case *parenExpr:
 		r.failMissing(inner.of)
@@ -213,22 +217,22 @@ func (r *renderer) failMissing(x expr) {
 		r.failMissing(inner.body)
 	}
 
-	code := r.code(x)
+	description := r.code(x)
 	start, _ := x.span()
-	simple := code
+	source := description
 	switch x.(type) {
 	case *nameExpr, *member, *indexExpr:
 	default:
-		r.failAt(start, Missing, "%s has no value", code)
+		r.failAt(start, Missing, "%s has no value", description)
 	}
 
 	if m, ok := x.(*member); ok {
-		code = m.name + " in " + r.code(m.of)
+		description = m.name + " in " + r.code(m.of)
 	}
 
 	r.failAt(start, Missing, "the variable %s is missing: neither a setting nor a default gives it; "+
 		"add it, or write %s!default, or test it with <#if %s??>",
-		code, simple, simple)
+		description, source, source)
 }
 
 // step counts one step against Limits.Steps.

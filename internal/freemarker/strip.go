@@ -44,6 +44,7 @@ func (s *stripper) clean(e *element) *element {
 		s.stripRun(e)
 		return e
 	case e.kind == elIf && len(e.children) == 1:
+		// FreeMarker's tree has no separate node for an #if with a single branch.
 		only := e.children[0]
 		only.end = e.end
 		return s.clean(only)
@@ -71,6 +72,7 @@ func (s *stripper) clean(e *element) *element {
 			c.index = len(kept)
 			kept = append(kept, c)
 		} else if c.kind == elText {
+			// The parser reads the pieces, not this tree, so the text must be removed there.
 			c.piece.text = ""
 		}
 	}
@@ -92,8 +94,8 @@ func (s *stripper) stripRun(e *element) {
 		return
 	}
 
-	left := s.trimLeftOf(e)
-	right := s.trimRightOf(e)
+	trimmedLeft := s.trimLeftOf(e)
+	trimmedRight := s.trimRightOf(e)
 
 	// Like FreeMarker, never strip the first run of the template automatically.
 	if !s.on || p.text == "" || (e.isTopLevel() && e.sibling(-1) == nil) {
@@ -102,11 +104,11 @@ func (s *stripper) stripRun(e *element) {
 
 	head := 0
 	tail := 0
-	if !left {
+	if !trimmedLeft {
 		tail = s.tailToStrip(e)
 	}
 
-	if !right {
+	if !trimmedRight {
 		head = s.headToStrip(e)
 	}
 
@@ -116,6 +118,7 @@ func (s *stripper) stripRun(e *element) {
 
 	p.text = p.text[head : len(p.text)-tail]
 	if head > 0 {
+		// The first line is gone, so the run now starts in column 1 of the next line.
 		e.begin++
 		e.col1 = true
 	}
@@ -205,6 +208,8 @@ func (e *element) preventsStripping(before bool) bool {
 		return false
 	}
 
+	// Text without a line break always prevents stripping, even if it is blank. Otherwise only the part on the shared
+	// line matters.
 	text := e.piece.text
 	if before {
 		n := strings.IndexAny(text, "\r\n")
@@ -312,16 +317,22 @@ func (s *stripper) trimRightOf(e *element) (found bool) {
 	p := e.piece
 	for x := e.leafBefore(); x != nil && x.end == e.begin; x = x.leafBefore() {
 		s.step(e)
+
+		// Skip everything except <#t>, <#rt> and <#nt>.
 		if x.kind != elTrim || (x.left && !x.right) {
 			continue
 		}
 
 		found = true
+
+		// <#nt> trims nothing.
 		if !x.right {
 			continue
 		}
 
 		n := firstBreak(p.text)
+
+		// The line does not end in this run, so there is nothing to trim here.
 		if n == 0 {
 			return false
 		}

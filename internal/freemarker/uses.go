@@ -185,6 +185,7 @@ func (w *useWalk) expr(x expr) {
 		w.expr(x.fn)
 		w.exprs(x.args)
 	case *builtinExpr:
+		// These two built-ins run a string as code, which may read any variable.
 		w.uses.Any = w.uses.Any || x.name == "eval" || x.name == "interpret"
 		w.expr(x.of)
 		w.exprs(x.args)

@@ -29,7 +29,7 @@ const (
 func Take(host string, n int) ([]int, error) {
 	first, size := searchRange()
 	var ports []int
-	last := errors.New("no port was tried")
+	lastErr := errors.New("no port was tried")
 	for tries := 0; len(ports) < n && tries < 50*n; tries++ {
 		port := first + rand.IntN(size)
 
@@ -40,12 +40,12 @@ func Take(host string, n int) ([]int, error) {
 		}
 
 		if !claimed || slices.Contains(ports, port) {
-			last = fmt.Errorf("port %d is already reserved", port)
+			lastErr = fmt.Errorf("port %d is already reserved", port)
 			continue
 		}
 
 		if err := probe(net.JoinHostPort(host, strconv.Itoa(port))); err != nil {
-			last = err
+			lastErr = err
 			continue
 		}
 
@@ -53,7 +53,7 @@ func Take(host string, n int) ([]int, error) {
 	}
 
 	if len(ports) < n {
-		return nil, fmt.Errorf("%s does not have %d free ports: %w", host, n, last)
+		return nil, fmt.Errorf("%s does not have %d free ports: %w", host, n, lastErr)
 	}
 
 	return ports, nil

@@ -56,6 +56,8 @@ func Compile(raw json.RawMessage) (*Schema, error) {
 	}
 
 	c := jsonschema.NewCompiler()
+
+	// Schemas come from users, so the compiler must never load a file or URL.
 	c.UseLoader(noLoader{})
 	if err := c.AddResource(location, object); err != nil {
 		return nil, errors.New("it cannot be read as a JSON Schema")
@@ -264,6 +266,7 @@ func (s *Schema) check(value json.RawMessage, mask Mask) error {
 		return nil
 	}
 
+	// Accept 8080 for "8080" and vice versa, because they look the same on a command line.
 	if s.matchesConverted(v) {
 		return nil
 	}
@@ -273,19 +276,19 @@ func (s *Schema) check(value json.RawMessage, mask Mask) error {
 		return errors.New("it does not match its schema")
 	}
 
-	at := leaf(invalid)
+	violation := leaf(invalid)
 	if mask.Text != "" && bytes.Contains(value, []byte(mask.Text)) {
-		at = certainLeaf(invalid, v, mask)
-		if at == nil {
+		violation = certainLeaf(invalid, v, mask)
+		if violation == nil {
 			return nil
 		}
 	}
 
-	if _, listed := at.ErrorKind.(*kind.Enum); listed && s.secret {
+	if _, listed := violation.ErrorKind.(*kind.Enum); listed && s.secret {
 		return errors.New("it is not one of the allowed values")
 	}
 
-	return errors.New(explain(at))
+	return errors.New(explain(violation))
 }
 
 // matchesConverted reports whether v is valid after converting a string to the JSON value that it spells, or a number
@@ -319,8 +322,8 @@ func leaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
 // certainLeaf returns the first leaf in the error tree e that is an error no matter what the masked strings in value
 // stand for. It returns nil if the hidden content could make the value valid.
 func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *jsonschema.ValidationError) {
-	at := valueAt(value, e.InstanceLocation)
-	if text, ok := at.(string); ok && mask.hides(text) {
+	part := valueAt(value, e.InstanceLocation)
+	if text, ok := part.(string); ok && mask.hides(text) {
 		return nil
 	}
 
@@ -330,7 +333,7 @@ func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *js
 		alternatives = true
 	case *kind.UniqueItems, *kind.Const, *kind.Enum, *kind.Not, *kind.Contains, *kind.MinContains, *kind.MaxContains:
 		// These keywords compare whole values, so a mask anywhere inside makes the outcome uncertain.
-		if strings.Contains(fmt.Sprint(at), mask.Text) {
+		if strings.Contains(fmt.Sprint(part), mask.Text) {
 			return nil
 		}
 	}

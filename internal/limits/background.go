@@ -55,6 +55,8 @@ func (b *Background) Do(party string, work func() error) error {
 	}
 
 	result := make(chan error, 1)
+
+	// This blocks while maxBackground calls of work are running.
 	b.slots <- struct{}{}
 	b.wg.Go(func() {
 		defer func() { <-b.slots }()

@@ -35,8 +35,9 @@ func NewTurns(slots, perParty, maxWaiting int) *Turns {
 	return &Turns{free: slots, perParty: perParty, maxWaiting: maxWaiting, parties: map[string]*party{}}
 }
 
-// Acquire waits for a slot for the named party. The caller must call release exactly once, when its work is done.
-// Acquire returns ErrBusy if the party's queue is full, and wraps the context's error if ctx ends first.
+// Acquire waits for a slot for the named party, such as an organization or a client address. The caller must call
+// release exactly once, when its work is done. Acquire returns ErrBusy if the request would have to wait and the
+// party's queue is full, and wraps the context's error if ctx ends first.
 func (t *Turns) Acquire(ctx context.Context, name string) (release func(), err error) {
 	granted := make(chan struct{})
 	t.mu.Lock()
@@ -142,9 +143,9 @@ func (t *Turns) forget(name string, p *party) {
 	}
 }
 
-// InTurns returns the items of all in round-robin order by party, keeping the order of each party's own items. had,
-// which may be nil, holds the number of turns that each party has already taken, so that parties with fewer turns go
-// first.
+// InTurns returns the items of all in round-robin order by party (their owner, such as an organization), keeping the
+// order of each party's own items. had, which may be nil, holds the number of items that each party has already had
+// served, so that parties with fewer go first.
 func InTurns[T any](all []T, party func(T) string, had map[string]int) []T {
 	type place struct {
 		value T

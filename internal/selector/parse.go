@@ -170,6 +170,7 @@ func (p *parser) operand() (Node, error) {
 	}
 
 	switch {
+	// There are three ways to write a negation. "!=" is an operator instead.
 	case p.keyword("not"), p.take("-"), !strings.HasPrefix(p.rest, "!=") && p.take("!"):
 		node, err := p.operand()
 		return Not{node}, err
@@ -237,6 +238,7 @@ func (p *parser) term() (Node, error) {
 
 	if operator == Equal && !negated {
 		// key:name<value is key.name<value, as in package:openssl<3 and label:tier=web.
+		// Parse ahead on a copy, and keep the result only if a second operator follows.
 		ahead := *p
 		if name, err := ahead.word(",<>=!"); err == nil && name.Text != "" && !strings.Contains(key.Text, ".") {
 			if second, not := ahead.operator(); second != "" {

@@ -33,8 +33,9 @@ var schemes = []string{
 	"http", "https", "file", "copy", "ftp", "mirror+http", "mirror+https", "mirror+file", "tor+http", "tor+https",
 }
 
-// Parse parses and validates a location, and adds components to the components that the location lists. A URL with
-// neither a suite nor components is a flat repository. Errors say what to change and never contain credentials.
+// Parse parses and validates a repository's location, which has the form "[OPTIONS] URL SUITE COMPONENT...". The
+// components parameter lists additional components. A URL with neither a suite nor components is a flat repository.
+// Errors say what to change and never contain credentials.
 func Parse(location string, components []string) (Source, error) {
 	var s Source
 	location = strings.TrimSpace(location)

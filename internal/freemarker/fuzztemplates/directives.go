@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// assign writes a random #assign or #global, in its plain, multiple, capturing or compound form, and makes the variable
-// available to later expressions. Occasionally it shadows a variable of the data.
+// assign writes a random #assign or #global to the template being generated for fuzzing, in its plain, multiple,
+// capturing or compound form, and makes the variable available to later expressions. Occasionally it shadows a variable
+// of the data. k is the variable's type.
 func (g *generator) assign() {
 	scope := "assign"
 	if g.c.oneIn(5) {

@@ -140,7 +140,8 @@ func (g *generator) leafOf(k kind) string { return "(" + g.leaf(k) + ")" }
 
 func (g *generator) small() string { return g.c.pick("0", "1", "2", "3", "5") }
 
-// textExpr returns a random expression that yields a string. Each case exercises one family of operators or built-ins.
+// textExpr returns the source of a random FreeMarker expression that yields a string, for fuzzing. Each case exercises
+// one family of operators or built-ins. e(kind) generates a subexpression of that type, in parentheses if necessary.
 func (g *generator) textExpr() string {
 	part := func() string {
 		return g.literal(g.c.pick("a", "b", "e", "", "-", ",", ".", "l", " ", "/", "1", "AB", "${s}", "\n"))
@@ -250,8 +251,9 @@ func (g *generator) call(k kind) string {
 	return g.leaf(k)
 }
 
-// numExpr returns a random expression that yields a number. Each case exercises one family of operators or built-ins,
-// and some cases use values that test rounding or fail to parse.
+// numExpr returns the source of a random FreeMarker expression that yields a number, for fuzzing. Each case exercises
+// one family of operators or built-ins, and some use values that test rounding or fail to parse. e(kind) generates a
+// subexpression of that type, in parentheses if necessary.
 func (g *generator) numExpr() string {
 	e := g.bracket
 	switch g.c.below(17) {
@@ -299,8 +301,9 @@ func (g *generator) numExpr() string {
 	return g.call(num)
 }
 
-// flagExpr returns a random expression that yields a boolean. Each case exercises one family of comparisons, tests or
-// built-ins, and some cases are deliberate type errors.
+// flagExpr returns the source of a random FreeMarker expression that yields a boolean, for fuzzing. Each case exercises
+// one family of comparisons, tests or built-ins, and some are deliberate type errors. e(kind) generates a subexpression
+// of that type, in parentheses if necessary.
 func (g *generator) flagExpr() string {
 	e := g.bracket
 	switch g.c.below(19) {
@@ -358,8 +361,9 @@ func (g *generator) flagExpr() string {
 	return fmt.Sprintf("%s?then(%s, %s)", e(boolean), g.expr(boolean), g.expr(boolean))
 }
 
-// listTextExpr returns a random expression that yields a list of strings, such as a literal, a split string, or a
-// sorted, sliced or filtered list.
+// listTextExpr returns the source of a random FreeMarker expression that yields a list of strings, for fuzzing: a
+// literal, a split string, or a sorted, sliced or filtered list. e(kind) generates a subexpression of that type, in
+// parentheses if necessary.
 func (g *generator) listTextExpr() string {
 	e := g.bracket
 	switch g.c.below(17) {

@@ -61,7 +61,9 @@ func generate(c *choices) sample {
 	}
 
 	if g.start != "" {
-		g.interpolation("t") // the first run of a file has a rule of its own, and is a shorter one for the reference
+		// White space stripping treats a template's first run of text specially, and custom delimiters could make that
+		// run differ between the engines. Start with an interpolation to avoid that.
+		g.interpolation("t")
 	}
 
 	for range 1 + c.below(6) {
@@ -252,13 +254,13 @@ func (g *generator) listTag() {
 		return
 	}
 
-	mark := len(g.vars)
+	outerVars := len(g.vars)
 	item := g.fresh()
 	k := []kind{listText, listNum, listObj}[g.c.below(3)]
-	of := map[kind]kind{listText: text, listNum: num, listObj: object}[k]
-	loop := variable{item, of, true}
+	itemKind := map[kind]kind{listText: text, listNum: num, listObj: object}[k]
+	loop := variable{item, itemKind, true}
 	g.loops++
-	framed := false
+	usesItems := false
 	switch g.c.below(6) {
 	case 0, 1, 2:
 		g.tag(fmt.Sprintf("<#list %s as %s>", g.bracket(k), item))
@@ -269,7 +271,7 @@ func (g *generator) listTag() {
 		g.tag(fmt.Sprintf("<#list %s as %s, %s>", g.c.pick("k", "h.tags?chunk(2)", "k + {'q': s}"), key, item))
 		loop = variable{key, text, true}
 	case 5:
-		framed = true
+		usesItems = true
 		g.tag(fmt.Sprintf("<#list %s>", g.bracket(k)))
 		g.body()
 		g.tag("<#items as " + item + ">")
@@ -287,13 +289,13 @@ func (g *generator) listTag() {
 		g.raw("<#sep>" + g.c.pick(",", ", ", ","+g.newline) + g.c.pick("</#sep>", "</#sep>"+g.newline))
 	}
 
-	if framed {
+	if usesItems {
 		g.tag("</#items>")
-		g.vars = g.vars[:mark]
+		g.vars = g.vars[:outerVars]
 		g.body()
 	}
 
-	g.vars = g.vars[:mark]
+	g.vars = g.vars[:outerVars]
 	if g.c.oneIn(4) {
 		g.tag("<#else>")
 		g.body()

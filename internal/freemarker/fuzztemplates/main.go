@@ -67,21 +67,21 @@ func fuzz(ctx context.Context, o options, out io.Writer) (found int, err error) 
 
 	printLine(out, "templates from seed %d on, for %s", o.seed, o.time)
 	tried := 0
-	texts := 0
+	rendered := 0
 	for ctx.Err() == nil && (o.count == 0 || tried < o.count) && found < o.stop {
 		seed := o.seed + uint64(tried)
 		tried++
 		s := generate(fresh(seed))
-		why, failed, err := compare(engine, s)
+		difference, failed, err := compare(engine, s)
 		if err != nil {
 			return found, fmt.Errorf("seed %d: %w", seed, err)
 		}
 
 		if !failed {
-			texts++
+			rendered++
 		}
 
-		if why == "" {
+		if difference == "" {
 			continue
 		}
 
@@ -91,7 +91,7 @@ func fuzz(ctx context.Context, o options, out io.Writer) (found int, err error) 
 		}
 	}
 
-	printLine(out, "%d templates, %d of them rendered, %d differences", tried, texts, found)
+	printLine(out, "%d templates, %d of them rendered, %d differences", tried, rendered, found)
 	return found, nil
 }
 
@@ -101,18 +101,18 @@ func printLine(out io.Writer, format string, args ...any) {
 
 // report shrinks a sample on which the engines differ, and prints the smaller template with its data and both results.
 func report(engine *reference.Engine, s sample, seed uint64, out io.Writer) error {
-	var broken error
-	made := shrink(s.made, shrinkLimit, func(list []uint32) bool {
+	var engineErr error
+	shrunk := shrink(s.made, shrinkLimit, func(list []uint32) bool {
 		why, _, err := compare(engine, generate(replayed(list)))
-		broken = errors.Join(broken, err)
-		return broken == nil && why != ""
+		engineErr = errors.Join(engineErr, err)
+		return engineErr == nil && why != ""
 	})
 
-	if broken != nil {
-		return broken
+	if engineErr != nil {
+		return engineErr
 	}
 
-	small := generate(replayed(made))
+	small := generate(replayed(shrunk))
 	why, _, err := compare(engine, small)
 	if err != nil {
 		return err

@@ -17,19 +17,20 @@ type patch struct {
 	inserted    map[int][]outputLine // by index of the line that follows
 }
 
-// add translates a hunk, which edits rendered lines, into edits of the template's lines. It fails if an affected line
-// cannot be traced to a single template line, or if the new text no longer contains the value of an interpolation.
+// add translates a hunk, which is an edit that someone made to a rendered file, into edits of the template's lines. It
+// fails if an affected line cannot be traced to a single template line, or if the new text no longer contains the value
+// of an interpolation.
 func (p *patch) add(h hunk) error {
 	added := make([]outputLine, len(h.added))
 	for i, text := range h.added {
 		added[i].text = text
 	}
 
-	at := p.placeBefore(h.from)
+	sourceLine := p.placeBefore(h.from)
 	for i := h.from; i < h.to; i++ {
 		old := p.output[i]
-		at = old.source
-		if at == noSource {
+		sourceLine = old.source
+		if sourceLine == noSource {
 			return errComputed(i)
 		}
 
@@ -49,16 +50,17 @@ func (p *patch) add(h hunk) error {
 			taken = 1
 		}
 
-		p.deleted[at] = true
-		p.inserted[at] = append(p.inserted[at], added[:taken]...)
+		p.deleted[sourceLine] = true
+		p.inserted[sourceLine] = append(p.inserted[sourceLine], added[:taken]...)
 		added = added[taken:]
 	}
 
-	if at == noSource {
+	if sourceLine == noSource {
 		return errComputed(h.from)
 	}
 
-	p.inserted[at] = append(p.inserted[at], added...)
+	// The remaining new lines follow the last replaced line, or go to the insertion point if none was replaced.
+	p.inserted[sourceLine] = append(p.inserted[sourceLine], added...)
 	return nil
 }
 

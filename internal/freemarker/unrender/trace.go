@@ -38,6 +38,8 @@ func (t Template) lines() []line {
 	for text := range strings.Lines(t.Text) {
 		l := line{text: text}
 		end := start + len(text)
+
+		// Drop the parts that ended before this line. One part may span several lines.
 		for len(parts) > 0 && parts[0].End < start {
 			parts = parts[1:]
 		}

@@ -12,8 +12,8 @@ func invitationColumns() []model.Column {
 		"group", "BY", "by", "SINCE", "created", "ACCEPTED", "accepted")
 }
 
-// confirmPassword is the request of a command that changes how an account logs in. In a session, it adds the user's
-// password.
+// confirmPassword adds the user's password to a request that changes how the account logs in, because a session token
+// alone must not allow that. It does nothing if the command authenticates with --user or an API key.
 func confirmPassword(s *session, op *client.Op) (err error) {
 	switch file := s.value("password-file"); {
 	case s.value("user") != "" || s.value("appkey-file") != "":

@@ -21,8 +21,8 @@ import (
 // same positions as for one host, with an empty string in place of HOST.
 type actionFunc func(s *session, a *model.HostAction) error
 
-// selectionAction returns the action that a command carries out with -q, and what completes it. The name is "" if it
-// has none.
+// selectionAction returns the name of the action that the command runs when -q selects several hosts, and the function
+// that fills in its arguments. The name is "" if the command has no such action.
 func (c command) selectionAction() (name string, complete actionFunc) {
 	for _, action := range hostActionDefinitions() {
 		for _, route := range action.Routes {
@@ -40,11 +40,12 @@ func (c command) selectionAction() (name string, complete actionFunc) {
 	return "", nil
 }
 
-// hostActionDefinitions is read for each command, so it is computed once.
+// hostActionDefinitions caches the list of actions, which every command consults when it is built.
 var hostActionDefinitions = sync.OnceValue(rollout.Actions)
 
-// readArguments copies the arguments and flags that belong to a.Action from the command line into a. It returns an
-// error if they are invalid.
+// readArguments copies the arguments and flags that belong to a.Action from the command line into a, for an action that
+// runs on all hosts of a selector. For commands that take HOST, s.args[0] is an empty placeholder. It returns an error
+// if the arguments are invalid.
 func readArguments(s *session, a *model.HostAction) (err error) {
 	switch a.Action {
 	case "install", "configure":
@@ -73,6 +74,7 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 	case "reapply":
 		a.Resource, err = reappliedFile(s)
 	case "reapply-drift":
+		// The resource is optional, and it is the only argument that is not empty.
 		a.Resource = strings.Join(s.args, "")
 	case "patch", "reboot":
 		readPatchArguments(s, a)
@@ -153,8 +155,9 @@ func (c command) addRolloutFlags(cmd *cobra.Command) {
 	}
 }
 
-// onSelection runs an action on the hosts that -q selects. It first requests and prints a plan, and then starts a
-// rollout that is bound to the plan's hosts and ID, so that the server does what was shown or nothing.
+// onSelection runs an action, such as install or reboot, on the hosts that -q selects. It first requests and prints a
+// plan (the result of a dry run). It then starts a rollout that is tied to the plan's hosts and ID, so that the server
+// does what was shown or nothing. After "pause", it also waits for the agents to confirm.
 func (s *session) onSelection(action string, complete actionFunc) error {
 	op, req, err := s.selectionRequest(action, complete)
 	if err != nil {
@@ -181,6 +184,7 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 		}
 	}
 
+	// op.Body points to req, so this turns the dry run into the real request.
 	req.Hosts = plan.Selected
 	req.DryRun = false
 	if plan.ID == "" {
@@ -199,6 +203,7 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 // selectionRequest builds the operation that starts an action on the hosts of -q, and also returns its body. It may ask
 // the user to confirm the selection.
 func (s *session) selectionRequest(action string, complete actionFunc) (client.Op, *model.ActionRequest, error) {
+	// Yes tells the server not to ask for confirmation, which confirmedSelector handles below.
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
 	for _, flag := range []string{"host", "hostgroup", "role", "platform", "distribution", "no-handlers", "property"} {
@@ -228,8 +233,8 @@ func (s *session) selectionRequest(action string, complete actionFunc) (client.O
 	return op, req, err
 }
 
-// planAction returns the plan of a request. If the value of a setting is refused, it tries it as text, like
-// sendSetting.
+// planAction sends req as a dry run and returns the plan. If the server rejects the value of a setting as invalid, it
+// retries with the value as a string, as sendSetting does.
 func (s *session) planAction(op client.Op, req *model.ActionRequest) (plan model.Plan, err error) {
 	req.DryRun = true
 	err = s.cl.Call(s.ctx, op, &plan)

@@ -69,7 +69,7 @@ func (s *session) openBucket() (*backup.Bucket, error) {
 		return nil, usagef("name the bucket: pass --backup-url and --backup-credentials-file, as on the nodes")
 	}
 
-	at, err := backup.ParseLocation(url)
+	location, err := backup.ParseLocation(url)
 	if err != nil {
 		return nil, usagef("--backup-url: %v", err)
 	}
@@ -84,7 +84,7 @@ func (s *session) openBucket() (*backup.Bucket, error) {
 		return nil, usagef("%s: %v", file, err)
 	}
 
-	return backup.Open(at, s.value("backup-region"), credentials)
+	return backup.Open(location, s.value("backup-region"), credentials)
 }
 
 func listBackups(s *session) error {
@@ -137,6 +137,7 @@ func fetchBackup(s *session) error {
 
 	var sum *summary
 	err = s.writeOutput(s.args[0], func(f *os.File) error {
+		// The meter writes to f and shows the progress.
 		m := s.meter(f, "received")
 		err := bucket.Download(s.ctx, chosen, m)
 		m.end()
@@ -176,18 +177,18 @@ func summarizeBackup(f *os.File, keys *seal.Keyring) (*summary, error) {
 // silently falling back to an older one.
 func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backup.Object, error) {
 	var chosen backup.Object
-	var opens string // the newest that keys open
-	for _, o := range all {
-		if keys.Has(o.Key) {
-			chosen = o
-			opens = o.Name
-		} else if opens != "" && o.Cluster == chosen.Cluster {
-			chosen = o
+	var newestReadable string // name of the newest backup that keys can decrypt
+	for _, object := range all {
+		if keys.Has(object.Key) {
+			chosen = object
+			newestReadable = object.Name
+		} else if newestReadable != "" && object.Cluster == chosen.Cluster {
+			chosen = object
 		}
 	}
 
 	if len(name) > 0 {
-		i := slices.IndexFunc(all, func(o backup.Object) bool { return o.Name == name[0] })
+		i := slices.IndexFunc(all, func(object backup.Object) bool { return object.Name == name[0] })
 		if i < 0 {
 			return chosen, model.Errorf(model.NotFound, "there is no backup %q: see muster cluster snapshot list", name[0])
 		}
@@ -198,14 +199,14 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 	switch {
 	case len(all) == 0:
 		return chosen, model.Errorf(model.NotFound, "there is no backup: check the bucket and the prefix in --backup-url")
-	case opens == "":
+	case newestReadable == "":
 		return chosen, fmt.Errorf(
 			"the key file opens none of the %d backups: specify the newest export of the cluster that wrote them", len(all))
 	case !keys.Has(chosen.Key):
 		return chosen, fmt.Errorf("%s needs the cluster key %s, which the key file lacks: specify a newer export, "+
-			"or name the newest backup that this one opens, %s", chosen.Name, chosen.Key, opens)
+			"or name the newest backup that this one opens, %s", chosen.Name, chosen.Key, newestReadable)
 	case len(name) == 0 && time.Until(chosen.Time) > time.Minute:
-		// It would hide all that were written after the clock was corrected.
+		// A backup from a clock that was ahead sorts after all backups written since the clock was corrected.
 		return chosen, fmt.Errorf("%s is dated in the future, so it may not be the newest: correct this machine's clock, "+
 			"or name a backup from muster cluster snapshot list", chosen.Name)
 	}

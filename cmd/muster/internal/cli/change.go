@@ -93,29 +93,31 @@ func listChanges(s *session) error {
 	}
 
 	all := s.on("all") || !since.IsZero()
+
+	// The server cannot filter by time, so request all changes and drop the older ones here.
 	op.Query.Set("show_processed", fmt.Sprint(all))
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 	items = slices.DeleteFunc(items, func(doc json.RawMessage) bool {
-		at, err := time.Parse(spec.TimeFormat, field(parse(doc), "created"))
-		return err == nil && at.Before(since)
+		created, err := time.Parse(spec.TimeFormat, field(parse(doc), "created"))
+		return err == nil && created.Before(since)
 	})
 
 	for i := 0; i < len(items) && (s.tabular() || s.form == formCSV) && err == nil; i++ {
-		var ch model.ChangeView
-		if err = json.Unmarshal(items[i], &ch); err != nil {
+		var change model.ChangeView
+		if err = json.Unmarshal(items[i], &change); err != nil {
 			return fmt.Errorf("reading a change: %w", err)
 		}
 
 		state := "OK"
-		if ch.Pending() {
+		if change.Pending() {
 			state = "PENDING"
-		} else if ch.Failed() {
+		} else if change.Failed() {
 			state = "ERROR"
 		}
 
 		doc, _ := parse(items[i]).(map[string]any) // it was decoded just now
 		doc["state"] = state
-		doc["tasks"] = len(ch.Tasks)
+		doc["tasks"] = len(change.Tasks)
 		items[i], err = json.Marshal(doc)
 	}
 
@@ -153,7 +155,8 @@ func showChange(s *session, op client.Op) error {
 		return fmt.Errorf("reading the change: %w", err)
 	}
 
-	for i := range doc.Tasks { // a task has either an error or a reason for waiting
+	// A task has either an error or a reason for waiting, so the two share the REASON column.
+	for i := range doc.Tasks {
 		task, _ := parse(doc.Tasks[i]).(map[string]any)
 		if why, ok := task["waiting"]; ok {
 			task["error"] = why
@@ -173,6 +176,7 @@ func waitForChanges(s *session) error {
 	op := client.Op{Name: "host.changes.list"}
 	err := s.fill(&op, nil)
 	if err == nil {
+		// Keep following the same host, even if it is renamed during the wait.
 		op.Params, err = s.cl.PinHost(s.ctx, op.Params)
 	}
 

@@ -23,6 +23,7 @@ func serverFlag(f *pflag.FlagSet) {
 	f.StringSlice("server", nil, "nodes to ask, in this order: host:port or an API root ($MUSTER_SERVERS)")
 }
 
+// clusterCommand declares "muster cluster", whose subcommands manage the Raft cluster of server nodes.
 func clusterCommand() command {
 	forceFlag := func(f *pflag.FlagSet) {
 		f.Bool("force", false, "also if no majority of live voters remains: the cluster then stops until others return")
@@ -50,6 +51,7 @@ func clusterCommand() command {
 		},
 	}
 
+	// "token" on its own and "token create" do the same thing.
 	create := token
 	create.use = "create"
 	create.short = "Print a token that lets a node join"
@@ -168,7 +170,8 @@ end.`,
 	}
 }
 
-// reports returns a function that calls a route, and prints what was done: a line with the argument, or a document.
+// reports returns a send function that calls the route and then prints the message done, as a line or inside a JSON or
+// YAML document. A %s in done is replaced by the command's first argument.
 func reports(done string) func(s *session, op client.Op) error {
 	return func(s *session, op client.Op) error {
 		if err := s.cl.Call(s.ctx, op, nil); err != nil {
@@ -190,7 +193,7 @@ func reports(done string) func(s *session, op client.Op) error {
 	}
 }
 
-// statusTimeout is how long one node may take to report the cluster's state, for which it asks the others.
+// statusTimeout is how long a node may take to report the cluster's status, which includes querying its peers.
 const statusTimeout = 10 * time.Second
 
 // clusterStatus implements "muster cluster status". It asks the nodes in order until one knows a leader, and prints
@@ -199,8 +202,8 @@ func clusterStatus(s *session) error {
 	var best json.RawMessage
 	var status spec.ClusterStatus
 	var errs []error
-	for _, root := range s.nodes() {
-		cl, err := s.clientOf(root)
+	for _, apiRoot := range s.nodes() {
+		cl, err := s.clientOf(apiRoot)
 		if err != nil {
 			return err
 		}
@@ -261,9 +264,9 @@ func noStatusError(errs []error) error {
 
 // healthError converts a cluster's status to the command's result. It returns an error if there is no leader, a voter
 // is unhealthy, or the status reports another problem.
-func healthError(st spec.ClusterStatus) error {
-	if st.Leader == "" {
-		if slices.ContainsFunc(st.Members, func(m spec.ClusterMember) bool {
+func healthError(status spec.ClusterStatus) error {
+	if status.Leader == "" {
+		if slices.ContainsFunc(status.Members, func(m spec.ClusterMember) bool {
 			return m.Voter && !m.Healthy && m.State == "unreachable"
 		}) {
 			return errors.New("the cluster has no leader: start the members that do not respond; if all have new addresses, " +
@@ -273,18 +276,18 @@ func healthError(st spec.ClusterStatus) error {
 		return errors.New("the cluster has no leader")
 	}
 
-	var ill []string
-	for _, m := range st.Members {
+	var unhealthy []string
+	for _, m := range status.Members {
 		if m.Voter && !m.Healthy {
-			ill = append(ill, m.Name+" ("+oneLine(m.Problem)+")")
+			unhealthy = append(unhealthy, m.Name+" ("+oneLine(m.Problem)+")")
 		}
 	}
 
-	if len(ill) > 0 {
-		return &statusError{status: exitTasksFailed, err: errors.New("not healthy: " + strings.Join(ill, ", "))}
+	if len(unhealthy) > 0 {
+		return &statusError{status: exitTasksFailed, err: errors.New("not healthy: " + strings.Join(unhealthy, ", "))}
 	}
 
-	if !st.Healthy {
+	if !status.Healthy {
 		return &statusError{status: exitTasksFailed, err: errors.New("not healthy: see the warnings")}
 	}
 
@@ -348,7 +351,7 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 	return s.printList(members, append(cols, columns("PROBLEM", "problem")...))
 }
 
-// memberRow returns a member with durations and sizes that are easier to read.
+// memberRow returns a cluster member as JSON, with its snapshot age and free disk space formatted for a table.
 func memberRow(m spec.ClusterMember) (json.RawMessage, error) {
 	text := struct {
 		spec.ClusterMember

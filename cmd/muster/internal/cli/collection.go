@@ -54,6 +54,7 @@ func showCollection(s *session, op client.Op) error {
 		return err
 	}
 
+	// Work on a copy, because the output format is overridden below.
 	p := s.printer
 	switch {
 	case s.on("schema"):
@@ -73,6 +74,8 @@ func showCollection(s *session, op client.Op) error {
 
 	out := s.cmd.OutOrStdout()
 	fmt.Fprintf(out, "%s\n\nAttributes:\n", oneLine(c.Description))
+
+	// Each row holds an attribute's name, type and description.
 	for _, row := range rows {
 		fmt.Fprintf(out, "  %s (%s)\n      %s\n", oneLine(row[0]), oneLine(row[1]), oneLine(row[2]))
 	}

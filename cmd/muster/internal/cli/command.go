@@ -19,8 +19,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// command describes a client command. Most commands call one route of the API. Arguments and flags fill in the path;
-// flags with the name of a query parameter are sent; and the response is printed.
+// command declares a client command. Most commands call one route of the API: arguments and flags fill in the path,
+// flags named like a query parameter are sent as that parameter, and the response is printed.
 type command struct {
 	use, short, long, example string // use has the arguments in capitals, optional ones in brackets
 
@@ -69,8 +69,11 @@ const (
 	waitsItself             // run does it
 )
 
-// build creates the command and its subcommands. A flag for a path parameter belongs to the outermost command that uses
-// it, and those for organization and environment to the top.
+// build converts the declaration into a cobra command with its subcommands. env looks up environment variables, and top
+// is true for a direct child of "muster".
+//
+// Path parameters of a route that no argument supplies become flags. Such a flag is defined on the parent command,
+// except that --organization and --environment are defined on the top command.
 //
 //nolint:gocognit // one independent step for each optional field of a command's declaration
 func (c command) build(env func(string) string, top bool) *cobra.Command {
@@ -84,6 +87,7 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 		cmd.ValidArgsFunction = c.complete(env)
 	}
 
+	// A command that only groups subcommands passes its flags on to them.
 	if c.flags != nil && len(c.sub) > 0 && cmd.RunE == nil {
 		c.flags(cmd.PersistentFlags())
 	} else if c.flags != nil {
@@ -106,7 +110,7 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 
 	for i, sub := range c.sub {
 		if slices.ContainsFunc(c.sub[i+1:], func(later command) bool { return later.name() == sub.name() }) {
-			continue // a later command is specific to this type
+			continue // a later subcommand with the same name overrides this one
 		}
 
 		cmd.AddCommand(sub.build(env, false))
@@ -116,7 +120,7 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 			}
 
 			if !isScopeParam(param) {
-				// The flag is there.
+				// This cannot fail, because pathFlag has just defined the flag.
 				_ = cmd.PersistentFlags().SetAnnotation(typeOfParam(param).Command.Noun, flagNeeded, []string{})
 			}
 		}
@@ -150,7 +154,8 @@ func (c command) name() string {
 	return name
 }
 
-// params returns the path parameters for flags, of this command and of subcommands without own flags for them.
+// params returns the path parameters that flags must supply for this command, plus the organization and environment if
+// a subcommand needs them.
 func (c command) params() []string {
 	var all []string
 	if c.route != "" {
@@ -172,7 +177,8 @@ func (c command) params() []string {
 // isScopeParam reports whether a path parameter is the organization or the environment, which most commands need.
 func isScopeParam(param string) bool { return param == "org" || param == "env" }
 
-// flagOfBody is the annotation of a flag that is not sent as the query parameter with its name.
+// flagOfBody is the annotation of a flag that goes into the request body, so that fill does not send it as the query
+// parameter of the same name.
 const flagOfBody = "body"
 
 // flagNeeded is the annotation of a required flag, for which there is no variable and no default in the login.
@@ -197,7 +203,7 @@ func pathFlag(f *pflag.FlagSet, param string) {
 	_ = f.SetAnnotation(name, namesType, []string{t.Name}) // the flag is there
 }
 
-// refuseFlag hides an inherited flag behind one that takes no value.
+// refuseFlag shadows an inherited flag with a hidden one that rejects every value.
 func refuseFlag(f *pflag.FlagSet, name string) {
 	short := map[string]string{"environment": "E"}[name]
 	f.VarPF(refusedValue{}, name, short, "").Hidden = true
@@ -216,8 +222,8 @@ func (refusedValue) String() string { return "" }
 func (refusedValue) Type() string { return "string" }
 
 // execute runs the command: it validates the command line, connects to the API, does the work, and with --wait waits
-// for the affected hosts. The plan of a dry run and a request that was stored for later both arrive from the client as
-// errors, and are printed here.
+// for the affected hosts. The client returns two outcomes as errors, and both are printed here: the plan that a dry run
+// produced, and a request that the server stored to wait for approval or for a scheduled time.
 func (c command) execute(s *session) error {
 	if err := c.checkCommandLine(s); err != nil {
 		return err
@@ -232,6 +238,7 @@ func (c command) execute(s *session) error {
 		return err
 	}
 
+	// With -q, a command for one host runs as a rollout on all hosts that the selector matches.
 	action, complete := c.selectionAction()
 	hasSelector := action != "" && s.cmd.Flags().Changed("query")
 	switch {
@@ -331,6 +338,7 @@ func (c command) call(s *session) error {
 		return err
 	}
 
+	// These commands send several requests, which must all reach the same host even if it is renamed in between.
 	if op.Params["host"] != "" && (s.peek("wait") == "true" || s.peek("follow") == "true" || op.Name == "hosts.pause") {
 		if op.Params, err = s.cl.PinHost(s.ctx, op.Params); err != nil {
 			return err
@@ -338,9 +346,9 @@ func (c command) call(s *session) error {
 	}
 
 	follow := c.waits == waitsForHost && s.on("wait")
-	newest := 0
+	lastChange := 0
 	if follow {
-		if newest, err = s.cl.LastChange(s.ctx, op.Params); err != nil {
+		if lastChange, err = s.cl.LastChange(s.ctx, op.Params); err != nil {
 			return err
 		}
 	}
@@ -349,7 +357,7 @@ func (c command) call(s *session) error {
 		return err
 	}
 
-	return s.waitForHost(op.Params, newest)
+	return s.waitForHost(op.Params, lastChange)
 }
 
 // print calls the route and prints the response. If the request modified something and the output is a table, it also
@@ -396,6 +404,7 @@ func (c command) printResponse(s *session, op client.Op) (answer []byte, err err
 		return nil, s.printList(items, c.columns)
 	}
 
+	// Columns without the list option mean that the response is a single object.
 	if c.columns != nil && !c.raw {
 		var doc json.RawMessage
 		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
@@ -443,14 +452,15 @@ func (s *session) fill(op *client.Op, args []string) error {
 	op.Query = url.Values{}
 	path := placeholdersOf(route.Pattern)
 	for i, param := range path {
-		if at := i - len(path) + len(args); at >= 0 {
-			op.Params[param] = args[at]
+		if argIndex := i - len(path) + len(args); argIndex >= 0 {
+			op.Params[param] = args[argIndex]
 		} else if err := s.named(param, op.Params); err != nil {
 			return err
 		}
 	}
 
 	for _, p := range route.Query {
+		// The trigger_* parameters control whether the application's handlers run after a change.
 		if strings.HasPrefix(p.Name, "trigger_") && s.on("no-handlers") {
 			op.Query.Set(p.Name, "false")
 		}
@@ -473,8 +483,8 @@ func (s *session) fill(op *client.Op, args []string) error {
 	return nil
 }
 
-// named sets a path parameter from a flag. An organization or environment may also come from a variable or from the
-// login.
+// named sets params[param] from the flag for that path parameter. An organization or environment may also come from an
+// environment variable or from the stored login. It returns a usage error if there is no value.
 func (s *session) named(param string, params map[string]string) error {
 	noun := typeOfParam(param).Command.Noun
 	name := s.text(noun)
@@ -499,8 +509,9 @@ func (s *session) named(param string, params map[string]string) error {
 // routes is the route table, created once.
 var routes = sync.OnceValue(spec.Routes)
 
-// routeNamed returns the route of an operation at a level. Some levels have other names for it, like host.groups.list
-// and hostgroups.settings.list.
+// routeNamed returns the route of an operation at a level, which is the type of object that it applies to, such as
+// "host". At some levels the route's name has a prefix, as in host.groups.list and hostgroups.settings.list. It returns
+// the zero Route if there is none.
 func routeNamed(name, level string) spec.Route {
 	var otherNames []string
 	if level != "" {
@@ -562,7 +573,7 @@ func checkArguments(cmd *cobra.Command) {
 		return
 	}
 
-	see := ": see " + cmd.CommandPath() + " --help"
+	helpHint := ": see " + cmd.CommandPath() + " --help"
 	if !cmd.Runnable() && cmd.HasSubCommands() {
 		cmd.Args = refuseUnknownCommand
 		cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
@@ -575,23 +586,24 @@ func checkArguments(cmd *cobra.Command) {
 
 	words := argumentsOf(cmd.Use)
 	required, _, _ := strings.Cut(cmd.Use, "[")
-	least := len(argumentsOf(required))
+	minArgs := len(argumentsOf(required))
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		// Copy both, so that the adjustment for -q does not affect later calls.
 		words := words
-		least := least
+		minArgs := minArgs
 		if takesHost(cmd.Use) && cmd.Flags().Changed("query") {
 			words = words[1:]
-			least--
+			minArgs--
 			if len(args) > len(words) {
-				return usagef("specify HOST or -q, not both%s", see)
+				return usagef("specify HOST or -q, not both%s", helpHint)
 			}
 		}
 
 		switch {
-		case len(args) < least:
-			return usagef("%s needs %s%s", cmd.CommandPath(), strings.Join(words, " "), see)
+		case len(args) < minArgs:
+			return usagef("%s needs %s%s", cmd.CommandPath(), strings.Join(words, " "), helpHint)
 		case len(args) > len(words) && !strings.Contains(cmd.Use, "..."):
-			return usagef("%s takes no argument %q%s", cmd.CommandPath(), args[len(words)], see)
+			return usagef("%s takes no argument %q%s", cmd.CommandPath(), args[len(words)], helpHint)
 		}
 
 		return nil

@@ -20,7 +20,8 @@ import (
 // completionTimeout is how long the completion waits for the server.
 const completionTimeout = 2 * time.Second
 
-// complete completes the arguments of a command with names from the server, or with files.
+// complete returns the shell completion function for the command's arguments. It suggests local files for a path
+// argument, and otherwise the names of matching objects on the server.
 func (c command) complete(env func(string) string) cobra.CompletionFunc {
 	if strings.Contains(c.use, selectorArgument) {
 		return completeSelector(env)
@@ -38,6 +39,7 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 		}
 
 		return completeFrom(cmd, args, env, typed, func(s *session) []string {
+			// An argument that is not in the route's path is completed by its word in the usage line, such as HOST.
 			if c.route == "" || len(args) >= len(words)-c.extra {
 				return s.namesOf(typeOfWord(words[len(args)]))
 			}
@@ -83,7 +85,7 @@ func completionsWithPrefix(names []string, typed string) ([]string, cobra.ShellC
 	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp
 }
 
-// namesOf returns the names of all objects of a type whose owners are given by flags.
+// namesOf returns the names of all objects of type t in the organization or environment that the flags select.
 func (s *session) namesOf(t model.Type) []string {
 	op := client.Op{Name: t.Route + ".list"}
 	if t.Route == "" || s.fill(&op, nil) != nil {
@@ -93,7 +95,7 @@ func (s *session) namesOf(t model.Type) []string {
 	return s.names(op, t.NameField)
 }
 
-// names returns the names in the response to a list; nil after an error.
+// names calls a list route and returns the given field of each item. It returns nil after an error.
 func (s *session) names(op client.Op, field string) (names []string) {
 	items, _ := client.List[map[string]any](s.ctx, s.cl, op)
 	for _, item := range items {
@@ -103,8 +105,8 @@ func (s *session) names(op client.Op, field string) (names []string) {
 	return names
 }
 
-// namesBefore returns the possible names for the next argument: those in the collection in op's path, or in a field of
-// its owner's document.
+// namesBefore returns completions for the next argument of op, whose path takes the given number of arguments. It calls
+// the list route whose path ends just before that argument, or falls back to parts if there is none.
 func (s *session) namesBefore(op client.Op, arguments int) []string {
 	path := placeholdersOf(routeNamed(op.Name, op.Level).Pattern)
 	pattern, _, found := strings.Cut(routeNamed(op.Name, op.Level).Pattern, "{"+path[len(path)-arguments+len(s.args)])
@@ -135,21 +137,22 @@ func (s *session) namesBefore(op client.Op, arguments int) []string {
 // owning object. It returns nil after any error.
 func (s *session) parts(pattern string) (names []string) {
 	segments := strings.Split(strings.TrimSuffix(pattern, "/"), "/")
-	part := strings.TrimSuffix(segments[len(segments)-1], "s") + "s"
-	of := segments[len(segments)-2]
-	owner, _ := model.TypeNamed(of)
+	listField := strings.TrimSuffix(segments[len(segments)-1], "s") + "s"
+	ownerSegment := segments[len(segments)-2]
+	owner, _ := model.TypeNamed(ownerSegment)
 	name := ""
-	if of == "{app}" {
+	if ownerSegment == "{app}" {
 		owner, _ = model.TypeNamed("application")
 		name = s.args[len(s.args)-1]
 	} else {
+		// The owner is the host's platform or distribution, so first ask the server for its name.
 		var doc map[string]any
-		attached := client.Op{Name: "host." + of + ".show"}
+		attached := client.Op{Name: "host." + ownerSegment + ".show"}
 		if s.fill(&attached, s.args) != nil || s.cl.Call(s.ctx, attached, &doc) != nil {
 			return nil
 		}
 
-		name = cell(doc[of])
+		name = cell(doc[ownerSegment])
 	}
 
 	show := client.Op{Name: owner.Route + ".show"}
@@ -161,9 +164,9 @@ func (s *session) parts(pattern string) (names []string) {
 	var items []struct {
 		Name string `json:"name"`
 	}
-	_ = json.Unmarshal(doc[part], &items) // no names if the format differs
-	for _, it := range items {
-		names = append(names, it.Name)
+	_ = json.Unmarshal(doc[listField], &items) // no names if the format differs
+	for _, item := range items {
+		names = append(names, item.Name)
 	}
 
 	return names
@@ -181,7 +184,7 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if f.Shorthand == "q" {
-			_ = cmd.RegisterFlagCompletionFunc(f.Name, completeSelector(env)) // as below
+			_ = cmd.RegisterFlagCompletionFunc(f.Name, completeSelector(env)) // fails only if the flag has a completion already
 		}
 
 		if f.Annotations[namesType] == nil {

@@ -30,6 +30,8 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 
 	_ = json.Unmarshal(answer, &doc) // some responses are strings
 	name := cmp.Or(doc.Name, doc.Key, doc.Username, doc.UUID)
+
+	// A last argument that is not in the path is the name of the object that was created.
 	if n := len(s.args); n > 0 && !slices.Contains(slices.Collect(maps.Values(op.Params)), s.args[n-1]) {
 		name = s.args[n-1]
 	}
@@ -56,7 +58,7 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 // path from the end. org is a prefix such as "acme: ", or "" if the organization itself is the object. name is used for
 // an object that is being created, whose name is not in the path.
 func objectOf(route spec.Route, params map[string]string, name string) (org, object string) {
-	words := map[string]string{
+	displayNames := map[string]string{
 		"instance":     "machine",
 		"machine":      "machine",
 		"platform":     "platform",
@@ -74,13 +76,15 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 		last := i+1 == len(path)
 		switch {
 		case !last && strings.HasPrefix(path[i+1], "{"):
+			// A collection followed by a placeholder, such as hosts/{host}, names one object.
 			i++
 			parts = append(parts, singular(word)+" "+params[strings.Trim(path[i], "{}.")])
 		case last && route.Method == spec.POST && route.Status == http.StatusCreated &&
-			words[word] != "machine" && word != "properties":
+			displayNames[word] != "machine" && word != "properties":
+			// The request creates an object in this collection.
 			parts = append(parts, strings.TrimSpace(singular(word)+" "+name))
-		case words[word] != "":
-			parts = append(parts, words[word])
+		case displayNames[word] != "":
+			parts = append(parts, displayNames[word])
 		case last && route.Method == spec.POST && word != "lock" &&
 			word != "unlock" && word != "properties" && word[0] != '_':
 			parts = append(parts, singular(word))
@@ -90,6 +94,7 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 	}
 
 	if len(parts) > 1 && params["org"] != "" {
+		// The first part is the organization, which becomes the prefix.
 		org = params["org"] + ": "
 		parts = parts[1:]
 	}
@@ -115,7 +120,7 @@ func singular(collection string) string {
 	return strings.TrimSuffix(collection, "s")
 }
 
-// pastTense returns what a command did.
+// pastTense returns the phrase that confirms a command with the given verb, such as "created" for "create".
 func pastTense(verb string) string {
 	irregular := map[string]string{
 		"set": "set", "reset": "reset", "run": "ran", "edit": "updated", "add": "updated", "remove": "updated",

@@ -130,6 +130,7 @@ func printConsole(s *session, op client.Op) error {
 			return nil
 		}
 
+		// Long-poll for the output that follows what was just printed.
 		op.Query.Set("after", out.Cursor)
 		op.Query.Set("wait", "20s")
 	}

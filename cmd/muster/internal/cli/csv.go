@@ -40,11 +40,12 @@ func (p printer) writeCSV(rows [][]string) error {
 	return csv.NewWriter(p.w).WriteAll(rows)
 }
 
-// formulaAfterSemicolon matches a formula for spreadsheets in languages in which a semicolon begins a cell.
+// formulaAfterSemicolon matches a formula after a semicolon, which spreadsheets treat as a cell separator in some
+// locales.
 var formulaAfterSemicolon = regexp.MustCompile(`;([ "]*[=+@-])`)
 
-// csvCell makes a string of another user harmless: it removes control characters except newlines, and puts an
-// apostrophe before what a spreadsheet would run as a formula.
+// csvCell makes untrusted text safe to open in a spreadsheet. It removes control characters except newlines, and puts
+// an apostrophe before anything that would run as a formula.
 func csvCell(text string) string {
 	lines := strings.Split(text, "\n")
 	for i := range lines {

@@ -88,21 +88,23 @@ func debugLog(s *session) (err error) {
 
 	from, fromErr := s.cmd.Flags().GetUint64("from")
 	to, toErr := s.cmd.Flags().GetUint64("to")
-	f, err := openDataDir(s.args[0])
+	dataDir, err := openDataDir(s.args[0])
 	if err = errors.Join(fromErr, toErr, err); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
+	defer func() { err = errors.Join(err, dataDir.Close()) }()
 
 	damaged := false
 	list := listPrinter{w: s.w, yaml: s.form == "yaml"}
-	err = f.Log(from, to, func(l cluster.LogLine) error {
-		damaged = damaged || l.Damage != ""
+	err = dataDir.Log(from, to, func(entry cluster.LogLine) error {
+		damaged = damaged || entry.Damage != ""
+
+		// Only JSON and YAML print whole documents. Other formats get plain text.
 		if !s.whole() {
-			return printLogLine(s.w, l)
+			return printLogLine(s.w, entry)
 		}
 
-		doc, err := json.Marshal(l)
+		doc, err := json.Marshal(entry)
 		if err != nil {
 			return fmt.Errorf("printing: %w", err)
 		}
@@ -124,25 +126,25 @@ func debugLog(s *session) (err error) {
 // the sizes of values but never the values, which may be secret.
 func printLogLine(w io.Writer, l cluster.LogLine) error {
 	var b strings.Builder
-	at := ""
+	timestamp := ""
 	if l.Time != nil {
-		at = l.Time.Format(time.RFC3339Nano)
+		timestamp = l.Time.Format(time.RFC3339Nano)
 	}
 
 	head := fmt.Sprintf("%d term %d %s %s %d bytes %s",
-		l.Index, l.Term, l.Kind, at, l.Bytes, strings.TrimSpace(l.Detail+" "+l.Damage))
+		l.Index, l.Term, l.Kind, timestamp, l.Bytes, strings.TrimSpace(l.Detail+" "+l.Damage))
 	b.WriteString(strings.TrimRight(head, " ") + "\n")
-	for _, cm := range l.Commits {
-		fmt.Fprintf(&b, "    commit %s base %d by %q reads %d\n", cm.ID, cm.Base, cm.Actor, cm.Reads)
-		for _, wr := range cm.Writes {
+	for _, commit := range l.Commits {
+		fmt.Fprintf(&b, "    commit %s base %d by %q reads %d\n", commit.ID, commit.Base, commit.Actor, commit.Reads)
+		for _, write := range commit.Writes {
 			verb := "put"
-			if wr.Delete {
+			if write.Delete {
 				verb = "delete"
-			} else if wr.Fresh {
+			} else if write.Fresh {
 				verb = "create"
 			}
 
-			fmt.Fprintf(&b, "        %s %s %s (%d bytes)\n", verb, wr.Table, strconv.QuoteToGraphic(wr.Key), wr.Bytes)
+			fmt.Fprintf(&b, "        %s %s %s (%d bytes)\n", verb, write.Table, strconv.QuoteToGraphic(write.Key), write.Bytes)
 		}
 	}
 
@@ -156,51 +158,51 @@ const maskedValue = `"(secret)"`
 // debugState implements "muster cluster debug state". It rebuilds the state from a stopped node's data directory and
 // prints the requested part. If some data was damaged, it prints what it could read and returns errDamage.
 func debugState(s *session) (err error) {
-	f, err := openDataDir(s.args[0])
+	dataDir, err := openDataDir(s.args[0])
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
+	defer func() { err = errors.Join(err, dataDir.Close()) }()
 
-	view, notes, err := f.State()
+	view, damageNotes, err := dataDir.State()
 	if err != nil {
 		return err
 	}
 
-	for _, n := range notes {
+	for _, n := range damageNotes {
 		s.note("%s", n)
 	}
 
-	if err := s.printState(f, view, s.args[1:]); err != nil {
+	if err := s.printState(dataDir, view, s.args[1:]); err != nil {
 		return err
 	}
 
-	if len(notes) > 0 {
+	if len(damageNotes) > 0 {
 		return errDamage
 	}
 
 	return nil
 }
 
-// printState prints part of a stopped node's state. at is empty for the list of tables, names a table for its rows, or
-// names a table and a key for one row. Secrets in values are masked.
-func (s *session) printState(f *cluster.DataDir, view *state.View, at []string) error {
+// printState prints part of a stopped node's state. path is empty for the list of tables, names a table for its rows,
+// or names a table and a key for one row. Secrets in values are masked.
+func (s *session) printState(dataDir *cluster.DataDir, view *state.View, path []string) error {
 	sizes := map[string]state.TableSize{}
 	var items []json.RawMessage
 	found := false
 	err := state.Rows(view, func(r state.RawRow) error {
-		t := sizes[r.Table]
-		t.Rows++
-		t.Bytes += uint64(len(r.Value))
-		sizes[r.Table] = t
-		if len(at) == 0 || r.Table != at[0] || (len(at) == 2 && r.Key != at[1]) {
+		size := sizes[r.Table]
+		size.Rows++
+		size.Bytes += uint64(len(r.Value))
+		sizes[r.Table] = size
+		if len(path) == 0 || r.Table != path[0] || (len(path) == 2 && r.Key != path[1]) {
 			return nil
 		}
 
 		found = true
 		row := map[string]any{"key": r.Key, "version": r.Version.String(), "bytes": len(r.Value)}
-		if len(at) == 2 || !s.tabular() {
-			row["value"] = json.RawMessage(maskedRow(f, r))
+		if len(path) == 2 || !s.tabular() {
+			row["value"] = json.RawMessage(maskedRow(dataDir, r))
 			row["ranges"] = r.Ranges
 		}
 
@@ -212,20 +214,21 @@ func (s *session) printState(f *cluster.DataDir, view *state.View, at []string) 
 	switch {
 	case err != nil:
 		return err
-	case len(at) == 0:
+	case len(path) == 0:
 		return s.printContents(view, sizes)
-	case !found && len(at) == 2:
-		return fmt.Errorf("there is no row %q in the table %s", at[1], at[0])
+	case !found && len(path) == 2:
+		return fmt.Errorf("there is no row %q in the table %s", path[1], path[0])
 	case !found:
-		return fmt.Errorf("there is no row in a table %s: muster cluster debug state DATA lists the tables", at[0])
-	case len(at) == 2:
+		return fmt.Errorf("there is no row in a table %s: muster cluster debug state DATA lists the tables", path[0])
+	case len(path) == 2:
 		return s.printDocument(items[0])
 	}
 
 	return s.printList(items, columns("KEY", "key", "VERSION", "version", "BYTES", "bytes"))
 }
 
-// printContents prints the index of the state, and its tables.
+// printContents prints the Raft position of a stopped node's state (index, term, and the epoch, which counts restores),
+// followed by the size of each table.
 func (s *session) printContents(view *state.View, sizes map[string]state.TableSize) error {
 	doc, err := json.Marshal(map[string]any{
 		"index":  view.Index(),
@@ -293,6 +296,8 @@ func maskedFields(value []byte) []byte {
 	var doc map[string]json.RawMessage
 	var out []byte
 	var err error
+
+	// The nil checks exclude JSON null, which decodes into a map or slice without an error.
 	switch {
 	case json.Unmarshal(value, &doc) == nil && doc != nil:
 		marked := marksSecret(doc)

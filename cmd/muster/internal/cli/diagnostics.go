@@ -46,6 +46,8 @@ func saveBundle(s *session) error {
 	err := s.writeOutput(s.args[0], func(f *os.File) error {
 		line := newStatusLine(s.cmd.ErrOrStderr())
 		line.set("collecting from all nodes, with CPU profiles of " + s.text("seconds") + " s")
+
+		// The request has no body, hence nil and a size of 0.
 		err := s.cl.Stream(s.ctx,
 			client.Op{Name: "cluster.debug.bundle", Query: url.Values{"seconds": {s.text("seconds")}}}, nil, 0, f)
 		line.clear()

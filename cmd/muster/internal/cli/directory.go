@@ -140,9 +140,12 @@ see muster diff, and apply again. It stops at the first error, which names the o
 	}
 }
 
-// readDirectory reads a site or an exported directory, restricted to the paths in --only. The target organization is
-// the one in --organization, else the one that the directory names, else the default. It is an error if only
-// MUSTER_ORGANIZATION contradicts the directory, so that a forgotten variable cannot redirect an apply.
+// readDirectory reads an organization's configuration from dir, restricted to the paths in --only. dir is either a site
+// (hand-written YAML with a muster.yaml) or the output of "muster export".
+//
+// The target organization is the one in --organization, else the one that the directory names, else the default. It is
+// an error if only MUSTER_ORGANIZATION contradicts the directory, so that a forgotten variable cannot redirect an
+// apply.
 func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
 	var tree *sitedir.Tree
 	var err error
@@ -196,8 +199,7 @@ type comparison struct {
 	newOrganization bool
 }
 
-// compare compares a directory with the server, after prepare has changed the directory. It warns of what has no
-// effect.
+// compare reads dir, lets each prepare function modify the result in memory, and compares it with the server.
 func (s *session) compare(dir string, prepare ...func(local *sitedir.Tree)) (c comparison, err error) {
 	if c.local, err = s.readDirectory(dir); err != nil {
 		return c, err
@@ -210,8 +212,9 @@ func (s *session) compare(dir string, prepare ...func(local *sitedir.Tree)) (c c
 	return s.compareWithServer(c.local)
 }
 
-// compareWithServer fetches the organization of a local tree and computes the differences. It fetches secret values
-// only if the comparison needs them. A missing organization is not an error, and sets newOrganization.
+// compareWithServer fetches an organization from the server and computes how the local configuration differs from it.
+// It fetches secret values only if the comparison needs them. A missing organization is not an error, and sets
+// newOrganization.
 func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err error) {
 	c.local = local
 	server, err := s.fetchTree(c.local.Organization, false)
@@ -236,6 +239,8 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 	s.noteWarnings(warnings)
 	c.missing = sitedir.MissingSecrets(c.local, server)
 	c.newOrganization = server == nil
+
+	// Site is set only for a directory with a muster.yaml, which has its own comparison rules.
 	if local.Site == "" {
 		c.all = sitedir.Compare(local, server)
 	} else if c.site, err = s.compareSite(local, server); err == nil {
@@ -267,8 +272,9 @@ func (s *session) fetchTree(org string, secrets bool) (*sitedir.Tree, error) {
 	})
 }
 
-// exportDirectory implements "muster export". It writes an organization to a directory, as a site or in the layout of
-// ComodIT's client, and names the secrets whose values it omitted.
+// exportDirectory implements "muster export". It writes an organization to a directory, and names the secrets whose
+// values it omitted. With --site it writes YAML meant for editing by hand, and otherwise the JSON layout of the client
+// of ComodIT, whose API Muster implements.
 func exportDirectory(s *session) error {
 	params := map[string]string{}
 	if err := s.refuseDryRun(); err != nil {
@@ -317,9 +323,10 @@ func exportDirectory(s *session) error {
 	return nil
 }
 
-// importDirectory implements "muster import". It creates the objects of a directory that the server lacks, and never
-// updates or deletes any. Objects that exist and differ abort the import, unless --skip-conflicts is set. When it
-// imports under another organization's name, it pauses the objects that would act like the original.
+// importDirectory implements "muster import". It creates the objects of an exported directory that the server lacks,
+// and never updates or deletes any. Objects that exist and differ abort the import, unless --skip-conflicts is set.
+// When it imports under another organization's name, it pauses the jobs, webhooks and notification channels, so that
+// the copy does not repeat what the original does.
 func importDirectory(s *session) error {
 	if sitedir.IsSite(s.args[0]) {
 		return usagef("%s is a site: use muster apply", s.args[0])
@@ -343,6 +350,7 @@ func importDirectory(s *session) error {
 				paused = append(paused, d.Path)
 			}
 		} else if !d.Extra() {
+			// Differences that consist only of extra things on the server are not conflicts.
 			conflicts = append(conflicts, d.Title())
 		}
 	}
@@ -387,8 +395,9 @@ func diffDirectory(s *session) error {
 	return err
 }
 
-// applyDirectory implements "muster apply". It applies a site as one transaction, or an exported directory object by
-// object. It also records the hosts that the directory concerns, so that --wait checks them even if nothing changed.
+// applyDirectory implements "muster apply", which makes the server match a local directory. A site (a directory with a
+// muster.yaml) is applied as one transaction, and an exported directory object by object. With --detailed-exitcode, it
+// returns errDifferences if anything differed.
 func applyDirectory(s *session) error {
 	if s.text("file") == "" {
 		return usagef("which directory? pass -f DIR")
@@ -406,6 +415,8 @@ func applyDirectory(s *session) error {
 				"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
 	}
 
+	// Make --wait check every host that the directory concerns, even if there is nothing to write: an earlier apply may
+	// have failed on them.
 	s.expected = &expectation{
 		org:       c.local.Organization,
 		concerns:  c.local.Concerns,
@@ -456,7 +467,7 @@ func (s *session) apply(org string, all []sitedir.Difference) error {
 	}
 
 	line := newStatusLine(s.cmd.ErrOrStderr())
-	n := 0
+	step := 0
 	line.set("trying each step")
 	err := sitedir.Try(s.ctx, s.cl, org, all, s.on("prune"), nil)
 	line.clear()
@@ -468,8 +479,8 @@ func (s *session) apply(org string, all []sitedir.Difference) error {
 		Prune:   s.on("prune"),
 		Between: s.paceWrites(org, &line),
 		Before: func(d *sitedir.Difference) {
-			n++
-			line.set(fmt.Sprintf("%d of %d: %s", n, len(all), d.Title()))
+			step++
+			line.set(fmt.Sprintf("%d of %d: %s", step, len(all), d.Title()))
 		},
 	})
 
@@ -478,6 +489,7 @@ func (s *session) apply(org string, all []sitedir.Difference) error {
 		err = fmt.Errorf("%w (%d of %d were applied: run it again to continue)", err, done, len(all))
 	}
 
+	// Print what was applied even after a failure, because those changes remain.
 	return cmp.Or(s.printApplied(all[:done]), err)
 }
 
@@ -564,7 +576,7 @@ func writeDifferences(b *strings.Builder, all []sitedir.Difference) {
 	}
 }
 
-// writeField writes the difference of a field, first the server's value.
+// writeField writes how a field differs: as a diff if there is one, or else as "server value -> local value".
 func writeField(b *strings.Builder, f sitedir.Field) {
 	if f.Diff != "" {
 		fmt.Fprintf(b, "    %s:\n", oneLine(f.Name))

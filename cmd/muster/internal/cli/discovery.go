@@ -47,6 +47,7 @@ func discovery(s *session) error {
 	}
 
 	if networks := s.list("auto-accept"); slices.Equal(networks, []string{"none"}) {
+		// An empty list removes all networks, whereas nil would leave them unchanged.
 		change.AutoAccept = &[]string{}
 	} else if len(networks) > 0 {
 		change.AutoAccept = &networks
@@ -159,9 +160,9 @@ func listPending(s *session) error {
 	return s.printList(documentsOf(all), append(cols, columns("DUPLICATE", "duplicate")...))
 }
 
-// chosenCodes returns the codes of the pending machines to accept or reject, by environment. They come from the
-// arguments, or from -q after the user has confirmed them. Without --environment, it looks up where each code is
-// pending.
+// chosenCodes returns the codes of the pending machines (those that asked to join without a token) to accept or reject,
+// by environment. They come from the arguments, or from -q after the user has confirmed them. Without --environment, it
+// looks up where each code is pending.
 func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 	if selects := s.cmd.Flags().Changed("query"); selects == (len(s.args) > 0) {
 		return nil, usagef("specify the codes that muster host list --pending shows, or -q, but not both")
@@ -173,6 +174,7 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 		return map[string][]string{env: s.args}, nil
 	}
 
+	// The empty selector lists all pending machines.
 	all, err := s.pendingMachines("")
 	if err != nil {
 		return nil, err
@@ -206,7 +208,7 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	}
 
 	codes := map[string][]string{}
-	n := 0
+	count := 0
 	for _, m := range all {
 		line := oneLine(strings.TrimSpace(fmt.Sprintf("%s  %s/%s  %s", m.Code, m.Environment, m.Name, m.Address)))
 		if m.Duplicate != "" && verb == "accept" {
@@ -216,10 +218,10 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 
 		s.note("  %s", line)
 		codes[m.Environment] = append(codes[m.Environment], m.Code)
-		n++
+		count++
 	}
 
-	if n == 0 {
+	if count == 0 {
 		return nil, model.Errorf(model.NotFound, "there is no pending machine to %s that matches %s", verb, query)
 	}
 
@@ -227,19 +229,19 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 		return codes, nil
 	}
 
-	return codes, s.confirm("yes", fmt.Sprintf("%s: these are %d machines. A machine can claim any name.", verb, n))
+	return codes, s.confirm("yes", fmt.Sprintf("%s: these are %d machines. A machine can claim any name.", verb, count))
 }
 
-// decide accepts or rejects pending machines by calling route, and prints the outcome for each. codes holds the
-// machines' codes by environment, and body builds the request for up to spec.MaxCodes of them. done is the verb for the
-// messages, in the past tense.
+// decide accepts or rejects machines that asked to join without a token by calling route, and prints the outcome for
+// each. codes holds the machines' codes by environment, and body builds the request for up to spec.MaxCodes of them.
+// done is the verb for the messages, in the past tense.
 func (s *session) decide(route, done string, codes map[string][]string, body func(codes []string) any) error {
 	params := map[string]string{}
 	if err := s.named("org", params); err != nil {
 		return err
 	}
 
-	// A plan covers only one request.
+	// A dry run and its plan ID cover only one request, so all codes must fit in one.
 	total := len(slices.Concat(slices.Collect(maps.Values(codes))...))
 	usesPlan := s.on("dry-run") || s.peek("plan") != ""
 	if usesPlan && (len(codes) > 1 || total > spec.MaxCodes) {

@@ -63,7 +63,8 @@ func resolveTimes(s *session, op *client.Op) error {
 	return nil
 }
 
-// acrossHosts returns an operation on the hosts of -q. The argument, if there is one, becomes a query parameter.
+// acrossHosts returns an operation on the hosts that -q selects. The command's first argument, if any, is sent as the
+// given query parameter.
 func (s *session) acrossHosts(route, parameter string) (client.Op, error) {
 	op := client.Op{Name: route}
 	if err := s.fill(&op, nil); err != nil {

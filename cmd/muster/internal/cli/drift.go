@@ -87,7 +87,8 @@ func driftCommand() command {
 	}
 }
 
-// showSync prints the status of a host, or as a document what keeps it from being in sync.
+// showSync prints the status of a host with its reason. JSON and YAML instead show everything that keeps the host from
+// being in sync.
 func showSync(s *session, op client.Op) error {
 	var doc, host json.RawMessage
 	err := s.cl.Call(s.ctx, op, &doc)
@@ -152,7 +153,7 @@ func (s *session) onDriftedResource(route string) (client.Op, error) {
 	return op, s.fill(&op, append([]string{s.args[0]}, parts[1:]...))
 }
 
-// noteWaiting says if the host gets no changes at the moment, because the list may then be outdated.
+// noteWaiting prints a note if the host currently receives no changes, because its list of drift may then be outdated.
 func (s *session) noteWaiting(host map[string]string) error {
 	var doc json.RawMessage
 	err := s.cl.Call(s.ctx, client.Op{Name: "host.instance.show", Params: host}, &doc)
@@ -242,6 +243,8 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 	var ids, commands []string
 	for _, r := range resources {
 		rows = append(rows, []string{oneLine(cmp.Or(r.ID, "-")), oneLine(r.Message)})
+
+		// Below a table, the IDs are used to fetch diffs, which is pointless for a resource that cannot be checked.
 		if r.ID != "" && (r.Sync != model.SyncUnchecked || !s.tabular()) {
 			ids = append(ids, r.ID)
 		}
@@ -295,6 +298,7 @@ func (s *session) printDriftDetails(host map[string]string, ids []string, withDi
 // fileDiff returns the diff of a file resource, preceded by an empty line, or "" if there is none. Errors are printed
 // as notes. more is false after an error that would also affect other files, such as a missing permission.
 func (s *session) fileDiff(host map[string]string, id string) (text string, more bool) {
+	// An ID has the form applications/APPLICATION/TYPE/NAME.
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) != 4 || parts[2] != model.TypeFiles {
 		return "", true

@@ -65,6 +65,7 @@ func driftMode(s *session) error {
 		return err
 	}
 
+	// level is a type such as "host" or "environment", and its routes use the plural.
 	show := client.Op{Name: level + "s.show"}
 	if err := s.fill(&show, nil); err != nil {
 		return err
@@ -225,7 +226,7 @@ func (s *session) enforcement(host map[string]string) (e model.Enforcement, err 
 // printEnforcement prints the effective drift modes of a host and its resources. Below a table, it notes whether the
 // host is paused or its agent is disconnected.
 func (s *session) printEnforcement(host map[string]string) error {
-	e, err := s.enforcement(host)
+	enforcement, err := s.enforcement(host)
 	if err != nil {
 		return err
 	}
@@ -233,34 +234,36 @@ func (s *session) printEnforcement(host map[string]string) error {
 	cols := columns("RESOURCE", "id", "MODE", "drift", "FROM", "from", "ATTEMPTS", "driftAttempts",
 		"BACKOFF (S)", "driftWait", "NOTE", "note")
 	if !s.tabular() {
-		return s.printOne(model.ToJSON(e), cols)
+		return s.printOne(model.ToJSON(enforcement), cols)
 	}
 
+	// The first row shows the mode of the host itself.
 	rows := []json.RawMessage{model.ToJSON(model.EnforcedResource{
 		ID:             "(host " + host["host"] + ")",
-		EffectiveDrift: e.EffectiveDrift,
+		EffectiveDrift: enforcement.EffectiveDrift,
 	})}
 
-	for _, r := range e.Resources {
+	for _, r := range enforcement.Resources {
 		rows = append(rows, model.ToJSON(r))
 	}
 
 	err = s.printList(rows, cols)
-	if e.Pause != nil {
-		s.note("%s", oneLine(e.Pause.String()))
-		s.noteConfirmation(e)
-	} else if e.Agent == "disconnected" {
+	if enforcement.Pause != nil {
+		s.note("%s", oneLine(enforcement.Pause.String()))
+		s.noteConfirmation(enforcement)
+	} else if enforcement.Agent == "disconnected" {
 		s.note("the agent is disconnected: it follows the modes that it got last")
 	}
 
-	if e.LocalPause != "" {
-		s.note("%s", oneLine(e.LocalPause))
+	if enforcement.LocalPause != "" {
+		s.note("%s", oneLine(enforcement.LocalPause))
 	}
 
 	return err
 }
 
-// confirmTimeout is how long pauseHost waits for the agent. A new leader first needs one of its heartbeats.
+// confirmTimeout is how long pauseHost waits for the agent. It allows for a new leader, which must first receive a
+// heartbeat from the agent.
 const confirmTimeout = 15 * time.Second
 
 // pauseHost pauses a host, and waits for up to confirmTimeout until its agent confirms. An agent that has not confirmed
@@ -276,13 +279,15 @@ func pauseHost(s *session, op client.Op) error {
 	}
 
 	for deadline := time.Now().Add(confirmTimeout); ; {
-		e, err := s.enforcement(op.Params)
+		enforcement, err := s.enforcement(op.Params)
 		if err != nil {
 			return fmt.Errorf("the host is paused, but whether its agent knows that is unknown: %w", err)
 		}
 
-		if e.PauseConfirmed || e.Pause == nil || e.Agent != "connected" || time.Now().After(deadline) {
-			s.noteConfirmation(e)
+		// Also stop if no confirmation can come: the pause has ended, or the agent is not connected.
+		if enforcement.PauseConfirmed || enforcement.Pause == nil ||
+			enforcement.Agent != "connected" || time.Now().After(deadline) {
+			s.noteConfirmation(enforcement)
 			return nil
 		}
 

@@ -147,7 +147,7 @@ func questionColumns() []model.Column {
 		"BY", "by", "TO", "to", "MESSAGE", "message")
 }
 
-// answerAction completes a waiver, its revocation or a question from the command line.
+// answerAction fills in a from the command line, to waive drift, revoke a waiver, or ask a question about drift.
 func answerAction(s *session, a *model.HostAction) error {
 	a.Resource = s.args[1]
 	a.Until = s.text("until")
@@ -302,6 +302,8 @@ func adoptDrift(s *session, op client.Op) error {
 // proposal and returns its ID. Nothing is changed.
 func (s *session) proposeAdoption(op client.Op) (string, error) {
 	op.Query.Set("dry_run", "true")
+
+	// The caller shares op.Query, and reuses it to accept the proposal.
 	defer op.Query.Del("dry_run")
 
 	plan := model.Plan{Adoption: &model.Adoption{}}

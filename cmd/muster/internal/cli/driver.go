@@ -38,6 +38,7 @@ func (s *session) addDriverAndSettings(doc map[string]any) error {
 
 		doc["driver"] = map[string]any{"className": class}
 		if !flags.Changed("default") {
+			// --default asks the server to add the driver's default settings and files.
 			_ = flags.Set("default", "true") // the flag is there
 		}
 	}

@@ -37,17 +37,18 @@ func (n noun) edit(s *session) error {
 	}
 
 	if n.Name == "application" {
+		// Edit an application as a whole, including the contents of its files.
 		show.Query = withParam(show.Query, "contents")
 		update.Query = withParam(update.Query, "parts")
 	}
 
 	var doc json.RawMessage
-	tag, err := s.cl.CallTagged(s.ctx, show, &doc)
+	etag, err := s.cl.CallTagged(s.ctx, show, &doc)
 	if err != nil {
 		return err
 	}
 
-	update.IfMatch = tag
+	update.IfMatch = etag
 	text, err := n.editable(doc)
 	if err != nil {
 		return err
@@ -59,31 +60,32 @@ func (n noun) edit(s *session) error {
 	}
 
 	path := filepath.Join(dir, "document.yaml")
-	var refused error
+	var sendErr error
 	for {
-		changed, err := n.editor(s, path, text, refused)
+		edited, err := n.editor(s, path, text, sendErr)
 		if err != nil {
 			return fmt.Errorf("%w; your text is kept in %s", err, path)
 		}
 
 		switch {
-		case bytes.Equal(bytes.TrimSpace(changed), bytes.TrimSpace(text)) && refused != nil:
-			return fmt.Errorf("%w; your text is kept in %s", refused, path)
-		case bytes.Equal(bytes.TrimSpace(changed), bytes.TrimSpace(text)), len(bytes.TrimSpace(changed)) == 0:
+		case bytes.Equal(bytes.TrimSpace(edited), bytes.TrimSpace(text)) && sendErr != nil:
+			return fmt.Errorf("%w; your text is kept in %s", sendErr, path)
+		case bytes.Equal(bytes.TrimSpace(edited), bytes.TrimSpace(text)), len(bytes.TrimSpace(edited)) == 0:
 			s.note("nothing was changed")
 			return os.RemoveAll(dir)
 		}
 
-		refused = n.send(s, update, changed)
+		sendErr = n.send(s, update, edited)
 		var plan *client.PlanError
 		switch {
-		case refused == nil, errors.As(refused, &plan):
-			return errors.Join(refused, os.RemoveAll(dir))
-		case exitStatus(refused) != exitUsage && model.CodeOf(refused) != model.Invalid:
-			return fmt.Errorf("%w; your text is kept in %s", refused, path)
+		// A PlanError carries the result of a dry run, so it counts as success.
+		case sendErr == nil, errors.As(sendErr, &plan):
+			return errors.Join(sendErr, os.RemoveAll(dir))
+		case exitStatus(sendErr) != exitUsage && model.CodeOf(sendErr) != model.Invalid:
+			return fmt.Errorf("%w; your text is kept in %s", sendErr, path)
 		}
 
-		text = changed
+		text = edited
 	}
 }
 
@@ -105,13 +107,14 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 }
 
 // editor writes text to path, opens it in the user's editor, and returns the edited text without its leading comments.
-// refused is the error of the previous attempt, if any, and is shown in those comments.
-func (n noun) editor(s *session, path string, text []byte, refused error) ([]byte, error) {
+// lastErr is the error of the previous attempt, if any, and is shown in those comments.
+func (n noun) editor(s *session, path string, text []byte, lastErr error) ([]byte, error) {
 	head := "# " + n.Command.Noun + " " + oneLine(s.args[0]) + "\n"
-	if refused != nil {
-		head += "#\n# It was not accepted:\n#   " + oneLine(refused.Error()) +
+	if lastErr != nil {
+		head += "#\n# It was not accepted:\n#   " + oneLine(lastErr.Error()) +
 			"\n# Correct it, or leave it unchanged to cancel.\n"
 	} else {
+		// An update replaces an application in Muster's own format completely, but merges into any other object.
 		if n.Name == "application" && bytes.Contains(append([]byte("\n"), text...), []byte("\nformat: 2\n")) {
 			head += "# This is the whole application. "
 		} else {
@@ -129,6 +132,8 @@ func (n noun) editor(s *session, path string, text []byte, refused error) ([]byt
 	}
 
 	editor := "vi"
+
+	// VISUAL comes last, so that it takes precedence.
 	for _, name := range []string{"EDITOR", "VISUAL"} {
 		if value := s.env(name); value != "" {
 			editor = value
@@ -170,7 +175,8 @@ func (n noun) elsewhere() []string {
 	return fields
 }
 
-// editable returns the document as YAML, without what the server sets and what an update does not change.
+// editable converts an object's JSON document to the YAML that the user edits. It omits the fields that the server
+// sets, and those that an update ignores.
 func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 	o, err := ordered.DecodeObject(doc)
 	if err != nil {

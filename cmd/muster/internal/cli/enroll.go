@@ -9,6 +9,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
+// enrollTokenCreate declares "muster enroll-token create", which creates the token that a machine's agent presents to
+// become a host.
 func enrollTokenCreate() command {
 	return command{
 		use:   "create",
@@ -39,6 +41,7 @@ func enrollTokenCreate() command {
 				return err
 			}
 
+			// A token for one particular host works only once.
 			if s.text("host") != "" && !s.cmd.Flags().Changed("uses") {
 				uses = 1
 			}

@@ -59,6 +59,7 @@ func printEvents(s *session) error {
 
 	var all []json.RawMessage
 	for {
+		// A wait of 0 makes the server return an empty page at the end, instead of waiting for more events.
 		page, err := s.events(client.WithAfter(after), client.WithWait(time.Duration(0)))
 		if err != nil {
 			return err
@@ -146,6 +147,7 @@ func (s *session) printEventList(all []json.RawMessage) error {
 		return s.printList(all, append(cols, columns("PATH", "path", "STATUS", "summary.status", "MESSAGE", "message")...))
 	}
 
+	// Render the table first, so that its columns line up, and then insert the extra line after each row.
 	cols = slices.DeleteFunc(cols, func(c model.Column) bool { return c.Field == "object" })
 	var table, out strings.Builder
 	if err := (printer{w: &table, form: formTable}).printList(all, cols); err != nil {

@@ -122,9 +122,9 @@ func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []m
 // inRoles caches the IDs of the hosts that have one of the expectation's roles. Each role is removed from the
 // expectation after it has been looked up, so later calls must pass the same map.
 func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (done bool, err error) {
-	e := s.expected
-	for ; len(e.roles) > 0; e.roles = e.roles[1:] {
-		hosts, err := s.expectedHosts(ctx, model.Term("role", e.roles[0]))
+	expected := s.expected
+	for ; len(expected.roles) > 0; expected.roles = expected.roles[1:] {
+		hosts, err := s.expectedHosts(ctx, model.Term("role", expected.roles[0]))
 		if err != nil {
 			return false, err
 		}
@@ -134,7 +134,7 @@ func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (d
 		}
 	}
 
-	hosts, err := s.expectedHosts(ctx, e.selector)
+	hosts, err := s.expectedHosts(ctx, expected.selector)
 	if err != nil {
 		return false, err
 	}
@@ -144,10 +144,12 @@ func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (d
 	for _, h := range hosts {
 		name := h.Environment + "/" + h.Name
 		switch {
-		case !e.concerns(h) && !inRoles[h.UUID]:
+		// Skip hosts that the command does not affect.
+		case !expected.concerns(h) && !inRoles[h.UUID]:
 		case h.Status == model.StatusUpdating || h.Sync == model.SyncPending:
 			updating[h.UUID] = true
-		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied, h.Status == model.StatusDrifted && e.withDrift:
+		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied,
+			h.Status == model.StatusDrifted && expected.withDrift:
 			behind = append(behind, strings.TrimSuffix(fmt.Sprintf("%s is %s: %s", name, h.Status, h.Reason), ": "))
 		case h.Status == model.StatusOffline:
 			offline = append(offline, name)
@@ -187,12 +189,12 @@ func (s *session) checkNotStopped(ctx context.Context, hosts map[string]bool) er
 	}
 
 	for _, ro := range stopped {
-		in, err := s.cl.ListRolloutHosts(ctx, s.expected.org, ro.ID)
+		rolloutHosts, err := s.cl.ListRolloutHosts(ctx, s.expected.org, ro.ID)
 		if err != nil {
 			return err
 		}
 
-		if slices.ContainsFunc(in, func(h model.RolloutHost) bool {
+		if slices.ContainsFunc(rolloutHosts, func(h model.RolloutHost) bool {
 			return h.State == model.RolloutPending && hosts[h.UUID]
 		}) {
 			s.noteNextSteps(ro)

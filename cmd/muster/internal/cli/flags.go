@@ -39,7 +39,7 @@ func isRepeatable(v pflag.Value) bool {
 	return list || query
 }
 
-// watchFlags makes the flags of a command that take one value record all that they get.
+// watchFlags wraps a command's single-valued flags in watchedValue, to detect repeated and unused values.
 func watchFlags(cmd *cobra.Command) {
 	watch := func(f *pflag.Flag) {
 		if _, list := f.Value.(pflag.SliceValue); list || f.NoOptDefVal != "" { // the help depends on the types of these
@@ -97,6 +97,7 @@ func (s *session) checkInput() (err error) {
 
 	for i, word := range argumentsOf(s.cmd.Use) {
 		if takesHost(s.cmd.Use) && s.cmd.Flags().Changed("query") {
+			// -q replaces the HOST argument, so the others move up by one.
 			i--
 		}
 
@@ -129,7 +130,8 @@ func (s *session) checkFlag(f *pflag.Flag, v *watchedValue) error {
 	return usagef("--%s is empty: specify a value, or omit the flag", f.Name)
 }
 
-// peek is like text, for a value that may turn out to have no effect.
+// peek returns a flag's value like text, but does not mark the flag as used, so noteUnusedFlags may still warn about
+// it.
 func (s *session) peek(flag string) string {
 	if f := s.cmd.Flags().Lookup(flag); f != nil {
 		if v, ok := f.Value.(*watchedValue); ok {
@@ -159,7 +161,7 @@ func (s *session) refuseDryRun() error {
 	return s.refusePlan(s.cmd.CommandPath() + " has no dry run")
 }
 
-// refusePlan returns an error if --plan is given. why says why the command cannot be bound.
+// refusePlan returns a usage error if --plan was passed. why explains why the command cannot be tied to a plan.
 func (s *session) refusePlan(why string) error {
 	if s.peek("plan") != "" {
 		return usagef("%s, so no plan can bind it: omit --plan", why)
@@ -173,7 +175,7 @@ func noEnvironmentFlag(f *pflag.FlagSet) {
 	f.Bool("no-environment", false, "mean the organization, although there is a default environment")
 }
 
-// showSecretsFlag adds the flag without which responses have masks.
+// showSecretsFlag adds --show-secrets. Without it, secrets in responses are masked.
 func showSecretsFlag(f *pflag.FlagSet) {
 	f.Bool("show-secrets", false, "print secrets instead of masks; the audit log records it")
 }

@@ -98,20 +98,21 @@ func documentsOf[T any](values []T) []json.RawMessage {
 // listHosts implements "muster host list". It lists the hosts that match the selector, or without one the hosts of the
 // current environment. It also serves --pending, and the inventory formats for Ansible and Prometheus.
 func listHosts(s *session) error {
-	given := s.cmd.Flags().Changed
+	hasFlag := s.cmd.Flags().Changed
 	forTool := s.form == formAnsible || s.form == formPrometheus
 	switch {
-	case given("port") && s.form != formPrometheus:
+	case hasFlag("port") && s.form != formPrometheus:
 		return usagef("--port needs -o prometheus")
-	case forTool && (given("pending") || given("sort") || given("limit")):
+	case forTool && (hasFlag("pending") || hasFlag("sort") || hasFlag("limit")):
 		return usagef("-o %s prints all hosts that the selector matches: omit --pending, --sort and --limit", s.form)
 	case s.on("pending"):
 		return listPending(s)
 	}
 
 	query := s.givenSelector()
-	if env := s.environment(s.organization()); env != "" && len(s.args) == 0 && !given("query") {
-		if s.whole() && !given("sort") && !given("limit") {
+	if env := s.environment(s.organization()); env != "" && len(s.args) == 0 && !hasFlag("query") {
+		// JSON and YAML show the hosts' full documents, which only this route returns.
+		if s.whole() && !hasFlag("sort") && !hasFlag("limit") {
 			return command{route: "hosts.list", list: true, columns: typeOfParam("host").Command.Columns}.call(s)
 		}
 
@@ -239,9 +240,10 @@ func listFleetDrift(s *session) error {
 		err = s.printList(documentsOf(list.Items),
 			columns("ID", "id", "HOSTS", "hosts", "ERRORS", "errors", "SINCE", "since", "MESSAGE", "message"))
 	default:
-		var single model.DriftList
-		if single, err = s.readDrift(op, "none"); err == nil {
-			_, err = io.WriteString(s.w, driftText(list.Items, single.Items))
+		// A group names only its first few hosts, so also read the ungrouped list, which has all of them.
+		var ungrouped model.DriftList
+		if ungrouped, err = s.readDrift(op, "none"); err == nil {
+			_, err = io.WriteString(s.w, driftText(list.Items, ungrouped.Items))
 		}
 
 		if err == nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// flagOfWrites is the annotation of the flag at that writes take. Some commands that read have their own.
+// flagOfWrites marks the --at flag that schedules a request. Some read-only commands have an unrelated --at flag.
 const flagOfWrites = "writes"
 
 // schedulingFlags adds --at, which schedules a request for later, and --emergency, which bypasses the gates of
@@ -248,8 +248,9 @@ func (s *session) printRequest(org string, req model.StoredRequest) error {
 	return nil
 }
 
-// followRequest waits until a stored request has run, and then follows the pipeline run or rollout that it started. It
-// returns an error if the request ended without running.
+// followRequest waits until a request that the server stored for approval or for a scheduled time has run. It then
+// follows the pipeline run or rollout that the request started. It returns an error if the request ended without
+// running.
 func (s *session) followRequest(org string, req model.StoredRequest) error {
 	if req.State.Open() {
 		s.note("request %s is %s", req.ID, req.State)
@@ -293,8 +294,9 @@ func gateFlags(f *pflag.FlagSet) {
 		"changes begin only in this `WINDOW`, like 'sat 02:00-06:00 Europe/Brussels'; repeat it for more; none removes all")
 }
 
-// changedGates returns g updated with --approval-above, --max-hosts and --window, where "none" removes a gate. changed
-// reports whether any of these flags was passed. Invalid values cause a usage error.
+// changedGates returns an environment's gates (its rules for approvals, maintenance windows and concurrent hosts),
+// updated with --approval-above, --max-hosts and --window. The value "none" removes a gate. changed reports whether any
+// of these flags was passed. Invalid values cause a usage error.
 func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err error) {
 	const none = "none"
 	if text := s.text("approval-above"); text == none {
@@ -327,8 +329,8 @@ func (s *session) hasGateFlags() bool {
 	return slices.ContainsFunc([]string{"approval-above", "max-hosts", "window"}, s.cmd.Flags().Changed)
 }
 
-// environmentDefaults prints an environment's default waves and its gates, which restrict when and how widely changes
-// run. If flags specify new values, it stores them first.
+// environmentDefaults prints an environment's default waves (how many hosts a rollout changes together) and its gates
+// (approvals, maintenance windows and a limit on concurrent hosts). If flags specify new values, it stores them first.
 func environmentDefaults(s *session) error {
 	op := client.Op{Name: "environments.show"}
 	if err := s.fill(&op, nil); err != nil {
@@ -359,6 +361,8 @@ func environmentDefaults(s *session) error {
 	if len(body) > 0 {
 		op.Name = "environments.update"
 		op.Body = body
+
+		// Decode into an empty value, or fields that the update removed would keep their old values.
 		env = model.Environment{}
 		if err := s.cl.Call(s.ctx, op, &env); err != nil {
 			return err

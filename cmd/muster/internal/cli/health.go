@@ -48,14 +48,18 @@ func probeHealth(s *session) error {
 	}
 
 	var errs []error
-	for _, root := range s.nodes() {
-		root = cmp.Or(root, defaultAPI)
-		if _, err := newClient(client.Config{URL: root}); err != nil {
+	for _, apiRoot := range s.nodes() {
+		apiRoot = cmp.Or(apiRoot, defaultAPI)
+
+		// The client is created only to validate the URL.
+		if _, err := newClient(client.Config{URL: apiRoot}); err != nil {
 			return err
 		}
 
-		url := strings.TrimSuffix(strings.TrimRight(root, "/"), "/api") + path
+		url := strings.TrimSuffix(strings.TrimRight(apiRoot, "/"), "/api") + path
 		status, text, err := probe(s.ctx, url)
+
+		// A node that is still starting responds with a JSON error instead of plain text.
 		var starting spec.Problem
 		if json.Unmarshal([]byte(text), &starting) == nil && len(starting.Error) > 0 {
 			text = "not ready: " + starting.Error[0]

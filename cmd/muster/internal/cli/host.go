@@ -21,8 +21,8 @@ func fileFlag(help string) func(f *pflag.FlagSet) {
 	return func(f *pflag.FlagSet) { f.StringP("file", "f", "", help) }
 }
 
-// attach returns a function that sets the body for adding an application, a platform or a distribution to a host. field
-// has its name, and --file the rest.
+// attach returns a request function that adds an application, platform or distribution to a host. The body is the
+// document in --file, with field set to the name in the second argument.
 func attach(field string) func(s *session, op *client.Op) error {
 	return func(s *session, op *client.Op) error {
 		doc, err := s.readDocument(op.Name)
@@ -202,6 +202,8 @@ func showHost(s *session, op client.Op) error {
 	}
 
 	cols := slices.Insert(slices.Clone(typeOfParam("host").Command.Columns), 1, columns("STATUS", "status")...)
+
+	// Show these columns only if the host has a value for them.
 	for _, optional := range columns("DRIFT MODE", "drift", "LABELS", "labels", "LABELS BY RULES", "ruleLabels") {
 		if field(parse(doc), optional.Field) != "" {
 			cols = append(cols, optional)

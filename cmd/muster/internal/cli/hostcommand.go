@@ -57,6 +57,7 @@ func hostCommand() command {
 // runHostCommand implements "muster run". It starts a rollout that runs a command on the selected hosts, and prints the
 // output until the rollout ends. It handles Ctrl-C itself, in order to cancel the rollout: see cancelOn.
 func runHostCommand(s *session) error {
+	// Yes tells the server not to ask for confirmation, which selectCommandHosts handles.
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: rollout.ActionCommand}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
 	hosts, err := s.readHostCommand(&req.HostCommand)
@@ -81,29 +82,30 @@ func runHostCommand(s *session) error {
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(s.ctx))
 	defer stop(nil)
 
-	var ro model.Rollout
-	if err := s.cl.Call(ctx, op, &ro); err != nil {
+	var started model.Rollout
+	if err := s.cl.Call(ctx, op, &started); err != nil {
 		return err
 	}
 
+	// The rollout's ID is reported below, so it need not be printed again when the command ends.
 	s.namedRollout = true
-	f := s.newOutputFollower(op.Params["org"], ro.ID)
-	f.stream = s.on("stream") || ro.Hosts == 1
-	f.waitsForOffline = s.on("wait")
-	if ro.Hosts > 1 && s.tabular() {
-		s.note("rollout %s: %s on %d hosts", ro.ID, oneLine(ro.Description), ro.Hosts)
+	follower := s.newOutputFollower(op.Params["org"], started.ID)
+	follower.stream = s.on("stream") || started.Hosts == 1
+	follower.waitsForOffline = s.on("wait")
+	if started.Hosts > 1 && s.tabular() {
+		s.note("rollout %s: %s on %d hosts", started.ID, oneLine(started.Description), started.Hosts)
 	}
 
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		stop(f.cancelOn(ctx, interrupts))
+		stop(follower.cancelOn(ctx, interrupts))
 	}()
 	defer func() {
 		stop(nil)
 		<-ended
 	}()
-	return f.follow(ctx)
+	return follower.follow(ctx)
 }
 
 // readHostCommand fills in and validates c from the flags and from the arguments after "--". It returns the arguments
@@ -178,7 +180,7 @@ func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (
 // session ends in another way, such as SIGTERM, it cancels the rollout and returns that error immediately. It returns
 // nil when ctx ends.
 func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Signal) error {
-	left := errors.New(
+	errInterrupted := errors.New(
 		"interrupted; commands that have started may continue: see muster rollout output " + f.params["rollout"])
 	select {
 	case <-ctx.Done():
@@ -189,11 +191,13 @@ func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Sign
 		case <-interrupts: // the same signal has ended the session
 		case <-time.After(100 * time.Millisecond):
 			f.cancel(ctx, false, "canceled the hosts that have not started")
-			return left
+			return errInterrupted
 		}
 	}
 
 	f.cancel(ctx, false, "canceled the hosts that have not started; Ctrl-C again kills the running commands")
+
+	// Wait for the second and the third interrupt.
 	for _, last := range []bool{false, true} {
 		select {
 		case <-ctx.Done():
@@ -206,7 +210,7 @@ func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Sign
 		}
 	}
 
-	return left
+	return errInterrupted
 }
 
 func (f *outputFollower) cancel(ctx context.Context, kill bool, done string) {

@@ -73,8 +73,8 @@ func (s *session) suggestHost(name string, err error) error {
 	return fmt.Errorf("%w: did you mean %s?", err, someHosts(names))
 }
 
-// printList prints objects. With -o name, a host outside the current environment is ENVIRONMENT/HOST: the next command
-// would take the bare name for another host.
+// printList prints objects in the selected format. With -o name, it prints a host outside the current environment as
+// ENVIRONMENT/HOST, because a command that receives the bare name would look in the wrong environment.
 func (s *session) printList(items []json.RawMessage, cols []model.Column) error {
 	listsHosts := len(cols) >= 2 && cols[1].Field == "environment" && (cols[0].Field == "host" || cols[0].Field == "name")
 	if s.form != "name" || !listsHosts {

@@ -95,6 +95,8 @@ func play(s *session, op client.Op) error {
 	}
 
 	speed, err := s.cmd.Flags().GetFloat64("speed")
+
+	// The negated comparison also rejects NaN.
 	if err != nil || !(speed > 0) {
 		return usagef("--speed %s: specify a number above 0", s.text("speed"))
 	}
@@ -106,7 +108,7 @@ func play(s *session, op client.Op) error {
 
 	paced := isTerminal(s.w)
 	if paced {
-		defer fmt.Fprint(s.w, "\x1b[m\x1b[?25h\n") // colors and the cursor
+		defer fmt.Fprint(s.w, "\x1b[m\x1b[?25h\n") // reset the colors and show the cursor
 	}
 
 	return playCast(&cast, s.w, func(pause time.Duration) error {
@@ -121,7 +123,8 @@ func play(s *session, op client.Op) error {
 	})
 }
 
-// playCast writes the output in a recording, and calls wait with the time before each part.
+// playCast writes the terminal output of an asciicast v2 recording to w. Before each piece, it calls wait with the time
+// that passed since the previous one.
 func playCast(cast io.Reader, w io.Writer, wait func(time.Duration) error) error {
 	in := json.NewDecoder(cast)
 	err := in.Decode(new(struct{})) // the header

@@ -36,7 +36,8 @@ func jobCommands() []command {
 	}
 }
 
-// runJobRequest leaves --wait to the server only for a job on one host. A rollout may take longer than a request.
+// runJobRequest prepares "muster job run --wait". The server does the waiting only for a job on one host. For a job
+// with a selector the client waits, because a rollout may outlast an HTTP request.
 func runJobRequest(s *session, op *client.Op) error {
 	if !s.on("wait") {
 		return nil
@@ -127,7 +128,7 @@ func (s *session) addJobSelection(doc map[string]any) (err error) {
 
 	if given("max-failures") {
 		n, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
-		doc["maxFailures"] = cmp.Or(n, 1)            // 0 tolerates none, too
+		doc["maxFailures"] = cmp.Or(n, 1)            // 0 and 1 both stop at the first failure
 	}
 
 	if given("arg") {

@@ -24,8 +24,9 @@ type pathPart struct {
 	expr jp.Expr
 }
 
-// parseJSONPath reads an expression ($.name, .name, [*].name), or a string with expressions in braces ({.name}:
-// {.state}), where {"\n"} is a string with escapes. The error is a usageError.
+// parseJSONPath parses the value of -o jsonpath=. It is either a single expression ($.name, .name, [*].name), or
+// literal text with expressions in braces ({.name}: {.state}), where {"\n"} is a quoted string. It returns a usage
+// error for invalid syntax.
 func parseJSONPath(s string) (*jsonPath, error) {
 	if s == "" {
 		return nil, usagef("-o jsonpath= needs an expression, like jsonpath='[*].name': see muster help output")

@@ -98,30 +98,31 @@ two nodes end. Agents get the new CA when they connect, however late, and enroll
 // --clear is set. It never overwrites a file. It then records the export in the data directory, so that "muster cluster
 // status" stops asking for one.
 func exportKeys(s *session) error {
-	data := s.text("data")
+	dataDir := s.text("data")
 	path := s.args[0]
-	clear := s.on("clear")
-	if clear && s.hasPassphrase() {
+	unencrypted := s.on("clear")
+	if unencrypted && s.hasPassphrase() {
 		return usagef("specify a passphrase or --clear, not both")
 	}
 
-	text, err := os.ReadFile(cluster.ClusterKeyPath(clusterDir(data)))
+	text, err := os.ReadFile(cluster.ClusterKeyPath(clusterDir(dataDir)))
 	if err != nil {
 		return usageError(fmt.Errorf(
-			"%s has no keys of a cluster that can be read: specify the data directory of a node with --data: %w", data, err))
+			"%s has no keys of a cluster that can be read: specify the data directory of a node with --data: %w", dataDir, err))
 	}
 
 	ring, err := seal.ParseKeyring(text)
 	if err != nil {
-		return fmt.Errorf("the keys in %s are damaged: take them from another node: %w", data, err)
+		return fmt.Errorf("the keys in %s are damaged: take them from another node: %w", dataDir, err)
 	}
 
-	if err := s.checkNew(path); err != nil { // before asking for a passphrase
+	// Check before prompting, so that the user is not asked for a passphrase needlessly.
+	if err := s.checkNew(path); err != nil {
 		return err
 	}
 
 	text = ring.Text()
-	if clear {
+	if unencrypted {
 		s.note("%s is not encrypted: keep it where only you can read it, and apart from the snapshots", path)
 	} else if text, err = encryptKeys(s, ring); err != nil {
 		return err
@@ -129,17 +130,19 @@ func exportKeys(s *session) error {
 
 	err = s.writeOutput(path, func(f *os.File) error {
 		_, err := f.Write(text)
+
+		// Check again, because the file may have appeared during the prompt.
 		return errors.Join(err, s.checkNew(path))
 	})
 	if err != nil {
 		return err
 	}
 
-	if err := cluster.MarkExported(clusterDir(data), ring.IDs()...); err != nil {
+	if err := cluster.MarkExported(clusterDir(dataDir), ring.IDs()...); err != nil {
 		s.note("%v: muster cluster status may go on asking for an export", err)
 	}
 
-	return s.printKeys(ring, "encrypted", !clear)
+	return s.printKeys(ring, "encrypted", !unencrypted)
 }
 
 // checkNew returns an error if writing to path would replace a file.
@@ -189,7 +192,7 @@ func importKeys(s *session) error {
 	return s.printKeys(ring, "new", added)
 }
 
-// printKeys prints the keys in a file, and one more value.
+// printKeys prints the name of the key file and the IDs of its keys, with an additional column called name.
 func (s *session) printKeys(ring *seal.Keyring, name string, more any) error {
 	doc, err := json.Marshal(map[string]any{"file": s.args[0], "keys": ring.IDs(), name: more})
 	if err != nil {

@@ -45,6 +45,7 @@ func (s *session) passphrase(isNew bool) (string, error) {
 			return "", usagef("--passphrase-fd %d is not an open file descriptor", fd)
 		}
 
+		// Read from the descriptor without printing a prompt.
 		pass, err := askSecret(s.ctx, io.LimitReader(f, 4096), io.Discard, "")
 		if err = errors.Join(err, f.Close()); err != nil {
 			return "", usageError(fmt.Errorf("reading the passphrase from descriptor %d: %w", fd, err))

@@ -136,8 +136,8 @@ func (s *session) writeCopy(op client.Op, verb string) error {
 	return nil
 }
 
-// updateFromLibrary replaces the organization's copy of a library application with the library's version. If the output
-// is a table and the copy is edited or outdated, it prints the diff first.
+// updateFromLibrary replaces the organization's copy of a library application with the version that the server ships.
+// If the output is a table and the copy is edited or outdated, it prints the diff first.
 func updateFromLibrary(s *session, op client.Op) error {
 	org := op.Params["org"]
 	op.Body = spec.Pull{ForceUpdate: s.on("force")}
@@ -150,6 +150,7 @@ func updateFromLibrary(s *session, op client.Op) error {
 		return s.writeCopy(op, "updated")
 	}
 
+	// CanPull means that the library has a newer version.
 	if !old.CanPull && !old.Edited {
 		return s.writeCopy(op, "nothing differs for")
 	}

@@ -204,6 +204,7 @@ func logIn(s *session) error {
 		return err
 	}
 
+	// The host name only labels the session, so an error is harmless.
 	host, _ := os.Hostname()
 	var session model.Session
 	body := map[string]any{"description": "muster on " + host, "expires": s.text("expires")}
@@ -217,13 +218,13 @@ func logIn(s *session) error {
 
 	err = updateContexts(s.env, func(all *contexts) error {
 		all.Current = s.text("context")
-		at := login{Server: cfg.URL, User: cfg.User, Token: session.Token}
-		if old := all.Contexts[all.Current]; old.Server == at.Server {
-			at.Organization = old.Organization
-			at.Environment = old.Environment
+		newLogin := login{Server: cfg.URL, User: cfg.User, Token: session.Token}
+		if old := all.Contexts[all.Current]; old.Server == newLogin.Server {
+			newLogin.Organization = old.Organization
+			newLogin.Environment = old.Environment
 		}
 
-		all.Contexts[all.Current] = at
+		all.Contexts[all.Current] = newLogin
 		return nil
 	})
 	if err != nil {
@@ -234,6 +235,8 @@ func logIn(s *session) error {
 	return nil
 }
 
+// logoutCommand declares "muster logout", which ends the current login's session on the server and then deletes the
+// stored login.
 func logoutCommand() command {
 	return command{
 		use:     "logout",
@@ -257,7 +260,7 @@ func logoutCommand() command {
 			}
 
 			return updateContexts(s.env, func(all *contexts) error {
-				if all.Contexts[name].Token == at.Token { // else it is a newer login
+				if all.Contexts[name].Token == at.Token { // keep a newer login with the same name
 					all.remove(name)
 				}
 
@@ -289,15 +292,19 @@ func changeContext(change func(s *session, all *contexts, name string) error) fu
 	}
 }
 
+// contextCommand returns "muster context", which manages the logins stored on this machine. None of its subcommands
+// contacts the server.
 func contextCommand(env func(string) string) *cobra.Command {
 	list := func(all contexts, names []string) (items []json.RawMessage) {
 		for _, name := range names {
 			at := all.Contexts[name]
+
+			// Marshaling strings and booleans cannot fail.
 			doc, _ := json.Marshal(map[string]any{
 				"name":         name,
 				"current":      name == all.Current,
 				"user":         at.User,
-				"server":       at.Server, // of strings it never fails
+				"server":       at.Server,
 				"organization": at.Organization,
 				"environment":  at.Environment,
 			})

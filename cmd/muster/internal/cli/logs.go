@@ -96,7 +96,7 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 		"a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d", text)
 }
 
-// limitFlag adds the flag --limit, which newest reads.
+// limitFlag adds --limit, which requestNewest reads.
 func limitFlag(f *pflag.FlagSet) { f.Int("limit", 50, "how many, up to 1000") }
 
 // requestNewest requests as many records as --limit says, newest first.

@@ -158,7 +158,8 @@ func lifeCommands() []command {
 	}
 }
 
-// powerCommands returns the commands that start and stop machines.
+// powerCommands returns the commands that start and stop machines. With --wait, each waits until the machine has
+// reached the state listed for its verb.
 func powerCommands() (all []command) {
 	for _, power := range []struct {
 		verb, short string
@@ -308,8 +309,8 @@ func (m machine) failure() error {
 
 func isIdle(m machine) (bool, error) { return !m.isBusy(), m.failure() }
 
-// isReady also waits for the driver: the agent can enroll before its last call has returned, and until then other work
-// is refused.
+// isReady reports whether a host has finished provisioning, or returns an error if that failed. It also waits for the
+// platform's driver: the agent can enroll before the driver's last call returns, and other work is refused until then.
 func isReady(m machine) (bool, error) {
 	if m.host.State != model.HostError {
 		return m.host.State == model.HostReady && !m.isBusy(), nil

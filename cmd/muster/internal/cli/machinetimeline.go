@@ -18,6 +18,7 @@ type machineSteps struct {
 	seen map[int]model.MachineEntry
 }
 
+// next returns the entries of the machine's timeline that are new or have changed since the previous call.
 func (t *machineSteps) next(ctx context.Context) ([]model.MachineEntry, error) {
 	all, err := client.List[model.MachineEntry](ctx, t.cl, client.Op{Name: "host.machine.timeline.show", Params: t.host})
 	if err != nil {
@@ -41,9 +42,9 @@ func (t *machineSteps) next(ctx context.Context) ([]model.MachineEntry, error) {
 
 // stepLine formats an entry in columns of fixed width, so that later lines fit below it.
 func stepLine(e model.MachineEntry) string {
-	took := ""
+	duration := ""
 	if e.Result == model.StepDone || e.Millis > 0 {
-		took = (time.Duration(e.Millis) * time.Millisecond).Round(100 * time.Millisecond).String()
+		duration = (time.Duration(e.Millis) * time.Millisecond).Round(100 * time.Millisecond).String()
 	}
 
 	lines := strings.Split(e.Text, "\n")
@@ -60,7 +61,7 @@ func stepLine(e model.MachineEntry) string {
 	}
 
 	return strings.TrimSpace(fmt.Sprintf("%s  %-9s %-9s %7s  %s",
-		readableTime(model.FormatTime(e.Start)), e.Step, e.Result, took, strings.Join(lines, "\n    ")))
+		readableTime(model.FormatTime(e.Start)), e.Step, e.Result, duration, strings.Join(lines, "\n    ")))
 }
 
 // isTransient reports whether an error may end with the election of a leader or the restart of a node.
@@ -78,6 +79,7 @@ func provisionAndFollow(s *session, op client.Op) error {
 		}
 	}
 
+	// onMachine starts the provisioning, and with --wait calls this function on every poll.
 	err := onMachine(func(m machine) (bool, error) {
 		entries, _ := steps.next(s.ctx) // the next call returns what this one has missed
 		for _, e := range entries {

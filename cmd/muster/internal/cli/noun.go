@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// noun is the command for a type of objects. It has a subcommand for each standard route of the type.
+// noun generates the command for one type of object, such as "muster host". It gets a subcommand for each standard
+// route of the type.
 type noun struct {
 	model.Type
 	level func(s *session) (string, error) // returns the level of the objects from the flags; nil if there is only one
@@ -39,7 +40,7 @@ func nounCommands() []command {
 	return all
 }
 
-// typeCommand returns the command of the type with this name, which refuses some flags of its parent.
+// typeCommand returns the command for the named type of object. without lists the parent's flags that it rejects.
 func typeCommand(name string, without ...string) command {
 	c := nounOf(typeWhere(func(t model.Type) bool { return t.Name == name })).command()
 	c.without = without
@@ -63,7 +64,8 @@ func (n noun) command() command {
 // has reports whether the API has a route for a subcommand.
 func (n noun) has(verb string) bool { return routeNamed(n.Route+"."+verb, "").Built() }
 
-// verbs returns the subcommands that are the same for all types.
+// verbs returns the standard subcommands (list, show, create, update, delete and so on) for this type of object. It
+// omits those for which the API has no route.
 func (n noun) verbs() []command {
 	name := n.Command.Argument
 	cols := n.Command.Columns
@@ -122,7 +124,7 @@ func (n noun) verbs() []command {
 		{use: "unlock " + name, short: "Allow changes again"},
 	}
 
-	kept := all[:0]
+	available := all[:0]
 	for _, c := range all {
 		if !n.has(c.name()) {
 			continue
@@ -130,12 +132,13 @@ func (n noun) verbs() []command {
 
 		c.route = n.Route + "." + c.name()
 		c.level = n.level
-		kept = append(kept, c)
+		available = append(available, c)
 	}
 
+	// Editing works only if update accepts the same document that show returns.
 	if n.has("show") && n.has("update") &&
 		routeNamed(n.Route+".show", "").Response == routeNamed(n.Route+".update", "").Body {
-		kept = append(kept, command{
+		available = append(available, command{
 			use:     "edit " + name,
 			short:   "Change " + one + " in an editor",
 			long:    editHelp,
@@ -148,10 +151,10 @@ func (n noun) verbs() []command {
 	}
 
 	if n.Picture {
-		kept = append(kept, n.picture())
+		available = append(available, n.picture())
 	}
 
-	return kept
+	return available
 }
 
 // words returns what the help calls one object, with its article, and several.
@@ -237,6 +240,7 @@ func (n noun) createObject(s *session, doc map[string]any) error {
 		return err
 	}
 
+	// Strict makes the server reject fields that would have no effect, instead of only warning about them.
 	op := client.Op{Name: n.Route + ".create", Body: doc, Strict: true}
 	if err := n.fill(s, &op, nil); err != nil {
 		return err
@@ -266,6 +270,7 @@ func (n noun) updateObject(s *session, doc map[string]any) error {
 		op.Query = withParam(op.Query, "parts")
 	}
 
+	// Repeating an update that failed on hosts causes no new changes, so --wait must check the hosts themselves.
 	configuresHosts := slices.Contains([]string{"application", "file", "parameter", "setting"}, n.Name)
 	if s.peek("wait") == "true" && configuresHosts {
 		return n.updateAndExpect(s, op)
@@ -289,7 +294,7 @@ func (n noun) objectPath(s *session, doc map[string]any) ([]string, error) {
 	return path, nil
 }
 
-// withParam returns a query, which may be nil, with a parameter that is true.
+// withParam sets the parameter name to "true" in query, which may be nil, and returns the query.
 func withParam(query url.Values, name string) url.Values {
 	if query == nil {
 		query = url.Values{}
@@ -299,7 +304,7 @@ func withParam(query url.Values, name string) url.Values {
 	return query
 }
 
-// fill completes an operation on an object.
+// fill is like session.fill, but first sets the operation's level from the flags.
 func (n noun) fill(s *session, op *client.Op, path []string) (err error) {
 	if n.level != nil {
 		if op.Level, err = n.level(s); err != nil {
@@ -310,7 +315,8 @@ func (n noun) fill(s *session, op *client.Op, path []string) (err error) {
 	return s.fill(op, path)
 }
 
-// document returns the document in the file, with the fields set by flags.
+// document returns the request body for the verb "create" or "update": the document in --file, with its fields
+// overridden by the flags that the user passed.
 func (n noun) document(s *session, verb string) (map[string]any, error) {
 	doc, err := s.readDocument(n.Route + "." + verb)
 	if err != nil {
@@ -340,35 +346,37 @@ func (n noun) document(s *session, verb string) (map[string]any, error) {
 	return doc, err
 }
 
-// readDocument reads the document in the file of --file, in JSON or YAML. Without the flag it is empty. It refuses
-// parts that the route would not use, and masks that would become the secrets of a new object.
+// readDocument reads the JSON or YAML object in --file, as the request body for the named route. Without the flag, it
+// returns an empty map. It returns a usage error if the document has fields that the route would ignore, or if it would
+// create an object with a masked placeholder instead of a real secret.
 func (s *session) readDocument(route string) (map[string]any, error) {
 	path := s.text("file")
 	if path == "" {
 		return map[string]any{}, nil
 	}
 
-	b, err := s.readInput(path)
+	text, err := s.readInput(path)
 	if err != nil {
 		return nil, err
 	}
 
-	v, err := ordered.DecodeText(b)
+	value, err := ordered.DecodeText(text)
 	if err != nil {
 		return nil, usagef("%s: %s", path, err)
 	}
 
-	doc, ok := v.(*ordered.Object)
+	doc, ok := value.(*ordered.Object)
 	if !ok {
 		return nil, usagef("%s is neither JSON nor YAML of one object: begin with a field", path)
 	}
 
-	row := routeNamed(route, "")
-	if unused := model.UnusedParts(row.Body.Type, model.ToJSON(doc)); unused != nil {
+	target := routeNamed(route, "")
+	if unused := model.UnusedParts(target.Body.Type, model.ToJSON(doc)); unused != nil {
 		return nil, usagef("%s: %s", path, strings.Join(unused, "; "))
 	}
 
-	if masked := archive.MaskedFields("", doc); masked != nil && !row.IsUpdate() {
+	// In an update, a mask is fine: it means that the stored secret stays unchanged.
+	if masked := archive.MaskedFields("", doc); masked != nil && !target.IsUpdate() {
 		return nil, usagef("%s has a mask in place of %s: write the secret there, or get the document with --show-secrets",
 			path, strings.Join(masked, ", "))
 	}

@@ -24,12 +24,13 @@ func nounOf(t model.Type) noun {
 	return n
 }
 
-// extend adds the commands and flags that are specific to one type.
+// extend adds the subcommands and flags that are specific to one type of object to c, which already has the standard
+// subcommands. An added subcommand overrides a standard one with the same name.
 func (n noun) extend(c *command) {
 	cols := n.Command.Columns
 	name := n.Command.Argument
-	create := slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "create" })
-	plain := func(more func(f *pflag.FlagSet)) func(f *pflag.FlagSet) {
+	createIndex := slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "create" })
+	standardFlagsPlus := func(more func(f *pflag.FlagSet)) func(f *pflag.FlagSet) {
 		return func(f *pflag.FlagSet) {
 			n.flags(f)
 			more(f)
@@ -38,10 +39,11 @@ func (n noun) extend(c *command) {
 
 	switch n.Name {
 	case "organization":
-		// A new one has no hosts.
 		c.alias = "org"
-		c.sub[create].waits = waitsNot
-		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
+
+		// A new organization has no hosts to wait for.
+		c.sub[createIndex].waits = waitsNot
+		c.sub[createIndex].flags = standardFlagsPlus(func(f *pflag.FlagSet) {
 			f.Bool("populate", false, "create an environment, a platform, a distribution and an application, too")
 		})
 		c.sub = append(c.sub, organizationExport(), organizationImport(),
@@ -69,7 +71,7 @@ func (n noun) extend(c *command) {
 		c.alias = "app"
 		c.sub = append(c.sub, treeCommand(), collectionCommand(), libraryCommand())
 	case "platform":
-		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
+		c.sub[createIndex].flags = standardFlagsPlus(func(f *pflag.FlagSet) {
 			f.String("driver", "", "libvirt, agent (libvirt through the agent of a host), ec2, pxe, free, program.NAME, "+
 				"or the full name of a driver's class; implies --default")
 			settingFlag(f)
@@ -96,7 +98,7 @@ func (n noun) extend(c *command) {
 		addDHCPFlag(&c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })])
 		c.sub = append(c.sub, platformCommands(name)...)
 	case "distribution":
-		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
+		c.sub[createIndex].flags = standardFlagsPlus(func(f *pflag.FlagSet) {
 			f.String("flavor", "", "add the settings and the answer file of a flavor: see muster distribution flavor list")
 			f.Bool("default", true, "with --flavor: add the answer file and its parameters")
 			settingFlag(f)
@@ -105,7 +107,7 @@ func (n noun) extend(c *command) {
 
 		c.sub = append(c.sub, typeCommand("flavor"))
 	case "host":
-		c.sub[create].flags = plain(settingFlag)
+		c.sub[createIndex].flags = standardFlagsPlus(settingFlag)
 		c.alias = "hosts"
 		c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })].send = showHost
 		c.sub = slices.Concat(c.sub, hostCommands(), hostActions(), patchCommands(), fleetHostCommands(), pendingCommands())
@@ -136,6 +138,8 @@ func (n noun) extend(c *command) {
 	case "group":
 		c.in = []string{"env", "host"}
 		c.flags = noEnvironmentFlag
+
+		// Keep only two of the standard subcommands: list and show.
 		c.sub = append(groupCommands(n), c.sub[0], c.sub[1], typeCommand("invitation", "environment", "host"))
 	case "applicationkey":
 		c.sub = append(c.sub, command{
@@ -169,9 +173,9 @@ func (n noun) extend(c *command) {
 				long:  "The leader sends it within seconds; muster notification deliveries shows the result.",
 			})
 	case "job":
-		update := slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "update" })
-		c.sub[create].flags = plain(jobFlags)
-		c.sub[update].flags = plain(jobFlags)
+		updateIndex := slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "update" })
+		c.sub[createIndex].flags = standardFlagsPlus(jobFlags)
+		c.sub[updateIndex].flags = standardFlagsPlus(jobFlags)
 		c.sub = append(c.sub, jobCommands()...)
 	case "machine":
 		c.use = "operation"
@@ -205,7 +209,8 @@ func (n noun) extend(c *command) {
 	}
 }
 
-// groupCommands returns the commands for the members of groups.
+// groupCommands returns the commands that add, remove and list the members of permission groups. The API replaces a
+// group's whole member list, so add and remove read the list, modify it and write it back.
 func groupCommands(n noun) []command {
 	type member struct {
 		Username string `json:"username"`
@@ -228,6 +233,8 @@ func groupCommands(n noun) []command {
 				}
 				err := client.Modify(s.ctx, s.cl, show, op, func(old group) (any, error) {
 					users, err := changed(old.Users, member{s.args[1]})
+
+					// Send an empty list instead of null when the last member is removed.
 					return group{append([]member{}, users...)}, err
 				})
 				if err != nil || verb != "add" || s.on("dry-run") {
@@ -264,7 +271,8 @@ func groupCommands(n noun) []command {
 	}
 }
 
-// noteInvited tells the user if a name in a group is only invited, because it may be misspelled.
+// noteInvited prints a note if the named user was only invited to the group instead of added, because the name may be
+// misspelled.
 func noteInvited(s *session, show client.Op, name string) error {
 	var now model.Group
 	if err := s.cl.Call(s.ctx, show, &now); err != nil {

@@ -20,7 +20,9 @@ lost.`
 // runTimeout is the default of --timeout for a run, which may wait for reboots and windows.
 const runTimeout = 24 * time.Hour
 
-// runCommands returns the subcommands that start, show and control the runs of an orchestration or a pipeline.
+// runCommands returns the subcommands that start, show and control the runs of an orchestration (operations that hosts
+// perform one after another) or a pipeline (a sequence of orchestrations and webhooks). The API's routes call a run a
+// "context".
 func (n noun) runCommands() []command {
 	name := n.Command.Argument
 	one := n.Command.Noun
@@ -129,9 +131,11 @@ func (n noun) startRun(s *session) error {
 	return n.callRun(s, op)
 }
 
-// refreshPatchedHosts makes the hosts on which a run installs updates fetch their package index, as muster host patch
-// does. only is a selector that replaces the hosts of an orchestration, or "".
+// refreshPatchedHosts is called before an orchestration or pipeline starts. It makes the hosts on which the run will
+// install updates refresh their package index, as "muster host patch" does, so that the run uses current versions. If
+// only is not "", it is the selector to use instead of the orchestration's own hosts.
 func (n noun) refreshPatchedHosts(s *session, org, only string) error {
+	// Treat a single orchestration as a pipeline with one step.
 	steps := []model.Step{{Orchestration: s.args[0]}}
 	if n.Name == "pipeline" {
 		p, err := s.cl.GetPipeline(s.ctx, org, s.args[0], client.WithObfuscate(true))
@@ -154,6 +158,7 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 			continue
 		}
 
+		// A pipeline step's host groups override the orchestration's hosts.
 		if len(step.Hostgroups) > 0 {
 			o.Query = ""
 			o.Hostgroups = step.Hostgroups
@@ -175,7 +180,9 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 	return s.refreshUpdates(org, cmp.Or(only, strings.Join(selectors, " or ")))
 }
 
-// runOp returns an operation on the run in the arguments, or on the newest.
+// runOp returns the operation verb for a run of an orchestration or pipeline. The first argument names the
+// orchestration or pipeline, and the second is the run's ID. Without an ID, it picks the newest run, and returns a
+// NotFound error if there is none.
 func (n noun) runOp(s *session, verb string) (client.Op, error) {
 	op := client.Op{Name: n.Route + ".contexts." + verb}
 	args := s.args
@@ -215,7 +222,7 @@ func (n noun) controlRun(s *session, verb string) error {
 	return n.callRun(s, op)
 }
 
-// callRun calls an operation that responds with a run, and follows that with --wait.
+// callRun calls an operation that returns a run, and prints the run. With --wait, it follows the run until it ends.
 func (n noun) callRun(s *session, op client.Op) error {
 	var run runDocument
 	if err := s.cl.Call(s.ctx, op, &run); err != nil {
@@ -247,6 +254,7 @@ func runColumns() []model.Column {
 // showRuns lists the runs of an orchestration or a pipeline. With an ID, it prints the steps of that run. With --wait,
 // it follows that run, or the newest if there is no ID.
 func (n noun) showRuns(s *session) error {
+	// The API's routes call a run a "context".
 	if len(s.args) == 1 && !s.on("wait") {
 		return command{route: n.Route + ".contexts.list", list: true, columns: runColumns()}.call(s)
 	}
@@ -256,12 +264,12 @@ func (n noun) showRuns(s *session) error {
 		return err
 	}
 
-	f := &runFollower{s: s, noun: n, org: op.Params["org"], name: s.args[0], id: op.Params["ctx"]}
+	follower := &runFollower{s: s, noun: n, org: op.Params["org"], name: s.args[0], id: op.Params["ctx"]}
 	if s.on("wait") {
-		return f.follow()
+		return follower.follow()
 	}
 
-	run, steps, err := f.fetch(s.ctx)
+	run, steps, err := follower.fetch(s.ctx)
 	if err != nil {
 		return err
 	}
@@ -275,7 +283,7 @@ func (n noun) showRuns(s *session) error {
 		return err
 	}
 
-	f.noteEnd(run)
+	follower.noteEnd(run)
 	return nil
 }
 

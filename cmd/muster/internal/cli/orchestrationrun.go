@@ -25,7 +25,7 @@ type runDocument struct {
 	raw json.RawMessage
 }
 
-// UnmarshalJSON also keeps the text.
+// UnmarshalJSON decodes the run, and keeps a copy of the JSON for printing.
 func (d *runDocument) UnmarshalJSON(text []byte) error {
 	type plain runDocument
 	d.raw = slices.Clone(text)
@@ -90,6 +90,7 @@ func (f *runFollower) command(verb string) string {
 
 // summary returns the state of the run in one line.
 func (f *runFollower) summary(run runDocument) string {
+	// An orchestration's run has hosts and a pipeline's run has stages, so only one of these loops adds anything.
 	var states []model.RolloutState
 	for _, h := range run.HostQueues {
 		states = append(states, h.State)
@@ -106,9 +107,9 @@ func (f *runFollower) summary(run runDocument) string {
 		counts[state]++
 	}
 
-	parts := map[string]string{"orchestration": "hosts", "pipeline": "steps"}[f.noun.Name]
+	unit := map[string]string{"orchestration": "hosts", "pipeline": "steps"}[f.noun.Name]
 	text := fmt.Sprintf("run %s of %s %s: %s; %d of %d %s succeeded",
-		f.id, f.noun.Command.Noun, f.name, run.State, counts[model.RolloutSucceeded], len(states), parts)
+		f.id, f.noun.Command.Noun, f.name, run.State, counts[model.RolloutSucceeded], len(states), unit)
 	for _, state := range []model.RolloutState{model.RolloutFailed, model.RolloutCanceled, model.RolloutSkipped} {
 		if counts[state] > 0 {
 			text += fmt.Sprintf(", %d %s", counts[state], state)
@@ -173,8 +174,8 @@ func (f *runFollower) runOfStep(ctx context.Context, step model.StepContext) (ru
 	return run, err
 }
 
-// follow prints each step when it ends, until the run ends or stops, and returns the outcome as an error. While no node
-// responds or leads, it tries again.
+// follow polls a run of an orchestration or pipeline and prints each step when it ends, until the run ends or stops. It
+// returns an error unless the run succeeded. It keeps polling while the cluster is unreachable or has no leader.
 func (f *runFollower) follow() error {
 	f.succeeded = map[string]runDocument{}
 	f.printed = map[string]bool{}
@@ -185,12 +186,12 @@ func (f *runFollower) follow() error {
 			run, steps, err := f.fetch(ctx)
 			if err == nil {
 				line.clear()
-				now := f.printProgress(ctx, run, steps)
+				statusText := f.printProgress(ctx, run, steps)
 				if run.Status != model.RunRunning && run.Status != model.RunPaused {
 					return f.finish(run)
 				}
 
-				line.set(now)
+				line.set(statusText)
 			} else if ctx.Err() == nil && exitStatus(err) != exitUnreachable && model.CodeOf(err) != model.Unknown {
 				return err
 			}
@@ -297,6 +298,7 @@ func (f *runFollower) finish(run runDocument) error {
 	}
 
 	switch {
+	// ComodIT's status for a run that has completed is "stopped".
 	case run.Status != model.RunStopped:
 		return &statusError{status: exitTasksFailed, err: errors.New("the run has not completed")}
 	case run.Stages == nil && !slices.ContainsFunc(run.HostQueues, func(h model.HostQueue) bool {

@@ -44,27 +44,27 @@ mode 0600 once it is complete and checked. This needs an administrator of the or
 // archive is complete. Secrets are included only if a passphrase or recipients are specified to encrypt them.
 func exportOrganization(s *session) (err error) {
 	path := s.text("file")
-	seal := spec.ExportRequest{Recipients: s.list("recipient")}
+	request := spec.ExportRequest{Recipients: s.list("recipient")}
 	if path == "" {
 		return usagef("name the file: --file")
 	}
 
 	if file := s.text("passphrase-file"); file != "" {
-		if seal.Passphrase, err = readSecret(file); err != nil {
+		if request.Passphrase, err = readSecret(file); err != nil {
 			return err
 		}
 	}
 
-	left := 0
+	omittedSecrets := 0
 	err = s.writeOutput(path, func(f *os.File) error {
-		m := s.meter(f, "received")
-		err := s.cl.ExportOrganization(s.ctx, s.args[0], seal, m)
-		m.end()
+		progress := s.meter(f, "received")
+		err := s.cl.ExportOrganization(s.ctx, s.args[0], request, progress)
+		progress.end()
 		if err != nil {
 			return err
 		}
 
-		if left, err = checkArchive(f); err != nil {
+		if omittedSecrets, err = checkArchive(f); err != nil {
 			return fmt.Errorf("the file is incomplete, and was deleted: %w", err)
 		}
 
@@ -74,17 +74,17 @@ func exportOrganization(s *session) (err error) {
 		return err
 	}
 
-	if left > 0 {
-		s.note("%d secrets are not in the file: pass --passphrase-file or --recipient to include them", left)
+	if omittedSecrets > 0 {
+		s.note("%d secrets are not in the file: pass --passphrase-file or --recipient to include them", omittedSecrets)
 	}
 
 	_, err = fmt.Fprintln(s.w, path)
 	return err
 }
 
-// checkArchive reads an archive from the beginning, and seeks back. It returns the number of secrets that the archive
-// does not have.
-func checkArchive(f *os.File) (left int, err error) {
+// checkArchive reads an organization's archive to the end, to verify that it is complete, and then rewinds f. It
+// returns the number of secrets that the archive omits.
+func checkArchive(f *os.File) (omittedSecrets int, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return 0, fmt.Errorf("reading the file: %w", err)
 	}
@@ -98,13 +98,14 @@ func checkArchive(f *os.File) (left int, err error) {
 		file, err := r.Next()
 		if errors.Is(err, io.EOF) {
 			_, err = f.Seek(0, io.SeekStart)
-			return left, err
+			return omittedSecrets, err
 		}
 
 		if err != nil {
 			return 0, err
 		}
 
+		// A sealed archive includes its secrets in encrypted form, so none are omitted.
 		if r.Manifest.Sealed || !archive.IsDocument(file.Name) {
 			continue
 		}
@@ -114,11 +115,12 @@ func checkArchive(f *os.File) (left int, err error) {
 			return 0, fmt.Errorf("%s: %w", file.Name, err)
 		}
 
-		left += len(archive.MaskedFields("", doc))
+		omittedSecrets += len(archive.MaskedFields("", doc))
 	}
 }
 
-// openArchive opens an archive. For a directory, it creates a temporary archive, which closeFile deletes.
+// openArchive opens an organization's archive for import, and verifies that it is complete. If path is a directory, it
+// packs the directory into a temporary archive. The caller must call closeFile, which also deletes that archive.
 func (s *session) openArchive(path string) (f *os.File, closeFile func(), err error) {
 	info, err := os.Stat(path)
 	if err == nil && !info.IsDir() {
@@ -130,6 +132,7 @@ func (s *session) openArchive(path string) (f *os.File, closeFile func(), err er
 		return nil, nil, usageError(fmt.Errorf("reading the file: %w", err))
 	}
 
+	// No file was opened, so path is a directory.
 	if f == nil {
 		tree, err := sitedir.Read(path)
 		if err != nil {
@@ -184,20 +187,21 @@ not in the file, or cannot be decrypted, are listed, and must be set again. This
 // importOrganization creates an organization from an archive or a directory. The secrets in it are decrypted with
 // --passphrase-file or --identity-file. It reports the secrets that were not imported and the objects that were paused.
 func importOrganization(s *session) (err error) {
-	passphrase := s.text("passphrase-file")
-	identity := s.text("identity-file")
+	passphraseFile := s.text("passphrase-file")
+	identityFile := s.text("identity-file")
 	key := ""
-	if passphrase != "" && identity != "" {
+	if passphraseFile != "" && identityFile != "" {
 		return usagef("pass --passphrase-file or --identity-file, not both")
 	}
 
-	if from := passphrase + identity; from != "" {
-		if key, err = readSecret(from); err != nil {
+	// At most one of the two is set.
+	if keyFile := passphraseFile + identityFile; keyFile != "" {
+		if key, err = readSecret(keyFile); err != nil {
 			return err
 		}
 	}
 
-	if identity != "" {
+	if identityFile != "" {
 		key = identityOf(key)
 	}
 
@@ -212,10 +216,10 @@ func importOrganization(s *session) (err error) {
 		return fmt.Errorf("reading the file: %w", err)
 	}
 
-	m := s.meter(io.Discard, "sent")
-	result, err := s.cl.ImportOrganization(s.ctx, io.TeeReader(f, m), info.Size(),
+	progress := s.meter(io.Discard, "sent")
+	result, err := s.cl.ImportOrganization(s.ctx, io.TeeReader(f, progress), info.Size(),
 		client.WithName(s.text("name")), client.Unseal(key))
-	m.end()
+	progress.end()
 	if err != nil {
 		return err
 	}

@@ -66,12 +66,13 @@ func (p printer) byPath() bool { return strings.HasPrefix(p.form, formPath) }
 func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 	switch {
 	case p.whole():
+		// Print an empty list as [] instead of null.
 		return p.printValue(append([]json.RawMessage{}, items...))
 	case p.form == formCSV:
 		return p.printCSV(items, cols)
 	case p.form == "name":
-		for _, it := range items {
-			if _, err := fmt.Fprintln(p.w, field(parse(it), cols[0].Field)); err != nil {
+		for _, item := range items {
+			if _, err := fmt.Fprintln(p.w, field(parse(item), cols[0].Field)); err != nil {
 				return err
 			}
 		}
@@ -86,8 +87,8 @@ func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 		rows[0] = append(rows[0], col.Title)
 	}
 
-	for _, it := range items {
-		doc := parse(it)
+	for _, item := range items {
+		doc := parse(item)
 		cells := make([]string, len(cols))
 		for i, col := range cols {
 			cells[i] = oneLine(readableTime(field(doc, col.Field)))
@@ -129,7 +130,8 @@ func (p printer) printValue(v any) error {
 	return p.printDocument(doc)
 }
 
-// withAllColumns adds a column for each other plain field, in the order of the documents.
+// withAllColumns returns cols plus a column for every other scalar field of items, for -o wide. The added columns keep
+// the order of the fields in the documents.
 func withAllColumns(cols []model.Column, items []json.RawMessage) []model.Column {
 	cols = slices.Clone(cols)
 	have := map[string]bool{}
@@ -158,15 +160,16 @@ func withAllColumns(cols []model.Column, items []json.RawMessage) []model.Column
 	return cols
 }
 
-// printDocument prints JSON with indentation, as YAML with the same order of keys, or what a path selects.
+// printDocument prints a JSON document in the selected format: the values that a JSONPath selects, YAML with the keys
+// in the same order, or by default indented JSON.
 func (p printer) printDocument(doc []byte) error {
 	if path, ok := strings.CutPrefix(p.form, formPath); ok {
-		found, err := parseJSONPath(path)
+		parsed, err := parseJSONPath(path)
 		if err != nil {
 			return err
 		}
 
-		return found.print(p.w, doc)
+		return parsed.print(p.w, doc)
 	}
 
 	if p.form == "yaml" {
@@ -242,7 +245,8 @@ var notTextInYAML11 = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?i)^([yn]|yes|no|on|off|[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+(\.[0-9_]*)?)$`)
 })
 
-// yamlNode returns a decoded JSON value as YAML, with the same order of keys.
+// yamlNode converts a value from ordered.Decode to a YAML node, keeping the order of keys. Multiline strings become
+// literal blocks where possible, and strings that YAML 1.1 would read as booleans or numbers are quoted.
 func yamlNode(v any) *yaml.Node {
 	switch v := v.(type) {
 	case *ordered.Object:
@@ -261,10 +265,10 @@ func yamlNode(v any) *yaml.Node {
 		return n
 	case string:
 		n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: v}
-		switch lines := strings.Contains(v, "\n"); {
-		case lines && strings.TrimLeft(v, " \t\r\n") == v: // a block must not begin with blanks
+		switch multiline := strings.Contains(v, "\n"); {
+		case multiline && strings.TrimLeft(v, " \t\r\n") == v: // a block must not begin with blanks
 			n.Style = yaml.LiteralStyle
-		case lines, notTextInYAML11().MatchString(v):
+		case multiline, notTextInYAML11().MatchString(v):
 			n.Style = yaml.DoubleQuotedStyle
 		}
 
@@ -289,7 +293,8 @@ func parse(doc json.RawMessage) any {
 	return v
 }
 
-// field returns the text of a field for a cell.
+// field returns the value at a dot-separated path in a decoded JSON document, formatted for a table cell. It returns ""
+// if there is no such value.
 func field(v any, path string) string {
 	for name := range strings.SplitSeq(path, ".") {
 		m, ok := v.(map[string]any)
@@ -329,6 +334,7 @@ func cell(v any) string {
 				e = firstOf(m, "name", "username", "key")
 			}
 
+			// For an element that is not an object, m is nil and adds no suffix.
 			if s, ok := e.(string); ok {
 				texts = append(texts, s+map[bool]string{true: " (invited)"}[m["invited"] == true])
 			}
@@ -361,7 +367,7 @@ func firstOf(m map[string]any, names ...string) any {
 	return nil
 }
 
-// oneLine removes newlines, tabs and control characters from a string, with which names from other users could
+// oneLine replaces newlines, tabs and other control characters with spaces, so that text from other users cannot
 // manipulate the terminal.
 func oneLine(s string) string {
 	return strings.Map(func(r rune) rune {

@@ -84,7 +84,7 @@ func writeFile(path string, write func(f *os.File) error) error {
 	return atomicfile.Commit(f, target)
 }
 
-// writeWhole copies to out what write has written, once that has succeeded.
+// writeWhole lets write fill a temporary file, and copies that file to out only if write succeeds.
 func writeWhole(out io.Writer, write func(f *os.File) error) error {
 	f, err := os.CreateTemp("", "muster-output-*") // mode 0600
 	if err != nil {

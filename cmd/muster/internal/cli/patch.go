@@ -95,19 +95,20 @@ func readPatchArguments(s *session, a *model.HostAction) {
 	}
 }
 
-// refreshUpdates asks the hosts that match the selector q to refresh their package index, and waits for the connected
-// ones for up to refreshWait. Hosts that don't respond are named in a note, but don't cause an error.
-func (s *session) refreshUpdates(org, q string) error {
+// refreshUpdates asks the hosts that match the selector query to refresh their package index, and waits for the
+// connected ones for up to refreshWait. Hosts that don't respond are named in a note, but don't cause an error.
+func (s *session) refreshUpdates(org, query string) error {
+	// Use a client without --dry-run and --plan, because even a dry run needs a real refresh.
 	cl := s.cl.Direct()
 	var run spec.Run
 	err := cl.Call(s.ctx, client.Op{
 		Name:   "inventory.runs.create",
 		Params: map[string]string{"org": org},
-		Body:   spec.RunRequest{Command: model.DocumentUpdates, Q: q},
+		Body:   spec.RunRequest{Command: model.DocumentUpdates, Q: query},
 	}, &run)
 
 	if code := model.CodeOf(err); code == model.Invalid || code == model.Forbidden || code == model.NotFound {
-		return nil // the request for the plan has the better error
+		return nil // the caller's next request fails too, with a clearer error
 	} else if err != nil {
 		return fmt.Errorf("refresh the package indexes: %w", err)
 	}
@@ -120,6 +121,8 @@ func (s *session) refreshUpdates(org, q string) error {
 	err = cl.FollowRun(ctx, org, run.ID, false, func(p spec.RunProgress) (bool, error) {
 		last = p
 		status.set(fmt.Sprintf("refreshing the package index: %d of %d hosts", p.Answered, p.Hosts))
+
+		// Keep following while a connected host has yet to respond.
 		return p.State == model.RunOpen && p.Answered+p.Offline < p.Hosts, nil
 	})
 

@@ -16,28 +16,28 @@ import (
 // unchanged. Because the plan is an error, a command that sends several requests stops after the first, whose result
 // the others would need.
 func (s *session) printPlan(err error) error {
-	var tried *client.PlanError
-	if !errors.As(err, &tried) {
+	var dryRun *client.PlanError
+	if !errors.As(err, &dryRun) {
 		return err
 	}
 
 	if s.whole() {
-		return s.printDocument(tried.Raw)
+		return s.printDocument(dryRun.Raw)
 	}
 
 	var b strings.Builder
 	switch {
-	case s.form == "name" && tried.Plan.Selected != nil:
-		for _, name := range tried.Plan.Selected {
+	case s.form == "name" && dryRun.Plan.Selected != nil:
+		for _, name := range dryRun.Plan.Selected {
 			fmt.Fprintln(&b, oneLine(name))
 		}
 	case s.form == "name":
-		for _, h := range tried.Plan.Hosts {
+		for _, h := range dryRun.Plan.Hosts {
 			fmt.Fprintf(&b, "%s/%s\n", oneLine(h.Environment), oneLine(h.Host))
 		}
 	default:
-		writePlan(&b, &tried.Plan)
-		writePlanID(&b, &tried.Plan)
+		writePlan(&b, &dryRun.Plan)
+		writePlanID(&b, &dryRun.Plan)
 	}
 
 	_, err = io.WriteString(s.w, b.String())
@@ -53,6 +53,7 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 		return
 	}
 
+	// These types have internal names that users would not recognize.
 	nouns := map[string]string{
 		"applicationkey":      "key",
 		"drift":               "drifted resource",
@@ -68,8 +69,9 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 	}
 
 	for _, o := range p.Objects {
-		noun, did, _ := strings.Cut(o.Kind, ".")
-		fmt.Fprintf(b, "%s would be %s: %d\n", cmp.Or(nouns[noun], noun), did, o.Count)
+		// A kind looks like "host.created".
+		noun, verb, _ := strings.Cut(o.Kind, ".")
+		fmt.Fprintf(b, "%s would be %s: %d\n", cmp.Or(nouns[noun], noun), verb, o.Count)
 	}
 
 	writePlanHosts(b, p)
@@ -100,8 +102,9 @@ func someHosts(hosts []string) string {
 	return fmt.Sprintf("%s and %d more", someHosts(hosts[:named]), len(hosts)-named)
 }
 
-// writePlanHosts formats the part of a plan that concerns hosts: the waves and gates, the changes, and the hosts that
-// would be skipped or fail. Hosts with the same steps are printed together.
+// writePlanHosts formats the part of a dry run's plan that concerns hosts: the waves in which they would be changed,
+// the gates (approvals and maintenance windows) that would delay the request, the changes, and the hosts that would be
+// skipped or fail. Hosts with the same steps are printed together.
 func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	if p.Adoption != nil {
 		writeAdoption(b, p.Adoption)
@@ -153,7 +156,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	}
 }
 
-// groupsBy collects the groups that have the same text, in the order of their first.
+// groupsBy partitions groups into sets for which textOf returns the same text, in order of first appearance.
 func groupsBy(groups []model.PlanGroup, textOf func(model.PlanGroup) string) (sets [][]model.PlanGroup) {
 	var texts []string
 	for _, g := range groups {
@@ -194,13 +197,15 @@ func hostsOfGroups(groups []model.PlanGroup) (hosts []string) {
 // is printed once for all groups. hosts supplies the warnings about individual hosts.
 func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model.PlanHost) {
 	names := hostsOfGroups(groups)
+
+	// All groups have the same steps, so the first one represents them.
 	for i, change := range groups[0].Changes {
-		which := fmt.Sprintf("change %d", change.OrderNum)
+		label := fmt.Sprintf("change %d", change.OrderNum)
 		if len(names) > 1 {
-			which = fmt.Sprintf("the same on %d hosts", len(names))
+			label = fmt.Sprintf("the same on %d hosts", len(names))
 		}
 
-		fmt.Fprintf(b, "\n%s: %s, %s\n", someHosts(names), which, oneLine(change.Description))
+		fmt.Fprintf(b, "\n%s: %s, %s\n", someHosts(names), label, oneLine(change.Description))
 		if change.Risk != "" {
 			fmt.Fprintf(b, "  %s\n", oneLine(change.Risk))
 		}

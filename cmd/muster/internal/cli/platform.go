@@ -25,6 +25,8 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 			machines[o.Instance] = o.Name
 		} else if s.form == formTable {
 			o.ID = ""
+
+			// Name a volume after the machine that it belongs to.
 			if machines[o.Instance] != "" && o.Instance != "" {
 				o.Name = machines[o.Instance] + path.Ext(o.Name)
 			}

@@ -31,27 +31,27 @@ func askSecret(ctx context.Context, in io.Reader, prompt io.Writer, what string)
 	return strings.TrimSuffix(line, "\r"), err
 }
 
-// askText reads the user's input. On a terminal, it prints the prompt what and reads one line without echo. Otherwise
-// it reads up to most bytes from in. If ctx ends first, it restores the terminal and returns errCanceled. The blocked
+// askText reads the user's input. On a terminal, it writes label to prompt and reads one line without echo. Otherwise
+// it reads up to maxBytes from in. If ctx ends first, it restores the terminal and returns errCanceled. The blocked
 // read cannot be interrupted, so its goroutine lives until the process exits.
-func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, most int64) (string, error) {
+func askText(ctx context.Context, in io.Reader, prompt io.Writer, label string, maxBytes int64) (string, error) {
 	type answer struct {
 		b   []byte
 		err error
 	}
 
-	read := func() ([]byte, error) { return io.ReadAll(io.LimitReader(in, most)) }
-	leave := func() {}
+	read := func() ([]byte, error) { return io.ReadAll(io.LimitReader(in, maxBytes)) }
+	restoreTerminal := func() {}
 	if f, ok := in.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		before, err := term.GetState(int(f.Fd()))
+		oldState, err := term.GetState(int(f.Fd()))
 		if err != nil {
 			return "", fmt.Errorf("look at the terminal: %w", err)
 		}
 
-		fmt.Fprintf(prompt, "%s: ", what)
+		fmt.Fprintf(prompt, "%s: ", label)
 		defer fmt.Fprintln(prompt)
 		read = func() ([]byte, error) { return term.ReadPassword(int(f.Fd())) }
-		leave = func() { _ = term.Restore(int(f.Fd()), before) }
+		restoreTerminal = func() { _ = term.Restore(int(f.Fd()), oldState) }
 	}
 
 	result := make(chan answer, 1)
@@ -62,7 +62,7 @@ func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, m
 
 	select {
 	case <-ctx.Done():
-		leave()
+		restoreTerminal()
 		return "", errCanceled
 	case a := <-result:
 		if a.err != nil {

@@ -43,15 +43,15 @@ data directories. Never start a lost node with its old directory: two such nodes
 // recoverNode implements "muster cluster recover", for use after a majority of nodes is permanently lost. After
 // confirmation, it rewrites a stopped node's data directory so that the node is the only member of its cluster.
 func recoverNode(s *session) error {
-	data := s.text("data")
+	dataDir := s.text("data")
 	address := s.text("cluster")
-	name, err := nodeIn(data)
+	name, err := nodeIn(dataDir)
 	if err != nil {
 		return err
 	}
 
 	if given := s.text("name"); given != "" && given != name {
-		return usagef("%s is the directory of the node %s, not of %s", data, name, given)
+		return usagef("%s is the directory of the node %s, not of %s", dataDir, name, given)
 	}
 
 	if address != "" {
@@ -66,9 +66,9 @@ func recoverNode(s *session) error {
 		return err
 	}
 
-	done, err := cluster.Recover(s.ctx, cluster.Config{
+	result, err := cluster.Recover(s.ctx, cluster.Config{
 		Name:             name,
-		DataDir:          clusterDir(data),
+		DataDir:          clusterDir(dataDir),
 		ClusterAdvertise: address,
 		Version:          s.cmd.Root().Version,
 		Tables:           orchestrate.Tables(),
@@ -78,13 +78,13 @@ func recoverNode(s *session) error {
 	}
 
 	if s.whole() {
-		return s.printValue(done)
+		return s.printValue(result)
 	}
 
 	_, err = fmt.Fprintf(s.w,
 		"%s is now the only member of its cluster, with all up to index %d of %s, in epoch %d.\nNo longer members: %s.\n"+
 			"Start it, then let the others join again with a token and empty data directories.\n",
-		done.Node, done.Index, done.Time.Format(time.RFC3339), done.Epoch, strings.Join(done.Dropped, ", "))
+		result.Node, result.Index, result.Time.Format(time.RFC3339), result.Epoch, strings.Join(result.Dropped, ", "))
 	return err
 }
 

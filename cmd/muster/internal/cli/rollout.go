@@ -42,7 +42,7 @@ func (s *session) waves() url.Values {
 		}
 	}
 
-	// They are fields of the job.
+	// For these commands, the flags are stored in the job instead of being sent as parameters.
 	if path := s.cmd.CommandPath(); strings.HasSuffix(path, " job create") || strings.HasSuffix(path, " job update") {
 		return url.Values{}
 	}
@@ -50,6 +50,7 @@ func (s *session) waves() url.Values {
 	return query
 }
 
+// rolloutCommand declares "muster rollout". A rollout is the set of changes that one request causes on hosts.
 func rolloutCommand() command {
 	control := func(verb, short, long string) command {
 		return command{
@@ -162,7 +163,7 @@ func setPeriod(op *client.Op) {
 // listRollouts implements "muster rollout list". It reads pages of rollouts, newest first, until it has as many as
 // --limit specifies. A limit of 0 reads all.
 func listRollouts(s *session) error {
-	const page = 500
+	const pageSize = 500
 	op := client.Op{Name: "rollouts.list"}
 	limit, err := s.cmd.Flags().GetInt("limit")
 	if err != nil {
@@ -176,9 +177,9 @@ func listRollouts(s *session) error {
 	setPeriod(&op)
 	var all []model.Rollout
 	for more := true; more; {
-		op.Query.Set("limit", strconv.Itoa(page))
+		op.Query.Set("limit", strconv.Itoa(pageSize))
 		if limit != 0 {
-			op.Query.Set("limit", strconv.Itoa(min(limit-len(all), page)))
+			op.Query.Set("limit", strconv.Itoa(min(limit-len(all), pageSize)))
 		}
 
 		var list spec.List[model.Rollout]
@@ -196,6 +197,7 @@ func listRollouts(s *session) error {
 		op.Query.Set("cursor", list.Cursor)
 	}
 
+	// Copy the number of failed hosts to the top level, where the FAILED column reads it.
 	items := make([]json.RawMessage, len(all))
 	for i, ro := range all {
 		items[i] = model.ToJSON(struct {
@@ -228,6 +230,7 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 		return op, err
 	}
 
+	// Actions lists what the user can currently do with a rollout.
 	recent = slices.DeleteFunc(recent, func(ro model.Rollout) bool {
 		return verb != "" && !slices.Contains(ro.Actions, verb)
 	})
@@ -324,6 +327,7 @@ func (s *session) notePausedRollouts(response []byte) error {
 // showRollout implements "muster rollout show". With --wait, it first waits for the rollout, prints it even if it
 // failed, and returns its outcome.
 func showRollout(s *session) error {
+	// The empty verb selects the newest rollout if there is no ID.
 	op, err := s.rolloutOp("rollouts.show", "")
 	if err != nil {
 		return err
@@ -335,8 +339,8 @@ func showRollout(s *session) error {
 		outcome = s.waitForRollout()
 	}
 
-	var p model.RolloutProgress
-	if err := s.cl.Call(s.ctx, op, &p); err != nil {
+	var progress model.RolloutProgress
+	if err := s.cl.Call(s.ctx, op, &progress); err != nil {
 		if outcome != nil {
 			return outcome
 		}
@@ -345,7 +349,7 @@ func showRollout(s *session) error {
 	}
 
 	cols := columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description")
-	if err := s.printOne(model.ToJSON(p), cols); err != nil {
+	if err := s.printOne(model.ToJSON(progress), cols); err != nil {
 		return err
 	}
 
@@ -354,18 +358,18 @@ func showRollout(s *session) error {
 		return outcome
 	}
 
-	for _, line := range rolloutDetails(p) {
+	for _, line := range rolloutDetails(progress) {
 		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
 			return err
 		}
 	}
 
-	s.noteNextSteps(p.Rollout)
+	s.noteNextSteps(progress.Rollout)
 	return nil
 }
 
-// rolloutDetails returns the lines below the table of a rollout: its progress, its waves, each distinct error with its
-// hosts, and what it is waiting for.
+// rolloutDetails returns the lines to print below a rollout's table: its progress, its waves (how many hosts are
+// changed together), each distinct error with its hosts, and what it is waiting for.
 func rolloutDetails(p model.RolloutProgress) []string {
 	lines := []string{"", progressText(p.Rollout)}
 	if p.Waves != (model.Waves{}) {
@@ -425,8 +429,9 @@ func (s *session) givenWaves() (model.Waves, error) {
 	}
 }
 
-// defaultWaves implements "muster rollout default". It shows or sets the organization's default waves. With
-// --environment or a flag for gates, it works on an environment instead.
+// defaultWaves implements "muster rollout default". It shows or sets the organization's default waves, which say how
+// many hosts a rollout changes together. With --environment, or with a flag for an environment's gates (approvals and
+// maintenance windows), it calls environmentDefaults instead.
 func defaultWaves(s *session) error {
 	if s.hasGateFlags() || s.cmd.Flags().Changed("environment") {
 		return environmentDefaults(s)
@@ -437,6 +442,7 @@ func defaultWaves(s *session) error {
 		return err
 	}
 
+	// The organization's secrets are not needed, and reading them would be audited.
 	op.Query.Set("obfuscate", "true")
 	var org model.Organization
 	if len(s.waves()) > 0 {
@@ -453,6 +459,7 @@ func defaultWaves(s *session) error {
 		return err
 	}
 
+	// Without a default, all hosts are changed together.
 	if org.Waves == (model.Waves{}) {
 		org.Waves.Batch = model.BatchAll
 	}

@@ -48,26 +48,27 @@ func rolloutOutputCommand() command {
 // showRolloutOutput implements "muster rollout output". It prints the stored output of a rollout's commands, grouped by
 // equal results, or with --follow streams the output until the rollout ends.
 func showRolloutOutput(s *session) error {
+	// The empty verb selects the newest rollout if there is no ID.
 	op, err := s.rolloutOp("rollouts.output.show", "")
 	if err != nil {
 		return err
 	}
 
-	f := s.newOutputFollower(op.Params["org"], op.Params["rollout"])
-	f.host = s.text("host")
+	follower := s.newOutputFollower(op.Params["org"], op.Params["rollout"])
+	follower.host = s.text("host")
 	if s.on("follow") {
-		f.stream = true
-		f.waitsForOffline = true
-		return f.follow(s.ctx)
+		follower.stream = true
+		follower.waitsForOffline = true
+		return follower.follow(s.ctx)
 	}
 
-	out, err := f.fetch(s.ctx, 0)
+	out, err := follower.fetch(s.ctx, 0)
 	if err != nil {
 		return err
 	}
 
 	if !s.tabular() {
-		return f.printDocument(out)
+		return follower.printDocument(out)
 	}
 
 	if len(out.Groups) == 0 {
@@ -76,9 +77,9 @@ func showRolloutOutput(s *session) error {
 		s.note("rollout %s: %s", op.Params["rollout"], oneLine(out.Command))
 	}
 
-	f.allNames = true
+	follower.allNames = true
 	for _, g := range out.Groups {
-		if err := f.printGroup(g); err != nil {
+		if err := follower.printGroup(g); err != nil {
 			return err
 		}
 	}
@@ -116,6 +117,8 @@ func (f *outputFollower) op(name string) client.Op {
 	return client.Op{Name: name, Params: f.params, Query: url.Values{}}
 }
 
+// fetch returns the rollout's output. If after is the Index of an earlier response, it asks only for newer results. 0
+// asks for all of them.
 func (f *outputFollower) fetch(ctx context.Context, after uint64) (out model.RolloutOutput, err error) {
 	op := f.op("rollouts.output.show")
 	if after > 0 {
@@ -195,7 +198,8 @@ func (f *outputFollower) handleOutput(
 	return err != nil, err
 }
 
-// mergeGroups adds the groups that have ended to earlier ones, and returns the others, too.
+// mergeGroups merges the finished groups into earlier, and returns the result along with the groups that have not
+// finished.
 func mergeGroups(earlier, groups []model.OutputGroup) (ended, open []model.OutputGroup) {
 	for _, g := range groups {
 		switch i := slices.IndexFunc(earlier, func(e model.OutputGroup) bool { return e.ID == g.ID }); {
@@ -211,7 +215,8 @@ func mergeGroups(earlier, groups []model.OutputGroup) (ended, open []model.Outpu
 	return earlier, open
 }
 
-// isDone reports whether nothing more is to be waited for.
+// isDone reports whether following should stop. That is the case once the rollout and all its commands have stopped
+// running, or when only offline hosts remain and the user doesn't want to wait for them.
 func (f *outputFollower) isDone(state model.RolloutState, open []model.OutputGroup) bool {
 	if state != model.RolloutRunning {
 		return !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return g.State == model.RolloutRunning })
@@ -228,7 +233,7 @@ func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGr
 	op := f.op("rollouts.live.show")
 	if f.stream && f.s.tabular() {
 		op.Query.Set("after", f.cursor)
-		_ = f.s.cl.Call(ctx, op, &live) // the results have the lines, too
+		_ = f.s.cl.Call(ctx, op, &live) // on error, the final results still include these lines
 	}
 
 	f.mu.Lock()
@@ -237,6 +242,7 @@ func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGr
 	f.cursor = cmp.Or(live.Cursor, f.cursor)
 	f.status.clear()
 	for _, l := range live.Lines {
+		// Skip hosts that have finished, because their output is printed from their result.
 		if !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return slices.Contains(g.Hosts, l.Host) }) {
 			continue
 		}
@@ -398,9 +404,9 @@ func (f *outputFollower) printDocument(out model.RolloutOutput) error {
 
 // finish prints the hosts that have no result yet and a summary of the rollout. For formats other than tables, it
 // prints the whole output now. It returns nil only if the rollout succeeded and the command ran on at least one host.
-func (f *outputFollower) finish(ctx context.Context, open []model.OutputGroup) error {
-	var p model.RolloutProgress
-	if err := f.s.cl.Call(ctx, f.op("rollouts.show"), &p); err != nil {
+func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGroup) error {
+	var progress model.RolloutProgress
+	if err := f.s.cl.Call(ctx, f.op("rollouts.show"), &progress); err != nil {
 		return err
 	}
 
@@ -419,26 +425,26 @@ func (f *outputFollower) finish(ctx context.Context, open []model.OutputGroup) e
 	defer f.mu.Unlock()
 
 	f.status.clear()
-	for _, g := range open {
+	for _, g := range unfinished {
 		f.s.note("%s", f.heading(g))
 	}
 
-	if p.Hosts > 1 || p.State != model.RolloutSucceeded {
-		f.s.note("%s", oneLine("rollout "+p.ID+": "+progressText(p.Rollout)))
-		f.s.noteNextSteps(p.Rollout)
+	if progress.Hosts > 1 || progress.State != model.RolloutSucceeded {
+		f.s.note("%s", oneLine("rollout "+progress.ID+": "+progressText(progress.Rollout)))
+		f.s.noteNextSteps(progress.Rollout)
 	}
 
 	switch {
-	case p.Counts.Failed > 0:
-		return failedError(p.Counts.Failed, "host")
-	case len(open) > 0 && (p.State == model.RolloutRunning || p.State == model.RolloutSucceeded):
+	case progress.Counts.Failed > 0:
+		return failedError(progress.Counts.Failed, "host")
+	case len(unfinished) > 0 && (progress.State == model.RolloutRunning || progress.State == model.RolloutSucceeded):
 		return &statusError{
 			status: exitWaitOver,
-			err:    fmt.Errorf("offline hosts run it if they return in time: see muster rollout output %s", p.ID),
+			err:    fmt.Errorf("offline hosts run it if they return in time: see muster rollout output %s", progress.ID),
 		}
-	case p.State != model.RolloutSucceeded:
+	case progress.State != model.RolloutSucceeded:
 		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
-	case p.Counts.Succeeded == 0:
+	case progress.Counts.Succeeded == 0:
 		return &statusError{status: exitTasksFailed, err: errors.New("it ran on no host")}
 	}
 

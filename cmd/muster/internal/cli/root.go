@@ -48,7 +48,9 @@ func refuseHelpOfProgram(cmd *cobra.Command) error {
 	return nil
 }
 
-// Root returns the command `muster` with all client commands and others. env returns environment variables.
+// Root returns the root command "muster" with all client commands. env looks up environment variables. others are
+// additional commands, such as "server". Each is added below the command that its "parent" annotation names, or else to
+// the root.
 func Root(version string, env func(string) string, others ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "muster",
@@ -88,7 +90,7 @@ func Root(version string, env func(string) string, others ...*cobra.Command) *co
 	return root
 }
 
-// refuseUnknownTopics makes muster help fail for what has no help. The default prints the help of the program.
+// refuseUnknownTopics makes "muster help" fail for an unknown topic. By default, cobra would print the general help.
 func refuseUnknownTopics(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	help, _, err := root.Find([]string{"help"})

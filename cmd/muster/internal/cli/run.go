@@ -86,10 +86,12 @@ func runsCommand() command {
 	}
 }
 
-// startRun implements "muster inventory run". It asks the selected hosts to execute an inventory command and prints
-// their responses. A dry run only lists the hosts.
+// startRun implements "muster inventory run". It asks the selected hosts to execute an inventory command (a named,
+// read-only report such as "facts" or "packages") and prints their responses. A dry run only lists the hosts.
 func startRun(s *session) (err error) {
 	request := spec.RunRequest{Command: s.text("command")}
+
+	// Without --command, the last argument is the command, and any argument before it is the host.
 	if last := len(s.args) - 1; request.Command == "" && last >= 0 {
 		request.Command = s.args[last]
 		s.args = s.args[:last]
@@ -137,6 +139,7 @@ func startRun(s *session) (err error) {
 func (s *session) runSelector(command string) (string, error) {
 	nodes := s.list("node")
 	switch {
+	// Count the ways in which hosts were specified. Any number of -n flags counts as one.
 	case len(s.args)+min(len(nodes), 1)+len(s.given("query")) != 1:
 		return "", usagef("which hosts? specify either HOST, or -q SELECTOR, or -n NAME, or -n all")
 	case len(s.args) == 1:
@@ -189,12 +192,12 @@ func (s *session) followRun(org, id string) error {
 	defer cancel()
 
 	status := newStatusLine(s.cmd.ErrOrStderr())
-	values := !s.on("summary") && s.form != "name"
+	withValues := !s.on("summary") && s.form != "name"
 	var last spec.RunProgress
 	var answers []spec.RunAnswer
-	err = s.cl.FollowRun(ctx, org, id, values, func(p spec.RunProgress) (bool, error) {
+	err = s.cl.FollowRun(ctx, org, id, withValues, func(p spec.RunProgress) (bool, error) {
 		status.clear()
-		collected, err := s.handleRunResponses(org, p.Answers, values)
+		collected, err := s.handleRunResponses(org, p.Answers, withValues)
 		answers = append(answers, collected...)
 		if err != nil {
 			return false, err
@@ -206,10 +209,14 @@ func (s *session) followRun(org, id string) error {
 
 		last = p
 		status.set(fmt.Sprintf("%d of %d answered, %d offline", p.Answered, p.Hosts, p.Offline))
+
+		// Returning true continues to follow the run.
 		return p.State == model.RunOpen && (s.on("wait") || p.Answered+p.Offline < p.Hosts), nil
 	})
 
 	status.clear()
+
+	// No progress was ever received, so there is nothing to summarize.
 	if last.ID == "" {
 		return err
 	}
@@ -244,7 +251,8 @@ func (s *session) handleRunResponses(
 	return collected, nil
 }
 
-// valueOfAnswer returns the value of a response. It fetches one for which the progress had no room.
+// valueOfAnswer returns the value of a host's response. It fetches the value separately if it was too large for the
+// progress report.
 func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
 	if a.Value != nil || a.Hidden || a.Version == 0 {
 		return a.Value
@@ -292,9 +300,10 @@ func (s *session) printRunAnswer(a spec.RunAnswer) error {
 // finishRun ends the output of an inventory run. It prints a summary for tables, or the collected responses for other
 // formats, and names the hosts that have not responded. It returns an error if the command failed on a host, or if the
 // run is neither open nor done.
-func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error {
-	for _, h := range p.Waiting {
-		missing := spec.RunAnswer{HostName: h.HostName, Command: p.Command, Status: "waiting"}
+func (s *session) finishRun(progress spec.RunProgress, answers []spec.RunAnswer) error {
+	// Add a row for each host that has not responded, so that the list covers all hosts.
+	for _, h := range progress.Waiting {
+		missing := spec.RunAnswer{HostName: h.HostName, Command: progress.Command, Status: "waiting"}
 		if h.Offline {
 			missing.Status = "offline"
 		}
@@ -305,28 +314,29 @@ func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error 
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATUS", "status", "VERSION", "version",
 		"EXIT", "exitStatus", "MS", "durationMs", "ERROR", "error", "VALUE", "value")
 	if s.tabular() {
-		s.note("%d of %d host(s) answered, %d failed", p.Answered, p.Hosts, p.Failed)
+		s.note("%d of %d host(s) answered, %d failed", progress.Answered, progress.Hosts, progress.Failed)
 	} else if err := printStructs(s, answers, cols); err != nil {
 		return err
 	}
 
-	if names := waitingNames(p, false); names != "" {
-		s.note("%d without a response: %s", p.Hosts-p.Answered-p.Offline, names)
+	if names := waitingNames(progress, false); names != "" {
+		s.note("%d without a response: %s", progress.Hosts-progress.Answered-progress.Offline, names)
 	}
 
-	if p.Offline > 0 {
-		s.note("%d offline: %s", p.Offline, waitingNames(p, true))
+	if progress.Offline > 0 {
+		s.note("%d offline: %s", progress.Offline, waitingNames(progress, true))
 	}
 
 	switch {
-	case p.State != model.RunOpen && p.State != model.RunDone:
-		return fmt.Errorf("the run is %s, and no longer waits for these hosts: see muster inventory runs list", p.State)
-	case p.Offline > 0:
-		s.note("they answer when they return: see muster inventory runs show %s", p.ID)
+	case progress.State != model.RunOpen && progress.State != model.RunDone:
+		return fmt.Errorf("the run is %s, and no longer waits for these hosts: see muster inventory runs list",
+			progress.State)
+	case progress.Offline > 0:
+		s.note("they answer when they return: see muster inventory runs show %s", progress.ID)
 	}
 
-	if p.Failed > 0 {
-		return failedError(p.Failed, "host")
+	if progress.Failed > 0 {
+		return failedError(progress.Failed, "host")
 	}
 
 	return nil

@@ -49,8 +49,8 @@ func selectorFlags(f *pflag.FlagSet) {
 	f.BoolP("yes", "y", false, "do not ask, even if the selector has bare words")
 }
 
-// selector returns a selector that is narrowed to the environment of -E. The default environment does not count, so
-// that a selector means the same everywhere.
+// selector narrows the selector text to the environment in -E. It ignores the default environment, so that a selector
+// means the same thing in every shell.
 func (s *session) selector(text string) string {
 	if env := s.text("environment"); env != "" {
 		return bothSelectors(text, model.Term("env", env))
@@ -59,8 +59,8 @@ func (s *session) selector(text string) string {
 	return text
 }
 
-// bothSelectors returns the selector of the hosts that match two selectors. If one is invalid it returns that one, for
-// its error.
+// bothSelectors returns a selector for the hosts that match both a and b. If one of them is invalid, it returns that
+// one unchanged, so that the server reports the error.
 func bothSelectors(a, b string) string {
 	parts := []string{a, b}
 	for i, text := range parts {
@@ -103,7 +103,7 @@ func (s *session) hostSelector() (string, error) {
 	return model.Term("id", host.UUID), err
 }
 
-// fleetOperation returns the operation of a route of the organization for a selector.
+// fleetOperation returns an operation for an organization-wide route, with query as its host selector.
 func (s *session) fleetOperation(route, query string) (client.Op, error) {
 	op := client.Op{Name: route}
 	if err := s.fill(&op, nil); err != nil {
@@ -114,7 +114,8 @@ func (s *session) fleetOperation(route, query string) (client.Op, error) {
 	return op, nil
 }
 
-// selectedHosts returns all hosts that a selector matches, and prints the server's warnings.
+// selectedHosts returns the hosts that a selector matches, and prints the server's warnings. It reads all pages, unless
+// the user passed --limit.
 func (s *session) selectedHosts(query string) (spec.HostList, error) {
 	op, err := s.fleetOperation("fleet.hosts.list", query)
 	if err != nil {
@@ -207,13 +208,15 @@ func ProtectSelectors(root *cobra.Command, args []string) []string {
 			flag = flags.Lookup(arg[2:])
 		case len(arg) == 2:
 			flag = flags.ShorthandLookup(arg[1:])
+		// The argument is a selector term unless it starts with a known short flag. -o needs a closer look, to tell
+		// -os:debian from -ojson.
 		case flags.ShorthandLookup(arg[1:2]) == nil,
 			arg[1] == 'o' && (printer{form: strings.TrimPrefix(arg[2:], "=")}).checkForm() != nil:
 			out[i] = " " + arg
 		}
 
 		if flag != nil && flag.NoOptDefVal == "" {
-			i++ // its value
+			i++ // skip the flag's value, which may start with a dash
 		}
 	}
 

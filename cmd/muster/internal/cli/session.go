@@ -152,17 +152,17 @@ func isListening(root string) bool {
 	return true
 }
 
-// clientOf returns a client for the API at root. It authenticates with an API key if there is one, else with a user and
-// a password file, else with the stored login. The client adds the command's dry run, plan and wave options to its
-// requests.
-func (s *session) clientOf(root string) (*client.Client, error) {
+// clientOf returns a client for the API at apiRoot, or for the stored login's server if that is "". It authenticates
+// with an API key if there is one, else with a user and a password file, else with the stored login. The client adds
+// the command's dry run, plan and wave options to its requests.
+func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 	query, err := s.writeParameters()
 	if err != nil {
 		return nil, err
 	}
 
 	cfg := client.Config{
-		URL:      root,
+		URL:      apiRoot,
 		User:     s.value("user"),
 		RetryFor: writeTimeout,
 		DryRun:   s.peek("dry-run") == "true",
@@ -172,31 +172,31 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 	}
 
 	cfg.Plan = s.peek("plan")
-	appkey := s.value("appkey-file")
-	password := ""
+	appKeyFile := s.value("appkey-file")
+	passwordFile := ""
 	if cfg.User != "" { // with a login, only some commands need the password
-		password = s.value("password-file")
+		passwordFile = s.value("password-file")
 	}
 
 	switch given := s.cmd.Flags().Changed; {
-	case appkey != "" && (given("user") || given("password-file")):
+	case appKeyFile != "" && (given("user") || given("password-file")):
 		return nil, usagef("an API key is used instead of a user: omit --user and --password-file, " +
 			"or --appkey-file and MUSTER_APPKEY_FILE")
-	case appkey != "":
-		cfg.AppKey, err = readSecret(appkey)
-	case cfg.User != "" && password == "":
+	case appKeyFile != "":
+		cfg.AppKey, err = readSecret(appKeyFile)
+	case cfg.User != "" && passwordFile == "":
 		return nil, usagef("specify the password of %s in a file: MUSTER_PASSWORD_FILE or --password-file", cfg.User)
 	case cfg.User != "":
-		cfg.Password, err = readSecret(password)
+		cfg.Password, err = readSecret(passwordFile)
 	default:
-		var at login
-		if at, err = s.loginAt(root); err == nil && at.Token == "" {
+		var stored login
+		if stored, err = s.loginAt(apiRoot); err == nil && stored.Token == "" {
 			return nil, usagef(
 				"no credentials: log in with muster login, or set MUSTER_USER and MUSTER_PASSWORD_FILE, or MUSTER_APPKEY_FILE")
 		}
 
-		cfg.URL = at.Server
-		cfg.JWT = at.Token
+		cfg.URL = stored.Server
+		cfg.JWT = stored.Token
 	}
 
 	if err != nil {

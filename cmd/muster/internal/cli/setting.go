@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
+// extendSetting adds the flags and subcommands of "muster setting" to c, beyond the standard ones that every type has.
 func extendSetting(n noun, c *command) {
 	c.in = []string{"env", "host", "app", "plat", "dist", "hg", "role"}
 	c.flags = func(f *pflag.FlagSet) {
@@ -189,8 +190,9 @@ func setSetting(s *session, op *client.Op) error {
 	case sources[0] == "hosts":
 		doc.Hosts = s.text("hosts")
 	default:
+		// --generate is the only source left. Atoi cannot fail, because --length is an integer flag.
 		doc.Generate, _ = strconv.Atoi(s.text("length"))
-		if s.on("generate") && doc.Generate == 0 { // the flag has parsed it
+		if s.on("generate") && doc.Generate == 0 {
 			return usagef("--length 0 would store nothing: specify a length")
 		}
 	}
@@ -200,7 +202,7 @@ func setSetting(s *session, op *client.Op) error {
 	return nil
 }
 
-// valueSources returns the given flags of setting set that make the value more than plain data.
+// valueSources returns which of --generate, --hosts and --secret the user passed to "muster setting set".
 func (s *session) valueSources() []string {
 	return slices.DeleteFunc([]string{"generate", "hosts", "secret"}, func(name string) bool {
 		return !s.cmd.Flags().Changed(name) || s.peek(name) == "false"
@@ -212,6 +214,7 @@ func (s *session) valueSources() []string {
 func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
 	s.on("secret") // marks the flag as used
 	if len(s.args) == 1 {
+		// The value "-" makes typedValue prompt or read standard input.
 		s.args = append(s.args, "-")
 	} else if s.args[1] != "-" {
 		s.note("warning: other users can read arguments: omit the secret, and type it or send it to standard input")
@@ -222,6 +225,7 @@ func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
 		return err
 	}
 
+	// A secret is a string, even if it looks like a number.
 	if !s.on("json") {
 		value = s.args[1]
 	}
@@ -238,14 +242,16 @@ func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
 
 func settingBody(doc model.Setting) any { return model.SettingBulk{Settings: &[]model.Setting{doc}} }
 
-// sealSetting encrypts the value on standard input with the organization's public key, and prints it for use in a site.
-// The result is bound to the setting's path, so it cannot be used for another key or level. Nothing is stored.
+// sealSetting encrypts the value on standard input with the organization's public key, and prints it for use in a
+// site's YAML files, which can then be kept in Git. The result is bound to the setting's path, so it cannot be used for
+// another key or level. Nothing is stored.
 func sealSetting(s *session) error {
 	level, err := settingLevel(s)
 	if err != nil {
 		return err
 	}
 
+	// This request is never sent. It only supplies the setting's path.
 	op := client.Op{Name: "settings.show", Level: level}
 	if err := s.fill(&op, s.args); err != nil {
 		return err
@@ -264,6 +270,7 @@ func sealSetting(s *session) error {
 		return err
 	}
 
+	// The value "-" makes readValue prompt or read standard input.
 	s.args = append(s.args, "-")
 	value, err := s.readValue()
 	if err != nil {
@@ -302,16 +309,17 @@ func sendSetting(s *session, op client.Op) error {
 
 	after := s.shownSetting(op)
 	if before == after && !s.rollout.HasChanges() {
-		s.expectDesiredState(op) // the same value may have failed before
+		s.expectDesiredState(op) // make --wait check the hosts, where this value may have failed before
 	}
 
 	if !s.tabular() {
 		return nil
 	}
 
+	// Print a specific confirmation instead of the generic one.
 	s.reported = true
 	change := before + " -> " + after
-	if before == after || s.on("secret") { // the old value may be the same
+	if before == after || s.on("secret") { // masked values cannot be compared
 		change = after
 	}
 
@@ -391,14 +399,16 @@ func (s *session) shownSetting(bulk client.Op) string {
 	return runewidth.Truncate(field(parse(doc), "value"), 40, "…")
 }
 
-// explain prints the value of a setting, and all candidates for it.
+// explain implements "muster setting explain". It prints a setting's effective value. A table is followed by the
+// candidates: the values at each level, and why they do or don't apply.
 func explain(s *session, op client.Op) error {
-	var whole json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
+	var response json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &response); err != nil {
 		return err
 	}
 
-	if err := s.printOne(whole, columns("KEY", "key", "VALUE", "value", "FROM", "from", "LINKS TO", "way")); err != nil ||
+	if err := s.printOne(response,
+		columns("KEY", "key", "VALUE", "value", "FROM", "from", "LINKS TO", "way")); err != nil ||
 		!s.tabular() {
 		return err
 	}
@@ -408,7 +418,7 @@ func explain(s *session, op client.Op) error {
 		Problem    string            `json:"problem"`
 	}
 
-	if err := json.Unmarshal(whole, &doc); err != nil {
+	if err := json.Unmarshal(response, &doc); err != nil {
 		return fmt.Errorf("reading the explanation: %w", err)
 	}
 

@@ -101,9 +101,10 @@ files:
       ${greeting} to ${_host.name}. Muster manages this machine.
 `
 
-// initSite implements "muster init". It writes a starter site, which consists of muster.yaml, one application and JSON
-// Schemas. It writes nothing if any of these files exists.
+// initSite implements "muster init". It writes a starter site, which is a directory that describes an organization:
+// muster.yaml, one application and JSON Schemas. It writes nothing if any of these files exists.
 func initSite(s *session) error {
+	// The directory is the optional argument, or else the current one.
 	dir := cmp.Or(append(s.args, ".")...)
 	abs, err := filepath.Abs(dir)
 	if err != nil {
@@ -111,6 +112,8 @@ func initSite(s *session) error {
 	}
 
 	org := cmp.Or(s.organization(), "acme")
+
+	// Name the site after its directory, if that is a valid name.
 	name := filepath.Base(abs)
 	if model.CheckName("site", name) != nil {
 		name = org
@@ -121,8 +124,8 @@ func initSite(s *session) error {
 		"applications/motd.yaml": []byte(applicationTemplate),
 	}
 
-	for _, of := range []string{"site", "application"} {
-		if files[".schema/"+of+".json"], err = sitedir.Schema(of); err != nil {
+	for _, kind := range []string{"site", "application"} {
+		if files[".schema/"+kind+".json"], err = sitedir.Schema(kind); err != nil {
 			return err
 		}
 	}
@@ -213,7 +216,9 @@ func checkTemplates(app *model.Application, contents map[string][]byte) error {
 	return nil
 }
 
-// compareSite compares a site with the server, whose tree is nil if the organization does not exist.
+// compareSite compares a site (a local directory with a muster.yaml) with the server's version of the organization,
+// which is nil if the organization does not exist. It asks the server which objects the site created earlier, because
+// only those may be pruned.
 func (s *session) compareSite(local, server *sitedir.Tree) (*sitedir.SiteComparison, error) {
 	var created, ofAnySite []string
 	if server != nil {
@@ -268,8 +273,8 @@ func (s *session) planSite(op client.Op) (*model.Plan, error) {
 	return nil, errors.New("the server has answered a dry run without a plan")
 }
 
-// applySite applies a site as one transaction, after creating its organization if necessary. It returns the differences
-// that it applied, or in a dry run would apply.
+// applySite applies a site (a local directory with a muster.yaml) to the server as one transaction, after creating its
+// organization if necessary. It returns the differences that it applied, or in a dry run would apply.
 func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 	hasPlanID := s.peek("plan") != ""
 	if c.newOrganization && hasPlanID {
@@ -287,6 +292,7 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		}
 	}
 
+	// Select drops the deletions unless --prune is set, and returns the secrets that would be deleted.
 	prunedSecrets := c.site.Select(s.on("prune"))
 	all := c.site.Differences
 	if s.on("dry-run") || s.whole() {
@@ -300,6 +306,7 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		return initial, nil
 	}
 
+	// Only a dry run gets here without an organization, and the server cannot plan for one that doesn't exist.
 	if c.newOrganization {
 		s.note("the organization does not exist yet, so no host would change")
 		return all, nil
@@ -339,9 +346,10 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 	return all, s.printApplied(all)
 }
 
-// checkPlan tries the request that applies a site, and prints the plan if --dry-run is set. It returns an error if the
-// request must not be sent: the server refuses it, a step is known to fail and --force is not set, or the user does not
-// confirm the deletion of secrets.
+// checkPlan sends op, the request that applies a site's configuration, as a dry run, and prints the resulting plan if
+// --dry-run is set. secrets lists the secrets that the request would delete. It returns an error if the request must
+// not be sent: the server refuses it, a step is known to fail and --force is not set, or the user does not confirm the
+// deletion of secrets.
 func (s *session) checkPlan(op client.Op, secrets []string) error {
 	p, err := s.planSite(op)
 	if err != nil && !strings.Contains(err.Error(), "nothing was done") {
@@ -432,8 +440,9 @@ func (s *session) printMarkdown(c comparison) error {
 	return refusal
 }
 
-// writeMarkdownPlan requests the plan for a site, and formats the section about hosts and the plan's ID. It returns the
-// reason why applying the site would be refused. A reviewer's lack of permission to plan is not such a reason.
+// writeMarkdownPlan requests a dry run of applying a site (a directory with a muster.yaml), and writes the effect on
+// hosts and the plan's ID to b, for a pull request comment. It returns the reason why applying the site would be
+// refused, or nil. A reviewer's lack of permission for the dry run is not such a reason.
 func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal error) {
 	var p *model.Plan
 	op, err := s.siteOp(c)
@@ -472,7 +481,8 @@ func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal e
 	return refusal
 }
 
-// writeBlock writes text as a code block that it cannot end. Two blocks fit a comment of GitHub.
+// writeBlock writes text as a Markdown code block, with a fence that does not occur in the text. It truncates the text
+// so that two blocks fit in a GitHub comment.
 func writeBlock(b *strings.Builder, text string) {
 	const most = 30_000
 	if len(text) > most {

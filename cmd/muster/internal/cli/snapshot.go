@@ -124,56 +124,58 @@ func saveSnapshot(s *session) error {
 // confirm by typing the start of the cluster's ID, and then uploads the keys from --key-file, if any, followed by the
 // snapshot.
 func restoreSnapshot(s *session) error {
-	ring, err := s.keyFile(s.text("key-file"))
+	keyring, err := s.keyFile(s.text("key-file"))
 	if err != nil {
 		return err
 	}
 
-	sum, _, err := readSnapshot(s.args[0], ring) // the cluster may have keys that the file lacks
+	sum, _, err := readSnapshot(s.args[0], keyring) // the cluster may have keys that the file lacks
 	if err != nil {
 		return err
 	}
 
-	var st spec.ClusterStatus
-	if err := s.cl.Call(s.ctx, client.Op{Name: "cluster.show"}, &st); err != nil {
+	var status spec.ClusterStatus
+	if err := s.cl.Call(s.ctx, client.Op{Name: "cluster.show"}, &status); err != nil {
 		return err
 	}
 
 	var members []string
-	for _, m := range st.Members {
-		members = append(members, m.Name)
+	for _, progress := range status.Members {
+		members = append(members, progress.Name)
 	}
 
-	name := st.Cluster[:min(8, len(st.Cluster))]
-	if err := s.confirm(name, fmt.Sprintf("This replaces everything in the cluster %s (%s) by its state of %s.",
-		name, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))); err != nil {
+	shortID := status.Cluster[:min(8, len(status.Cluster))]
+	if err := s.confirm(shortID, fmt.Sprintf("This replaces everything in the cluster %s (%s) by its state of %s.",
+		shortID, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))); err != nil {
 		return err
 	}
 
-	op := client.Op{Name: "cluster.snapshot.restore", Query: url.Values{"cluster": {st.Cluster}}}
+	// The ID makes the server refuse the request if it reaches another cluster than the one just confirmed.
+	op := client.Op{Name: "cluster.snapshot.restore", Query: url.Values{"cluster": {status.Cluster}}}
 	var keys []byte
-	if ring != nil {
-		keys = ring.Text()
+	if keyring != nil {
+		// The keys precede the snapshot in the request body, and this parameter says where they end.
+		keys = keyring.Text()
 		op.Query.Set("keys", strconv.Itoa(len(keys)))
 	}
 
-	f, err := openSnapshot(s.args[0], ring)
+	f, err := openSnapshot(s.args[0], keyring)
 	if err != nil {
 		return err
 	}
 	defer f.Close() //nolint:errcheck // read only
 
-	m := s.meter(io.Discard, "sent")
+	progress := s.meter(io.Discard, "sent")
 	var response bytes.Buffer
-	err = s.cl.Stream(s.ctx, op, io.MultiReader(bytes.NewReader(keys), io.TeeReader(f, m)),
+	err = s.cl.Stream(s.ctx, op, io.MultiReader(bytes.NewReader(keys), io.TeeReader(f, progress)),
 		int64(sum.Bytes)+int64(len(keys)), &response)
-	m.end()
+	progress.end()
 	if err != nil {
 		return err
 	}
 
 	s.note("the snapshot was restored; users and passwords now come from the snapshot")
-	if ring != nil && !ring.Has(st.Key.ID) {
+	if keyring != nil && !keyring.Has(status.Key.ID) {
 		s.note("%s does not open the snapshots that this cluster saves: run muster cluster key export on one of its nodes",
 			s.text("key-file"))
 	}
@@ -214,7 +216,8 @@ type summary struct {
 	Damage        string                     `json:"damage,omitempty"`
 }
 
-// openSnapshot opens a snapshot: a file, a checkpoint, a directory of Raft with one, or a backup that keys decrypt.
+// openSnapshot opens the snapshot at path for reading. path may be a snapshot file, a checkpoint or Raft snapshot
+// directory from a node's data directory, or an encrypted backup, which keys must decrypt.
 func openSnapshot(path string, keys *seal.Keyring) (io.ReadCloser, error) {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		r, err := cluster.OpenSnapshotDir(path)
@@ -264,7 +267,7 @@ func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys,
 	defer f.Close() //nolint:errcheck // read only
 
 	var sealed []*state.DataKeys
-	c, err := state.Inspect(f, func(r state.RawRow) error {
+	contents, err := state.Inspect(f, func(r state.RawRow) error {
 		d, ok, err := state.ParseDataKeys(r)
 		if ok {
 			sealed = append(sealed, d)
@@ -275,16 +278,16 @@ func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys,
 
 	sum := &summary{
 		File:          path,
-		Index:         c.Index,
-		Term:          c.Term,
-		Epoch:         c.Epoch,
-		Schema:        c.Schema,
-		SchemaVersion: c.SchemaVersion,
-		Time:          c.Time,
-		Bytes:         c.Bytes,
-		SHA256:        c.SHA256,
-		Rows:          c.Rows,
-		Tables:        c.Tables,
+		Index:         contents.Index,
+		Term:          contents.Term,
+		Epoch:         contents.Epoch,
+		Schema:        contents.Schema,
+		SchemaVersion: contents.SchemaVersion,
+		Time:          contents.Time,
+		Bytes:         contents.Bytes,
+		SHA256:        contents.SHA256,
+		Rows:          contents.Rows,
+		Tables:        contents.Tables,
 		Keys:          cluster.SnapshotKeys(sealed),
 	}
 	if err != nil {

@@ -88,9 +88,9 @@ func runSSH(s *session) error {
 // accepts [ACCOUNT@][ENVIRONMENT/]HOST, and names for OpenSSH such as Prod+web1.muster. Flags and defaults supply a
 // missing organization or environment.
 func (s *session) destination(text string) (account string, params map[string]string, err error) {
-	if at := strings.LastIndexByte(text, '@'); at >= 0 {
-		account = text[:at]
-		text = text[at+1:]
+	if index := strings.LastIndexByte(text, '@'); index >= 0 {
+		account = text[:index]
+		text = text[index+1:]
 	}
 
 	names := strings.SplitN(text, "/", 2)
@@ -109,9 +109,11 @@ func (s *session) destination(text string) (account string, params map[string]st
 	_ = s.text("organization")
 	_ = s.text("environment")
 	params = map[string]string{}
+
+	// names holds the last one to three of these. Flags and defaults supply the leading ones.
 	for i, param := range []string{"org", "env", "host"} {
-		if at := i + len(names) - 3; at >= 0 {
-			params[param] = names[at]
+		if index := i + len(names) - 3; index >= 0 {
+			params[param] = names[index]
 		} else if err := s.named(param, params); err != nil {
 			return "", nil, err
 		}
@@ -198,7 +200,7 @@ func (s *session) printSSHConfig() error {
 // execSSH runs OpenSSH's client for a host, with arguments after the host's name. If ssh fails, the returned error
 // carries its exit status and is not printed again.
 func (s *session) execSSH(account string, params map[string]string, arguments []string) error {
-	if _, err := s.hostKey(params); err != nil { // for a precise error and exit status
+	if _, err := s.hostKey(params); err != nil { // fail here, because ssh would hide the API's error
 		return err
 	}
 
@@ -223,6 +225,7 @@ func (s *session) execSSH(account string, params map[string]string, arguments []
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that it restores the terminal
 	err = cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		// ExitCode is -1 if a signal killed ssh.
 		return &statusError{status: max(exit.ExitCode(), exitFailed), err: err, printed: true}
 	} else if errors.Is(err, exec.ErrNotFound) {
 		return errors.New("the program ssh is missing: install OpenSSH's client")
@@ -262,6 +265,7 @@ func printJournal(s *session, op client.Op) error {
 		return err
 	}
 
+	// -nT tells ssh to read no input and to allocate no terminal.
 	arguments := []string{"-nT", "journalctl", "--no-pager", "--lines=" + strconv.FormatUint(uint64(lines), 10)}
 	for _, unit := range s.list("unit") {
 		arguments = append(arguments, quoteWord("--unit="+unit))

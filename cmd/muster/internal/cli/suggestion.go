@@ -10,8 +10,9 @@ import (
 // maxSuggestions is how many commands are suggested for an unknown one.
 const maxSuggestions = 3
 
-// refuseUnknownCommand checks the arguments of a command that only has subcommands. Its error suggests the commands of
-// that name elsewhere, or else those with a similar name.
+// refuseUnknownCommand is the argument check of a command that only groups subcommands, where any argument is an
+// unknown subcommand. The error suggests commands with that name elsewhere in the tree, or else ones with a similar
+// name.
 func refuseUnknownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil

@@ -19,9 +19,9 @@ const (
 )
 
 // printTable prints rows, which must have equal lengths, as aligned columns. Except with -o wide, it fits the table
-// into tableWidth: the last column is wrapped to at most lines lines, where 0 means no limit, and the other columns are
-// truncated.
-func (p printer) printTable(rows [][]string, lines int) error {
+// into tableWidth: the last column is wrapped to at most maxLines lines, where 0 means no limit, and the other columns
+// are truncated.
+func (p printer) printTable(rows [][]string, maxLines int) error {
 	if p.form == formCSV {
 		return p.writeCSV(rows)
 	}
@@ -34,6 +34,7 @@ func (p printer) printTable(rows [][]string, lines int) error {
 	}
 
 	if p.form != formWide {
+		// Two spaces separate the columns.
 		shrink(widths, tableWidth-2*(len(widths)-1))
 	}
 
@@ -45,7 +46,7 @@ func (p printer) printTable(rows [][]string, lines int) error {
 			line += runewidth.FillRight(runewidth.Truncate(cell, widths[i], "…"), widths[i]+2)
 		}
 
-		for i, part := range wrap(row[last], widths[last], lines) {
+		for i, part := range wrap(row[last], widths[last], maxLines) {
 			if i > 0 {
 				line = strings.Repeat(" ", runewidth.StringWidth(line))
 			}
@@ -58,30 +59,33 @@ func (p printer) printTable(rows [][]string, lines int) error {
 	return err
 }
 
-// shrink reduces widths in place until their sum is at most most. It narrows long columns first, then short ones such
-// as times, and last the first column, which holds the names.
-func shrink(widths []int, most int) {
+// shrink reduces widths in place until their sum is at most maxTotal. It narrows long columns first, then short ones
+// such as times, and last the first column, which holds the names.
+func shrink(widths []int, maxTotal int) {
 	sum := 0
 	for _, w := range widths {
 		sum += w
 	}
 
-	before := slices.Clone(widths)
-	excess := func(i int) int {
+	original := slices.Clone(widths)
+
+	// The column with the highest priority is narrowed next. Capping the priority protects a column until the others
+	// have shrunk to that cap.
+	priority := func(i int) int {
 		switch {
 		case i == 0:
 			return min(widths[0], minColumnWidth)
-		case before[i] <= shortColumn:
+		case original[i] <= shortColumn:
 			return min(widths[i], minColumnWidth+1)
 		}
 
 		return widths[i]
 	}
 
-	for ; sum > most; sum-- {
+	for ; sum > maxTotal; sum-- {
 		widest := 0
 		for i := range widths {
-			if excess(i) > excess(widest) {
+			if priority(i) > priority(widest) {
 				widest = i
 			}
 		}

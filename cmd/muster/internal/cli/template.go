@@ -180,7 +180,8 @@ func expandRequest(s *session, op *client.Op) error {
 	return err
 }
 
-// printExpansion prints the expanded application, by default as YAML.
+// printExpansion prints an application with its templates rendered for one host. By default it prints YAML without the
+// empty fields.
 func printExpansion(s *session, op client.Op) error {
 	var doc []byte
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {

@@ -59,7 +59,8 @@ func printTimeline(s *session, op client.Op) error {
 	}
 }
 
-// printEntries prints the entries of a timeline that were not printed like this before.
+// printEntries prints the timeline entries that are not in printed yet, and adds them. An entry whose text has changed
+// is printed again.
 func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]bool) error {
 	docs := []json.RawMessage{}
 	for _, e := range entries {
@@ -88,10 +89,10 @@ func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]
 // Additional lines of the message are indented below it.
 func timelineLine(e spec.TimelineEntry) string {
 	lines := strings.Split(strings.TrimSpace(e.Message), "\n")
-	took := ""
+	duration := ""
 	text := lines[0]
 	if e.Millis > 0 {
-		took = fmt.Sprintf("%.1fs", float64(e.Millis)/1000)
+		duration = fmt.Sprintf("%.1fs", float64(e.Millis)/1000)
 	}
 
 	if e.Attempt > 1 {
@@ -106,7 +107,7 @@ func timelineLine(e spec.TimelineEntry) string {
 		text += ", rollout " + e.Rollout
 	}
 
-	lines[0] = fmt.Sprintf("%s  %-12s  %-9s  %6s  %s", readableTime(e.Time), e.Kind, e.Result, took, text)
+	lines[0] = fmt.Sprintf("%s  %-12s  %-9s  %6s  %s", readableTime(e.Time), e.Kind, e.Result, duration, text)
 	for i := range lines {
 		lines[i] = oneLine(lines[i])
 	}

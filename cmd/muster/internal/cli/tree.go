@@ -16,7 +16,8 @@ type treeRow struct {
 	Object      any    `json:"object"`
 }
 
-// printTree calls a route that returns a tree. A table has a line for each object that rows returns for the tree.
+// printTree calls a route that returns objects nested by organization, environment and host. For tables and CSV, rows
+// flattens the tree into one line per object. Other formats print the response itself.
 func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, cols []model.Column) error {
 	var whole json.RawMessage
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
@@ -77,6 +78,7 @@ func settingTree(s *session, op client.Op) error {
 
 // settingRows flattens an organization's settings into one row per setting, each with the level that defines it.
 func settingRows(tree model.SettingTree) []treeRow {
+	// The arguments of rowsOf are the environment, the host and the owning object. They are "" above that level.
 	rows := rowsOf("", "", "", tree.Settings)
 	for _, p := range tree.Platforms {
 		rows = append(rows, rowsOf("", "", "platform "+p.Platform, p.Settings)...)

@@ -119,46 +119,47 @@ func changeWaitReason(changes []model.ChangeView) string {
 // noteFailures prints the errors of up to five failed tasks of a change, and returns how many tasks failed. Tasks that
 // were skipped because of an earlier failure are only counted in a summary line. If the change was undone as a whole,
 // it prints that report, and all tasks count as failed.
-func (s *session) noteFailures(ch model.ChangeView) (failed int) {
-	const shown = 5
+func (s *session) noteFailures(change model.ChangeView) (failed int) {
+	const maxShown = 5
 	skipped := 0
-	for _, t := range ch.Tasks {
-		if t.Status != model.TaskError {
+	for _, task := range change.Tasks {
+		if task.Status != model.TaskError {
 			continue
 		}
 
-		if t.OrderNum == 0 && strings.HasPrefix(t.Error, "undone") { // the report is about the whole change
-			for line := range strings.SplitSeq(t.Error, "\n") {
-				s.note("change %d: %s", ch.OrderNum, oneLine(line))
+		if task.OrderNum == 0 && strings.HasPrefix(task.Error, "undone") { // the report is about the whole change
+			for line := range strings.SplitSeq(task.Error, "\n") {
+				s.note("change %d: %s", change.OrderNum, oneLine(line))
 			}
 
-			return len(ch.Tasks)
+			return len(change.Tasks)
 		}
 
-		if failed > 0 && t.Error == model.SkippedText {
+		if failed > 0 && task.Error == model.SkippedText {
 			skipped++
 			continue
 		}
 
 		failed++
-		if failed <= shown {
-			s.note("%s", oneLine(fmt.Sprintf("change %d, task %d, %s: %s", ch.OrderNum, t.OrderNum, t.Description, t.Error)))
+		if failed <= maxShown {
+			s.note("%s",
+				oneLine(fmt.Sprintf("change %d, task %d, %s: %s", change.OrderNum, task.OrderNum, task.Description, task.Error)))
 		}
 	}
 
-	if failed > shown {
-		s.note("change %d: and %d more; muster change show lists all tasks", ch.OrderNum, failed-shown)
+	if failed > maxShown {
+		s.note("change %d: and %d more; muster change show lists all tasks", change.OrderNum, failed-maxShown)
 	}
 
 	if skipped > 0 {
-		s.note("change %d: later tasks that were skipped: %d", ch.OrderNum, skipped)
+		s.note("change %d: later tasks that were skipped: %d", change.OrderNum, skipped)
 	}
 
 	return failed
 }
 
-// waitForRollout waits for the changes that this command caused, on all hosts that the user may read, and prints a
-// summary. It returns an error if a change failed or the rollout did not reach all its hosts.
+// waitForRollout waits for the changes that this command caused (its rollout), on all hosts that the user may read, and
+// prints a summary. It returns an error if a change failed or the rollout did not reach all its hosts.
 func (s *session) waitForRollout() error {
 	return s.wait(func(ctx context.Context) error {
 		line := newStatusLine(s.cmd.ErrOrStderr())
@@ -256,9 +257,9 @@ func (s *session) noteWaves() {
 }
 
 // paceWrites returns a function to call between the requests of a command that changes objects one by one. If the flags
-// or the organization's default ask for waves, the function waits for the changes so far, and returns an error if the
-// command must stop. Without it, many requests for one host each would bypass the waves. paceWrites returns nil for
-// --batch all.
+// or the organization's default ask for waves (changing only some hosts at a time), the function waits for the changes
+// so far, and returns an error if the command must stop. Without it, many requests for one host each would bypass the
+// waves. paceWrites returns nil for --batch all.
 func (s *session) paceWrites(org string, line *statusLine) func() error {
 	if s.text("batch") == model.BatchAll {
 		return nil

@@ -43,6 +43,7 @@ func (m *server) serveAdmin() error {
 		return err
 	}
 
+	// Limit only the total number of connections. Every client is exempt from the limit per address.
 	ln = limits.NewListener(ln, adminConnections(openFilesLimit()), 0, func(netip.Addr) bool { return true })
 	m.admin = api.NewHTTPServer(m.adminHandler(), m.log)
 	go func() {

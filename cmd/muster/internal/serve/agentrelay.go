@@ -47,9 +47,10 @@ type agentQuestion struct {
 	Live     *liveQuestion    `json:"live,omitempty"`    // likewise
 }
 
-// handleQuery handles a JSON-encoded agentQuestion on the leader, and returns the JSON response. The question asks for
-// the machines that are waiting to enroll, for a rollout's live output, or for something from a host's agent. On a new
-// leader, handleQuery waits until the dispatcher has started or ctx ends.
+// handleQuery handles a JSON-encoded agentQuestion that another node has forwarded to the leader, and returns the JSON
+// response. The question asks for the machines that are waiting to enroll, for a rollout's live output, or for
+// something from a host's agent. Only the dispatcher, which holds the connections to agents, can answer, so on a new
+// leader handleQuery waits until it has started or ctx ends.
 func (d *agentRelay) handleQuery(ctx context.Context, question []byte) ([]byte, error) {
 	var q agentQuestion
 	if err := json.Unmarshal(question, &q); err != nil {
@@ -174,6 +175,7 @@ func (a agentAPI) Preview(ctx context.Context, hostID string, tasks []model.Task
 		return nil, err
 	}
 
+	// The agent is not trusted, so accept at most one prediction per step.
 	all, err := wire.Decompress[wire.Prediction](answer.Part, len(steps))
 	out := make([]api.Prediction, len(all))
 	for i, p := range all {

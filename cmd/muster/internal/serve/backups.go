@@ -66,6 +66,8 @@ func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 	}
 
 	b.size = func() int64 { return n.Stats().StateBytes }
+
+	// canLink tries to hard-link this file, to find out whether the snapshots share a file system with the state.
 	b.probe = filepath.Join(cfg.clusterDir(), "lock")
 	if b.dir == "" {
 		b.dir = filepath.Join(cfg.Data, "snapshots")
@@ -99,6 +101,7 @@ func (b *backups) run(ctx context.Context) {
 	_, _ = h.Write([]byte(b.name)) // a hash never fails
 	wait := time.Duration(h.Sum64() % uint64(b.interval/4+1))
 	if old := b.list(); len(old) > 0 {
+		// After a restart, continue the schedule from the newest snapshot.
 		wait = max(wait/4, b.interval-time.Since(old[len(old)-1].at))
 	}
 
@@ -116,14 +119,14 @@ func (b *backups) run(ctx context.Context) {
 }
 
 // runOnce writes one snapshot, deletes old ones, records the result for the status, and returns the delay until the
-// next attempt, which is at most a minute after a failure. It writes a self-contained file if one is due or hard links
-// don't work, and otherwise a checkpoint.
+// next attempt, which is at most a minute after a failure. The snapshot is usually a checkpoint, which is a cheap
+// directory of hard links to the live state. It is a self-contained file if one is due or hard links don't work.
 func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	status := *cmp.Or(b.last.Load(), &spec.Backup{})
 	_ = b.prune(time.Now()) // may make room if the settings have changed; errors are reported below
-	linked := b.canLink()
-	asFile := !linked || b.isFileDue(time.Now())
-	spaceErr := b.checkSpace(asFile, linked)
+	canLink := b.canLink()
+	asFile := !canLink || b.isFileDue(time.Now())
+	spaceErr := b.checkSpace(asFile, canLink)
 
 	// Log a full disk only once. The status keeps showing it.
 	if spaceErr != nil && !strings.HasPrefix(status.Error, pausedPrefix) {
@@ -132,13 +135,13 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 
 	// If a file doesn't fit, fall back to a checkpoint, which needs far less space. Give up only if that isn't possible
 	// either.
-	if spaceErr != nil && (!linked || b.checkSpace(false, linked) != nil) {
+	if spaceErr != nil && (!canLink || b.checkSpace(false, canLink) != nil) {
 		status.Error = spaceErr.Error()
 		b.last.Store(&status)
 		return min(b.interval, time.Minute)
 	}
 
-	done, err := b.write(ctx, asFile && spaceErr == nil)
+	written, err := b.write(ctx, asFile && spaceErr == nil)
 	if ctx.Err() != nil && err != nil {
 		return b.interval
 	}
@@ -155,10 +158,10 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	}
 
 	if err = cmp.Or(spaceErr, err); err != nil {
-		done.Error = err.Error()
+		written.Error = err.Error()
 	}
 
-	b.last.Store(done)
+	b.last.Store(written)
 	return b.interval
 }
 
@@ -179,9 +182,9 @@ func (b *backups) canLink() bool {
 	return errors.Join(os.MkdirAll(b.dir, 0o700), os.Link(b.probe, link), os.Remove(link)) == nil
 }
 
-// checkSpace returns an error if writing a snapshot would nearly fill the disk. asFile selects a file instead of a
-// checkpoint. linked says that the snapshots share a disk with the state, in which case a file must also leave the free
-// space below which the cluster refuses new data.
+// checkSpace returns an error if writing a snapshot would nearly fill the disk. asFile selects a self-contained file
+// instead of a checkpoint (a directory of hard links). linked says that the snapshots share a disk with the state, in
+// which case a file must also leave the free space below which the cluster refuses new data.
 func (b *backups) checkSpace(asFile, linked bool) error {
 	free, total, err := b.space(b.dir)
 	if err != nil {

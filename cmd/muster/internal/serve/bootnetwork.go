@@ -70,7 +70,8 @@ func (b bootNetwork) Report(ctx context.Context) (report provision.BootReport, e
 	return report, nil
 }
 
-// announce reports this node's service and its machines until ctx ends.
+// announce periodically reports this node's network boot address, own, and the unknown machines that it has seen to the
+// leader, until ctx ends.
 func (b bootNetwork) announce(ctx context.Context, own netip.AddrPort) {
 	for tick := time.Tick(bootReportInterval); ; {
 		report := provision.BootReport{Services: []netip.AddrPort{own}, Unknown: b.list.Report(time.Now()).Unknown}
@@ -128,8 +129,9 @@ func hasAccessKeys(r state.Reader, q url.Values) bool {
 		subtle.ConstantTimeCompare([]byte(q.Get("secret_key")), []byte(org.SecretKey)) == 1
 }
 
-// imageFor returns the boot CD image for a /gpxe request with the query q. The query must contain the access keys of an
-// organization that may use network boot. status is the HTTP status to send with err, and is meaningless if err is nil.
+// imageFor returns the CD image that boots a machine from this cluster over the network, for a /gpxe request with the
+// query q. The query must contain the access keys of an organization that may use network boot. status is the HTTP
+// status to send with err, and is meaningless if err is nil.
 func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, status int, err error) {
 	view, err := b.machines.View(ctx)
 	if err != nil {

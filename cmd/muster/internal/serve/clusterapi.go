@@ -38,8 +38,8 @@ type clusterAPI struct {
 const frequentElections = 4
 
 // Status returns the cluster's status as this node sees it, in the API's format. To the status from the cluster
-// package, it adds what only the server knows: the state of the bus and of backups, and warnings about them, unexported
-// keys and frequent elections.
+// package, it adds what only the server knows: the state of the bus (the AMQP brokers that agents connect to) and of
+// backups, and warnings about them, unexported keys and frequent elections.
 func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	st, err := c.n.Status(ctx)
 	if err != nil {
@@ -90,9 +90,9 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		out.Warnings = append(out.Warnings, w)
 	}
 
-	brokers := agents.BrokerProblems(c.n.Local())
-	out.Warnings = append(out.Warnings, brokers...)
-	out.Healthy = out.Healthy && len(brokers) == 0
+	brokerProblems := agents.BrokerProblems(c.n.Local())
+	out.Warnings = append(out.Warnings, brokerProblems...)
+	out.Healthy = out.Healthy && len(brokerProblems) == 0
 	out.Warnings = append(out.Warnings, c.m.cfg.Backup.warnings(c.n.Local(), time.Now())...)
 	if c.m.cfg.Backup.exportDue(st.Key) {
 		out.Warnings = append(out.Warnings,
@@ -127,19 +127,19 @@ func electionWarning(st *cluster.Status, multiplier int) string {
 
 // clusterMember converts a member's status to the API's format.
 func clusterMember(m cluster.MemberStatus) spec.ClusterMember {
-	s := "follower"
+	role := "follower"
 	switch {
 	case m.Leader:
-		s = "leader"
+		role = "leader"
 	case !m.Alive:
-		s = "unreachable"
+		role = "unreachable"
 	}
 
 	out := spec.ClusterMember{
 		Name:          m.Name,
 		Address:       m.ClusterAddr,
 		API:           m.APIAddr,
-		State:         s,
+		State:         role,
 		Voter:         m.Voter,
 		Healthy:       m.Healthy,
 		Problem:       m.Error,
@@ -326,8 +326,8 @@ func (c config) deletePreJoin() error {
 	return nil
 }
 
-// rejoin stops the core that runs the node old, and opens a new core that joins another cluster as boot specifies. The
-// API responds with 503 in the meantime.
+// rejoin moves a running server to another cluster. It stops the current core (the Raft node old and everything that
+// depends on it), and opens a new core that joins as boot specifies. The API responds with 503 in the meantime.
 //
 // The previous state is moved to preJoinDir, and is restored if joining fails. If even that fails, the server stops.
 // After a crash in between, prepareDataDir completes or reverts the join.
@@ -357,15 +357,16 @@ func (m *server) rejoin(ctx context.Context, old *cluster.Node, boot cluster.Boo
 		return errors.Join(fmt.Errorf("move the previous state: %w", err), m.reopen(ctx))
 	}
 
+	// The old core closed the port for agents when it stopped.
 	err := m.listenBus()
 	if err == nil {
 		m.core, err = m.openCore(ctx, boot)
 	}
 
 	if err != nil {
-		if back := errors.Join(os.RemoveAll(dir), os.Rename(aside, dir)); back != nil {
-			m.end(back)
-			return errors.Join(err, back)
+		if restoreErr := errors.Join(os.RemoveAll(dir), os.Rename(aside, dir)); restoreErr != nil {
+			m.end(restoreErr)
+			return errors.Join(err, restoreErr)
 		}
 
 		return errors.Join(err, m.reopen(ctx))
@@ -429,12 +430,13 @@ func (e enrollTokens) CreateEnrollToken(
 		return "", "", err
 	}
 
+	// The random bytes are the private key's seed, followed by the token's ID.
 	var raw [ed25519.SeedSize + 8]byte
 	if _, err := rand.Read(raw[:]); err != nil {
 		return "", "", err
 	}
 
-	t := wire.EnrollToken{
+	token := wire.EnrollToken{
 		ID:           hex.EncodeToString(raw[ed25519.SeedSize:]),
 		Seed:         raw[:ed25519.SeedSize],
 		CA:           e.pin(tx),
@@ -445,41 +447,41 @@ func (e enrollTokens) CreateEnrollToken(
 		Environment:  env.Name,
 	}
 
-	if _, err := enrollment.CreateEnrollToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey),
+	if _, err := enrollment.CreateEnrollToken(tx, envID, token.ID, token.PrivateKey().Public().(ed25519.PublicKey),
 		uses, expires, tx.Actor()); err != nil {
 		return "", "", err
 	}
 
-	return t.ID, t.String(), nil
+	return token.ID, token.String(), nil
 }
 
-// MachineToken returns the text of the enrollment token for a provisioned machine. Unlike CreateEnrollToken, it writes
-// nothing.
-func (e enrollTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string, error) {
-	keys, err := agents.KeysOf(r, i.OrgID)
+// MachineToken returns the text of the token with which the agent on a machine that Muster provisioned enrolls. Unlike
+// CreateEnrollToken, it writes nothing.
+func (e enrollTokens) MachineToken(r state.Reader, instance *model.InstanceRow) (string, error) {
+	keys, err := agents.KeysOf(r, instance.OrgID)
 	if err != nil {
 		return "", err
 	}
 
-	id, seed, err := instances.MachineToken(r, i.OrgID, i.ID)
+	id, seed, err := instances.MachineToken(r, instance.OrgID, instance.ID)
 	if err != nil {
 		return "", err
 	}
 
-	t := wire.EnrollToken{
+	token := wire.EnrollToken{
 		ID:         id,
 		Seed:       seed,
 		CA:         e.pin(r),
 		Key:        keys.Public.Signing,
 		Generation: keys.Public.Generation,
-		OrgID:      i.OrgID,
+		OrgID:      instance.OrgID,
 	}
 
 	// The token is returned without these names if the lookup fails.
-	if doc, err := document.Instance(r, i.OrgID, i.HostID); err == nil {
-		t.Organization = doc.Organization
-		t.Environment = doc.Environment
+	if doc, err := document.Instance(r, instance.OrgID, instance.HostID); err == nil {
+		token.Organization = doc.Organization
+		token.Environment = doc.Environment
 	}
 
-	return t.String(), nil
+	return token.String(), nil
 }

@@ -96,6 +96,7 @@ func defaultConfig(version string) config {
 // define registers every setting of `muster server` in s, with its default, help text and validation, and binds it to a
 // field of c. The validations run later, in settings.load.
 func (c *config) define(s *settings) {
+	// Without a host name, the default is empty and checkNode asks for --name.
 	host, _ := os.Hostname()
 	s.StringVar(&c.Name, "name", strings.ToLower(host),
 		"name of this node; it must be unique in the cluster and cannot be changed later")
@@ -237,6 +238,7 @@ func (c *config) defineDuties(s *settings) {
 		"the same on all nodes; the executable NAME provides the driver class program.NAME")
 	s.StringVar(&c.PlatformAllow, "platform-allow", "", platformAllowHelp)
 	s.check(func() error {
+		// platformReach validates every entry, whichever organization is passed.
 		_, err := c.platformReach("")
 		return err
 	})
@@ -389,6 +391,7 @@ func (c *config) checkLogin() error {
 		return errors.Join(errs...)
 	}
 
+	// The provider is created only to validate its settings, so it needs no client secret.
 	if _, err := c.OIDC.provider(nil); err != nil {
 		addErr("--oidc-issuer: %w", err)
 	}

@@ -59,7 +59,7 @@ type devAdmin struct {
 // out.
 func DevCommand(version string) *cobra.Command {
 	var nodes int
-	var data, httpAddr, level, packages, uiDir string
+	var dataDir, httpAddr, logLevel, packages, uiDir string
 	var simulate bool
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -79,7 +79,7 @@ no-such- fail.`,
 				return usagef("--nodes %d: specify 1 or 3", nodes)
 			}
 
-			logs, err := newNodeLog(cmd.ErrOrStderr(), level)
+			logs, err := newNodeLog(cmd.ErrOrStderr(), logLevel)
 			if err != nil {
 				return &usageError{err}
 			}
@@ -88,7 +88,7 @@ no-such- fail.`,
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP) // its terminal was closed
 			defer stop()
 
-			dir, err := filepath.Abs(data)
+			dir, err := filepath.Abs(dataDir)
 			if err != nil {
 				return err
 			}
@@ -113,9 +113,9 @@ no-such- fail.`,
 	cmd.Flags().StringVar(&packages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	cmd.Flags().StringVar(&uiDir, "ui-dir", os.Getenv("MUSTER_UI_DIR"), uiDirHelp)
 	cmd.Flags().IntVar(&nodes, "nodes", 1, "number of nodes: 1 or 3")
-	cmd.Flags().StringVar(&data, "data", "muster-dev", "directory for the state of all nodes")
+	cmd.Flags().StringVar(&dataDir, "data", "muster-dev", "directory for the state of all nodes")
 	cmd.Flags().StringVar(&httpAddr, "http", "127.0.0.1:8000", "address of the first node's REST API")
-	cmd.Flags().StringVar(&level, "log-level", "warn", "debug, info, warn or error")
+	cmd.Flags().StringVar(&logLevel, "log-level", "warn", "debug, info, warn or error")
 	return cmd
 }
 
@@ -300,6 +300,8 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		c.AgentPackages = d.packages
 		c.UIDir = d.uiDir
 		c.scratch = d.dir
+
+		// Let platforms use this machine's own libvirt.
 		c.PlatformAllow = "local"
 		if i == 0 {
 			c.HTTP = httpAddr
@@ -353,7 +355,7 @@ const devStartTimeout = 60 * time.Second
 // open starts the nodes and waits until all are ready. It starts n1 and all existing members before it waits, because
 // they need each other for a quorum. New nodes then join one at a time with a token.
 func (d *dev) open(ctx context.Context, cfgs []config) error {
-	ready, cancel := context.WithTimeoutCause(ctx, devStartTimeout,
+	readyCtx, cancel := context.WithTimeoutCause(ctx, devStartTimeout,
 		fmt.Errorf("the nodes did not become ready within %s", devStartTimeout))
 	defer cancel()
 
@@ -366,12 +368,12 @@ func (d *dev) open(ctx context.Context, cfgs []config) error {
 		}
 	}
 
-	if err := d.waitReady(ready); err != nil {
+	if err := d.waitReady(readyCtx); err != nil {
 		return err
 	}
 
 	for _, cfg := range joining {
-		token, err := d.members[0].core.cluster.CreateJoinToken(ready, time.Hour)
+		token, err := d.members[0].core.cluster.CreateJoinToken(readyCtx, time.Hour)
 		if err != nil {
 			return err
 		}
@@ -387,7 +389,7 @@ func (d *dev) open(ctx context.Context, cfgs []config) error {
 			return err
 		}
 
-		if err := d.waitReady(ready); err != nil {
+		if err := d.waitReady(readyCtx); err != nil {
 			return err
 		}
 	}
@@ -422,7 +424,7 @@ func (d *dev) waitReady(ctx context.Context) error {
 // sign-in code for the web interface. The first run also creates the organization, the environment and a reusable
 // enrollment token.
 func (d *dev) createContent(ctx context.Context) (devInfo, error) {
-	n := d.members[0].core.cluster
+	node := d.members[0].core.cluster
 	info := devInfo{
 		API:          apiURL(d.members[0]),
 		Bus:          "amqps://" + local(d.members[0].busLn.Addr()),
@@ -435,14 +437,14 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 		info.Nodes = append(info.Nodes, devNode{Name: m.cfg.Name, API: apiURL(m)})
 	}
 
-	admin, file, err := d.administrator(ctx)
+	adminID, passwordFile, err := d.administrator(ctx)
 	if err != nil {
 		return info, err
 	}
 
-	info.Admin = devAdmin{Username: adminName, PasswordFile: file}
-	err = n.Update(ctx, func(tx *state.Tx) error {
-		code, err := account.CreateSignInCode(tx, admin, tx.Now().Add(12*time.Hour))
+	info.Admin = devAdmin{Username: adminName, PasswordFile: passwordFile}
+	err = node.Update(ctx, func(tx *state.Tx) error {
+		code, err := account.CreateSignInCode(tx, adminID, tx.Now().Add(12*time.Hour))
 		info.Web = strings.TrimSuffix(info.API, "api") + "#code=" + code
 		return err
 	})
@@ -455,12 +457,12 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 		return info, nil
 	}
 
-	var text string
-	err = n.Update(ctx, func(tx *state.Tx) error {
+	var tokenText string
+	err = node.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor(adminName)
 		org, err := lookup.OrganizationByName(tx, info.Organization)
 		if model.CodeOf(err) == model.NotFound {
-			org, err = orchestrate.CreateOrganization(tx, model.Organization{Name: info.Organization}, admin, false)
+			org, err = orchestrate.CreateOrganization(tx, model.Organization{Name: info.Organization}, adminID, false)
 		}
 
 		if err != nil {
@@ -476,14 +478,15 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 			return err
 		}
 
-		_, text, err = enrollTokens{hubs: true}.CreateEnrollToken(tx, org.ID, env.ID, 0, time.Time{})
+		// 0 uses and the zero time make the token unlimited.
+		_, tokenText, err = enrollTokens{hubs: true}.CreateEnrollToken(tx, org.ID, env.ID, 0, time.Time{})
 		return err
 	})
 	if err != nil {
 		return info, fmt.Errorf("create the organization and its token: %w", err)
 	}
 
-	return info, atomicfile.Write(info.EnrollToken, []byte(text+"\n"))
+	return info, atomicfile.Write(info.EnrollToken, []byte(tokenText+"\n"))
 }
 
 // administrator waits for the first administrator. It returns the user's id and the file with the password.

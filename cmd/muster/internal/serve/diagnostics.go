@@ -38,8 +38,9 @@ const (
 	cpuProfile       = "cpu.pprof"
 )
 
-// handleMemberQuery implements cluster.Config.HandleMemberQuery. It handles a JSON-encoded memberQuery, which asks
-// either for one compressed file of a debug bundle, or for this node's log level after optionally changing it.
+// handleMemberQuery implements cluster.Config.HandleMemberQuery. It handles a JSON-encoded memberQuery from another
+// node, which asks either for one compressed file of a debug bundle (an archive of logs, metrics and profiles), or for
+// this node's log level after optionally changing it.
 func (m *server) handleMemberQuery(ctx context.Context, query []byte) ([]byte, error) {
 	var q memberQuery
 	if err := json.Unmarshal(query, &q); err != nil {
@@ -92,6 +93,7 @@ func (m *server) writeBundleFile(ctx context.Context, w *bytes.Buffer, q memberQ
 		w.Write(text)
 		return err
 	case "goroutines.txt":
+		// Level 1 prints text without the functions' arguments, which level 2 would include.
 		return pprof.Lookup("goroutine").WriteTo(w, 1)
 	case "heap.pprof":
 		return pprof.Lookup("heap").WriteTo(w, 0)

@@ -34,7 +34,8 @@ type pendingPage[T any] struct {
 // pendingPageBytes is the size at which a page ends. A message between nodes has at most 1 MiB.
 const pendingPageBytes = 512 << 10
 
-// page returns the encoded page of machines that the question asks for.
+// page returns, as JSON, the next page of the machines in all that are waiting to enroll: those whose code sorts after
+// q.After, up to about pendingPageBytes.
 func (q pendingQuestion) page(all []enrollment.Candidate) ([]byte, error) {
 	all = slices.DeleteFunc(all, func(c enrollment.Candidate) bool { return c.Code <= q.After })
 	slices.SortFunc(all, func(a, b enrollment.Candidate) int { return strings.Compare(a.Code, b.Code) })

@@ -74,8 +74,9 @@ func newDuties(cfg config, log *slog.Logger, opened <-chan *cluster.Node) *dutie
 	}
 }
 
-// list returns all of the server's duties, in the order in which they start. The cluster package runs them concurrently
-// while this node leads, and restarts any that fail. Their names appear in the log.
+// list returns the server's duties, which are the background tasks that only the leader runs, in the order in which
+// they start. The cluster package runs them concurrently while this node leads, and restarts any that fail. Their names
+// appear in the log.
 func (d *duties) list() []cluster.NamedDuty {
 	return []cluster.NamedDuty{
 		{Name: "first administrator", Run: d.firstAdministrator},
@@ -156,7 +157,8 @@ func (d *duties) onNode(run func(ctx context.Context, lead *cluster.Lead, n *clu
 	}
 }
 
-// planDeferred carries out deferred plans.
+// planDeferred is the duty that computes, host by host, the changes of requests that affect too many hosts to plan in
+// one transaction.
 func planDeferred(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return orchestrate.NewPlanner(lead).Work(ctx, waitPending(n, orchestrate.HasDeferredPlans))
 }
@@ -189,7 +191,7 @@ func (d *duties) actionWorld() rollout.World {
 	}
 }
 
-// deleteMarked deletes organizations and environments that are marked as being deleted.
+// deleteMarked is the duty that deletes the organizations and environments that are marked for deletion.
 func deleteMarked(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return orchestrate.NewDeleter(lead).Work(ctx, waitPending(n, orchestrate.DeletionPending))
 }
@@ -209,8 +211,9 @@ func waitPending(n *cluster.Node, pending func(state.Reader) bool) func(ctx cont
 // adminName is the name of the first administrator.
 const adminName = "admin"
 
-// firstAdministrator is the duty that creates the user admin in a cluster that has no users. A generated password is
-// written to disk before the user is committed, so a crash can't leave an account whose password nobody knows.
+// firstAdministrator is the leader's background task that creates the user admin in a cluster that has no users. It
+// then blocks until ctx ends. A generated password is written to disk before the user is committed, so a crash can't
+// leave an account whose password nobody knows.
 func (d *duties) firstAdministrator(ctx context.Context, lead *cluster.Lead) error {
 	view, err := lead.View(ctx)
 	if err != nil {
@@ -363,19 +366,19 @@ const (
 	hubMaxBackoff = 5 * time.Second
 )
 
-// hubs returns a function that lists the message brokers that the dispatcher must connect to. With --bus, that is the
-// one external broker. Otherwise it is the embedded hub of each current member, so the list changes with the
-// membership.
+// hubs returns a function that lists the AMQP brokers to which the dispatcher, which sends work to agents, must
+// connect. With --bus, that is the one external broker. Otherwise it is the broker embedded in each current member (its
+// hub), so the list changes with the membership.
 func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 	if d.cfg.Bus != "" {
-		at, err := url.Parse(d.cfg.Bus)
+		brokerURL, err := url.Parse(d.cfg.Bus)
 		if err != nil {
 			return nil, errors.New("--bus is not an address") // the parser's error could contain a password
 		}
 
-		h := []dispatch.Hub{{
+		external := []dispatch.Hub{{
 			Name:   "broker",
-			Title:  "the broker " + at.Host,
+			Title:  "the broker " + brokerURL.Host,
 			Remedy: "see that it runs, and check --bus, its password and the network",
 			Config: bus.Config{
 				URLs:       []string{d.cfg.Bus},
@@ -387,20 +390,20 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 
 		if password := d.cfg.secrets.bus; password != nil {
 			// Read the password for each login, so that it can be replaced without a restart.
-			h[0].Config.Login = func(context.Context) (string, string, error) {
-				return at.User.Username(), strings.TrimSpace(password.get()), nil
+			external[0].Config.Login = func(context.Context) (string, string, error) {
+				return brokerURL.User.Username(), strings.TrimSpace(password.get()), nil
 			}
 		}
 
-		return func() []dispatch.Hub { return h }, nil
+		return func() []dispatch.Hub { return external }, nil
 	}
 
 	return func() []dispatch.Hub {
 		// Hubs are reached over the cluster port, where mutual TLS authenticates the leader. So the URL is only a label, and
 		// no password is needed.
-		var hs []dispatch.Hub
+		var embedded []dispatch.Hub
 		for _, m := range n.Members() {
-			hs = append(hs, dispatch.Hub{
+			embedded = append(embedded, dispatch.Hub{
 				Name:   m.Name,
 				Title:  "the hub of " + m.Name,
 				Remedy: "see that the node runs and that its cluster port can be reached, or restart it",
@@ -414,7 +417,7 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 			})
 		}
 
-		return hs
+		return embedded
 	}, nil
 }
 

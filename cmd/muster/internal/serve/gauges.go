@@ -74,11 +74,11 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(g.descs[name], prometheus.GaugeValue, value, labels...)
 	}
 	m := g.server
-	n := g.node.Load()
-	leads := n != nil && n.IsLeader()
+	node := g.node.Load()
+	isLeader := node != nil && node.IsLeader()
 	set("build_info", 1, m.cfg.version)
-	set("cluster_has_leader", oneIf(n != nil && n.HasLeader()))
-	set("cluster_is_leader", oneIf(leads))
+	set("cluster_has_leader", oneIf(node != nil && node.HasLeader()))
+	set("cluster_is_leader", oneIf(isLeader))
 	free, size, spaceErr := storage.DiskSpace(m.cfg.Data)
 	if spaceErr == nil {
 		set("disk_free_bytes", float64(free))
@@ -96,16 +96,16 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 			prometheus.CounterValue, float64(stats.LoginsShed))
 	}
 
-	if n == nil {
+	if node == nil {
 		return
 	}
 
 	// Reading a row panics if this node lacks its key. That must not fail the whole scrape.
 	err := catchUnreadable(func() {
-		stats := n.Stats()
+		stats := node.Stats()
 		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"],
 			prometheus.CounterValue, float64(stats.LeaderChanges))
-		set("raft_applied_index", float64(n.Store().AppliedIndex()))
+		set("raft_applied_index", float64(node.Store().AppliedIndex()))
 		set("state_bytes", float64(stats.StateBytes))
 		if spaceErr == nil {
 			set("disk_needed_bytes", float64(storage.Needed(stats.StateBytes, size)))
@@ -120,8 +120,8 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		}
 
 		g.backups(set)
-		if leads {
-			g.collectLeader(n, set)
+		if isLeader {
+			g.collectLeader(node, set)
 		}
 	})
 	if err != nil {
@@ -153,8 +153,9 @@ func (g *gauges) backups(set setGauge) {
 // overdueAfter is how long a change is due before the log names its host. It is the threshold of the alert.
 const overdueAfter = 5 * time.Minute
 
-// collectLeader reports the gauges that describe the whole cluster: failure tolerance, the bus, agents, and the change
-// that has waited longest. Only the leader reports them, so that they aren't counted once per node.
+// collectLeader reports the gauges that describe the whole cluster: failure tolerance, the message bus, agents, and how
+// long the oldest change (a unit of work for an agent) has been ready without starting. Only the leader reports them,
+// so that they aren't counted once per node.
 func (g *gauges) collectLeader(n *cluster.Node, set setGauge) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()

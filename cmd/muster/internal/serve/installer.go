@@ -147,30 +147,37 @@ func (in installs) installer(r *http.Request, address string) deploy.Installer {
 		port = "443"
 	}
 
-	address = strings.TrimSuffix(strings.ToLower(address), ":"+port) // as curl sends it
-	public := strings.TrimSuffix(strings.TrimRight(in.cfg.PublicURL, "/"), "/api")
-	i := deploy.Installer{Dir: in.cfg.AgentPackages, Node: cmp.Or(public, scheme+address), Bus: list(in.cfg.PublicBusURL)}
+	// Normalize the address to the Host header that curl will send, so that the script and its checksum are the same
+	// when the machine downloads it.
+	address = strings.TrimSuffix(strings.ToLower(address), ":"+port)
+	publicRoot := strings.TrimSuffix(strings.TrimRight(in.cfg.PublicURL, "/"), "/api")
+	installer := deploy.Installer{
+		Dir:  in.cfg.AgentPackages,
+		Node: cmp.Or(publicRoot, scheme+address),
+		Bus:  list(in.cfg.PublicBusURL),
+	}
+
 	switch {
-	case len(i.Bus) > 0:
+	case len(installer.Bus) > 0:
 	case in.cfg.Bus != "":
 		// Drop the server's credentials from the URL. checkBus has validated it.
 		broker, _ := url.Parse(in.cfg.Bus)
-		i.Bus = []string{broker.Scheme + "://" + broker.Host + broker.EscapedPath()}
+		installer.Bus = []string{broker.Scheme + "://" + broker.Host + broker.EscapedPath()}
 	default:
-		own := in.ownHost(in.hub)
+		hubHost := in.ownHost(in.hub)
 
 		// If the client reached the API without a proxy, the host that it used also works for the hub. Behind NAT, the node's
 		// own address wouldn't.
-		direct := public == "" && r.Header.Get("X-Forwarded-For") == "" && cmp.Or(portOf(address), port) == portOf(in.api)
+		direct := publicRoot == "" && r.Header.Get("X-Forwarded-For") == "" && cmp.Or(portOf(address), port) == portOf(in.api)
 		if direct && hostOf(in.hub) == hostOf(in.api) {
-			own = hostOf(address)
+			hubHost = hostOf(address)
 		}
 
-		i.Bus = in.hubs(own)
-		i.Hubs = true
+		installer.Bus = in.hubs(hubHost)
+		installer.Hubs = true
 	}
 
-	return i
+	return installer
 }
 
 // hubs returns the URLs of all members' hubs, using ownHost for this node. It assumes that every hub listens on the

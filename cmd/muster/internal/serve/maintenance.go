@@ -19,12 +19,13 @@ const (
 	expiriesPerCleanup = 120 // times expireInterval
 )
 
-// cleanChanges is the duty that cleans up changes, the units of work sent to agents. It frequently expires changes
-// whose agents have been offline for too long, and occasionally deletes finished changes that are past their retention.
+// cleanChanges is the leader's background task that cleans up changes, the units of work sent to agents. It frequently
+// expires changes whose agents have been offline for too long, and occasionally deletes finished changes that are past
+// their retention. It runs until ctx ends or an error occurs.
 func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
-	work := orchestrate.NewChangeCleaner(lead, d.cfg.Changes, nil)
-	for n := 0; ; n++ {
-		expired, err := work.Expire(ctx)
+	cleaner := orchestrate.NewChangeCleaner(lead, d.cfg.Changes, nil)
+	for round := 0; ; round++ {
+		expired, err := cleaner.Expire(ctx)
 		if err != nil {
 			return err
 		}
@@ -33,8 +34,8 @@ func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 			d.log.Warn("changes expired: the agents of their hosts are away", "number", expired)
 		}
 
-		if n%expiriesPerCleanup == 0 {
-			dropped, err := work.DeleteOld(ctx)
+		if round%expiriesPerCleanup == 0 {
+			dropped, err := cleaner.DeleteOld(ctx)
 			if err != nil {
 				return err
 			}
@@ -151,7 +152,8 @@ func (d *duties) compactLogs(ctx context.Context, lead *cluster.Lead) error {
 	}
 }
 
-// waitForChunks waits until logs are to be compacted again.
+// waitForChunks waits until the logs should be compacted again: after compactLogsInterval, or earlier if too many
+// chunks are uncompressed. It returns nil when ctx ends.
 func waitForChunks(ctx context.Context, lead *cluster.Lead) error {
 	tick := time.NewTicker(compactLogsCheck)
 	defer tick.Stop()

@@ -116,6 +116,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 		return nil, err
 	}
 
+	// Both the API and the broker's login checks respond with 503 until openCore installs their handlers.
 	m.handler.Store(notReady())
 	m.busAuth.Store(notReady())
 	m.metrics = newMetrics(m)
@@ -215,7 +216,7 @@ func (m *server) closePorts() {
 	}
 }
 
-// end reports that the node stopped by itself. Only the first cause counts.
+// end reports that the node stopped by itself. Only the first cause is kept.
 func (m *server) end(err error) {
 	select {
 	case m.done <- err:
@@ -295,23 +296,26 @@ func (c config) prepareDataDir() error {
 	return nil
 }
 
-// openCore opens the cluster node, which joins a cluster if boot says so, and starts everything that depends on it: the
-// hub for agents, sessions, network boot, the REST API and scheduled snapshots. The HTTP port responds with 503 until
-// the API is installed. If a later step fails, openCore shuts the node down again.
+// openCore opens the Raft node, which joins a cluster if boot says so, and starts everything that depends on it: the
+// leader's background tasks (duties), the AMQP hub for agents, SSH sessions, network boot, the REST API and scheduled
+// snapshots. The HTTP port responds with 503 until the API is installed. If a later step fails, openCore shuts the node
+// down again.
 func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, error) {
 	m.handler.Store(notReady())
 
 	// The node needs its duties, and the duties need the node. Closing opened releases duties that start before Open
 	// returns.
 	opened := make(chan *cluster.Node, 1)
-	fresh := !m.cfg.isMember()
+	isNewMember := !m.cfg.isMember()
 	duties := newDuties(m.cfg, m.log, opened)
 	duties.installs = m.installs
 	duties.metrics = m.metrics
+
+	// The hub is created after the node, but the node's status callback may run before that.
 	var hubs atomic.Pointer[hub.Hub]
 	autopilot := m.cfg.Autopilot
 	autopilot.KeepDead = !m.cfg.RemoveDead
-	n, err := cluster.Open(ctx, cluster.Config{
+	node, err := cluster.Open(ctx, cluster.Config{
 		Name:             m.cfg.Name,
 		DataDir:          m.cfg.clusterDir(),
 		ClusterAddr:      m.cfg.Cluster,
@@ -344,13 +348,13 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	}
 
 	// The core outlives ctx, which may belong to a join request. core.shutdown ends it.
-	run, stop := context.WithCancel(context.WithoutCancel(ctx))
-	duties.streams = m.cfg.newStreams(run, n)
-	duties.node.Store(n)
+	coreCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	duties.streams = m.cfg.newStreams(coreCtx, node)
+	duties.node.Store(node)
 	close(opened)
-	c := &core{cluster: n, stop: stop}
-	policy := bus.NewPolicy(agentKeys{n}, bus.PolicyOptions{})
-	m.serveAgents(run, c, policy, duties.streams)
+	c := &core{cluster: node, stop: stop}
+	policy := bus.NewPolicy(agentKeys{node}, bus.PolicyOptions{})
+	m.serveAgents(coreCtx, c, policy, duties.streams)
 	hubs.Store(c.hub)
 	login, err := m.cfg.login()
 	allow, allowErr := m.cfg.webhookNetworks()
@@ -358,39 +362,39 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 
-	installs := m.installs(n)
-	machines := duties.queries(n)
-	sessions, err := m.serveSessions(run, c, duties.streams)
-	if err = errors.Join(err, m.serveBoot(run, c, machines, bootNetwork{n, &duties.boots})); err != nil {
+	installs := m.installs(node)
+	machines := duties.queries(node)
+	sessions, err := m.serveSessions(coreCtx, c, duties.streams)
+	if err = errors.Join(err, m.serveBoot(coreCtx, c, machines, bootNetwork{node, &duties.boots})); err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 
-	rest, err := api.New(api.Config{
+	apiServer, err := api.New(api.Config{
 		Login:       login,
 		Origins:     list(m.cfg.Origins),
-		Store:       n,
+		Store:       node,
 		Log:         m.log.With("part", "api"),
-		Cluster:     clusterAPI{m, n},
-		Snapshots:   snapshotAPI{n},
+		Cluster:     clusterAPI{m, node},
+		Snapshots:   snapshotAPI{node},
 		EnrollToken: m.cfg.enrollTokens().CreateEnrollToken,
 		Hooks:       webhook.NewSender(allow),
-		Agents:      agentAPI{n},
+		Agents:      agentAPI{node},
 		AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
-		LiveOutput:  agentAPI{n}.live,
-		Discovery:   discoveryAPI{n, m.cfg.enrollTokens(), installs},
+		LiveOutput:  agentAPI{node}.live,
+		Discovery:   discoveryAPI{node, m.cfg.enrollTokens(), installs},
 		InstallLine: installs.line,
 		Views:       views.OwnProgram(),
 		Fleet:       &duties.fleet,
 		Observer:    m.metrics.observer(),
 		Machines:    machines,
 		Platforms:   machines,
-		Consoles:    consoleAPI{machines, n},
+		Consoles:    consoleAPI{machines, node},
 		Sessions:    sessions,
-		Ready:       func(context.Context) error { return m.ready(n) },
-		Votes:       n.CheckVoter,
-		Leads:       n.IsLeader,
-		Age:         n.Age,
-		Stop:        m.stopping(run),
+		Ready:       func(context.Context) error { return m.ready(node) },
+		Votes:       node.CheckVoter,
+		Leads:       node.IsLeader,
+		Age:         node.Age,
+		Stop:        m.stopping(coreCtx),
 		PublicURL:   m.cfg.PublicURL,
 	})
 	if err != nil {
@@ -398,32 +402,34 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	}
 
 	// Everything is in place, so start handling requests.
-	duties.apiServer = rest
+	duties.apiServer = apiServer
 	close(duties.apiReady)
 	iso := &bootISO{cfg: m.cfg, machines: machines}
-	m.handler.Store(new(installs.handler(iso.handler(withWeb(rest.Handler(), m.cfg.UIDir)))))
-	c.wg.Go(m.attachAdmin(run, n, policy))
-	snapshots := newBackups(m.cfg, n, m.log.With("part", "snapshots"))
+	m.handler.Store(new(installs.handler(iso.handler(withWeb(apiServer.Handler(), m.cfg.UIDir)))))
+	c.wg.Go(m.attachAdmin(coreCtx, node, policy))
+	snapshots := newBackups(m.cfg, node, m.log.With("part", "snapshots"))
 	m.backups.Store(snapshots)
-	c.wg.Go(func() { snapshots.run(run) })
-	c.wg.Go(func() { logWarnings(run, n.Warnings, m.log) })
-	c.wg.Go(func() { duties.fleet.KeepWarm(run, n.Local) })
-	if fresh {
-		c.wg.Go(func() { m.cfg.deleteStalePassword(run, n.Local, m.log) })
+	c.wg.Go(func() { snapshots.run(coreCtx) })
+	c.wg.Go(func() { logWarnings(coreCtx, node.Warnings, m.log) })
+	c.wg.Go(func() { duties.fleet.KeepWarm(coreCtx, node.Local) })
+
+	// Nodes that form a cluster together may each have written a password file, but only one password is in use.
+	if isNewMember {
+		c.wg.Go(func() { m.cfg.deleteStalePassword(coreCtx, node.Local, m.log) })
 	}
 
 	c.wg.Go(func() {
 		select {
 		// The node stopped by itself, so stop the server too. A removed node must not start again with this directory.
-		case <-n.Done():
-			if err := n.Err(); err != nil {
+		case <-node.Done():
+			if err := node.Err(); err != nil {
 				if errors.Is(err, cluster.ErrRemoved) {
 					m.cfg.markLeft(m.log)
 				}
 
 				m.end(fmt.Errorf("the node stopped: %w", err))
 			}
-		case <-run.Done():
+		case <-coreCtx.Done():
 		}
 	})
 

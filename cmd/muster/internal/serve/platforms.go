@@ -57,32 +57,32 @@ func (c *config) machines() drivers.Set {
 	return drivers.Set{ByClass: realDrivers()}
 }
 
-// platformReach parses --platform-allow, and returns what the platforms of the named organization may access. An entry
-// applies to all organizations, unless it has the form ORGANIZATION=ENTRY. Every entry is validated, including those
-// for other organizations.
+// platformReach parses --platform-allow, and returns what the named organization's platforms (the providers on which it
+// creates machines) may access besides public addresses. An entry applies to all organizations, unless it has the form
+// ORGANIZATION=ENTRY. Every entry is validated, including those for other organizations.
 func (c *config) platformReach(organization string) (reach drivers.Reach, err error) {
 	for entry := range strings.SplitSeq(c.PlatformAllow, ",") {
 		entry = strings.TrimSpace(entry)
-		name, what, named := strings.Cut(entry, "=")
-		if !named {
-			name = organization
-			what = entry
+		entryOrg, target, hasPrefix := strings.Cut(entry, "=")
+		if !hasPrefix {
+			entryOrg = organization
+			target = entry
 		}
 
-		network, err := parseNetwork(what)
-		isProgram := strings.HasPrefix(what, drivers.ProgramPrefix) && what != drivers.ProgramPrefix
+		network, err := parseNetwork(target)
+		isProgram := strings.HasPrefix(target, drivers.ProgramPrefix) && target != drivers.ProgramPrefix
 		switch {
 		case entry == "":
-		case err != nil && what != "local" && what != "pxe" && !isProgram, named && name == "":
+		case err != nil && target != "local" && target != "pxe" && !isProgram, hasPrefix && entryOrg == "":
 			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: specify local, pxe, program.NAME, "+
 				"a network like 10.1.0.0/16 or an address, optionally after ORGANIZATION=", entry)
-		case name != organization: // valid, but for another organization
-		case what == "local":
+		case entryOrg != organization: // valid, but for another organization
+		case target == "local":
 			reach.Local = true
-		case what == "pxe":
+		case target == "pxe":
 			reach.NetworkBoot = true
 		case isProgram:
-			reach.Programs = append(reach.Programs, what)
+			reach.Programs = append(reach.Programs, target)
 		default:
 			reach.Networks = append(reach.Networks, network)
 		}
@@ -91,7 +91,7 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 	return reach, nil
 }
 
-// reachOf is platformReach for a configuration that was checked.
+// reachOf is like platformReach, but ignores the error, because the configuration was validated at startup.
 func (c *config) reachOf(organization string) drivers.Reach {
 	reach, _ := c.platformReach(organization)
 	return reach

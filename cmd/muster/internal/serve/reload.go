@@ -115,7 +115,7 @@ func (c config) openSecretFiles(log *slog.Logger) (secretFiles, error) {
 // coalesced if nobody is receiving.
 func watchHangups(logs *nodeLog, configured func() (string, error)) (hangups <-chan struct{}, stop func()) {
 	signals := make(chan os.Signal, 1)
-	passed := make(chan struct{}, 1)
+	notifications := make(chan struct{}, 1)
 	done := make(chan struct{})
 	signal.Notify(signals, syscall.SIGHUP)
 	go func() {
@@ -131,13 +131,13 @@ func watchHangups(logs *nodeLog, configured func() (string, error)) (hangups <-c
 			}
 
 			select {
-			case passed <- struct{}{}:
+			case notifications <- struct{}{}:
 			default:
 			}
 		}
 	}()
 
-	return passed, func() {
+	return notifications, func() {
 		signal.Stop(signals)
 		close(signals)
 		<-done

@@ -134,8 +134,9 @@ func (c s3Config) wait(last model.BackupRow, now time.Time) time.Duration {
 	return max(last.Tried.Add(pause).Sub(now), 0)
 }
 
-// uploadBackups is the duty that uploads encrypted snapshots to S3 at the configured interval. It records each attempt
-// in the state, so that a new leader continues the schedule and any node can report the result.
+// uploadBackups is the leader's background task that uploads encrypted snapshots to S3 at the configured interval,
+// until ctx ends. It records each attempt in the replicated state, so that a new leader continues the schedule and any
+// node can report the result. It does nothing if no bucket is configured.
 func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	if d.cfg.Backup.URL == "" {
 		return nil

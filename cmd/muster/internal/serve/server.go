@@ -35,8 +35,8 @@ func usagef(format string, args ...any) error { return &usageError{fmt.Errorf(fo
 // provisioning drivers; nil selects the standard set.
 func ServerCommand(version string, machines *drivers.Set) *cobra.Command {
 	cfg := config{version: version, drivers: machines}
-	all := &settings{}
-	var file string
+	options := &settings{}
+	var configFile string
 	cmd := &cobra.Command{
 		Use:   "server",
 		Short: "Run one orchestrator node",
@@ -62,11 +62,11 @@ bus-listen and MUSTER_BUS_LISTEN. Flags take precedence over the environment, an
 SIGHUP reads the log level from that file again, and the files with passwords and certificates. SIGUSR1 writes a
 debug bundle to DATA/bundle.tar.gz.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if file == "" {
-				file = os.Getenv("MUSTER_CONFIG")
+			if configFile == "" {
+				configFile = os.Getenv("MUSTER_CONFIG")
 			}
 
-			if err := all.load(file); err != nil {
+			if err := options.load(configFile); err != nil {
 				return &usageError{err}
 			}
 
@@ -83,7 +83,7 @@ debug bundle to DATA/bundle.tar.gz.`,
 			logs.log = logs.log.With("node", cfg.Name)
 
 			// SIGHUP reloads the log level and the secret files. SIGUSR1 writes a debug bundle.
-			hangups, stop := watchHangups(logs, func() (string, error) { return all.reread(file, "log-level") })
+			hangups, stop := watchHangups(logs, func() (string, error) { return options.reread(configFile, "log-level") })
 			defer stop()
 
 			bundles := make(chan os.Signal, 1)
@@ -97,9 +97,9 @@ debug bundle to DATA/bundle.tar.gz.`,
 		},
 	}
 
-	all.FlagSet = cmd.Flags()
-	cfg.define(all)
-	cmd.Flags().StringVar(&file, "config", "", "YAML file with any of these settings")
+	options.FlagSet = cmd.Flags()
+	cfg.define(options)
+	cmd.Flags().StringVar(&configFile, "config", "", "YAML file with any of these settings")
 	return cmd
 }
 
@@ -118,7 +118,9 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 
 	// Waiting for other nodes can take indefinitely, and must not hold up the machine's boot.
 	cfg.joining = func() { service.Ready("Looking for the other nodes") }
-	founder := !cfg.isMember() && cfg.Join == ""
+	createsCluster := !cfg.isMember() && cfg.Join == ""
+
+	// Tune the garbage collector: first for loading the state, and then for normal operation.
 	loaded := heap.Loading()
 	m, err := openServer(ctx, cfg, log)
 	loaded()
@@ -136,13 +138,13 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 	log.Info("the node is up", "api", m.httpLn.Addr().String(), "data", cfg.Data, "version", cfg.version)
 	service.SetProbe(m.probe)
 	go m.saveBundles()
-	starting, cancel := context.WithCancel(ctx)
+	startCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	// The first node of a new cluster reports readiness only once the administrator can log in.
 	go func() {
-		if founder {
-			m.waitForAdministrator(starting)
+		if createsCluster {
+			m.waitForAdministrator(startCtx)
 		}
 
 		service.Ready("Serving the REST API at " + m.httpLn.Addr().String())

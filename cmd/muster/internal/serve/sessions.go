@@ -29,6 +29,7 @@ func (m *server) serveSessions(ctx context.Context, c *core, streams *stream.Swi
 		DialNode: n.DialRecordings,
 		Members:  func() map[string]bool { return liveMembers(n) },
 		DiskFull: func() bool {
+			// The disk counts as full below 256 MiB or 5%, whichever is less.
 			free, total, err := storage.DiskSpace(dir)
 			return err == nil && free < min(256<<20, total/20)
 		},

@@ -101,23 +101,23 @@ func (s *settings) load(file string) error {
 		}
 
 		variable := envVarName(f.Name)
-		from := "configuration " + file
-		node, ok := values[f.Name]
+		source := "configuration " + file
+		node, found := values[f.Name]
 		delete(values, f.Name)
 		value := node.Value
-		if ok {
-			from = fmt.Sprintf("%s, line %d", from, node.Line)
+		if found {
+			source = fmt.Sprintf("%s, line %d", source, node.Line)
 		}
 
 		if v, set := os.LookupEnv(variable); set {
-			from = variable
+			source = variable
 			value = v
-			ok = true
+			found = true
 		}
 
-		if ok {
+		if found {
 			if err := f.Value.Set(value); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %q is not a valid value for --%s: %w", from, value, f.Name, err))
+				errs = append(errs, fmt.Errorf("%s: %q is not a valid value for --%s: %w", source, value, f.Name, err))
 			}
 		}
 	})

@@ -66,9 +66,9 @@ func (d *duties) dialHypervisor(ctx context.Context, a *model.Agent, vncPort int
 	return conn, nil
 }
 
-// serveAgents starts the embedded hub on the port for agents, and accepts the streams that other nodes forward from
-// their agents. With an external broker, the port carries only streams, and isn't open at all without
-// --public-stream-url.
+// serveAgents starts the embedded AMQP hub on the port for agents, and accepts the streams (byte connections to an
+// agent, such as SSH sessions) that other nodes forward from their agents. With an external broker, the port carries
+// only streams, and isn't open at all without --public-stream-url.
 func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticator, streams *stream.Switch) {
 	n := c.cluster
 	c.serve(ctx, m, "the forwarding of streams", func() error { return streams.ServePeers(ctx, n.StreamListener()) })
@@ -76,6 +76,7 @@ func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticato
 		return
 	}
 
+	// Without an authenticator, the hub refuses AMQP logins and only accepts streams.
 	if m.cfg.Bus != "" {
 		auth = nil
 	}

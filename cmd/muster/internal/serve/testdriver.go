@@ -147,11 +147,12 @@ func testDriver(
 	return nil
 }
 
-// loseResponses wraps d.Run to inject failures, and returns a drivertest.Subject.Cut. After a call with n, the nth
-// following driver call takes effect but reports an error. The function that it returns disarms the failure and reports
-// whether it happened. Status calls don't count, because their number varies.
+// loseResponses wraps d.Run to simulate lost responses, and returns the function for drivertest.Subject.Cut. After that
+// function is called with n, the nth following driver call takes effect but reports an error. It returns another
+// function, which disarms the failure and reports whether it happened. Status calls don't count, because their number
+// varies.
 func loseResponses(d *program.Driver) func(n int) func() bool {
-	left := 0
+	callsLeft := 0
 	run := d.Run
 	d.Run = func(ctx context.Context, verb string, request []byte) ([]byte, error) {
 		out, err := run(ctx, verb, request)
@@ -159,8 +160,8 @@ func loseResponses(d *program.Driver) func(n int) func() bool {
 			return out, err
 		}
 
-		left--
-		if left == 0 {
+		callsLeft--
+		if callsLeft == 0 {
 			return nil, errors.New("the response was lost")
 		}
 
@@ -168,10 +169,10 @@ func loseResponses(d *program.Driver) func(n int) func() bool {
 	}
 
 	return func(n int) func() bool {
-		left = n
+		callsLeft = n
 		return func() bool {
-			happened := left <= 0
-			left = 0
+			happened := callsLeft <= 0
+			callsLeft = 0
 			return happened
 		}
 	}
