@@ -20,7 +20,7 @@ const (
 	Absent  = "absent"
 )
 
-// ExitError says that an action's program ended with a status other than 0.
+// ExitError is the error for a program that exited with a nonzero status.
 type ExitError struct {
 	// Code is the exit status; 128 + signal number when a signal ended the program.
 	Code int
@@ -41,7 +41,8 @@ func (e *ExitError) Error() string {
 // Decode strictly decodes want into the struct that into points to, as collection.Unmarshal does.
 func Decode(want json.RawMessage, into any) error { return collection.Unmarshal(want, into) }
 
-// Ensure validates the value of attribute "ensure"; "" means Present.
+// Ensure validates the value of the attribute "ensure" and returns it. The empty string means Present. It returns an
+// error for a value that is not in known.
 func Ensure(word string, known ...string) (string, error) {
 	if word == "" {
 		return Present, nil

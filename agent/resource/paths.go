@@ -48,7 +48,8 @@ func (p *Paths) Set(id string, names []string) {
 	}
 }
 
-// index returns the ids by file, and a channel that is closed when that changes.
+// index maps each file to watch to the ids of its resources. It also returns a channel that is closed when Set changes
+// the files.
 func (p *Paths) index(ids []string) (map[string][]string, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -88,16 +89,17 @@ func (p *Paths) Watch(ctx context.Context, files Watcher, ids []string, changed 
 func (p *Paths) watchUntilUpdated(
 	ctx context.Context, files Watcher, ids []string, changed func(id string), restarted bool,
 ) error {
-	owners, updated := p.index(ids)
-	current, stop := context.WithCancel(ctx)
+	idsByFile, updated := p.index(ids)
+	watchCtx, stop := context.WithCancel(ctx)
 	done := make(chan error)
 	go func() {
-		err := files.Watch(current, slices.Collect(maps.Keys(owners)), func(name string) {
-			for _, id := range owners[name] {
+		err := files.Watch(watchCtx, slices.Collect(maps.Keys(idsByFile)), func(name string) {
+			for _, id := range idsByFile[name] {
 				changed(id)
 			}
 		})
 
+		// If the watch ended by itself, this wakes the selects below.
 		stop()
 		done <- err
 	}()
@@ -105,7 +107,7 @@ func (p *Paths) watchUntilUpdated(
 	// Events between two watches are lost, so report every resource once the new watch is running.
 	if restarted {
 		select {
-		case <-current.Done():
+		case <-watchCtx.Done():
 		case <-time.After(watchStart):
 			for _, id := range ids {
 				changed(id)
@@ -114,7 +116,7 @@ func (p *Paths) watchUntilUpdated(
 	}
 
 	select {
-	case <-current.Done():
+	case <-watchCtx.Done():
 	case <-updated:
 	}
 

@@ -39,10 +39,10 @@ type State map[string]any
 type Diff struct {
 	Expected State `json:"expected,omitempty"`
 	Observed State `json:"observed,omitempty"`
-	// Context has further observed attributes that a report of the difference shows.
+	// Context holds additional observed attributes to show in a report of the difference.
 	Context State `json:"-"`
-	// Settle is set while the resource is in a transitional state, such as a service that starts. The difference
-	// counts as drift only when it has lasted this long.
+	// Settle is set while the resource is in a transitional state, such as a service that is starting. The difference
+	// counts as drift only after it has lasted this long.
 	Settle time.Duration `json:"-"`
 }
 
@@ -88,7 +88,7 @@ type Corrector interface {
 
 // Locator is a collection whose ids do not name the files that it writes.
 type Locator interface {
-	// Paths returns these files, as far as they can be found.
+	// Paths returns the files that a resource writes, as far as they can be found.
 	Paths(ctx context.Context, id string) []string
 }
 
@@ -109,7 +109,7 @@ type Explainer interface {
 type Action struct {
 	Verb string          `json:"verb"`
 	Args json.RawMessage `json:"args,omitempty"`
-	// Digest is the described SHA-256 of the file whose path is the id, or "".
+	// Digest is the declared SHA-256 of the file whose path is the id, or "".
 	Digest string `json:"-"`
 }
 

@@ -26,9 +26,10 @@ type Aliaser interface {
 	Canonical(ctx context.Context, id string) string
 }
 
-// Claimer is a collection whose resources need to know what other resources declare.
+// Claimer is a collection that records which resource declares an item, such as an SSH key, so that other resources do
+// not remove the item.
 type Claimer interface {
-	// Claim is called in place of Apply for a resource that is as wanted already.
+	// Claim is called in place of Apply for a resource that is already in the desired state.
 	Claim(ctx context.Context, id string, want json.RawMessage) error
 }
 
@@ -87,7 +88,8 @@ type Release struct {
 	Dropped bool // an edit has dropped the resource: access that it revoked stays revoked
 	Copies  Copies
 	Change  Change
-	// Applied has the attributes with which the resource is watched, if it is. They may contain collection.SecretsMember.
+	// Applied holds the attributes that were last applied, or nil if the resource is no longer watched. They may contain
+	// collection.SecretsMember.
 	Applied json.RawMessage
 }
 
@@ -152,7 +154,7 @@ type Plan struct {
 	Do func(ctx context.Context) error
 }
 
-// Unchanged returns the plan for a resource that is as the agent found it.
+// Unchanged returns the plan for a resource that is still in its original state, so that nothing has to be done.
 func Unchanged() Plan { return Plan{Effect: Stays, Detail: "it was there before"} }
 
 // Foreign returns the plan for a resource that was declared absent but exists. Somebody else created it, so it stays.

@@ -5,8 +5,8 @@ import "strings"
 // Family is a collection that stands for other collections, such as plugins, which are not known in advance. They are
 // named FAMILY.MEMBER.
 type Family interface {
-	// Member returns a collection, or nil if no member can have the name. It does not look at the machine: the member may
-	// be installed later.
+	// Member returns the collection with a name, or nil if the name is invalid. It does not look at the machine, because
+	// the member may be installed later.
 	Member(name string) Collection
 }
 

@@ -47,18 +47,22 @@ func (s Subject) cuts(t T) {
 // runLifecycle takes one machine through Check, Create, CleanUp and Destroy, and checks that nothing is left on the
 // platform. It returns the kinds of the objects that the machine had while it existed. A call that fails with a
 // temporary error is repeated once, because the connection may have been cut.
+//
+// name determines the machine's key, so each run uses a new machine.
 func (s Subject) runLifecycle(t T, name string) []drivers.Kind {
 	ctx := t.Context()
-	c := s.call(name, "")
+	machineCall := s.call(name, "")
 	spec := s.Spec("h")
 	finished := false
+
+	// If the check fails midway, do not leave the machine on the platform.
 	defer func() {
 		if !finished {
-			s.destroyAtEnd(t, c)
+			s.destroyAtEnd(t, machineCall)
 		}
 	}()
 
-	repeat := func(what string, call func() error) {
+	retryOnce := func(what string, call func() error) {
 		err := call()
 		if err != nil && !drivers.IsFinal(err) {
 			err = call()
@@ -70,36 +74,38 @@ func (s Subject) runLifecycle(t T, name string) []drivers.Kind {
 	}
 
 	objects := func() (kinds []drivers.Kind) {
-		repeat("discover", func() (err error) {
-			kinds, err = s.objectsOf(ctx, c)
+		retryOnce("discover", func() (err error) {
+			kinds, err = s.objectsOf(ctx, machineCall)
 			return err
 		})
 
 		return kinds
 	}
 
-	repeat("check", func() error { return s.check(ctx, &c, spec) })
-	repeat("create", func() error {
-		m, err := Create(ctx, s.Driver, c, spec)
+	retryOnce("check", func() error { return s.check(ctx, &machineCall, spec) })
+	retryOnce("create", func() error {
+		m, err := Create(ctx, s.Driver, machineCall, spec)
 		if err == nil {
-			c.Handle = m.Handle
+			machineCall.Handle = m.Handle
 		}
 
 		return err
 	})
 
-	s.waitForState(t, name, c.Handle, drivers.Running)
+	s.waitForState(t, name, machineCall.Handle, drivers.Running)
 	if cleaner, ok := s.Driver.(drivers.Cleaner); ok {
-		repeat("clean up", func() error { return cleaner.CleanUp(ctx, c) })
+		retryOnce("clean up", func() error { return cleaner.CleanUp(ctx, machineCall) })
 	}
 
 	kinds := objects()
+
+	// A driver with Keeps does not create machines, so it has no objects to count.
 	if i := slices.Index(kinds, drivers.KindMachine); !s.Keeps &&
 		(i < 0 || slices.Contains(kinds[i+1:], drivers.KindMachine)) {
 		t.Errorf("%s: want exactly one machine, got %v", name, kinds)
 	}
 
-	repeat("destroy", func() error { return s.Driver.Destroy(ctx, c) })
+	retryOnce("destroy", func() error { return s.Driver.Destroy(ctx, machineCall) })
 	if left := objects(); len(left) > 0 {
 		t.Errorf("%s: destroy left %v", name, left)
 	}
@@ -108,7 +114,8 @@ func (s Subject) runLifecycle(t T, name string) []drivers.Kind {
 	return kinds
 }
 
-// check sets the handle of c, if the driver knows it beforehand.
+// check runs the driver's Check, if it has one, and stores the returned handle in c. It converts a finding to an error,
+// which is final unless all findings are temporary.
 func (s Subject) check(ctx context.Context, c *drivers.Call, spec drivers.Spec) (err error) {
 	checker, ok := s.Driver.(drivers.Checker)
 	if !ok {
@@ -127,6 +134,7 @@ func (s Subject) check(ctx context.Context, c *drivers.Call, spec drivers.Spec) 
 	return err
 }
 
+// objectsOf returns the sorted kinds of the objects that the call's machine has on the platform.
 func (s Subject) objectsOf(ctx context.Context, c drivers.Call) (kinds []drivers.Kind, err error) {
 	discoverer, ok := s.Driver.(drivers.Discoverer)
 	if s.Keeps { // it creates no objects

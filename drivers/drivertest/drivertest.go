@@ -120,7 +120,7 @@ func (s Subject) createRunning(t T, key, host string) drivers.Machine {
 	return m
 }
 
-// destroyAtEnd keeps a check that fails from leaving its machine behind.
+// destroyAtEnd destroys the call's machine when the test ends, so that a failed check does not leave it behind.
 func (s Subject) destroyAtEnd(t T, c drivers.Call) {
 	t.Cleanup(func() {
 		if err := s.Driver.Destroy(context.WithoutCancel(t.Context()), c); err != nil {
@@ -167,17 +167,18 @@ func (s Subject) create(t T) {
 		t.Errorf("two machines are called %s", first.Handle)
 	}
 
+	// The platform must list the machine only once, although it was created three times.
 	if f, ok := s.Driver.(drivers.Discoverer); ok {
 		all, err := f.Discover(t.Context(), s.call("", ""))
-		n := 0
+		matches := 0
 		for _, found := range all {
 			if found.Handle == first.Handle {
-				n++
+				matches++
 			}
 		}
 
-		if err != nil || n != 1 {
-			t.Errorf("of the machine that was asked for three times there are %d: %v", n, err)
+		if err != nil || matches != 1 {
+			t.Errorf("of the machine that was asked for three times there are %d: %v", matches, err)
 		}
 	}
 }
@@ -185,6 +186,8 @@ func (s Subject) create(t T) {
 // destroy checks that Destroy succeeds for a machine that never existed and can be repeated. Where the platform allows
 // it, it also checks that the machine is then Gone and that a late Create fails with a final error.
 func (s Subject) destroy(t T) {
+	// A driver that returns a handle before it creates anything must get a valid one. For other drivers, any string will
+	// do.
 	handle := "nothing"
 	if checker, ok := s.Driver.(drivers.Checker); ok {
 		handle, _ = checker.Check(t.Context(), s.call("dt-never-2", ""), s.Spec("h"))
@@ -211,11 +214,14 @@ func (s Subject) destroy(t T) {
 		}
 	}
 
+	// The driver does not own its machines, so they outlast Destroy.
 	if s.Keeps {
 		return
 	}
 
 	s.waitForState(t, "dt-gone", m.Handle, drivers.Gone)
+
+	// The platform keeps no trace of a destroyed machine, so a late Create cannot be refused.
 	if s.Forgets {
 		return
 	}
@@ -232,7 +238,7 @@ func (s Subject) destroy(t T) {
 // error.
 func (s Subject) power(t T, p drivers.Power) {
 	m := s.createRunning(t, "dt-power", "h")
-	now := drivers.Running
+	current := drivers.Running
 	for _, step := range []struct {
 		a    drivers.Action
 		want drivers.State
@@ -240,11 +246,12 @@ func (s Subject) power(t T, p drivers.Power) {
 		{drivers.Pause, drivers.Paused}, {drivers.Resume, drivers.Running}, {drivers.Stop, drivers.Stopped},
 		{drivers.Start, drivers.Running}, {drivers.Off, drivers.Stopped}, {drivers.Start, drivers.Running},
 	} {
-		if slices.Contains(s.Driver.Describe().Lacks, step.a) || step.want == now {
+		// Skip unsupported actions, and those that would only undo a skipped one, such as Resume without Pause.
+		if slices.Contains(s.Driver.Describe().Lacks, step.a) || step.want == current {
 			continue
 		}
 
-		now = step.want
+		current = step.want
 		for range 2 { // the response to the first was lost
 			if err := p.Power(t.Context(), s.call("dt-power", m.Handle), step.a); err != nil {
 				t.Fatalf("%s: %v", step.a, err)
@@ -283,15 +290,15 @@ func (s Subject) images(t T, im drivers.Imager) {
 	}
 
 	all, err := im.Images(t.Context(), s.call("", ""))
-	n := 0
+	matches := 0
 	for _, i := range all {
 		if i.Name == image.Name && i.ID != "" {
-			n++
+			matches++
 		}
 	}
 
-	if err != nil || n != 1 {
-		t.Errorf("of the image that was asked for twice there are %d: %v", n, err)
+	if err != nil || matches != 1 {
+		t.Errorf("of the image that was asked for twice there are %d: %v", matches, err)
 	}
 
 	for _, p := range im.ImageParameters() {

@@ -51,14 +51,18 @@ func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
 
 // Check implements drivers.Checker. It validates the settings, and sends the launch request as a dry run so that EC2
 // checks the permissions too. The returned handle has the region and account.
+//
+// The handle is the string by which later calls find the machine.
 func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (string, []drivers.Finding) {
-	at, err := withSession(c, func(s *session) (string, error) {
+	checkedHandle, err := withSession(c, func(s *session) (string, error) {
 		request, err := s.runRequest(ctx, spec)
 		if err != nil {
 			return "", err
 		}
 
 		request["DryRun"] = "true"
+
+		// An empty parameter is omitted. The client token, which makes the launch idempotent, is saved for the real request.
 		request["ClientToken"] = ""
 		_, err = s.do(ctx, "RunInstances", request)
 		if err == nil {
@@ -70,31 +74,33 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 			return "", err
 		}
 
-		return s.at.String(), nil
+		return s.handle.String(), nil
 	})
 
-	return at, drivers.Findings(err)
+	return checkedHandle, drivers.Findings(err)
 }
 
 // resolve asks EC2 for the zone, instance type, key pair and network that the settings name, and returns all problems
 // joined in one error. The result is nil only if the first request fails, such as when the credentials are wrong.
 func (s *session) resolve(ctx context.Context) (*launch, error) {
 	o, optionsErr := parseOptions(s.Settings)
+
+	// This first request also tests the credentials and the endpoint. If it fails, the others would too.
 	zones, err := s.do(ctx, "DescribeAvailabilityZones", nil)
 	if err != nil {
 		return nil, errors.Join(err, optionsErr)
 	}
 
-	l := &launch{options: o}
+	result := &launch{options: o}
 	errs := []error{optionsErr}
 	if o.zone != "" && !slices.Contains(zones.Zones, o.zone) {
 		errs = append(errs, drivers.Invalid(keyZone, "%s has no zone %.40q: specify one of %.200s",
-			s.at.region, o.zone, strings.Join(zones.Zones, ", ")))
+			s.handle.region, o.zone, strings.Join(zones.Zones, ", ")))
 	}
 
 	if r, err := s.do(ctx, "DescribeInstanceTypes", form{"InstanceType.1": o.instanceType}); err == nil &&
 		len(r.Architectures) > 0 {
-		l.architectures = r.Architectures
+		result.architectures = r.Architectures
 	} else {
 		errs = append(errs, s.lookupError(err, keyType, "instance type", o.instanceType))
 	}
@@ -105,7 +111,7 @@ func (s *session) resolve(ctx context.Context) (*launch, error) {
 		}
 	}
 
-	return l, errors.Join(append(errs, s.resolveNetwork(ctx, l))...)
+	return result, errors.Join(append(errs, s.resolveNetwork(ctx, result))...)
 }
 
 // lookupError returns the error for a lookup that failed or found nothing. If EC2 rejected the name or listed no
@@ -115,26 +121,29 @@ func (s *session) lookupError(err error, key, what, name string) error {
 		return err
 	}
 
-	return drivers.Invalid(key, "the account has no %s %.100q in %s", what, name, s.at.region)
+	return drivers.Invalid(key, "the account has no %s %.100q in %s", what, name, s.handle.region)
 }
 
 // resolveNetwork looks up the security groups, by name or id, in the VPC of the instance's subnet or in the default
 // VPC. It stores their ids and their owner's account in l, and returns all problems joined in one error.
 func (s *session) resolveNetwork(ctx context.Context, l *launch) error {
 	vpc, err := s.vpcOf(ctx, l.options)
+
+	// With a VPC, err is only about the subnet's zone, and is reported together with the other problems.
 	if vpc == "" {
 		return err
 	}
 
 	errs := []error{err}
 	for _, name := range l.groups {
-		by := "group-name"
+		filterName := "group-name"
 		name = strings.TrimSpace(name)
 		if strings.HasPrefix(name, "sg-") { // EC2 reserves this prefix for ids
-			by = "group-id"
+			filterName = "group-id"
 		}
 
-		r, err := s.do(ctx, "DescribeSecurityGroups", filters("vpc-id", vpc, by, cmp.Or(name, " ")))
+		// Empty parameters are omitted, which would drop the filter's value. A space matches no group.
+		r, err := s.do(ctx, "DescribeSecurityGroups", filters("vpc-id", vpc, filterName, cmp.Or(name, " ")))
 		if err != nil || len(r.Groups) == 0 {
 			errs = append(errs, s.lookupError(err, keyGroups, "security group in "+truncate(vpc)+" that is called", name))
 			continue
@@ -159,7 +168,7 @@ func (s *session) vpcOf(ctx context.Context, o options) (string, error) {
 
 		if len(r.VPCs) == 0 || r.VPCs[0] == "" {
 			return "", drivers.Invalid(keySubnet,
-				"the account has no default VPC in %s: specify the id of a subnet", s.at.region)
+				"the account has no default VPC in %s: specify the id of a subnet", s.handle.region)
 		}
 
 		return r.VPCs[0], nil
@@ -202,6 +211,7 @@ func (s *session) bootImage(ctx context.Context, spec drivers.Spec, l *launch) (
 		err = drivers.Unavailable(keyImage, "%s is still being made", id)
 	case im.State != "available":
 		err = drivers.Invalid(keyImage, "%s is %.40s: specify another image", id, im.State)
+	// architectures is nil if the instance type could not be looked up, which is reported separately.
 	case l.architectures != nil && !slices.Contains(l.architectures, im.Architecture):
 		err = drivers.Invalid(keyType, "%s cannot run %s, which is for %.40s", l.instanceType, id, im.Architecture)
 	}
@@ -211,15 +221,20 @@ func (s *session) bootImage(ctx context.Context, spec drivers.Spec, l *launch) (
 
 // runRequest validates a machine's settings against EC2 and builds the parameters of the RunInstances request. It
 // returns all problems joined in one error, and on success records the AWS account in the session's handle. The call's
-// key is the client token, which makes the request idempotent.
+// key, which is the machine's unique id, is sent as the client token. That makes the request idempotent.
 func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, error) {
-	l, settingsErr := s.resolve(ctx)
-	if l == nil {
+	resolved, settingsErr := s.resolve(ctx)
+
+	// EC2 could not be queried at all. After other problems, go on and collect the rest.
+	if resolved == nil {
 		return nil, settingsErr
 	}
 
-	im, imageErr := s.bootImage(ctx, spec, l)
-	disks, diskErr := im.diskParameters(l.gibibytes)
+	im, imageErr := s.bootImage(ctx, spec, resolved)
+	disks, diskErr := im.diskParameters(resolved.gibibytes)
+
+	// The tag marks an image that Muster created from a machine. It still has that machine's identity, so it needs the
+	// first-boot script.
 	data, dataErr := userdata.Render(ctx, spec, im.Tags.get(tagImage) != "")
 	if len(data) > maxUserData {
 		dataErr = drivers.Invalid(userdata.File,
@@ -235,40 +250,41 @@ func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, erro
 		return nil, err
 	}
 
-	s.at.account = cmp.Or(s.at.account, l.account)
-	f := form{
+	s.handle.account = cmp.Or(s.handle.account, resolved.account)
+	params := form{
 		"ClientToken":                  s.Key,
 		"MinCount":                     "1",
 		"MaxCount":                     "1",
 		"ImageId":                      im.ID,
-		"InstanceType":                 l.instanceType,
-		"KeyName":                      l.keyPair,
-		"SubnetId":                     l.subnet,
-		"Placement.AvailabilityZone":   l.zone,
+		"InstanceType":                 resolved.instanceType,
+		"KeyName":                      resolved.keyPair,
+		"SubnetId":                     resolved.subnet,
+		"Placement.AvailabilityZone":   resolved.zone,
 		"UserData":                     base64.StdEncoding.EncodeToString(data),
 		"MetadataOptions.HttpEndpoint": "enabled",
 		"MetadataOptions.HttpTokens":   "required",
 	}
 
-	maps.Copy(f, disks)
-	for n, id := range l.groupIDs {
-		f["SecurityGroupId."+strconv.Itoa(n+1)] = id
+	maps.Copy(params, disks)
+	for n, id := range resolved.groupIDs {
+		params["SecurityGroupId."+strconv.Itoa(n+1)] = id
 	}
 
-	if l.spot {
-		f["InstanceMarketOptions.MarketType"] = "spot"
+	if resolved.spot {
+		params["InstanceMarketOptions.MarketType"] = "spot"
 	}
 
-	own := s.ownTags(tag{tagInstance, s.Key}, tag{tagName, model.CutText(spec.Host, 200)})
-	f.tag(1, "instance", own)
-	f.tag(2, "volume", own)
-	return f, nil
+	// Later calls find the instance by these tags.
+	instanceTags := s.ownTags(tag{tagInstance, s.Key}, tag{tagName, model.CutText(spec.Host, 200)})
+	params.tag(1, "instance", instanceTags)
+	params.tag(2, "volume", instanceTags)
+	return params, nil
 }
 
 // diskParameters returns the RunInstances parameters that make EC2 delete all of the image's EBS volumes with the
 // instance. If gibibytes is not 0, it also resizes the root volume, which must be an EBS volume and cannot shrink.
 func (im image) diskParameters(gibibytes int) (form, error) {
-	f := form{}
+	params := form{}
 	n := 0
 	resized := false
 	for _, d := range im.Disks {
@@ -278,10 +294,10 @@ func (im image) diskParameters(gibibytes int) (form, error) {
 
 		n++
 		prefix := fmt.Sprintf("BlockDeviceMapping.%d.", n)
-		f[prefix+"DeviceName"] = d.Device
-		f[prefix+"Ebs.DeleteOnTermination"] = "true"
-		f[prefix+"Ebs.SnapshotId"] = d.Snapshot
-		f[prefix+"Ebs.VolumeSize"] = strconv.Itoa(d.GiB)
+		params[prefix+"DeviceName"] = d.Device
+		params[prefix+"Ebs.DeleteOnTermination"] = "true"
+		params[prefix+"Ebs.SnapshotId"] = d.Snapshot
+		params[prefix+"Ebs.VolumeSize"] = strconv.Itoa(d.GiB)
 		if d.Device != im.RootDevice || gibibytes == 0 {
 			continue
 		}
@@ -290,7 +306,7 @@ func (im image) diskParameters(gibibytes int) (form, error) {
 			return nil, drivers.Invalid(keyCapacity, "the image needs %d MiB or more", d.GiB*1024)
 		}
 
-		f[prefix+"Ebs.VolumeSize"] = strconv.Itoa(gibibytes)
+		params[prefix+"Ebs.VolumeSize"] = strconv.Itoa(gibibytes)
 		resized = true
 	}
 
@@ -298,5 +314,5 @@ func (im image) diskParameters(gibibytes int) (form, error) {
 		return nil, drivers.Invalid(keyCapacity, "the root device of the image is not an EBS volume: delete this setting")
 	}
 
-	return f, nil
+	return params, nil
 }

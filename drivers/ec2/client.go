@@ -32,10 +32,10 @@ const (
 	maxText     = 256     // bytes of a name or an id
 )
 
-// session is the connection of one call.
+// session holds the credentials and the HTTP transport for one call of the driver.
 type session struct {
 	drivers.Call
-	at       handle
+	handle   handle
 	endpoint string
 	keys     aws.Credentials
 	http     *http.Transport // follows no redirect and uses no proxy
@@ -45,7 +45,7 @@ type session struct {
 // call's handle takes precedence over the settings, so that a machine is still found after they change. All problems
 // are joined in one error.
 func open(c drivers.Call) (*session, error) {
-	s := &session{Call: c, at: parseHandle(c.Handle)}
+	s := &session{Call: c, handle: parseHandle(c.Handle)}
 	s.keys = aws.Credentials{
 		AccessKeyID:     drivers.Text(c.Settings, keyAccess),
 		SecretAccessKey: drivers.Text(c.Settings, keySecret),
@@ -62,15 +62,18 @@ func open(c drivers.Call) (*session, error) {
 		errs[1] = drivers.Invalid(keySecret, "specify the secret of the access key")
 	}
 
-	if s.at.region == "" {
-		s.at.region, errs[2] = regionOf(c.Settings)
+	if s.handle.region == "" {
+		s.handle.region, errs[2] = regionOf(c.Settings)
 	}
 
-	if errs[2] == nil && (s.at.region == "" || s.at.region != regionIn(s.at.region)) {
+	// The region becomes part of the endpoint's host name, so validate one from the handle too.
+	if errs[2] == nil && (s.handle.region == "" || s.handle.region != regionIn(s.handle.region)) {
 		errs[2] = drivers.Invalid(keyRegion, "specify a region like eu-west-1, or set %s", keyZone)
 	}
 
-	s.endpoint, errs[3] = endpointOf(c.Settings, s.at.region)
+	s.endpoint, errs[3] = endpointOf(c.Settings, s.handle.region)
+
+	// Reach restricts the addresses to which the organization's platforms may connect.
 	s.http = &http.Transport{DialContext: c.Reach.DialContext, DisableCompression: true, MaxResponseHeaderBytes: 32 << 10}
 	return s, errors.Join(errs[:]...)
 }
@@ -134,7 +137,7 @@ func (s *session) do(ctx context.Context, action string, f form) (*response, err
 
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded; charset=utf-8")
 	if err := v4.NewSigner().SignHTTP(ctx, s.keys, req, fmt.Sprintf("%x", sha256.Sum256([]byte(body))),
-		"ec2", s.at.region, time.Now()); err != nil {
+		"ec2", s.handle.region, time.Now()); err != nil {
 		return nil, fmt.Errorf("sign %s: %w", action, err)
 	}
 
@@ -144,6 +147,7 @@ func (s *session) do(ctx context.Context, action string, f form) (*response, err
 	}
 	defer resp.Body.Close()
 
+	// The extra byte lets decode detect a response that is too large.
 	counted := &countedReader{Reader: io.LimitReader(resp.Body, maxResponse+1), Call: s.Call}
 	defer counted.release()
 
@@ -160,7 +164,7 @@ func (s *session) do(ctx context.Context, action string, f form) (*response, err
 	return s.decode(action, resp.StatusCode, data)
 }
 
-// addressKey returns the setting from which the endpoint comes.
+// addressKey returns the key of the setting that determines the endpoint, for use in errors.
 func (s *session) addressKey() string {
 	if drivers.Text(s.Settings, keyEndpoint) != "" {
 		return keyEndpoint
@@ -177,7 +181,7 @@ func (s *session) unreachable(err error) error {
 	return drivers.Unavailable(s.addressKey(), "EC2 does not answer: %.300v", err.Error())
 }
 
-// countedReader counts what it reads in the memory of the call's organization.
+// countedReader charges the bytes that it reads to the organization's share of the node's memory.
 type countedReader struct {
 	io.Reader
 	drivers.Call
@@ -198,6 +202,7 @@ func (r *countedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// release returns the bytes that were read to the organization's share of memory.
 func (r *countedReader) release() {
 	if r.taken > 0 {
 		r.Memory.Add(-r.taken, r.Owner.Organization)
@@ -261,7 +266,8 @@ func classify(action string, status int, e apiError) error {
 	return drivers.Final(fmt.Errorf("%s: %w", action, e))
 }
 
-// response has what the driver reads of all responses. RunInstances returns the fields of one reservation.
+// response holds the fields that the driver reads, for all actions. RunInstances returns the fields of a single
+// reservation.
 type response struct {
 	XMLName        xml.Name
 	Failure        apiError `xml:"Errors>Error"`

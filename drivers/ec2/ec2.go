@@ -69,6 +69,9 @@ func (*Driver) Describe() drivers.Description {
 
 // Defaults implements drivers.Defaulter. A new platform gets the first-boot template, and a parameter for each EC2
 // setting.
+//
+// A platform is a configured EC2 account in Muster. A parameter declares a setting with its default value and JSON
+// schema.
 func (*Driver) Defaults() drivers.Defaults {
 	const text = `{"type":"string"}`
 	d := drivers.Defaults{Files: userdata.PlatformFiles()}
@@ -99,7 +102,7 @@ func (*Driver) Defaults() drivers.Defaults {
 	return d
 }
 
-// handle says where a machine is. Check finds region and account, and Create adds the id.
+// handle identifies a machine on EC2. Check fills in the region and account, and Create adds the instance's id.
 type handle struct{ region, account, id string }
 
 func parseHandle(text string) (h handle) {
@@ -110,7 +113,7 @@ func parseHandle(text string) (h handle) {
 
 func (h handle) String() string { return h.region + "/" + h.account + "/" + h.id }
 
-// regionIn returns the name of a region with which a text begins, or "".
+// regionIn returns the region name at the start of text, such as eu-west-1 for the zone eu-west-1a, or "".
 func regionIn(text string) string {
 	return regexp.MustCompile(`^[a-z]{2,8}(-[a-z]{1,16}){1,3}-[0-9]{1,2}`).FindString(text)
 }
@@ -149,7 +152,7 @@ func endpointOf(settings map[string]json.RawMessage, region string) (string, err
 	return u.String(), nil
 }
 
-// options are the settings that shape a machine.
+// options holds the settings for a new instance.
 type options struct {
 	instanceType, zone, subnet, keyPair string
 	groups                              []string
@@ -180,6 +183,8 @@ func parseOptions(settings map[string]json.RawMessage) (options, error) {
 	}
 
 	o.spot = text(keySpot) == "true"
+
+	// Anything but true, false or no value is a mistake.
 	if !o.spot && cmp.Or(text(keySpot), "false") != "false" {
 		errs = append(errs, drivers.Invalid(keySpot, "specify true or false"))
 	}

@@ -41,21 +41,23 @@ func (*Driver) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, e
 // discover lists the region's instances that are not terminated, followed by the account's own images. An image's
 // Overlays is the number of those instances that were launched from it.
 func (s *session) discover(ctx context.Context) (all []drivers.Found, err error) {
-	users := map[string]int{} // by image
+	instancesByImage := map[string]int{} // by image
+
+	// The values of one filter are alternatives, so this selects four states.
 	alive := filters("instance-state-name", "pending")
 	alive["Filter.1.Value.2"] = "running"
 	alive["Filter.1.Value.3"] = "stopping"
 	alive["Filter.1.Value.4"] = "stopped"
 	err = s.eachPage(ctx, "DescribeInstances", alive, func(r *response) {
-		for _, i := range r.instances() {
-			m := s.machine(i)
-			users[truncate(i.Image)]++
+		for _, inst := range r.instances() {
+			m := s.machine(inst)
+			instancesByImage[truncate(inst.Image)]++
 			all = append(all, drivers.Found{
 				Kind:   drivers.KindMachine,
-				ID:     truncate(i.ID),
-				Name:   i.Tags.get(tagName),
-				Key:    i.Tags.get(tagInstance),
-				Owner:  i.Tags.owner(),
+				ID:     truncate(inst.ID),
+				Name:   inst.Tags.get(tagName),
+				Key:    inst.Tags.get(tagInstance),
+				Owner:  inst.Tags.owner(),
 				Handle: m.Handle,
 				State:  m.State,
 			})
@@ -72,7 +74,7 @@ func (s *session) discover(ctx context.Context) (all []drivers.Found, err error)
 				ID:       truncate(im.ID),
 				Name:     truncate(im.Name),
 				Owner:    im.Tags.owner(),
-				Overlays: users[im.ID],
+				Overlays: instancesByImage[im.ID],
 			}
 
 			for _, d := range im.Disks {
@@ -119,11 +121,12 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, want model.Image
 	return err
 }
 
-// ensureImage starts creating an image of the call's machine unless one with that name exists, and polls until it is
-// available. The image is tagged with the request, so that a repeated call can tell its own image from another one with
-// the same name, which is a final error.
+// ensureImage starts creating an image (AMI) of the call's machine unless one with that name exists, and polls until it
+// is available or ctx ends. The image is tagged with an id of the request, so that a repeated call can tell its own
+// image from another one with the same name. Such a name conflict and a failed image are final errors, which are not
+// retried.
 func (s *session) ensureImage(ctx context.Context, want model.Image) error {
-	request := s.Key + "/" + want.ID
+	requestID := s.Key + "/" + want.ID
 	byName := filters("name", want.Name)
 	byName["Owner.1"] = "self"
 
@@ -137,16 +140,16 @@ func (s *session) ensureImage(ctx context.Context, want model.Image) error {
 		i := slices.IndexFunc(r.Images, func(im image) bool { return im.Name == want.Name })
 		switch {
 		case i < 0 && !started:
-			if err := s.beginImage(ctx, want, request); err != nil {
+			if err := s.beginImage(ctx, want, requestID); err != nil {
 				return err
 			}
 
 			started = true
 			continue
 		case i < 0: // EC2 does not list the new image yet
-		case r.Images[i].Tags.get(tagImage) != request:
+		case r.Images[i].Tags.get(tagImage) != requestID:
 			return drivers.Final(fmt.Errorf("the account has an image named %q in %s: specify another name",
-				want.Name, s.at.region))
+				want.Name, s.handle.region))
 		case r.Images[i].State == "available":
 			return nil
 		case r.Images[i].State != "pending":
@@ -220,6 +223,7 @@ func (s *session) deleteImage(ctx context.Context, id string) error {
 
 	// DeregisterImage succeeds even if it could not delete the snapshots.
 	for _, d := range im.Disks {
+		// An instance store has no snapshot.
 		if d.Snapshot == "" {
 			continue
 		}

@@ -45,10 +45,11 @@ func (r *response) instances() (all []instance) {
 
 func (i instance) terminated() bool { return i.State == "shutting-down" || i.State == "terminated" }
 
-// machine converts an EC2 instance to a driver's report. An instance that is stopping still counts as running.
+// machine converts an EC2 instance to the state and properties that the driver reports. An instance that is stopping
+// still counts as running. Every string is truncated, because a tenant chooses the endpoint that sent it.
 func (s *session) machine(i instance) drivers.Machine {
 	m := drivers.Machine{
-		Handle: handle{s.at.region, truncate(i.account), truncate(i.ID)}.String(),
+		Handle: handle{s.handle.region, truncate(i.account), truncate(i.ID)}.String(),
 		State:  drivers.Running,
 		Properties: map[string]string{
 			"ec2.instanceId":       truncate(i.ID),
@@ -86,8 +87,8 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 
 	f := filters("tag:"+tagInstance, s.Key, "tag:"+tagOrganization, s.Owner.Organization)
 	r, err := s.do(ctx, "DescribeInstances", f)
-	if err == nil && len(r.instances()) == 0 && s.at.id != "" { // somebody may have deleted the tags
-		r, err = s.do(ctx, "DescribeInstances", filters("instance-id", s.at.id))
+	if err == nil && len(r.instances()) == 0 && s.handle.id != "" { // somebody may have deleted the tags
+		r, err = s.do(ctx, "DescribeInstances", filters("instance-id", s.handle.id))
 	}
 
 	if err != nil {
@@ -95,6 +96,8 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 	}
 
 	all := r.instances()
+
+	// Before reporting that there is no instance, make sure that we asked the right account.
 	if len(all) == 0 {
 		return nil, s.checkAccount(ctx)
 	}
@@ -106,8 +109,9 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 				i.ID, tagInstance, s.Key, tagOrganization, s.Owner.Organization))
 	}
 
+	// Move the machine's own instance to the front.
 	if n := slices.IndexFunc(all, func(i instance) bool {
-		return i.ID == s.at.id || (s.at.id == "" && !i.terminated())
+		return i.ID == s.handle.id || (s.handle.id == "" && !i.terminated())
 	}); n > 0 {
 		all[0], all[n] = all[n], all[0]
 	}
@@ -118,11 +122,11 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 // checkAccount returns a final error if the credentials belong to a different AWS account than the one in the handle.
 // It looks for a security group that the handle's account owns, because every VPC has one.
 func (s *session) checkAccount(ctx context.Context) error {
-	if s.at.account == "" {
+	if s.handle.account == "" {
 		return nil
 	}
 
-	f := filters("owner-id", s.at.account)
+	f := filters("owner-id", s.handle.account)
 	f["MaxResults"] = "200"
 	for range 100 { // a page may be empty
 		r, err := s.do(ctx, "DescribeSecurityGroups", f)
@@ -137,7 +141,7 @@ func (s *session) checkAccount(ctx context.Context) error {
 	}
 
 	return drivers.Invalid(keyAccess, "the machine is in the account %s, and these keys see nothing of that account in %s",
-		s.at.account, s.at.region)
+		s.handle.account, s.handle.region)
 }
 
 // checkNotTooNew returns a temporary error if the instance may be too new for EC2 to list. It measures from the
@@ -184,6 +188,8 @@ func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (d
 		}
 
 		switch {
+		// IdempotentInstanceTerminated means that the client token belongs to a terminated instance. The next case reports
+		// that.
 		case err != nil && codeOf(err) != "IdempotentInstanceTerminated":
 			return m, err
 		case len(all) == 0:
@@ -206,9 +212,10 @@ func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (d
 	})
 }
 
-// run launches the instance, unless the handle says that it was launched before.
+// run launches the instance and returns it. If the handle shows that it was launched before, run never launches again.
+// It then returns a temporary error while EC2 may not list the instance yet, and otherwise no instances.
 func (s *session) run(ctx context.Context, spec drivers.Spec) ([]instance, error) {
-	if s.at.id != "" {
+	if s.handle.id != "" {
 		return nil, s.checkNotTooNew(time.Time{})
 	}
 
@@ -217,7 +224,7 @@ func (s *session) run(ctx context.Context, spec drivers.Spec) ([]instance, error
 		return nil, err
 	}
 
-	s.Report(drivers.StepStart, "launching "+request["ImageId"]+" as "+request["InstanceType"]+" in "+s.at.region)
+	s.Report(drivers.StepStart, "launching "+request["ImageId"]+" as "+request["InstanceType"]+" in "+s.handle.region)
 	r, err := s.do(ctx, "RunInstances", request)
 	if err != nil {
 		return nil, err
@@ -250,7 +257,8 @@ func (*Driver) Status(ctx context.Context, c drivers.Call) (drivers.Machine, err
 	})
 }
 
-// Destroy implements drivers.Driver. If the response to RunInstances was lost, an instance may become visible later.
+// Destroy implements drivers.Driver. It terminates every instance with the machine's tags. If it finds none, it returns
+// a temporary error for a few minutes, because an instance whose launch response was lost may still appear.
 func (*Driver) Destroy(ctx context.Context, c drivers.Call) error {
 	_, err := withSession(c, func(s *session) (*response, error) {
 		all, err := s.find(ctx)
@@ -289,6 +297,7 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 		return drivers.Final(fmt.Errorf("EC2 does not have the action %s", a))
 	}
 
+	// Only the error matters, so the response is discarded.
 	_, err := withSession(c, func(s *session) (*response, error) {
 		i, err := s.requireInstance(ctx)
 		if err != nil {
@@ -335,6 +344,7 @@ func (s *session) followConsole(ctx context.Context, w io.Writer) error {
 			// Older instance types provide only the output of the last boot.
 			delete(request, "Latest")
 			continue
+		// Once output has arrived, errors are ignored and the request is repeated.
 		case err != nil && seen == nil:
 			return err
 		case err == nil && r.Output != "":

@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// AgentDriver is the driver of model.AgentDriver: a Driver whose calls have a drivers.Agent in place of a URL.
+// AgentDriver is a Driver that reaches the hypervisor through the agent on it, in place of a URL. Its class is
+// model.AgentDriver.
 type AgentDriver struct{ *Driver }
 
 // Describe implements drivers.Driver.
@@ -54,7 +55,8 @@ func (s *session) locateAgent() error {
 	return nil
 }
 
-// dialAgent connects to the daemon until ctx ends. The tunnel leads to ports of the hypervisor's loopback.
+// dialAgent connects to libvirt's daemon through the agent on the hypervisor. The connection is closed when ctx ends.
+// tunnel connects to ports on the hypervisor's loopback address.
 func dialAgent(ctx context.Context, a *drivers.Agent) (conn net.Conn, tunnel dialFunc, err error) {
 	if conn, err = a.Dial(ctx, 0); err != nil {
 		return nil, nil, drivers.Unavailable(model.AgentHostKey, "%v", err)

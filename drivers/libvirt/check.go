@@ -13,8 +13,8 @@ import (
 // minFreeSpace is the free space in bytes that a new machine needs beside its image.
 const minFreeSpace = 256 << 20
 
-// Test implements drivers.Tester. It checks pool and network only if the settings differ from the defaults, since
-// hosts may name their own.
+// Test implements drivers.Tester. It checks the pool and the network only if the settings name them, because hosts may
+// override the defaults.
 func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
 	o, optionsErr := parseOptions(c.Settings, "")
 	s, err := connect(ctx, c)
@@ -56,9 +56,9 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 	return s.handle.String(), nil
 }
 
-// checkStorage returns all problems with the pool, the image, the installer's files and the disk template, and checks
-// that the pool has room for the machine. It always sets p.pool, to a placeholder if the pool is unusable, so that the
-// remaining checks can still render the templates.
+// checkStorage returns all problems with the libvirt storage pool, the base image, the installer's files and the disk
+// template, and checks that the pool has room for the machine. It always sets p.pool, to a placeholder if the pool is
+// unusable, so that the remaining checks can still render the templates.
 func (p *plan) checkStorage(ctx context.Context) error {
 	poolErr := p.openRefreshedPool()
 	if poolErr != nil {
@@ -68,6 +68,8 @@ func (p *plan) checkStorage(ctx context.Context) error {
 	errs := []error{poolErr}
 	needed := uint64(minFreeSpace)
 	var base *volume
+
+	// forbidden means that the settings name a path that this user may not use, so do not even look at it.
 	if p.image != "" && poolErr == nil && !p.forbidden {
 		errs = append(errs, p.withBase(func(v *volume) error {
 			base = v
@@ -76,6 +78,8 @@ func (p *plan) checkStorage(ctx context.Context) error {
 	}
 
 	downloads := p.installerDownloads()
+
+	// base is nil if the image has not been downloaded to the pool yet.
 	if isURL(p.image) && base == nil {
 		downloads = append(downloads, download{setting: keyImage, url: p.image})
 	}
@@ -112,9 +116,10 @@ func (p *plan) openRefreshedPool() (err error) {
 	return p.pool.reload()
 }
 
-// checkDomain renders the domain template for each mode that the machine will go through. It returns the problems that
-// would keep the domain from booting: no operating system, an invalid cloud-init seed, features that the hypervisor
-// lacks, or missing networks.
+// checkDomain renders the template of the libvirt domain (the machine's definition) for each mode that the machine will
+// boot in: the installed system and, if it has one, the installer. It returns the problems that would keep the domain
+// from booting: no operating system, an invalid cloud-init seed, features that the hypervisor lacks, or missing
+// networks.
 func (p *plan) checkDomain(ctx context.Context) error {
 	doc, err := p.renderDomain(ctx, modeInstalled)
 	if err == nil && p.firstMode() == modeInstall {
@@ -133,6 +138,7 @@ func (p *plan) checkDomain(ctx context.Context) error {
 		err = drivers.Invalid(keyImage,
 			"the machine has nothing to boot: assign the host a distribution with this setting, or with %s and %s",
 			keyKernel, keyInitrd)
+	// A container's disk is attached to a loop device, which limits the length of its path.
 	case p.endpoint.driver == driverLXC && p.usesDisk(doc) && len(p.pool.path(p.disk())) > maxLoopPath:
 		err = drivers.Invalid(keyPool, "containers need a pool whose path has at most %d characters",
 			maxLoopPath-1-len(p.disk()))
@@ -140,6 +146,7 @@ func (p *plan) checkDomain(ctx context.Context) error {
 		_, err = p.seed(ctx)
 	}
 
+	// With false, checkNetworks only looks and starts no network.
 	return errors.Join(err, p.fitToHypervisor(doc), p.checkNetworks(doc, false))
 }
 

@@ -60,8 +60,8 @@ func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 	})
 }
 
-// Screen implements drivers.Screener. It returns a final error if the machine is off or has no video device, or if the
-// screenshot exceeds maxScreenshot bytes.
+// Screen implements drivers.Screener. It returns a screenshot of the machine as a PNG. It returns a final error if the
+// machine is off or has no video device, or if the screenshot exceeds maxScreenshot bytes.
 func (*Driver) Screen(ctx context.Context, c drivers.Call) (picture []byte, err error) {
 	collect := writerFunc(func(p []byte) (int, error) {
 		picture = append(picture, p...)
@@ -114,6 +114,8 @@ func toPNG(data []byte) []byte {
 	}
 
 	picture := image.NewRGBA(image.Rect(0, 0, int(width), int(height)))
+
+	// PPM has three bytes for each pixel, and RGBA adds an opaque alpha byte.
 	for i := 0; i < len(picture.Pix); i += 4 {
 		copy(picture.Pix[i:], pixels.Next(3))
 		picture.Pix[i+3] = 0xff
@@ -146,31 +148,32 @@ func (*Driver) Dial(ctx context.Context, c drivers.Call) (io.ReadWriteCloser, er
 //
 // The libvirt session stays open until ctx ends, because the VNC connection may run through it.
 func dialVNC(ctx context.Context, c drivers.Call) (net.Conn, error) {
-	s, err := connect(ctx, c)
+	hypervisor, err := connect(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 
-	d, err := s.ownDomain()
+	dom, err := hypervisor.ownDomain()
 	if err != nil {
 		return nil, err
 	}
 
-	host, port := d.vnc()
-	dial := s.tunnel
+	host, port := dom.vnc()
+	dial := hypervisor.tunnel
 	ip := net.ParseIP(host)
 	switch {
-	case !d.active():
+	case !dom.active():
 		return nil, errOff
-	case port == "" || s.endpoint.driver != driverQEMU:
+	case port == "" || hypervisor.endpoint.driver != driverQEMU:
 		return nil, drivers.Final(errors.New("the machine has no VNC server: read its console"))
 	case dial == nil && ip.IsLoopback():
 		return nil, drivers.Invalid(keyURL,
 			"VNC listens on %s of the hypervisor, and TLS cannot forward it: use qemu+ssh, or another address in %s",
 			host, domainFile)
+	// VNC listens on all addresses, so use the hypervisor's own.
 	case dial == nil && ip.IsUnspecified():
 		dial = c.Reach.DialContext
-		host = s.endpoint.host
+		host = hypervisor.endpoint.host
 	case dial == nil:
 		dial = c.Reach.DialContext
 	case ip.IsUnspecified():

@@ -33,6 +33,9 @@ var errDestroyed = drivers.Final(errors.New("the machine was destroyed"))
 //
 // A delayed call from a former leader can overlap with Destroy. Create therefore looks for Destroy's marker both before
 // and after the step, and deletes whatever it has created if the marker exists.
+//
+// Destroy's marker is an empty volume in the machine's storage pool. The leader is the cluster node that runs
+// provisioning.
 func (d *Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (drivers.Machine, error) {
 	p, err := newPlan(c, spec)
 	if err != nil {
@@ -54,8 +57,10 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) 
 	}
 
 	m, err := d.step(ctx, p)
-	if late := p.undoIfDestroyed(); err == nil || errors.Is(late, errDestroyed) {
-		err = late
+
+	// A destruction takes precedence over the step's own error, which it may have caused.
+	if destroyedErr := p.undoIfDestroyed(); err == nil || errors.Is(destroyedErr, errDestroyed) {
+		err = destroyedErr
 	}
 
 	m.Handle = p.handle.String()
@@ -86,26 +91,29 @@ func (d *Driver) step(ctx context.Context, p *plan) (drivers.Machine, error) {
 	// The domain is defined last, so its image or disk may be missing too.
 	case err != nil:
 		return drivers.Machine{}, err
+	// The domain's metadata says that it is defined to boot an installer.
 	case dom.meta.Mode == modeInstall:
 		return d.followInstaller(ctx, p, dom)
 	case dom.active():
 		return p.machine(dom), nil
+	// The domain is defined but off, so start it.
 	default:
 		return p.launch(ctx, modeInstalled, dom)
 	}
 
-	work, err := p.pendingCopy()
+	copyImage, err := p.pendingCopy()
 	if err != nil {
 		return drivers.Machine{}, err
 	}
 
-	if work != nil {
+	if copyImage != nil {
+		// The node limits concurrent downloads. Provisioning calls Create again later.
 		if !d.beginCopy(p.call.Owner.Organization) {
 			return preparing(drivers.StepImage, "waiting for another download to finish"), nil
 		}
 
 		defer d.endCopy(p.call.Owner.Organization)
-		return preparing(drivers.StepDisk, "creating the disk"), work(ctx)
+		return preparing(drivers.StepDisk, "creating the disk"), copyImage(ctx)
 	}
 
 	if created, err := p.ensureDisk(ctx); created || err != nil {
@@ -195,6 +203,7 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 		return false, err
 	}
 
+	// Delete old markers first, so that none can vouch for the new disk before it is complete.
 	if err := p.pool.deleteAll(p.part(partCopied)); err != nil {
 		return false, err
 	}
@@ -249,29 +258,31 @@ func (p *plan) createDisk(ctx context.Context, base *volume) error {
 	return err
 }
 
-// launch writes the agent's enrollment token to the pool, defines the domain and starts it. mode selects whether the
-// domain boots the installer or the installed system. earlier is the existing domain, or nil.
-//
-// All three steps happen in one call, because a later call could not tell a partly written token from a complete one.
-func (p *plan) launch(ctx context.Context, mode string, earlier *domain) (m drivers.Machine, err error) {
+// launch writes the agent's enrollment token to the storage pool, defines the libvirt domain and starts it. mode
+// selects whether the domain boots the installer or the installed system. existing is the domain if it is already
+// defined, or nil. The three steps happen in one call, because a later call could not tell a partly written token from
+// a complete one.
+func (p *plan) launch(ctx context.Context, mode string, existing *domain) (m drivers.Machine, err error) {
 	doc, err := p.renderDomain(ctx, mode)
 	if err != nil {
 		return m, err
 	}
 
-	meta, err := p.metadata(mode, earlier)
+	meta, err := p.metadata(mode, existing)
 	if err != nil {
 		return m, err
 	}
 
 	meta.writeTo(doc)
 	p.call.Report(drivers.StepSeed, "writing the agent's token")
+
+	// handOver writes the token to volumes, and adds references to them to doc.
 	if err := p.handOver(ctx, doc); err != nil {
 		return m, err
 	}
 
 	p.call.Report(drivers.StepDefine, "defining the domain")
-	if err := p.defineAs(doc, earlier); err != nil {
+	if err := p.defineAs(doc, existing); err != nil {
 		return m, err
 	}
 
@@ -290,6 +301,7 @@ func (p *plan) launch(ctx context.Context, mode string, earlier *domain) (m driv
 		return m, err
 	}
 
+	// Read the domain again to report its state after the start.
 	if dom, err = p.ownDomain(); err != nil {
 		return m, err
 	}
@@ -338,6 +350,8 @@ func (p *plan) defineAs(doc *libvirtxml.Domain, earlier *domain) error {
 	return wrap("define the domain", err)
 }
 
+// installing returns the report for a domain that is running its installer. If the domain is paused, the report says so
+// instead of progress.
 func (p *plan) installing(dom *domain, progress string) drivers.Machine {
 	m := p.machine(dom)
 	if m.State == drivers.Paused {
@@ -367,6 +381,7 @@ func (d *Driver) followInstaller(ctx context.Context, p *plan, dom *domain) (dri
 		return drivers.Machine{}, drivers.Final(errors.New("the installer failed"))
 	case dom.active():
 		return p.installing(dom, "the installer is running"), nil
+	// An orderly shutdown counts as a finished installation, even without a report.
 	case reason == virt.DomainShutoffShutdown:
 		return p.launch(ctx, modeInstalled, dom)
 	case reason == virt.DomainShutoffDestroyed || reason == virt.DomainShutoffCrashed:
@@ -374,6 +389,7 @@ func (d *Driver) followInstaller(ctx context.Context, p *plan, dom *domain) (dri
 			drivers.Final(errors.New("the machine was turned off during its installation: provision it again"))
 	}
 
+	// The domain is off for another reason, such as never having been started.
 	return p.launch(ctx, modeInstall, dom)
 }
 

@@ -37,40 +37,42 @@ func (d *Driver) Destroy(ctx context.Context, c drivers.Call) error {
 	return s.destroy(d.now())
 }
 
-// destroy deletes the domain and volumes of the call's machine. It deletes nothing if something else uses the disk. It
-// first leaves a marker volume in the pool, which keeps a delayed Create from bringing the machine back.
+// destroy deletes the libvirt domain and the volumes of the call's machine. It deletes nothing if something else uses
+// the disk. It first leaves an empty marker volume in the storage pool, which keeps a delayed Create from bringing the
+// machine back. Finally it deletes some expired markers of other machines.
 func (s *session) destroy(now time.Time) error {
-	own, err := s.ownDomain()
+	dom, err := s.ownDomain()
 	if err != nil && !errors.Is(err, errNoDomain) {
 		return err
 	}
 
-	p, err := s.openPool()
+	storage, err := s.openPool()
 	if drivers.IsFinal(err) { // the pool no longer exists
 		return s.deleteOwnDomain()
 	}
 
 	if err == nil {
-		err = s.checkDiskUnused(p, own)
+		err = s.checkDiskUnused(storage, dom)
 	}
 
 	if err != nil {
 		return err
 	}
 
-	if err := p.touch(goneMarker(s.call.Key)); err != nil {
-		return errors.Join(err, s.deleteMachine(p)) // in a full pool this makes room for the next attempt
+	if err := storage.touch(goneMarker(s.call.Key)); err != nil {
+		return errors.Join(err, s.deleteMachine(storage)) // in a full pool this makes room for the next attempt
 	}
 
-	if err := s.deleteMachine(p); err != nil {
+	if err := s.deleteMachine(storage); err != nil {
 		return err
 	}
 
-	p.expireMarkers(now)
+	storage.expireMarkers(now)
 	return nil
 }
 
-// CheckDestroy implements drivers.DestroyChecker. It leaves all other errors to Destroy.
+// CheckDestroy implements drivers.DestroyChecker. It checks only whether the disk is in use, and leaves connection and
+// lookup errors to Destroy.
 func (*Driver) CheckDestroy(ctx context.Context, c drivers.Call) error {
 	s, err := connect(ctx, c)
 	if err != nil {
@@ -95,10 +97,13 @@ func errDiskInUse(by, remedy string) error {
 // domain, or nil. libvirt would delete the disk in all these cases.
 func (s *session) checkDiskUnused(p *pool, own *domain) error {
 	disks, err := p.parts(partDisk)
+
+	// The machine has no disk, or listing failed.
 	if len(disks) == 0 {
 		return err
 	}
 
+	// A container's data is in a second volume with a short name.
 	names := []string{disks[0].Name, s.loopPart(partDisk)}
 	if err := s.checkOtherDomains(names); err != nil {
 		return err
@@ -198,6 +203,7 @@ func (s *session) deleteMachine(p *pool) error {
 		return err
 	}
 
+	// The empty prefix matches all of the machine's volumes.
 	if err := p.deleteParts(""); err != nil {
 		return err
 	}

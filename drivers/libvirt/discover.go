@@ -27,7 +27,8 @@ func (*Driver) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, e
 	return s.discover()
 }
 
-// discover returns all domains on the hypervisor, followed by the disks and images that describeVolume lists.
+// discover returns all domains on the hypervisor, followed by the volumes that are disks or images. It reads all
+// domains and volumes first, because a volume's kind and owner depend on what uses it.
 func (s *session) discover() (found []drivers.Found, err error) {
 	usage := volumeUsage{
 		domains:  map[string]int{},
@@ -87,10 +88,11 @@ func (u volumeUsage) addVolume(v *volume) {
 // Discover omits: markers, the short-named volumes of containers, and volumes in other pools that Muster did not
 // create.
 func (s *session) describeVolume(v *volume, usage volumeUsage) (f drivers.Found, listed bool) {
-	name, ours := parseVolumeName(v.ref.Name)
-	isMarker := ours && (strings.HasPrefix(name.part, partMarker) || strings.Contains(name.part, okInfix))
+	// Muster encodes the owner and the purpose of its volumes in their names.
+	name, isMusters := parseVolumeName(v.ref.Name)
+	isMarker := isMusters && (strings.HasPrefix(name.part, partMarker) || strings.Contains(name.part, okInfix))
 	inOtherPool := v.ref.Pool != s.handle.Pool
-	if isMarker || isLoopName(v.ref.Name) || (!ours && inOtherPool) {
+	if isMarker || isLoopName(v.ref.Name) || (!isMusters && inOtherPool) {
 		return drivers.Found{}, false
 	}
 
@@ -108,12 +110,13 @@ func (s *session) describeVolume(v *volume, usage volumeUsage) (f drivers.Found,
 	}
 
 	switch {
-	case ours && name.key == imageKey:
+	case isMusters && name.key == imageKey:
 		f.Kind = drivers.KindImage
 		f.Name = cmp.Or(usage.labels[v.path], incompleteImageName)
 		f.Owner = s.ownerOf(name)
 		f.Overlays += usage.domains[v.path]
-	case ours && !usage.foreign[v.path]:
+	// This is a machine's disk. If a domain that Muster did not create uses it, it is reported without an owner.
+	case isMusters && !usage.foreign[v.path]:
 		f.Key = name.key
 		f.Owner = s.ownerOf(name)
 		f.Size += usage.sizes[name.loopName()] // a container's data is in the short-named volume
@@ -201,7 +204,11 @@ func (p *pool) readVolumes(wanted func(name string) bool) ([]*volume, error) {
 
 // Delete implements drivers.Deleter. Deleting a machine or one of its disks deletes all volumes of that machine. A disk
 // is refused while its machine's domain exists.
+//
+// f is an object that Discover returned. An image is deleted only if no disk depends on it, and a volume that the
+// caller's organization did not create is a final error.
 func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) error {
+	// From here on, the session acts on the machine to which f belongs.
 	c.Key = f.Key
 	s, err := connect(ctx, c)
 	if err != nil {
@@ -210,16 +217,19 @@ func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) er
 	defer s.close()
 
 	s.handle.Pool = cmp.Or(f.Properties["pool"], s.handle.Pool)
+
+	// The id of a volume in another pool is NAME@POOL.
 	name, _, _ := strings.Cut(f.ID, "@")
-	switch n, ours := parseVolumeName(name); {
+	switch parsed, ours := parseVolumeName(name); {
 	case f.Kind == drivers.KindMachine && f.Key != "":
 		return s.destroy(d.now())
-	case !ours || !s.owns(n):
+	case !ours || !s.owns(parsed):
 		return drivers.Final(fmt.Errorf("%s was not created by this organization", f.ID))
-	case n.key == imageKey:
+	case parsed.key == imageKey:
 		return s.deleteImage(name)
 	}
 
+	// f is a machine's disk, which may be deleted only if its domain is gone.
 	_, err = s.ownDomain()
 	if err == nil {
 		return drivers.Final(fmt.Errorf("%s is in use: delete its machine", f.ID))

@@ -116,12 +116,15 @@ func (s *session) readDomain(id virt.UUID) (*domain, error) {
 	d.ref.Name = d.doc.Name
 	d.state = virt.DomainState(state)
 	d.reason = reason
-	var all struct {
+	var parsed struct {
 		Ours metadata `xml:"urn:muster:libvirt machine"`
 	}
-	if xml.Unmarshal([]byte("<metadata>"+d.doc.Metadata.XML+"</metadata>"), &all) == nil {
-		if own, err := uuidOf(all.Ours.Instance); err == nil && own == id { // a clone has the metadata of its original
-			d.meta = all.Ours
+
+	// Metadata.XML is the element's inner XML. Malformed metadata counts as none.
+	if xml.Unmarshal([]byte("<metadata>"+d.doc.Metadata.XML+"</metadata>"), &parsed) == nil {
+		// A clone has the metadata of its original.
+		if instanceID, err := uuidOf(parsed.Ours.Instance); err == nil && instanceID == id {
+			d.meta = parsed.Ours
 		}
 	}
 

@@ -58,6 +58,9 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 	}}
 
 	response, err := client.Do(request)
+
+	// Unavailable makes a temporary error, and Invalid a final one. A connection error is final if the address is not
+	// allowed.
 	fail := drivers.Unavailable
 	if err != nil {
 		if drivers.IsFinal(err) {
@@ -146,6 +149,8 @@ func (s *session) fileSize(ref virt.StorageVol) (uint64, error) {
 // the pool is deleted, and returns a final error.
 func (p *plan) fetch(ctx context.Context, d download, name, what string) (resumed bool, err error) {
 	p.call.Report(drivers.StepImage, what)
+
+	// Create the volume if it is missing, and refresh the pool to learn its free space.
 	if err := p.pool.touch(name); err != nil {
 		return false, err
 	}
@@ -160,7 +165,7 @@ func (p *plan) fetch(ctx context.Context, d download, name, what string) (resume
 	}
 
 	resumed = offset > 0
-	largest := int64(offset+p.pool.free) - minFreeSpace // a full pool would pause all its machines
+	maxFileSize := int64(offset+p.pool.free) - minFreeSpace // a full pool would pause all its machines
 	response, err := p.open(ctx, d, offset)
 	if err != nil {
 		return resumed, err
@@ -179,8 +184,10 @@ func (p *plan) fetch(ctx context.Context, d download, name, what string) (resume
 		total = offset + uint64(response.ContentLength)
 	}
 
+	// untilError ends the upload cleanly if the download fails or the room is used up, so that libvirt keeps the data so
+	// far. Both cases are checked below.
 	body := &untilError{r: io.TeeReader(response.Body, p.progress(what, offset, total))}
-	body.room.Store(largest - int64(offset))
+	body.room.Store(maxFileSize - int64(offset))
 	if err := p.rpc.StorageVolUpload(p.pool.volumeRef(name), body, offset, 0, 0); err != nil {
 		return resumed, wrap(what, err)
 	}
@@ -249,6 +256,7 @@ func (p *plan) fetchImage(ctx context.Context) error {
 		return errors.New("the image was deleted while it was copied")
 	}
 
+	// head is the first bytes of the image.
 	head, err := p.verify(v, label)
 	if err == nil {
 		err = checkFormat(v, head)
@@ -258,6 +266,7 @@ func (p *plan) fetchImage(ctx context.Context) error {
 		return p.pool.touch(name + okInfix + url.QueryEscape(fmt.Sprintf("%.50s", label)))
 	}
 
+	// A temporary error, such as a lost connection, says nothing about the image, so keep it.
 	if !drivers.IsFinal(err) {
 		return err
 	}

@@ -165,6 +165,7 @@ func (g *guard) admit(packet []byte) []byte {
 		return nil
 	case h.Type == socket.Message && h.Procedure == procLifecycleEvent:
 		return packet
+	// want.Program is 0 if no request is running.
 	case h.Type == socket.Message || want.Program == 0 || h.Serial != want.Serial || h.Procedure != want.Procedure:
 		return nil
 	case h.Status == socket.StatusError: // ends any call
@@ -188,7 +189,7 @@ func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 		g.expected.Type = socket.Stream
 	}
 
-	finished := g.replied && g.drained
+	wasFinished := g.replied && g.drained
 	switch {
 	case h.Type == socket.Reply:
 		g.replied = true
@@ -204,7 +205,7 @@ func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 
 	// go-libvirt does not finish what it receives, and libvirtd 9.0 can crash if the connection closes too early.
 	// So the call ends only with libvirtd's response to this packet.
-	if !finished && g.replied && g.drained {
+	if !wasFinished && g.replied && g.drained {
 		if _, err := g.Conn.Write(emptyPacket(g.expected)); err != nil {
 			g.Close()
 		}
@@ -246,8 +247,9 @@ func isWellFormed(h socket.Header, payload []byte) bool {
 // claims to be longer than the packet. go-libvirt would allocate the claimed length. Every procedure that the driver
 // calls and that returns a list or a string needs a case here.
 func (x *xdrScanner) reply(procedure uint32) {
+	// These are sizes in bytes.
 	const uuid, number = 16, 4
-	named := func(rest uint64) func() {
+	nameThenSkip := func(rest uint64) func() {
 		return func() {
 			x.text()
 			x.skip(rest)
@@ -273,11 +275,12 @@ func (x *xdrScanner) reply(procedure uint32) {
 	case procAuthList:
 		x.skip(number * x.word())
 	case procListDomains:
-		x.list(named(uuid + number))
+		x.list(nameThenSkip(uuid + number))
 	case procListPools:
-		x.list(named(uuid))
+		x.list(nameThenSkip(uuid))
 	case procListVolumes:
 		x.list(volume)
+	// Each interface has a name, an optional MAC address, and addresses with a type, a string and a prefix length.
 	case procInterfaceAddresses:
 		x.list(func() {
 			x.text()

@@ -92,6 +92,7 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 		return err
 	}
 
+	// libvirt writes files only in pools, so inDir opens the directory as a temporary pool.
 	return p.s.inDir(p.path(dir), func(inside *pool) error { return write(inside, "") })
 }
 
@@ -109,6 +110,8 @@ func (p *plan) seed(ctx context.Context) ([]byte, error) {
 		"umask 077\ncat >/etc/muster-agent/token <<'END'\n" + p.spec.Token + "\nEND\n" +
 		"cat >/etc/muster-agent/agent.yaml <<'END'\nbus: [\"" + strings.Join(p.spec.Bus, `", "`) + "\"]\nEND\n" +
 		"systemctl --no-block start muster-agent\n"
+
+	// This empty user data is replaced below if the distribution has its own.
 	files := map[string][]byte{
 		"meta-data":   meta,
 		"vendor-data": []byte(vendor),
@@ -148,9 +151,10 @@ func isoImage(label string, files map[string][]byte) ([]byte, error) {
 	return image.Bytes(), wrap("create the seed", err)
 }
 
-// CleanUp implements drivers.Cleaner. It removes the enrollment token from the domain's definition and from the pool,
-// and deletes the installer's files and the progress markers. The token's volumes are only emptied while the machine
-// still refers to them; a later call deletes them.
+// CleanUp implements drivers.Cleaner. Provisioning calls it after the machine's agent has enrolled. It removes the
+// enrollment token from the domain's definition and from the storage pool, and deletes the installer's files and the
+// empty volumes that mark progress. The token's volumes are only emptied while the machine still refers to them; a
+// later call deletes them.
 func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 	s, err := connect(ctx, c)
 	if err != nil {
@@ -158,47 +162,49 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 	}
 	defer s.close()
 
-	p, err := s.openPool()
+	storage, err := s.openPool()
 	if err != nil {
 		return err
 	}
 
-	d, err := s.ownDomain()
+	dom, err := s.ownDomain()
 	if err == nil {
-		err = s.detachToken(p, d)
+		err = s.detachToken(storage, dom)
 	}
 
+	// Without a domain, dom is nil and only the volumes are left to clean up.
 	if err != nil && !errors.Is(err, errNoDomain) {
 		return err
 	}
 
-	if gone, err := p.has(goneMarker(c.Key)); err != nil {
+	if gone, err := storage.has(goneMarker(c.Key)); err != nil {
 		return err
 	} else if gone {
 		// Destroy has run concurrently, and detachToken may have defined the domain again.
-		return s.deleteMachine(p)
+		return s.deleteMachine(storage)
 	}
 
 	// A container that reboots itself mounts its credentials directory again, so empty the directory but keep it.
-	if exists, err := p.has(s.part(partEnroll + dirSuffix)); err != nil {
+	if exists, err := storage.has(s.part(partEnroll + dirSuffix)); err != nil {
 		return err
 	} else if exists {
-		if err := p.emptyDir(s.part(partEnroll + dirSuffix)); err != nil {
+		if err := storage.emptyDir(s.part(partEnroll + dirSuffix)); err != nil {
 			return err
 		}
 	}
 
-	if err := p.deleteParts(partKernel, partInitrd, partMarker); err != nil {
+	if err := storage.deleteParts(partKernel, partInitrd, partMarker); err != nil {
 		return err
 	}
 
-	return s.deleteToken(p, d)
+	return s.deleteToken(storage, dom)
 }
 
 // deleteToken deletes the volumes that hold the enrollment token. While the machine runs or has saved memory, it
 // empties them instead, because libvirt needs the files to restore or migrate the machine. d is the machine's domain,
 // or nil.
 func (s *session) deleteToken(p *pool, d *domain) error {
+	// The token is either in credential volumes (partEnroll) or on the cloud-init seed disk (partSeed).
 	if d == nil {
 		return p.deleteParts(partEnroll+"-", partSeed)
 	}
@@ -241,7 +247,8 @@ func (s *session) deleteToken(p *pool, d *domain) error {
 	return err
 }
 
-// detachToken removes what handOver has added from the definition of a domain.
+// detachToken removes the references to the token's volumes, which handOver added, from a domain's persistent
+// definition. It returns an error while the domain is still defined to boot its installer.
 func (s *session) detachToken(p *pool, d *domain) error {
 	if d.meta.Mode == modeInstall {
 		return errors.New("the installation is not finished")

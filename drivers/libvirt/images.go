@@ -61,19 +61,20 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Imag
 	}
 
 	return withDomain(ctx, c, func(s *session, d *domain) error {
-		p, err := s.openPool()
+		storage, err := s.openPool()
 		if err != nil {
 			return err
 		}
 
+		// The name is derived from the request, so a repeated call computes the same one.
 		name := s.imageName(c.Key + label + image.ID)
-		others, err := p.list(volumeName{imageKey, ownerTag(c.Owner), ""}.String())
+		imageVolumes, err := storage.list(volumeName{imageKey, ownerTag(c.Owner), ""}.String())
 		if err != nil {
 			return err
 		}
 
 		// A complete image has a marker volume whose name ends with the image's label.
-		for _, v := range others {
+		for _, v := range imageVolumes {
 			if other, same := strings.CutSuffix(v.Name, okInfix+label); same && other == name {
 				return nil
 			} else if same {
@@ -81,12 +82,12 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Imag
 			}
 		}
 
-		if err := s.writeImage(ctx, p, d, name); err != nil {
-			_ = p.delete(name) // if this fails, Discover lists the volume as an incomplete image
+		if err := s.writeImage(ctx, storage, d, name); err != nil {
+			_ = storage.delete(name) // if this fails, Discover lists the volume as an incomplete image
 			return err
 		}
 
-		return p.touch(name + okInfix + label)
+		return storage.touch(name + okInfix + label)
 	})
 }
 
@@ -148,10 +149,12 @@ func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string)
 		return copyErr
 	}
 
+	// Without the marker, the machine was off to begin with, so it stays off.
 	if halted, err := p.has(s.part(partHalted)); !halted {
 		return cmp.Or(copyErr, err)
 	}
 
+	// d was read before the shutdown. With its old state, power would only try to resume it.
 	d.state = virt.DomainShutoff
 	if err := s.power(d, drivers.Start); err != nil {
 		return err
@@ -186,7 +189,8 @@ func (s *session) diskForImage(p *pool, d *domain) (*volume, error) {
 	return disk, nil
 }
 
-// halt asks a domain to shut down until it is off. A machine that is still booting misses the request.
+// halt shuts a domain down and waits until it is off. It repeats the request, because a machine that is still booting
+// misses it.
 func (s *session) halt(ctx context.Context, d *domain) (err error) {
 	tick := time.Tick(2 * time.Second)
 	limit := time.After(haltTimeout)
@@ -219,7 +223,7 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 		return nil
 	}
 
-	text, err := s.resetDomain(p, d, image)
+	domainXML, err := s.resetDomain(p, d, image)
 	if err != nil {
 		return err
 	}
@@ -227,24 +231,26 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 	ctx, cancel := context.WithTimeout(ctx, haltTimeout)
 	defer cancel()
 
-	own, err := connect(ctx, s.call) // libvirt destroys the domain when this connection ends
+	helperSession, err := connect(ctx, s.call) // libvirt destroys the domain when this connection ends
 	if err != nil {
 		return err
 	}
 
 	// Subscribe before starting the domain, or its shutdown could be missed.
-	events, err := own.events(ctx)
+	events, err := helperSession.events(ctx)
 	if err != nil {
 		return err
 	}
+
+	// The channel must be drained until it is closed, or the goroutine that sends events would block.
 	defer func() {
-		own.close()
+		helperSession.close()
 		for range events {
 		}
 	}()
 
-	helper, err := own.startDomain(func() (virt.Domain, error) {
-		return own.rpc.DomainCreateXML(text, virt.DomainStartAutodestroy)
+	helper, err := helperSession.startDomain(func() (virt.Domain, error) {
+		return helperSession.rpc.DomainCreateXML(domainXML, virt.DomainStartAutodestroy)
 	})
 	if isRefusal(err) {
 		return drivers.Final(fmt.Errorf("boot the image: %s", explain(err)))
@@ -262,6 +268,7 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 		}
 	}
 
+	// The events have ended, because either the time is up or the connection was lost.
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return drivers.Final(
 			errors.New("the image did not remove its identity: it needs the agent's package and systemd 252 or later"))
@@ -302,6 +309,7 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 		doc.Features.PrivNet = &libvirtxml.DomainFeature{}
 	}
 
+	// Give the copy its own UEFI variables, so that it cannot change the original's.
 	if doc.OS != nil && doc.OS.NVRam != nil {
 		doc.OS.NVRam.NVRam = p.path(s.part(partReset + "-nvram"))
 	}
@@ -309,6 +317,8 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 	for _, disk := range original.Devices.Disks {
 		if diskPath(disk) == p.path(s.disk()) {
 			disk.Source.File.File = p.path(image)
+
+			// The copy is complete, and depends on no base image.
 			disk.BackingStore = nil
 			doc.Devices.Disks = append(doc.Devices.Disks, disk)
 		}

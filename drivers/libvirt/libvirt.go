@@ -25,7 +25,8 @@ const Class = drivers.ClassPrefix + "LibvirtDriver"
 // maxCopies is how many downloads a Driver runs at once.
 const maxCopies = 2
 
-// copyTurn is how long a download counts towards maxCopies. Otherwise two endless ones would block all organizations.
+// copyTurn is how long a download counts towards maxCopies. Without this limit, two endless downloads would block all
+// organizations.
 const copyTurn = 10 * time.Minute
 
 // Driver implements drivers.Driver and its optional interfaces, except Attacher. A node has one.

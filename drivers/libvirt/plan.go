@@ -36,6 +36,8 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 	src, sourceErr := parseSource(spec.Distribution)
 	p := &plan{options: o, source: src, spec: spec, id: id}
 	err := errors.Join(keyErr, optionsErr, sourceErr, src.checkBoot())
+
+	// This session is never connected. It only parses the hypervisor's address, on which the remaining checks depend.
 	target := &session{call: c, settings: c.Settings}
 	if target.locate() != nil { // connect reports that
 		return p, err
@@ -46,6 +48,7 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 		err = errors.Join(err, pathErr)
 	}
 
+	// Without an agent or an installer, only cloud-init can report that the machine is ready, and it needs user data.
 	if spec.Agentless && src.kernel == "" && target.endpoint.driver == driverLXC {
 		err = errors.Join(err, drivers.Invalid(model.ProvisionAgent,
 			"a container gets no user data, so it cannot report done: use a virtual machine, or an image with the agent"))
@@ -57,6 +60,8 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 	// Root in a container is root on the hypervisor, so a host's settings must not switch a platform to containers.
 	platform, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL))
 	switchesToLXC := target.endpoint.driver == driverLXC && platform.driver != driverLXC
+
+	// A machine with a handle has passed this check before, and an agent chooses the hypervisor itself.
 	if c.Handle == "" && c.Agent == nil && switchesToLXC {
 		err = errors.Join(err, drivers.Invalid(keyURL,
 			"only a platform or an organization may ask for containers: create a platform with this URL"))
@@ -104,8 +109,9 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 		keyFirmware:     p.firmware,
 	}
 
+	// Set _type even if no type is forced, so that nil replaces the value that previews use.
 	vars["_type"] = nil
-	if p.forcedType() != "" { // nil replaces the value of previews
+	if p.forcedType() != "" {
 		vars["_type"] = p.forcedType()
 	}
 
@@ -121,6 +127,7 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 		}
 	}
 
+	// A kernel or initrd with a URL is downloaded into the pool, so the template gets that path.
 	for _, d := range p.installerDownloads() {
 		paths[d.setting] = p.pool.path(p.part(d.part))
 	}
@@ -198,6 +205,8 @@ func (p *plan) metadata(mode string, earlier *domain) (metadata, error) {
 	}
 
 	disk, err := p.pool.get(p.disk())
+
+	// Without a backing file, there is no base image to record.
 	if disk == nil || disk.backing == "" {
 		return m, err
 	}
@@ -313,6 +322,8 @@ func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.Storag
 	}
 
 	doc.Name = p.disk()
+
+	// With an empty path, libvirt puts the volume into the pool's directory.
 	doc.Target.Path = ""
 	if base == nil {
 		return doc, nil

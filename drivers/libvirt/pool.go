@@ -131,11 +131,14 @@ func isTemporaryPool(name string) bool {
 	return ok && len(id) == len(digest("")) && strings.Trim(id, "0123456789abcdef") == ""
 }
 
-// inDirOnce is one attempt of inDir. It creates a temporary pool unless the directory already has a pool. It closes a
-// temporary pool afterwards, even one that another call created, and leaves any other pool alone.
+// inDirOnce calls use with a libvirt storage pool for the directory dir, as one attempt of inDir. It creates a
+// temporary pool unless the directory already has a pool. It closes a temporary pool afterwards, even one that another
+// call created, and leaves any other pool alone.
 func (s *session) inDirOnce(dir string, use func(*pool) error) error {
 	name := namePrefix + digest(dir)
 	ref, err := s.rpc.StoragePoolLookupByTargetPath(dir)
+
+	// libvirt knows no pool for the directory.
 	if isRefusal(err) {
 		var text string
 		if text, err = (&libvirtxml.StoragePool{

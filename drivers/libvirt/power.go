@@ -83,6 +83,7 @@ func (d *domain) status() (state drivers.State, reason string) {
 			return drivers.Gone, ""
 		}
 
+		// Other reasons are expected, and yield the empty string.
 		return drivers.Stopped, map[virt.DomainShutoffReason]string{
 			virt.DomainShutoffCrashed: "it crashed",
 			virt.DomainShutoffFailed:  "it failed to start",
@@ -120,7 +121,7 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 // also disable autostart, so that the machine stays off when the hypervisor reboots. If libvirt refuses the action, the
 // error is final, except for Stop.
 func (s *session) power(d *domain, a drivers.Action) (err error) {
-	want := drivers.Running
+	wantState := drivers.Running
 	switch a {
 	case drivers.Start, drivers.Resume:
 		if a == drivers.Resume || d.active() {
@@ -129,14 +130,16 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 			_, err = s.startDomain(func() (virt.Domain, error) { return d.ref, s.rpc.DomainCreate(d.ref) })
 		}
 	case drivers.Pause:
-		want = drivers.Paused
+		wantState = drivers.Paused
 		err = s.rpc.DomainSuspend(d.ref)
 	case drivers.Stop:
 		if err := s.setAutostart(d, false); err != nil {
 			return err
 		}
 
-		want = drivers.Stopped
+		wantState = drivers.Stopped
+
+		// A paused machine could not react to the shutdown request.
 		err = s.resume(d)
 		if err == nil {
 			err = s.rpc.DomainShutdown(d.ref)
@@ -148,10 +151,10 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 			return err
 		}
 
-		want = drivers.Stopped
+		wantState = drivers.Stopped
 		err = s.turnOff(d)
 	case drivers.Reboot:
-		want = "" // no state shows that a reboot has happened
+		wantState = "" // no state shows that a reboot has happened
 		err = s.rpc.DomainReboot(d.ref, 0)
 	default:
 		return drivers.Final(fmt.Errorf("there is no power action %q", a))
@@ -167,7 +170,7 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 		return readErr
 	}
 
-	if state, _ := d.status(); state == want {
+	if state, _ := d.status(); state == wantState {
 		return nil
 	}
 
@@ -232,8 +235,8 @@ func (s *session) checkNetworks(doc *libvirtxml.Domain, start bool) (err error) 
 	return err
 }
 
-// checkBridge returns an error if libvirt knows that the hypervisor lacks an interface. Its driver for interfaces is
-// optional.
+// checkBridge returns an error if the hypervisor has no interface with that name. libvirt's interface driver is
+// optional, so the check passes if libvirt cannot tell.
 func (s *session) checkBridge(name string) error {
 	_, err := s.rpc.InterfaceLookupByName(name)
 	switch {
@@ -265,6 +268,7 @@ func (s *session) checkNetwork(name string, start bool) error {
 		}
 	}
 
+	// An active network needs nothing more, and wrap returns nil for it.
 	if active, err := s.rpc.NetworkIsActive(network); active != 0 || err != nil {
 		return wrap("read the network", err)
 	}

@@ -63,6 +63,8 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 	}
 
 	ctx, s.close = context.WithCancel(ctx)
+
+	// The timeout applies only until connect returns.
 	defer time.AfterFunc(connectTimeout, s.close).Stop()
 
 	conn, tunnel, err := s.endpoint.dial(ctx, c)
@@ -71,6 +73,8 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 		return nil, err
 	}
 
+	// A tenant chooses the hypervisor, so guard validates its packets, and charges them to the organization's share of
+	// this node's memory.
 	g := &guard{Conn: conn}
 	if c.Memory != nil {
 		g.memory = &budget{shares: c.Memory, orgID: c.Owner.Organization}
@@ -136,6 +140,8 @@ func (s *session) identify() error {
 
 // locate sets s.handle and s.endpoint without contacting the hypervisor. The URL and pool in an existing handle take
 // precedence over the settings, so that a machine is still found after its settings change.
+//
+// The handle is the JSON string by which the driver finds a machine again. It is empty for a new machine.
 func (s *session) locate() (err error) {
 	configured := cmp.Or(s.settings.text(keyURL), defaultURL)
 	if s.call.Agent != nil {
@@ -143,6 +149,8 @@ func (s *session) locate() (err error) {
 	}
 
 	s.handle = handle{URL: configured, Pool: cmp.Or(s.settings.text(keyPool), "default"), Owner: ownerTag(s.call.Owner)}
+
+	// Decoding an existing handle overwrites the values from the settings.
 	if s.call.Handle != "" && json.Unmarshal([]byte(s.call.Handle), &s.handle) != nil {
 		return drivers.Final(errors.New("the machine was not created by the libvirt driver"))
 	}
@@ -163,6 +171,7 @@ func (s *session) locate() (err error) {
 		s.endpoint.user = current.user // a credential, like the key
 	}
 
+	// libvirt's test driver has another name for its default pool.
 	if s.endpoint.driver == driverTest && s.handle.Pool == "default" {
 		s.handle.Pool = "default-pool"
 	}

@@ -61,6 +61,9 @@ var (
 
 // Defaults implements drivers.Defaulter. A new platform gets the domain and disk templates, and a parameter for each
 // setting of the connection and the machine's hardware.
+//
+// A platform is a configured hypervisor in Muster. A parameter declares a setting with its default value and JSON
+// schema.
 func (*Driver) Defaults() drivers.Defaults {
 	const (
 		text   = `{"type":"string"}`
@@ -112,7 +115,7 @@ type settings map[string]json.RawMessage
 // text returns a value as text, and "" if there is none.
 func (s settings) text(key string) string { return drivers.Text(s, key) }
 
-// options are the settings that shape a machine.
+// options holds the hardware and startup settings of a machine.
 type options struct {
 	memory, cpus, capacity                    int // capacity is 0 unless it is set
 	arch, mac, domainType, handover, firmware string
@@ -137,6 +140,7 @@ func parseOptions(s settings, key string) (options, error) {
 		return fallback
 	}
 
+	// The first value is the default.
 	oneOf := func(key string, values ...string) string {
 		if value := cmp.Or(s.text(key), values[0]); slices.Contains(values, value) {
 			return value
@@ -146,6 +150,7 @@ func parseOptions(s settings, key string) (options, error) {
 		return values[0]
 	}
 
+	// The prefix 52 below makes the MAC address a locally administered unicast address.
 	sum := sha256.Sum256([]byte(key))
 	o := options{
 		memory:     number(keyMemory, 1024),

@@ -52,6 +52,7 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		origins: d.Origins,
 	}
 
+	// Keep the installer's settings as they are written, for checkBoot, checkPaths and the domain template.
 	for _, key := range []string{keyKernel, keyInitrd, keyArgs} {
 		if s[key] != nil {
 			src.boot[key] = s.text(key)
@@ -106,19 +107,20 @@ func (s source) checkBoot() (err error) {
 // paths. libvirt would expose the file to the guest and make QEMU's user its owner. URLs and names of volumes in the
 // pool are always allowed.
 func (s source) checkPaths(transport string) (err error) {
-	places := map[string]string{keyImage: s.image, keyKernel: s.boot[keyKernel], keyInitrd: s.boot[keyInitrd]}
+	locations := map[string]string{keyImage: s.image, keyKernel: s.boot[keyKernel], keyInitrd: s.boot[keyInitrd]}
 	for _, d := range s.installerDownloads() {
-		delete(places, d.setting)
+		delete(locations, d.setting)
 	}
 
-	for _, key := range slices.Sorted(maps.Keys(places)) {
-		switch place := places[key]; {
-		case place == "", isVolume(place), key == keyImage && isURL(place):
+	for _, key := range slices.Sorted(maps.Keys(locations)) {
+		switch location := locations[key]; {
+		case location == "", isVolume(location), key == keyImage && isURL(location):
 		case transport == viaAgent: // the authors of distributions need not be administrators of the host
 			err = errors.Join(err, drivers.Invalid(key, "a hypervisor that is reached through its agent opens no paths: "+
 				"copy the file into the pool and specify its name, or specify a URL"))
-		case slices.Contains(strings.Split(place, "/"), ".."):
+		case slices.Contains(strings.Split(location, "/"), ".."):
 			err = errors.Join(err, drivers.Invalid(key, "specify a path without .."))
+		// origins says who set the value. A higher origin is more trusted.
 		case s.origins[key] < model.PathFromDistribution:
 			err = errors.Join(err, drivers.Invalid(key,
 				"only the distribution itself may name a path on the hypervisor, and its first directory must not be a variable: "+
@@ -150,7 +152,7 @@ func (s source) installerDownloads() []download {
 	return slices.DeleteFunc(all, func(d download) bool { return !isURL(d.url) })
 }
 
-// completeImage returns an image of Muster, or nil unless it is complete.
+// completeImage returns the volume of an image that Muster created, or nil if no marker says that it is complete.
 func (p *pool) completeImage(name string) (*volume, error) {
 	if markers, err := p.list(name + okInfix); len(markers) == 0 {
 		return nil, err
@@ -261,8 +263,11 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 
 	name := path.Base(p.image)
 	get := pool.find
-	if n, ours := parseVolumeName(name); ours || isLoopName(name) {
-		if n.key != imageKey || !p.owns(n) {
+
+	// Muster encodes the owner in the names of its volumes. This check keeps a tenant from booting a machine's disk or
+	// another organization's image.
+	if parsed, isMusters := parseVolumeName(name); isMusters || isLoopName(name) {
+		if parsed.key != imageKey || !p.owns(parsed) {
 			return nil, drivers.Invalid(keyImage, "%s is not an image of this organization", name)
 		}
 

@@ -65,6 +65,8 @@ func (s *session) resize(d *domain, o options) error {
 		}
 
 		doc.Memory = &libvirtxml.DomainMemory{Value: uint(o.memory), Unit: "MiB"}
+
+		// Without a current value, the domain starts with all of its memory. The same goes for processors below.
 		doc.CurrentMemory = nil
 	}
 

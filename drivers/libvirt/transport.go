@@ -56,6 +56,7 @@ func parseEndpoint(text string) (endpoint, error) {
 		e.transport = viaTLS
 	}
 
+	// Any parameter that is left after this one is unsupported.
 	query.Del("socket")
 	switch _, hasPassword := u.User.Password(); {
 	case !slices.Contains([]string{driverQEMU, driverLXC, driverTest}, e.driver):
@@ -100,6 +101,7 @@ func (e endpoint) dial(ctx context.Context, c drivers.Call) (conn net.Conn, tunn
 		tunnel = c.Reach.DialContext
 	}
 
+	// Both ssh and the local transport now reach libvirt's Unix socket through tunnel.
 	path := cmp.Or(e.socket, "/var/run/libvirt/libvirt-sock")
 	conn, err = tunnel(ctx, "unix", path)
 	if errors.Is(err, fs.ErrPermission) {
@@ -207,6 +209,7 @@ func (e endpoint) dialSSH(ctx context.Context, c drivers.Call) (dialFunc, error)
 		},
 	}
 
+	// As an algorithm, the key type "ssh-rsa" means SHA-1 signatures, so ask for SHA-2 instead.
 	if hostKey.Type() == ssh.KeyAlgoRSA {
 		config.HostKeyAlgorithms = []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}
 	}

@@ -47,7 +47,7 @@ type response struct {
 		Organization string        `json:"organization"`
 	} `json:"machines"`
 
-	at handle
+	handle handle
 }
 
 // decode reads one JSON object, and refuses fields that it does not know.
@@ -75,52 +75,56 @@ func decode(out []byte, into any) error {
 // Errors and problems that the program reports in its response are final. A crash, invalid output or too many
 // concurrent calls is a temporary error. The request's secrets are masked in errors, the reason and the properties,
 // because users see them.
-func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req request) (r response, err error) {
+//
+// A final error is one that provisioning does not retry. The verbs check and discover can run without a machine.
+func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req request) (resp response, err error) {
 	if err := c.Reach.CheckProgram(d.class()); err != nil {
-		return r, err
+		return resp, err
 	}
 
 	if c.Key == "" && verb != "check" && verb != "discover" {
-		return r, drivers.Final(errors.New("the call names no machine"))
+		return resp, drivers.Final(errors.New("the call names no machine"))
 	}
 
 	req.Key = c.Key
 	req.Cluster = c.Owner.Cluster
 	req.Organization = c.Owner.Organization
-	if req.Settings, r.at, err = d.settings(c, verb == "check" || verb == "create"); err != nil {
-		return r, err
+
+	// Only check and create insist that all settings are valid, so that a bad one cannot block a destruction.
+	if req.Settings, resp.handle, err = d.settings(c, verb == "check" || verb == "create"); err != nil {
+		return resp, err
 	}
 
 	if !d.processes.Take(1, c.Owner.Organization) {
-		return r, fmt.Errorf("%s runs too often at once", d.name)
+		return resp, fmt.Errorf("%s runs too often at once", d.name)
 	}
 
 	defer d.processes.Add(-1, c.Owner.Organization)
 
 	out, err := d.Run(ctx, verb, model.ToJSON(req))
 	if err == nil {
-		err = decode(out, &r)
+		err = decode(out, &resp)
 	}
 
 	mask := d.masker(req)
-	r.Reason = mask(r.Reason)
+	resp.Reason = mask(resp.Reason)
 	if err != nil {
-		return r, errors.New(mask(fmt.Sprintf("%s %s: %v", d.name, verb, err)))
+		return resp, errors.New(mask(fmt.Sprintf("%s %s: %v", d.name, verb, err)))
 	}
 
-	for key, value := range r.Properties {
-		r.Properties[key] = mask(value)
+	for key, value := range resp.Properties {
+		resp.Properties[key] = mask(value)
 	}
 
-	for _, key := range slices.Sorted(maps.Keys(r.Problems)) {
-		err = errors.Join(err, drivers.Invalid(key, "%s", mask(r.Problems[key])))
+	for _, key := range slices.Sorted(maps.Keys(resp.Problems)) {
+		err = errors.Join(err, drivers.Invalid(key, "%s", mask(resp.Problems[key])))
 	}
 
-	if r.Error != "" {
-		err = errors.Join(err, drivers.Final(errors.New(mask(r.Error))))
+	if resp.Error != "" {
+		err = errors.Join(err, drivers.Final(errors.New(mask(resp.Error))))
 	}
 
-	return r, err
+	return resp, err
 }
 
 // masker returns a function that replaces the secrets of req with "***", in both their plain and their JSON-escaped
@@ -166,7 +170,7 @@ func (d *Driver) machine(ctx context.Context, c drivers.Call, verb string, req r
 		return drivers.Machine{}, err
 	}
 
-	return drivers.Machine{Handle: r.at.String(), State: r.State, Reason: r.Reason, Properties: r.Properties}, nil
+	return drivers.Machine{Handle: r.handle.String(), State: r.State, Reason: r.Reason, Properties: r.Properties}, nil
 }
 
 func requestFor(s drivers.Spec) request {
@@ -192,7 +196,7 @@ func (d *Driver) Check(ctx context.Context, c drivers.Call, s drivers.Spec) (str
 		return "", findings
 	}
 
-	return r.at.String(), nil
+	return r.handle.String(), nil
 }
 
 // Create implements drivers.Driver.
@@ -242,17 +246,19 @@ type discoverer struct{ *Driver }
 // Discover implements drivers.Discoverer. It returns the machines that the program lists, except the ones that are
 // gone. A single entry without an id or a valid state fails the whole call.
 func (d discoverer) Discover(ctx context.Context, c drivers.Call) (all []drivers.Found, err error) {
+	// Discovery is about the whole platform, not one machine.
 	c.Key = ""
-	r, err := d.call(ctx, c, "discover", request{})
+	resp, err := d.call(ctx, c, "discover", request{})
 	if err != nil {
 		return nil, err
 	}
 
-	if r.Machines == nil {
+	// An empty list is valid, but a missing one is not.
+	if resp.Machines == nil {
 		return nil, fmt.Errorf(`%s discover: "machines" is missing`, d.name)
 	}
 
-	for _, m := range r.Machines {
+	for _, m := range resp.Machines {
 		if err := d.checkState("discover", m.State); err != nil {
 			return nil, err
 		}
@@ -265,14 +271,15 @@ func (d discoverer) Discover(ctx context.Context, c drivers.Call) (all []drivers
 			continue
 		}
 
-		r.at.Key = m.Key
+		// Each machine's handle is its key plus the connection settings of this call.
+		resp.handle.Key = m.Key
 		all = append(all, drivers.Found{
 			Kind:   drivers.KindMachine,
 			ID:     m.ID,
 			Name:   cmp.Or(m.Name, m.ID),
 			Key:    m.Key,
 			State:  m.State,
-			Handle: r.at.String(),
+			Handle: resp.handle.String(),
 			Owner:  drivers.Owner{Cluster: m.Cluster, Organization: m.Organization},
 		})
 	}

@@ -65,6 +65,7 @@ func Load(ctx context.Context, path string) (*Driver, error) {
 		return nil, err
 	}
 
+	// processes limits how many calls of the program run concurrently on this node.
 	d := &Driver{name: filepath.Base(path), processes: limits.NewShares(maxProcesses)}
 	d.Run = func(ctx context.Context, verb string, request []byte) ([]byte, error) {
 		return run(ctx, path, verb, request)
@@ -114,6 +115,7 @@ func LoadDir(ctx context.Context, dir string) (map[string]drivers.Driver, error)
 			return nil, err
 		}
 
+		// Full adds discovery to the driver if the program supports it.
 		all[d.class()] = d.Full()
 	}
 
@@ -197,12 +199,13 @@ func (p parameter) value(settings map[string]json.RawMessage) (json.RawMessage, 
 		return nil, drivers.Invalid(p.Key, "%v", err)
 	}
 
-	var of struct{ Type string }
-	_ = json.Unmarshal(p.Schema, &of) // a value with several types stays as it is
+	var declared struct{ Type string }
+	_ = json.Unmarshal(p.Schema, &declared) // a value with several types stays as it is
 	switch {
-	case of.Type == "string" && string(value) != "null" && value[0] != '"':
+	case declared.Type == "string" && string(value) != "null" && value[0] != '"':
 		return model.ToJSON(text), nil
-	case (of.Type == "integer" || of.Type == "number" || of.Type == "boolean") && json.Valid([]byte(text)):
+	case (declared.Type == "integer" || declared.Type == "number" || declared.Type == "boolean") &&
+		json.Valid([]byte(text)):
 		return json.RawMessage(text), nil
 	}
 
@@ -279,22 +282,23 @@ type handle struct {
 func (d *Driver) settings(c drivers.Call, creates bool) (values map[string]json.RawMessage, _ handle, err error) {
 	var stored handle
 	_ = json.Unmarshal([]byte(c.Handle), &stored) // a new machine has none
-	given := map[string]json.RawMessage{}
-	maps.Copy(given, c.Settings)
-	maps.Copy(given, stored.Settings)
+	effective := map[string]json.RawMessage{}
+	maps.Copy(effective, c.Settings)
+	maps.Copy(effective, stored.Settings)
 	values = map[string]json.RawMessage{}
 	h := handle{Key: c.Key, Settings: map[string]json.RawMessage{}}
 	for _, p := range d.about.Parameters {
-		value, invalid := p.value(given)
-		if invalid != nil && (creates || p.Connection || p.secret()) {
-			err = errors.Join(err, invalid)
+		value, valueErr := p.value(effective)
+		if valueErr != nil && (creates || p.Connection || p.secret()) {
+			err = errors.Join(err, valueErr)
 		}
 
 		values[p.Key] = value
-		if invalid != nil {
+		if valueErr != nil {
 			values[p.Key] = p.Default
 		}
 
+		// The handle is not secret, so it must not hold credentials.
 		if p.Connection && !p.secret() {
 			h.Settings[p.Key] = values[p.Key]
 		}

@@ -37,6 +37,8 @@ func run(ctx context.Context, path, verb string, request []byte) ([]byte, error)
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "LANG=C.UTF-8"}
 	cmd.WaitDelay = 3 * time.Second // for children that keep its output open
+
+	// Kill the program if the server dies, and its whole process group if ctx ends.
 	isolate(cmd)
 	runtime.LockOSThread() // the program is killed when the thread that started it ends
 	defer runtime.UnlockOSThread()

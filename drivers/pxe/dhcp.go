@@ -99,21 +99,22 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 		return nil
 	}
 
-	kind := dhcpv4.MessageTypeOffer
+	replyType := dhcpv4.MessageTypeOffer
 	file := bootFile(req, service)
-	switch asked := req.MessageType(); {
+	switch requestType := req.MessageType(); {
+	// There is no boot file for the client's architecture.
 	case file == "":
 		return nil
-	case direct && (asked == dhcpv4.MessageTypeRequest || asked == dhcpv4.MessageTypeInform):
-		kind = dhcpv4.MessageTypeAck
-	case direct, asked != dhcpv4.MessageTypeDiscover:
+	case direct && (requestType == dhcpv4.MessageTypeRequest || requestType == dhcpv4.MessageTypeInform):
+		replyType = dhcpv4.MessageTypeAck
+	case direct, requestType != dhcpv4.MessageTypeDiscover:
 		return nil
 	}
 
-	own := net.IP(service.Addr().AsSlice())
-	reply, err := dhcpv4.NewReplyFromRequest(req, dhcpv4.WithMessageType(kind),
-		dhcpv4.WithServerIP(own), dhcpv4.WithClientIP(req.ClientIPAddr),
-		dhcpv4.WithOption(dhcpv4.OptServerIdentifier(own)), dhcpv4.WithOption(dhcpv4.OptClassIdentifier(vendorClass)),
+	serverIP := net.IP(service.Addr().AsSlice())
+	reply, err := dhcpv4.NewReplyFromRequest(req, dhcpv4.WithMessageType(replyType),
+		dhcpv4.WithServerIP(serverIP), dhcpv4.WithClientIP(req.ClientIPAddr),
+		dhcpv4.WithOption(dhcpv4.OptServerIdentifier(serverIP)), dhcpv4.WithOption(dhcpv4.OptClassIdentifier(vendorClass)),
 		dhcpv4.WithOptionCopied(req, dhcpv4.OptionClientMachineIdentifier), dhcpv4.WithBroadcast(!direct))
 	if err != nil {
 		return nil
@@ -129,7 +130,8 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 	return reply
 }
 
-// bootFile returns what a client has to load, or "" for an architecture without a file.
+// bootFile returns what a client has to load: the URL of the script if it is an iPXE that supports HTTP, and otherwise
+// the iPXE build for its firmware. It returns "" for an unsupported architecture.
 func bootFile(req *dhcpv4.DHCPv4, service netip.AddrPort) string {
 	features := dhcpv4.Options{}
 	_ = features.FromBytes(req.GetOneOption(dhcpv4.OptionEtherboot)) // without them the client gets another iPXE

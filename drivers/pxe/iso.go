@@ -27,12 +27,12 @@ const (
 func PatchISO(image []byte, services []netip.AddrPort) error {
 	invalid := errors.New(ISOFile + " is not iPXE's CD image with ISOLINUX")
 	root, size, ok := extentOf(image, rootRecord)
-	name := bytes.Index(image[root:root+size], []byte("ISOLINUX.CFG;1"))
-	if !ok || name < recordName {
+	nameOffset := bytes.Index(image[root:root+size], []byte("ISOLINUX.CFG;1"))
+	if !ok || nameOffset < recordName {
 		return invalid
 	}
 
-	record := root + name - recordName
+	record := root + nameOffset - recordName
 	config, size, ok := extentOf(image, record)
 	var chains []string
 	for _, service := range services {

@@ -53,46 +53,49 @@ func (h handle) preparing(step drivers.Step, progress string) drivers.Machine {
 	return m
 }
 
-// Create implements drivers.Driver. It boots the machine into its installer, waits for the installer's report, and then
-// boots it from its disk. It reports Preparing until the agent has enrolled, so that nothing a BMC reports can end the
-// wait. An agentless machine counts as running once its installer is done.
+// Create implements drivers.Driver. Provisioning calls it repeatedly, and each call performs the next step. It boots
+// the machine into its installer, waits for the installer's report, and then boots it from its disk. The handle, which
+// is passed back to the next call, records the progress. Create reports Preparing until the agent has enrolled, so that
+// nothing the machine's management controller (BMC) reports can end the wait. An agentless machine counts as running
+// once its installer is done.
 func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
-	h := parseHandle(c.Handle)
+	progress := parseHandle(c.Handle)
 
 	// Provisioning was restarted, so forget the progress of the previous attempt.
-	if h.Retries != s.Retries {
-		h = handle{Addresses: h.Addresses, Retries: s.Retries}
+	if progress.Retries != s.Retries {
+		progress = handle{Addresses: progress.Addresses, Retries: s.Retries}
 	}
 
 	switch {
 	case c.Key == "":
 		return drivers.Machine{}, drivers.Final(errors.New("the machine has no id"))
 	case s.Enrolled:
-		return h.machine(drivers.Running), nil
+		return progress.machine(drivers.Running), nil
 	case s.Installer == drivers.InstallerFailed:
 		return drivers.Machine{}, drivers.Final(errors.New("the installer has failed"))
 	case s.Installer == drivers.InstallerDone:
-		m, err := d.startSystem(ctx, c, h)
+		m, err := d.startSystem(ctx, c, progress)
 		if err == nil && s.Agentless { // there is no enrollment to wait for
 			m = drivers.Machine{Handle: m.Handle, State: drivers.Running}
 		}
 
 		return m, err
+	// The machine has fetched its installer over the network.
 	case s.Installations > 0:
-		return h.preparing(drivers.StepInstall, "the installer is running"), nil
+		return progress.preparing(drivers.StepInstall, "the installer is running"), nil
 	}
 
-	return d.startInstaller(ctx, c, s, h)
+	return d.startInstaller(ctx, c, s, progress)
 }
 
-// startInstaller validates the machine's settings and asks its BMC to reboot it from the network. The returned handle
-// records that, so the machine is rebooted only once per attempt. If the machine has no BMC, the progress message asks
-// a person to boot it.
+// startInstaller validates the machine's settings and asks its management controller (BMC) to reboot it from the
+// network. The returned machine's handle, which is stored and passed to the next call as h, records that, so the
+// machine is rebooted only once per attempt. If the machine has no BMC, the progress message asks a person to boot it.
 func (d *Driver) startInstaller(
 	ctx context.Context, c drivers.Call, s drivers.Spec, h handle,
 ) (drivers.Machine, error) {
 	addresses, err := d.validate(ctx, c, s)
-	control, powerErr := bmc.New(c)
+	controller, powerErr := bmc.New(c)
 	if err = errors.Join(err, powerErr); err != nil {
 		return drivers.Machine{}, err
 	}
@@ -104,17 +107,17 @@ func (d *Driver) startInstaller(
 
 	h.Addresses = addresses
 	awaited := "waiting for " + strings.Join(addresses, " or ") + " to ask a node with --pxe-listen"
-	if control == nil {
+	if controller == nil {
 		return h.preparing(drivers.StepInstall, "turn the machine on and boot it from the network; "+awaited), nil
 	}
 
 	if !h.Started {
 		c.Report(drivers.StepStart, "asking the BMC to boot from the network")
-		if err := setBoot(ctx, c, control, bmc.Network); err != nil {
+		if err := setBoot(ctx, c, controller, bmc.Network); err != nil {
 			return drivers.Machine{}, err
 		}
 
-		if err := control.Power(ctx, drivers.Reboot); err != nil {
+		if err := controller.Power(ctx, drivers.Reboot); err != nil {
 			return drivers.Machine{}, err
 		}
 
@@ -128,17 +131,19 @@ func (d *Driver) startInstaller(
 // to the disk and usually reboots by itself, so the first call only makes the disk the boot device. If no agent has
 // enrolled after restartAfter, a later call reboots the machine, once.
 func (d *Driver) startSystem(ctx context.Context, c drivers.Call, h handle) (drivers.Machine, error) {
-	control, err := bmc.New(c)
+	controller, err := bmc.New(c)
 	switch {
 	case err != nil:
-	case control == nil:
+	// The machine has no management controller (BMC).
+	case controller == nil:
 		return h.preparing(stepEnroll, "the installer is done: restart the machine unless it restarts by itself"), nil
+	// This is the first call. The time is stored in the handle, which the next call receives as h.
 	case h.Installed == 0:
-		err = setBoot(ctx, c, control, bmc.Disk)
+		err = setBoot(ctx, c, controller, bmc.Disk)
 		h.Installed = d.now().Unix()
 	case !h.Restarted && d.now().Sub(time.Unix(h.Installed, 0)) >= restartAfter:
-		if err = setBoot(ctx, c, control, bmc.Disk); err == nil {
-			err = control.Power(ctx, drivers.Reboot)
+		if err = setBoot(ctx, c, controller, bmc.Disk); err == nil {
+			err = controller.Power(ctx, drivers.Reboot)
 		}
 
 		h.Restarted = true

@@ -79,7 +79,8 @@ func (*Driver) Defaults() drivers.Defaults {
 	}
 }
 
-// Test implements drivers.Tester. The other settings belong to hosts.
+// Test implements drivers.Tester. It checks only the permission for network boot and the firmware, because the other
+// settings are set on hosts.
 func (*Driver) Test(_ context.Context, c drivers.Call) []drivers.Finding {
 	_, err := firmwareOf(c)
 	return drivers.Findings(c.Reach.CheckNetworkBoot(), err)
@@ -100,7 +101,8 @@ func (d *Driver) Check(ctx context.Context, c drivers.Call, s drivers.Spec) (str
 	return handle{Addresses: addresses}.String(), drivers.Findings(err, powerErr)
 }
 
-// validate returns the machine's addresses, and all problems that show without contacting it.
+// validate returns the machine's MAC addresses, and all problems that can be found without contacting it. It renders
+// the boot script for a made-up request to test the template.
 func (d *Driver) validate(ctx context.Context, c drivers.Call, s drivers.Spec) ([]string, error) {
 	addresses, addressErr := parseAddresses(drivers.Text(c.Settings, keyMAC))
 	_, firmwareErr := firmwareOf(c)
@@ -216,6 +218,8 @@ func render(ctx context.Context, s drivers.Spec, of drivers.FileOf, name string,
 // installerOf returns the URLs of a distribution's kernel and optional initrd. It returns a final error if the
 // distribution has no installer that iPXE can load. The machine downloads both files for each installation, so they
 // always match the packages on the mirror.
+//
+// A distribution is an operating system's settings in Muster. A path that is not a URL is relative to its mirror.
 func installerOf(d *drivers.Distribution) (kernel, initrd string, err error) {
 	if d == nil {
 		return "", "", drivers.Invalid("",
@@ -228,23 +232,25 @@ func installerOf(d *drivers.Distribution) (kernel, initrd string, err error) {
 	}
 
 	locate := func(key string) (string, error) {
-		place := d.BelowMirror(key)
-		if place == "" && key == model.FlavorInitrd {
+		location := d.BelowMirror(key)
+		if location == "" && key == model.FlavorInitrd {
 			return "", nil
 		}
 
-		u, err := url.Parse(place)
+		u, err := url.Parse(location)
 		if err != nil || !slices.Contains([]string{"http", "https", "tftp"}, u.Scheme) ||
-			u.Host == "" || strings.Contains(place, " ") {
+			u.Host == "" || strings.Contains(location, " ") {
 			return "", drivers.Invalid(key, "specify a URL with http, https or tftp, or a path below the setting %s",
 				model.FlavorMirror)
 		}
 
-		return place, nil
+		return location, nil
 	}
 
 	kernel, kernelErr := locate(model.FlavorKernel)
 	initrd, initrdErr := locate(model.FlavorInitrd)
+
+	// The kernel parameters are inserted into an iPXE script, where a line break would start a new command.
 	if strings.ContainsAny(drivers.Text(d.Settings, model.FlavorArgs), "\r\n") {
 		err = drivers.Invalid(model.FlavorArgs, "specify one line")
 	}

@@ -102,6 +102,7 @@ func Listen(cfg ServiceConfig) (*Service, error) {
 	s := newService(cfg)
 	var err error
 	if s.http, err = net.Listen("tcp4", cfg.Address.String()); err == nil {
+		// Firmware always uses TFTP's standard port.
 		s.tftp, err = net.ListenPacket("udp4", netip.AddrPortFrom(cfg.Address.Addr(), 69).String())
 	}
 
@@ -139,25 +140,26 @@ func (s *Service) Serve(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /boot.ipxe", s.serveFirstScript)
 	mux.HandleFunc("GET /machine.ipxe", s.serveScript)
-	web := &http.Server{
+	httpServer := &http.Server{
 		Handler:        mux,
 		ReadTimeout:    requestTimeout,
 		WriteTimeout:   2 * requestTimeout,
 		MaxHeaderBytes: 8 << 10,
 	}
 
-	files := tftp.NewServer(s.sendFile, nil)
-	files.SetTimeout(time.Second)
+	// The nil handler makes the server read-only.
+	tftpServer := tftp.NewServer(s.sendFile, nil)
+	tftpServer.SetTimeout(time.Second)
 	var wg sync.WaitGroup
-	wg.Go(func() { stop(web.Serve(s.http)) })
-	wg.Go(func() { stop(files.Serve(s.tftp)) })
+	wg.Go(func() { stop(httpServer.Serve(s.http)) })
+	wg.Go(func() { stop(tftpServer.Serve(s.tftp)) })
 	for _, conn := range s.dhcp {
 		wg.Go(func() { stop(s.serveDHCP(conn)) })
 	}
 
 	<-ctx.Done()
-	web.Close()
-	files.Shutdown()
+	httpServer.Close()
+	tftpServer.Shutdown()
 	s.close()
 	wg.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {

@@ -21,6 +21,7 @@ const restartDelay = 2 * time.Second
 // if the cluster refuses the agent. It does nothing if the agent is already running, the machine is agentless, or the
 // driver is closed. The caller holds the machine's lock.
 func (d *Driver) start(m *machine) {
+	// m.stop is set while the agent runs, and an agentless machine has no token.
 	if m.stop != nil || m.Token == "" || d.ctx.Err() != nil {
 		return
 	}
@@ -78,15 +79,16 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 	}
 	defer state.Close()
 
-	all, closeAll, err := simulated.Open(filepath.Join(dir, "root"), dir, agent.ReadContent(state.Dir))
+	// A collection manages one resource type. Here, only files and directories are real.
+	collections, closeAll, err := simulated.Open(filepath.Join(dir, "root"), dir, agent.ReadContent(state.Dir))
 	if err != nil {
 		return err
 	}
 	defer closeAll()
 
-	machine := newInventoryMachine(facts, all)
+	machine := newInventoryMachine(facts, collections)
 	if state.Identity == nil {
-		t, err := wire.ParseEnrollToken(token)
+		enrollToken, err := wire.ParseEnrollToken(token)
 		if err != nil {
 			return err
 		}
@@ -94,11 +96,12 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		if err := agent.Enroll(ctx, state, agent.EnrollOptions{
 			Log:       log,
 			URLs:      d.o.URLs,
-			Token:     t,
+			Token:     enrollToken,
 			Name:      facts["hostname"],
 			Facts:     facts,
 			Inventory: machine.Facts(),
 		}); err != nil {
+			// Being stopped during the enrollment is not a failure.
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -112,7 +115,7 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		State:         state.Dir,
 		Identity:      *state.Identity,
 		Key:           state.Key,
-		Collections:   all,
+		Collections:   collections,
 		Version:       d.o.Version,
 		CheckInterval: d.o.Check,
 		Sensors:       sensors(facts),
@@ -125,7 +128,7 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 	return serve(ctx, a, state.Dir, d.o.URLs)
 }
 
-// sensors returns the sensor values in which a simulated machine differs from the real one.
+// sensors returns the sensor values that a simulated machine reports in place of the real machine's.
 func sensors(facts map[string]string) map[string]any {
 	ip := map[string]string{}
 	out := map[string]any{}

@@ -47,7 +47,7 @@ func (m *inventoryMachine) items(collection string) map[string]resource.State {
 	return simulated.Recorded(m.collections, collection)
 }
 
-// Facts implements inventory.Machine. The machine's properties win over what is made up.
+// Facts implements inventory.Machine. The machine's properties take precedence over the generated facts.
 func (m *inventoryMachine) Facts() map[string]any {
 	p := m.properties
 	mac := fmt.Sprintf("52:54:00:%02x:%02x:%02x", m.seed[0], m.seed[1], m.seed[2])
@@ -67,7 +67,8 @@ func (m *inventoryMachine) Facts() map[string]any {
 	return facts
 }
 
-// Packages implements inventory.Machine: a base system, and what was installed.
+// Packages implements inventory.Machine. It returns a generated base system plus the packages that were applied. It
+// maps names to versions.
 func (m *inventoryMachine) Packages(context.Context) (map[string]string, error) {
 	all := map[string]string{
 		"apt":            "3.0.3",
@@ -101,7 +102,7 @@ func (*inventoryMachine) Plugins() fs.FS {
 	return dir
 }
 
-// Execute implements inventory.Machine.
+// Execute implements inventory.Machine. It runs nothing, and returns made-up output for facter, ohai and ps.
 func (m *inventoryMachine) Execute(_ context.Context, argv []string) (sys.Result, error) {
 	var out strings.Builder
 	switch f := m.Facts(); argv[0] {

@@ -213,6 +213,7 @@ func (d *Driver) create(
 		return drivers.Machine{}, drivers.Final(errors.New("a machine needs a key, a host and a token"))
 	}
 
+	// Serialize the calls for this machine. d.mu protects only the maps.
 	defer d.lock(c.Key)()
 
 	if err := ctx.Err(); err != nil {
@@ -239,6 +240,7 @@ func (d *Driver) create(
 		},
 	}
 
+	// start runs no agent for a machine without a token.
 	if s.Agentless {
 		m.Token = ""
 	}
@@ -347,7 +349,7 @@ func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) erro
 		return drivers.Final(errors.New("there is no such machine"))
 	}
 
-	to := map[drivers.Action]drivers.State{
+	state := map[drivers.Action]drivers.State{
 		drivers.Start:  drivers.Running,
 		drivers.Resume: drivers.Running,
 		drivers.Pause:  drivers.Paused,
@@ -356,11 +358,11 @@ func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) erro
 		drivers.Reboot: drivers.Running,
 	}[a]
 
-	if to == "" {
+	if state == "" {
 		return drivers.Final(fmt.Errorf("there is no power action %q", a))
 	}
 
-	m.State = to
+	m.State = state
 	if err := m.save(); err != nil {
 		return err
 	}
@@ -369,7 +371,7 @@ func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) erro
 		d.halt(m)
 	}
 
-	if to == drivers.Running {
+	if state == drivers.Running {
 		d.start(m)
 	} else {
 		d.halt(m)
@@ -424,6 +426,7 @@ func (d *Driver) CreateImage(_ context.Context, c drivers.Call, image model.Imag
 		return nil
 	}
 
+	// Change d.images only after the new list is saved.
 	all := append(slices.Clone(d.images), image)
 	b, err := json.Marshal(all)
 	if err == nil {
@@ -445,18 +448,19 @@ func (d *Driver) Discover(context.Context, drivers.Call) ([]drivers.Found, error
 	d.mu.Unlock()
 	var out []drivers.Found
 	for _, key := range all {
+		// A machine's state is protected by its own lock, and the machine may have been destroyed in the meantime.
 		unlock := d.lock(key)
 		if m := d.machine(key); m != nil {
-			t := m.report()
+			status := m.report()
 			out = append(out, drivers.Found{
 				Kind:       drivers.KindMachine,
 				ID:         key,
 				Name:       m.Host,
 				Key:        key,
 				Owner:      m.Owner,
-				Handle:     t.Handle,
-				State:      t.State,
-				Properties: t.Properties,
+				Handle:     status.Handle,
+				State:      status.State,
+				Properties: status.Properties,
 			})
 		}
 

@@ -34,6 +34,8 @@ func Run(ctx context.Context, m Runner, stdin []byte, argv ...string) error {
 		}
 
 		err = fmt.Errorf("%s failed (status %d): %s", argv[0], r.ExitCode, strings.TrimSpace(r.Stderr))
+
+		// The shadow tools report a lock as "cannot lock". BusyBox locks by creating a file such as /etc/passwd+.
 		if !strings.Contains(r.Stderr, "cannot lock") && !strings.Contains(r.Stderr, "+': File exists") {
 			return err
 		}

@@ -76,13 +76,13 @@ func Update(ctx context.Context, r Runner, lockWait time.Duration, options ...st
 // prints on standard output, with the last lines of standard error. Warnings are omitted unless they are about
 // signatures.
 func ErrorText(r sys.Result) string {
-	const keep = 6
-	var why, words []string
+	const maxLines = 6
+	var unmet, messages []string
 	for line := range strings.Lines(r.Stdout) {
 		line = strings.TrimSpace(line)
 		if strings.Contains(line, "Depends: ") || strings.Contains(line, "Conflicts: ") ||
 			strings.Contains(line, "Breaks: ") {
-			why = append(why, line)
+			unmet = append(unmet, line)
 		}
 	}
 
@@ -92,17 +92,18 @@ func ErrorText(r sys.Result) string {
 			continue
 		}
 
-		if line != "" && !slices.Contains(words, line) {
-			words = append(words, line)
+		if line != "" && !slices.Contains(messages, line) {
+			messages = append(messages, line)
 		}
 	}
 
-	if len(words) == 0 {
-		words = strings.Split(strings.TrimSpace(r.Stdout), "\n")
+	// Standard error says nothing useful, so fall back to the end of standard output.
+	if len(messages) == 0 {
+		messages = strings.Split(strings.TrimSpace(r.Stdout), "\n")
 	}
 
-	words = append(why[:min(len(why), keep)], words[max(0, len(words)-keep):]...)
-	if text := strings.Join(words, "; "); text != "" {
+	messages = append(unmet[:min(len(unmet), maxLines)], messages[max(0, len(messages)-maxLines):]...)
+	if text := strings.Join(messages, "; "); text != "" {
 		return text
 	}
 

@@ -24,8 +24,9 @@ import (
 
 // Collection implements resource.Collection, Watcher and Restorer.
 type Collection struct {
-	sys      *sys.Machine
-	dir      string // of the stores
+	sys *sys.Machine
+	// dir holds one store for each archive.
+	dir      string
 	watched  resource.Paths
 	changing sync.Mutex // archives may share directories
 }
@@ -77,6 +78,7 @@ func (c *Collection) compare(ctx context.Context, id string, a collection.Archiv
 
 	c.watch(id, have)
 	switch absent := a.Ensure == resource.Absent; {
+	// A manifest without an ID means that nothing was ever unpacked.
 	case absent && have.ID == "":
 		return d, nil
 	case absent || !have.Complete:
@@ -93,6 +95,7 @@ func (c *Collection) compare(ctx context.Context, id string, a collection.Archiv
 		d.Add("checksum", checksum, have.Checksum)
 	}
 
+	// The manifest has the attributes that were declared when the archive was unpacked.
 	if a.File != have.Stated.File {
 		d.Add("file", a.File, have.Stated.File)
 	}
@@ -151,7 +154,7 @@ func isMissing(err error) bool {
 // "mode". If nothing differs, it returns "" and updates m.Stamp. A file is hashed only if its timestamps differ from
 // that stamp.
 func (c *Collection) differenceOf(ctx context.Context, name string, m *member) (how string, err error) {
-	i, err := c.sys.Lstat(name)
+	info, err := c.sys.Lstat(name)
 	digest := m.Digest
 	target := m.Target
 	switch {
@@ -159,15 +162,16 @@ func (c *Collection) differenceOf(ctx context.Context, name string, m *member) (
 		return "missing", nil
 	case err != nil:
 		return "", err
-	case m.Shared && (i.Type.IsDir() || i.Type == fs.ModeSymlink):
+	// The archive does not own a shared directory, so its owner and mode do not matter, and a link may stand in for it.
+	case m.Shared && (info.Type.IsDir() || info.Type == fs.ModeSymlink):
 		return "", nil
-	case i.Type != m.Type:
+	case info.Type != m.Type:
 		return "replaced", nil
-	case i.Type == fs.ModeSymlink:
+	case info.Type == fs.ModeSymlink:
 		target, _, err = c.sys.Readlink(name)
-	case i.Type.IsRegular() && i.Size != m.Size:
+	case info.Type.IsRegular() && info.Size != m.Size:
 		return "content", nil
-	case i.Type.IsRegular() && stampOf(i) != m.Stamp:
+	case info.Type.IsRegular() && stampOf(info) != m.Stamp:
 		_, digest, err = c.sys.Inspect(ctx, name, m.Size)
 	}
 
@@ -176,13 +180,14 @@ func (c *Collection) differenceOf(ctx context.Context, name string, m *member) (
 		return "", err
 	case digest != m.Digest || target != m.Target:
 		return "content", nil
-	case (m.UID >= 0 && m.UID != int(i.UID)) || (m.GID >= 0 && m.GID != int(i.GID)):
+	// A negative UID or GID means that any is accepted.
+	case (m.UID >= 0 && m.UID != int(info.UID)) || (m.GID >= 0 && m.GID != int(info.GID)):
 		return "owner", nil
-	case i.Perm != m.Perm:
+	case info.Perm != m.Perm:
 		return "mode", nil
 	}
 
-	m.Stamp = stampOf(i)
+	m.Stamp = stampOf(info)
 	return "", nil
 }
 
@@ -232,6 +237,7 @@ func (c *Collection) apply(ctx context.Context, id string, a collection.Archive)
 	return ch.unpack(ctx)
 }
 
+// watch sets the files to watch for an archive: its members, and its source if no checksum is declared.
 func (c *Collection) watch(id string, have *manifest) {
 	names := paths(have.Members)
 	if len(names) > 0 && have.Stated.Checksum == "" {
@@ -246,7 +252,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	return c.watched.Watch(ctx, c.sys, ids, changed)
 }
 
-// original is an archive as it was found.
+// original is the archive that was unpacked when the resource was recorded.
 type original struct {
 	collection.Archive
 	Edits []string `json:"edits,omitempty"` // their contents are not kept
@@ -275,45 +281,49 @@ func (c *Collection) Record(
 // Restore implements resource.Restorer. It plans to unpack the archive that was there before, or to remove the members
 // if there was none or the release is a purge. If the store no longer has the earlier archive, the current one stays.
 // Manual edits of members cannot be restored, which an undo reports in Plan.Lost.
+// A release means that no application declares the archive any more.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+	// old is the state to return to. It says "absent" unless an earlier archive was recorded.
 	old := original{Archive: collection.Archive{Ensure: resource.Absent}}
-	p := resource.Plan{Effect: resource.Removed, Detail: "its members"}
+	plan := resource.Plan{Effect: resource.Removed, Detail: "its members"}
 	unchanged := resource.Plan{Effect: resource.Missing}
 	if r.Exists && !r.Purge {
 		old.Ensure = ""
 		if err := r.Decode(&old); err != nil {
-			return p, err
+			return plan, err
 		}
 
 		if _, err := os.Stat(c.storeOf(id).path(old.Checksum)); errors.Is(err, fs.ErrNotExist) {
 			return resource.InUse("the archive that was there before is no longer kept"), nil
 		}
 
-		p = resource.Plan{Effect: resource.Restored, Detail: "the earlier archive"}
+		plan = resource.Plan{Effect: resource.Restored, Detail: "the earlier archive"}
 		unchanged = resource.Unchanged()
 	}
 
-	d, err := c.compare(ctx, id, old.Archive)
+	diff, err := c.compare(ctx, id, old.Archive)
+
+	// Only the names of the manually edited members were recorded, so an undo cannot bring their content back.
 	if err == nil && r.Undo && len(old.Edits) > 0 {
-		if edits, _ := d.Observed["edits"].([]string); len(d.Observed) == 1 && slices.Equal(edits, old.Edits) {
+		if edits, _ := diff.Observed["edits"].([]string); len(diff.Observed) == 1 && slices.Equal(edits, old.Edits) {
 			return unchanged, nil // the step failed before it wrote anything
 		}
 
-		p.Lost = "edits by hand are lost: " + strings.Join(old.Edits, ", ")
-		unchanged.Lost = p.Lost
+		plan.Lost = "edits by hand are lost: " + strings.Join(old.Edits, ", ")
+		unchanged.Lost = plan.Lost
 	}
 
-	if err != nil || d.Empty() {
+	if err != nil || diff.Empty() {
 		return unchanged, err
 	}
 
-	p.Do = func(ctx context.Context) error { return c.apply(ctx, id, old.Archive) }
+	plan.Do = func(ctx context.Context) error { return c.apply(ctx, id, old.Archive) }
 	have, err := c.storeOf(id).load()
-	if err == nil && p.Effect == resource.Removed {
-		p.Files = c.listRemovable(have)
+	if err == nil && plan.Effect == resource.Removed {
+		plan.Files = c.listRemovable(have)
 	}
 
-	return p, err
+	return plan, err
 }
 
 // listRemovable returns the members that disappear when the archive is removed. That excludes members that replaced an

@@ -79,8 +79,10 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 	hasMagic := func(prefix string) bool { return bytes.HasPrefix(magic, []byte(prefix)) }
 	untar := func(r io.Reader) error { return walkTar(&limitedReader{ctx, r, limit}, visit) }
 	switch {
+	// zip
 	case hasMagic("PK\x03\x04"):
 		return walkZip(f, visit)
+	// gzip
 	case hasMagic("\x1f\x8b"):
 		r, err := gzip.NewReader(in)
 		if err != nil {
@@ -88,6 +90,7 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 		}
 
 		return untar(r)
+	// zstd, which may start with a skippable frame
 	case hasMagic("\x28\xb5\x2f\xfd"), hasMagic("\x50\x2a\x4d\x18"):
 		r, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxWindow))
 		if err != nil {
@@ -97,6 +100,7 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 		return untar(r)
 	case hasMagic("BZh"):
 		return untar(bzip2.NewReader(in))
+	// xz, which an external program decompresses
 	case hasMagic("\xfd7zXZ\x00"):
 		return c.stream(ctx,
 			sys.Command{Argv: []string{"xzcat", file}, Env: []string{fmt.Sprint("XZ_OPT=--memlimit=", maxWindow)}}, untar)
@@ -136,7 +140,8 @@ func walkTar(in io.Reader, visit visitor) error {
 	}
 }
 
-// zipFile fails when more than a number of bytes was read.
+// zipFile is an io.ReaderAt that fails after a number of bytes. It limits the size of the index that package zip loads
+// into memory.
 type zipFile struct {
 	file *os.File
 	left int64
@@ -173,8 +178,8 @@ func walkZip(f *os.File, visit visitor) error {
 	return nil
 }
 
-// windowsSystems returns the numbers by which a zip archive names FAT, NTFS and VFAT. Their names cannot contain a
-// backslash, so it is a separator.
+// windowsSystems returns the numbers by which a zip archive identifies FAT, NTFS and VFAT. File names on these systems
+// cannot contain a backslash, so a backslash is a separator.
 func windowsSystems() []uint16 { return []uint16{0, 10, 11, 14} }
 
 // visitZip converts a zip entry to a tar header and calls visit with it. It turns the backslashes of Windows archives

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// change is one Apply.
+// change holds the state of one Apply. want is the desired state, and have is the manifest of what is unpacked.
 type change struct {
 	*Collection
 	store store
@@ -36,12 +36,12 @@ type change struct {
 // It fails if the members do not fit on the disk or collide with another archive. It writes only to the store, so a
 // failure leaves the destination untouched.
 func (ch *change) plan(ctx context.Context) error {
-	existing, found, err := ch.nearestDirectory()
+	nearestDir, nearestInfo, err := ch.nearestDirectory()
 	if err != nil {
 		return err
 	}
 
-	owner, err := ch.resolveOwner(ctx, existing, found)
+	owner, err := ch.resolveOwner(ctx, nearestDir, nearestInfo)
 	if err != nil {
 		return err
 	}
@@ -50,6 +50,7 @@ func (ch *change) plan(ctx context.Context) error {
 		return err
 	}
 
+	// The destination itself is a member too. Shared keeps its owner and mode from being compared.
 	ch.members[ch.want.Path] = &member{Type: fs.ModeDir, Perm: 0o755, Shared: true}
 	for _, m := range ch.members {
 		m.UID = owner.UID
@@ -58,12 +59,12 @@ func (ch *change) plan(ctx context.Context) error {
 
 	// Parent directories that the archive creates, or created earlier, are members too, so that they are removed with it.
 	for dir := path.Dir(ch.want.Path); dir != "/"; dir = path.Dir(dir) {
-		if len(dir) > len(existing) || ch.have.Members[dir] != nil {
+		if len(dir) > len(nearestDir) || ch.have.Members[dir] != nil {
 			ch.members[dir] = &member{Type: fs.ModeDir, Perm: 0o755, Shared: true, UID: -1, GID: -1}
 		}
 	}
 
-	if err := errors.Join(ch.checkSpace(existing), ch.checkOtherArchives()); err != nil {
+	if err := errors.Join(ch.checkSpace(nearestDir), ch.checkOtherArchives()); err != nil {
 		return err
 	}
 
@@ -101,6 +102,8 @@ func (ch *change) nearestDirectory() (string, sys.Info, error) {
 // refuses to put one user's members into a directory of another unprivileged user, who could replace them.
 func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (posix.Declared, error) {
 	owner, err := posix.Resolve(ctx, ch.sys, ch.want.Owner, ch.want.Group, "")
+
+	// An agent that is not root cannot assign files to other users, so there is nothing to decide.
 	if err != nil || os.Geteuid() != 0 || ch.sys.Unprivileged() {
 		return owner, err
 	}
@@ -112,6 +115,7 @@ func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (
 		}
 	}
 
+	// A destination that this archive created is exempt, because unpack transfers it to the new owner.
 	if top := ch.have.Members[ch.want.Path]; dir.UID != 0 && owner.UID != int(dir.UID) &&
 		(top == nil || top.Original != nil) {
 		return owner, fmt.Errorf("the directory belongs to %s, who could replace the members: use the same owner for both",
@@ -179,13 +183,13 @@ func (ch *change) readArchive(ctx context.Context, owner int) (err error) {
 
 	file := ch.store.path(ch.checksum)
 	limit := maxSize(ch.want)
-	i, err := os.Stat(file)
+	info, err := os.Stat(file)
 	if err != nil {
 		return err
 	}
 
 	if ch.want.MaxSize == 0 {
-		limit = min(limit, max(alwaysAllowed, maxRatio*i.Size()))
+		limit = min(limit, max(alwaysAllowed, maxRatio*info.Size()))
 	}
 
 	ch.members, err = ch.scan(ctx, file, ch.want, limit)
@@ -237,7 +241,8 @@ func (ch *change) checkOtherArchives() error {
 	return err
 }
 
-// findOriginal notes what was at the path of a member before the archive.
+// findOriginal sets m.Original to what was at the member's path before any version of the archive. It returns an error
+// if a directory would replace a file, or the reverse.
 func (ch *change) findOriginal(ctx context.Context, name string, m *member) (err error) {
 	if earlier := ch.have.Members[name]; earlier != nil {
 		m.Original = earlier.Original
@@ -270,33 +275,33 @@ func (ch *change) isBelowReplacedMember(name string) bool {
 // the store. It returns nil if nothing is there. Where the archive has a directory (wantDir), a symbolic link counts as
 // that directory if it stays inside the destination.
 func (ch *change) keepOriginal(ctx context.Context, name string, wantDir bool) (*member, error) {
-	i, err := ch.sys.Lstat(name)
-	o := &member{}
+	info, err := ch.sys.Lstat(name)
+	original := &member{}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
-	case err != nil, i.Type.IsDir():
-	case i.Type == fs.ModeSymlink && wantDir: // like /usr/local/man
-		i.Type = fs.ModeDir
+	case err != nil, info.Type.IsDir():
+	case info.Type == fs.ModeSymlink && wantDir: // like /usr/local/man
+		info.Type = fs.ModeDir
 		if top := path.Dir(ch.sys.RealPath(ch.want.Path + "/x")); !strings.HasPrefix(ch.sys.RealPath(name+"/x"), top+"/") {
 			err = fmt.Errorf("%s is a link that leads out of the directory: remove it, or exclude the member", name)
 		}
-	case i.Type == fs.ModeSymlink:
-		o.Target, i, err = ch.sys.Readlink(name)
-	case i.Type.IsRegular():
-		o.Digest, i, err = ch.keepFile(ctx, name)
+	case info.Type == fs.ModeSymlink:
+		original.Target, info, err = ch.sys.Readlink(name)
+	case info.Type.IsRegular():
+		original.Digest, info, err = ch.keepFile(ctx, name)
 	default:
 		err = fmt.Errorf("%s is a special file: move it away, or exclude the member", name)
 	}
 
-	a := posix.AttrOf(ch.sys, i)
-	o.Type = i.Type
-	o.Perm = a.Perm
-	o.UID = a.UID
-	o.GID = a.GID
-	o.Size = i.Size
-	o.Modified = i.Modified.Unix()
-	return o, err
+	attr := posix.AttrOf(ch.sys, info)
+	original.Type = info.Type
+	original.Perm = attr.Perm
+	original.UID = attr.UID
+	original.GID = attr.GID
+	original.Size = info.Size
+	original.Modified = info.Modified.Unix()
+	return original, err
 }
 
 // keepFile copies a file to the store under its SHA-256, and returns that digest and the file's metadata. All copies of

@@ -75,6 +75,8 @@ func (s *scanner) visit(h *tar.Header, content io.Reader) error {
 	m, err := s.describe(h, content)
 	relative := s.place(h.Name)
 	switch {
+	// An empty path means that strip or exclude drops the entry. It is still described, because a hard link may refer to
+	// it.
 	case err != nil || relative == "":
 		return err
 	case !isPlainText(relative + "/" + m.Target):
@@ -102,6 +104,7 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 		m.Type = fs.ModeSymlink
 		m.Perm = 0o777
 		m.Target = h.Linkname
+	// Copying first includes its entry number, so the content is written from that entry.
 	case tar.TypeLink:
 		first := s.files[path.Clean(h.Linkname)]
 		if first == nil {
@@ -112,6 +115,7 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 	case tar.TypeReg, tar.TypeGNUSparse:
 		s.files[path.Clean(h.Name)] = m
 		m.Size = h.Size
+	// visit rejects this type, unless the entry is excluded.
 	default:
 		m.Type = fs.ModeIrregular
 	}
@@ -133,8 +137,8 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 	return m, nil
 }
 
-// place returns the path of an entry below the destination, or "" if it is left out. As for tar, a leading dot counts
-// for strip.
+// place returns the path of an entry relative to the destination, or "" if strip or exclude drops it. As in tar, a
+// leading "." counts as a path element for strip.
 func (s *scanner) place(name string) string {
 	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' })
 	relative := path.Join(parts[min(s.Strip, len(parts)):]...)
@@ -183,6 +187,7 @@ func (s *scanner) add(name string, m *member) error {
 		}
 	}
 
+	// The implied directories count towards the limit too.
 	if len(s.members) > maxMembers {
 		return errTooMany
 	}

@@ -48,6 +48,7 @@ func (c *Collection) identify(
 	ctx context.Context, a collection.Archive, have *manifest,
 ) (checksum string, _ stamp, _ error) {
 	if a.Checksum != "" {
+		// Normalize the checksum to "sha256:..." or "sha512:...". Each hex digit has four bits.
 		digits := strings.ToLower(a.Checksum[strings.Index(a.Checksum, ":")+1:])
 		return fmt.Sprintf("sha%d:%s", 4*len(digits), digits), stamp{}, nil
 	}
@@ -60,14 +61,14 @@ func (c *Collection) identify(
 	}
 	defer f.Close()
 
-	i, err := sys.Stat(f)
-	if err != nil || (a.Source == have.Stated.Source && stampOf(i) == have.SourceStamp) {
+	info, err := sys.Stat(f)
+	if err != nil || (a.Source == have.Stated.Source && stampOf(info) == have.SourceStamp) {
 		return have.Checksum, have.SourceStamp, err
 	}
 
 	var stable stamp
-	if time.Since(i.Changed) > 2*time.Second { // a younger file can change again without a new time
-		stable = stampOf(i)
+	if time.Since(info.Changed) > 2*time.Second { // a younger file can change again without a new time
+		stable = stampOf(info)
 	}
 
 	sum := newHash(have.Checksum)
@@ -82,7 +83,8 @@ func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, 
 		return err
 	}
 
-	keep := func(r io.Reader) error {
+	// The store names the file after its checksum, and only once that is verified.
+	storeVerified := func(r io.Reader) error {
 		sum := newHash(checksum)
 		return s.put(io.TeeReader(&limitedReader{ctx, r, maxSize(a)}, sum), func() (string, error) {
 			if result := checksumOf(sum); result != checksum {
@@ -94,7 +96,7 @@ func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, 
 	}
 
 	if a.Remote() {
-		return c.download(ctx, a, keep)
+		return c.download(ctx, a, storeVerified)
 	}
 
 	f, _, err := c.sys.OpenContent(a.Source)
@@ -102,7 +104,7 @@ func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, 
 		return err
 	}
 	defer f.Close()
-	return keep(f)
+	return storeVerified(f)
 }
 
 // download passes the content at the URL a.Source to consume. It uses curl, or wget if curl is not installed. A URL
@@ -125,6 +127,8 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 		Stdin: fmt.Appendf(nil, "url = %q\n", u),
 		Env:   sys.ProxyEnvironment(),
 	}, consume)
+
+	// ErrNotExist means that curl is not installed.
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -157,8 +161,11 @@ func (c *Collection) stream(ctx context.Context, command sys.Command, consume fu
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 
-	end, ended := io.Pipe()
+	// This second pipe carries no data. It is read after the output, and yields the program's error or io.EOF.
+	exitReader, exitWriter := io.Pipe()
 	command.Output = w
+
+	// The output goes to w, so this limits only what is kept of standard error.
 	command.Limit = 1000
 	go func() {
 		defer w.Close()
@@ -168,8 +175,8 @@ func (c *Collection) stream(ctx context.Context, command sys.Command, consume fu
 			err = fmt.Errorf("%s %w", command.Argv[0], &resource.ExitError{Code: result.ExitCode, Stderr: result.Stderr})
 		}
 
-		ended.CloseWithError(err)
+		exitWriter.CloseWithError(err)
 	}()
 
-	return consume(io.MultiReader(r, end))
+	return consume(io.MultiReader(r, exitReader))
 }

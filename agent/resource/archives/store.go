@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// member is a file, directory or link that an archive has brought, or what it has replaced.
+// member describes a file, directory or link that an archive has unpacked, or the original that it has replaced.
 type member struct {
 	Type     fs.FileMode `json:",omitempty"`
 	Perm     uint32
@@ -28,10 +28,10 @@ type member struct {
 	Target   string `json:",omitempty"` // of a link
 	Modified int64  `json:",omitempty"` // Unix time
 	Stamp    stamp  `json:",omitzero"`
-	// Shared marks a directory whose owner and mode are not the archive's: one that existed, the destination, and those
-	// above it.
+	// Shared marks a directory whose owner and mode the archive does not manage: a directory that already existed, the
+	// destination, or a parent of the destination.
 	Shared bool `json:",omitempty"`
-	// Original is what was at the path before. The store has the content of a file.
+	// Original is what was at the path before. If that was a file, the store has its content.
 	Original *member `json:",omitempty"`
 
 	entry int // number of the entry with the content
@@ -53,7 +53,7 @@ type manifest struct {
 	Members     map[string]*member // by path
 }
 
-// paths returns the paths of members, each directory before what is in it.
+// paths returns the sorted paths of members, so that each directory comes before its entries.
 func paths(members map[string]*member) []string { return slices.Sorted(maps.Keys(members)) }
 
 // store is a private directory with the manifest of one resource, its archives, and the files that it has replaced.

@@ -21,7 +21,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// manyFiles is the number of members from which one sync of the file system is faster than one for each.
+// manyFiles is the number of members from which syncing the whole file system once is faster than syncing each file.
 const manyFiles = 100
 
 // tempFile is the name under which a member is written before it is renamed into place. A leftover from an interrupted
@@ -46,6 +46,8 @@ func (ch *change) unpack(ctx context.Context) error {
 	have.Stated = ch.want
 	have.Members = ch.members
 	have.Complete = false
+
+	// The manifest must hold no secrets. A URL may contain one too.
 	have.Stated.Username = ""
 	have.Stated.Password = ""
 	if ch.want.Remote() {
@@ -63,13 +65,14 @@ func (ch *change) unpack(ctx context.Context) error {
 	files := map[int][]string{} // paths to write, by entry
 	for _, name := range paths(ch.members) {
 		m := ch.members[name]
-		how, err := ch.differenceOf(ctx, name, m)
+		difference, err := ch.differenceOf(ctx, name, m)
 		switch {
-		case err != nil || how == "":
+		case err != nil || difference == "":
 		case m.Type.IsDir():
 			err = ch.makeDirectory(name, m)
 		case m.Type == fs.ModeSymlink:
 			err = ch.sys.Symlink(m.Target, name, m.attr())
+		// Regular files are collected, so that one pass through the archive can write them all.
 		default:
 			files[m.entry] = append(files[m.entry], name)
 		}
@@ -93,7 +96,7 @@ func (m *member) attr() sys.Attr { return sys.Attr{Perm: m.Perm, UID: m.UID, GID
 // changes nothing that belongs to somebody else. So it first transfers the directories to root from the top down, and
 // then to the new owner from the bottom up.
 func (ch *change) transferDirectories() error {
-	var taken []string
+	var ownedByRoot []string
 	for _, name := range paths(ch.members) {
 		needed, err := ch.needsTransfer(name)
 		if err != nil {
@@ -108,10 +111,10 @@ func (ch *change) transferDirectories() error {
 			return err
 		}
 
-		taken = append(taken, name)
+		ownedByRoot = append(ownedByRoot, name)
 	}
 
-	for _, name := range slices.Backward(taken) {
+	for _, name := range slices.Backward(ownedByRoot) {
 		if err := ch.sys.Chown(name, ch.members[name].UID, ch.members[name].GID); err != nil {
 			return err
 		}
@@ -166,6 +169,7 @@ func (ch *change) writeFiles(ctx context.Context, files map[int][]string) error 
 	entry := 0
 	err := ch.walk(ctx, ch.store.path(ch.checksum), ch.want, maxSize(ch.want),
 		func(_ *tar.Header, content io.Reader) error {
+			// Number the entries as the scanner did.
 			entry++
 			names := files[entry]
 			if len(names) == 0 {
@@ -221,6 +225,8 @@ func (ch *change) writeFile(ctx context.Context, name string, m *member, content
 	defer f.Close()
 
 	err = m.fill(f, &limitedReader{ctx, content, m.Size})
+
+	// For a larger archive, writeFiles syncs the whole file system once instead.
 	if err == nil && len(ch.members) < manyFiles {
 		err = f.Sync()
 	}
@@ -238,7 +244,7 @@ func (ch *change) writeFile(ctx context.Context, name string, m *member, content
 	return err
 }
 
-// fill gives a new file the content and the attributes of a member.
+// fill writes a member's content to the new file f, verifies its digest, and sets the owner, mode and time.
 func (m *member) fill(f *os.File, content io.Reader) error {
 	sum := sha256.New()
 	if _, err := io.Copy(f, io.TeeReader(content, sum)); err != nil {
@@ -260,6 +266,7 @@ func (m *member) fill(f *os.File, content io.Reader) error {
 // removeObsolete reverts the members of the previous archive that the new one lacks or has with another type. It keeps
 // an edited member that is now excluded, because it holds the program's data or is managed as a file.
 func (ch *change) removeObsolete(ctx context.Context) error {
+	// Go backward, so that each directory comes after its entries.
 	for _, name := range slices.Backward(paths(ch.have.Members)) {
 		m := ch.have.Members[name]
 		if next := ch.members[name]; next != nil && next.Type == m.Type {
@@ -294,12 +301,13 @@ func (ch *change) revertMember(ctx context.Context, name string, m *member) erro
 		return err
 	}
 
+	// An interrupted unpacking may have left a temporary file, which would keep the directory from being removed.
 	if m.Type.IsDir() && !ch.have.Complete {
 		_ = ch.sys.Remove(path.Join(name, tempFile)) // there rarely is one
 	}
 
-	o := m.Original
-	if o == nil {
+	original := m.Original
+	if original == nil {
 		if i, err := ch.sys.Lstat(name); err != nil || i.Type != m.Type {
 			return err
 		}
@@ -311,14 +319,14 @@ func (ch *change) revertMember(ctx context.Context, name string, m *member) erro
 		return nil
 	}
 
-	switch how, err := ch.differenceOf(ctx, name, o); {
-	case err != nil || how == "" || o.Type.IsDir():
+	switch how, err := ch.differenceOf(ctx, name, original); {
+	case err != nil || how == "" || original.Type.IsDir():
 		return err
-	case o.Type == fs.ModeSymlink:
-		return ch.sys.Symlink(o.Target, name, o.attr())
+	case original.Type == fs.ModeSymlink:
+		return ch.sys.Symlink(original.Target, name, original.attr())
 	}
 
-	return ch.copyFile(ctx, name, o, os.Open, ch.store.path(o.Digest))
+	return ch.copyFile(ctx, name, original, os.Open, ch.store.path(original.Digest))
 }
 
 // isRedirected reports whether a link has replaced one of the archive's directories above name. The path then leads to
@@ -337,7 +345,7 @@ func (ch *change) isRedirected(name string) (bool, error) {
 	return i.Type == fs.ModeSymlink, err
 }
 
-// remove takes back all members, and deletes the manifest.
+// remove reverts all members and deletes the manifest. ch.members is empty here, so every member counts as obsolete.
 func (ch *change) remove(ctx context.Context) error {
 	if err := ch.removeObsolete(ctx); err != nil {
 		return err

@@ -133,7 +133,8 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	return d, nil
 }
 
-// Act runs the command whatever its check says. The arguments are its attributes, with their secrets marked.
+// Act runs the command regardless of its check. The action's arguments are the command's attributes. Their secrets are
+// masked in the output and in errors.
 func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	if a.Verb != executables.Run {
 		return resource.Output{}, wrapError(id,
@@ -173,7 +174,7 @@ func (*Collection) Record(context.Context, string, json.RawMessage, resource.Cop
 	return resource.Original{Exists: true}, nil
 }
 
-// Restore implements resource.Restorer. Only a purge runs undo.
+// Restore implements resource.Restorer. It plans to run the command's undo script, but only for a purge.
 func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	stays := resource.Plan{Effect: resource.Stays, Detail: "it has no undo", Lost: "what a command did cannot be put back"}
 	want, _ := collection.CutSecrets(r.Applied)

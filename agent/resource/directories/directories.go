@@ -76,17 +76,17 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 
 func (c *Collection) resolve(
 	ctx context.Context, id string, raw json.RawMessage,
-) (absent bool, st posix.Declared, err error) {
+) (absent bool, declared posix.Declared, err error) {
 	w, err := parse(id, raw)
 	if err == nil && w.Ensure != resource.Absent {
-		st, err = posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
+		declared, err = posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
 	}
 
 	if err != nil {
-		return false, st, fmt.Errorf("directory %s: %w", id, err)
+		return false, declared, fmt.Errorf("directory %s: %w", id, err)
 	}
 
-	return w.Ensure == resource.Absent, st, nil
+	return w.Ensure == resource.Absent, declared, nil
 }
 
 func (c *Collection) lstat(id string) (sys.Info, bool, error) {
@@ -126,16 +126,16 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 
 // Check compares the declared attributes with the directory.
 func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
-	absent, st, err := c.resolve(ctx, id, raw)
+	absent, declared, err := c.resolve(ctx, id, raw)
 	if err != nil {
 		return resource.Diff{}, err
 	}
 
-	d, _, err := c.compare(id, absent, st)
+	d, _, err := c.compare(id, absent, declared)
 	return d, err
 }
 
-func (c *Collection) compare(id string, absent bool, st posix.Declared) (resource.Diff, sys.Info, error) {
+func (c *Collection) compare(id string, absent bool, declared posix.Declared) (resource.Diff, sys.Info, error) {
 	var d resource.Diff
 	i, exists, err := c.lstat(id)
 	switch {
@@ -143,7 +143,7 @@ func (c *Collection) compare(id string, absent bool, st posix.Declared) (resourc
 	case absent == exists:
 		d.Add("present", !absent, exists)
 	case exists:
-		st.Compare(c.sys, i, &d)
+		declared.Compare(c.sys, i, &d)
 	}
 
 	return d, i, err
@@ -152,37 +152,38 @@ func (c *Collection) compare(id string, absent bool, st posix.Declared) (resourc
 // Apply creates, corrects or removes the directory, and returns what differed. It creates missing parents with mode
 // 0755. Removing a directory that is not empty is an error.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
-	absent, st, err := c.resolve(ctx, id, raw)
+	absent, declared, err := c.resolve(ctx, id, raw)
 	if err != nil {
 		return resource.Diff{}, err
 	}
 
-	d, i, err := c.compare(id, absent, st)
-	if err != nil || d.Empty() {
-		return d, err
+	diff, info, err := c.compare(id, absent, declared)
+	if err != nil || diff.Empty() {
+		return diff, err
 	}
 
 	if err := ctx.Err(); err != nil {
 		return resource.Diff{}, fmt.Errorf("directory %s: %w", id, err)
 	}
 
-	_, create := d.Expected["present"]
+	// The attribute "present" differs only if the directory has to be created or removed.
+	_, create := diff.Expected["present"]
 	switch {
 	case absent:
 		err = c.remove(id)
 	case create:
 		if err = c.sys.MkdirAll(path.Dir(id)); err == nil {
-			err = c.sys.Mkdir(id, st.Attr(defaultPerm))
+			err = c.sys.Mkdir(id, declared.Attr(defaultPerm))
 		}
 	default:
-		err = st.Set(c.sys, id, i)
+		err = declared.Set(c.sys, id, info)
 	}
 
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("directory %s: %w", id, err)
 	}
 
-	return d, nil
+	return diff, nil
 }
 
 func (c *Collection) remove(id string) error {

@@ -40,37 +40,45 @@ func (c *Collection) Record(
 // Restore implements resource.Restorer. It plans to remove a directory that the agent added, to recreate one that the
 // agent removed, or to restore the owner, group and mode of one that existed before. A directory that contains data
 // stays, even in a purge.
-func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+//
+// The agent calls it to release a directory, that is, when no application declares it any more.
+func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Plan{}, err
 	}
 
 	info, exists, err := c.lstat(id)
 	switch {
+	// lstat returns both if a file or link is at the path.
 	case err != nil && exists:
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a directory is in its place"}, nil
+	// ENOTDIR means that a parent is not a directory, so the directory is simply missing.
 	case err != nil && !errors.Is(err, syscall.ENOTDIR):
 		return resource.Plan{}, err
-	case !exists && r.ShouldRecreate():
-		return c.planCreation(id, r)
+	// The directory existed originally, and the agent removed it because it was declared absent.
+	case !exists && release.ShouldRecreate():
+		return c.planCreation(id, release)
 	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil
-	case !r.Exists && !r.Purge && r.WasAbsent():
+	// The directory did not exist originally and was declared absent, so somebody else has created it.
+	case !release.Exists && !release.Purge && release.WasAbsent():
 		return resource.Foreign(), nil
 	}
 
-	p := resource.Unchanged()
-	if r.Added || r.Purge {
-		if p, err = c.planRemoval(ctx, id, r); err != nil || p.Effect.Gone() {
-			return p, err
+	plan := resource.Unchanged()
+	if release.Added || release.Purge {
+		if plan, err = c.planRemoval(ctx, id, release); err != nil || plan.Effect.Gone() {
+			return plan, err
 		}
 	}
 
-	return c.planAttributes(id, r, info, p)
+	return c.planAttributes(id, release, info, plan)
 }
 
 // planAttributes plans to restore the owner, group and mode of a directory that stays, as far as applications have
 // declared them. It returns unchanged if there is nothing to restore.
+//
+// r describes the directory as the agent first found it, and which attributes applications have declared since.
 func (c *Collection) planAttributes(
 	id string, r resource.Release, info sys.Info, unchanged resource.Plan,
 ) (resource.Plan, error) {
@@ -88,16 +96,16 @@ func (c *Collection) planAttributes(
 	target := current
 
 	// A directory that the agent removed may have come back as the parent of something else, with default attributes.
-	all := r.ShouldRecreate()
-	if all || r.Declares("owner") {
+	restoreAll := r.ShouldRecreate()
+	if restoreAll || r.Declares("owner") {
 		target.UID = old.UID
 	}
 
-	if all || r.Declares("group") {
+	if restoreAll || r.Declares("group") {
 		target.GID = old.GID
 	}
 
-	if all || r.Declares("mode") {
+	if restoreAll || r.Declares("mode") {
 		target.Perm = old.Perm
 	}
 
@@ -139,6 +147,7 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 		return resource.Plan{}, err
 	}
 
+	// r.Package is the package whose installation created the directory, which its file list may not show.
 	if r.Package != "" {
 		owners = append(slices.Clip(owners), dpkg.File{Package: r.Package})
 	}
@@ -158,8 +167,8 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 		}
 	}
 
-	s := search{Collection: c, Release: r, top: id}
-	if s.packaged, err = c.packages.RemovedPaths(ctx, r); err != nil {
+	finder := search{Collection: c, Release: r, top: id}
+	if finder.packaged, err = c.packages.RemovedPaths(ctx, r); err != nil {
 		return resource.Plan{}, err
 	}
 
@@ -170,7 +179,7 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 	}
 
 	if !isMountPoint {
-		if data, err := s.findData(ctx, ""); err != nil || data != "" {
+		if data, err := finder.findData(ctx, ""); err != nil || data != "" {
 			return resource.InUse("it contains " + data), err
 		}
 	}
@@ -179,7 +188,7 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 	mayHaveEntries := len(owners) > 0 || isMountPoint
 	return resource.Plan{
 		Effect: resource.Removed,
-		Do:     func(context.Context) error { return c.removeEach(append(s.skeleton, id), mayHaveEntries) },
+		Do:     func(context.Context) error { return c.removeEach(append(finder.skeleton, id), mayHaveEntries) },
 	}, nil
 }
 
@@ -265,7 +274,8 @@ func (s *search) findDataAt(ctx context.Context, rel string) (string, error) {
 	return "", nil
 }
 
-// isSkeletonCopy reports whether an entry is as useradd copied it, and no other application declares it.
+// isSkeletonCopy reports whether an entry is an unchanged copy from /etc/skel, as useradd made it, which no remaining
+// application declares.
 func (s *search) isSkeletonCopy(ctx context.Context, rel string, i sys.Info) bool {
 	name := path.Join(s.top, rel)
 	source := path.Join(skeletonDir, rel)
@@ -280,6 +290,7 @@ func (s *search) isSkeletonCopy(ctx context.Context, rel string, i sys.Info) boo
 		}
 	}
 
+	// Only regular files have content to compare.
 	if i.Type != 0 {
 		return i.Type.IsDir()
 	}

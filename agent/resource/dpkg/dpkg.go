@@ -153,11 +153,13 @@ func (d *Database) Owners(ctx context.Context, c resource.Change, name string) (
 }
 
 // owners returns the packages that contain each of the paths, from dpkg's file lists and from the other package
-// managers. The keys are normalized with merged, because a package may list /bin/x for /usr/bin/x.
+// managers. The keys are normalized with usrMergedPath, because a package may list /bin/x for /usr/bin/x.
 func (d *Database) owners(ctx context.Context, paths []string) (map[string][]File, error) {
-	all := map[string][]File{}
+	byPath := map[string][]File{}
+
+	// The keys of the map select which entries of the file lists are kept.
 	for _, p := range paths {
-		all[usrMergedPath(p)] = nil
+		byPath[usrMergedPath(p)] = nil
 	}
 
 	lists, err := d.sys.ReadDir(infoDir)
@@ -173,8 +175,8 @@ func (d *Database) owners(ctx context.Context, paths []string) (map[string][]Fil
 		}
 
 		err := pkgmgr.Lines(d.sys, path.Join(infoDir, list), func(line string) {
-			if others, ok := all[usrMergedPath(line)]; ok {
-				all[usrMergedPath(line)] = append(others, File{Package: pkg, Path: line})
+			if others, ok := byPath[usrMergedPath(line)]; ok {
+				byPath[usrMergedPath(line)] = append(others, File{Package: pkg, Path: line})
 			}
 		})
 		if err != nil {
@@ -182,9 +184,9 @@ func (d *Database) owners(ctx context.Context, paths []string) (map[string][]Fil
 		}
 	}
 
-	return all, pkgmgr.Contents(ctx, d.sys, nil, paths, func(f pkgmgr.File) {
-		if others, ok := all[usrMergedPath(f.Path)]; ok {
-			all[usrMergedPath(f.Path)] = append(others, File{
+	return byPath, pkgmgr.Contents(ctx, d.sys, nil, paths, func(f pkgmgr.File) {
+		if others, ok := byPath[usrMergedPath(f.Path)]; ok {
+			byPath[usrMergedPath(f.Path)] = append(others, File{
 				Package:  f.Package,
 				Path:     f.Path,
 				Conffile: strings.HasPrefix(f.Path, "/etc/"),
@@ -194,7 +196,8 @@ func (d *Database) owners(ctx context.Context, paths []string) (map[string][]Fil
 	})
 }
 
-// File returns the package's file at a path which a change releases, or the zero File.
+// File returns the package's record of the file name, or the zero File if no package has it. name must be a file that
+// the change c knows.
 func (d *Database) File(ctx context.Context, c resource.Change, name string) (File, error) {
 	if f, err := d.Conffile(name); err != nil || f.Conffile {
 		return f, err
@@ -217,6 +220,9 @@ func (d *Database) File(ctx context.Context, c resource.Change, name string) (Fi
 
 // Unpack downloads the installed version of f's package with apt, extracts it into a temporary directory, and calls use
 // with the path of f's copy. The directory is deleted when Unpack returns.
+//
+// It is used to restore the package's version of a file. It returns resource.ErrUnavailable if the agent is confined to
+// a directory.
 func (d *Database) Unpack(ctx context.Context, f File, use func(name string) error) error {
 	if d.sys.Confined() {
 		return resource.ErrUnavailable
@@ -228,6 +234,7 @@ func (d *Database) Unpack(ctx context.Context, f File, use func(name string) err
 	}
 	defer os.RemoveAll(dir)
 
+	// run runs a tool in the temporary directory, and returns the first line of its output.
 	run := func(argv ...string) (string, error) {
 		r, err := d.sys.Run(ctx, sys.Command{Argv: argv, Dir: dir})
 		if err == nil && r.ExitCode != 0 {
@@ -238,6 +245,7 @@ func (d *Database) Unpack(ctx context.Context, f File, use func(name string) err
 		return line, err
 	}
 
+	// The result is PACKAGE=VERSION, which makes apt download exactly the installed version.
 	version, err := run("dpkg-query", "-W", `-f=${binary:Package}=${Version}\n`, "--", f.Package)
 	if err != nil {
 		return err
@@ -262,7 +270,7 @@ func (d *Database) Unpack(ctx context.Context, f File, use func(name string) err
 // RemovedPaths returns a function that reports whether a path will be deleted along with a package that the change has
 // yet to remove. dpkg's configuration files count only in a purge. The paths are listed once per change.
 func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(name string) bool, error) {
-	all, err := r.Change.Once("dpkg removes", func() (any, error) {
+	removedPaths, err := r.Change.Once("dpkg removes", func() (any, error) {
 		paths := map[string]bool{}
 		removed := r.Change.Removed(ctx, "packages")
 		if len(removed) == 0 || d.sys.Confined() {
@@ -279,6 +287,7 @@ func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(n
 			paths[usrMergedPath(line)] = true
 		}
 
+		// ErrNotExist means that the machine has no dpkg. The other package managers are asked below.
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return paths, err
 		}
@@ -291,7 +300,7 @@ func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(n
 	})
 
 	return func(name string) bool {
-		if !all.(map[string]bool)[usrMergedPath(name)] {
+		if !removedPaths.(map[string]bool)[usrMergedPath(name)] {
 			return false
 		}
 

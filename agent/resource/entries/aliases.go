@@ -39,7 +39,7 @@ func aliasPart(id, alias string) textfile.Part {
 	}
 }
 
-// Current returns the aliases that were taken from other lines, with spaces between them.
+// Current implements textfile.Live. It returns the aliases that were taken from other lines, separated by spaces.
 func (k hosts) Current(_ context.Context, id string) (string, error) {
 	notes, err := k.editor.Lines(takenAliases(id))
 	for i, note := range notes {
@@ -53,8 +53,8 @@ func (k hosts) Revert(ctx context.Context, id, state string, restoreFiles func()
 	return k.moveAliases(ctx, id, strings.Fields(state), restoreFiles)
 }
 
-// moveAliases gives back the taken aliases that are not wanted, edits the lines of the name, and takes the wanted ones
-// off other lines.
+// moveAliases makes the wanted aliases exclusive to the host id. It returns aliases that are no longer wanted to their
+// original lines, calls edit to change the host's own lines, and removes the wanted aliases from all other lines.
 func (k hosts) moveAliases(ctx context.Context, id string, wanted []string, edit func() error) error {
 	notes, err := k.editor.Lines(takenAliases(id))
 	for i := len(notes) - 1; i >= 0 && err == nil; i-- {
@@ -79,17 +79,20 @@ func (k hosts) moveAliases(ctx context.Context, id string, wanted []string, edit
 
 // takeAlias removes an alias from the lines of other hosts, so that it resolves only to id. It saves those lines in a
 // note first, so that returnAlias can restore them even after an interruption.
+//
+// A note is a private file of the agent, here with one line for each alias that was taken.
 func (k hosts) takeAlias(ctx context.Context, id, alias string) error {
-	p := aliasPart(id, alias)
-	all, err := k.editor.Lines(textfile.AllLines(hostsFile))
-	indexes := p.Select(all)
+	part := aliasPart(id, alias)
+	fileLines, err := k.editor.Lines(textfile.AllLines(hostsFile))
+	indexes := part.Select(fileLines)
 	if err != nil || len(indexes) == 0 {
 		return err
 	}
 
 	err = k.editor.Edit(ctx, takenAliases(id), func(notes []string) []string {
 		for _, i := range slices.Backward(indexes) {
-			if note := fmt.Sprint(alias, " ", i, " ", all[i]); !slices.Contains(notes, note) {
+			// A repeated call may have saved this line already.
+			if note := fmt.Sprint(alias, " ", i, " ", fileLines[i]); !slices.Contains(notes, note) {
 				notes = append(notes, note)
 			}
 		}
@@ -100,7 +103,8 @@ func (k hosts) takeAlias(ctx context.Context, id, alias string) error {
 		return err
 	}
 
-	return k.editor.Edit(ctx, p, func(lines []string) []string {
+	// A line that is left without names becomes empty, which deletes it.
+	return k.editor.Edit(ctx, part, func(lines []string) []string {
 		for i, line := range lines {
 			h := parseHostsLine(line, alias)
 			lines[i] = h.format(h.others)
@@ -115,9 +119,9 @@ func (k hosts) takeAlias(ctx context.Context, id, alias string) error {
 // that address again, or if /etc/hosts is missing.
 func (k hosts) returnAlias(ctx context.Context, id, alias string, index int, line string) error {
 	previous := parseHostsLine(line, alias)
-	rest := previous.format(previous.others)
-	found, err := k.editor.Lines(aliasPart(id, alias))
-	if err != nil || slices.ContainsFunc(found, func(l string) bool {
+	lineWithoutAlias := previous.format(previous.others)
+	linesWithAlias, err := k.editor.Lines(aliasPart(id, alias))
+	if err != nil || slices.ContainsFunc(linesWithAlias, func(l string) bool {
 		return parseHostsLine(l, alias).address == previous.address
 	}) {
 		return err
@@ -127,14 +131,16 @@ func (k hosts) returnAlias(ctx context.Context, id, alias string, index int, lin
 		return err
 	}
 
-	p := textfile.Part{
+	// Select what is left of the original line. If the alias was its only name, the line was deleted, and is inserted
+	// again at its old index.
+	part := textfile.Part{
 		Path:   hostsFile,
-		Select: textfile.Where(func(l string) bool { return l == cmp.Or(rest, line) }),
+		Select: textfile.Where(func(l string) bool { return l == cmp.Or(lineWithoutAlias, line) }),
 		Place:  func(lines []string) (int, string) { return min(index, len(lines)), "" },
 	}
 
-	return k.editor.Edit(ctx, p, func(old []string) []string {
-		if len(old) == 0 && rest != "" {
+	return k.editor.Edit(ctx, part, func(old []string) []string {
+		if len(old) == 0 && lineWithoutAlias != "" {
 			return []string{hostsLine{address: previous.address}.format([]string{alias})}
 		}
 

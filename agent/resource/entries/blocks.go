@@ -13,29 +13,32 @@ import (
 
 type blocks struct{ editor *textfile.Editor }
 
-// findBlock returns the indexes of the block's lines, including its markers. A marker without a partner appears in both
-// results. The lines next to it are not included, because we can't tell where that block starts or ends.
+// findBlock returns the indexes of the lines of the block name, which is the text between a begin and an end marker
+// (two comment lines), including the markers. A marker without a partner appears in both results. The lines next to it
+// are not included, because we can't tell where that block starts or ends.
 func findBlock(lines []string, name string) (indexes, unpaired []int) {
+	// begin is the index of the begin marker that still lacks its end, or -1.
 	begin := -1
 	for i, line := range lines {
-		switch found, begins := collection.ParseMarker(line); {
-		case found == "":
-		case found == name && !begins && begin >= 0:
+		switch markerName, begins := collection.ParseMarker(line); {
+		case markerName == "":
+		case markerName == name && !begins && begin >= 0:
 			for ; begin <= i; begin++ {
 				indexes = append(indexes, begin)
 			}
 
 			begin = -1
 		default:
+			// Any other marker before the expected end leaves the open begin marker without a partner.
 			if begin >= 0 {
 				indexes = append(indexes, begin)
 				unpaired = append(unpaired, begin)
 				begin = -1
 			}
 
-			if found == name && begins {
+			if markerName == name && begins {
 				begin = i
-			} else if found == name {
+			} else if markerName == name {
 				indexes = append(indexes, i)
 				unpaired = append(unpaired, i)
 			}
@@ -50,7 +53,8 @@ func findBlock(lines []string, name string) (indexes, unpaired []int) {
 	return indexes, unpaired
 }
 
-// placeBlock returns where a block is, or where a new one goes, which is never inside another.
+// placeBlock returns the index at which a block starts, or at which to insert it if it is missing. It never returns a
+// position inside another block.
 func placeBlock(lines []string, name string, a *collection.Block) int {
 	if own, _ := findBlock(lines, name); len(own) > 0 {
 		return own[0]
@@ -90,50 +94,51 @@ func (k blocks) Parts(_ context.Context, id string, a *collection.Block) ([]text
 	return []textfile.Part{p}, nil
 }
 
-// Read returns no text, which may be secret.
+// Read reports only whether the block exists, because its text may be secret.
 func (k blocks) Read(_ context.Context, id string) (resource.State, error) {
 	p, _ := k.part(id, new(collection.Block))
 	found, err := k.editor.Lines(p)
 	return resource.State{"present": len(found) > 0}, err
 }
 
-// Plan implements textfile.Kind. It compares the lines between the block's markers with the declared content. If a
-// marker has no partner, the returned function refuses to edit the file, because the extent of the block is unknown.
-func (k blocks) Plan(ctx context.Context, id string, a *collection.Block) (resource.Diff, func() error, error) {
-	p, name := k.part(id, a)
-	all, err := k.editor.Lines(textfile.AllLines(p.Path))
+// Plan implements textfile.Kind. It compares the lines between the block's begin and end markers with the declared
+// content, and returns the difference and a function that removes it. If a marker has no partner, that function refuses
+// to edit the file, because the extent of the block is unknown.
+func (k blocks) Plan(ctx context.Context, id string, block *collection.Block) (resource.Diff, func() error, error) {
+	part, name := k.part(id, block)
+	fileLines, err := k.editor.Lines(textfile.AllLines(part.Path))
 	if err != nil {
 		return resource.Diff{}, nil, err
 	}
 
-	indexes, unpaired := findBlock(all, name)
-	d := textfile.Presence(a.Ensure, len(indexes) > 0)
-	want := a.Lines(name)
+	indexes, unpaired := findBlock(fileLines, name)
+	diff := textfile.Presence(block.Ensure, len(indexes) > 0)
+	want := block.Lines(name)
 	switch {
-	case a.Ensure == resource.Absent:
+	case block.Ensure == resource.Absent:
 		want = nil
 	case len(unpaired) > 0:
-		d = textfile.Ineffective(nameLines(p.Path, unpaired) + ": a marker is alone")
+		diff = textfile.Ineffective(nameLines(part.Path, unpaired) + ": a marker is alone")
 	case len(indexes) > 0:
-		d = compareBlock(all[indexes[0]:indexes[len(indexes)-1]+1], want, a.Content)
+		diff = compareBlock(fileLines[indexes[0]:indexes[len(indexes)-1]+1], want, block.Content)
 	}
 
-	return d, func() error {
+	return diff, func() error {
 		if len(unpaired) > 0 {
 			return fmt.Errorf(
 				"%w: in %s a marker of the block is alone: add the other one, or remove it with the lines of the block",
-				errAmbiguous, nameLines(p.Path, unpaired))
+				errAmbiguous, nameLines(part.Path, unpaired))
 		}
 
 		if want != nil {
-			if err := prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode); err != nil {
+			if err := prepareNew(ctx, k.editor, &part, block.Create, block.Owner, block.Mode); err != nil {
 				return err
 			}
 		}
 
 		// Edit treats an empty replacement as a deletion, which would lose the block's empty lines. So delete all old lines
 		// and insert the new ones.
-		return k.editor.Edit(ctx, p, func(old []string) []string { return append(make([]string, len(old)), want...) })
+		return k.editor.Edit(ctx, part, func(old []string) []string { return append(make([]string, len(old)), want...) })
 	}, nil
 }
 

@@ -65,6 +65,7 @@ func validator(e *textfile.Editor, command []string, value string) func(context.
 // prepareNew sets the owner and mode with which p's file is created, if that file is missing. It returns an error if
 // the file is missing and create is false, or if the owner does not exist.
 func prepareNew(ctx context.Context, e *textfile.Editor, p *textfile.Part, create *bool, owner, mode string) error {
+	// Nothing is declared, so the file is created with the defaults.
 	if create == nil && owner == "" && mode == "" {
 		return nil
 	}

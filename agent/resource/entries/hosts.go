@@ -15,7 +15,7 @@ const hostsFile = "/etc/hosts"
 
 type hosts struct{ editor *textfile.Editor }
 
-// hostsLine is a line of /etc/hosts, seen from one name.
+// hostsLine is a line of /etc/hosts, parsed relative to one host name.
 type hostsLine struct {
 	address      string
 	others       []string // names
@@ -64,7 +64,7 @@ func canonical(text string) string {
 	return strings.ToLower(text)
 }
 
-// canonicalSet returns the canonical forms of strings, sorted and once each, without except.
+// canonicalSet returns the sorted, distinct canonical forms of texts. It omits the string except.
 func canonicalSet(texts []string, except string) []string {
 	set := []string{}
 	for _, text := range texts {
@@ -118,50 +118,54 @@ func (k hosts) Read(_ context.Context, id string) (resource.State, error) {
 	return resource.State{"present": len(addresses) > 0, "addresses": addresses, "aliases": aliases}, err
 }
 
-// Plan implements textfile.Kind. It compares the addresses of the name in /etc/hosts, and its aliases if they are
-// declared. Declared aliases are exclusive: the returned function takes them off the lines of other hosts, and gives
-// back the ones that are no longer declared. Undeclared aliases are preserved.
-func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (resource.Diff, func() error, error) {
+// Plan implements textfile.Kind. It compares the addresses of the host name id in /etc/hosts, and its aliases if they
+// are declared. It returns the difference and a function that removes it. Declared aliases are exclusive: that function
+// takes them off the lines of other hosts, and gives back the ones that are no longer declared. If no aliases are
+// declared, the existing ones are preserved.
+func (k hosts) Plan(ctx context.Context, id string, entry *collection.HostsEntry) (resource.Diff, func() error, error) {
 	addresses, aliases, err := k.observe(id)
-	d := textfile.Presence(a.Ensure, len(addresses) > 0)
-	wanted := canonicalSet(a.Addresses, "")
-	if a.Ensure == resource.Absent {
-		wanted = nil
-	} else if d.Empty() {
-		if !slices.Equal(addresses, wanted) {
-			d.Add("addresses", a.Addresses, addresses)
+	diff := textfile.Presence(entry.Ensure, len(addresses) > 0)
+	wantedAddresses := canonicalSet(entry.Addresses, "")
+	if entry.Ensure == resource.Absent {
+		wantedAddresses = nil
+	} else if diff.Empty() {
+		if !slices.Equal(addresses, wantedAddresses) {
+			diff.Add("addresses", entry.Addresses, addresses)
 		}
 
-		if a.Aliases != nil && !slices.Equal(aliases, canonicalSet(a.Aliases, id)) {
-			d.Add("aliases", a.Aliases, aliases)
+		if entry.Aliases != nil && !slices.Equal(aliases, canonicalSet(entry.Aliases, id)) {
+			diff.Add("aliases", entry.Aliases, aliases)
 		}
 	}
 
+	// edit reads aliases when it runs, so it sees the declared ones if they are assigned below.
 	edit := func() error {
 		return k.editor.Edit(ctx, hostsPart(id), func(old []string) []string {
-			return rewriteHosts(old, wanted, append([]string{a.Name}, aliases...))
+			return rewriteHosts(old, wantedAddresses, append([]string{entry.Name}, aliases...))
 		})
 	}
 
 	var exclusive []string
 	switch {
-	case err != nil, a.Ensure == resource.Absent:
-	case a.Aliases == nil:
-		return d, edit, nil
+	// exclusive stays empty, so an absent host gives back all the aliases that it took.
+	case err != nil, entry.Ensure == resource.Absent:
+	case entry.Aliases == nil:
+		return diff, edit, nil
 	default:
-		aliases = a.Aliases
-		exclusive = canonicalSet(a.Aliases, id)
+		aliases = entry.Aliases
+		exclusive = canonicalSet(entry.Aliases, id)
 	}
 
-	if err == nil && d.Empty() {
+	// The host's own lines are right, but another line may still have one of its aliases.
+	if err == nil && diff.Empty() {
 		var reason string
 		reason, err = k.compareAliases(ctx, id, exclusive)
 		if reason != "" {
-			d = textfile.Ineffective(reason)
+			diff = textfile.Ineffective(reason)
 		}
 	}
 
-	return d, func() error { return k.moveAliases(ctx, id, exclusive, edit) }, err
+	return diff, func() error { return k.moveAliases(ctx, id, exclusive, edit) }, err
 }
 
 // rewriteHosts returns the replacements for the lines that mention names[0]. Each address gets one line with all the

@@ -15,8 +15,8 @@ import (
 
 type ini struct{ editor *textfile.Editor }
 
-// findKey returns the assignments of a key in all sections of a name, and the last key or heading of these sections, or
-// nil.
+// findKey returns the assignments of key in every section with the given name. last is the final key or heading of
+// those sections, or nil if there is no such section.
 func findKey(all []statement, section, key string) (found []statement, last *statement) {
 	for i, s := range all {
 		if s.section == section {
@@ -55,6 +55,7 @@ func iniPart(id string) textfile.Part {
 			}
 
 			if section != "" {
+				// The second result is a heading to insert before the new key.
 				return len(lines), "[" + section + "]"
 			}
 
@@ -69,13 +70,13 @@ func iniPart(id string) textfile.Part {
 	}
 }
 
-// withValue returns a line that keeps the indentation and the spaces of an old one.
+// withValue returns line with its value replaced. It preserves the indentation and the spaces around "=".
 func withValue(line, value string) string {
 	before, after, _ := strings.Cut(line, "=")
 	return before + "=" + strings.TrimSuffix(after, strings.TrimLeft(after, " \t")) + value
 }
 
-// separator returns the equals sign as the first key of a file has it.
+// separator returns "=" or " = ", whichever the file's first assignment uses.
 func separator(lines []string) string {
 	for _, line := range lines {
 		if key, value := splitKey(line); value != "" {
@@ -94,7 +95,7 @@ func (k ini) Parts(_ context.Context, id string, _ *collection.INIKey) ([]textfi
 	return []textfile.Part{iniPart(id)}, nil
 }
 
-// Read returns no value, which may be secret.
+// Read reports only whether the key exists, because its value may be secret.
 func (k ini) Read(_ context.Context, id string) (resource.State, error) {
 	found, err := k.editor.Lines(iniPart(id))
 	return resource.State{"present": len(found) > 0}, err
@@ -141,60 +142,67 @@ func checkExtent(file string, all, changed []statement) error {
 	return nil
 }
 
-// Plan implements textfile.Kind. It compares the assignments of the key that are in effect with the declared value. INI
-// dialects differ, so the returned function refuses an edit whose meaning depends on the reader: if the key exists only
-// in another spelling, has several different values, or has a value whose end is unclear.
-func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resource.Diff, func() error, error) {
-	p := iniPart(id)
-	value := strings.TrimSpace(*cmp.Or(a.Value, new(string)))
-	p.Validate = validator(k.editor, a.Validator, value)
-	lines, err := k.editor.Lines(textfile.AllLines(p.Path))
-	all := scanStatements(lines)
-	found, _ := findKey(all, a.Section, a.Key)
-	if other := slices.DeleteFunc(slices.Clone(all), func(s statement) bool {
-		return !s.mayBe(a.Section, a.Key)
-	}); len(other) > 0 && len(found) == 0 {
-		reason := nameLines(p.Path, indexesOf(other)) +
+// Plan implements textfile.Kind. It compares the assignments of an INI key that are in effect with the declared value,
+// and returns the difference and a function that removes it. INI dialects differ, so that function refuses an edit
+// whose meaning depends on the reader: if the key exists only in another spelling, has several different values, or has
+// a value whose end is unclear.
+func (k ini) Plan(ctx context.Context, id string, want *collection.INIKey) (resource.Diff, func() error, error) {
+	part := iniPart(id)
+	value := strings.TrimSpace(*cmp.Or(want.Value, new(string)))
+	part.Validate = validator(k.editor, want.Validator, value)
+	lines, err := k.editor.Lines(textfile.AllLines(part.Path))
+	statements := scanStatements(lines)
+	assignments, _ := findKey(statements, want.Section, want.Key)
+
+	// Look for keys that some programs read as this one, such as max-size for max_size.
+	if other := slices.DeleteFunc(slices.Clone(statements), func(s statement) bool {
+		return !s.mayBe(want.Section, want.Key)
+	}); len(other) > 0 && len(assignments) == 0 {
+		reason := nameLines(part.Path, indexesOf(other)) +
 			" may be this key in another spelling: spell it as the file does, or use lines"
 		return textfile.Ineffective(reason), func() error { return fmt.Errorf("%w: %s", errAmbiguous, reason) }, err
 	}
 
-	if a.Ensure == resource.Absent {
-		return textfile.Presence(a.Ensure, len(found) > 0), func() error {
-			if err := checkExtent(p.Path, all, found); err != nil {
+	if want.Ensure == resource.Absent {
+		return textfile.Presence(want.Ensure, len(assignments) > 0), func() error {
+			if err := checkExtent(part.Path, statements, assignments); err != nil {
 				return err
 			}
 
-			return k.editor.Set(ctx, p)
+			// Setting no lines deletes the assignments.
+			return k.editor.Set(ctx, part)
 		}, err
 	}
 
-	current := inEffect(found, p.Path, value)
-	d := textfile.Presence(a.Ensure, len(current) > 0)
+	// An empty assignment resets a list, so only the assignments after the last such reset count.
+	current := inEffect(assignments, part.Path, value)
+	diff := textfile.Presence(want.Ensure, len(current) > 0)
 	for _, s := range current {
 		if s.value != value {
-			d.Add("value", *a.Value, textfile.Clip(s.value))
+			diff.Add("value", *want.Value, textfile.Clip(s.value))
 		}
 	}
 
-	return d, func() error {
+	return diff, func() error {
 		switch {
-		case len(found) == 0:
-			return k.add(ctx, p, a, lines, value)
+		case len(assignments) == 0:
+			return k.add(ctx, part, want, lines, value)
 		case slices.ContainsFunc(current, func(s statement) bool { return s.value != current[0].value }):
 			return fmt.Errorf("%w: %s give the key different values, and each may count: remove all but one, or use lines",
-				errAmbiguous, nameLines(p.Path, indexesOf(current)))
+				errAmbiguous, nameLines(part.Path, indexesOf(current)))
 		}
 
-		if err := checkExtent(p.Path, all, current); err != nil {
+		if err := checkExtent(part.Path, statements, current); err != nil {
 			return err
 		}
 
-		return k.editor.Set(ctx, p, rewriteKey(lines, found, len(found)-len(current), value)...)
+		// The assignments that are not in effect stay as they are.
+		return k.editor.Set(ctx, part, rewriteKey(lines, assignments, len(assignments)-len(current), value)...)
 	}, err
 }
 
-// rewriteKey returns the lines of assignments, of which the first ones are kept and the others get a value.
+// rewriteKey returns the replacement lines for a key's assignments. The first kept assignments stay as they are, and
+// the others get value. If all of them are kept, it adds a new assignment.
 func rewriteKey(lines []string, found []statement, kept int, value string) (rewritten []string) {
 	for _, i := range indexesOf(found[:kept]) {
 		rewritten = append(rewritten, lines[i])
@@ -221,15 +229,15 @@ func (k ini) add(ctx context.Context, p textfile.Part, a *collection.INIKey, lin
 
 	all := scanStatements(lines)
 	indent := ""
-	at, heading := p.Place(lines)
+	insertAt, heading := p.Place(lines)
 	for _, s := range all {
-		if s.last() != at-1 || s.key == "" {
+		if s.last() != insertAt-1 || s.key == "" {
 			continue
 		}
 
-		if endsWithBackslash(lines[at-1]) {
+		if endsWithBackslash(lines[insertAt-1]) {
 			return fmt.Errorf("%w: line %d of %s ends with a backslash, so a new line would continue it: remove the backslash",
-				errAmbiguous, at, p.Path)
+				errAmbiguous, insertAt, p.Path)
 		}
 
 		if heading == "" {

@@ -15,8 +15,8 @@ func splitKey(line string) (key, value string) {
 	return strings.TrimSpace(key), strings.TrimSpace(value)
 }
 
-// endsWithBackslash reports whether the next line continues a value. Without the space, the backslash may as well end a
-// path of Windows.
+// endsWithBackslash reports whether the next line continues this line's value. It requires a space before the
+// backslash, which could otherwise be the end of a Windows path.
 func endsWithBackslash(line string) bool { return strings.HasSuffix(line, ` \`) }
 
 func indentation(line string) string { return line[:len(line)-len(strings.TrimLeft(line, " \t"))] }
@@ -72,6 +72,8 @@ func (s *statement) isOpen() bool {
 // continues a value becomes part of that key's statement.
 func scanStatements(lines []string) (all []statement) {
 	section := ""
+
+	// A value is less likely to continue after an empty line, so continuesWith needs to know about one.
 	afterBlank := false
 	for i, line := range lines {
 		text := strings.TrimSpace(line)
@@ -81,10 +83,10 @@ func scanStatements(lines []string) (all []statement) {
 		}
 
 		heading, _, closed := strings.Cut(text, "]")
-		if n := len(all) - 1; n >= 0 && all[n].continuesWith(lines, i, afterBlank) {
-			all[n].indexes = append(all[n].indexes, i)
-			if len(all[n].value) < maxValue {
-				all[n].value += "\n" + text
+		if last := len(all) - 1; last >= 0 && all[last].continuesWith(lines, i, afterBlank) {
+			all[last].indexes = append(all[last].indexes, i)
+			if len(all[last].value) < maxValue {
+				all[last].value += "\n" + text
 			}
 		} else if closed && strings.HasPrefix(heading, "[") {
 			section = strings.TrimSpace(heading[1:])
@@ -102,7 +104,7 @@ func scanStatements(lines []string) (all []statement) {
 // maxValue is the size in bytes beyond which no more lines are added to a value. A declared value is never that long.
 const maxValue = 17 << 10
 
-// foldName returns the same string for names that some programs take for one, as MySQL and configparser do.
+// foldName returns the same string for names that some programs, such as MySQL and configparser, treat as equal.
 func foldName(name string) string { return strings.ReplaceAll(strings.ToLower(name), "-", "_") }
 
 // mayBe reports whether some programs read a statement as the key of a section, although it is spelled differently.

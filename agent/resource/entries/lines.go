@@ -14,36 +14,38 @@ import (
 
 type lines struct{ editor *textfile.Editor }
 
-// set returns the set for a line resource, with its claims loaded. id is FILE#NAME, or FILE#~PATTERN for a resource
-// that replaces all lines that match the pattern. An anchor (after or before) restricts the set to a region of the
-// file.
-func (k lines) set(id string, a *collection.Line) (*lineSet, error) {
+// set returns the lineSet for a line resource, which selects the lines of the file that the resource manages. It also
+// loads the claims, the agent's record of which resource added which line. id is FILE#NAME, or FILE#~PATTERN for a
+// resource that replaces all lines that match the pattern. An anchor (the attribute "after" or "before") restricts the
+// set to a region of the file.
+func (k lines) set(id string, want *collection.Line) (*lineSet, error) {
 	file, name, _ := strings.Cut(id, "#")
 	s := &lineSet{
 		editor: k.editor,
-		absent: a.Ensure == resource.Absent,
+		absent: want.Ensure == resource.Absent,
 		part: textfile.Part{
 			Path:     file,
-			Validate: validator(k.editor, a.Validator, a.Line),
-			Place:    func(lines []string) (int, string) { return placeLine(lines, a), "" },
+			Validate: validator(k.editor, want.Validator, want.Line),
+			Place:    func(lines []string) (int, string) { return placeLine(lines, want), "" },
 		},
 		identity: func(line string) string { return line },
 		same:     func(string, string) bool { return true },
 		replaces: func(string) bool { return false },
 	}
 
-	if a.Line != "" {
-		s.declared = []string{a.Line}
+	if want.Line != "" {
+		s.declared = []string{want.Line}
 	}
 
-	if a.After+a.Before != "" {
+	if want.After+want.Before != "" {
 		s.part.Moves = true
 		s.region = func(lines []string) region {
-			return findRegion(lines, a, func(line string) bool { return s.selects(line, true) })
+			return findRegion(lines, want, func(line string) bool { return s.selects(line, true) })
 		}
 	}
 
-	if pattern, ok := strings.CutPrefix(name, "~"); ok && (a.Match != "" || a.Line == "") { // a name may begin with ~, too
+	// A name may begin with ~, too.
+	if pattern, ok := strings.CutPrefix(name, "~"); ok && (want.Match != "" || want.Line == "") {
 		match, err := regexp.Compile(pattern)
 		if err != nil {
 			return nil, fmt.Errorf("match: %w", err)
@@ -61,7 +63,7 @@ func (k lines) set(id string, a *collection.Line) (*lineSet, error) {
 			return nil, err
 		}
 
-		if r := findRegion(all, a, s.replaces); r.block && r.from > 0 {
+		if r := findRegion(all, want, s.replaces); r.block && r.from > 0 {
 			s.block = blockMark + digest(all[r.from-1])
 		} else if r.block {
 			s.block = blockMark
@@ -96,8 +98,8 @@ func (k lines) Parts(_ context.Context, id string, a *collection.Line) ([]textfi
 	return s.parts(), nil
 }
 
-// Read returns no text, which may be secret. It ignores the pattern, with which a reader could guess the content of any
-// file.
+// Read reports only whether the line exists, because its text may be secret. It ignores the pattern in the id, with
+// which a caller could otherwise guess the content of any file.
 func (k lines) Read(_ context.Context, id string) (resource.State, error) {
 	s, err := k.set(id, new(collection.Line))
 	if err != nil {
@@ -109,55 +111,61 @@ func (k lines) Read(_ context.Context, id string) (resource.State, error) {
 	return resource.State{"present": len(found) > 0}, err
 }
 
-// Plan implements textfile.Kind. The line differs if it is missing, if another line has to be replaced by it, or if it
-// is on the wrong side of its anchor.
-func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resource.Diff, func() error, error) {
-	s, err := k.set(id, a)
+// Plan implements textfile.Kind. It returns how a line of a text file differs from its desired state, and a function
+// that removes the difference. The line differs if it is missing, if another line has to be replaced by it, or if it is
+// on the wrong side of its anchor (the line that the attribute "after" or "before" matches).
+func (k lines) Plan(ctx context.Context, id string, want *collection.Line) (resource.Diff, func() error, error) {
+	set, err := k.set(id, want)
 	if err != nil {
 		return resource.Diff{}, nil, err
 	}
 
-	old, d, err := s.compare(func(d *resource.Diff, old []string) {
-		if i := slices.IndexFunc(old, func(line string) bool { return line != a.Line }); i >= 0 {
-			d.Add("line", a.Line, textfile.Clip(old[i]))
+	old, diff, err := set.compare(func(diff *resource.Diff, old []string) {
+		if i := slices.IndexFunc(old, func(line string) bool { return line != want.Line }); i >= 0 {
+			diff.Add("line", want.Line, textfile.Clip(old[i]))
 		} else { // the line is right, but duplicated
-			d.Add("line", a.Line, a.Line+"\n"+a.Line)
+			diff.Add("line", want.Line, want.Line+"\n"+want.Line)
 		}
 	})
 	if err != nil {
-		return d, nil, err
+		return diff, nil, err
 	}
 
-	all, err := k.editor.Lines(textfile.AllLines(a.Path))
-	indexes := s.part.Select(all)
-	s.moves = isMisplaced(s, all, indexes)
-	if s.moves && d.Empty() {
-		d = textfile.Ineffective(nameLines(a.Path, indexes) + ": it is on the wrong side of its anchor")
+	fileLines, err := k.editor.Lines(textfile.AllLines(want.Path))
+	indexes := set.part.Select(fileLines)
+
+	// This also tells set.apply to move the line instead of editing it in place.
+	set.moves = isMisplaced(set, fileLines, indexes)
+	if set.moves && diff.Empty() {
+		diff = textfile.Ineffective(nameLines(want.Path, indexes) + ": it is on the wrong side of its anchor")
 	}
 
-	return d, func() error {
-		if err := checkUnambiguous(s, a, all, indexes); err != nil {
+	return diff, func() error {
+		if err := checkUnambiguous(set, want, fileLines, indexes); err != nil {
 			return err
 		}
 
-		if err := prepareNew(ctx, k.editor, &s.part, a.Create, a.Owner, a.Mode); err != nil {
+		if err := prepareNew(ctx, k.editor, &set.part, want.Create, want.Owner, want.Mode); err != nil {
 			return err
 		}
 
-		return s.apply(ctx, old)
+		return set.apply(ctx, old)
 	}, err
 }
 
 // checkUnambiguous returns errAmbiguous if writing the line would probably not mean what its author intended. all is
 // the file, and indexes are the lines that the resource selects in it.
-func checkUnambiguous(s *lineSet, a *collection.Line, all []string, indexes []int) error {
+//
+// A block is a section of the file, or a Match or Host block of OpenSSH. The same line means something else in each.
+func checkUnambiguous(s *lineSet, want *collection.Line, all []string, indexes []int) error {
 	if s.absent {
 		return nil
 	}
 
+	// A resource with a pattern replaces all matching lines by one, which would drop the setting from the other blocks.
 	if s.unique && spansBlocks(all, indexes) {
 		return fmt.Errorf("%w: %s match, but are in different blocks: name the block with before or after, or narrow match",
-			errAmbiguous, nameLines(a.Path, indexes))
+			errAmbiguous, nameLines(want.Path, indexes))
 	}
 
 	// The remaining checks concern the position of a new line.
@@ -165,16 +173,16 @@ func checkUnambiguous(s *lineSet, a *collection.Line, all []string, indexes []in
 		return nil
 	}
 
-	if i := findUnintendedBlock(all, a); i >= 0 {
+	if i := findUnintendedBlock(all, want); i >= 0 {
 		return fmt.Errorf("%w: a new line at its end would be in the block that starts in %s: "+
 			"use before or after to specify an anchor that matches",
-			errAmbiguous, nameLines(a.Path, []int{i}))
+			errAmbiguous, nameLines(want.Path, []int{i}))
 	}
 
-	if at := placeLine(all, a); at > 0 && endsWithBackslash(all[at-1]) && !isContinuation(a.Line) {
+	if at := placeLine(all, want); at > 0 && endsWithBackslash(all[at-1]) && !isContinuation(want.Line) {
 		return fmt.Errorf("%w: %s ends with a backslash, so the new line would continue it: specify another anchor, "+
 			"or indent the line if you mean that",
-			errAmbiguous, nameLines(a.Path, []int{at - 1}))
+			errAmbiguous, nameLines(want.Path, []int{at - 1}))
 	}
 
 	return nil

@@ -40,15 +40,16 @@ type lineSet struct {
 // foundMark is the prefix of a claim on a line that a resource declares but did not add.
 const foundMark = "found:"
 
-// blockMark begins set.block.
+// blockMark is the prefix of lineSet.block.
 const blockMark = "block:"
 
 func digest(text string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(text))) }
 
 func (s *lineSet) digest(line string) string { return digest(s.identity(line)) }
 
-// load reads the claims into s.mine and s.shared, and makes s.part select the resource's lines. Resources whose ids are
-// equal up to the first # share one note. Claims of resources in another block of the file are ignored.
+// load reads the claims into s.mine and s.shared, and makes s.part select the resource's lines. A claim records that a
+// resource owns a line, as "RESOURCE-DIGEST LINE-DIGEST" in a private file of the agent. Resources whose ids are equal
+// up to the first # share that file. Claims of resources in another block (section) of the edited file are ignored.
 func (s *lineSet) load(id string) error {
 	scope, _, _ := strings.Cut(id, "#")
 	s.owner = digest(id) + " "
@@ -57,11 +58,15 @@ func (s *lineSet) load(id string) error {
 	s.claims.Disposable = true
 	s.claims.Perm = 0o600
 	all, err := s.editor.Lines(s.claims)
+
+	// The claims of all resources were just read. Later edits must touch only this resource's.
 	s.claims.Select = textfile.Where(func(line string) bool { return strings.HasPrefix(line, s.owner) })
 	s.index = map[string]int{}
 	s.mine = map[string]bool{}
 	s.shared = map[string]bool{}
 	elsewhere := map[string]bool{}
+
+	// A resource inside a block has an extra claim that names the block.
 	for _, claim := range all {
 		if owner, sum, _ := strings.Cut(claim, " "); strings.HasPrefix(sum, blockMark) {
 			elsewhere[owner] = s.block != "" && sum != s.block
@@ -128,6 +133,7 @@ func (s *lineSet) missing(old []string) []string {
 // string deletes a line. Declared lines stay where they are. Missing lines take the places of lines that are removed,
 // and the rest are appended.
 func (s *lineSet) rewrite(old []string) (lines []string) {
+	// Returning no replacements deletes all the lines.
 	if s.absent {
 		return nil
 	}
@@ -180,31 +186,36 @@ func (s *lineSet) compare(differs func(d *resource.Diff, old []string)) (old []s
 // apply writes the set's lines and updates its claims. old holds the current lines. New claims are saved before their
 // lines are written, and old claims are dropped after their lines are removed, so an interruption never leaves a line
 // without its owner.
+//
+// A claim records in a private file that this resource owns a line, so that the line is removed once no resource
+// declares it.
 func (s *lineSet) apply(ctx context.Context, old []string) error {
-	var claims, added []string
+	var keptClaims, newClaims []string
 	missing := s.missing(old)
 	for _, line := range s.declared {
 		switch sum := s.digest(line); {
 		case s.absent:
 		case s.mine[sum]:
-			claims = append(claims, s.owner+sum)
+			keptClaims = append(keptClaims, s.owner+sum)
+		// Own a line that this call adds, and share one that another resource has added.
 		case s.shared[sum] || slices.Contains(missing, line):
-			added = append(added, s.owner+sum)
+			newClaims = append(newClaims, s.owner+sum)
+		// The line was in the file before. A claim with foundMark protects it from other resources without owning it.
 		case s.mine[foundMark+sum]:
-			claims = append(claims, s.owner+foundMark+sum)
+			keptClaims = append(keptClaims, s.owner+foundMark+sum)
 		case s.protects:
-			added = append(added, s.owner+foundMark+sum)
+			newClaims = append(newClaims, s.owner+foundMark+sum)
 		}
 	}
 
 	if s.mine[s.block] {
-		claims = append(claims, s.owner+s.block)
+		keptClaims = append(keptClaims, s.owner+s.block)
 	} else if s.block != "" {
-		added = append(added, s.owner+s.block)
+		newClaims = append(newClaims, s.owner+s.block)
 	}
 
-	if len(added) > 0 {
-		if err := s.editor.Edit(ctx, s.claims, func(old []string) []string { return append(old, added...) }); err != nil {
+	if len(newClaims) > 0 {
+		if err := s.editor.Edit(ctx, s.claims, func(old []string) []string { return append(old, newClaims...) }); err != nil {
 			return err
 		}
 	}
@@ -217,9 +228,10 @@ func (s *lineSet) apply(ctx context.Context, old []string) error {
 		}))
 	}
 
-	if err != nil || len(claims) == len(s.mine) {
+	// If all earlier claims are kept, there is none to drop.
+	if err != nil || len(keptClaims) == len(s.mine) {
 		return err
 	}
 
-	return s.editor.Set(ctx, s.claims, append(claims, added...)...)
+	return s.editor.Set(ctx, s.claims, append(keptClaims, newClaims...)...)
 }

@@ -38,7 +38,7 @@ func (c keyCollection) Claim(ctx context.Context, id string, want json.RawMessag
 	return apply()
 }
 
-// triggers returns the list of users, and a local user's home and directory of keys.
+// triggers returns the additional paths to watch: /etc/passwd and, for a local user, the home and its .ssh directory.
 func (k sshKeys) triggers(id string) []string {
 	name, _, _ := strings.Cut(id, "#")
 	users, _ := k.editor.Machine.Users() // Check reports the error
@@ -73,6 +73,7 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*li
 			Revokes:  true,
 			Complete: !named,
 		},
+		// Lines with the same key data are the same entry, whatever their options and comment.
 		identity: func(line string) string {
 			key, _ := collection.ParseAuthorizedKey(line)
 			return key.Data
@@ -101,7 +102,8 @@ func sameKey(declared, line string) bool {
 	return wanted == found
 }
 
-// reportedKeys bounds the lines, which their user can make as many and as long as the file allows.
+// reportedKeys shortens the lines of a key file for a report, because the file's user can make them arbitrarily many
+// and long.
 func reportedKeys(lines []string) []string {
 	return strings.FieldsFunc(textfile.Clip(strings.Join(lines, "\n")), func(r rune) bool { return r == '\n' })
 }
@@ -133,29 +135,34 @@ func (k sshKeys) Read(ctx context.Context, id string) (resource.State, error) {
 // Plan implements textfile.Kind. Besides the keys, it checks the owners and modes that would make sshd ignore the file.
 // The returned function fixes the modes and writes the keys. If an obstacle remains that it cannot fix, it still writes
 // the keys and then returns the obstacle as its error.
-func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (resource.Diff, func() error, error) {
-	s, err := k.set(ctx, id, a)
-	if err != nil || s == nil {
-		return textfile.Presence(a.Ensure, false), func() error {
-			return fmt.Errorf("user %s does not exist or has no home: declare it", a.User)
+func (k sshKeys) Plan(ctx context.Context, id string, want *collection.SSHKeys) (resource.Diff, func() error, error) {
+	set, err := k.set(ctx, id, want)
+
+	// A missing user has no keys. That is only an error once keys have to be written.
+	if err != nil || set == nil {
+		return textfile.Presence(want.Ensure, false), func() error {
+			return fmt.Errorf("user %s does not exist or has no home: declare it", want.User)
 		}, err
 	}
 
-	old, d, err := s.compare(func(d *resource.Diff, old []string) { d.Add("keys", a.Keys, reportedKeys(old)) })
+	old, diff, err := set.compare(func(diff *resource.Diff, old []string) {
+		diff.Add("keys", want.Keys, reportedKeys(old))
+	})
 	var modes map[string]uint32
 	var obstacle error
-	if err == nil && !s.absent {
-		modes, obstacle, err = k.checkAccess(s.part.Path, s.part.Owner)
+	if err == nil && !set.absent {
+		modes, obstacle, err = k.checkAccess(set.part.Path, set.part.Owner)
 	}
 
-	if d.Empty() && obstacle != nil {
-		d = textfile.Ineffective(obstacle.Error())
-	} else if d.Empty() && len(modes) > 0 {
-		d = textfile.Ineffective("sshd ignores " + s.part.Path + " while others may write to it, its directory or the home")
+	if diff.Empty() && obstacle != nil {
+		diff = textfile.Ineffective(obstacle.Error())
+	} else if diff.Empty() && len(modes) > 0 {
+		diff = textfile.Ineffective(
+			"sshd ignores " + set.part.Path + " while others may write to it, its directory or the home")
 	}
 
-	return d, func() error {
-		if err := k.write(ctx, s, old, modes); err != nil {
+	return diff, func() error {
+		if err := k.write(ctx, set, old, modes); err != nil {
 			return err
 		}
 
@@ -199,15 +206,17 @@ func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint
 			continue
 		}
 
-		other := int(info.UID) != user.UID && !k.editor.Machine.Unprivileged()
-		if other && (info.UID != 0 || info.Perm&0o055 == 0) {
+		ownedByOther := int(info.UID) != user.UID && !k.editor.Machine.Unprivileged()
+		if ownedByOther && (info.UID != 0 || info.Perm&0o055 == 0) {
 			obstacle = fmt.Errorf("sshd ignores %s because of the owner of %s: review it, and use chown %s",
 				file, name, user.Name)
 		}
 
 		switch {
+		// Neither the group nor others can write to it, as sshd requires.
 		case info.Perm&0o022 == 0:
-		case name == home && (other || info.Perm&0o1000 != 0):
+		// A home that belongs to somebody else or has the sticky bit is probably shared.
+		case name == home && (ownedByOther || info.Perm&0o1000 != 0):
 			obstacle = fmt.Errorf("sshd ignores %s because others may write to %s: use a separate home for the user", file, name)
 		default:
 			modes[name] = info.Perm &^ 0o022

@@ -118,7 +118,7 @@ func (c *Collection) act(ctx context.Context, id string, a resource.Action) (res
 	return c.run(ctx, cmd, args)
 }
 
-// RunScript is like Act for a script of sh -e. It ignores args.Argv.
+// RunScript is like Act, but runs a script with "sh -e". It ignores args.Argv.
 func (c *Collection) RunScript(ctx context.Context, script string, args Args) (resource.Output, error) {
 	cmd, err := c.command(ctx, args)
 	if err != nil {
@@ -156,23 +156,29 @@ func (c *Collection) run(ctx context.Context, cmd sys.Command, args Args) (resou
 		defer cancel()
 	}
 
-	r, err := c.sys.Run(ctx, cmd)
-	out := resource.Output{ExitCode: r.ExitCode, Stdout: r.Stdout, Stderr: r.Stderr, Truncated: r.Truncated}
+	result, err := c.sys.Run(ctx, cmd)
+	out := resource.Output{
+		ExitCode:  result.ExitCode,
+		Stdout:    result.Stdout,
+		Stderr:    result.Stderr,
+		Truncated: result.Truncated,
+	}
 	if err != nil {
 		return out, err
 	}
 
-	if r.ExitCode != 0 {
-		tail := r.Stderr
+	if result.ExitCode != 0 {
+		tail := result.Stderr
 		if len(tail) > stderrTail {
 			tail = strings.ToValidUTF8(tail[len(tail)-stderrTail:], "")
 		}
 
-		if r.Advice != "" {
-			tail = r.Advice + "\n" + tail
+		// Advice is the agent's own hint about the likely cause.
+		if result.Advice != "" {
+			tail = result.Advice + "\n" + tail
 		}
 
-		return out, &resource.ExitError{Code: r.ExitCode, Stderr: tail}
+		return out, &resource.ExitError{Code: result.ExitCode, Stderr: tail}
 	}
 
 	return out, nil
@@ -229,6 +235,7 @@ func (c *Collection) command(ctx context.Context, args Args) (sys.Command, error
 			return cmd, err
 		}
 
+		// A negative GID marks a numeric user that has no account.
 		if !ok || user.GID < 0 {
 			return cmd, fmt.Errorf("user %q does not exist on this machine; create it first or change user", args.User)
 		}

@@ -21,13 +21,13 @@ func (c *Collection) ReadContent(ctx context.Context, id string, offset int64, l
 		return resource.Part{}, fmt.Errorf("%w: %w", resource.ErrInvalidName, err)
 	}
 
-	f, real, err := c.sys.OpenContent(id)
+	f, resolvedPath, err := c.sys.OpenContent(id)
 	if err != nil {
 		return resource.Part{}, err
 	}
 	defer f.Close() //nolint:errcheck // read only
 
-	if c.isPrivate(real) {
+	if c.isPrivate(resolvedPath) {
 		return resource.Part{}, fmt.Errorf("%w: %s", resource.ErrPrivate, id)
 	}
 
@@ -36,11 +36,11 @@ func (c *Collection) ReadContent(ctx context.Context, id string, offset int64, l
 		return resource.Part{}, err
 	}
 
-	p := resource.Part{Size: info.Size()}
+	part := resource.Part{Size: info.Size()}
 
 	// The device and inode let the caller notice that the file was replaced between two parts.
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
-		p.Tag = fmt.Sprintf("%x-%x", st.Dev, st.Ino)
+		part.Tag = fmt.Sprintf("%x-%x", st.Dev, st.Ino)
 	}
 
 	if deadline, ok := ctx.Deadline(); ok {
@@ -55,15 +55,16 @@ func (c *Collection) ReadContent(ctx context.Context, id string, offset int64, l
 	n, err := io.ReadFull(f, buf)
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		p.End = true
+		part.End = true
 	case err != nil:
 		return resource.Part{}, err
+	// The buffer is full. Files that the kernel generates report size 0, so their end shows only as EOF.
 	default:
-		p.End = p.Size > 0 && offset+int64(n) >= p.Size
+		part.End = part.Size > 0 && offset+int64(n) >= part.Size
 	}
 
-	p.Data = buf[:n]
-	return p, nil
+	part.Data = buf[:n]
+	return part, nil
 }
 
 // isPrivate reports whether a path, with all links resolved, must not be read.

@@ -135,6 +135,7 @@ func parse(id string, raw json.RawMessage) (Want, []byte, error) {
 		return w, nil, fmt.Errorf("contentBase64 is not base64: %w", err)
 	}
 
+	// nil would mean that no content is declared.
 	if content == nil {
 		content = []byte{}
 	}
@@ -145,27 +146,27 @@ func parse(id string, raw json.RawMessage) (Want, []byte, error) {
 // resolve parses the attributes, looks up the owner and group, and computes the digest of inline content. With
 // keepContent it omits the content if the file exists, so that only owner, group and mode are managed.
 func (c *Collection) resolve(ctx context.Context, id string, raw json.RawMessage) (wanted, error) {
-	w, content, err := parse(id, raw)
+	want, content, err := parse(id, raw)
 	if err != nil {
 		return wanted{}, fmt.Errorf("file %s: %w", id, err)
 	}
 
-	if w.Ensure == resource.Absent {
+	if want.Ensure == resource.Absent {
 		return wanted{absent: true}, nil
 	}
 
-	declared, err := posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
+	declared, err := posix.Resolve(ctx, c.sys, want.Owner, want.Group, want.Mode)
 	if err != nil {
 		return wanted{}, fmt.Errorf("file %s: %w", id, err)
 	}
 
-	if w.KeepContent {
+	if want.KeepContent {
 		if _, exists, err := c.lstat(id); err != nil || exists {
 			return wanted{declared: declared}, err
 		}
 	}
 
-	out := wanted{content: content, digest: w.Digest, declared: declared, validator: w.Validate}
+	out := wanted{content: content, digest: want.Digest, declared: declared, validator: want.Validate}
 	if content != nil {
 		sum := sha256.Sum256(content)
 		out.digest = hex.EncodeToString(sum[:])
@@ -257,6 +258,7 @@ func (c *Collection) compare(ctx context.Context, id string, w wanted) (resource
 	switch {
 	case err != nil:
 		return d, info, err
+	// The file exists but should not, or is missing but should exist.
 	case w.absent == exists:
 		d.Add("present", !w.absent, exists)
 		return d, info, nil
@@ -306,20 +308,20 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 		return resource.Diff{}, err
 	}
 
-	d, i, err := c.compare(ctx, id, w)
-	if err != nil || d.Empty() {
-		return d, err
+	diff, info, err := c.compare(ctx, id, w)
+	if err != nil || diff.Empty() {
+		return diff, err
 	}
 
 	if err := ctx.Err(); err != nil {
 		return resource.Diff{}, fmt.Errorf("file %s: %w", id, err)
 	}
 
-	if err := c.change(ctx, id, w, d, i); err != nil {
+	if err := c.change(ctx, id, w, diff, info); err != nil {
 		return resource.Diff{}, fmt.Errorf("file %s: %w", id, err)
 	}
 
-	return d, nil
+	return diff, nil
 }
 
 // change removes the difference d, which compare returned together with info. New content must pass the validator
@@ -337,6 +339,7 @@ func (c *Collection) change(ctx context.Context, id string, w wanted, d resource
 		return err
 	}
 
+	// compare reports a missing file under "present", and a link in its place under "type".
 	_, isMissing := d.Expected["present"]
 	_, isLink := d.Expected["type"]
 	_, contentDiffers := d.Expected["content"]
@@ -404,42 +407,46 @@ func (c *Collection) updateExisting(id string, w wanted, info sys.Info, contentD
 // planting a file: the owner in a world-writable directory, write permission on a file of root, and setuid or setgid
 // for another account.
 func (c *Collection) inheritedAttr(id string, declared posix.Declared, i sys.Info) sys.Attr {
-	a := declared.Attr(i.Perm)
+	attr := declared.Attr(i.Perm)
+
+	// An agent that is not root sets no owners.
 	if c.sys.Unprivileged() {
-		return a
+		return attr
 	}
 
-	if i.UID != 0 && a.UID != int(i.UID) {
+	if i.UID != 0 && attr.UID != int(i.UID) {
 		dir, err := c.sys.Lstat(path.Dir(id) + "/.")
-		if err != nil || dir.Perm&0o002 != 0 || (dir.UID != 0 && a.UID == 0) { // the user may have put the file there
-			a = declared.Attr(i.Perm & 0o755)
-			if a.UID < 0 {
-				a.UID = os.Geteuid()
+		if err != nil || dir.Perm&0o002 != 0 || (dir.UID != 0 && attr.UID == 0) { // the user may have put the file there
+			attr = declared.Attr(i.Perm & 0o755)
+
+			// A negative UID or GID means that none is declared.
+			if attr.UID < 0 {
+				attr.UID = os.Geteuid()
 			}
 
-			return a
+			return attr
 		}
 	}
 
-	if a.UID < 0 {
-		a.UID = int(i.UID)
+	if attr.UID < 0 {
+		attr.UID = int(i.UID)
 	}
 
-	if a.GID < 0 {
-		a.GID = int(i.GID)
+	if attr.GID < 0 {
+		attr.GID = int(i.GID)
 	}
 
 	// An undeclared mode was chosen by the previous owner, who must not decide who can write to root's file or run a
 	// program as somebody else.
 	switch {
 	case declared.Perm != nil || i.UID == 0:
-	case a.UID == 0:
-		a.Perm &= 0o755
-	case a.UID != int(i.UID) || a.GID != int(i.GID):
-		a.Perm &= 0o777
+	case attr.UID == 0:
+		attr.Perm &= 0o755
+	case attr.UID != int(i.UID) || attr.GID != int(i.GID):
+		attr.Perm &= 0o777
 	}
 
-	return a
+	return attr
 }
 
 // Watch uses inotify on the directories of the files.

@@ -40,6 +40,8 @@ type version struct {
 // with sys.ErrTooLarge.
 func (c *Collection) inspect(name string, consume func(io.Reader) error) (version, error) {
 	f, err := c.sys.Open(name)
+
+	// Open does not follow a link, and reports one as ELOOP.
 	if errors.Is(err, syscall.ELOOP) {
 		target, i, err := c.sys.Readlink(name)
 		return version{Attr: posix.AttrOf(c.sys, i), Link: []byte(target)}, err
@@ -86,12 +88,13 @@ func (c *Collection) Record(
 		return resource.Original{}, fmt.Errorf("file %s: %w", id, err)
 	}
 
+	// There is nothing to copy. Dir lets the agent record the parent directories that Apply will create.
 	if _, present, err := c.lstat(id); err != nil || !present {
 		return resource.Original{Dir: path.Dir(id)}, err
 	}
 
 	var digest string
-	v, err := c.inspect(id, func(r io.Reader) (err error) {
+	existing, err := c.inspect(id, func(r io.Reader) (err error) {
 		digest, err = copies.Keep(r)
 		return err
 	})
@@ -107,16 +110,20 @@ func (c *Collection) Record(
 		return resource.Original{}, fmt.Errorf("file %s: cannot keep a copy of the existing file: %w", id, err)
 	}
 
-	v.Packaged = conffile.Conffile && conffile.MD5 == v.MD5
+	// Packaged lets Restore prefer the package's newer version if the package is upgraded in the meantime.
+	existing.Packaged = conffile.Conffile && conffile.MD5 == existing.MD5
+
+	// rpm, pacman and apk use other digests, so read the file again. The MD5 proves that it is still the content that was
+	// copied.
 	if f := c.packages.OtherConffile(ctx, id); f.Digest != "" {
 		now, err := c.inspect(id, f.Verify)
-		v.Packaged = err == nil && now.MD5 == v.MD5
+		existing.Packaged = err == nil && now.MD5 == existing.MD5
 	}
 
-	o, err := resource.Found(v)
-	o.Copy = digest
-	o.Dir = path.Dir(id)
-	return o, err
+	original, err := resource.Found(existing)
+	original.Copy = digest
+	original.Dir = path.Dir(id)
+	return original, err
 }
 
 // restoration plans the release of one file. It holds the file as it was recorded and as it is now.
@@ -131,6 +138,9 @@ type restoration struct {
 // Restore implements resource.Restorer. It plans to delete a file that the agent created, and to restore a file that
 // existed before. A file that belongs to an installed package is never deleted. If there is no original to restore, it
 // gets the package's version.
+//
+// The agent calls it to release a file, that is, when no application declares it any more. A purge also deletes a file
+// that existed before.
 func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	r := restoration{Collection: c, Release: release, id: id}
 	if err := errors.Join(sys.CheckPath(id), r.Decode(&r.recorded)); err != nil {
@@ -149,10 +159,12 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{}, err
 	}
 
+	// Attributes that cannot be parsed are treated as not having keepContent.
 	if applied, content, _ := parse(id, r.Applied); applied.KeepContent && !r.Purge {
 		return r.planKeepContent(ctx, applied.Digest, content)
 	}
 
+	// The file did not exist originally and was declared absent, so somebody else has created it.
 	if r.present && !r.Exists && !r.Purge && r.WasAbsent() {
 		return resource.Foreign(), nil
 	}
@@ -163,6 +175,9 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 // plan plans the release of a file whose content the agent has managed. A file that belongs to no package is deleted if
 // the agent created it or the release is a purge, and otherwise returns to the recorded original. planPackageFile
 // handles the files of packages.
+//
+// Releasing means that no application declares the file any more. r.Exists says whether the file existed before the
+// agent managed it, and r.present whether it exists now.
 func (r *restoration) plan(ctx context.Context) (resource.Plan, error) {
 	owner, err := r.packages.File(ctx, r.Change, r.id)
 	if err != nil {
@@ -202,14 +217,16 @@ func (r *restoration) plan(ctx context.Context) (resource.Plan, error) {
 // A file that existed before only gets its owner, group and mode back. A file that the agent created is deleted only if
 // it still has the declared content, which the caller passes as digest or as content.
 func (r *restoration) planKeepContent(ctx context.Context, digest string, content []byte) (resource.Plan, error) {
-	i, present, err := r.lstat(r.id)
+	info, present, err := r.lstat(r.id)
 	if !present {
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
 
 	if r.Exists {
-		changes := posix.Changes(r.sys, posix.AttrOf(r.sys, i), r.recorded.Attr)
-		if len(changes) == 0 || i.Type != 0 || r.recorded.Link != nil {
+		changes := posix.Changes(r.sys, posix.AttrOf(r.sys, info), r.recorded.Attr)
+
+		// Attributes are restored only if the path held a regular file then and holds one now.
+		if len(changes) == 0 || info.Type != 0 || r.recorded.Link != nil {
 			return resource.Unchanged(), err
 		}
 
@@ -217,7 +234,7 @@ func (r *restoration) planKeepContent(ctx context.Context, digest string, conten
 			Effect: resource.Restored,
 			Detail: strings.Join(changes, ", "),
 			Do: func(context.Context) error {
-				return posix.Declared{UID: r.recorded.UID, GID: r.recorded.GID, Perm: &r.recorded.Perm}.Set(r.sys, r.id, i)
+				return posix.Declared{UID: r.recorded.UID, GID: r.recorded.GID, Perm: &r.recorded.Perm}.Set(r.sys, r.id, info)
 			},
 		}, err
 	}
@@ -233,7 +250,7 @@ func (r *restoration) planKeepContent(ctx context.Context, digest string, conten
 	}, nil
 }
 
-// planOriginal plans to put back what the agent found.
+// planOriginal plans to restore the recorded file or link. The plan does nothing if the file is unchanged.
 func (r *restoration) planOriginal() resource.Plan {
 	changes := posix.Changes(r.sys, r.current.Attr, r.recorded.Attr)
 	if r.lostXattrs() {
@@ -316,6 +333,7 @@ func (r *restoration) planPackageFile(ctx context.Context, f dpkg.File) resource
 		return p
 	}
 
+	// Other is nil for a file of dpkg, and set for rpm, pacman and apk.
 	if f.Other == nil {
 		return r.planPackageVersion(f)
 	}
@@ -382,7 +400,7 @@ func (r *restoration) findPackaged(f pkgmgr.File) string {
 // takes the content from the first source whose MD5 matches: the file itself, a copy that the package manager left next
 // to it (such as NAME.dpkg-dist), or the package, which apt downloads.
 func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
-	from := func(name string) error {
+	restoreFrom := func(name string) error {
 		var content []byte
 		v, err := r.inspect(name, func(in io.Reader) (err error) {
 			content, err = io.ReadAll(in)
@@ -396,6 +414,7 @@ func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 			return fs.ErrNotExist
 		}
 
+		// r.Copy is set if the agent recorded an original file.
 		if r.Copy != "" {
 			v.Attr = r.recorded.Attr
 			v.Extended = r.recorded.Extended.ForOtherContent()
@@ -406,16 +425,16 @@ func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 	}
 
 	if f.MD5 != "" && r.current.MD5 == f.MD5 {
-		return from(r.id)
+		return restoreFrom(r.id)
 	}
 
 	for _, dist := range r.distPaths() {
-		if f.Conffile && from(dist) == nil {
+		if f.Conffile && restoreFrom(dist) == nil {
 			return r.sys.Remove(dist)
 		}
 	}
 
-	if err := r.packages.Unpack(ctx, f, from); err != nil {
+	if err := r.packages.Unpack(ctx, f, restoreFrom); err != nil {
 		return fmt.Errorf("it stays, because the version of package %s cannot be restored; "+
 			"make the installed version available to apt, then retry: %w", f.Package, err)
 	}

@@ -53,7 +53,7 @@ type Collection struct {
 	sys *sys.Machine
 
 	mu              sync.Mutex // all sets share the table
-	script, listing string     // the last result of expected
+	script, listing string     // the last argument and result of expectedListing
 	stored          string     // the last intact content of scriptFile
 }
 
@@ -92,7 +92,7 @@ func (c *Collection) run(ctx context.Context, input string, argv ...string) (str
 
 // withSnapshot reads the stored rule sets and the live table, and calls do with them. Meanwhile it holds c.mu against
 // other calls, and a lock on the directory, if that exists, against other agent processes.
-func (c *Collection) withSnapshot(ctx context.Context, do func(f snapshot) error) error {
+func (c *Collection) withSnapshot(ctx context.Context, do func(snap snapshot) error) error {
 	if c.sys.Confined() {
 		return fmt.Errorf("firewall: %w", resource.ErrUnavailable)
 	}
@@ -115,10 +115,12 @@ func (c *Collection) withSnapshot(ctx context.Context, do func(f snapshot) error
 		return fmt.Errorf("read the firewall rules: %w", err)
 	}
 
-	f := snapshot{script: string(script), sets: parseScript(string(script))}
+	snap := snapshot{script: string(script), sets: parseScript(string(script))}
 	tables, err := c.run(ctx, "", "nft", "list", "tables", "inet")
+
+	// Listing a missing table would fail. An empty listing stands for that case.
 	if slices.Contains(linesOf(tables), table) {
-		f.listing, err = c.run(ctx, "", "nft", "--stateless", "--numeric-protocol", "list "+table)
+		snap.listing, err = c.run(ctx, "", "nft", "--stateless", "--numeric-protocol", "list "+table)
 	}
 
 	if err != nil {
@@ -128,13 +130,13 @@ func (c *Collection) withSnapshot(ctx context.Context, do func(f snapshot) error
 	// If the file was deleted or damaged, correcting one set must not take the others out of the table: one may allow what
 	// another drops.
 	switch {
-	case len(f.sets) > 0:
-		c.stored = f.script
-	case f.listing != "":
-		f.sets = parseScript(c.stored)
+	case len(snap.sets) > 0:
+		c.stored = snap.script
+	case snap.listing != "":
+		snap.sets = parseScript(c.stored)
 	}
 
-	return do(f)
+	return do(snap)
 }
 
 // expectedListing returns what nft would list after loading script, which it finds out in an empty network namespace.
@@ -204,54 +206,57 @@ func (c *Collection) converge(
 // compareSet compares the rule set id with want, which is nil if the set should be absent. It compares three things:
 // the stored set with want, the live table with the stored sets, and whether the rules will be loaded at boot.
 func (c *Collection) compareSet(
-	ctx context.Context, f snapshot, id string, want *collection.Firewall,
-) (d resource.Diff, err error) {
-	current, stored := f.sets[id]
+	ctx context.Context, snap snapshot, id string, want *collection.Firewall,
+) (diff resource.Diff, err error) {
+	current, stored := snap.sets[id]
 	if want == nil {
-		if stored || strings.Contains(f.listing, comment(id)) {
-			d.Add("present", false, true)
+		if stored || strings.Contains(snap.listing, comment(id)) {
+			diff.Add("present", false, true)
 		}
 
-		return d, nil
+		return diff, nil
 	}
 
-	if !stored || f.listing == "" {
-		d.Add("present", true, false)
+	if !stored || snap.listing == "" {
+		diff.Add("present", true, false)
 		if stored {
-			d.Context = resource.State{"reason": "its rules are not loaded"}
+			diff.Context = resource.State{"reason": "its rules are not loaded"}
 		}
 
-		return d, nil
+		return diff, nil
 	}
 
 	if orderOf(current) != orderOf(*want) {
-		d.Add("order", orderOf(*want), orderOf(current))
+		diff.Add("order", orderOf(*want), orderOf(current))
 	}
 
 	if len(current.Rules)+len(want.Rules) > 0 && !reflect.DeepEqual(current.Rules, want.Rules) {
-		d.Add("rules", want.Rules, current.Rules)
+		diff.Add("rules", want.Rules, current.Rules)
 	}
 
 	if !reflect.DeepEqual(current.Policy, want.Policy) {
-		d.Add("policy", want.Policy, current.Policy)
+		diff.Add("policy", want.Policy, current.Policy)
 	}
 
-	script := f.sets.script()
+	// nft prints rules in its own form, so compare the live table with what nft prints for the stored sets.
+	script := snap.sets.script()
 	expected, err := c.expectedListing(ctx, script)
 	if err != nil {
-		return d, err
+		return diff, err
 	}
 
-	if missing, foreign := f.sets.compare(id, expected, f.listing); len(missing)+len(foreign) > 0 {
-		d.Add("table", summarize(missing), summarize(foreign))
+	if missing, foreign := snap.sets.compare(id, expected, snap.listing); len(missing)+len(foreign) > 0 {
+		diff.Add("table", summarize(missing), summarize(foreign))
 	}
 
 	atBoot, err := c.sys.HasBootJob(bootJob())
-	if !atBoot || script != f.script {
-		d.Add("loadedAtBoot", true, false)
+
+	// The boot job loads the script file, so that file must be intact too.
+	if !atBoot || script != snap.script {
+		diff.Add("loadedAtBoot", true, false)
 	}
 
-	return d, err
+	return diff, err
 }
 
 func summarize(lines []string) string {
@@ -287,6 +292,7 @@ func (c *Collection) write(ctx context.Context, all sets, id string, set *collec
 		return err
 	}
 
+	// This tells LoadAfterBoot that the rules were already loaded in this boot.
 	if err := os.WriteFile(bootFile, []byte(sys.BootID()), 0o600); err != nil {
 		return err
 	}
@@ -313,7 +319,8 @@ func (c *Collection) LoadAfterBoot(ctx context.Context) error {
 	})
 }
 
-// Record implements resource.Restorer. Its copy is the table as it is in force.
+// Record implements resource.Restorer. Besides the rule set, it stores a copy of the whole live table, which an undo
+// reloads.
 func (c *Collection) Record(
 	ctx context.Context, id string, _ json.RawMessage, copies resource.Copies,
 ) (o resource.Original, err error) {
@@ -334,11 +341,12 @@ func (c *Collection) Record(
 // Restore implements resource.Restorer. It plans to restore the recorded rule set, or to remove the set if there was
 // none. Undoing a risky change reloads the whole recorded table, including manual edits, because these may be what kept
 // the machine reachable.
-func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (p resource.Plan, err error) {
+func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (plan resource.Plan, err error) {
+	// old stays nil if the set is to be removed: none was recorded, or the release is a purge.
 	var old *collection.Firewall
-	var load []byte
+	var recordedTable []byte
 	if r.Undo {
-		load, err = r.Copies.Copy(r.Copy)
+		recordedTable, err = r.Copies.Copy(r.Copy)
 	}
 
 	if !r.Purge {
@@ -346,30 +354,35 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	}
 
 	if err != nil {
-		return p, err
+		return plan, err
 	}
 
-	err = c.withSnapshot(ctx, func(f snapshot) error {
-		current, stored := f.sets[id]
+	err = c.withSnapshot(ctx, func(snap snapshot) error {
+		current, stored := snap.sets[id]
 		switch {
-		case old == nil && !stored && !r.Undo && !strings.Contains(f.listing, comment(id)):
-			p.Effect = resource.Missing
+		// Each live rule carries the name of its set in a comment, so this finds no trace of the set.
+		case old == nil && !stored && !r.Undo && !strings.Contains(snap.listing, comment(id)):
+			plan.Effect = resource.Missing
 			return nil
 		case old == nil:
-			p.Effect = resource.Removed
+			plan.Effect = resource.Removed
 		case reflect.DeepEqual(current, *old) && !r.Undo:
-			p = resource.Unchanged()
+			plan = resource.Unchanged()
 			return nil
 		default:
-			p.Effect = resource.Restored
-			p.Detail = "rules"
+			plan.Effect = resource.Restored
+			plan.Detail = "rules"
 		}
 
-		p.Do = func(ctx context.Context) error {
-			return c.withSnapshot(ctx, func(f snapshot) error { return c.write(ctx, f.sets, id, old, string(load)) })
+		// The plan runs later, so it takes a new snapshot.
+		plan.Do = func(ctx context.Context) error {
+			return c.withSnapshot(ctx, func(snap snapshot) error {
+				return c.write(ctx, snap.sets, id, old, string(recordedTable))
+			})
 		}
+
 		return nil
 	})
 
-	return p, err
+	return plan, err
 }

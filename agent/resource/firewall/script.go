@@ -16,7 +16,8 @@ const (
 	table = "table inet muster"
 	// deleteTable works whether the table exists or not.
 	deleteTable = table + "\ndelete " + table + "\n"
-	// setsPrefix begins the comment that holds the descriptions, so that they and the rules are replaced together.
+	// setsPrefix starts the comment that holds the rule sets as JSON. Keeping them in the script ensures that they are
+	// replaced together with the rules.
 	setsPrefix   = "# sets: "
 	defaultOrder = 500
 )
@@ -63,7 +64,7 @@ func (all sets) script() string {
 	return b.String() + "}\n"
 }
 
-// comment ends each rule of a set.
+// comment returns the nft comment that ends each rule of the set name, and so identifies the rule's set.
 func comment(name string) string { return ` comment "` + name + `"` }
 
 // chain returns the rules for one direction, or nil if no set has a rule or a restrictive policy for it. First come the
@@ -115,6 +116,8 @@ func (all sets) chain(direction string) []string {
 
 // render translates a validated rule into nft syntax. A rule without addresses becomes one line. A rule with addresses
 // becomes one line for each IP version that it can match.
+//
+// The rule was validated when it was decoded, so errors from parsing its ports and networks are ignored.
 func render(r collection.FirewallRule) (lines []string) {
 	var device, protocol string
 	if r.Interface != "" {
@@ -199,7 +202,7 @@ func (all sets) compare(name, expected, observed string) (missing, foreign []str
 	return slices.DeleteFunc(missing, ofOtherSet), slices.DeleteFunc(foreign, ofOtherSet)
 }
 
-// linesOf returns the lines of a listing that say something.
+// linesOf returns the trimmed lines of an nft listing, without empty lines and braces.
 func linesOf(listing string) (lines []string) {
 	for line := range strings.Lines(listing) {
 		line = strings.TrimSuffix(strings.TrimSpace(line), " {")

@@ -55,6 +55,7 @@ func watchTable(ctx context.Context, changed func()) error {
 		return fmt.Errorf("subscribe to nftables: %w", err)
 	}
 
+	// Closing the socket interrupts the Read below.
 	defer context.AfterFunc(ctx, func() { socket.Close() })()
 	buffer := make([]byte, 64<<10)
 	for {

@@ -29,6 +29,7 @@ func (c *Collection) clone(ctx context.Context, ch *change) error {
 		}
 	}
 
+	// The marker file in .git tells the next call that this clone was interrupted.
 	if err := ch.mark(cloning); err != nil {
 		return err
 	}
@@ -64,6 +65,7 @@ func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 		return err
 	}
 
+	// In a directory of root, default to the agent's own user, which is normally root too.
 	if nearest.UID == 0 {
 		nearest.UID = uint32(os.Geteuid())
 	}
@@ -72,15 +74,16 @@ func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 		return err
 	}
 
-	switch other := int(nearest.UID) != ch.owner.UID; {
-	case other && nearest.UID != 0:
+	switch ownerDiffers := int(nearest.UID) != ch.owner.UID; {
+	case ownerDiffers && nearest.UID != 0:
 		err = fmt.Errorf("the directory belongs to %s: declare that user as owner, or change the path",
 			c.sys.UserName(int(nearest.UID)))
+	// The directory does not exist yet.
 	case ch.directory == nil:
 		if err = c.sys.MkdirAll(path.Dir(dir)); err == nil {
 			err = c.sys.Mkdir(dir, ch.attr(0o755))
 		}
-	case other:
+	case ownerDiffers:
 		err = c.sys.Chown(dir, ch.owner.UID, ch.owner.GID)
 	}
 
@@ -99,12 +102,12 @@ func (c *Collection) update(ctx context.Context, ch *change) error {
 	}
 
 	if ch.differs("owner") { // it is root's
-		next, err := c.open(ctx, ch.dir, ch.want.Owner)
+		asNewOwner, err := c.open(ctx, ch.dir, ch.want.Owner)
 		if err != nil {
 			return err
 		}
 
-		if err := ch.changeOwner(ctx, next); err != nil {
+		if err := ch.changeOwner(ctx, asNewOwner); err != nil {
 			return err
 		}
 	}
@@ -114,6 +117,8 @@ func (c *Collection) update(ctx context.Context, ch *change) error {
 	}
 
 	err := ch.move(ctx)
+
+	// A status above 128 means that a signal ended git.
 	if exit := new(resource.ExitError); (errors.As(err, &exit) && exit.Code > 128) || ctx.Err() != nil {
 		return err // git was killed
 	}
@@ -121,7 +126,8 @@ func (c *Collection) update(ctx context.Context, ch *change) error {
 	return errors.Join(err, ch.unmark(fetching))
 }
 
-// changeOwner changes the owner of root's checkout. chown changes a directory after what is in it.
+// changeOwner transfers a checkout from root to the owner of next, and runs git as that user from then on. chown
+// changes a directory after its entries, so the checkout still counts as root's after an interruption.
 func (co *checkout) changeOwner(ctx context.Context, next repository) error {
 	err := co.tool(ctx, "chown", "-hR", fmt.Sprint(next.owner.UID, ":", next.owner.GID), ".")
 	co.repository = next
@@ -132,6 +138,7 @@ func (co *checkout) changeOwner(ctx context.Context, next repository) error {
 // that hide edits from git. After an interrupted checkout it also stashes the modified files, because half-written
 // files cannot be told from edits that somebody made later.
 func (co *checkout) recover(ctx context.Context) error {
+	// A marker file in .git shows that an earlier call was interrupted in that phase.
 	if slices.ContainsFunc([]string{cloning, fetching, writing, removing}, co.hasMarker) {
 		if err := co.tool(ctx, "find", ".git", "-type", "f", "-name", "*.lock", "-delete"); err != nil {
 			return err
@@ -151,6 +158,7 @@ func (co *checkout) recover(ctx context.Context) error {
 	}
 
 	for _, r := range co.edited {
+		// Unlike "git stash push", create and store leave the files as they are.
 		stash, err := r.git(ctx, "stash", "create")
 		if err == nil && stash != "" {
 			_, err = r.git(ctx, "stash", "store", "--message=found after an interrupted checkout", stash)
@@ -273,9 +281,9 @@ func (r repository) listUntracked(ctx context.Context) ([]string, error) {
 // submodule. We cannot leave this to git, which silently overwrites ignored files.
 func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped []repository) error {
 	untracked, err := co.listUntracked(ctx)
-	left, leftErr := co.listUntrackedIn(ctx, dropped)
-	untracked = append(untracked, left...)
-	err = cmp.Or(err, leftErr)
+	inSubmodules, submodulesErr := co.listUntrackedIn(ctx, dropped)
+	untracked = append(untracked, inSubmodules...)
+	err = cmp.Or(err, submodulesErr)
 	if err != nil || len(untracked) == 0 {
 		return err
 	}
@@ -290,8 +298,8 @@ func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped [
 		name = path.Clean(name)
 
 		// The commit may have a file at this path, or in place of one of its parent directories.
-		for at := name; at != "." && at != "/"; at = path.Dir(at) {
-			if _, found := slices.BinarySearch(files, at); found {
+		for prefix := name; prefix != "." && prefix != "/"; prefix = path.Dir(prefix) {
+			if _, found := slices.BinarySearch(files, prefix); found {
 				return inTheWay(name)
 			}
 		}

@@ -27,7 +27,7 @@ func New(m *sys.Machine) *Collection { return &Collection{sys: m} }
 // Name returns "git".
 func (c *Collection) Name() string { return "git" }
 
-// Read returns where the checkout stands, and its local edits.
+// Read returns the checkout's URL, revision, owner and local edits.
 func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
 	co, err := c.inspect(ctx, id)
 	if err != nil || !co.present {
@@ -45,7 +45,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	}, nil
 }
 
-// change is the result of a comparison.
+// change holds a checkout's current state, its desired state and their difference.
 type change struct {
 	*checkout
 	want collection.Checkout
@@ -115,6 +115,7 @@ func (c *Collection) compareAttributes(ctx context.Context, ch *change) error {
 		ch.diff.Add("edits", []string{}, work)
 	}
 
+	// outdated means that a submodule is missing or at another commit.
 	if ch.want.Submodules && ch.outdated {
 		ch.diff.Add("submodules", true, false)
 	}
@@ -183,6 +184,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 		return resource.Diff{}, err
 	}
 
+	// refusal returns an error if the change would discard local work or take the checkout from another user.
 	err = ch.refusal(ctx)
 	switch {
 	case err != nil:

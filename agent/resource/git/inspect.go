@@ -36,14 +36,14 @@ func isMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// position is where a checkout stands.
+// position holds a checkout's remote URL, commit and branch.
 type position struct {
 	URL, Commit string
 	Branch      string // "" if HEAD is detached
 	Applied     string // the commit of appliedRef
 }
 
-// checkout is what is at a path.
+// checkout is the state of the directory at a checkout's path.
 type checkout struct {
 	repository
 	position
@@ -53,12 +53,12 @@ type checkout struct {
 	present   bool
 
 	edits       []string     // tracked files that differ, also in submodules
-	edited      []repository // that have them
+	edited      []repository // the repositories that have edits
 	hidden      []hiddenFile // they count as edits
 	ahead       bool         // there are local commits
 	submodules  []repository // that are checked out
 	outdated    bool         // a submodule is missing, or at another commit
-	misreported bool         // git takes unedited files of a submodule for edits
+	misreported bool         // git reports unedited files of a submodule as modified
 	files       []string     // to watch
 }
 
@@ -74,23 +74,24 @@ func (co *checkout) hasMarker(marker string) bool { return slices.Contains(co.in
 // inspect describes the checkout at dir, running git as the directory's owner. A missing directory, a directory without
 // a repository and an unfinished clone are all reported as not present. It writes nothing and needs no network.
 func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error) {
+	// files lists the paths to watch for changes. readFiles adds the tracked files.
 	co := &checkout{files: []string{dir + "/.git", dir + "/.git/HEAD", dir + "/.git/config", dir + "/.git/index"}}
 	if err := sys.CheckPath(dir); err != nil {
 		return nil, err
 	}
 
-	i, err := c.sys.Lstat(dir)
+	info, err := c.sys.Lstat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return co, nil
 	case err != nil:
 		return nil, err
-	case !i.Type.IsDir():
+	case !info.Type.IsDir():
 		return nil, fmt.Errorf("a file or link is at %s: remove it or change the path", dir)
 	}
 
-	co.directory = &i
-	if co.repository, err = c.open(ctx, dir, fmt.Sprint(i.UID)); err != nil {
+	co.directory = &info
+	if co.repository, err = c.open(ctx, dir, fmt.Sprint(info.UID)); err != nil {
 		return nil, err
 	}
 
@@ -102,6 +103,7 @@ func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error)
 		return nil, err
 	}
 
+	// The agent keeps the marker file "cloning" in .git until a clone has been fetched.
 	co.present = slices.Contains(co.internal, "objects") && !co.hasMarker(cloning)
 	if !co.present {
 		return co, nil
@@ -152,7 +154,9 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 		return err
 	}
 
-	at, edits := parseStatus(status)
+	head, edits := parseStatus(status)
+
+	// Git also reports files as modified if only line endings or filters make them differ. Those are not edits.
 	unedited, err := r.listUnedited(ctx, status)
 	if err != nil {
 		return err
@@ -161,8 +165,8 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 	edits = slices.DeleteFunc(edits, func(name string) bool { return unedited[name] })
 	co.misreported = co.misreported || (pinned != "" && len(unedited) > 0)
 	if pinned == "" {
-		co.position = at
-	} else if at.Commit != pinned {
+		co.position = head
+	} else if head.Commit != pinned {
 		ahead, err := r.hasLocalCommits(ctx, "HEAD")
 		if err != nil {
 			return err
@@ -177,12 +181,14 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 		return err
 	}
 
-	co.addEdits(r, at, append(edits, hidden...))
+	co.addEdits(r, head, append(edits, hidden...))
 	return nil
 }
 
 // readIndex goes through the tracked files of r. It adds them to the files to watch, descends into submodules, and
 // returns the files that are hidden from git, which count as edits.
+//
+// A file is hidden if it has the flag assume-unchanged or skip-worktree.
 func (co *checkout) readIndex(ctx context.Context, r repository) (hidden []string, _ error) {
 	out, err := r.git(ctx, "ls-files", "-v", "--stage", "-z")
 	if err != nil {
@@ -227,8 +233,8 @@ func (co *checkout) addEdits(r repository, at position, edits []string) {
 	}
 }
 
-// isHidden reports whether a file with a tag of ls-files -v is a hiddenFile. Those that a sparse checkout leaves out
-// are not.
+// isHidden reports whether a file is a hiddenFile, given its tag from "git ls-files -v". A file that a sparse checkout
+// omits is not.
 func (r repository) isHidden(tag, name string) bool {
 	if !strings.EqualFold(tag, "S") {
 		return tag == "h"
@@ -291,7 +297,7 @@ func (co *checkout) isAt(ctx context.Context, revision string) (bool, error) {
 	return base != co.Commit, err
 }
 
-// localWork returns the first edited files, and a note of local commits.
+// localWork lists what a reset would discard: the first few edited files, and a note if there are local commits.
 func (co *checkout) localWork() []string {
 	work := posix.Abbreviate(co.edits)
 	if co.ahead {

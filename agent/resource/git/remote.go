@@ -37,6 +37,8 @@ func (ch *change) connect() (disconnect func(), err error) {
 	}
 
 	proxies := sys.ProxyEnvironment()
+
+	// ch.as is set if git runs as another user than the agent. That user must not see the proxies' credentials.
 	if ch.as != nil {
 		proxies = sys.PublicProxyEnvironment()
 	}
@@ -58,7 +60,7 @@ func (ch *change) connect() (disconnect func(), err error) {
 	}
 
 	ssh := "ssh -o BatchMode=yes -o ConnectTimeout=30 -o ServerAliveInterval=30"
-	dir := ""
+	keyDir := ""
 	if ch.want.Key != "" {
 		ssh += ` -o IdentitiesOnly=yes -i "$MUSTER_GIT_SSH/key"`
 	}
@@ -68,11 +70,13 @@ func (ch *change) connect() (disconnect func(), err error) {
 	}
 
 	if ch.want.Key+ch.want.KnownHosts != "" {
-		dir, err = ch.writeKeys()
+		keyDir, err = ch.writeKeys()
 	}
 
-	ch.env = append(ch.env, "GIT_SSH_COMMAND="+ssh, "MUSTER_GIT_SSH="+dir)
-	return func() { _ = os.RemoveAll(dir) }, err
+	ch.env = append(ch.env, "GIT_SSH_COMMAND="+ssh, "MUSTER_GIT_SSH="+keyDir)
+
+	// keyDir is empty if no files were written, and RemoveAll then does nothing.
+	return func() { _ = os.RemoveAll(keyDir) }, err
 }
 
 // writeKeys writes the files for ssh to a new directory, in memory if possible. Only the owner can read them.
@@ -123,6 +127,7 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 		command = append(command, fmt.Sprint("--depth=", ch.want.Depth))
 	}
 
+	// For HEAD, the output starts with "ref: refs/heads/NAME", which names the default branch.
 	switch head, symbolic := strings.CutPrefix(refs, "ref: refs/heads/"); {
 	case revision == "" && symbolic:
 		to.Branch, _, _ = strings.Cut(head, "\t")
@@ -139,6 +144,7 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 		return to, fmt.Errorf("the repository has no branch or tag %s", revision)
 	}
 
+	// The switch has fetched a tag or commit already. A branch is fetched here.
 	if to.Branch != "" {
 		revision = "refs/remotes/origin/" + to.Branch
 		if err = ch.checkBranch(ctx, to.Branch); err == nil {

@@ -41,6 +41,7 @@ func (c *Collection) open(ctx context.Context, dir, owner string) (r repository,
 		r.owner = sys.User{UID: os.Geteuid(), GID: -1, Home: os.Getenv("HOME")}
 	}
 
+	// r.as stays nil if the agent already runs as the owner.
 	if err != nil || r.owner.UID == os.Geteuid() {
 		return r, err
 	}
@@ -87,6 +88,8 @@ func (r repository) git(ctx context.Context, args ...string) (string, error) {
 			"-c", "submodule.recurse=false", "-c", "user.name=muster-agent", "-c",
 			"user.email=muster-agent@localhost",
 		}, r.options, args),
+		// GIT_OPTIONAL_LOCKS keeps read-only commands from writing the index. The ceiling keeps git from using a repository
+		// in a parent directory.
 		Env: append([]string{
 			"HOME=" + r.owner.Home, "GIT_OPTIONAL_LOCKS=0", "GIT_TERMINAL_PROMPT=0", "GIT_ALLOW_PROTOCOL=none",
 			"GIT_CEILING_DIRECTORIES=" + r.sys.HostPath(path.Dir(r.dir)),
@@ -114,7 +117,8 @@ func (r repository) git(ctx context.Context, args ...string) (string, error) {
 	return strings.TrimSuffix(result.Stdout, "\n"), nil
 }
 
-// lookup is like git for a subcommand whose status 1 means that there is no such thing.
+// lookup is like git, but returns "" and no error for exit status 1, by which the subcommand reports that it found
+// nothing.
 func (r repository) lookup(ctx context.Context, args ...string) (string, error) {
 	out, err := r.git(ctx, args...)
 	if exit := new(resource.ExitError); errors.As(err, &exit) && exit.Code == 1 {
@@ -129,8 +133,8 @@ func (r repository) commitOf(ctx context.Context, revision string) (string, erro
 	return r.lookup(ctx, "rev-parse", "--quiet", "--verify", revision+"^{commit}")
 }
 
-// hasLocalCommits reports whether a revision has commits that did not come from the remote repository. Tags count as
-// fetched, except on a branch: the agent checks them out without one.
+// hasLocalCommits reports whether a revision has commits that did not come from the remote repository. A tagged commit
+// counts as fetched, unless revision names branches, because the agent checks out tags without a branch.
 func (r repository) hasLocalCommits(ctx context.Context, revision string) (bool, error) {
 	args := []string{"rev-list", "-1", "--ignore-missing", revision, "--not", "--remotes", "--glob=refs/muster/*"}
 	if revision != "--branches" && !strings.HasPrefix(revision, "refs/heads/") {
@@ -152,7 +156,7 @@ func (r repository) each(ctx context.Context, commands ...[]string) error {
 	return nil
 }
 
-// tool runs another program than git in the directory, as its owner.
+// tool runs a program other than git in the directory, as its owner.
 func (r repository) tool(ctx context.Context, argv ...string) error {
 	result, err := r.sys.Run(ctx, sys.Command{Argv: argv, Dir: r.dir, As: r.as, Limit: 1000})
 	if err == nil && result.ExitCode != 0 {

@@ -90,6 +90,9 @@ func (co *checkout) planReturn(ctx context.Context, old original) (resource.Plan
 	}
 
 	to := old.Position
+
+	// Applied is the commit that the agent last checked out. The marker "writing" means that a checkout was interrupted,
+	// so modified files may be the agent's own.
 	neverMoved := co.Applied == to.Applied
 	isBack := co.Commit == to.Commit && co.Branch == to.Branch
 	if !co.hasMarker(writing) && co.URL == to.URL && (neverMoved || isBack) {
@@ -121,33 +124,35 @@ func (co *checkout) planReturn(ctx context.Context, old original) (resource.Plan
 	}, nil
 }
 
-// planRemoval plans to remove a checkout, unless it has unsaved work. Untracked files stay. found holds the attributes
-// of the directory if it existed before the checkout, in which case the directory stays too and gets its owner back.
-func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.Plan, error) {
+// planRemoval plans to remove a checkout, unless it has unsaved work. Untracked files stay. originalDir holds the
+// attributes of the directory if it existed before the checkout, in which case the directory stays too and gets its
+// owner back.
+func (co *checkout) planRemoval(ctx context.Context, originalDir *sys.Attr) (resource.Plan, error) {
 	work, err := co.unsavedWork(ctx)
 	if err != nil || work != "" {
 		return resource.InUse(fmt.Sprintf("it has local changes: %q", work)), err
 	}
 
+	// Without a complete repository, nothing is tracked.
 	untracked := co.entries
 	if co.present {
 		untracked, err = co.listUntracked(ctx)
 	}
 
-	p := resource.Plan{
+	plan := resource.Plan{
 		Effect: resource.Removed,
 		Do: func(ctx context.Context) error {
-			if err := co.remove(ctx, found == nil); err != nil || found == nil || found.UID == co.owner.UID {
+			if err := co.remove(ctx, originalDir == nil); err != nil || originalDir == nil || originalDir.UID == co.owner.UID {
 				return err
 			}
 
-			return co.sys.Chown(co.dir, found.UID, found.GID)
+			return co.sys.Chown(co.dir, originalDir.UID, originalDir.GID)
 		},
 	}
 
-	if found != nil || len(untracked) > 0 {
-		p.Effect = resource.Restored
-		p.Detail = "the checkout is removed; its directory and untracked files stay"
+	if originalDir != nil || len(untracked) > 0 {
+		plan.Effect = resource.Restored
+		plan.Detail = "the checkout is removed; its directory and untracked files stay"
 	}
 
 	// List the entries that disappear completely, so that the agent can tell whether the directory becomes empty.
@@ -159,11 +164,11 @@ func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.
 
 	for _, name := range co.entries {
 		if !stays[name] {
-			p.Files = append(p.Files, path.Join(co.dir, name))
+			plan.Files = append(plan.Files, path.Join(co.dir, name))
 		}
 	}
 
-	return p, err
+	return plan, err
 }
 
 // unsavedWork describes work that would be lost if the checkout were removed, or returns "". That is edited files,
@@ -173,6 +178,7 @@ func (co *checkout) unsavedWork(ctx context.Context) (string, error) {
 		return "", nil
 	}
 
+	// During an interrupted removal, the "edits" are files that the agent itself has deleted.
 	if work := co.localWork(); len(work) > 0 && !co.hasMarker(removing) {
 		return strings.Join(work, ", "), nil
 	}

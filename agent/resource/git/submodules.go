@@ -17,6 +17,7 @@ import (
 // every submodule is instead looked up in its parent's current HEAD.
 func (co *checkout) listDropped(ctx context.Context, commit string) (dropped []repository, err error) {
 	for i, r := range co.submodules {
+		// This submodule has been deleted since the checkout was inspected.
 		if _, err := co.sys.Lstat(r.dir + "/.git"); isMissing(err) {
 			continue
 		}

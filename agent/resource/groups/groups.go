@@ -190,6 +190,8 @@ func (c *Collection) Provider(context.Context) resource.Provider {
 // uses the shadow tools, or BusyBox if they are missing. BusyBox cannot renumber a group, so that is an error.
 func command(id string, w Want, d resource.Diff) (argv []string, err error) {
 	busyBox, err := accounts.OnlyBusyBox()
+
+	// "present" differs if the group has to be created or deleted. Deletion is handled first.
 	_, create := d.Expected["present"]
 	switch {
 	case err != nil:

@@ -31,18 +31,21 @@ func (c *Collection) Record(
 
 // Restore implements resource.Restorer. A group that existed before is never removed: it gets its GID back, or is
 // recreated if the agent removed it. A group that the agent added is removed unless it is still in use.
-func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	group, exists, err := c.observe(id)
+
+	// old becomes the group as it was recorded. If nothing was recorded, it keeps the current GID.
 	old := group
 	old.Members = nil
-	if err := errors.Join(err, r.Decode(&old)); err != nil {
+	if err := errors.Join(err, release.Decode(&old)); err != nil {
 		return resource.Plan{}, err
 	}
 
 	// A removed group may have been recreated for a restored user, but without its members.
 	lacksMembers := group.GID == old.GID && !slices.Equal(group.Members, old.Members)
 	switch {
-	case r.ShouldRecreate() && !r.Dropped && (!exists || lacksMembers):
+	// Dropped means that an edit removed the declaration. Access that it revoked then stays revoked.
+	case release.ShouldRecreate() && !release.Dropped && (!exists || lacksMembers):
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: "it was removed",
@@ -50,11 +53,13 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		}, nil
 	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil
-	case !r.Exists && !r.Purge && r.WasAbsent():
+	// The group did not exist originally and was declared absent, so somebody else has created it.
+	case !release.Exists && !release.Purge && release.WasAbsent():
 		return resource.Foreign(), nil
-	case r.Added && r.Package == "":
-		return c.planRemoval(ctx, id, group, r)
-	case old.GID == group.GID || !r.Declares("gid"):
+	// A group that came with a package is not the agent's to remove.
+	case release.Added && release.Package == "":
+		return c.planRemoval(ctx, id, group, release)
+	case old.GID == group.GID || !release.Declares("gid"):
 		return resource.Unchanged(), nil
 	}
 
@@ -95,6 +100,7 @@ func (c *Collection) planRemoval(
 // recreate recreates a removed group with its original GID, and adds the original members whose accounts exist. It
 // skips what is already done, so it can be repeated after an interruption.
 func (c *Collection) recreate(ctx context.Context, id string, old sys.Group) error {
+	// Apply takes the accounts lock itself, so call it before locking.
 	if err := resource.Applying(c, id, resource.State{"gid": old.GID})(ctx); err != nil {
 		return err
 	}

@@ -77,7 +77,7 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 	return resource.State{"present": false, "path": id}, nil
 }
 
-// change is the result of a comparison.
+// change holds a link's desired state, what is at its path, and their difference.
 type change struct {
 	collection.Link
 	owner     posix.Declared
@@ -99,6 +99,7 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 		return ch, err
 	}
 
+	// Only a symbolic link has a target.
 	present := ch.found.target != ""
 	if ch.Hard() {
 		if present, err = c.compareHardLink(id, &ch); err != nil {
@@ -159,21 +160,22 @@ const maxLinks = 40
 // from /bin/sh to /usr/bin/sh is a loop if /bin is a link to /usr/bin.
 func (c *Collection) leadsBack(name, target string) bool {
 	self := c.sys.RealPath(name)
-	at := self // the link whose target is being resolved
+	link := self // the link whose target is being resolved
 	for n := 0; target != "" && n < maxLinks; n++ {
 		if !path.IsAbs(target) {
-			target = path.Join(path.Dir(at), target)
+			target = path.Join(path.Dir(link), target)
 		}
 
+		// Check the target and each of its parents. The innermost one that is a link is followed in the next round.
 		next := ""
 		for part := path.Clean(target); part != "/"; part = path.Dir(part) {
-			real := c.sys.RealPath(part)
-			if real == self {
+			resolved := c.sys.RealPath(part)
+			if resolved == self {
 				return true
 			}
 
-			if e, err := c.inspect(real); err == nil && e.target != "" && next == "" {
-				at = real
+			if e, err := c.inspect(resolved); err == nil && e.target != "" && next == "" {
+				link = resolved
 				next = e.target
 			}
 		}
@@ -254,6 +256,7 @@ func (c *Collection) create(ch change) error {
 	if ch.Hard() {
 		err = c.sys.Link(ch.Target, ch.Path)
 	} else {
+		// A symbolic link has no mode of its own, so only the owner and group matter.
 		err = c.sys.Symlink(ch.Target, ch.Path, ch.owner.Attr(0))
 	}
 
@@ -280,12 +283,12 @@ func (c *Collection) moveAside(ch change) (string, error) {
 	}
 
 	aside := originalOf(ch.Path)
-	kept, err := c.inspect(aside)
-	if err != nil || (kept.exists && !ch.found.Type.IsDir()) {
+	earlier, err := c.inspect(aside)
+	if err != nil || (earlier.exists && !ch.found.Type.IsDir()) {
 		return "", err
 	}
 
-	if kept.exists {
+	if earlier.exists {
 		aside = posix.HiddenPath(ch.Path, rand.Text()[:8]) + "/" + path.Base(aside)
 	}
 

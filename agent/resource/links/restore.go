@@ -33,33 +33,36 @@ func (c *Collection) Canonical(_ context.Context, id string) string { return c.s
 func (c *Collection) Record(
 	_ context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
-	e, err := c.inspect(id)
+	current, err := c.inspect(id)
 	aside, asideErr := c.inspect(originalOf(id))
-	if err = errors.Join(err, asideErr); err != nil || !e.exists {
+	if err = errors.Join(err, asideErr); err != nil || !current.exists {
 		return resource.Original{Dir: path.Dir(id)}, err
 	}
 
-	old := original{Attr: posix.AttrOf(c.sys, e.Info), Symbolic: []byte(e.target)}
+	old := original{Attr: posix.AttrOf(c.sys, current.Info), Symbolic: []byte(current.target)}
 	digest := ""
 	var l collection.Link
-	if collection.Decode(id, want, &l) == nil && l.Hard() && e.Linked {
+
+	// A hard link does not reveal its target, so take that from the declaration.
+	if collection.Decode(id, want, &l) == nil && l.Hard() && current.Linked {
 		old.Hard = l.Target
 	}
 
-	old.Later = e.hasData() && aside.exists && !(e.Type.IsRegular() && e.Linked)
-	if old.Later && e.Type.IsRegular() && e.Size <= maxCopy {
+	// Later marks a file or directory that appeared after the original was moved aside.
+	old.Later = current.hasData() && aside.exists && !(current.Type.IsRegular() && current.Linked)
+	if old.Later && current.Type.IsRegular() && current.Size <= maxCopy {
 		if digest, old.Attr, err = c.keep(id, copies); err != nil {
 			return resource.Original{}, err
 		}
 	}
 
-	o, err := resource.Found(old)
-	o.Dir = path.Dir(id)
-	o.Copy = digest
-	return o, err
+	recorded, err := resource.Found(old)
+	recorded.Dir = path.Dir(id)
+	recorded.Copy = digest
+	return recorded, err
 }
 
-// keep copies a file.
+// keep stores a copy of a file, and returns its digest and attributes.
 func (c *Collection) keep(name string, copies resource.Copies) (digest string, _ sys.Attr, err error) {
 	f, err := c.sys.Open(name)
 	if err != nil {
@@ -78,56 +81,62 @@ func (c *Collection) keep(name string, copies resource.Copies) (digest string, _
 // Restore implements resource.Restorer. It plans to remove a link that the agent added, and to bring back the link,
 // file or directory that was at the path before. It never deletes a directory or the last name of a file that is at the
 // path now.
-func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+//
+// A file or directory that the link displaced was moved aside to originalOf(id). In an undo, which rolls back a risky
+// change, the record is from just before that change.
+func (c *Collection) Restore(_ context.Context, id string, release resource.Release) (resource.Plan, error) {
 	var old original
 	current, err := c.inspect(id)
 	aside, asideErr := c.inspect(originalOf(id))
-	if err := errors.Join(err, asideErr, r.Decode(&old)); err != nil {
+	if err := errors.Join(err, asideErr, release.Decode(&old)); err != nil {
 		return resource.Plan{}, err
 	}
 
-	displaced := r.Exists && old.Symbolic == nil && aside.exists
-	p := resource.Plan{Effect: resource.Restored}
+	// The original was a file or directory, and is still where Apply moved it.
+	displaced := release.Exists && old.Symbolic == nil && aside.exists
+	plan := resource.Plan{Effect: resource.Restored}
 	switch {
 	case current.hasData() && !(current.Type.IsRegular() && current.Linked):
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a link is in its place"}, nil
-	case r.Undo && old.Later && r.Copy == "":
+	// The link replaced something that appeared after the original was moved aside. Only a copy can bring that back.
+	case release.Undo && old.Later && release.Copy == "":
 		return resource.InUse("what the link has replaced was a directory, or too large for a copy"), nil
-	case r.Undo && old.Later:
-		data, err := r.Copies.Copy(r.Copy)
-		p.Do = func(context.Context) error { return c.sys.WriteFile(id, data, old.Attr) }
-		return p, err
+	case release.Undo && old.Later:
+		data, err := release.Copies.Copy(release.Copy)
+		plan.Do = func(context.Context) error { return c.sys.WriteFile(id, data, old.Attr) }
+		return plan, err
 	case displaced:
-		p.Detail = "what the link had replaced"
-		p.Do = func(context.Context) error { return c.restoreOriginal(id, current.exists && aside.Type.IsDir()) }
-		return p, nil
-	case !current.exists && (!r.Exists || r.Purge):
-		p.Effect = resource.Missing
-	case !r.Exists || r.Purge:
-		p.Effect = resource.Removed
-		p.Do = func(context.Context) error { return c.sys.Remove(id) }
+		plan.Detail = "what the link had replaced"
+		plan.Do = func(context.Context) error { return c.restoreOriginal(id, current.exists && aside.Type.IsDir()) }
+		return plan, nil
+	// Nothing was there originally, or a purge discards what was.
+	case !current.exists && (!release.Exists || release.Purge):
+		plan.Effect = resource.Missing
+	case !release.Exists || release.Purge:
+		plan.Effect = resource.Removed
+		plan.Do = func(context.Context) error { return c.sys.Remove(id) }
 	case old.Symbolic != nil && (current.target != string(old.Symbolic) || posix.AttrOf(c.sys, current.Info) != old.Attr):
-		p.Detail = "the link to " + string(old.Symbolic)
-		p.Do = func(context.Context) error { return c.sys.Symlink(string(old.Symbolic), id, old.Attr) }
+		plan.Detail = "the link to " + string(old.Symbolic)
+		plan.Do = func(context.Context) error { return c.sys.Symlink(string(old.Symbolic), id, old.Attr) }
 	case old.Hard != "" && !current.exists:
-		p.Detail = "the link to " + old.Hard
-		p.Do = func(context.Context) error { return c.sys.Link(old.Hard, id) }
+		plan.Detail = "the link to " + old.Hard
+		plan.Do = func(context.Context) error { return c.sys.Link(old.Hard, id) }
 	default:
 		return resource.Unchanged(), nil
 	}
 
 	// A kept file that is not the original was moved aside when drift was corrected with force. Delete it too.
-	if restore := p.Do; restore != nil && aside.exists && !aside.Type.IsDir() && !r.Undo {
-		p.Do = func(ctx context.Context) error {
+	if restore := plan.Do; restore != nil && aside.exists && !aside.Type.IsDir() && !release.Undo {
+		plan.Do = func(ctx context.Context) error {
 			return errors.Join(c.sys.Remove(originalOf(id)), c.sys.Remove(path.Dir(originalOf(id))), restore(ctx))
 		}
 	}
 
-	return p, nil
+	return plan, nil
 }
 
-// restoreOriginal gives the original its name again. A directory cannot replace a link, which must then be removed
-// first.
+// restoreOriginal moves the displaced original back to id. A directory cannot be renamed over a link, so removeLink
+// deletes the link first.
 func (c *Collection) restoreOriginal(id string, removeLink bool) error {
 	if removeLink {
 		if err := c.sys.Remove(id); err != nil {

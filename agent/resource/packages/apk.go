@@ -92,7 +92,8 @@ func (p apk) change(ctx context.Context, args ...string) error {
 	return err
 }
 
-// hold edits the entry itself, as apk-world(5) allows: apk add could change other packages.
+// hold implements provider by editing the package's entry in the world file, as apk-world(5) allows. It avoids "apk
+// add", which could change other packages.
 func (p apk) hold(_ context.Context, s status, on bool) error {
 	world, err := p.world()
 	if err != nil {
@@ -206,6 +207,8 @@ func (p apk) simulate(ctx context.Context, t transaction) ([]string, error) {
 
 // commit runs the transaction with apk. Beforehand it adds declared packages that apk would remove as unneeded to the
 // world file. A half-installed package is repaired with apk fix.
+//
+// The world file, /etc/apk/world, lists the packages that were asked for. apk keeps only these and their dependencies.
 func (p apk) commit(ctx context.Context, t transaction) error {
 	text, world, err := p.dryRun(ctx, t)
 	if err != nil {
@@ -214,6 +217,8 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 
 	for _, name := range captures(apkPurged, text) {
 		if slices.Contains(t.declared, name) { // it came as a dependency, and stays only with an entry
+
+			// Lifting a hold writes a world entry without a version, which is what keeps the package.
 			if err := p.hold(ctx, status{name: name}, false); err != nil {
 				return err
 			}
@@ -237,6 +242,7 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 		}
 	}
 
+	// These messages suggest an outdated index, so the caller refreshes it and retries.
 	return outdatedIf(err, "apk update", "No such file", "404")
 }
 

@@ -228,6 +228,7 @@ func (p aptGet) simulate(ctx context.Context, t transaction) ([]string, error) {
 		return nil, fmt.Errorf("this would remove %s, and apt refuses: %s", removed, apt.ErrorText(r))
 	}
 
+	// If the index lacks the target release, the caller refreshes the index and retries.
 	return nil, outdatedIf(fmt.Errorf("apt refuses the change: %s", apt.ErrorText(r)), unknownRelease)
 }
 

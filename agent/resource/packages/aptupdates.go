@@ -17,9 +17,11 @@ import (
 	"github.com/muster-hq/muster/internal/collection/version"
 )
 
-// offers implements updater. It reads the candidates from apt-cache policy, and then simulates a full upgrade. A
-// candidate that the simulation would not install is marked as kept back, unless it is phased.
+// offers implements updater. It returns the available updates by package name. It reads the candidates from apt-cache
+// policy, and then simulates a full upgrade in which the packages in keep stay at their versions. A candidate that the
+// simulation would not install is marked as kept back, unless it is phased (released to only some machines so far).
 func (p aptGet) offers(ctx context.Context, installed map[string]status, keep []status) (map[string]offer, error) {
+	// Without package names, apt-cache policy lists the repositories.
 	text, err := p.query(ctx, "apt-cache", "policy", apt.NoStatusCache)
 	if err != nil {
 		return nil, err
@@ -82,14 +84,15 @@ func parseSources(text string) map[string]bool {
 // A fix is copied to the main suite, and later versions there still contain it.
 func parseOffers(text string, security map[string]bool) map[string]offer {
 	offers := map[string]offer{}
-	var name, installed, listed string
+	var name, installed, listedVersion string
 	for line := range strings.SplitSeq(text, "\n") {
 		o, offered := offers[name]
 		key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		switch {
+		// An unindented "NAME:" starts the next package.
 		case !strings.HasPrefix(line, " "):
 			name = strings.TrimSuffix(line, ":")
-			listed = ""
+			listedVersion = ""
 			continue
 		case key == "Installed":
 			installed = value
@@ -100,17 +103,18 @@ func parseOffers(text string, security map[string]bool) map[string]offer {
 			continue
 		}
 
+		// The version table has a line for each version with its priority, followed by a line for each of its sources.
 		if m := aptVersion.FindStringSubmatch(line); m != nil {
-			listed = m[1]
+			listedVersion = m[1]
 			if priority, _ := strconv.Atoi(m[2]); priority > 0 {
-				o.allowed = append(o.allowed, listed)
+				o.allowed = append(o.allowed, listedVersion)
 			}
 
-			if listed == o.version && m[3] != "" {
+			if listedVersion == o.version && m[3] != "" {
 				o.held = patch.Phased
 			}
 		} else if m := aptSource.FindStringSubmatch(line); m != nil &&
-			security[m[1]] && version.Debian(listed, installed) > 0 {
+			security[m[1]] && version.Debian(listedVersion, installed) > 0 {
 			o.security = true
 		}
 
@@ -120,7 +124,8 @@ func parseOffers(text string, security map[string]bool) map[string]offer {
 	return offers
 }
 
-// upgradeArguments names the packages to keep with their installed versions, so that apt cannot choose others.
+// upgradeArguments returns the arguments of apt-get for upgrades. It lists the packages in keep with their installed
+// versions, so that apt cannot change them.
 func upgradeArguments(verb []string, upgrades []patch.Upgrade, keep []status) []string {
 	args := slices.Concat([]string{exactNames, "--only-upgrade"}, verb, []string{"--"})
 	for _, u := range upgrades {

@@ -19,7 +19,8 @@ type dnf struct {
 	options []string // for installing; see withOptions
 }
 
-// holds returns the excluded packages. Locking versions would need a plugin that most machines lack.
+// holds returns the setting that excludes packages, which the agent uses for holds. Locking versions would require a
+// plugin that most machines lack.
 func (p dnf) holds() holdList {
 	l := holdList{"/etc/dnf/dnf.conf", "main", []string{"exclude", "excludepkgs"}}
 	if p.program == "yum" {
@@ -117,8 +118,8 @@ func (p dnf) arguments(t transaction) []string {
 	return []string{"install", rpmTarget(t)}
 }
 
-// withArchitectures adds the architecture to each name x for which x.i686 is installed: dnf would take x for that one,
-// too.
+// withArchitectures returns t with ".x86_64" appended to each name x for which x.i686 is installed. Otherwise dnf would
+// apply the name to both packages.
 func withArchitectures(t transaction, installed []status) transaction {
 	t.remove = slices.Clone(t.remove)
 	for _, s := range installed {

@@ -34,7 +34,8 @@ func heldError(manager, name string) error {
 		advice[manager]+" on the machine", name)
 }
 
-// setHold puts a package on hold or ends that, unless it is so already.
+// setHold sets or lifts the hold on a package, unless it is already in that state. It returns an error if a pattern
+// keeps the package on hold.
 func (m manager) setHold(ctx context.Context, id string, on bool) error {
 	db, s, err := m.find(ctx, id)
 	if err != nil || db.isHeld(s.name) == on {
@@ -55,6 +56,8 @@ func (m manager) setHold(ctx context.Context, id string, on bool) error {
 
 // withoutHolds lifts the holds on the given packages and calls change. If anything fails, it restores the holds, even
 // if ctx has ended. After a success they stay lifted.
+//
+// A hold tells the package manager not to upgrade or remove a package.
 func (m manager) withoutHolds(ctx context.Context, ids []string, change func() error) (err error) {
 	db, err := m.read(ctx)
 	if err != nil {
@@ -68,6 +71,7 @@ func (m manager) withoutHolds(ctx context.Context, ids []string, change func() e
 			continue
 		}
 
+		// This runs when the function returns, and sees its final error.
 		defer func() {
 			if err != nil {
 				err = errors.Join(err, m.setHold(context.WithoutCancel(ctx), id, true))
@@ -134,9 +138,9 @@ func (l holdList) set(s System, name string, on bool) error {
 	return pkgmgr.Edit(s, l.file, func(text string) string { return l.edit(text, name, on) })
 }
 
-// edit returns the configuration text with name added to the hold list if on is set, or else removed from it. It adds
-// the name to the last line of the setting, because dnf ignores earlier ones, and removes it from every line. A line
-// that becomes empty is deleted.
+// edit returns the text of a package manager's configuration file, with the package name added to the setting that
+// lists held packages if on is set, or else removed from it. It adds the name to the last line of the setting, because
+// dnf ignores earlier ones, and removes it from every line. A line that becomes empty is deleted.
 func (l holdList) edit(text, name string, on bool) string {
 	before, section, after := pkgmgr.CutSection(text, l.section)
 	if section == "" {
@@ -144,13 +148,13 @@ func (l holdList) edit(text, name string, on bool) string {
 	}
 
 	lines := l.lines(section)
-	missing := on
+	mustAdd := on
 	for i, line := range slices.Backward(lines) {
 		key, names := l.parse(line)
 		switch {
-		case key != "" && missing:
+		case key != "" && mustAdd:
 			names = append(names, name)
-			missing = false
+			mustAdd = false
 		case !on && slices.Contains(names, name):
 			names = without(names, []string{name})
 		default:
@@ -163,7 +167,8 @@ func (l holdList) edit(text, name string, on bool) string {
 		}
 	}
 
-	if missing {
+	// The section does not have the setting yet.
+	if mustAdd {
 		lines = append(lines, l.keys[0]+"="+name+"\n")
 	}
 

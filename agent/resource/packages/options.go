@@ -15,6 +15,7 @@ func (m manager) withOptions(w Want) (provider, error) {
 		return nil, err
 	}
 
+	// Only dnf accepts a list of repositories, or a name with a colon.
 	if m.name != pkgname.Dnf && strings.ContainsAny(w.Repository, ",:") {
 		return nil, fmt.Errorf("%q cannot be the repository of a package for %s; name one, without a colon",
 			w.Repository, m.name)

@@ -226,25 +226,28 @@ func needsTransaction(d resource.Diff) bool {
 // apply brings a package into the desired state and returns what differed. It waits for other package managers, runs a
 // transaction if one is needed, and sets the hold. Finally it compares again, because a tool may succeed without doing
 // what was asked.
+//
+// A hold tells the package manager not to upgrade or remove a package. No transaction is needed if only the hold
+// differs.
 func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
 	// Most tools would wait, too, but then act on a machine that differs from the simulated one.
 	if err := pkgmgr.Wait(ctx, m.sys, m.name, m.lockWait); err != nil {
 		return resource.Diff{}, err
 	}
 
-	d, err := m.compare(ctx, id, w)
-	if err != nil || d.Empty() {
-		return d, err
+	diff, err := m.compare(ctx, id, w)
+	if err != nil || diff.Empty() {
+		return diff, err
 	}
 
-	if needsTransaction(d) {
+	if needsTransaction(diff) {
 		// A package's hold may be lifted for the transaction only if the application manages that hold.
-		var own []string
+		var holdsToLift []string
 		if w.Hold != nil {
-			own = []string{id}
+			holdsToLift = []string{id}
 		}
 
-		err = m.withoutHolds(ctx, own, func() error { return m.changeOrUpdate(ctx, id, w) })
+		err = m.withoutHolds(ctx, holdsToLift, func() error { return m.changeOrUpdate(ctx, id, w) })
 	}
 
 	if err == nil && w.Hold != nil && !w.removes() {
@@ -252,16 +255,16 @@ func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	}
 
 	if err != nil {
-		return d, err
+		return diff, err
 	}
 
-	left, err := m.compare(ctx, id, w)
-	if err == nil && !left.Empty() {
+	remaining, err := m.compare(ctx, id, w)
+	if err == nil && !remaining.Empty() {
 		err = fmt.Errorf("%s ended without an error, but the package is not as wanted: %v instead of %v",
-			m.name, left.Observed, left.Expected)
+			m.name, remaining.Observed, remaining.Expected)
 	}
 
-	return d, err
+	return diff, err
 }
 
 // Watch reports every id whenever the package manager has changed anything.
@@ -305,36 +308,36 @@ func (c *Collection) List(ctx context.Context) ([]string, error) {
 func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
 	// Check the lock both before and after reading, because a package manager may start or finish in between.
 	busy := pkgmgr.Lock(m.sys, m.name) != ""
-	db, s, err := m.find(ctx, id)
+	db, pkg, err := m.find(ctx, id)
 	if err != nil {
 		return resource.Diff{}, err
 	}
 
 	// The package to remove is not installed itself, but another package provides its name.
-	if name := m.canonical(db, id); w.removes() && s.name != name {
+	if name := m.canonical(db, id); w.removes() && pkg.name != name {
 		if !m.removesProviders(w) {
 			return resource.Diff{}, nil
 		}
 
 		// The agent installs a provider only if it is the only one, so it removes no other.
-		if providers, err := m.providers(ctx, name); err != nil || !slices.Equal(providers, []string{s.name}) {
+		if providers, err := m.providers(ctx, name); err != nil || !slices.Equal(providers, []string{pkg.name}) {
 			return resource.Diff{}, err
 		}
 	}
 
-	d, err := m.diff(ctx, db, s, w)
+	diff, err := m.diff(ctx, db, pkg, w)
 	busy = busy || pkgmgr.Lock(m.sys, m.name) != ""
 	switch {
-	case d.Empty():
-	case busy && s.incomplete():
-		d.Settle = settleUpgrade
+	case diff.Empty():
+	case busy && pkg.incomplete():
+		diff.Settle = settleUpgrade
 	case busy:
-		d.Settle = settleBusy
-	case s.incomplete():
-		d.Settle = settleIncomplete
+		diff.Settle = settleBusy
+	case pkg.incomplete():
+		diff.Settle = settleIncomplete
 	}
 
-	return d, err
+	return diff, err
 }
 
 // removesProviders reports whether removing a name may remove a package that only provides it. Outside Debian, packages

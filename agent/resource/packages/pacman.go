@@ -62,6 +62,7 @@ func (p pacman) read(context.Context) (db database, err error) {
 		field := ""
 		err := pkgmgr.Lines(p.sys, path.Join(pkgmgr.PacmanLocal, entry, "desc"), func(line string) {
 			switch {
+			// An empty line ends a block, and the next line names a field.
 			case field == "" || line == "":
 				s.state = fullyInstalled
 				field = line
@@ -97,7 +98,8 @@ func (p pacman) refresh(ctx context.Context) error {
 
 var pacmanSection = regexp.MustCompile(`(?m)^\[(.+)\]`)
 
-// run runs pacman without the repositories whose index was never fetched, since it would refuse to install anything.
+// run runs pacman with args. It hides repositories whose index was never fetched, because pacman would otherwise refuse
+// to install anything. changes says that the command modifies the machine, so it must continue if the agent dies.
 func (p pacman) run(ctx context.Context, changes bool, args ...string) (sys.Result, error) {
 	all, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
 	usable := all

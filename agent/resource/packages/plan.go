@@ -18,32 +18,34 @@ var errShared = errors.New("another application declares the package")
 // if the transaction would remove a package that nobody asked to remove, or change one that somebody else has put on
 // hold. It returns errShared if the package should be removed but another application declares it.
 func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, err error) {
-	db, s, err := m.find(ctx, id)
+	db, pkg, err := m.find(ctx, id)
 	if err != nil {
 		return t, err
 	}
 
-	requested, kept, err := m.peers(ctx, db, id, w)
+	// requested lists the other packages that this change removes, and declared the ones that applications still need.
+	requested, declared, err := m.peers(ctx, db, id, w)
 	switch {
 	case err != nil:
 		return t, err
-	case w.removes() && slices.Contains(kept, s.name):
+	case w.removes() && slices.Contains(declared, pkg.name):
 		return t, errShared
-	case db.isHeld(s.name) && w.Hold == nil:
-		return t, heldError(m.name, s.name)
+	// The application does not manage the hold, so somebody else has set it.
+	case db.isHeld(pkg.name) && w.Hold == nil:
+		return t, heldError(m.name, pkg.name)
 	case w.removes():
-		t = transaction{remove: []string{s.name}, purge: w.Ensure == Purged}
-		requested = append(requested, s.name)
-	case db.isHeld(s.name):
+		t = transaction{remove: []string{pkg.name}, purge: w.Ensure == Purged}
+		requested = append(requested, pkg.name)
+	case db.isHeld(pkg.name):
 		// Only a dry run gets here, because Apply lifts the hold first. The hold would make the simulation fail.
-		return m.findAvailable(ctx, s, w.Version)
+		return m.findAvailable(ctx, pkg, w.Version)
 	default:
-		if t, err = m.findAvailable(ctx, s, w.Version); err != nil {
+		if t, err = m.findAvailable(ctx, pkg, w.Version); err != nil {
 			return t, err
 		}
 	}
 
-	t.declared = kept
+	t.declared = declared
 	if t.removed, err = m.simulate(ctx, t); err != nil {
 		return t, err
 	}
@@ -74,15 +76,15 @@ func (m manager) checkCollateral(ctx context.Context, db database, t transaction
 		allowed = slices.Concat(requested, dependencies)
 	}
 
-	others := strings.Join(without(t.removed, without(allowed, t.declared)), ", ")
+	forbidden := strings.Join(without(t.removed, without(allowed, t.declared)), ", ")
 	switch {
-	case others == "":
+	case forbidden == "":
 		return nil
 	case w.removes():
-		return &collateralError{"removing", others, "keep this package"}
+		return &collateralError{"removing", forbidden, "keep this package"}
 	}
 
-	return &collateralError{"installing", others, "choose a package or version without this conflict"}
+	return &collateralError{"installing", forbidden, "choose a package or version without this conflict"}
 }
 
 // automaticDependencies returns the dependencies of the named packages. If the provider counts recommended packages as
@@ -105,27 +107,28 @@ func (e *collateralError) Error() string {
 		e.verb, e.others, e.advice)
 }
 
-// findAvailable returns the transaction that installs the package s, in the newest version that matches the declared
-// one if there is one. For a virtual package it installs the only provider. It returns a *notAvailableError if the
-// index lacks the package or the version, because the tools would otherwise guess what was meant.
+// findAvailable returns the transaction that installs the package s. If a version is declared, it picks the newest one
+// that matches. For a virtual package it installs the only provider. It returns a *notAvailableError if the index lacks
+// the package or the version, because the tools would otherwise guess what was meant.
 func (m manager) findAvailable(ctx context.Context, s status, declared string) (transaction, error) {
 	t := transaction{install: s.name, from: s}
-	have, err := m.versions(ctx, s.name)
-	if err != nil || (declared == "" && (len(have) > 0 || s.present())) {
+	available, err := m.versions(ctx, s.name)
+	if err != nil || (declared == "" && (len(available) > 0 || s.present())) {
 		return t, err
 	}
 
-	if len(have) > 0 {
-		matching := slices.DeleteFunc(slices.Clone(have), func(v string) bool { return !m.matches(declared, v) })
+	if len(available) > 0 {
+		matching := slices.DeleteFunc(slices.Clone(available), func(v string) bool { return !m.matches(declared, v) })
 		if len(matching) == 0 {
 			return t, &notAvailableError{fmt.Sprintf("the machine's package sources do not have version %s; they have %s",
-				declared, strings.Join(have, ", "))}
+				declared, strings.Join(available, ", "))}
 		}
 
 		t.version = slices.MaxFunc(matching, compareVersions)
 		return t, nil
 	}
 
+	// The index has no version of this name, so it may be a virtual package.
 	providers, err := m.providers(ctx, s.name)
 	switch {
 	case err != nil:

@@ -29,11 +29,16 @@ func (c *Collection) Record(
 		return resource.Original{}, err
 	}
 
-	var o resource.Original
+	var recorded resource.Original
 	db, s, err := m.find(ctx, id)
 	if err == nil && s.present() {
+		// Replaced tells Restore that the declaration changes the installed package, so its version has to be restored.
 		removed := w.removes() && (m.removesProviders(w) || s.name == m.canonical(db, id))
-		o, err = resource.Found(original{Version: s.version, Held: db.isHeld(s.name), Replaced: w.Version != "" || removed})
+		recorded, err = resource.Found(original{
+			Version:  s.version,
+			Held:     db.isHeld(s.name),
+			Replaced: w.Version != "" || removed,
+		})
 	} else if err == nil {
 		var names []string
 		for _, other := range db.packages {
@@ -42,19 +47,22 @@ func (c *Collection) Record(
 			}
 		}
 
-		o.Copy, err = copies.Keep(strings.NewReader(strings.Join(names, "\n")))
+		recorded.Copy, err = copies.Keep(strings.NewReader(strings.Join(names, "\n")))
 	}
 
 	if err != nil {
-		return o, fmt.Errorf("package %s: %w", id, err)
+		return recorded, fmt.Errorf("package %s: %w", id, err)
 	}
 
-	return o, nil
+	return recorded, nil
 }
 
 // Restore implements resource.Restorer. A package that existed before stays, unless it is purged. A package that the
 // agent added is removed, together with the dependencies that came with it and that nothing needs any more. It is an
 // error if the removal would take other packages along.
+//
+// The agent calls it when no application declares the package any more. r.Change is the set of steps that this removal
+// is part of.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	m, _, err := c.want(id, nil)
 	if err != nil {
@@ -65,53 +73,59 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return c.planOriginal(ctx, m, id, r)
 	}
 
-	p := resource.Plan{Effect: resource.Removed}
+	plan := resource.Plan{Effect: resource.Removed}
 	w := Want{Ensure: resource.Absent, uninstalls: true}
+
+	// The application set the hold, so the removal may lift it.
 	if r.Declares("hold") {
 		w.Hold = new(bool)
 	}
 
 	if r.Purge {
-		p.Detail = "with its configuration"
+		plan.Detail = "with its configuration"
 		w.Ensure = Purged
 	}
 
 	// All unwanted packages of the change share one simulation.
-	once, err := r.Change.Once("packages", func() (any, error) {
+	cached, err := r.Change.Once("packages", func() (any, error) {
 		return m.planRemoval(ctx, w, r.Change.Unwanted(c.Name()))
 	})
 	if err != nil {
-		return p, fmt.Errorf("package %s: %w", id, err)
+		return plan, fmt.Errorf("package %s: %w", id, err)
 	}
 
-	all := once.(*removal)
-	if !slices.Contains(all.ids, id) {
+	combined := cached.(*removal)
+
+	// The package is already gone.
+	if !slices.Contains(combined.ids, id) {
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
 
 	// If the shared simulation found a complication, simulate this package alone to see whether it is the cause.
-	var along []string
-	if !all.exact {
-		if along, err = m.removedWith(ctx, id, w); errors.Is(err, errShared) {
+	var removedAlong []string
+	if !combined.exact {
+		if removedAlong, err = m.removedWith(ctx, id, w); errors.Is(err, errShared) {
 			return resource.Plan{Effect: resource.Stays, Detail: err.Error()}, nil
 		} else if needed, ok := errors.AsType[*collateralError](err); ok && r.Dropped { // its successor may be one of them
 			return resource.InUse("it is needed by " + needed.others), nil
 		} else if err != nil {
-			return p, fmt.Errorf("package %s: %w", id, err)
+			return plan, fmt.Errorf("package %s: %w", id, err)
 		}
 	}
 
-	brought := all.claim(id, r)
-	p.Also = without(append(without(along, brought), brought...), all.ids)
-	p.Do = func(ctx context.Context) error {
-		if _, err := c.apply(ctx, m, id, w); err != nil || len(brought) == 0 {
+	// Each unused dependency is removed with exactly one of the packages. plan.Also lists everything that goes with this
+	// one, except packages that have their own step.
+	dependencies := combined.claim(id, r)
+	plan.Also = without(append(without(removedAlong, dependencies), dependencies...), combined.ids)
+	plan.Do = func(ctx context.Context) error {
+		if _, err := c.apply(ctx, m, id, w); err != nil || len(dependencies) == 0 {
 			return err
 		}
 
-		return m.removeDependencies(ctx, transaction{remove: brought, purge: r.Purge}, all)
+		return m.removeDependencies(ctx, transaction{remove: dependencies, purge: r.Purge}, combined)
 	}
 
-	return p, nil
+	return plan, nil
 }
 
 // planOriginal plans the release of a package that existed before. It reverts only what an application declared:
@@ -125,24 +139,26 @@ func (c *Collection) planOriginal(
 		return resource.Unchanged(), err
 	}
 
-	db, s, err := m.find(ctx, id)
-	if err != nil || (!s.present() && !old.Replaced) {
+	db, pkg, err := m.find(ctx, id)
+	if err != nil || (!pkg.present() && !old.Replaced) {
 		return resource.Plan{Effect: resource.Missing}, err
 	}
 
-	p := resource.Unchanged()
+	plan := resource.Unchanged()
 	want := resource.State{}
 	var changes []string
-	if old.Replaced && s.version != old.Version {
-		switch have, err := m.versions(ctx, s.name); {
+
+	// Replaced means that the application declared a version, or declared the package absent.
+	if old.Replaced && pkg.version != old.Version {
+		switch available, err := m.versions(ctx, pkg.name); {
 		case err != nil:
-			return p, err
-		case slices.Contains(have, old.Version):
+			return plan, err
+		case slices.Contains(available, old.Version):
 			want["version"] = old.Version
 			changes = []string{"version " + old.Version}
-		case s.present():
-			p.Detail += ", in version " + old.Version + ", which is no longer available"
-		case len(have) == 0:
+		case pkg.present():
+			plan.Detail += ", in version " + old.Version + ", which is no longer available"
+		case len(available) == 0:
 			return resource.Plan{Effect: resource.Missing, Detail: "the machine's package sources no longer have it"}, nil
 		default:
 			changes = []string{"the available version"}
@@ -151,13 +167,13 @@ func (c *Collection) planOriginal(
 
 	if r.Declares("hold") {
 		want["hold"] = old.Held
-		if db.isHeld(s.name) != old.Held {
+		if db.isHeld(pkg.name) != old.Held {
 			changes = append(changes, "hold")
 		}
 	}
 
 	if len(changes) == 0 {
-		return p, nil
+		return plan, nil
 	}
 
 	return resource.Plan{
@@ -167,8 +183,8 @@ func (c *Collection) planOriginal(
 	}, nil
 }
 
-// removal is the simulated removal of all unwanted packages of a change. One simulation for each would make a dry run
-// too slow.
+// removal is the simulated removal of all unwanted packages of a change. Simulating each package separately would make
+// a dry run too slow.
 type removal struct {
 	ids     []string          // of the packages that are still to be removed
 	names   []string          // the same, as the database has them
@@ -181,7 +197,7 @@ type removal struct {
 // removed, whether that would affect anything else, and which dependencies would become unused. A failed simulation is
 // not an error here, because Restore then simulates each package alone and reports the one that is refused.
 func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*removal, error) {
-	all := &removal{claimed: map[string]string{}}
+	result := &removal{claimed: map[string]string{}}
 	db, err := m.read(ctx)
 	if err != nil {
 		return nil, err
@@ -194,41 +210,47 @@ func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*r
 			return nil, err
 		}
 
+		// w asks for absence, so a difference means that the package is still there.
 		if !d.Empty() {
-			all.ids = append(all.ids, id)
-			all.names = append(all.names, s.name)
+			result.ids = append(result.ids, id)
+			result.names = append(result.names, s.name)
 		}
 	}
 
-	_, kept, err := m.peers(ctx, db, "", w)
-	if err != nil || len(all.names) == 0 {
-		return all, err
+	_, declared, err := m.peers(ctx, db, "", w)
+	if err != nil || len(result.names) == 0 {
+		return result, err
 	}
 
-	removed, err := m.simulate(ctx, transaction{remove: all.names})
+	removed, err := m.simulate(ctx, transaction{remove: result.names})
 	if err != nil {
-		return all, nil //nolint:nilerr // all.exact stays false, so Restore reports it for the refused package
+		return result, nil //nolint:nilerr // result.exact stays false, so Restore reports it for the refused package
 	}
 
-	all.exact = len(without(removed, without(all.ids, kept))) == 0 && !slices.ContainsFunc(removed, db.isHeld)
-	dependencies, err := m.dependencies(ctx, all.names)
+	// The removal is exact if it takes only the unwanted packages, and none of them is declared elsewhere or on hold.
+	result.exact = len(without(removed, without(result.ids, declared))) == 0 && !slices.ContainsFunc(removed, db.isHeld)
+	dependencies, err := m.dependencies(ctx, result.names)
+
+	// Look for unused dependencies only if the removal takes nothing but the packages and their undeclared dependencies.
 	if err != nil || len(dependencies) == 0 ||
-		len(without(removed, without(slices.Concat(all.names, dependencies), kept))) > 0 {
-		return all, err
+		len(without(removed, without(slices.Concat(result.names, dependencies), declared))) > 0 {
+		return result, err
 	}
 
 	// If this simulation fails, nothing counts as unneeded and the dependencies stay.
-	unneeded, _ := m.simulate(ctx, transaction{remove: all.names, orphans: true})
-	all.unused = without(dependencies, slices.Concat(without(dependencies, unneeded), all.names, kept))
-	all.unused = slices.DeleteFunc(all.unused, db.isHeld)
+	unneeded, _ := m.simulate(ctx, transaction{remove: result.names, orphans: true})
+
+	// Keep the unneeded dependencies, except packages that are removed anyway or still declared.
+	result.unused = without(dependencies, slices.Concat(without(dependencies, unneeded), result.names, declared))
+	result.unused = slices.DeleteFunc(result.unused, db.isHeld)
 
 	// A declared package counts as unneeded if it came as a dependency. What that one needs must stay, too.
-	if others := without(unneeded, slices.Concat(all.names, all.unused)); len(others) > 0 {
+	if others := without(unneeded, slices.Concat(result.names, result.unused)); len(others) > 0 {
 		dependencies, err = m.dependencies(ctx, others)
-		all.unused = without(all.unused, dependencies)
+		result.unused = without(result.unused, dependencies)
 	}
 
-	return all, err
+	return result, err
 }
 
 // claim returns the unused dependencies that were installed after id was recorded, and assigns them to id. Each
@@ -249,7 +271,8 @@ func (all *removal) claim(id string, r resource.Release) (brought []string) {
 	return brought
 }
 
-// removedWith returns what is removed for one package, or the refusal.
+// removedWith simulates the removal of one package. It returns all packages that would be removed, or the reason why
+// that is refused.
 func (m manager) removedWith(ctx context.Context, id string, w Want) ([]string, error) {
 	if d, err := m.compare(ctx, id, w); err != nil || d.Empty() { // it went with an earlier one
 		return nil, err

@@ -98,8 +98,8 @@ func rpmTarget(t transaction) string {
 	return t.target("-") + arch
 }
 
-// watch reports changes of the database and of the file with the holds. Queries cause events, too, but do not change
-// the stamp.
+// watch calls changed when the database or the file holds changes. Queries cause inotify events too, so it ignores
+// events that leave the database's stamp unchanged.
 func (d *rpmDatabase) watch(ctx context.Context, holds string, changed func()) error {
 	last := ""
 	return d.sys.Watch(ctx, append(pkgmgr.RPMFiles(), holds), func(name string) {

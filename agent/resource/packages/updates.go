@@ -40,7 +40,7 @@ type offer struct {
 // Declared has the attributes of the packages that applications declare, by id.
 type Declared = map[string]json.RawMessage
 
-// survey is the packages of a machine with their updates.
+// survey holds a machine's installed packages and their available updates.
 type survey struct {
 	manager
 	updater
@@ -73,6 +73,8 @@ func (s *survey) readInstalled(ctx context.Context) (err error) {
 	return err
 }
 
+// readOffers reads the installed packages and their available updates into s. Packages for which an application
+// declares a version count as pinned.
 func (s *survey) readOffers(ctx context.Context, declared Declared) (err error) {
 	if err := s.readInstalled(ctx); err != nil {
 		return err
@@ -181,39 +183,41 @@ func (c *Collection) Updates(ctx context.Context, declared Declared) (all []patc
 func (c *Collection) Upgrade(
 	ctx context.Context, wanted []patch.Upgrade, declared Declared, begin func([]patch.Upgrade) error,
 ) (done []patch.Upgrade, err error) {
-	s, err := c.updater()
+	survey, err := c.updater()
 	if err != nil {
 		return nil, err
 	}
 
-	err = c.exclusively(ctx, s.manager, func() error {
-		if err := s.readOffers(ctx, declared); err != nil {
+	err = c.exclusively(ctx, survey.manager, func() error {
+		if err := survey.readOffers(ctx, declared); err != nil {
 			return err
 		}
 
-		todo, expected, err := s.planUpgrades(ctx, wanted)
+		todo, expected, err := survey.planUpgrades(ctx, wanted)
 		if err != nil {
 			return err
 		}
 
-		before := s.installed
+		before := survey.installed
 		if len(todo) > 0 {
 			if err := begin(expected); err != nil {
 				return err
 			}
 
-			err = s.commitUpgrades(ctx, todo, s.pinned)
-			if unread := s.readInstalled(context.WithoutCancel(ctx)); unread != nil {
-				return errors.Join(err, unread)
+			err = survey.commitUpgrades(ctx, todo, survey.pinned)
+
+			// Read the result even if the upgrade failed or ctx has ended, so that the caller learns what did change.
+			if readErr := survey.readInstalled(context.WithoutCancel(ctx)); readErr != nil {
+				return errors.Join(err, readErr)
 			}
 		}
 
-		done = s.differences(before, wanted)
+		done = survey.differences(before, wanted)
 		if err != nil {
 			return err
 		}
 
-		return s.verifyUpgrades(todo)
+		return survey.verifyUpgrades(todo)
 	})
 
 	return done, err
@@ -223,20 +227,22 @@ func (c *Collection) Upgrade(
 // them, including dependencies. It returns an error if an upgrade is no longer offered, or if the simulation would
 // remove or downgrade a package or change one that is held.
 func (s *survey) planUpgrades(ctx context.Context, wanted []patch.Upgrade) (todo, expected []patch.Upgrade, err error) {
-	for _, u := range wanted {
-		p, ok := s.installed[u.Name]
+	for _, upgrade := range wanted {
+		pkg, ok := s.installed[upgrade.Name]
 		switch {
 		case !ok:
-			return nil, nil, fmt.Errorf("package %s is not installed, and patching only upgrades", u.Name)
-		case s.order(p.version, u.After) > 0, p.version == u.After && p.installed(): // something else has upgraded it
+			return nil, nil, fmt.Errorf("package %s is not installed, and patching only upgrades", upgrade.Name)
+		case s.order(pkg.version, upgrade.After) > 0, pkg.version == upgrade.After && pkg.installed():
+			// something else has upgraded it
 			continue
-		case p.version != u.After:
-			if err := s.checkOffered(ctx, u); err != nil {
+		// A package that has the version but is only partly installed needs no offer, and is upgraded again.
+		case pkg.version != upgrade.After:
+			if err := s.checkOffered(ctx, upgrade); err != nil {
 				return nil, nil, err
 			}
 		}
 
-		todo = append(todo, u)
+		todo = append(todo, upgrade)
 	}
 
 	if len(todo) == 0 {
@@ -254,22 +260,24 @@ func (s *survey) planUpgrades(ctx context.Context, wanted []patch.Upgrade) (todo
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(versions)) {
-		p, ok := s.installed[name]
+		pkg, ok := s.installed[name]
 		switch {
-		case p.version == versions[name]:
-		case ok && s.order(versions[name], p.version) < 0:
+		// The version stays, so the checks below do not apply.
+		case pkg.version == versions[name]:
+		case ok && s.order(versions[name], pkg.version) < 0:
 			return nil, nil, fmt.Errorf("these updates would downgrade %s, and patching only upgrades", name)
 		case s.holdReason(name) == patch.Hold || s.holdReason(name) == patch.Pinned:
 			return nil, nil, fmt.Errorf("these updates would change %s, which is held (%s)", name, s.holdReason(name))
 		}
 
-		expected = append(expected, patch.Upgrade{Name: name, Before: p.version, After: versions[name]})
+		expected = append(expected, patch.Upgrade{Name: name, Before: pkg.version, After: versions[name]})
 	}
 
 	return todo, expected, nil
 }
 
-// checkOffered returns an error unless the machine's own repositories and preferences offer a version.
+// checkOffered returns an error if the package is held, or if the machine's own repositories and preferences do not
+// offer the version u.After. An older version than the newest offer is accepted if it is still available.
 func (s *survey) checkOffered(ctx context.Context, u patch.Upgrade) (err error) {
 	o, ok := s.offered[u.Name]
 	if why := s.holdReason(u.Name); why != "" {

@@ -52,7 +52,8 @@ func (f File) Verify(content io.Reader) error {
 	return fmt.Errorf("it is not the version of package %s", f.Package)
 }
 
-// Owner returns the package of any manager that has one of the paths, or "" if none is found.
+// Owner returns the package that contains one of the paths, whichever package manager installed it. It returns "" if
+// there is none or the lookup fails.
 func Owner(ctx context.Context, s System, paths ...string) string {
 	r, _ := Query(ctx, s, append([]string{"dpkg-query", "--search", "--"}, paths...)...) // the machine may have no dpkg
 	owner, _, _ := strings.Cut(r.Stdout, ":")
@@ -180,15 +181,16 @@ func pacmanContents(s System, each func(File)) error {
 		}
 
 		digests := map[string]string{}
-		listing := false
+		inFileList := false
 		if err := Lines(s, path.Join(PacmanLocal, entry, "mtree"), mtreeParser(digests)); err != nil {
 			return err
 		}
 
 		err := Lines(s, path.Join(PacmanLocal, entry, "files"), func(line string) {
+			// The paths are between the line %FILES% and the next empty line.
 			if line == "" || line == "%FILES%" {
-				listing = line != ""
-			} else if listing {
+				inFileList = line != ""
+			} else if inFileList {
 				each(File{name, path.Join("/", line), digests["./"+line]})
 			}
 		})
@@ -200,6 +202,7 @@ func pacmanContents(s System, each func(File)) error {
 	return nil
 }
 
+// mtreeParser returns a function that consumes the lines of an mtree file, and adds each path's SHA-256 to digests.
 func mtreeParser(digests map[string]string) func(line string) {
 	return func(line string) {
 		escaped, _, _ := strings.Cut(line, " ")

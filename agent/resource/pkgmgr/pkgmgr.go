@@ -85,6 +85,7 @@ var ErrNone = errors.New("this machine has none of apt, dnf, yum, zypper, pacman
 func Detect(f Files, setting string) (Manager, error) {
 	all := kinds()
 	if i := slices.IndexFunc(all, func(k kind) bool { return k.name == setting }); i >= 0 {
+		// The second argument becomes part of Manager.Reason, which tells the user why this manager was chosen.
 		m, err := all[i].find(f, "the agent's setting package-manager names "+setting)
 		if errors.Is(err, ErrNone) {
 			err = fmt.Errorf("the agent's setting package-manager names %s, which is not installed; "+

@@ -134,8 +134,8 @@ func Change(ctx context.Context, r apt.Runner, argv ...string) (sys.Result, erro
 func Run(ctx context.Context, r apt.Runner, c sys.Command) (sys.Result, error) {
 	result, err := r.Run(ctx, c)
 	if err == nil && (result.ExitCode != 0 || result.Truncated) {
-		said := slices.Concat(reasonLines(result.Stdout), reasonLines(result.Stderr))
-		err = fmt.Errorf("%s failed with status %d: %s", c.Argv[0], result.ExitCode, strings.Join(said, "; "))
+		reasons := slices.Concat(reasonLines(result.Stdout), reasonLines(result.Stderr))
+		err = fmt.Errorf("%s failed with status %d: %s", c.Argv[0], result.ExitCode, strings.Join(reasons, "; "))
 	}
 
 	return result, err
@@ -185,13 +185,15 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 
 	attr := sys.Attr{Perm: 0o644, UID: -1, GID: -1}
 	file, target, err := e.OpenContent(name)
+
+	// The file exists, so keep its attributes. target is its path with links resolved.
 	if err == nil {
 		defer file.Close()
 
-		var i sys.Info
-		i, err = sys.Stat(file)
+		var info sys.Info
+		info, err = sys.Stat(file)
 		name = target
-		attr = sys.Attr{Perm: i.Perm, UID: int(i.UID), GID: int(i.GID)}
+		attr = sys.Attr{Perm: info.Perm, UID: int(info.UID), GID: int(info.GID)}
 	} else if errors.Is(err, fs.ErrNotExist) {
 		err = e.MkdirAll(path.Dir(name))
 	}
@@ -205,6 +207,7 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 		return err
 	}
 
+	// End the last line, so that edit can simply append lines.
 	if text != "" && !strings.HasSuffix(text, "\n") {
 		text += "\n"
 	}
@@ -217,19 +220,19 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 func CutSection(text, name string) (before, section, after string) {
 	start := len(text)
 	end := len(text)
-	at := 0
+	offset := 0
 	for line := range strings.Lines(text) {
 		switch trimmed := strings.TrimSpace(line); {
-		case start < at && strings.HasPrefix(trimmed, "["):
+		case start < offset && strings.HasPrefix(trimmed, "["):
 			return text[:start], text[start:end], text[end:]
 		case trimmed == "["+name+"]":
-			start = at
-			end = at + len(line)
-		case start < at && trimmed != "" && trimmed[0] != '#':
-			end = at + len(line)
+			start = offset
+			end = offset + len(line)
+		case start < offset && trimmed != "" && trimmed[0] != '#':
+			end = offset + len(line)
 		}
 
-		at += len(line)
+		offset += len(line)
 	}
 
 	return text[:start], text[start:end], text[end:]

@@ -60,23 +60,23 @@ func (p aptSources) remove(_ context.Context, id string) error { return removeFi
 // find implements provider by parsing the repository's .sources file. A file that holds several of the machine's own
 // sources does not count as the repository, and a symbolic link is reported without being followed.
 func (p aptSources) find(id string) (f sourceFile, exists bool, err error) {
-	i, err := p.sys.Lstat(file(id))
+	info, err := p.sys.Lstat(file(id))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return f, false, nil
 	case err != nil:
 		return f, false, err
-	case i.Type == fs.ModeSymlink:
+	case info.Type == fs.ModeSymlink:
 		return sourceFile{location: "(a link)"}, true, nil
 	}
 
-	r, err := p.sys.Open(file(id))
+	reader, err := p.sys.Open(file(id))
 	if err != nil {
 		return f, false, err
 	}
-	defer r.Close()
+	defer reader.Close()
 
-	text, err := io.ReadAll(io.LimitReader(r, sizeLimit))
+	text, err := io.ReadAll(io.LimitReader(reader, sizeLimit))
 	if err != nil {
 		return f, false, fmt.Errorf("read %s: %w", file(id), err)
 	}
@@ -89,15 +89,15 @@ func (p aptSources) find(id string) (f sourceFile, exists bool, err error) {
 // source to a hidden file and fetches only its index. For a new repository (create) it first checks that the source
 // does not conflict with the machine's other sources.
 func (p aptSources) trySource(ctx context.Context, id string, source aptsource.Source, create bool) (err error) {
-	trial := path.Join(directory, "."+path.Base(file(id))) // apt ignores hidden files
-	if err := p.sys.WriteFile(trial, render(source), readable); err != nil {
+	hiddenFile := path.Join(directory, "."+path.Base(file(id))) // apt ignores hidden files
+	if err := p.sys.WriteFile(hiddenFile, render(source), readable); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, removeFile(p.sys, trial)) }()
+	defer func() { err = errors.Join(err, removeFile(p.sys, hiddenFile)) }()
 
-	alone := []string{"-o", "Dir::Etc::sourcelist=" + trial}
+	aptOptions := []string{"-o", "Dir::Etc::sourcelist=" + hiddenFile}
 	if create { // with the other sources: apt fails if two disagree about a repository
-		r, err := apt.Run(ctx, p.sys, append(append([]string{"apt-get"}, alone...), "indextargets")...)
+		r, err := apt.Run(ctx, p.sys, append(append([]string{"apt-get"}, aptOptions...), "indextargets")...)
 		if err != nil {
 			return err
 		}
@@ -107,10 +107,11 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 		}
 	}
 
-	alone = append(alone, "-o", "Dir::Etc::sourceparts=/dev/null", "-o",
+	// Read no other sources, keep their indexes, treat every fetch problem as an error, and write no caches.
+	aptOptions = append(aptOptions, "-o", "Dir::Etc::sourceparts=/dev/null", "-o",
 		"APT::Get::List-Cleanup=0", "-o", "APT::Update::Error-Mode=any",
 		"-o", "Dir::Cache::pkgcache=", "-o", "Dir::Cache::srcpkgcache=")
-	err = apt.Update(ctx, p.sys, p.lockWait, alone...)
+	err = apt.Update(ctx, p.sys, p.lockWait, aptOptions...)
 	switch {
 	case err == nil:
 		return nil
@@ -126,7 +127,8 @@ func (p aptSources) record(ctx context.Context, id string, copies resource.Copie
 	return files.New(p.sys, files.Options{}).Record(ctx, file(id), nil, copies)
 }
 
-// restore leaves a file with several of the machine's own repositories, also when it is purged.
+// restore implements provider by restoring the repository's file like any other file. A file that holds several of the
+// machine's own repositories stays, even in a purge.
 func (p aptSources) restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	if f, _, err := p.find(id); err != nil || f.foreign {
 		return resource.Plan{Effect: resource.Stays, Detail: "its file holds other repositories"}, err

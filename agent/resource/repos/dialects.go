@@ -16,7 +16,7 @@ import (
 
 const repoSuffix = ".repo"
 
-// sections cuts the files of the dialects that use INI.
+// sections implements dialect.cut for the package managers whose files are in INI format.
 type sections struct{}
 
 func (sections) cut(text, id string) (before, entry, after string) {
@@ -32,6 +32,8 @@ func renderRepo(id string, s aptsource.Source, notes string) string {
 	}
 
 	text := fmt.Sprintf("[%s]\n%s\n%sname=%[1]s\nenabled=1\n", safeName(id), fileHeader, notes)
+
+	// The option Mirrors names the key for the URL, which is "mirrorlist" or "metalink".
 	text += fmt.Sprintf("%s=%s\ngpgcheck=%d\n", cmp.Or(s.Option(aptsource.Mirrors), "baseurl"), s.URL, signed)
 	if priority := s.Option(aptsource.Priority); priority != "" {
 		text += "priority=" + priority + "\n"
@@ -72,8 +74,8 @@ func (dnf) render(id string, s aptsource.Source, notes string) string {
 
 var dnfUnsignedIndex = regexp.MustCompile(`repomd\.xml\.asc|signature is not available`)
 
-// try verifies the index if it is signed. Many repositories sign only their packages, which dnf verifies when it
-// installs them.
+// try implements dialect. It verifies the index if that is signed. Many repositories sign only their packages, which
+// dnf verifies when it installs them.
 func (d dnf) try(ctx context.Context, _, entry, dir string) error {
 	fetch := func(settings string) error {
 		if err := d.sys.WriteFile(dir+"/trial.repo", []byte(entry+"skip_if_unavailable=0\n"+settings), readable); err != nil {
@@ -108,8 +110,9 @@ func (zypper) render(id string, s aptsource.Source, notes string) string {
 	return renderRepo(id, s, notes) + "autorefresh=1\n"
 }
 
-// try uses a cache of its own: zypper deletes the indexes of repositories that it does not see. It also deletes the
-// index of an earlier location, so that the next command fetches the new one.
+// try implements dialect. It uses a separate cache, because zypper deletes the indexes of repositories that it does not
+// see. Afterwards it deletes the cached index of the repository's earlier location, so that the next command fetches
+// the new one.
 func (z zypper) try(ctx context.Context, id, entry, dir string) error {
 	if err := z.sys.WriteFile(dir+"/trial.repo", []byte(entry), readable); err != nil {
 		return err
@@ -168,7 +171,8 @@ func (p pacman) try(ctx context.Context, _, entry, dir string) error {
 	return err
 }
 
-// apk has one URL in each line. Comments around it give it a name.
+// apk is the dialect of Alpine, whose file has one URL on each line. Comments before and after the line give the
+// repository its name.
 type apk struct{ sys System }
 
 func (apk) file(string) string { return "/etc/apk/repositories" }

@@ -48,7 +48,7 @@ const (
 	noteImported = "# imported="   // keys that the machine trusts only because of Muster's repositories
 )
 
-// notes returns the words of all comments of a kind.
+// notes returns the words of all comment lines in text that start with kind, such as noteImported.
 func notes(text, kind string) (words []string) {
 	for line := range strings.Lines(text) {
 		if value, ok := strings.CutPrefix(line, kind); ok {
@@ -67,10 +67,12 @@ func (e entries) check(id string, s aptsource.Source) error {
 		return fmt.Errorf("%s reserves this name; choose another one", e.manager)
 	}
 
+	// No location is declared, so there is nothing more to check.
 	if s.URL == "" {
 		return nil
 	}
 
+	// Only apt has suites. A location that is just a URL has the suite Flat.
 	if scheme, _, _ := strings.Cut(s.URL, ":"); s.Suite != aptsource.Flat ||
 		!slices.Contains([]string{"http", "https", "ftp", "file"}, scheme) {
 		return fmt.Errorf(
@@ -121,9 +123,10 @@ func (e entries) find(id string) (f sourceFile, exists bool, err error) {
 
 var entryURL = regexp.MustCompile(`^(@\w+ +)?([a-z]+:)?/`)
 
-// parseEntry converts a repository entry of any dialect to a Source, so that it can be compared with the declared
-// location. Harmless settings are ignored. Settings that a location cannot express become extra options, which makes
-// the comparison fail. The values of unknown settings are hidden, because they may be passwords.
+// parseEntry converts a repository's entry in the configuration of dnf, zypper, pacman or apk to a Source, so that it
+// can be compared with the declared location. Harmless settings are ignored. Settings that a location cannot express
+// become extra options, which makes the comparison fail. The values of unknown settings are hidden, because they may be
+// passwords.
 func parseEntry(entry string) (s aptsource.Source) {
 	options := map[string]string{}
 	var urls []string
@@ -134,10 +137,12 @@ func parseEntry(entry string) (s aptsource.Source) {
 		value = aptsource.Redact(strings.TrimSpace(value))
 		off := slices.Contains([]string{"0", "no", "false", "off", "never"}, strings.ToLower(value))
 		switch {
+		// apk lists bare URLs.
 		case entryURL.MatchString(line):
 			urls = append(urls, aptsource.Redact(line))
 		case key+"=" == noteSignedBy, key == "gpgkey":
 			options[aptsource.SignedBy] = strings.Join(strings.Fields(strings.ReplaceAll(value, "file://", "")), ",")
+		// Ignore comments, headings and settings that do not affect what is installed.
 		case !assigns, line[0] == '#', line[0] == ';', line == "path=/",
 			slices.Contains([]string{"name", "type", "autorefresh", "keeppackages"}, key):
 		case key == "baseurl", key == "server":
@@ -147,6 +152,7 @@ func parseEntry(entry string) (s aptsource.Source) {
 			options[aptsource.Mirrors] = key
 		case off && (key == "gpgcheck" || key == "siglevel"):
 			options[aptsource.Trusted] = "yes"
+		// These are the values that the agent writes itself.
 		case !off && (key == "gpgcheck" || key == "enabled"), key == "siglevel" && value == pacmanSigned:
 		case key == aptsource.Priority, key == "enabled", key == "siglevel":
 			options[key] = value
@@ -155,6 +161,7 @@ func parseEntry(entry string) (s aptsource.Source) {
 		}
 	}
 
+	// A section without a signature setting inherits a default that may turn verification off.
 	if strings.HasPrefix(entry, "[") && !signatureSetting.MatchString(entry) {
 		options[aptsource.Trusted] = "(the machine's default)"
 	}
@@ -197,8 +204,10 @@ func (e entries) others(id string) (map[string]string, error) {
 	return texts, nil
 }
 
-// add implements provider. It imports the repository's keys, tests the new entry in a temporary directory, and only
-// then writes it. If anything fails, it deletes the keys that it has just imported.
+// add implements provider. It imports the repository's signing keys, tests the new entry (its section or line in the
+// package manager's configuration) in a temporary directory, and only then writes it. If anything fails, it deletes the
+// keys that it has just imported, unless the entry may have been written. A name that another file already uses is an
+// error.
 func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool) (err error) {
 	if err := pkgmgr.Wait(ctx, e.sys, e.manager, e.lockWait); err != nil {
 		return err
@@ -210,19 +219,22 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 		return err
 	}
 
-	ours := notes(old, noteImported)
+	// Comments in the entries record which keys the agent has imported, as opposed to the machine's own keys.
+	importedKeys := notes(old, noteImported)
 	for name, text := range others {
 		if _, entry, _ := e.cut(text, id); entry != "" {
 			return fmt.Errorf("%s has a repository of this name already; choose another name", name)
 		}
 
-		ours = append(ours, notes(text, noteImported)...)
+		importedKeys = append(importedKeys, notes(text, noteImported)...)
 	}
 
-	comments, added, err := e.importKeys(ctx, s, ours)
+	comments, newKeys, err := e.importKeys(ctx, s, importedKeys)
+
+	// This comes before the error check, because importKeys may have added some keys before it failed.
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, e.deleteKeys(context.WithoutCancel(ctx), added))
+			err = errors.Join(err, e.deleteKeys(context.WithoutCancel(ctx), newKeys))
 		}
 	}()
 
@@ -244,8 +256,8 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 	}
 
 	if err = e.put(ctx, id, entry); err != nil {
-		if now, readErr := e.entry(id); readErr != nil || now != old {
-			added = nil // the entry may be in place, and then needs its keys
+		if current, readErr := e.entry(id); readErr != nil || current != old {
+			newKeys = nil // the entry may be in place, and then needs its keys
 		}
 	}
 
@@ -292,6 +304,8 @@ func (e entries) record(_ context.Context, id string, _ resource.Copies) (resour
 
 // restore implements provider. It plans to write the recorded entry back, or to remove the entry if there was none or
 // the release is a purge.
+//
+// A release means that no application declares the repository any more.
 func (e entries) restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	var old string
 	current, err := e.entry(id)
@@ -299,7 +313,7 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 		err = r.Decode(&old)
 	}
 
-	p := resource.Plan{
+	plan := resource.Plan{
 		Effect: resource.Restored,
 		Detail: "location",
 		Do:     func(ctx context.Context) error { return e.put(ctx, id, old) },
@@ -311,11 +325,11 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 	case current == old:
 		return resource.Unchanged(), nil
 	case old == "":
-		p.Effect = resource.Removed
-		p.Detail = ""
+		plan.Effect = resource.Removed
+		plan.Detail = ""
 	case len(notes(old, noteImported)) > 0: // its keys may have been deleted
-		p.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(old), false) }
+		plan.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(old), false) }
 	}
 
-	return p, nil
+	return plan, nil
 }

@@ -59,7 +59,7 @@ func (c *Collection) providerOf(m pkgmgr.Manager) provider {
 	return e
 }
 
-// request is a valid want with the machine's provider.
+// request holds a repository's validated attributes and the machine's provider.
 type request struct {
 	provider
 	Want

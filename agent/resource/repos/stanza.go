@@ -74,28 +74,28 @@ func parseFile(text string) sourceFile {
 // stanzas, and an indented line continues the previous field. A malformed line or a repeated field is an error.
 func splitStanzas(text string) ([]map[string]string, error) {
 	var all []map[string]string
-	var now map[string]string
-	last := ""
-	for l := range strings.Lines(text) {
-		name, value, colon := strings.Cut(l, ":")
+	var stanza map[string]string
+	lastField := ""
+	for line := range strings.Lines(text) {
+		name, value, hasColon := strings.Cut(line, ":")
 		name = strings.ToLower(name)
-		_, twice := now[name]
+		_, isDuplicate := stanza[name]
 		switch {
-		case strings.HasPrefix(l, "#"):
-		case strings.TrimSpace(l) == "":
-			now = nil
-		case strings.ContainsAny(l[:1], " \t") && now != nil:
-			now[last] += " " + strings.TrimSpace(l)
-		case !colon || twice || strings.ContainsAny(name, " \t"):
+		case strings.HasPrefix(line, "#"):
+		case strings.TrimSpace(line) == "":
+			stanza = nil
+		case strings.ContainsAny(line[:1], " \t") && stanza != nil:
+			stanza[lastField] += " " + strings.TrimSpace(line)
+		case !hasColon || isDuplicate || strings.ContainsAny(name, " \t"):
 			return nil, errors.New("not in the form of apt's sources")
 		default:
-			if now == nil {
-				now = map[string]string{}
-				all = append(all, now)
+			if stanza == nil {
+				stanza = map[string]string{}
+				all = append(all, stanza)
 			}
 
-			last = name
-			now[name] = strings.TrimSpace(value)
+			lastField = name
+			stanza[name] = strings.TrimSpace(value)
 		}
 	}
 
@@ -131,8 +131,10 @@ func stanzaLine(fields map[string]string) string {
 			words = []string{"(a key in the file)"}
 		}
 
-		usual := (name == "types" && value == "deb") || (name == "enabled" && value == "yes") || strings.HasPrefix(name, "x-")
-		if !usual {
+		// Fields with their default values and extension fields (X-) do not change what apt installs.
+		isHarmless := (name == "types" && value == "deb") ||
+			(name == "enabled" && value == "yes") || strings.HasPrefix(name, "x-")
+		if !isHarmless {
 			s.Options = append(s.Options, aptsource.Option{Name: name, Value: strings.Join(words, ",")})
 		}
 	}

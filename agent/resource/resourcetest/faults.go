@@ -25,6 +25,8 @@ type stage struct {
 // transition, until no calls are left. It begins and ends with the resource in the state Want.
 func (s suite) faults(t *testing.T) {
 	var cycle []stage
+
+	// Other, Absent and Want are the JSON attributes of the test case. An empty one is skipped.
 	for _, want := range []string{s.c.Other, s.c.Absent, s.c.Want} {
 		if want != "" {
 			cycle = append(cycle, stage{want: want})
@@ -41,6 +43,7 @@ func (s suite) faults(t *testing.T) {
 			t.Fatalf("Apply(%s): %v", st.want, err)
 		}
 
+		// Remember the correct outcome, and test Check under failures in this state too.
 		st.result = s.c.Stable(t)
 		failed += s.checkFaults(t, s.c.Want)
 		if st.want == s.c.Want && s.c.Absent != "" {
@@ -109,8 +112,12 @@ func (s suite) checkFaults(t *testing.T, want string) (failed int) {
 // applyFaults applies a stage while the next of its system calls fails. Apply must either reach the stage's state
 // anyway, or return an error and reach it when repeated. A slow case goes on to the following calls for as long as the
 // failures change nothing, which saves a cycle for each. It returns the number of injected failures.
+//
+// A stage is one desired state in the cycle of the fault test, with the system calls of Apply that have yet to fail.
 func (s suite) applyFaults(t *testing.T, st *stage) (failed int) {
 	t.Helper()
+
+	// No call is left to fail, but the cycle must still pass through this state.
 	if len(st.calls) == 0 {
 		s.mustApply(t, st.want)
 		return 0
@@ -121,6 +128,8 @@ func (s suite) applyFaults(t *testing.T, st *stage) (failed int) {
 	for before := s.c.Stable(t); len(st.calls) > 0; {
 		fault = failDuring(t, st.calls[0], func() { _, err = s.col.Apply(t.Context(), s.c.ID, json.RawMessage(st.want)) })
 		st.calls = st.calls[1:]
+
+		// fault is empty if Apply did not make the call this time.
 		if fault != "" {
 			failed++
 		}

@@ -14,9 +14,10 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 )
 
-// restore tests a release. It brings the resource into the state found, records it, applies Want, releases the
-// resource, and checks that it is back in the state found. Planning the release must change nothing. It ends with the
-// resource in the state Want.
+// restore tests a release, which returns a resource to its original state when no application declares it any more. It
+// applies the JSON attributes found as that original state, records the resource, applies the test case's Want,
+// releases the resource, and checks that it is back in the state found. Planning the release must change nothing. It
+// ends with the resource in the state Want.
 func (s suite) restore(t *testing.T, found string) {
 	restorer, ok := s.col.(resource.Restorer)
 	if !ok {

@@ -35,8 +35,8 @@ type call struct {
 // injection. Reads and writes are counted per file.
 func parseCalls(trace string) []call {
 	var calls []call
-	seen := map[call]int{}
-	texts := map[string]bool{}
+	counts := map[call]int{}
+	seenTexts := map[string]bool{}
 	volatile := regexp.MustCompile(`0x\w+|\d+|\{.*| = .*`) // addresses, descriptors, process ids and results
 	for _, m := range regexp.MustCompile(`(?m)^(\w+)\((?:\d+<(/[^>]*)>)?.*$`).FindAllStringSubmatch(trace, -1) {
 		c := call{name: m[1]}
@@ -57,15 +57,17 @@ func parseCalls(trace string) []call {
 			}
 		}
 
-		seen[c]++
+		counts[c]++
+
+		// A call counts as repeated if it equals an earlier one, apart from the numbers that vary.
 		text := volatile.ReplaceAllString(m[0], "")
 		if c.name == "read" {
 			text = volatile.ReplaceAllString(c.path, "")
 		}
 
-		c.nth = seen[c]
-		c.repeated = texts[text]
-		texts[text] = true
+		c.nth = counts[c]
+		c.repeated = seenTexts[text]
+		seenTexts[text] = true
 		calls = append(calls, c)
 	}
 
@@ -131,6 +133,8 @@ func strace(t *testing.T, do func(), args ...string) string {
 	defer func() { _ = cmd.Wait() }() // it ends by our signal
 
 	out := bufio.NewReader(pipe)
+
+	// Wait until strace has attached, so that it sees every call of do.
 	for printed := ""; !strings.HasSuffix(printed, " attached\n"); {
 		line, err := out.ReadString('\n')
 		printed += line

@@ -135,6 +135,7 @@ func (s suite) invalid(t *testing.T) {
 		refused(s.c.ID, want, text)
 	}
 
+	// These are invalid for every collection, with any error text.
 	for _, want := range []string{`[]`, `null`, `"x"`, `{`, `{"ensure":"perhaps"}`, `{"ensure":1}`} {
 		refused(s.c.ID, want, "")
 	}
@@ -191,10 +192,11 @@ func (s suite) apply(t *testing.T, want string, create bool) {
 		t.Fatalf("Apply: %v", err)
 	}
 
-	a, _ := json.Marshal(planned)
-	b, _ := json.Marshal(done)
-	if string(a) != string(b) {
-		t.Errorf("Apply changed %s, but Check returned %s", b, a)
+	// Compare the JSON forms, which are what the agent reports.
+	plannedJSON, _ := json.Marshal(planned)
+	doneJSON, _ := json.Marshal(done)
+	if string(plannedJSON) != string(doneJSON) {
+		t.Errorf("Apply changed %s, but Check returned %s", doneJSON, plannedJSON)
 	}
 
 	if d, err := s.col.Check(t.Context(), s.c.ID, json.RawMessage(want)); err != nil || !d.Empty() {

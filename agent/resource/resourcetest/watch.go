@@ -55,6 +55,7 @@ func (s suite) startWatch(t *testing.T, watcher resource.Watcher) (eventWithin f
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		err := watcher.Watch(ctx, []string{s.c.ID}, func(id string) {
+			// One pending event is enough, so further ones are dropped.
 			select {
 			case events <- id:
 			default:

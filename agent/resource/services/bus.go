@@ -86,7 +86,7 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 		return err
 	}
 
-	what := strings.ToLower(strings.TrimSuffix(method, "Unit"))
+	verb := strings.ToLower(strings.TrimSuffix(method, "Unit"))
 	if method != "StopUnit" {
 		// A unit that failed too often refuses to start until this call. For a unit that did not fail, it
 		// returns a meaningless error.
@@ -98,35 +98,39 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 	_ = b.call(ctx, "RefUnit", name).Err
 	var job dbus.ObjectPath
 	started := time.Now()
+
+	// The mode "replace" cancels queued jobs that conflict with this one.
 	if err := b.call(ctx, method, name, "replace").Store(&job); err != nil {
-		return fmt.Errorf("%s %s: %w", what, name, err)
+		return fmt.Errorf("%s %s: %w", verb, name, err)
 	}
 
 	result, err := b.waitForJob(ctx, job)
 	if err != nil {
-		return fmt.Errorf("%s %s: %w", what, name, err)
+		return fmt.Errorf("%s %s: %w", verb, name, err)
 	}
 
-	u, err := b.unit(ctx, name)
+	unitState, err := b.unit(ctx, name)
 	if err != nil {
 		return err
 	}
 
 	switch {
-	case method == "StopUnit" && u.active == "failed":
+	case method == "StopUnit" && unitState.active == "failed":
 		// It has stopped, whatever its exit status: a JVM exits with 143. The failed state would leave the machine
 		// "degraded".
 		_ = b.call(ctx, "ResetFailedUnit", name).Err
 		return nil
-	case method == "StartUnit" && result == "done" && u.skipped && !u.oneshot:
+	case method == "StartUnit" && result == "done" && unitState.skipped && !unitState.oneshot:
 		return fmt.Errorf("systemd did not start %s, because a condition of its unit file is not met; "+
 			"systemctl cat %[1]s on the machine shows the conditions", name)
-	case (result == "done" || result == "skipped" || result == "") && u.active != "failed":
+	// An empty result means that the job ended, but its signal was lost.
+	case (result == "done" || result == "skipped" || result == "") && unitState.active != "failed":
 		return nil
 	}
 
 	return fmt.Errorf("%s %s: the job ended as %q, the unit is %s/%s with result %q, exit status %d%s",
-		what, name, result, u.active, u.sub, u.result, u.exitStatus, b.lastLines(ctx, name, started))
+		verb, name, result, unitState.active, unitState.sub, unitState.result,
+		unitState.exitStatus, b.lastLines(ctx, name, started))
 }
 
 // waitForJob waits for a job's JobRemoved signal and returns the result, such as "done". It also polls the job, in case
@@ -249,12 +253,12 @@ func (b *bus) signals(ctx context.Context, paths map[string][]string, ids []stri
 				return errors.New("the connection to systemd was lost")
 			}
 
-			which := paths[string(s.Path)]
+			affected := paths[string(s.Path)]
 			if s.Path == managerPath {
-				which = ids
+				affected = ids
 			}
 
-			for _, id := range which {
+			for _, id := range affected {
 				changed(id)
 			}
 		}

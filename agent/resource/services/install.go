@@ -19,8 +19,8 @@ const (
 	maxUnitFile = 1 << 20
 )
 
-// findAlias returns the only unit whose file has a name in Alias=, or "". systemd knows an alias only while its unit is
-// enabled.
+// findAlias returns the only unit whose file declares name in Alias=, or "". It searches the unit files, because
+// systemd knows an alias only while its unit is enabled.
 func (s systemd) findAlias(ctx context.Context, b *bus, name string) string {
 	var dirs []string
 	if err := b.property(ctx, "UnitPath", &dirs); err != nil || len(dirs) == 0 {
@@ -81,15 +81,15 @@ func parseInstall(text, id string) map[string][]string {
 	return install
 }
 
-// alsoEnabled decides whether a unit in the state "indirect" counts as enabled, by looking at the units in its Also=
-// setting. If they disagree, the unit is neither enabled nor disabled.
+// alsoEnabled decides whether a systemd unit in the state "indirect" counts as enabled, by looking at the units in its
+// Also= setting. It returns yes or no if they agree, neither if they disagree, and either if none of them decides.
 func (s systemd) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, error) {
 	install, _ := s.readInstall(u)
 	if len(install["WantedBy"])+len(install["RequiredBy"]) > 0 {
 		return no, nil // a disabled unit is also "indirect" if a link gives it another name
 	}
 
-	all := either
+	combined := either
 	for _, name := range install["Also"] {
 		other, err := b.unit(ctx, name)
 		if err != nil {
@@ -98,17 +98,17 @@ func (s systemd) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, erro
 
 		switch m := other.enabled(); {
 		case m == either || other.file == "indirect" || other.load != "loaded":
-		case all == either:
-			all = m
-		case all != m:
-			all = neither
+		case combined == either:
+			combined = m
+		case combined != m:
+			combined = neither
 		}
 	}
 
-	return all, nil
+	return combined, nil
 }
 
-// setEnabled enables or disables a unit, which the owner calls name.
+// setEnabled enables or disables a unit, which the application calls name, and reloads systemd.
 func (s systemd) setEnabled(ctx context.Context, b *bus, name string, u unit, on bool) error {
 	var err error
 	switch script := strings.TrimSuffix(u.id, ".service"); {

@@ -11,8 +11,8 @@ import (
 
 const journalTimeout = 5 * time.Second
 
-// lastLines returns what a unit has logged since a time, as the end of an error. Lines are not shortened: the
-// orchestrator can mask only whole secrets.
+// lastLines returns a unit's last journal lines since the given time, formatted for appending to an error. Lines are
+// not shortened, because the server can mask a secret only if it is complete.
 func (b *bus) lastLines(ctx context.Context, unit string, since time.Time) string {
 	ctx, cancel := context.WithTimeout(ctx, journalTimeout)
 	defer cancel()

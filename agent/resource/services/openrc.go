@@ -34,12 +34,13 @@ func (o openRC) state(ctx context.Context, s script) (string, error) {
 		return s.lsbState(ctx, o.sys)
 	}
 
-	r, err := s.call(ctx, o.sys, "status")
+	result, err := s.call(ctx, o.sys, "status")
 	if err != nil {
 		return "", err
 	}
 
-	switch r.ExitCode {
+	switch result.ExitCode {
+	// OpenRC's own record may be outdated, so daemonState checks the processes too.
 	case 0, openRCUnsupervised:
 		return o.daemonState(s, stateStarted)
 	case openRCCrashed:
@@ -56,17 +57,18 @@ func (o openRC) state(ctx context.Context, s script) (string, error) {
 		return stateStopped, nil
 	}
 
-	return "", failure(r, s.path(), "status")
+	return "", failure(result, s.path(), "status")
 }
 
-// daemonState looks at the processes of a service, since OpenRC may still call it started after they were killed.
+// daemonState corrects the state that OpenRC has reported by looking at the service's processes. OpenRC may still call
+// a service started after they were killed.
 func (o openRC) daemonState(s script, reported string) (string, error) {
-	own, err := o.recordedPIDFiles(s)
-	if err != nil || len(own) == 0 {
+	pidFiles, err := o.recordedPIDFiles(s)
+	if err != nil || len(pidFiles) == 0 {
 		return reported, err
 	}
 
-	daemons, err := livePIDs(o.sys, own...)
+	daemons, err := livePIDs(o.sys, pidFiles...)
 	children, childErr := livePIDs(o.sys, option(s, "child_pid"))
 	supervised, optionErr := exists(o.sys, option(s, "respawn_max"))
 	err = cmp.Or(err, childErr, optionErr)

@@ -103,7 +103,8 @@ type transition struct {
 	runlevel bool // the machine boots or shuts down
 }
 
-// findTransition looks at root's processes, since System V keeps no record of what it is doing.
+// findTransition reports whether the service's script, a boot or a shutdown is running. It looks at root's processes,
+// because System V keeps no record of what it is doing.
 func findTransition(id string) (t transition, err error) {
 	err = visitProcesses("cmdline", func(pid int, cmdline string) error {
 		found := parseTransition(strings.TrimSuffix(id, ".service"), cmdline)

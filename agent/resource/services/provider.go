@@ -26,7 +26,7 @@ type provider interface {
 	list(ctx context.Context) ([]string, error)
 }
 
-// status is what all providers know about a service.
+// status is the state of a service, in a form that all providers share.
 type status struct {
 	switches
 	name                 string // the primary one
@@ -59,6 +59,7 @@ func (c *Collection) detect() (provider, resource.Provider, error) {
 		return systemd{c.sys, cmp.Or(c.options.Bus, DefaultBus)}, choice, nil
 	case "openrc":
 		return scripts{c.sys, openRC{c.sys}}, choice, nil
+	// System V has no standard tool to enable a script. Debian has update-rc.d, and Red Hat has chkconfig.
 	case "sysv":
 		for _, tool := range []string{"update-rc.d", "chkconfig"} {
 			path, err := sys.FindProgram(tool)
@@ -93,6 +94,7 @@ func (c *Collection) choose() (resource.Provider, error) {
 		}, nil
 	}
 
+	// Each of these paths exists only if that manager has booted the machine.
 	for _, m := range []struct{ name, title, sign string }{
 		{"systemd", "systemd", "/run/systemd/system"},
 		{"openrc", "OpenRC", softLevel},
@@ -103,9 +105,9 @@ func (c *Collection) choose() (resource.Provider, error) {
 	}
 
 	comm, err := os.ReadFile("/proc/1/comm")
-	first := strings.TrimSpace(string(comm))
-	choice := resource.Provider{Reason: "process 1 is " + first + ", and neither systemd nor OpenRC runs"}
-	if first == "init" {
+	initName := strings.TrimSpace(string(comm))
+	choice := resource.Provider{Reason: "process 1 is " + initName + ", and neither systemd nor OpenRC runs"}
+	if initName == "init" {
 		choice.Name = "sysv"
 	} else {
 		choice.Reason += "; to use init scripts anyway, set service-manager to sysv"

@@ -53,9 +53,11 @@ func (c *Collection) packageOf(ctx context.Context, name string) string {
 // A service is released in two phases. The first has r.Stop set and runs while the application's files are still in
 // place, so it is the one that stops and disables. The second runs after the files are restored, and enables and
 // starts.
+//
+// A release means that no application declares the service any more.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	s, err := c.status(ctx, id)
-	if err != nil || !s.present {
+	service, err := c.status(ctx, id)
+	if err != nil || !service.present {
 		return resource.Plan{Effect: resource.Missing}, err
 	}
 
@@ -64,14 +66,18 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Plan{}, err
 	}
 
-	current := s.switches
+	current := service.switches
 	target := old.switches
-	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() ||
+
+	// r.Package is the package whose installation created the service, and old.Package the one that owned its unit file
+	// when it was recorded.
+	packageIsRemoved := r.Change.Effect(ctx, "packages", r.Package).Gone() ||
 		r.Change.Effect(ctx, "packages", old.Package).Gone()
 	addedByApplication := r.Added && r.Package == "" && (r.Exists || r.Declares("running"))
-	ends := r.Purge || addedByApplication || withPackage
+	goesAway := r.Purge || addedByApplication || packageIsRemoved
 	switch {
-	case ends && !r.Stop:
+	// The first phase has stopped the service. Only a unit that outlasts its files is left to disable.
+	case goesAway && !r.Stop:
 		return resource.Plan{
 			Effect: resource.Stopped,
 			Detail: "it does not start at boot",
@@ -79,29 +85,30 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 				return c.disableRemains(ctx, id)
 			},
 		}, nil
-	case ends:
+	case goesAway:
 		// Keep the unit of a removed package enabled. Debian remembers that it was disabled, and would not start it when the
 		// package is installed again.
-		target = switches{Enabled: target.Enabled && withPackage && !r.Purge}
+		target = switches{Enabled: target.Enabled && packageIsRemoved && !r.Purge}
 	case !r.Declares("running"): // it was left alone, but may have failed because of the application's files
-		target = switches{Running: current.Running || (target.Running && s.failed), Enabled: current.Enabled}
+		target = switches{Running: current.Running || (target.Running && service.failed), Enabled: current.Enabled}
 	}
 
 	if r.Stop {
-		return c.planStop(id, current, target, ends), nil
+		return c.planStop(id, current, target, goesAway), nil
 	}
 
-	p := resource.Unchanged()
+	plan := resource.Unchanged()
 	if r.Package != "" {
-		p.Detail = "it belongs to package " + r.Package
+		plan.Detail = "it belongs to package " + r.Package
 	}
 
 	if want, words := switchTo(current, target); len(want) > 0 {
-		p = resource.Plan{Effect: resource.Restored, Detail: words, Do: resource.Applying(c, id, want)}
+		plan = resource.Plan{Effect: resource.Restored, Detail: words, Do: resource.Applying(c, id, want)}
 	}
 
-	p.Running = current.Running && target.Running
-	return p, nil
+	// This tells the agent to restart the service if its files are restored.
+	plan.Running = current.Running && target.Running
+	return plan, nil
 }
 
 // planStop plans the first phase of a release, which runs before the service's files and package are restored. It never
@@ -123,7 +130,7 @@ func (c *Collection) planStop(id string, current, target switches, ends bool) re
 	return resource.Plan{Effect: resource.Stopped, Detail: words, Do: resource.Applying(c, id, want)}
 }
 
-// switchTo returns the attributes that differ, also in words.
+// switchTo returns the attributes that take a service from current to target, and a summary such as "enabled, running".
 func switchTo(current, target switches) (resource.State, string) {
 	want := resource.State{}
 	words := []string{}

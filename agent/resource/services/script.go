@@ -102,6 +102,7 @@ func (s *script) parse(text string) {
 			return value
 		}
 
+		// No pattern below accepts "?", so a value with an unknown variable is ignored.
 		return "?"
 	}
 
@@ -117,6 +118,7 @@ func (s *script) parse(text string) {
 		}
 	}
 
+	// These are the variables in which scripts usually name their daemon. The last one that is set wins.
 	for _, name := range []string{"prog", "exec", "command", "DAEMON"} {
 		if program := variables[name]; program != "" {
 			s.daemon = path.Base(program)
@@ -134,14 +136,15 @@ func (s script) call(ctx context.Context, m System, verb string) (sys.Result, er
 	})
 }
 
-// lacksAction reports whether a script answered that it does not know an action.
+// lacksAction reports whether a script's output says that it does not know the action.
 func lacksAction(r sys.Result) bool {
 	output := "\n" + strings.ToLower(r.Stdout+"\n"+r.Stderr)
 	return strings.Contains(output, "\nusage:") || strings.Contains(output, "start|stop") ||
 		strings.Contains(output, "unknown function")
 }
 
-// lsbState returns the state of a script with the exit codes of the Linux Standard Base.
+// lsbState runs the script's status action, and interprets its exit status according to the Linux Standard Base. For a
+// script without that action, it looks at the processes instead.
 func (s script) lsbState(ctx context.Context, m System) (string, error) {
 	r, err := s.call(ctx, m, "status")
 	switch {

@@ -17,7 +17,7 @@ const (
 	daemonDelay = 10 * time.Second
 )
 
-// runlevels is what differs between OpenRC and System V.
+// runlevels holds the operations that differ between OpenRC and System V.
 type runlevels interface {
 	state(ctx context.Context, s script) (string, error)
 	enabled(s script) (bool, error)
@@ -48,8 +48,8 @@ func (p scripts) inspect(ctx context.Context, id string) (script, error) {
 	return s, err
 }
 
-// inspectIdle is inspect after other calls of the script have ended. System V has no lock against two starts at the
-// same time.
+// inspectIdle is like inspect, but first waits for running calls of the script to end. System V has no lock that
+// prevents two concurrent starts.
 func (p scripts) inspectIdle(ctx context.Context, id string) (script, error) {
 	_, err := poll(ctx, settleJob, func() (bool, error) {
 		t, err := findTransition(id)
@@ -90,7 +90,8 @@ func (p scripts) read(ctx context.Context, id string) (status, error) {
 	}, err
 }
 
-// check confirms a difference, since a restart may have ended between the status action and the search for it.
+// check compares the service with w. If "running" differs and nothing is starting or stopping the service, it checks a
+// second time, because a restart may have ended between the status action and the search for running scripts.
 func (p scripts) check(ctx context.Context, id string, w Want) (d resource.Diff, err error) {
 	for range 2 {
 		s, err := p.inspect(ctx, id)
@@ -115,30 +116,30 @@ func (p scripts) check(ctx context.Context, id string, w Want) (d resource.Diff,
 // apply waits until no other call of the script is running, and then stops, enables or disables, and starts the service
 // as needed, in that order. It returns at the first error.
 func (p scripts) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
-	s, err := p.inspectIdle(ctx, id)
+	service, err := p.inspectIdle(ctx, id)
 	if err != nil {
 		return resource.Diff{}, err
 	}
 
-	d := compare(w, s)
-	start, stop, enable, disable := neededSteps(w, d)
+	diff := compare(w, service)
+	start, stop, enable, disable := neededSteps(w, diff)
 	if start || enable {
-		err = s.checkUsable()
+		err = service.checkUsable()
 	}
 
-	if stop && err == nil && !s.stopped() {
-		err = p.change(ctx, s, "stop")
+	if stop && err == nil && !service.stopped() {
+		err = p.change(ctx, service, "stop")
 	}
 
 	if (enable || disable) && err == nil {
-		err = p.setEnabled(ctx, s, enable)
+		err = p.setEnabled(ctx, service, enable)
 	}
 
-	if start && err == nil && s.state != stateStarted {
-		err = p.start(ctx, s)
+	if start && err == nil && service.state != stateStarted {
+		err = p.start(ctx, service)
 	}
 
-	return d, err
+	return diff, err
 }
 
 func (p scripts) setEnabled(ctx context.Context, s script, on bool) error {
@@ -173,20 +174,20 @@ func (p scripts) start(ctx context.Context, s script) error {
 // and restart to stop and start.
 func (p scripts) change(ctx context.Context, s script, verb string) error {
 	const unimplemented = 3 // in the Linux Standard Base
-	r, err := s.call(ctx, p.sys, verb)
-	switch lacks := lacksAction(r) || r.ExitCode == unimplemented; {
+	result, err := s.call(ctx, p.sys, verb)
+	switch unsupported := lacksAction(result) || result.ExitCode == unimplemented; {
 	case err != nil:
 		return err
-	case lacks && verb == "reload":
+	case unsupported && verb == "reload":
 		return p.change(ctx, s, "restart")
-	case lacks && verb == "restart":
+	case unsupported && verb == "restart":
 		if err := p.change(ctx, s, "stop"); err != nil {
 			return err
 		}
 
 		return p.change(ctx, s, "start")
-	case r.ExitCode != 0:
-		return failure(r, s.path(), verb)
+	case result.ExitCode != 0:
+		return failure(result, s.path(), verb)
 	}
 
 	reached, err := poll(ctx, daemonDelay, func() (_ bool, err error) {
@@ -239,17 +240,18 @@ func (p scripts) done(ctx context.Context, id string, a action, started time.Tim
 		return false, err
 	}
 
-	known := false
+	anyFileExists := false
 	for _, name := range append(files, mark) {
+		// After an error, info is zero, so the file does not count as new.
 		info, err := p.sys.Lstat(name)
 		if info.Modified.After(started) {
 			return true, nil
 		}
 
-		known = known || err == nil
+		anyFileExists = anyFileExists || err == nil
 	}
 
-	if a.reload || !known {
+	if a.reload || !anyFileExists {
 		return false, resource.ErrOutcomeUnknown
 	}
 

@@ -143,8 +143,8 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	})
 }
 
-// Apply enables, then starts; or stops, then disables. It waits for the result. A service that fails meanwhile is an
-// error.
+// Apply starts or stops the service, enables or disables it, and waits for the result. It enables before it starts, and
+// stops before it disables. It returns an error if the service fails meanwhile.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	return withProvider(c, id, func(p provider) (resource.Diff, error) {
 		var w Want
@@ -199,7 +199,8 @@ func (c *Collection) Done(ctx context.Context, id string, a resource.Action, sta
 	})
 }
 
-// Watch implements resource.Watcher. The error of an invalid id is returned at the end: the other services are watched.
+// Watch implements resource.Watcher. An invalid id does not keep the other services from being watched. Its error is
+// returned when the watch ends.
 func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	var valid []string
 	var invalid error

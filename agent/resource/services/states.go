@@ -49,6 +49,9 @@ func (u unit) enabled() meaning {
 
 // running says whether the unit counts as running. It also returns how long a transitional state may last before it is
 // drift, or 0 for a stable state.
+//
+// The result says which desired values the state satisfies: yes, no, either (such as a unit that starts on demand) or
+// neither (such as a unit that keeps crashing).
 func (u unit) running() (meaning, time.Duration) {
 	var settle time.Duration
 	if u.job != 0 {

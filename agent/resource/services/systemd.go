@@ -73,42 +73,43 @@ func (s systemd) check(ctx context.Context, id string, w Want) (resource.Diff, e
 // that order. A unit that is missing, masked or broken is an error only if it has to be started or enabled.
 func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
 	name := unitName(id)
-	b, err := s.dial(ctx)
+	conn, err := s.dial(ctx)
 	if err != nil {
 		return resource.Diff{}, err
 	}
-	defer b.close()
+	defer conn.close()
 
-	u, err := s.inspectReloaded(ctx, b, name)
+	u, err := s.inspectReloaded(ctx, conn, name)
 	if err != nil {
 		return resource.Diff{}, err
 	}
 
-	d := compare(w, u)
-	if d.Empty() {
-		return d, nil
+	diff := compare(w, u)
+	if diff.Empty() {
+		return diff, nil
 	}
 
-	start, stop, enable, disable := neededSteps(w, d)
+	start, stop, enable, disable := neededSteps(w, diff)
 	if err := u.checkUsable(name); err != nil && (start || enable) {
-		return d, err
+		return diff, err
 	}
 
 	if stop {
-		err = s.stop(ctx, b, u, disable)
+		err = s.stop(ctx, conn, u, disable)
 	}
 
 	if err == nil && (enable || disable) {
-		err = s.setEnabled(ctx, b, name, u, enable)
+		err = s.setEnabled(ctx, conn, name, u, enable)
 	}
 
 	if err == nil && start {
-		if err = b.job(ctx, "StartUnit", u.id); err == nil && u.oneshot {
+		// systemd may forget that a one-shot unit has run, so the agent keeps its own record.
+		if err = conn.job(ctx, "StartUnit", u.id); err == nil && u.oneshot {
 			err = s.recordRun(u)
 		}
 	}
 
-	return d, err
+	return diff, err
 }
 
 // stop stops a unit. If it is being disabled, the triggers that are disabled with it are stopped first, or they would
@@ -148,13 +149,13 @@ func (s systemd) act(ctx context.Context, id string, a action) error {
 		method = "ReloadOrRestartUnit"
 	}
 
-	b, err := s.dial(ctx)
+	conn, err := s.dial(ctx)
 	if err != nil {
 		return err
 	}
-	defer b.close()
+	defer conn.close()
 
-	u, err := s.inspectReloaded(ctx, b, name)
+	u, err := s.inspectReloaded(ctx, conn, name)
 	if err != nil {
 		return err
 	}
@@ -167,22 +168,22 @@ func (s systemd) act(ctx context.Context, id string, a action) error {
 		return err
 	}
 
-	return b.job(ctx, method, u.id)
+	return conn.job(ctx, method, u.id)
 }
 
 // done reports whether an interrupted action has taken effect. systemd finishes a job even if its client has died, so
 // done waits for the job, and then checks that the unit became active after started. For a reload and for a one-shot
 // unit, the time of the last state change counts instead.
 func (s systemd) done(ctx context.Context, id string, a action, started time.Time) (bool, error) {
-	b, err := s.dial(ctx)
+	conn, err := s.dial(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer b.close()
+	defer conn.close()
 
-	u, err := s.inspect(ctx, b, unitName(id))
+	u, err := s.inspect(ctx, conn, unitName(id))
 	if err == nil {
-		u, err = b.unitWithoutJob(ctx, u.id)
+		u, err = conn.unitWithoutJob(ctx, u.id)
 	}
 
 	if err != nil {

@@ -47,7 +47,8 @@ func (v sysV) enabled(s script) (bool, error) {
 	return false, nil
 }
 
-// setEnabled registers a new script first: update-rc.d only renames links that exist.
+// setEnabled enables or disables the script at boot. Before enabling, it registers the script, because update-rc.d only
+// renames links that exist.
 func (v sysV) setEnabled(ctx context.Context, s script, on bool) error {
 	register := []string{v.tool, s.name, "defaults"}
 	enable := "enable"
@@ -69,7 +70,8 @@ func (v sysV) setEnabled(ctx context.Context, s script, on bool) error {
 	return run(ctx, v.sys, v.tool, s.name, enable)
 }
 
-// marks lists the link with each number, since the number changes with the dependencies.
+// marks implements runlevels. It lists the start link with every possible sequence number, because that number changes
+// with the script's dependencies.
 func (v sysV) marks(s script) (started string, links []string, err error) {
 	dirs, err := v.bootDirs()
 	for _, dir := range dirs {

@@ -98,18 +98,23 @@ func (u *unit) read(p map[string]dbus.Variant) {
 	u.stale = value[bool](p, "NeedDaemonReload")
 	u.dropIns = value[[]string](p, "DropInPaths")
 	u.exitStatus = value[int32](p, "ExecMainStatus")
+
+	// systemd has evaluated the unit's conditions, and one was not met.
 	u.skipped = value[uint64](p, "ConditionTimestamp") != 0 && !value[bool](p, "ConditionResult")
 	u.wanted = len(value[[]string](p, "WantedBy"))+len(value[[]string](p, "RequiredBy")) > 0
 	u.oneshot = value[string](p, "Type") == "oneshot" && !value[bool](p, "RemainAfterExit")
 	u.triggers = value[[]string](p, "TriggeredBy")
 	u.restarts = value[uint32](p, "NRestarts")
 	u.restartDelay = time.Duration(value[uint64](p, "RestartUSec")) * time.Microsecond
+
+	// The time from leaving "inactive" to reaching "active" is how long the last start took.
 	startedAt := value[uint64](p, "InactiveExitTimestamp")
 	u.hasRun = startedAt != 0 || u.skipped
 	if startedAt != 0 && u.activeSince > startedAt {
 		u.startDuration = min(time.Duration(u.activeSince-startedAt)*time.Microsecond, settleJob)
 	}
 
+	// Job is a pair of id and path, and LoadError a pair of error name and message.
 	if job := value[[]any](p, "Job"); len(job) > 0 {
 		u.job, _ = job[0].(uint32)
 	}
@@ -124,6 +129,8 @@ func (u *unit) read(p map[string]dbus.Variant) {
 // in Also=.
 func (s systemd) inspect(ctx context.Context, b *bus, name string) (unit, error) {
 	u, err := b.unit(ctx, name)
+
+	// systemd knows an alias only while its unit is enabled, so look for name in the unit files.
 	if err == nil && !u.exists() && u.stopped() {
 		if primary := s.findAlias(ctx, b, name); primary != "" {
 			u, err = b.unit(ctx, primary)
@@ -143,6 +150,7 @@ func (s systemd) inspect(ctx context.Context, b *bus, name string) (unit, error)
 		u.triggered = u.triggered || (trigger.isActive() && u.load == "loaded")
 	}
 
+	// systemd may have forgotten the run, so check the agent's own record.
 	if u.oneshot && !u.hasRun {
 		_, err := s.sys.Lstat(path.Join(ranDir, u.id))
 		u.hasRun = err == nil

@@ -18,7 +18,7 @@ const (
 	watchStart = time.Second
 )
 
-// targets has the ids of services by the files and the processes that show their state.
+// targets maps the files and processes to watch to the ids of their services.
 type targets struct {
 	files map[string][]string
 	pids  map[int][]string
@@ -87,11 +87,11 @@ func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id
 		}
 	}
 
-	t := p.findTargets(ids)
+	watched := p.findTargets(ids)
 	wg.Go(func() {
-		ended <- p.sys.Watch(ctx, slices.Collect(maps.Keys(t.files)), func(name string) { send(t.files[name]) })
+		ended <- p.sys.Watch(ctx, slices.Collect(maps.Keys(watched.files)), func(name string) { send(watched.files[name]) })
 	})
-	for pid, ids := range t.pids {
+	for pid, ids := range watched.pids {
 		wg.Go(func() {
 			waitForExit(ctx, pid)
 			send(ids)
@@ -103,10 +103,11 @@ func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id
 		select {
 		case err := <-ended:
 			return err
+		// A restart changes the pid files and processes, so look for new targets soon.
 		case affected = <-events:
 			search.Reset(scriptPoll)
 		case <-search.C:
-			if !t.equal(p.findTargets(ids)) {
+			if !watched.equal(p.findTargets(ids)) {
 				return nil
 			}
 

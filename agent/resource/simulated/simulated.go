@@ -46,8 +46,9 @@ func CreateRoot(root string) error {
 		fmt.Appendf(nil, "ID=%s\nVERSION_ID=%s\nPRETTY_NAME=\"%[1]s %[2]s, simulated\"\n", OS, OSVersion))
 }
 
-// Open returns the collections of a machine whose files are below root, and whose records are in dir. contents returns
-// the content of a digest.
+// Open returns the collections (one for each resource type) of a simulated machine. Files and directories are real, and
+// live below root. All other resources are only recorded, in JSON files in dir. contents looks up a file's content by
+// its digest. The caller must call closeAll when it is done.
 func Open(
 	root, dir string, contents func(digest string) ([]byte, error),
 ) (all []resource.Collection, closeAll func(), err error) {
@@ -61,6 +62,7 @@ func Open(
 		&fakePlugins{dir: dir, fakeCollection: &fakeCollection{name: "plugin"}, members: map[string]*fakeCollection{}},
 	}
 
+	// collection.List adds the remaining resource types, such as mounts and cron.
 	names := []string{"repos", "packages", "services", "users", "groups"}
 	for _, d := range collection.List() {
 		names = append(names, d.Name)
@@ -181,38 +183,39 @@ func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	d, next, absent, err := s.compare(id, want)
-	if err != nil || d.Empty() {
-		return d, err
+	diff, next, absent, err := s.compare(id, want)
+	if err != nil || diff.Empty() {
+		return diff, err
 	}
 
+	// This lets users try out a failing change.
 	if s.name == "packages" && !absent && strings.HasPrefix(id, missingPrefix) {
 		return resource.Diff{}, fmt.Errorf(
 			"there is no package %s: names that begin with %s cannot be installed on a simulated machine", id, missingPrefix)
 	}
 
-	old, had := s.items[id]
+	old, existed := s.items[id]
 	if absent {
 		delete(s.items, id)
 	} else {
 		s.items[id] = next
 	}
 
-	b, err := json.Marshal(s.items)
+	data, err := json.Marshal(s.items)
 	if err == nil {
-		err = atomicfile.Write(s.file, b)
+		err = atomicfile.Write(s.file, data)
 	}
 
 	if err != nil {
 		delete(s.items, id)
-		if had {
+		if existed {
 			s.items[id] = old
 		}
 
 		return resource.Diff{}, fmt.Errorf("save the simulated %s: %w", s.name, err)
 	}
 
-	return d, nil
+	return diff, nil
 }
 
 // compare returns how the recorded item differs from the desired attributes, and the item as it is after applying them.
@@ -257,6 +260,7 @@ func (s *fakeCollection) compare(
 			d.Add(key, "***", "***")
 		case isService && item[key] == nil:
 			d.Add(key, value, false)
+		// A new item differs only in its existence, which was added above.
 		case exists:
 			d.Add(key, value, item[key])
 		}
@@ -361,7 +365,8 @@ func (e *executables) Apply(context.Context, string, json.RawMessage) (resource.
 	return resource.Diff{}, nil
 }
 
-// Act implements resource.Actor. The program need not exist, since the check of a risky change may be one of a package.
+// Act implements resource.Actor. It runs nothing. The program need not exist, because it may belong to a package, and
+// packages are only simulated.
 func (*executables) Act(_ context.Context, id string, _ resource.Action) (resource.Output, error) {
 	return resource.Output{Stdout: "simulated: " + id + " was not run\n"}, nil
 }

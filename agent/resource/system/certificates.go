@@ -130,6 +130,7 @@ func (k certificates) Parts(_ context.Context, id string, _ *collection.Certific
 	return []textfile.Part{s.anchor(id)}, nil
 }
 
+// Current implements textfile.Live. It returns a nonempty string while the bundle still has to be rebuilt.
 func (k certificates) Current(_ context.Context, id string) (string, error) {
 	f, err := k.Get(pendingUpdate(id))
 	return string(f.Data), err
@@ -138,9 +139,13 @@ func (k certificates) Current(_ context.Context, id string) (string, error) {
 // Revert implements textfile.Live, and is also how Plan applies a change. It calls writeFile to change the certificate,
 // and rebuilds the machine's trust bundle. The pendingUpdate note exists meanwhile, so that an interruption shows up as
 // a difference.
+//
+// A note is a private file of the agent.
 func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func() error) error {
-	s, err := detectTrustStore()
-	if s == nil {
+	store, err := detectTrustStore()
+
+	// The machine has no trust store, or detecting it failed.
+	if store == nil {
 		return err
 	}
 
@@ -152,17 +157,17 @@ func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func()
 		return err
 	}
 
-	if s.name == "debian" { // its tool computes hashes and runs hooks only for new links, and leaves dangling ones
+	if store.name == "debian" { // its tool computes hashes and runs hooks only for new links, and leaves dangling ones
 		if err := k.Put(ctx, textfile.Part{Path: debianLink(id)}, textfile.File{}); err != nil {
 			return err
 		}
 	}
 
-	if err := k.run(ctx, strings.Fields(s.update)...); err != nil {
+	if err := k.run(ctx, strings.Fields(store.update)...); err != nil {
 		return err
 	}
 
-	unlinked, err := s.lacksLink(id)
+	unlinked, err := store.lacksLink(id)
 	if unlinked { // a dangling or deleted link HASH.0 would hide another authority with the same subject
 		err = k.run(ctx, "openssl", "rehash", path.Dir(debianLink(id)))
 	}
@@ -171,6 +176,7 @@ func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func()
 		return err
 	}
 
+	// Writing the zero File deletes the note.
 	return k.Put(ctx, pendingUpdate(id), textfile.File{})
 }
 
@@ -202,8 +208,8 @@ func firstCertificate(data []byte) string {
 	return ""
 }
 
-// Verify asks OpenSSL about a certificate that package x509 refuses. Debian's tool copies anything into the bundle, and
-// one unreadable certificate makes all of it unusable.
+// Verify implements textfile.Verifier. If package x509 rejects the certificate, OpenSSL must accept it. Debian's tool
+// copies anything into the bundle, and one unreadable certificate makes the whole bundle unusable.
 func (k certificates) Verify(ctx context.Context, a *collection.Certificate) error {
 	block, _ := pem.Decode([]byte(a.Content))
 	if a.Ensure == resource.Absent {
@@ -224,56 +230,61 @@ func (k certificates) Verify(ctx context.Context, a *collection.Certificate) err
 	return nil
 }
 
-// Plan implements textfile.Kind. A certificate is in the desired state if its file has the declared content and the
-// trust bundle includes it. If the distribution's tool does not add it to the bundle, the returned function restores
-// the previous file and fails.
+// Plan implements textfile.Kind. It returns how a CA certificate differs from its desired state, and a function that
+// removes the difference. The certificate is in the desired state if its file has the declared content and the
+// machine's trust bundle includes it. If the distribution's tool does not add it to the bundle, the returned function
+// restores the previous file and fails.
 func (k certificates) Plan(
-	ctx context.Context, id string, a *collection.Certificate,
+	ctx context.Context, id string, want *collection.Certificate,
 ) (resource.Diff, func() error, error) {
-	s, err := detectTrustStore()
-	if s == nil {
-		return textfile.Presence(a.Ensure, false), func() error {
+	store, err := detectTrustStore()
+	if store == nil {
+		return textfile.Presence(want.Ensure, false), func() error {
 			return errors.New(noTrustStore + ": add the package ca-certificates")
 		}, err
 	}
 
+	// Revert changes the file and rebuilds the bundle. The zero File deletes the certificate.
 	write := func(f textfile.File) error {
-		return k.Revert(ctx, id, "", func() error { return k.Put(ctx, s.anchor(id), f) })
+		return k.Revert(ctx, id, "", func() error { return k.Put(ctx, store.anchor(id), f) })
 	}
-	f, fileErr := k.Get(s.anchor(id))
+	f, fileErr := k.Get(store.anchor(id))
+
+	// pending is not empty if an earlier change was interrupted before the bundle was rebuilt.
 	pending, err := k.Current(ctx, id)
-	if err = cmp.Or(fileErr, err); err != nil || a.Ensure == resource.Absent {
-		return textfile.Presence(a.Ensure, f.Exists || pending != ""), func() error { return write(textfile.File{}) }, err
+	if err = cmp.Or(fileErr, err); err != nil || want.Ensure == resource.Absent {
+		return textfile.Presence(want.Ensure, f.Exists || pending != ""), func() error { return write(textfile.File{}) }, err
 	}
 
-	block, _ := pem.Decode([]byte(a.Content))
-	wanted := rootFile(firstCertificate([]byte(a.Content)), 0o644)
-	trusted, err := s.trusts(block.Bytes)
-	unlinked, linkErr := s.lacksLink(id)
-	d := textfile.Presence(a.Ensure, f.Exists)
+	// The attributes were validated, so the content has a PEM block.
+	block, _ := pem.Decode([]byte(want.Content))
+	wanted := rootFile(firstCertificate([]byte(want.Content)), 0o644)
+	trusted, err := store.trusts(block.Bytes)
+	unlinked, linkErr := store.lacksLink(id)
+	diff := textfile.Presence(want.Ensure, f.Exists)
 	switch observed := firstCertificate(f.Data); {
 	case !f.Exists:
 	case observed != string(wanted.Data):
-		d.Add("content", a.Content, textfile.Clip(observed))
+		diff.Add("content", want.Content, textfile.Clip(observed))
 	case !trusted || pending != "":
-		d = textfile.Ineffective(s.bundle + " is not up to date")
+		diff = textfile.Ineffective(store.bundle + " is not up to date")
 	case unlinked:
-		d = textfile.Ineffective(debianLink(id) + " is missing")
-		d.Settle = relinkSettle
+		diff = textfile.Ineffective(debianLink(id) + " is missing")
+		diff.Settle = relinkSettle
 	default:
-		d = compareFile(s.anchor(id), f, wanted)
+		diff = compareFile(store.anchor(id), f, wanted)
 	}
 
-	return d, func() error {
+	return diff, func() error {
 		if err := write(wanted); err != nil {
 			return err
 		}
 
-		if trusted, err := s.trusts(block.Bytes); err != nil || trusted {
+		if trusted, err := store.trusts(block.Bytes); err != nil || trusted {
 			return err
 		}
 
 		return errors.Join(fmt.Errorf("%s left the certificate out of %s: it must be an authority, and not be distrusted",
-			s.update, s.bundle), write(f))
+			store.update, store.bundle), write(f))
 	}, cmp.Or(err, linkErr)
 }

@@ -50,8 +50,8 @@ func (cronCollection) Provider(context.Context) resource.Provider {
 	return p
 }
 
-// cronJob is the two places of an entry: a file in /etc/cron.d, and for BusyBox, which reads none, a marked line in the
-// user's table.
+// cronJob holds the two places where a cron entry can be: a file in /etc/cron.d, or a marked line in the user's crontab
+// for BusyBox, which does not read that directory.
 type cronJob struct {
 	user, mark string
 	file, line textfile.Part
@@ -96,7 +96,7 @@ func (k cron) Read(_ context.Context, id string) (resource.State, error) {
 	return resource.State{"present": f.Exists || len(lines) > 0}, err
 }
 
-// cronCommand returns a command as the shell gets it.
+// cronCommand returns a command as cron passes it to the shell.
 func cronCommand(text string) string { return strings.ReplaceAll(strings.TrimSpace(text), `\%`, "%") }
 
 func (j cronJob) content(a *collection.CronEntry) textfile.File {
@@ -114,8 +114,8 @@ func (j cronJob) content(a *collection.CronEntry) textfile.File {
 	return rootFile(text+singleSpaced(a.Schedule)+" "+j.user+" "+command+"\n", 0o600)
 }
 
-// exports returns a script for the user alone that sets variables, and the command that reads it. Without variables
-// there is neither.
+// exports returns a script that sets the variables and that only the job's user can read, and the shell command that
+// loads it. Both are empty if there are no variables.
 func (k cron) exports(
 	ctx context.Context, job cronJob, environment map[string]string,
 ) (f textfile.File, command string, err error) {
@@ -137,7 +137,8 @@ func (k cron) exports(
 	return f, ". " + job.variables.Path + "; ", err
 }
 
-// compareCronLine compares the schedule and the command of a line, if prefix is between them.
+// compareCronLine compares the schedule and the command in a crontab line with a. prefix is the text that is expected
+// between them. It reports no difference for a line of another form.
 func compareCronLine(a *collection.CronEntry, line, prefix string) (d resource.Diff) {
 	count := 5
 	if strings.HasPrefix(line, "@") {
@@ -207,44 +208,49 @@ func checkBusyboxLine(line string) error {
 	return nil
 }
 
-// Plan implements textfile.Kind. With a regular cron daemon, the entry is a file in /etc/cron.d. With BusyBox it is a
-// marked line in the user's crontab, plus a file for its variables. Writing one form removes the other.
-func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (resource.Diff, func() error, error) {
+// Plan implements textfile.Kind. It returns how a cron entry differs from its desired state, and a function that
+// removes the difference. With a regular cron daemon, the entry is a file in /etc/cron.d. With BusyBox it is a marked
+// line in the user's crontab, plus a file for its variables. Writing one form removes the other.
+func (k cron) Plan(ctx context.Context, id string, entry *collection.CronEntry) (resource.Diff, func() error, error) {
 	job := cronJobOf(id)
-	found, err := k.readFiles(job)
-	d := textfile.Presence(a.Ensure, found.file.Exists || len(found.lines) > 0)
-	if err != nil || a.Ensure == resource.Absent {
-		return d, func() error { return k.writeFiles(ctx, job, cronFiles{}) }, err
+	existing, err := k.readFiles(job)
+	diff := textfile.Presence(entry.Ensure, existing.file.Exists || len(existing.lines) > 0)
+	if err != nil || entry.Ensure == resource.Absent {
+		// Writing the zero cronFiles removes both forms.
+		return diff, func() error { return k.writeFiles(ctx, job, cronFiles{}) }, err
 	}
 
 	provider, err := detectCron()
 	switch provider.Name {
+	// No cron daemon is installed. Only the returned function fails, because in a dry run an earlier step may still
+	// install one.
 	case "":
 		return textfile.Ineffective(provider.Reason), func() error {
 			return errors.New(provider.Reason + ": add the package cron or cronie, or use a timer")
 		}, err
 	case busybox:
-		return k.planBusybox(ctx, job, a, found)
+		return k.planBusybox(ctx, job, entry, existing)
 	}
 
 	switch {
-	case !d.Empty():
-	case len(found.lines) > 0:
-		d = textfile.Ineffective(otherCron)
+	case !diff.Empty():
+	// This line is left from a time when the machine used BusyBox.
+	case len(existing.lines) > 0:
+		diff = textfile.Ineffective(otherCron)
 	default:
-		d = job.compareContent(a, found.file)
+		diff = job.compareContent(entry, existing.file)
 	}
 
-	if d.Empty() {
-		d, err = k.compareUser(ctx, job.user)
+	if diff.Empty() {
+		diff, err = k.compareUser(ctx, job.user)
 	}
 
-	return d, func() error {
+	return diff, func() error {
 		if err := k.checkUser(ctx, job.user); err != nil {
 			return err
 		}
 
-		return k.writeFiles(ctx, job, cronFiles{file: job.content(a)})
+		return k.writeFiles(ctx, job, cronFiles{file: job.content(entry)})
 	}, err
 }
 
@@ -254,32 +260,34 @@ const otherCron = "the entry was written for another kind of cron"
 // /etc/cron.d. The entry is a line in the user's crontab that ends with a marker comment, and that loads its variables
 // from a separate file. The returned function refuses a line that BusyBox would misread.
 func (k cron) planBusybox(
-	ctx context.Context, job cronJob, a *collection.CronEntry, found cronFiles,
+	ctx context.Context, job cronJob, entry *collection.CronEntry, found cronFiles,
 ) (resource.Diff, func() error, error) {
-	d := textfile.Presence(a.Ensure, found.file.Exists || len(found.lines) > 0)
-	a.Schedule = expandScheduleAlias(a.Schedule)
-	exports, prefix, err := k.exports(ctx, job, a.Environment)
+	diff := textfile.Presence(entry.Ensure, found.file.Exists || len(found.lines) > 0)
+	entry.Schedule = expandScheduleAlias(entry.Schedule)
+	exports, prefix, err := k.exports(ctx, job, entry.Environment)
 	if err != nil {
-		return d, nil, err
+		return diff, nil, err
 	}
 
-	line := singleSpaced(a.Schedule) + " " + prefix + cronCommand(a.Command)
+	line := singleSpaced(entry.Schedule) + " " + prefix + cronCommand(entry.Command)
 	switch {
-	case !d.Empty():
+	// The entry is missing altogether.
+	case !diff.Empty():
+	// Only the file in /etc/cron.d exists.
 	case len(found.lines) == 0:
-		d = textfile.Ineffective(otherCron)
+		diff = textfile.Ineffective(otherCron)
 	case !slices.Equal(found.lines, []string{line + job.mark}):
-		d = compareCronLine(a, strings.TrimSuffix(found.lines[0], job.mark), prefix)
-		if d.Empty() {
-			d = textfile.Ineffective(job.line.Path + " was changed")
+		diff = compareCronLine(entry, strings.TrimSuffix(found.lines[0], job.mark), prefix)
+		if diff.Empty() {
+			diff = textfile.Ineffective(job.line.Path + " was changed")
 		}
 	case string(found.variables.Data) != string(exports.Data) || found.variables.Attr != exports.Attr:
-		d = textfile.Ineffective(job.variables.Path + " was changed")
+		diff = textfile.Ineffective(job.variables.Path + " was changed")
 	default:
-		d, err = k.compareUser(ctx, job.user)
+		diff, err = k.compareUser(ctx, job.user)
 	}
 
-	return d, func() error {
+	return diff, func() error {
 		if err := k.checkUser(ctx, job.user); err != nil {
 			return err
 		}

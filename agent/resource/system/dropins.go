@@ -38,7 +38,7 @@ func timerTriggers(id string) []string {
 // findOverrides returns the timer's systemd drop-in files that override a setting which its attributes manage, such as
 // OnCalendar or ExecStart. Drop-ins with other settings are allowed, because an application may declare them.
 func findOverrides(id string) (names []string, err error) {
-	described := regexp.MustCompile(`(?m)^\s*(OnCalendar|On\w+Sec|Persistent|Unit|User|ExecStart)\s*=`)
+	managedSetting := regexp.MustCompile(`(?m)^\s*(OnCalendar|On\w+Sec|Persistent|Unit|User|ExecStart)\s*=`)
 	for _, dir := range dropInDirs(id) {
 		files, err := os.ReadDir(dir)
 		if ignoreMissing(err) != nil {
@@ -46,6 +46,7 @@ func findOverrides(id string) (names []string, err error) {
 		}
 
 		for _, f := range files {
+			// systemd ignores such files.
 			if !strings.HasSuffix(f.Name(), ".conf") || strings.HasPrefix(f.Name(), ".") {
 				continue
 			}
@@ -55,7 +56,7 @@ func findOverrides(id string) (names []string, err error) {
 				return nil, err
 			}
 
-			if described.Match(text) {
+			if managedSetting.Match(text) {
 				names = append(names, dir+f.Name())
 			}
 		}
@@ -64,7 +65,7 @@ func findOverrides(id string) (names []string, err error) {
 	return names, nil
 }
 
-// disableOverrides keeps what people have written, under names that systemd ignores.
+// disableOverrides renames drop-in files so that systemd ignores them. They are not deleted, because people wrote them.
 func disableOverrides(names []string) error {
 	for _, name := range names {
 		if err := moveAside(name + disabledSuffix); err != nil {
@@ -91,7 +92,7 @@ func moveAside(name string) error {
 	}
 }
 
-// Record adds the names of the drop-in files that Apply will disable.
+// Record extends textfile's Record with the names of the drop-in files that Apply will disable.
 func (c timerCollection) Record(
 	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
@@ -108,35 +109,36 @@ func (c timerCollection) Record(
 	return o, err
 }
 
-// Restore extends the generic Restore. Apply disabled overriding drop-in files by renaming them, so the plan also
+// Restore extends textfile's Restore, which plans to return a timer to its original state when no application declares
+// it any more. Apply disabled the systemd drop-in files that overrode the timer by renaming them, so the plan also
 // renames them back, unless the release is a purge.
 func (c timerCollection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	p, err := c.Collection.Restore(ctx, id, r)
+	plan, err := c.Collection.Restore(ctx, id, r)
 	if err != nil || r.Purge {
-		return p, err
+		return plan, err
 	}
 
 	var recorded []string
 	if err := r.Decode(&recorded); err != nil {
-		return p, err
+		return plan, err
 	}
 
 	disabled, err := findDisabled(recorded)
 	if err != nil || len(disabled) == 0 {
-		return p, err
+		return plan, err
 	}
 
-	finish := p.Do // it reloads systemd
+	finish := plan.Do // it reloads systemd
 	if finish == nil {
 		finish = c.machine.reloadSystemd
 	}
 
-	if p.Effect == resource.Stays {
-		p.Effect = resource.Restored
-		p.Detail = "its drop-in files"
+	if plan.Effect == resource.Stays {
+		plan.Effect = resource.Restored
+		plan.Detail = "its drop-in files"
 	}
 
-	p.Do = func(ctx context.Context) error {
+	plan.Do = func(ctx context.Context) error {
 		for _, name := range disabled {
 			if err := os.Rename(name+disabledSuffix, name); err != nil {
 				return err
@@ -146,7 +148,7 @@ func (c timerCollection) Restore(ctx context.Context, id string, r resource.Rele
 		return finish(ctx)
 	}
 
-	return p, nil
+	return plan, nil
 }
 
 // findDisabled filters names down to the drop-in files that now exist only with disabledSuffix.

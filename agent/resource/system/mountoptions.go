@@ -79,6 +79,7 @@ func contradictedOptions(a *collection.Mount, live *liveMount) map[string]string
 // resetOptions returns the options that a remount needs in order to reset settings which are in effect but no longer
 // declared. The kernel keeps such settings unless they are overridden explicitly. Each option is followed by a comma.
 func resetOptions(a *collection.Mount, live *liveMount) (options string) {
+	// For each type of file system, this maps an option to the option that restores its default.
 	defaults := map[string]map[string]string{
 		"proc":  {"hidepid": "hidepid=0", "gid": "gid=0"},
 		"tmpfs": {"size": "size=50%"},
@@ -92,10 +93,10 @@ func resetOptions(a *collection.Mount, live *liveMount) (options string) {
 	}[live.FSType]
 
 	declared := optionValues(a.Options)
-	found := optionValues(live.Options)
+	inEffect := optionValues(live.Options)
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
 		_, isDeclared := declared[name]
-		if _, isSet := found[name]; isSet && !isDeclared && !a.HasOption("bind") {
+		if _, isSet := inEffect[name]; isSet && !isDeclared && !a.HasOption("bind") {
 			options += defaults[name] + ","
 		}
 	}

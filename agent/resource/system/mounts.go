@@ -22,10 +22,11 @@ import (
 
 type mounts struct{ machine }
 
-// mountTriggers returns the mount point: the watch of a path also reports what is mounted there.
+// mountTriggers returns the mount point as a path to watch. Watching a path also reports when something is mounted
+// there.
 func mountTriggers(point string) []string { return []string{point} }
 
-// Record adds the mount point, so that the agent removes one that it has created.
+// Record extends textfile's Record with the mount point, so that the agent later removes it if Apply has created it.
 func (c mountCollection) Record(
 	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
@@ -107,35 +108,37 @@ func (k mounts) Read(_ context.Context, id string) (resource.State, error) {
 	return state, cmp.Or(fileErr, err)
 }
 
-// Plan implements textfile.Kind. It compares both the entry in /etc/fstab and what is mounted now. Unless "mounted" is
-// declared, the file system must be mounted, except that one which is mounted on demand may be in either state.
-func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resource.Diff, func() error, error) {
-	a.FSType = cmp.Or(a.FSType, "auto")
-	a.Options = cmp.Or(a.Options, "defaults")
+// Plan implements textfile.Kind. It compares both the entry in /etc/fstab and what is mounted now with the desired
+// state, and returns the difference and a function that removes it. Unless "mounted" is declared, the file system must
+// be mounted, except that one which is mounted on demand may be in either state.
+func (k mounts) Plan(ctx context.Context, id string, want *collection.Mount) (resource.Diff, func() error, error) {
+	want.FSType = cmp.Or(want.FSType, "auto")
+	want.Options = cmp.Or(want.Options, "defaults")
 	lines, fileErr := k.Lines(fstabPart(id))
 	live, err := mountedAt(id)
-	d := textfile.Presence(a.Ensure, live != nil || len(lines) > 0)
-	if err = cmp.Or(fileErr, err); err != nil || a.Ensure == resource.Absent {
-		return d, func() error { return k.Revert(ctx, id, "", func() error { return k.Set(ctx, fstabPart(id)) }) }, err
+	diff := textfile.Presence(want.Ensure, live != nil || len(lines) > 0)
+	if err = cmp.Or(fileErr, err); err != nil || want.Ensure == resource.Absent {
+		// Reverting to the empty state unmounts, and setting no lines deletes the entry in fstab.
+		return diff, func() error { return k.Revert(ctx, id, "", func() error { return k.Set(ctx, fstabPart(id)) }) }, err
 	}
 
-	fstabDiff := compareFstab(a, lines)
+	fstabDiff := compareFstab(want, lines)
 	rewrite := !fstabDiff.Empty()
-	mounted, err := shouldBeMounted(id, a, live != nil, rewrite)
+	wantMounted, err := shouldBeMounted(id, want, live != nil, rewrite)
 
 	// A missing resource is reported as just that, unless it is meant to be neither mounted nor in fstab.
-	if d.Empty() || (!mounted && !rewrite) {
-		d = fstabDiff
-		compare(&d, "mounted", mounted, live != nil)
+	if diff.Empty() || (!wantMounted && !rewrite) {
+		diff = fstabDiff
+		compare(&diff, "mounted", wantMounted, live != nil)
 	}
 
-	if mounted && live != nil {
-		err = k.compareLive(ctx, &d, a, live)
-	} else if mounted && !rewrite {
-		d.Settle = restOfBoot() // the boot may be about to mount it
+	if wantMounted && live != nil {
+		err = k.compareLive(ctx, &diff, want, live)
+	} else if wantMounted && !rewrite {
+		diff.Settle = restOfBoot() // the boot may be about to mount it
 	}
 
-	return d, func() error { return k.apply(ctx, id, a, mounted, rewrite) }, err
+	return diff, func() error { return k.apply(ctx, id, want, wantMounted, rewrite) }, err
 }
 
 // shouldBeMounted returns the declared value of "mounted", or else its default. rewrite says that the entry in fstab is
@@ -228,11 +231,13 @@ func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection
 	return err
 }
 
-// activate makes a the file system that is mounted at a.Path. It mounts it if nothing is there, remounts the same file
-// system with new options, or replaces a different one. It verifies the result, because with nofail mount(8) succeeds
-// even if the device is missing.
+// activate ensures that the file system described by a is the one mounted at a.Path. It mounts it if nothing is there,
+// remounts the same file system with new options, or replaces a different one. Mounting verifies the result, because
+// with nofail mount(8) succeeds even if the device is missing.
 func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 	live, err := mountedAt(a.Path)
+
+	// Refuse a device path that an unprivileged user could redirect.
 	if err == nil && path.IsAbs(a.Device) {
 		err = k.checkPath(a.Device)
 	}
@@ -339,6 +344,7 @@ func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (er
 	if err = k.checkPath(point); errors.Is(err, sys.ErrUnsafePath) {
 		err = k.mountElsewhere(ctx, a, func(source string) error { return k.Machine.Bind(source, point) })
 	} else if err == nil {
+		// A mount helper, such as one for FUSE, may leave a daemon running.
 		_, err = k.Run(ctx, sys.Command{
 			Argv:          []string{"mount", "-t", a.FSType, "-o", a.Options, "--", a.Device, point},
 			StartsDaemons: true,
@@ -416,6 +422,8 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 
 	argv := []string{"mount", "-o", options + resetOptions(a, live) + a.Options}
 	err := k.checkPath(a.Path)
+
+	// A user could redirect the path, so pass mount(8) an open descriptor, and keep it from calling a helper.
 	if errors.Is(err, sys.ErrUnsafePath) { // a helper would resolve the name of the descriptor
 		err = k.Machine.WithMountPoint(a.Path, func(pinned string) error {
 			return k.run(ctx, append(argv, "--no-canonicalize", "--internal-only", "--", live.Device, pinned)...)

@@ -156,20 +156,28 @@ func findMount(table, point string) (top *liveMount) {
 	var earlier []*liveMount
 	for line := range strings.Lines(table) {
 		before, after, _ := strings.Cut(line, " - ")
-		f := tableFields(before)
-		g := tableFields(after)
-		if len(f) < 6 || len(g) < 3 || g[0] == "autofs" {
+		mountFields := tableFields(before)
+		fsFields := tableFields(after)
+		if len(mountFields) < 6 || len(fsFields) < 3 || fsFields[0] == "autofs" {
 			continue
 		}
 
-		m := &liveMount{id: f[0], parent: f[1], number: f[2], root: f[3], flags: f[5]}
-		m.Mount = collection.Mount{
-			Path:    f[4],
-			FSType:  g[0],
-			Device:  g[1],
-			Options: f[5] + strings.TrimPrefix(","+g[2], ",rw"),
+		m := &liveMount{
+			id:     mountFields[0],
+			parent: mountFields[1],
+			number: mountFields[2],
+			root:   mountFields[3],
+			flags:  mountFields[5],
 		}
 
+		m.Mount = collection.Mount{
+			Path:    mountFields[4],
+			FSType:  fsFields[0],
+			Device:  fsFields[1],
+			Options: mountFields[5] + strings.TrimPrefix(","+fsFields[2], ",rw"),
+		}
+
+		// A later line is on top, unless it is the parent of the mount that was found so far.
 		if m.Path == point && (top == nil || top.parent != m.id) {
 			top = m
 			for _, other := range slices.Backward(earlier) {
@@ -186,7 +194,7 @@ func findMount(table, point string) (top *liveMount) {
 	return top
 }
 
-// attributes returns what would mount the same again.
+// attributes returns the declaration that would produce this mount.
 func (l *liveMount) attributes() *collection.Mount {
 	if l.bindOf != "" {
 		return &collection.Mount{Path: l.Path, Device: l.bindOf, FSType: "none", Options: "bind," + l.flags}
@@ -223,7 +231,8 @@ func (k mounts) sameDevice(ctx context.Context, a *collection.Mount, live *liveM
 	return path.Clean(wanted) == path.Clean(found) || wanted == live.image, cmp.Or(wantedErr, err)
 }
 
-// sameType allows for types that the kernel names differently, such as nfs4 for nfs.
+// sameType reports whether the mounted file system has the declared type. It allows for types that the kernel names
+// differently, such as nfs4 for nfs.
 func sameType(a *collection.Mount, live *liveMount) bool {
 	return a.FSType == "auto" || a.HasOption("bind") || strings.HasPrefix(live.FSType, a.FSType) ||
 		strings.HasPrefix(live.FSType, "fuse")
@@ -232,6 +241,8 @@ func sameType(a *collection.Mount, live *liveMount) bool {
 // optionsInEffect returns the declared options, with each one that the kernel contradicts replaced by the kernel's
 // value. It compares only options that the kernel reports reliably. The others are kept, so that adopting the drift
 // does not remove options such as nofail from fstab.
+//
+// The result equals a.Options if the mount is as declared. Adopting drift makes the observed value the desired one.
 func optionsInEffect(a *collection.Mount, live *liveMount) string {
 	options := strings.Split(a.Options, ",")
 	replace := func(declared, found string) {
@@ -273,15 +284,16 @@ func optionsInEffect(a *collection.Mount, live *liveMount) string {
 		}
 	}
 
+	// The kernel rounds the size of a tmpfs to pages, and may print it in another unit.
 	wanted := sizeInPages(a.Options)
 	found := sizeInPages(live.Options)
 	if live.FSType == "tmpfs" && wanted != 0 && found != 0 && wanted != found {
 		replace("size", "size="+sizeOption(live.Options))
 	}
 
-	other := contradictedOptions(a, live)
-	for _, name := range slices.Sorted(maps.Keys(other)) {
-		replace(name, name+"="+other[name])
+	contradicted := contradictedOptions(a, live)
+	for _, name := range slices.Sorted(maps.Keys(contradicted)) {
+		replace(name, name+"="+contradicted[name])
 	}
 
 	return strings.Join(options, ",")

@@ -52,8 +52,9 @@ func (k sudoers) policy() (lines []string, include int, err error) {
 	}), err
 }
 
-// Verify checks the rules alone. Those that include files wait for verifyTogether: an earlier step may write these, and
-// in a dry run visudo would quote any file.
+// Verify implements textfile.Verifier by running visudo on the rules alone. Rules that include other files are left to
+// verifyTogether, because an earlier step may write those files, and because visudo's errors would let a dry run read
+// any file.
 func (k sudoers) Verify(ctx context.Context, a *collection.Sudoers) error {
 	if a.Ensure == resource.Absent || strings.Contains(a.Content, "@include") || strings.Contains(a.Content, "#include") {
 		return nil
@@ -86,6 +87,8 @@ func (k sudoers) verifyTogether(ctx context.Context, name, candidate string) err
 	}
 
 	lines[include] = ""
+
+	// sudo reads the files in sorted order. name may not exist yet, so it is added.
 	for _, other := range slices.Compact(slices.Sorted(slices.Values(append(names, name)))) {
 		file := candidate
 		if other != name {

@@ -53,8 +53,8 @@ func sysctlParts(key string) (own, last textfile.Part) {
 
 func singleSpaced(text string) string { return strings.Join(strings.Fields(text), " ") }
 
-// sameValue compares values as the kernel reads them: numbers have any base, and writing a few of several leaves the
-// others.
+// sameValue reports whether two values mean the same to the kernel. A wanted number may have any base. If wanted has
+// fewer numbers than observed, only those are compared, because the kernel keeps the rest.
 func sameValue(wanted, observed string) bool {
 	w := strings.Fields(wanted)
 	o := strings.Fields(observed)
@@ -138,36 +138,40 @@ func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (reso
 // /etc/sysctl.conf, and with the running kernel. The returned function sets the kernel's value first, so that a
 // rejected value is never stored.
 func (k sysctl) plan(
-	ctx context.Context, id string, a *collection.Sysctl,
-) (d resource.Diff, apply func() error, err error) {
+	ctx context.Context, id string, want *collection.Sysctl,
+) (diff resource.Diff, apply func() error, err error) {
+	// own selects the key's lines in the agent's file, and last its lines in /etc/sysctl.conf, which is read last.
 	own, last := sysctlParts(id)
 	ownLines, ownErr := k.Lines(own)
 	lastLines, lastErr := k.Lines(last)
 	live, err := k.Current(ctx, id)
-	if err = cmp.Or(ownErr, lastErr, err); err != nil || a.Ensure == resource.Absent {
-		return textfile.Presence(a.Ensure, len(ownLines)+len(lastLines) > 0), func() error {
+	if err = cmp.Or(ownErr, lastErr, err); err != nil || want.Ensure == resource.Absent {
+		// Setting no lines removes the key from both files. The running kernel keeps its value.
+		return textfile.Presence(want.Ensure, len(ownLines)+len(lastLines) > 0), func() error {
 			return errors.Join(k.Set(ctx, own), k.Set(ctx, last))
 		}, err
 	}
 
-	value := strings.TrimSpace(*a.Value)
-	d, overridden := compareStored(a, ownLines, lastLines)
-	stale := trueByDefault(a.Apply) && (live == "" || !sameValue(value, live))
-	if stale && live == "" {
-		d = textfile.Ineffective("the kernel has no such parameter")
-		d.Settle = restOfBoot() // its module may not be loaded yet
-	} else if stale {
-		d.Add("value", *a.Value, singleSpaced(live))
+	value := strings.TrimSpace(*want.Value)
+	diff, overridden := compareStored(want, ownLines, lastLines)
+
+	// live is empty if the kernel lacks the key.
+	kernelDiffers := trueByDefault(want.Apply) && (live == "" || !sameValue(value, live))
+	if kernelDiffers && live == "" {
+		diff = textfile.Ineffective("the kernel has no such parameter")
+		diff.Settle = restOfBoot() // its module may not be loaded yet
+	} else if kernelDiffers {
+		diff.Add("value", *want.Value, singleSpaced(live))
 	}
 
-	return d, func() error {
-		if stale {
+	return diff, func() error {
+		if kernelDiffers {
 			if err := k.setLive(ctx, id, value, live); err != nil {
 				return err
 			}
 		}
 
-		return k.store(ctx, id, a, overridden)
+		return k.store(ctx, id, want, overridden)
 	}, nil
 }
 

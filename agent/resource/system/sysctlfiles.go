@@ -29,6 +29,8 @@ func parseAssignment(line string) (key, value string) {
 // order in which they are read. It omits the two files that the agent edits, and links to them.
 func listOtherSysctlFiles(after string) (names []string, err error) {
 	byBase := map[string]string{}
+
+	// Go from the lowest precedence to the highest, so that a file replaces the ones that it hides.
 	for _, dir := range slices.Backward(sysctlDirs()) {
 		files, err := os.ReadDir(dir)
 		if ignoreMissing(err) != nil {
@@ -61,6 +63,7 @@ func listOtherSysctlFiles(after string) (names []string, err error) {
 func findOverride(id string, a *collection.Sysctl) (file string, err error) {
 	switch {
 	case a.Ensure == "absent":
+		// The empty name sorts first, so this visits all files.
 		err = visitAssignments("", func(name, key, _ string) {
 			// A key may be a pattern. An invalid pattern is ignored, as it is at boot.
 			if matches, _ := path.Match(sysctlPath(key), sysctlPath(id)); matches {
@@ -71,6 +74,7 @@ func findOverride(id string, a *collection.Sysctl) (file string, err error) {
 		err = visitAssignments(path.Base(ownSysctlFile), func(name, key, value string) {
 			switch {
 			case key != id:
+			// A later file restores the declared value, so earlier ones do not matter.
 			case sameValue(*a.Value, value):
 				file = ""
 			default:

@@ -19,6 +19,9 @@ import (
 
 // New returns the package's collections, which edit files through e. The timers collection uses units to watch systemd
 // units by name.
+//
+// WholeMachine makes a collection unavailable to an agent that is confined to a directory. Access marks resources that
+// can grant access, Permanent those that cannot be absent, and Triggers lists additional paths to watch.
 func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
 	m := machine{e}
 	return []resource.Collection{
@@ -72,7 +75,8 @@ type (
 	}
 )
 
-// machine is never confined, so that paths which only root controls can be read with package os.
+// machine is the editor of an agent that is not confined to a directory. Paths that only root controls can therefore be
+// read directly with package os.
 type machine struct{ *textfile.Editor }
 
 func (m machine) run(ctx context.Context, argv ...string) error {
@@ -92,7 +96,8 @@ func (m machine) checkUser(ctx context.Context, name string) error {
 	return err
 }
 
-// compareUser returns a difference if the user of a job is gone. A directory service may start after the agent.
+// compareUser returns a difference if the user of a job does not exist. Shortly after a boot that is not yet drift,
+// because a directory service may start after the agent.
 func (m machine) compareUser(ctx context.Context, name string) (d resource.Diff, err error) {
 	if name == "" || name == "root" {
 		return d, nil

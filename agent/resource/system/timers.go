@@ -39,7 +39,8 @@ type timers struct {
 
 func timerUnit(id string) string { return "muster-" + fileName(id) + ".timer" }
 
-// serviceUnit has a longer prefix: a timer "agent" must not replace muster-agent.service.
+// serviceUnit returns the name of a timer's service. Its prefix is longer than the timer's, so that a timer named
+// "agent" cannot replace muster-agent.service.
 func serviceUnit(id string) string { return "muster-timer-" + fileName(id) + ".service" }
 
 func timerParts(id string) []textfile.Part {
@@ -75,6 +76,7 @@ func unquoteWords(text string) (words []string) {
 func timerFiles(id string, a *collection.Timer) (files []textfile.File, description string) {
 	var command []string
 	for _, word := range a.Command {
+		// systemd would expand a single $ as a variable.
 		command = append(command, quoteWord(strings.ReplaceAll(word, "$", "$$")))
 	}
 
@@ -98,6 +100,7 @@ func timerFiles(id string, a *collection.Timer) (files []textfile.File, descript
 		bootLink:        {},
 	}
 
+	// This is the link that systemctl enable would make. Without it, the zero File stands for no link.
 	if trueByDefault(a.Enabled) {
 		files[bootLink] = textfile.Link(unitDir + timerUnit(id))
 	}
@@ -124,6 +127,8 @@ func compareUnits(a *collection.Timer, text, variables string) (d resource.Diff)
 	compare(&d, "calendar", a.Calendar, values["OnCalendar"])
 	compare(&d, "user", cmp.Or(a.User, "root"), cmp.Or(values["User"], "root"))
 	compare(&d, "persistent", a.Persistent, slices.Contains([]string{"true", "yes", "on", "1"}, values["Persistent"]))
+
+	// Undo the quoting that timerFiles applies.
 	if command := unquoteWords(strings.ReplaceAll(values["ExecStart"], "$$", "$")); !slices.Equal(command, a.Command) {
 		d.Add("command", a.Command, command)
 	}
@@ -149,7 +154,8 @@ func (k timers) Parts(_ context.Context, id string, _ *collection.Timer) ([]text
 	return timerParts(id), nil
 }
 
-// status returns the description of a started timer or else "", and whether a job waits to change that.
+// status returns the timer's Description= if it is active, and otherwise "". changing reports whether systemd has a job
+// queued for it.
 func (k timers) status(ctx context.Context, id string) (started string, changing bool, err error) {
 	if booted, err := exists(systemdDir); !booted {
 		return "", false, err
@@ -174,6 +180,7 @@ func (k timers) status(ctx context.Context, id string) (started string, changing
 	return started, values["Job"] != "" && values["Job"] != "0", err
 }
 
+// Current implements textfile.Live. It returns the timer's Description= if it is active, and otherwise "".
 func (k timers) Current(ctx context.Context, id string) (string, error) {
 	started, _, err := k.status(ctx, id)
 	return started, err
@@ -250,43 +257,47 @@ func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
 	return err
 }
 
-// Plan implements textfile.Kind. It compares the timer's files, and whether systemd is running the current version of
-// the timer.
+// Plan implements textfile.Kind. It returns how a systemd timer differs from its desired state, and a function that
+// removes the difference. It compares the timer's files, and whether systemd is running the current version of the
+// timer. Drop-in files that override its settings, and a missing user, are differences too.
 func (k timers) Plan(
-	ctx context.Context, id string, a *collection.Timer,
-) (d resource.Diff, apply func() error, err error) {
+	ctx context.Context, id string, want *collection.Timer,
+) (diff resource.Diff, apply func() error, err error) {
 	parts := timerParts(id)
-	found := make([]textfile.File, len(parts))
+	files := make([]textfile.File, len(parts))
 	for i, p := range parts {
-		if found[i], err = k.Get(p); err != nil {
-			return d, nil, err
+		if files[i], err = k.Get(p); err != nil {
+			return diff, nil, err
 		}
 	}
 
-	started, changing, err := k.status(ctx, id)
+	// runningVersion is the Description= of the active timer, which contains a digest of its units. It is empty if the
+	// timer is stopped.
+	runningVersion, changing, err := k.status(ctx, id)
 	if err != nil {
-		return d, nil, err
+		return diff, nil, err
 	}
 
 	var overrides []string
-	if a.Ensure == resource.Absent {
-		hasFiles := slices.ContainsFunc(found, func(f textfile.File) bool { return f.Exists })
-		d = textfile.Presence(a.Ensure, started != "" || hasFiles)
+	if want.Ensure == resource.Absent {
+		hasFiles := slices.ContainsFunc(files, func(f textfile.File) bool { return f.Exists })
+		diff = textfile.Presence(want.Ensure, runningVersion != "" || hasFiles)
 	} else {
-		d = compareTimer(id, a, found, started)
+		diff = compareTimer(id, want, files, runningVersion)
 		overrides, err = findOverrides(id)
-		if d.Empty() && len(overrides) > 0 {
-			d = textfile.Ineffective(overrides[0] + " overrides the description")
-		} else if d.Empty() && err == nil {
-			d, err = k.compareUser(ctx, a.User)
+		if diff.Empty() && len(overrides) > 0 {
+			diff = textfile.Ineffective(overrides[0] + " overrides the description")
+		} else if diff.Empty() && err == nil {
+			diff, err = k.compareUser(ctx, want.User)
 		}
 	}
 
+	// systemd is about to start or stop the timer, so the difference is not drift yet.
 	if changing {
-		d.Settle = timerSettle
+		diff.Settle = timerSettle
 	}
 
-	return d, func() error { return k.apply(ctx, id, a, overrides) }, err
+	return diff, func() error { return k.apply(ctx, id, want, overrides) }, err
 }
 
 // apply stops the timer, writes or deletes its files, disables the drop-in files overrides, and starts the timer again

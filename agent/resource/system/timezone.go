@@ -28,7 +28,8 @@ func (k timezone) Parts(context.Context, string, *collection.Timezone) ([]textfi
 	return []textfile.Part{{Path: localtime}, valuePart(zoneName)}, nil
 }
 
-// zoneOf returns the zone that /etc/localtime names. A copy names none.
+// zoneOf returns the zone to which f, the file /etc/localtime, links. It returns "UTC" if the file is missing, and ""
+// if it is a copy.
 func zoneOf(f textfile.File) string {
 	if !f.Exists {
 		return "UTC"
@@ -49,30 +50,32 @@ func (k timezone) Plan(
 	ctx context.Context, _ string, a *collection.Timezone,
 ) (d resource.Diff, apply func() error, err error) {
 	current, linkErr := k.Get(textfile.Part{Path: localtime})
-	named, nameErr := k.value(zoneName)
+	debianZone, nameErr := k.value(zoneName)
+
+	// rules is the content of the zone's file. names has the zone and, for an alias, the zone that it stands for.
 	rules, names, zoneErr := readZone(a.Zone)
 	if err := cmp.Or(linkErr, nameErr, zoneErr); err != nil {
 		return d, nil, err
 	}
 
-	if named != "" && !slices.Contains(names, named) {
-		d.Add("zone", a.Zone, named)
+	if debianZone != "" && !slices.Contains(names, debianZone) {
+		d.Add("zone", a.Zone, debianZone)
 	}
 
-	known := rules != nil
-	active := slices.Contains(names, zoneOf(current)) || (known && bytes.Equal(current.Data, rules))
-	if !active {
+	zoneExists := rules != nil
+	isActive := slices.Contains(names, zoneOf(current)) || (zoneExists && bytes.Equal(current.Data, rules))
+	if !isActive {
 		d.Add("zone", a.Zone, zoneOf(current))
-	} else if !known && current.Exists {
+	} else if !zoneExists && current.Exists {
 		d = textfile.Ineffective(zoneDir + a.Zone + " is missing")
 	}
 
 	return d, func() error {
-		if !known {
+		if !zoneExists {
 			return fmt.Errorf("%s has no zone %s: check its name, or install the package tzdata", zoneDir, a.Zone)
 		}
 
-		return k.write(ctx, a.Zone, !active, named != "")
+		return k.write(ctx, a.Zone, !isActive, debianZone != "")
 	}, nil
 }
 

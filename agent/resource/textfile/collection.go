@@ -35,8 +35,8 @@ type Live interface {
 	Revert(ctx context.Context, id, state string, restoreFiles func() error) error
 }
 
-// Verifier is a Kind that can ask a tool about attributes without changing anything. Dry runs and Apply do; Check does
-// not.
+// Verifier is a Kind that can have a tool validate its attributes without changing anything. Dry runs and Apply call
+// Verify, but Check does not.
 type Verifier[A collection.Attributes] interface {
 	Verify(ctx context.Context, a A) error
 }
@@ -203,8 +203,8 @@ func (c *Collection[A]) Apply(ctx context.Context, id string, want json.RawMessa
 	return d, nil
 }
 
-// record is a resource as it was found. It is stored as a copy, which the agent renews until the resource's step
-// begins.
+// record is a resource as the agent found it. It is stored in resource.Copies, and the agent renews it until the step
+// that changes the resource begins.
 type record[A collection.Attributes] struct {
 	Want  A                 `json:"want"`
 	Parts map[int]savedPart `json:"parts"`
@@ -219,51 +219,55 @@ func (c *Collection[A]) current(ctx context.Context, id string) (string, error) 
 	return "", nil
 }
 
-// Record implements resource.Restorer. It stores the attributes, each of the resource's parts as it is now, and the
-// live state as one copy. For a shared file it stores only the resource's own lines, so that a release preserves other
-// people's edits.
+// Record implements resource.Restorer. It saves the resource as it is before the agent changes it, so that Restore can
+// bring that back. It stores one copy with the attributes, each of the resource's parts (its lines in a file, or a
+// whole file), and any state outside files, such as a kernel parameter. For a shared file it stores only the resource's
+// own lines, so that restoring preserves other people's edits.
 func (c *Collection[A]) Record(
 	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
-) (o resource.Original, err error) {
+) (original resource.Original, err error) {
 	a, err := c.decode(id, want)
 	if err != nil {
-		return o, err
+		return original, err
 	}
 
 	parts, err := c.kind.Parts(ctx, id, a)
 	if err != nil {
-		return o, err
+		return original, err
 	}
 
-	r := record[A]{Want: a, Parts: map[int]savedPart{}}
-	for i, p := range parts {
-		f, err := c.editor.Get(p)
+	saved := record[A]{Want: a, Parts: map[int]savedPart{}}
+	for i, part := range parts {
+		f, err := c.editor.Get(part)
 		if err != nil {
-			return o, err
+			return original, err
 		}
 
-		if r.Parts[i], err = p.save(f); err != nil {
-			return o, err
+		if saved.Parts[i], err = part.save(f); err != nil {
+			return original, err
 		}
 
-		o.Exists = o.Exists || p.existed(r.Parts[i])
+		original.Exists = original.Exists || part.existed(saved.Parts[i])
+
+		// The first part is the resource's main file. Apply creates its directory if that is missing.
 		if i == 0 {
-			o.Dir = path.Dir(p.Path)
+			original.Dir = path.Dir(part.Path)
 		}
 	}
 
-	if r.Live, err = c.current(ctx, id); err != nil {
-		return o, err
+	if saved.Live, err = c.current(ctx, id); err != nil {
+		return original, err
 	}
 
-	data, err := json.Marshal(r)
+	data, err := json.Marshal(saved)
 	if err == nil {
-		o.Copy, err = copies.Keep(bytes.NewReader(data))
+		original.Copy, err = copies.Keep(bytes.NewReader(data))
 	}
 
-	return o, err
+	return original, err
 }
 
+// load returns the record that Record stored. If there is none, it returns an empty record.
 func (c *Collection[A]) load(release resource.Release) (r record[A], err error) {
 	r.Want = c.newAttributes() // a purge may have no record
 	if err := c.checkAvailable(); err != nil || release.Copy == "" {
@@ -279,22 +283,29 @@ func (c *Collection[A]) load(release resource.Release) (r record[A], err error) 
 	return r, err
 }
 
-// Restore implements resource.Restorer. It plans to return each part, and the live state if there is one, to what
-// Record saved. A purge removes the parts instead, unless the resource is Permanent.
+// Restore implements resource.Restorer. The agent calls it when no application declares the resource any more. It plans
+// to return each part (the resource's lines in a file, or a whole file) to what Record saved, and likewise any live
+// state outside files, such as a kernel parameter. A purge removes the parts instead, unless the resource is Permanent,
+// which means that it cannot be absent.
 func (c *Collection[A]) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
-	r, err := c.load(release)
+	saved, err := c.load(release)
+
+	// An empty Copy means that nothing was recorded. A permanent resource, such as the hostname, then has no value to
+	// return to.
 	if err != nil || (release.Copy == "" && c.options.Permanent) {
 		return resource.Unchanged(), err
 	}
 
-	parts, err := c.kind.Parts(ctx, id, r.Want)
+	parts, err := c.kind.Parts(ctx, id, saved.Want)
 	if err != nil {
 		return resource.Plan{}, err
 	}
 
 	purge := release.Purge && !c.options.Permanent
+
+	// The empty live state means off: unmounted or stopped, for example.
 	if purge {
-		r.Live = ""
+		saved.Live = ""
 	}
 
 	current, err := c.current(ctx, id)
@@ -303,39 +314,44 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 	}
 
 	restorations := make([]restoration, len(parts))
-	for i, p := range parts {
-		if restorations[i], err = c.planPart(p, r, r.Parts[i], release); err != nil {
+	for i, part := range parts {
+		if restorations[i], err = c.planPart(part, saved, saved.Parts[i], release); err != nil {
 			return resource.Plan{}, err
 		}
 	}
 
 	do := func(ctx context.Context) error {
+		// The kind decides whether its files or its live state change first.
 		if live, ok := c.kind.(Live); ok {
-			return live.Revert(ctx, id, r.Live, func() error { return c.editor.restore(ctx, restorations) })
+			return live.Revert(ctx, id, saved.Live, func() error { return c.editor.restore(ctx, restorations) })
 		}
 
 		return c.editor.restore(ctx, restorations)
 	}
 
-	existed := !purge && (release.Exists || r.Live != "" || c.options.Permanent)
-	return planRelease(restorations, current != r.Live, existed, do), nil
+	existed := !purge && (release.Exists || saved.Live != "" || c.options.Permanent)
+	return planRelease(restorations, current != saved.Live, existed, do), nil
 }
 
-// planRelease summarizes the restorations of a resource's parts as a plan that runs do. existed says that the resource
-// returns to an earlier state instead of going away.
+// planRelease summarizes the restorations of a resource's parts (its lines in a file, or a whole file) as a plan that
+// runs do. liveDiffers says that state outside files has to change too. existed says that the resource returns to an
+// earlier state instead of going away.
 func planRelease(all []restoration, liveDiffers, existed bool, do func(context.Context) error) resource.Plan {
 	var deleted []string
 	differs := liveDiffers
 	revoked := false
-	for _, one := range all {
-		differs = differs || !one.after.equal(one.before)
-		revoked = revoked || one.revoked
-		if one.before.Exists && !one.after.Exists && !one.Private {
-			deleted = append(deleted, one.Path)
+	for _, part := range all {
+		differs = differs || !part.after.equal(part.before)
+		revoked = revoked || part.revoked
+
+		// Private files are the agent's own notes, and are not reported.
+		if part.before.Exists && !part.after.Exists && !part.Private {
+			deleted = append(deleted, part.Path)
 		}
 	}
 
 	switch {
+	// revoked means that some original lines stay removed, because restoring them would grant access again.
 	case revoked && differs:
 		return resource.Plan{Effect: resource.Restored, Detail: "except for what it has revoked", Files: deleted, Do: do}
 	case revoked:
@@ -351,7 +367,7 @@ func planRelease(all []restoration, liveDiffers, existed bool, do func(context.C
 	return resource.Plan{Effect: resource.Missing}
 }
 
-// restoration is the release of one part.
+// restoration describes how one part is restored: the saved part, and the file before and after.
 type restoration struct {
 	Part
 	saved         savedPart
@@ -361,28 +377,31 @@ type restoration struct {
 	revoked       bool // some of the original does not return
 }
 
-// planPart computes the file that results from releasing one part, without writing it. Normally the part returns to
-// saved. A purge removes it instead. If an edit dropped a resource that controls access, lines that were revoked are
-// not restored.
+// planPart computes the file that results from releasing one part (a resource's lines in a file, or a whole file),
+// without writing it. Normally the part returns to saved, which is its state before the agent managed it. A purge
+// removes it instead. If an edit dropped a resource that controls access, lines that were revoked are not restored.
 func (c *Collection[A]) planPart(
 	p Part, r record[A], saved savedPart, release resource.Release,
-) (one restoration, err error) {
-	one.Part = p
-	one.missing = saved
-	if one.before, err = c.editor.Get(p); err != nil {
-		return one, err
+) (result restoration, err error) {
+	result.Part = p
+
+	// missing tells noteCreated whether the agent created the file or the section heading.
+	result.missing = saved
+	if result.before, err = c.editor.Get(p); err != nil {
+		return result, err
 	}
 
 	switch {
 	case release.Undo: // the change that is undone may have deleted the file or the heading
-		one.missing, err = p.save(one.before)
+		result.missing, err = p.save(result.before)
 	case release.Purge && !c.options.Permanent:
+		// Restoring a record without lines removes the part. A shared file that existed before stays.
 		saved = savedPart{File: File{Exists: p.Select != nil && saved.File.Exists}, Heading: saved.Heading}
-		one.missing.File.Exists = saved.File.Exists || release.Copy == ""
+		result.missing.File.Exists = saved.File.Exists || release.Copy == ""
 	case release.Dropped && (p.Revokes || (c.options.Access && isAbsent(release.Applied, r.Want))):
 		old := saved
-		saved, err = p.withoutRevoked(one.before, saved)
-		one.revoked = len(saved.Lines) < len(old.Lines) || saved.File.Exists != old.File.Exists
+		saved, err = p.withoutRevoked(result.before, saved)
+		result.revoked = len(saved.Lines) < len(old.Lines) || saved.File.Exists != old.File.Exists
 	}
 
 	// If a resource that was released earlier created the file or the heading, this one has to clean it up.
@@ -393,14 +412,17 @@ func (c *Collection[A]) planPart(
 	}
 
 	if err != nil {
-		return one, err
+		return result, err
 	}
 
-	one.saved = saved
-	p.Disposable = p.Disposable || (release.Undo && !one.before.Exists)
-	one.recreates = p.Disposable
-	one.after, err = p.restore(one.before, saved)
-	return one, err
+	result.saved = saved
+
+	// A missing shared file is normally not recreated. An undo does recreate it, because the undone change may have
+	// deleted it.
+	p.Disposable = p.Disposable || (release.Undo && !result.before.Exists)
+	result.recreates = p.Disposable
+	result.after, err = p.restore(result.before, saved)
+	return result, err
 }
 
 // isAbsent reports whether a resource was last declared absent. applied is nil if the resource is no longer watched,

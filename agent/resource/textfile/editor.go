@@ -37,11 +37,12 @@ type Part struct {
 	Moves bool
 	// Remainder returns what an edit leaves of a line that the part shares with others. It may be nil.
 	Remainder func(line string) string
-	// Validate, unless it is nil, must accept a file with the new content. candidate is its path for programs.
+	// Validate, unless it is nil, must accept the new content before it is written. candidate is the path of a temporary
+	// file with that content.
 	Validate func(ctx context.Context, candidate string) error
 	// Perm is the mode of a new file; 0 means 0644.
 	Perm uint32
-	// Owner, unless it is nil, gets a new file.
+	// Owner, unless it is nil, is the owner of a new file.
 	Owner *sys.User
 	// Disposable says that the file is deleted with its last line, and created again when lines are restored.
 	Disposable bool
@@ -107,64 +108,70 @@ type location struct {
 
 // locate returns where the file of a part is, and its metadata, which is nil if the file is missing. If the part is
 // some lines of the file, locate follows a symbolic link, so that an edit changes the target and keeps the link.
-func (e *Editor) locate(p Part) (at location, info *sys.Info, err error) {
-	at = location{e.Machine, p.Path}
+//
+// A private part is one of the agent's own notes, and is located in its notes directory.
+func (e *Editor) locate(p Part) (loc location, info *sys.Info, err error) {
+	loc = location{e.Machine, p.Path}
 	if p.Private {
-		at = location{e.host, path.Join(e.notes, p.Path)}
+		loc = location{e.host, path.Join(e.notes, p.Path)}
 	}
 
-	if err := sys.CheckPath(at.name); err != nil {
-		return at, nil, err
+	if err := sys.CheckPath(loc.name); err != nil {
+		return loc, nil, err
 	}
 
-	found, err := at.m.Lstat(at.name)
+	stat, err := loc.m.Lstat(loc.name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return at, nil, nil
+		return loc, nil, nil
 	}
 
-	if err != nil || found.Type != fs.ModeSymlink || p.Select == nil {
-		return at, &found, err
+	if err != nil || stat.Type != fs.ModeSymlink || p.Select == nil {
+		return loc, &stat, err
 	}
 
-	f, real, err := at.m.OpenContent(at.name)
+	f, real, err := loc.m.OpenContent(loc.name)
 	if err != nil {
-		return at, nil, fmt.Errorf("follow the link: %w", err)
+		return loc, nil, fmt.Errorf("follow the link: %w", err)
 	}
 	defer f.Close()
 
-	at.name = path.Join("/", strings.TrimPrefix(real, at.m.HostPath("/")))
-	found, err = at.m.Lstat(at.name)
-	return at, &found, err
+	// real is a path on the host. Make it relative to the machine's root directory again.
+	loc.name = path.Join("/", strings.TrimPrefix(real, loc.m.HostPath("/")))
+	stat, err = loc.m.Lstat(loc.name)
+	return loc, &stat, err
 }
 
 // read returns the whole file of a part and its location. A missing file is the zero File. Special files and files
 // larger than maxSize are errors.
+//
+// The link itself is returned if the part is a whole file (p.Select is nil) and a link is at its path.
 func (e *Editor) read(p Part) (File, location, error) {
-	at, info, err := e.locate(p)
+	loc, info, err := e.locate(p)
 	switch {
 	case err != nil || info == nil:
-		return File{}, at, err
+		return File{}, loc, err
 	case info.Type == fs.ModeSymlink && p.Select == nil:
-		target, _, err := at.m.Readlink(at.name)
-		return Link(target), at, err
+		target, _, err := loc.m.Readlink(loc.name)
+		return Link(target), loc, err
 	case info.Type != 0:
-		return File{}, at, fmt.Errorf("%s %w", p.Path, sys.ErrNotRegular)
+		return File{}, loc, fmt.Errorf("%s %w", p.Path, sys.ErrNotRegular)
 	}
 
-	f, err := at.m.Open(at.name)
+	f, err := loc.m.Open(loc.name)
 	if err != nil {
-		return File{}, at, err
+		return File{}, loc, err
 	}
 	defer f.Close()
 
 	// Stat the open file, so that owner and content belong together even if the file was just replaced.
 	opened, err := sys.Stat(f)
 	if err != nil {
-		return File{}, at, err
+		return File{}, loc, err
 	}
 
 	var data []byte
 	if opened.Size <= maxSize {
+		// The extra byte detects a file that has grown beyond the limit since Stat.
 		data, err = io.ReadAll(io.LimitReader(f, maxSize+1))
 	}
 
@@ -176,7 +183,7 @@ func (e *Editor) read(p Part) (File, location, error) {
 		Exists: true,
 		Data:   data,
 		Attr:   sys.Attr{Perm: opened.Perm, UID: int(opened.UID), GID: int(opened.GID)},
-	}, at, err
+	}, loc, err
 }
 
 // Get returns the whole file of a part.
@@ -202,26 +209,27 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 	}
 
 	for range 3 {
+		// What another program writes to the old file after we replace it would be lost.
 		if err := e.waitUntilClosed(ctx, p); err != nil {
 			return err
 		}
 
-		old, at, err := e.read(p)
+		old, loc, err := e.read(p)
 		if err != nil {
 			return err
 		}
 
-		f, err := change(old)
+		updated, err := change(old)
 		switch {
-		case err != nil || f.equal(old):
+		case err != nil || updated.equal(old):
 			return err
-		case !f.Exists:
-			return at.m.Remove(at.name)
+		case !updated.Exists:
+			return loc.m.Remove(loc.name)
 		case p.Validate == nil:
-			return at.write(f, !old.Exists)
+			return loc.write(updated, !old.Exists)
 		}
 
-		if err := e.WithCandidate(ctx, at.name, f.Data, p.Validate); err != nil {
+		if err := e.WithCandidate(ctx, loc.name, updated.Data, p.Validate); err != nil {
 			return fmt.Errorf("%s was not changed: %w", p.Path, err)
 		}
 
@@ -229,10 +237,10 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 			return err
 		}
 
-		if now, err := e.Get(p); err != nil {
+		if current, err := e.Get(p); err != nil {
 			return err
-		} else if now.equal(old) {
-			return at.write(f, !old.Exists)
+		} else if current.equal(old) {
+			return loc.write(updated, !old.Exists)
 		}
 	}
 
@@ -269,24 +277,25 @@ func (e *Editor) WithCandidate(
 ) error {
 	dir := path.Dir(name)
 	base := ".muster-check-" + path.Base(name)
-	at := location{e.Machine, path.Join(dir, base)}
+	loc := location{e.Machine, path.Join(dir, base)}
 	_, err := e.Machine.Lstat(dir)
 	if err == nil {
 		err = e.Machine.CheckProtected(dir)
 	}
 
 	if errors.Is(err, sys.ErrUnsafePath) || errors.Is(err, fs.ErrNotExist) {
-		at = location{e.host, path.Join(e.notes, base)}
+		loc = location{e.host, path.Join(e.notes, base)}
 	} else if err != nil {
 		return err
 	}
 
-	if err := at.write(Regular(string(content), 0o600), at.m == e.host); err != nil {
+	// The notes directory may not exist yet, so write creates it.
+	if err := loc.write(Regular(string(content), 0o600), loc.m == e.host); err != nil {
 		return err
 	}
 
-	err = use(ctx, at.m.HostPath(at.name))
-	removeErr := at.m.Remove(at.name)
+	err = use(ctx, loc.m.HostPath(loc.name))
+	removeErr := loc.m.Remove(loc.name)
 	if err != nil {
 		return err
 	}

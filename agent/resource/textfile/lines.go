@@ -35,6 +35,7 @@ func parse(name string, data []byte) (*document, error) {
 		d.mark = byteOrderMark
 	}
 
+	// Use CR LF if more than half of the lines do.
 	if 2*strings.Count(text, "\r\n") > strings.Count(text, "\n") {
 		d.newline = "\r\n"
 	}
@@ -90,9 +91,9 @@ func (d *document) pick(indexes []int) (lines []string) {
 // Surplus lines are inserted after the last old one, or where p.Place says if there was none or the part moves.
 func (d *document) replace(p Part, indexes []int, lines []string) {
 	var deleted []int
-	at := len(d.lines)
+	insertAt := len(d.lines)
 	for n, i := range indexes {
-		at = i + 1
+		insertAt = i + 1
 		if n < len(lines) && lines[n] != "" {
 			d.lines[i] = lines[n]
 		} else {
@@ -103,19 +104,19 @@ func (d *document) replace(p Part, indexes []int, lines []string) {
 	added := lines[min(len(indexes), len(lines)):]
 	if (len(indexes) == 0 || p.Moves) && len(added) > 0 && p.Place != nil {
 		var heading string
-		at, heading = p.Place(d.lines)
+		insertAt, heading = p.Place(d.lines)
 		if heading != "" {
 			added = append([]string{heading}, added...)
 		}
 	}
 
 	for n, line := range added {
-		d.insert(at+n, line, d.newline)
+		d.insert(insertAt+n, line, d.newline)
 	}
 
 	// The insertion has shifted the lines below it.
 	for n, i := range deleted {
-		if i >= at {
+		if i >= insertAt {
 			deleted[n] += len(added)
 		}
 	}

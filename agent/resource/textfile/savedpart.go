@@ -26,6 +26,7 @@ func checksum(line string) uint32 { return crc32.ChecksumIEEE([]byte(line + "\n"
 // save records the part as it is in f. For each line it also records the position and the checksum of the preceding
 // unrelated line, so that restore can put the line back even after the file was edited.
 func (p Part) save(f File) (savedPart, error) {
+	// The part is the whole file.
 	if p.Select == nil {
 		return savedPart{File: f}, nil
 	}
@@ -47,10 +48,12 @@ func (p Part) save(f File) (savedPart, error) {
 		s.Lines = append(s.Lines, line)
 	}
 
+	// Place returns a heading only if the section is missing. restore then removes the heading that the agent adds.
 	if p.Place != nil {
 		_, s.Heading = p.Place(d.lines)
 	}
 
+	// If the last line has no line ending, remember that, so that restore can remove the ending that an edit adds.
 	if last := len(d.lines) - 1; last >= 0 && d.ends[last] == "" {
 		s.Unterminated = checksum(d.lines[last])
 	}
@@ -58,19 +61,21 @@ func (p Part) save(f File) (savedPart, error) {
 	return s, nil
 }
 
-// existed reports whether there was anything of the part.
+// existed reports whether the part had any lines, or for a whole file, whether that file existed. The agent's own notes
+// do not count.
 func (p Part) existed(s savedPart) bool {
 	return !p.Private && (len(s.Lines) > 0 || (p.Select == nil && s.File.Exists))
 }
 
-// restore returns f with the part as it was saved, and with all other lines as they are now. It does not recreate a
-// shared file that somebody has deleted.
+// restore returns the file f with the part (a resource's lines in it) as it was saved in s, and with all other lines as
+// they are now. It does not recreate a shared file that somebody has deleted.
 func (p Part) restore(f File, s savedPart) (File, error) {
+	// The part is the whole file.
 	if p.Select == nil {
 		return s.File, nil
 	}
 
-	d, err := parse(p.Path, f.Data)
+	doc, err := parse(p.Path, f.Data)
 	if err != nil || (!f.Exists && !p.Disposable) {
 		return f, err
 	}
@@ -80,31 +85,34 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 		original = append(original, string(line.Text))
 	}
 
-	indexes := p.Select(d.lines)
+	indexes := p.Select(doc.lines)
+
+	// Nothing is to be done if the lines are still the original ones, unless an edit may have moved them.
 	mayHaveMoved := p.Moves && len(indexes) == len(original)
-	if isRepetition(d.pick(indexes), original) && !mayHaveMoved {
+	if isRepetition(doc.pick(indexes), original) && !mayHaveMoved {
 		return f, nil
 	}
 
 	// If lines were added, deleted or moved, try to put the originals back at their recorded positions. That only counts
 	// if the part selects them there. Otherwise replace the current lines in place.
-	indexes = p.withRemainders(d, indexes, original)
+	indexes = p.withRemainders(doc, indexes, original)
 	needsPlacing := len(indexes) != len(original) || mayHaveMoved
-	placed := d.without(indexes)
+	placed := doc.without(indexes)
 	if needsPlacing && placed.reinsert(s.Lines) && len(p.Select(placed.lines)) == len(original) {
-		d = placed
+		doc = placed
 	} else {
-		d.replace(p, indexes, original)
+		doc.replace(p, indexes, original)
 	}
 
-	d = d.withoutEmptySection(s.Heading)
-	if last := len(d.lines) - 1; last >= 0 && checksum(d.lines[last]) == s.Unterminated {
-		d.ends[last] = ""
+	// Undo the side effects of adding lines: a new section heading, and a line ending after the last line.
+	doc = doc.withoutEmptySection(s.Heading)
+	if last := len(doc.lines) - 1; last >= 0 && checksum(doc.lines[last]) == s.Unterminated {
+		doc.ends[last] = ""
 	}
 
 	// A file that the agent created is deleted with its last line.
 	p.Disposable = p.Disposable || !s.File.Exists
-	return p.withContent(f, d.bytes()), nil
+	return p.withContent(f, doc.bytes()), nil
 }
 
 // withoutEmptySection returns the document without the line heading if that section has no lines.
@@ -121,13 +129,15 @@ func (d *document) withoutEmptySection(heading string) *document {
 	return d
 }
 
-// isRepetition reports whether lines are the original ones, perhaps with further copies. No edit of a part adds a copy.
+// isRepetition reports whether lines are the original ones, perhaps with additional copies. The agent never adds a
+// copy, so such lines need no restoring.
 func isRepetition(lines, original []string) bool {
 	return len(lines) >= len(original) && slices.Equal(slices.Compact(lines), slices.Compact(slices.Clone(original)))
 }
 
-// withRemainders takes the part off new lines that it shares with others. It returns the indexes of the part's other
-// lines, and of what edits have left of the original ones.
+// withRemainders handles lines that the part shares with other resources, such as a line of /etc/hosts with several
+// names. It removes the part from shared lines that are not among the original ones. It returns the indexes of the
+// part's remaining lines, and of what edits have left of the original lines.
 func (p Part) withRemainders(d *document, indexes []int, original []string) []int {
 	if p.Remainder == nil {
 		return indexes
@@ -153,8 +163,8 @@ func (p Part) withRemainders(d *document, indexes []int, original []string) []in
 	return slices.Compact(indexes)
 }
 
-// reinsert inserts lines after those that they followed, and reports whether all of these still exist. If not, d is
-// invalid.
+// reinsert inserts each saved line after the line that used to precede it, and reports whether all of those lines still
+// exist. If it returns false, d is no longer valid.
 func (d *document) reinsert(lines []savedLine) bool {
 	limit := len(d.lines)
 	d.lines = append(d.lines, make([]string, len(lines))...)

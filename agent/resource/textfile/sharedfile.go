@@ -65,6 +65,8 @@ func (e *Editor) waitUntilClosed(ctx context.Context, p Part) error {
 // CheckCorrection implements resource.Corrector. A correction must wait while another program is writing one of the
 // files. It also must not recreate a shared file that existed before the agent and is now missing, because the new file
 // would lack all other lines and the mode that protected them.
+//
+// A correction is the agent's automatic repair of drift. found is the resource as it was recorded.
 func (c *Collection[A]) CheckCorrection(
 	ctx context.Context, id string, found resource.Original, copies resource.Copies,
 ) error {
@@ -109,6 +111,7 @@ func (c *Collection[A]) Paths(ctx context.Context, id string) (names []string) {
 // access that was revoked. A line that is still there in another form, such as a key with new options, keeps its
 // current form.
 func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
+	// The part is a whole file that was deleted, so it stays deleted.
 	if p.Select == nil && !f.Exists {
 		return savedPart{}, nil
 	}
@@ -122,21 +125,22 @@ func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
 		return s, err
 	}
 
+	// identity maps all forms of one entry to the same string, such as an SSH key with different options.
 	identity := p.Identity
 	if identity == nil {
 		identity = func(line string) string { return line }
 	}
 
-	forms := map[string][]string{}
+	currentLines := map[string][]string{}
 	for _, line := range d.pick(p.Select(d.lines)) {
-		forms[identity(line)] = append(forms[identity(line)], line)
+		currentLines[identity(line)] = append(currentLines[identity(line)], line)
 	}
 
 	var kept []savedLine
 	for _, line := range s.Lines {
-		if key := identity(string(line.Text)); len(forms[key]) > 0 {
-			line.Text = []byte(forms[key][0])
-			forms[key] = forms[key][1:]
+		if key := identity(string(line.Text)); len(currentLines[key]) > 0 {
+			line.Text = []byte(currentLines[key][0])
+			currentLines[key] = currentLines[key][1:]
 			kept = append(kept, line)
 		}
 	}
@@ -181,21 +185,21 @@ func (c created) inherit(p Part, s savedPart) savedPart {
 	return s
 }
 
-// noteCreated updates the created note after a part was restored. missing is the file's state before the agent added to
-// it. If the file or a heading did not exist then and is still there, the note remembers it. A note with nothing left
-// to remember is deleted.
+// noteCreated records that the agent created a shared file or a section heading which is still in use after a part was
+// restored, so that the last resource in it can remove it. The record is a note, a private file of the agent. missing
+// is the file's state before the agent added to it. A note with nothing left to remember is deleted.
 func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) error {
 	if !p.isShared() || p.Disposable {
 		return nil
 	}
 
-	c, err := e.getCreated(p)
-	c.File = c.File || !missing.File.Exists
-	if missing.Heading != "" && !slices.Contains(c.Headings, missing.Heading) {
-		c.Headings = append(c.Headings, missing.Heading)
+	record, err := e.getCreated(p)
+	record.File = record.File || !missing.File.Exists
+	if missing.Heading != "" && !slices.Contains(record.Headings, missing.Heading) {
+		record.Headings = append(record.Headings, missing.Heading)
 	}
 
-	if err != nil || (!c.File && len(c.Headings) == 0) {
+	if err != nil || (!record.File && len(record.Headings) == 0) {
 		return err
 	}
 
@@ -204,11 +208,14 @@ func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) err
 		return err
 	}
 
-	c.File = c.File && len(lines) > 0
-	c.Headings = slices.DeleteFunc(c.Headings, func(heading string) bool { return !slices.Contains(lines, heading) })
+	// Forget the file and the headings that are gone by now.
+	record.File = record.File && len(lines) > 0
+	record.Headings = slices.DeleteFunc(record.Headings, func(heading string) bool {
+		return !slices.Contains(lines, heading)
+	})
 	var note File
-	if c.File || len(c.Headings) > 0 {
-		data, _ := json.Marshal(c) // strings can be encoded
+	if record.File || len(record.Headings) > 0 {
+		data, _ := json.Marshal(record) // strings can be encoded
 		note = Regular(string(data), 0o600)
 	}
 

@@ -51,10 +51,11 @@ func (c *Collection[A]) watchUntilMoved(
 		}
 	}
 
-	round, stop := context.WithCancel(ctx)
+	watchCtx, stop := context.WithCancel(ctx)
 	defer stop()
 
-	follow := func(ids []string, report bool) {
+	// recheck ends this watch if one of the resources now has a file that is not watched.
+	recheck := func(ids []string, report bool) {
 		for _, id := range ids {
 			if report {
 				changed(id)
@@ -68,9 +69,9 @@ func (c *Collection[A]) watchUntilMoved(
 	}
 
 	// Changes before the watch is ready cause no event, so look at every resource once it is.
-	ready := func() { follow(ids, restarted) }
-	return c.editor.Machine.WatchAndNotify(round, slices.Collect(maps.Keys(byPath)), ready, func(name string) {
-		follow(byPath[name], true)
+	ready := func() { recheck(ids, restarted) }
+	return c.editor.Machine.WatchAndNotify(watchCtx, slices.Collect(maps.Keys(byPath)), ready, func(name string) {
+		recheck(byPath[name], true)
 	})
 }
 

@@ -46,13 +46,16 @@ type busyBox struct{ *Collection }
 // password hash.
 func (b busyBox) add(ctx context.Context, id string, p plan) error {
 	home := cmp.Or(p.Home, "/home/"+id)
+
+	// -D sets no password, and -g is the GECOS field. Below, -H creates no home, -S makes a system user, and -G names the
+	// primary group.
 	argv := []string{"adduser", "-D", "-h", home, "-g", p.Gecos}
-	create, err := b.prepareHome(p, home)
+	createHome, err := b.prepareHome(p, home)
 	if err != nil {
 		return err
 	}
 
-	if !create {
+	if !createHome {
 		argv = append(argv, "-H")
 	}
 
@@ -113,6 +116,7 @@ func (b busyBox) primaryGroup(ctx context.Context, id string, p plan) (string, e
 
 	numberTaken := false
 	for _, g := range all {
+		// p.gid is -1 if no primary group is declared. The group with the user's name is then the default.
 		if g.GID == p.gid || (p.gid < 0 && g.Name == id) {
 			return g.Name, nil
 		}
@@ -175,7 +179,8 @@ func (b busyBox) modify(ctx context.Context, id string, p plan, _ sys.User, d re
 	return nil
 }
 
-// delete refuses to lose a group: deluser deletes any group with the user's name, even if others use it.
+// delete removes the account with deluser. deluser also deletes any group with the user's name, so delete refuses if
+// that group is not this user's alone.
 func (b busyBox) delete(ctx context.Context, u sys.User) error {
 	groups, err := b.sys.Groups()
 	users, usersErr := b.sys.Users()

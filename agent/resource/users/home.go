@@ -35,6 +35,7 @@ func (c *Collection) checkHome(home string) error {
 // exists. An existing directory at the new path is used as it is. Otherwise the old home is moved there, or a new one
 // is created if the old one is missing or does not belong to this user alone.
 func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.User, usermod []string) error {
+	// Something is at the new path already, so only the account changes.
 	if _, err := c.sys.Lstat(home); !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
 			return err
@@ -43,12 +44,13 @@ func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.Us
 		return c.tool(ctx, nil, append(usermod, "--", id)...)
 	}
 
+	// usermod follows links, so refuse paths that an unprivileged user could redirect.
 	if err := c.checkHome(home); err != nil {
 		return err
 	}
 
-	move, err := c.ownsHome(old, home)
-	if err == nil && move {
+	canMove, err := c.ownsHome(old, home)
+	if err == nil && canMove {
 		err = c.checkHome(old.Home)
 	}
 
@@ -60,7 +62,7 @@ func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.Us
 		return err
 	}
 
-	if !move {
+	if !canMove {
 		if err := c.tool(ctx, nil, append(usermod, "--", id)...); err != nil {
 			return err
 		}

@@ -71,21 +71,24 @@ func (c *Collection) account(ctx context.Context, id string) (a account, exists 
 // Restore implements resource.Restorer. A user that existed before is never removed: it gets its attributes back, or is
 // recreated if the agent removed it. A user that the agent added is removed. Unless it is purged, it stays while it
 // owns managed files, because the next user with its number would get them.
-func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+//
+// The agent calls it when no application declares the user any more.
+func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	if c.sys.Confined() {
 		return resource.Plan{}, resource.ErrUnavailable
 	}
 
 	var old account
 	current, exists, err := c.account(ctx, id)
-	if err = errors.Join(err, r.Decode(&old)); err != nil {
+	if err = errors.Join(err, release.Decode(&old)); err != nil {
 		return resource.Plan{}, err
 	}
 
 	// recreate sets the password last, so an interrupted call leaves the account with a locked one.
 	halfRestored := current.UID == old.UID && current.Hash == "!" && old.Hash != "!"
 	switch {
-	case r.ShouldRecreate() && !r.Dropped && (!exists || halfRestored):
+	// Dropped means that an edit removed the declaration. Access that it revoked then stays revoked.
+	case release.ShouldRecreate() && !release.Dropped && (!exists || halfRestored):
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: "it was removed",
@@ -93,17 +96,20 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		}, nil
 	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil
-	case !r.Exists && !r.Purge && r.WasAbsent():
+	// The user did not exist originally and was declared absent, so somebody else has created it.
+	case !release.Exists && !release.Purge && release.WasAbsent():
 		return resource.Foreign(), nil
-	case !r.Added || r.Package != "":
-		return c.planAttributes(id, r, old, current)
+	// The user existed before, or came with a package.
+	case !release.Added || release.Package != "":
+		return c.planAttributes(id, release, old, current)
 	}
 
-	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "owner", id, current.UID); name != "" && !r.Purge {
+	if name := posix.Remaining(ctx, release.Change, c.sys.Lstat, "owner", id, current.UID); name != "" && !release.Purge {
 		return resource.InUse("it owns " + name), nil
 	}
 
-	keepGroup := old.HasGroup || slices.Contains(r.Change.Recorded("groups"), id)
+	// Deleting a user also deletes the group with its name. Keep that group if it existed before or is a resource itself.
+	keepGroup := old.HasGroup || slices.Contains(release.Change.Recorded("groups"), id)
 	return resource.Plan{
 		Effect: resource.Removed,
 		Do:     func(ctx context.Context) error { return c.remove(ctx, id, current, keepGroup) },
@@ -140,14 +146,16 @@ func (c *Collection) recreate(ctx context.Context, id string, old account) error
 	defer unlock()
 
 	tools, err := c.tools()
-	all, groupsErr := c.sys.Groups()
-	o, userErr := c.observe(id)
+	groups, groupsErr := c.sys.Groups()
+	current, userErr := c.observe(id)
 	if err = errors.Join(err, groupsErr, userErr); err != nil {
 		return err
 	}
 
-	if !slices.ContainsFunc(all, func(g sys.Group) bool { return g.GID == old.GID }) {
+	if !slices.ContainsFunc(groups, func(g sys.Group) bool { return g.GID == old.GID }) {
 		name := old.Group
+
+		// The record has only a number if the group was missing then too.
 		if !nameForm.MatchString(name) {
 			name = id
 		}
@@ -155,13 +163,13 @@ func (c *Collection) recreate(ctx context.Context, id string, old account) error
 		err = tools.ensureGroup(ctx, name, old.GID)
 	}
 
-	if err == nil && !o.exists {
+	if err == nil && !current.exists {
 		p := plan{
 			gid:  old.GID,
 			Want: Want{UID: &old.UID, Home: old.Home, Shell: old.Shell, Gecos: old.Gecos, CreateHome: new(false)},
 		}
 
-		for _, g := range all {
+		for _, g := range groups {
 			if slices.Contains(old.Groups, g.Name) {
 				p.groups = append(p.groups, g.Name)
 			}

@@ -72,6 +72,7 @@ func (c shadow) add(ctx context.Context, id string, p plan) error {
 	return c.tool(ctx, nil, append(argv, "--", id)...)
 }
 
+// common returns the options of useradd for the groups, home, shell and GECOS field, as far as they are declared.
 func (p plan) common() []string {
 	var argv []string
 	if len(p.groups) > 0 {
@@ -116,6 +117,7 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 		argv = append(argv, "--uid", strconv.Itoa(*p.UID))
 	}
 
+	// "dir" is the Diff's name for the home. changeHome runs usermod itself.
 	if differs("dir") && p.managesHome() {
 		if err := c.changeHome(ctx, id, p.Home, old, argv); err != nil {
 			return err
@@ -133,7 +135,8 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 	return nil
 }
 
-// setHash passes the hash by standard input, since every user of the machine can read arguments.
+// setHash sets a user's password hash. It passes the hash on standard input, because every user can read a program's
+// arguments.
 func (c *Collection) setHash(ctx context.Context, id, hash string) error {
 	return c.tool(ctx, []byte(id+":"+hash+"\n"), "chpasswd", "--encrypted")
 }

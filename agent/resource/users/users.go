@@ -86,8 +86,8 @@ func (l *NameList) UnmarshalJSON(b []byte) error {
 
 const maxID = 1<<32 - 2
 
-// nameForm is what Debian's tools accept without --force, and capitals.
 var (
+	// nameForm matches the names that Debian's tools accept without --force, and also capital letters.
 	nameForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
 	hashForm = regexp.MustCompile(`^([!*]+|!?\$[0-9a-z]+\$[./A-Za-z0-9$=,+-]+)$`)
 )
@@ -108,6 +108,7 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 		return w, err
 	}
 
+	// A UID of -1 means that the number is not managed.
 	if w.UID != nil && *w.UID == -1 {
 		w.UID = nil
 	}
@@ -174,6 +175,7 @@ type plan struct {
 // plan parses the attributes and looks up the user's groups, which may be given as names or numbers. The supplementary
 // groups in the result are sorted names. A group that does not exist is an error, unless the user is to be removed.
 func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (plan, error) {
+	// An agent that is confined to a directory cannot manage the machine's accounts.
 	if c.sys.Confined() {
 		return plan{}, resource.ErrUnavailable
 	}
@@ -188,7 +190,7 @@ func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (
 		return p, nil
 	}
 
-	group := func(name string) (sys.Group, error) {
+	lookUpGroup := func(name string) (sys.Group, error) {
 		g, ok, err := c.sys.LookupGroup(ctx, name)
 		if err == nil && !ok {
 			err = fmt.Errorf("group %q does not exist on this machine; create it first or change the group", name)
@@ -198,7 +200,7 @@ func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (
 	}
 
 	if w.Group != "" {
-		g, err := group(w.Group)
+		g, err := lookUpGroup(w.Group)
 		if err != nil {
 			return p, err
 		}
@@ -211,7 +213,7 @@ func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (
 			continue
 		}
 
-		g, err := group(name)
+		g, err := lookUpGroup(name)
 		if err != nil {
 			return p, err
 		}
@@ -227,6 +229,7 @@ func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (
 // Read returns name, uid, gid, group, groups, dir, shell and gecos (contract section 3.6), but not the password
 // hash.
 func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+	// Planning without attributes only validates the name and checks that the agent is not confined.
 	if _, err := c.plan(ctx, id, nil); err != nil {
 		return nil, fmt.Errorf("user %s: %w", id, err)
 	}
@@ -277,6 +280,7 @@ func (c *Collection) observe(id string) (observed, error) {
 		return observed{}, err
 	}
 
+	// The primary group is shown by its number unless the loop finds its name.
 	o := observed{exists: true, user: users[i], group: strconv.Itoa(users[i].GID), groups: []string{}}
 	for _, g := range all {
 		if g.GID == o.user.GID {
@@ -381,7 +385,8 @@ func compareAttributes(p plan, o observed) (d resource.Diff) {
 	return d
 }
 
-// Apply creates, changes or removes the account. If it cannot remove one, it locks it and fails.
+// Apply creates, changes or removes the account. If it cannot remove an account other than root, it locks the account
+// and returns an error.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	d, err := c.apply(ctx, id, raw, id != "root")
 	if err != nil {
@@ -405,30 +410,31 @@ func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage, 
 	}
 	defer unlock()
 
-	d, o, err := c.compare(id, p)
-	if err != nil || d.Empty() {
-		return d, err
+	diff, current, err := c.compare(id, p)
+	if err != nil || diff.Empty() {
+		return diff, err
 	}
 
+	// These are the shadow tools, such as useradd, or BusyBox.
 	tools, err := c.tools()
 	if err != nil {
-		return d, err
+		return diff, err
 	}
 
 	switch {
 	case p.Ensure == resource.Absent:
-		if err = tools.delete(ctx, o.user); err != nil && orLock {
+		if err = tools.delete(ctx, current.user); err != nil && orLock {
 			err = c.lockInstead(ctx, tools, id, err)
 		}
-	case !o.exists:
+	case !current.exists:
 		if err = tools.add(ctx, id, p); err == nil && p.PasswordHash != "" {
 			err = c.setHash(ctx, id, p.PasswordHash)
 		}
 	default:
-		err = tools.modify(ctx, id, p, o.user, d)
+		err = tools.modify(ctx, id, p, current.user, diff)
 	}
 
-	return d, err
+	return diff, err
 }
 
 // expired is the expiry of a locked account. Unlike a locked password, it also refuses SSH keys.

@@ -53,6 +53,8 @@ type BMC struct{ protocol protocol }
 
 // New returns the BMC that the call's power.* settings describe, without contacting it. It returns nil and no error if
 // the machine has no BMC. Invalid settings are final errors that name the setting.
+//
+// A BMC is the management controller that powers a physical machine on and off.
 func New(c drivers.Call) (*BMC, error) {
 	var (
 		p    protocol
@@ -132,8 +134,8 @@ func (b *BMC) IsOn(ctx context.Context) (on bool, err error) {
 	return on, err
 }
 
-// Power begins an action, unless the machine is in its state already. Stop asks the operating system to shut down.
-// Reboot resets the machine without asking it, or starts it if it is off.
+// Power starts a power action, unless the machine is already in the resulting state. Stop asks the operating system to
+// shut down. Reboot resets the machine without a shutdown, or starts it if it is off.
 func (b *BMC) Power(ctx context.Context, a drivers.Action) error {
 	if a != drivers.Start && a != drivers.Stop && a != drivers.Off && a != drivers.Reboot {
 		return drivers.Final(fmt.Errorf("a BMC cannot %s a machine", a))
@@ -164,7 +166,8 @@ func (b *BMC) SetBoot(ctx context.Context, d Device, firmware string) error {
 	return b.protocol.with(ctx, func(s session) error { return s.setBoot(ctx, d, firmware) })
 }
 
-// unreachable converts the error of a connection.
+// unreachable converts a connection error to a driver error about the BMC's address. It is final only if the address is
+// not allowed.
 func unreachable(err error) error {
 	if drivers.IsFinal(err) {
 		return drivers.Invalid(KeyAddress, "%v", err)

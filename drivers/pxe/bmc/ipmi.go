@@ -135,6 +135,8 @@ func (s *ipmiSession) login(ctx context.Context) error {
 
 	// A BMC that has run out of sessions also refuses, but that is temporary.
 	suitesRefused := refused && status.StatusCode() != types.RmcpStatusCodeNoResToCreateSess
+
+	// Algorithm 0 means none.
 	unprotected := err == nil &&
 		(opened.AuthAlg == 0 || opened.IntegrityAlg == 0 || types.CryptAlg(opened.CryptAlg) != types.CryptAlg_AES_CBC_128)
 	if suitesRefused || unprotected {
@@ -151,6 +153,7 @@ func (s *ipmiSession) login(ctx context.Context) error {
 		_, err = s.client.RAKPMessage3(ctx)
 	}
 
+	// From now on, Read drops datagrams that are not encrypted or would make the library panic.
 	s.active.Store(err == nil)
 	return ipmiError(err)
 }

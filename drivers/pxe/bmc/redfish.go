@@ -172,7 +172,8 @@ type system struct {
 	}
 }
 
-// redfishSession has the system as it was when the session began.
+// redfishSession is a connection to a Redfish BMC. It holds the system's state as it was read at the start of the
+// session.
 type redfishSession struct {
 	redfish
 	http   http.RoundTripper // follows no redirect and uses no proxy
@@ -247,12 +248,15 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 		req.Header.Set("Content-Type", "application/json")
 	}
 
+	// Strict controllers require the ETag that was read with the system.
 	if method == http.MethodPatch && s.system.ETag != "" {
 		req.Header.Set("If-Match", s.system.ETag)
 	}
 
 	s.status = 0
 	resp, err := s.http.RoundTrip(req)
+
+	// Return the certificate error as it is, because it names the fingerprint to trust.
 	if untrusted, ok := errors.AsType[untrustedError](err); ok {
 		return nil, untrusted.error
 	} else if err != nil {
