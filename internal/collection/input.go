@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// PluginDir has the executables of the plugins that are collections.
+// PluginDir is the directory of the plugin executables that provide resource types.
 const PluginDir = "/etc/muster-agent/collections"
 
 // InputFile returns the path of the local file that a resource depends on, or "". When that file changes, the resource

@@ -126,6 +126,7 @@ func (c *call) has(i int) bool { return i < len(c.x.args) }
 
 func (c *call) arg(i int) *Value { return c.r.evalRequired(c.x.args[i]) }
 
+// textArg returns argument i as a string. It fails unless the argument is a string or a number.
 func (c *call) textArg(i int) string {
 	v := c.arg(i)
 	if !v.isText() && v.kind != kindNumber {

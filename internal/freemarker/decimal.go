@@ -173,7 +173,7 @@ func (d decimal) quo(o decimal) decimal {
 	return decimal{divide(num, den, halfUp), scale}
 }
 
-// rem is the remainder of the whole parts, with the sign of d.
+// rem returns the remainder of dividing the integer parts of d and o. It has the sign of d.
 func (d decimal) rem(o decimal) decimal {
 	return decimal{new(big.Int).Rem(d.whole(), o.whole()), 0}
 }
@@ -232,7 +232,7 @@ func divide(num, den *big.Int, how rounding) *big.Int {
 	return q
 }
 
-// fixed writes d with exactly d.scale decimals.
+// fixed formats d with exactly d.scale decimals.
 func (d decimal) fixed() string {
 	digits := new(big.Int).Abs(d.big()).String()
 	if pad := d.scale + 1 - len(digits); pad > 0 {

@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// MaxDataBytes is how long a JSON document may be.
+	// MaxDataBytes is the maximum length of a JSON document.
 	MaxDataBytes = 16 << 20
-	// MaxDataMemory is what it may take in memory, by JSONMemory.
+	// MaxDataMemory limits the memory that a decoded document may use, as estimated by JSONMemory.
 	MaxDataMemory = 64 << 20
-	// MaxDataDepth is how deep its lists and objects may nest.
+	// MaxDataDepth limits how deeply lists and objects may nest.
 	MaxDataDepth = 200
 )
 

@@ -123,7 +123,8 @@ func (l *lexer) plain() {
 	l.pos += n
 }
 
-// candidate is the first byte in text at which a tag, comment or interpolation may begin, -1 when there is none.
+// candidate returns the offset of the first byte in text at which a tag, comment or interpolation may start, or -1 if
+// there is none.
 func (l *lexer) candidate(text string) int {
 	if !l.opts.hasCustomDelimiters() {
 		for i := 0; i < len(text); i++ {

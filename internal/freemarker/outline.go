@@ -234,7 +234,7 @@ func (b *outliner) end(kind pieceKind, names ...string) int {
 	return b.last(x)
 }
 
-// next takes the next piece when it is the clause of that name.
+// next consumes and returns the next piece if it is the named clause, such as #else. Otherwise it returns nil.
 func (b *outliner) next(name string) *piece {
 	if b.bad || b.i >= len(b.pieces) || b.pieces[b.i].kind != pieceOpen || b.pieces[b.i].name != name {
 		return nil

@@ -9,8 +9,10 @@ type parser struct {
 	depth     int
 	textDepth int
 	size      int
-	loops     []string // names of loop variables in sight, "" where a macro begins
-	inList    int      // lists in sight
+	// loops holds the names of the loop variables in scope. An empty name marks the start of a macro's body.
+	loops []string
+	// inList is the number of enclosing #list directives.
+	inList    int
 	inSwitch  int
 	macro     *macroNode // the macro we are in
 	macros    []*macroNode
@@ -158,7 +160,7 @@ func tagName(x *piece) string {
 	return "<#" + x.name + ">"
 }
 
-// close takes the closing tag of open.
+// close consumes the closing tag that matches open, and fails if the next piece is anything else.
 func (p *parser) close(open *piece) {
 	if p.i >= len(p.pieces) {
 		p.unclosed(open)

@@ -135,7 +135,7 @@ func (e *exprParser) expression() expr {
 	return e.level(0)
 }
 
-// levelOps are the operators of a level of precedence, loosest first.
+// levelOps returns the operators of a precedence level, surrounded by spaces. Level 0 binds most loosely.
 func levelOps(level int) string {
 	return [...]string{" || ", " && ", " == = != ", " < <= > >= ", " .. ..< ..* ", " + - ", " * / % "}[level]
 }
@@ -210,7 +210,7 @@ func (e *exprParser) operand(op string, x expr) {
 	}
 }
 
-// from is the place from the start of a to the token just taken.
+// from returns the source range from the start of a to the end of the last consumed token.
 func (e *exprParser) from(a expr) place {
 	start, _ := a.span()
 	return place{start, e.lastEnd()}

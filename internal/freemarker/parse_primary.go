@@ -199,7 +199,8 @@ func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 	return parts, plain
 }
 
-// nextInterpolation finds ${ or #{ in text, which begins at an offset; a { that came as \{ opens nothing.
+// nextInterpolation returns the index of the first ${ or #{ in text, or -1. text starts at offset within its string
+// literal. braces lists the offsets of escaped braces in that literal, which don't start an interpolation.
 func nextInterpolation(text string, offset int, braces []int) int {
 	for i := 0; i+1 < len(text); i++ {
 		if (text[i] == '$' || text[i] == '#') && text[i+1] == '{' && !slices.Contains(braces, offset+i+1) {

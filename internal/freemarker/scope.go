@@ -143,7 +143,7 @@ func (r *renderer) loopOf(name string) *loop {
 	return nil
 }
 
-// innerLoop is the loop that #sep and #items belong to.
+// innerLoop returns the innermost running loop, to which #sep and #items refer.
 func (r *renderer) innerLoop() *loop {
 	for s := r.scope; s != nil; s = s.parent {
 		if s.loop != nil {

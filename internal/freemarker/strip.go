@@ -134,7 +134,7 @@ func allBlank(s string) bool {
 	return true
 }
 
-// firstBreak is the offset behind the first line break, 0 when there is none.
+// firstBreak returns the offset just after the first line break in s, or 0 if there is none.
 func firstBreak(s string) int {
 	i := strings.IndexAny(s, "\r\n")
 	if i < 0 {
@@ -148,7 +148,7 @@ func firstBreak(s string) int {
 	return i + 1
 }
 
-// lastBreak is the offset behind the last line break, 0 when there is none.
+// lastBreak returns the offset just after the last line break in s, or 0 if there is none.
 func lastBreak(s string) int { return strings.LastIndexAny(s, "\r\n") + 1 }
 
 // headToStrip returns the number of bytes to strip from the start of the run e. That is its first line, including the

@@ -57,7 +57,7 @@ func (w *useWalk) nodes(list []node) {
 	}
 }
 
-// names of a loop, with those that the engine adds.
+// names returns the variables that a loop binds, including the implicit _index and _has_next variables.
 func (v loopVars) names() []string {
 	if v.first == "" {
 		return nil

@@ -49,7 +49,7 @@ func Bool(b bool) *Value { return &Value{kind: kindBool, flag: b} }
 // Int makes a number.
 func Int(i int64) *Value { return number(decimalInt(i)) }
 
-// List makes a list; it keeps items, which the caller must no longer change.
+// List returns a list of items. It keeps the slice, so the caller must not change it afterward.
 func List(items ...*Value) *Value { return &Value{kind: kindList, items: items} }
 
 func number(d decimal) *Value { return &Value{kind: kindNumber, num: d} }
@@ -64,7 +64,7 @@ type Object struct {
 // NewObject makes an empty object.
 func NewObject() *Object { return &Object{values: map[string]*Value{}} }
 
-// Set sets a key; a nil value is null, that is missing.
+// Set sets the value of a key. A nil value is null, which templates treat as missing.
 func (o *Object) Set(key string, v *Value) {
 	if _, ok := o.values[key]; !ok {
 		o.keys = append(o.keys, key)

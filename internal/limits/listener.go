@@ -7,7 +7,8 @@ import (
 	"sync"
 )
 
-// Network returns the address, or for IPv6 the /64 network, since one customer usually has all of it.
+// Network returns the key by which a client address is limited. That is the address itself for IPv4, and its /64
+// network for IPv6, because one customer usually has the whole network.
 func Network(a netip.Addr) string {
 	if p, err := a.Prefix(64); a.Is6() && err == nil {
 		return p.String()

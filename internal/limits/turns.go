@@ -30,7 +30,8 @@ type party struct {
 	requests []chan struct{} // in order of arrival; closed when a slot is granted
 }
 
-// NewTurns returns slots of which a party may use perParty at once, while maxWaiting more of its requests wait.
+// NewTurns returns a Turns with the given number of slots. Each party may use perParty of them at a time, and queue up
+// to maxWaiting more requests.
 func NewTurns(slots, perParty, maxWaiting int) *Turns {
 	return &Turns{free: slots, perParty: perParty, maxWaiting: maxWaiting, parties: map[string]*party{}}
 }

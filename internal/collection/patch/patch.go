@@ -48,7 +48,7 @@ const (
 	KeptBack = "kept back" // it needs a removal, or a change of a held package
 )
 
-// MaxText is the size of an error or a reason in bytes.
+// MaxText is the maximum length of an error or a reason, in bytes.
 const MaxText = 1000
 
 // ParseUpdates decodes and validates the inventory document of available updates. It checks package names and versions,
@@ -92,7 +92,7 @@ const (
 	VerbReboot  = "reboot"        // its arguments are a Reboot
 )
 
-// IsVerb reports whether a verb is one of these.
+// IsVerb reports whether verb is VerbUpgrade, VerbRestart or VerbReboot.
 func IsVerb(verb string) bool {
 	return verb == VerbUpgrade || verb == VerbRestart || verb == VerbReboot
 }

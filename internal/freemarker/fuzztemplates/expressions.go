@@ -100,7 +100,8 @@ func (g *generator) expr(k kind) string {
 	return g.objectExpr()
 }
 
-// bracket makes an expression that a built-in or operator may follow.
+// bracket returns a random expression of kind k, in parentheses unless it is a plain name, so that a built-in or
+// operator can follow it.
 func (g *generator) bracket(k kind) string {
 	e := g.expr(k)
 	for _, c := range e {
@@ -235,7 +236,7 @@ func (g *generator) printable() kind {
 	return text
 }
 
-// regex is an expression that Java and RE2 read alike, and that never fits the empty text.
+// regex returns a regular expression that means the same in Java and RE2, and never matches an empty string.
 func (g *generator) regex() string {
 	return g.c.pick("[0-9]+", "a|b", "[^a-z]", "(.)b", "([a-z])([0-9])", "[aeiou]", "^.",
 		"l+", "(\\w)\\.", "-(\\d)", "\\s+", "(?i)W")

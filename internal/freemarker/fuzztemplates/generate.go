@@ -78,14 +78,15 @@ func generate(c *choices) sample {
 	return s
 }
 
-// raw writes what is alike with all marks: tags and comments.
+// raw writes s unchanged to both templates. It is for tags and comments, which don't depend on the delimiters.
 func (g *generator) raw(s string) {
 	g.size += len(s)
 	g.ours.WriteString(s)
 	g.reference.WriteString(s)
 }
 
-// text writes text. With marks of its own a template may hold ${.
+// text writes literal text. With custom delimiters, ${ is ordinary text for our engine, so it is escaped for
+// FreeMarker.
 func (g *generator) text(s string) {
 	g.size += len(s)
 	g.ours.WriteString(s)
@@ -138,7 +139,8 @@ func outsideQuotes(e, mark string) bool {
 	return false
 }
 
-// tag writes a tag, alone on its line most often, which is what white space rules are about.
+// tag writes a tag with random white space around it. Most often the tag is alone on its line, which triggers white
+// space stripping.
 func (g *generator) tag(s string) {
 	switch g.c.below(5) {
 	case 0:
@@ -243,7 +245,7 @@ func (g *generator) ifTag() {
 	g.tag("</#if>")
 }
 
-// condition is a boolean that has no free >.
+// condition returns a boolean expression in parentheses, so that a > in it cannot end the tag.
 func (g *generator) condition() string { return "(" + g.expr(boolean) + ")" }
 
 // listTag writes a random #list over a list or an object, optionally with #items, #break or #continue, #sep and #else.

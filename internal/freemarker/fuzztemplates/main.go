@@ -167,7 +167,8 @@ func excused(s sample, want reference.Answer, ours *freemarker.Error) string {
 	return ""
 }
 
-// inArgument says that a line, the reference's, defines a macro or function that another line, ours, calls.
+// inArgument reports whether the line numbered defined defines a macro or function that the line numbered called calls.
+// The two engines report an error in an argument on these different lines.
 func inArgument(text string, defined, called int) bool {
 	lines := strings.Split(text, "\n")
 	if min(defined, called) < 1 || max(defined, called) > len(lines) {

@@ -147,7 +147,8 @@ func withoutMarks(text string) string {
 	return strings.ReplaceAll(lineMarks.ReplaceAllString(text, ""), valueMark, "")
 }
 
-// locateValues sets the values of a line from its marked text, and reports whether it has all of its source.
+// locateValues records where the interpolated values are in the line, using the markers in marked. It reports whether
+// the line contains every interpolation of its source line.
 func (o *outputLine) locateValues(marked string, source line) bool {
 	pieces := strings.Split(lineMarks.ReplaceAllString(marked, ""), valueMark)
 	if len(pieces) != 2*len(source.codes)+1 {

@@ -23,7 +23,7 @@ const maxComparisons = 10_000
 // Settings are values by their keys.
 type Settings = map[string]json.RawMessage
 
-// Template is a template with what it is rendered from.
+// Template is a template together with its settings and a way to render it.
 type Template struct {
 	Text    string
 	Options freemarker.Options // with both delimiters
@@ -62,7 +62,7 @@ func (t Template) Carry(found string) (string, Settings, error) {
 	return text, nil, err
 }
 
-// hunk replaces the rendered lines from from up to to.
+// hunk replaces the rendered lines in the range [from, to) with added.
 type hunk struct {
 	from, to int
 	added    []string

@@ -26,8 +26,8 @@ func confirmPassword(s *session, op *client.Op) (err error) {
 	return err
 }
 
-// accountCommand returns the commands for the user's own account. Linking a login at an OpenID provider needs a
-// browser, so it is not here.
+// accountCommand declares "muster account", which manages the user's own account: sessions, invitations, registration
+// and one-time codes. Linking a login at an OpenID provider needs a browser, so it has no command.
 func accountCommand() command {
 	code := func(s *session) (string, error) { return s.ask("Code", "code", "type it, or send it there") }
 	return command{

@@ -61,7 +61,7 @@ rather than take an older backup.`,
 	}
 }
 
-// openBucket opens the bucket that flags or variables name.
+// openBucket opens the S3 bucket that the --backup-* flags or their environment variables specify.
 func (s *session) openBucket() (*backup.Bucket, error) {
 	url := s.value("backup-url")
 	file := s.value("backup-credentials-file")
@@ -214,7 +214,8 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 	return chosen, nil
 }
 
-// decryptBackup returns the snapshot in a file, which it decrypts if it is a backup from S3.
+// decryptBackup returns a reader for the snapshot in f. If f is an encrypted backup from S3, the reader decrypts it
+// with keys.
 func decryptBackup(f *os.File, keys *seal.Keyring) (io.Reader, error) {
 	r := bufio.NewReader(f)
 	if head, _ := r.Peek(len(seal.BackupHead)); string(head) != seal.BackupHead { // the next read has the error, too

@@ -13,7 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// changeCommands returns the commands for changes.
+// changeCommands declares the subcommands of "muster change". A change is a numbered list of tasks for one host's
+// agent.
 func changeCommands() []command {
 	cols := columns("NUMBER", "orderNum", "DESCRIPTION", "description")
 	return []command{

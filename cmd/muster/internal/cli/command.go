@@ -24,14 +24,17 @@ import (
 type command struct {
 	use, short, long, example string // use has the arguments in capitals, optional ones in brackets
 
-	route   string
-	level   func(s *session) (string, error) // for a route with several levels: returns the level from the flags
-	extra   int                              // number of last arguments that are not in the path
+	route string
+	level func(s *session) (string, error) // for a route with several levels: returns the level from the flags
+	// extra is the number of trailing arguments that are not path parameters.
+	extra int
+	// request, if set, completes the operation before it is sent, usually by adding the body.
 	request func(s *session, op *client.Op) error
-	columns []model.Column // of the response; nil prints nothing
-	list    bool           // the response is a list
-	raw     bool           // print the response unchanged
-	forms   []string       // values of -o that it takes besides the common ones
+	// columns selects the fields of the response to print. If it is nil, nothing is printed.
+	columns []model.Column
+	list    bool     // the response is a list
+	raw     bool     // print the response unchanged
+	forms   []string // values of -o that it takes besides the common ones
 	// secrets adds --show-secrets. Most commands get that flag from their route instead.
 	secrets bool
 	send    func(s *session, op client.Op) error // calls the route, if printing the response is not enough
@@ -42,14 +45,15 @@ type command struct {
 	waitHelp string
 	timeout  time.Duration // default of --timeout, if not 10 minutes
 
-	flags   func(f *pflag.FlagSet)
-	in      []string // path parameters for flags, besides those in the route
+	flags func(f *pflag.FlagSet)
+	// in lists path parameters that need flags although the route doesn't have them.
+	in      []string
 	without []string // flags of the parent that mean nothing here, and are refused
 	sub     []command
 	alias   string
 }
 
-// access is what a command needs to use the API.
+// access says how a command authenticates to the API.
 type access int
 
 const (
@@ -58,7 +62,7 @@ const (
 	offline               // no API
 )
 
-// waiting is what a command waits for with --wait.
+// waiting says what a command waits for when --wait is set.
 type waiting int
 
 const (

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// consoleCommands returns the commands that show what a machine prints.
+// consoleCommands declares the subcommands of "muster machine" that show a machine's serial console and screen.
 func consoleCommands() []command {
 	return []command{
 		{
@@ -39,7 +39,8 @@ func consoleCommands() []command {
 	}
 }
 
-// observeCommands returns the commands that show what the agent of a machine observes.
+// observeCommands declares the subcommands of "muster machine" that ask a machine's agent for files and sensor values,
+// and that manage its monitoring alerts.
 func observeCommands() []command {
 	return []command{
 		{

@@ -20,6 +20,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// debugCommand declares "muster cluster debug", which collects diagnostics from running nodes or reads the data
+// directory of a stopped node.
 func debugCommand() command {
 	return command{
 		use:   "debug",

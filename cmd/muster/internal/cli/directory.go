@@ -23,7 +23,8 @@ func directoryFlags(more func(f *pflag.FlagSet)) func(f *pflag.FlagSet) {
 	}
 }
 
-// subdirectoriesOf returns the directories with the other objects of an organization or application.
+// subdirectoriesOf lists, for the help text, the subdirectories in which an export stores the remaining objects of an
+// organization or application.
 func subdirectoriesOf(owner string) string {
 	var all []string
 	for _, t := range model.TypesOf(owner) {
@@ -35,7 +36,8 @@ func subdirectoriesOf(owner string) string {
 	return strings.Join(all, ", ")
 }
 
-// directoryCommands returns the commands for directories in the layout of the published client.
+// directoryCommands declares export, import, diff and apply, which move an organization's configuration between the
+// server and a local directory.
 func directoryCommands() []command {
 	return []command{
 		{

@@ -92,7 +92,8 @@ func discovery(s *session) error {
 const pendingSelectorHelp = "A selector of pending machines has patterns of names, " +
 	"and the keys name, code, env, address and os."
 
-// pendingCommands returns the subcommands of host that decide about machines without a token.
+// pendingCommands declares "muster host accept" and "muster host reject", which decide about machines that asked to
+// join without a token.
 func pendingCommands() []command {
 	return []command{
 		{

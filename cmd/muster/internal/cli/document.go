@@ -45,7 +45,8 @@ func partFlags(f *pflag.FlagSet) {
 	f.String("path", "", "show the value at this `PATH`, like os.release.major; . is the whole document")
 }
 
-// resolveTimes replaces the times in an operation's query by those that the API takes.
+// resolveTimes converts the times in --at, --from and --to, such as "yesterday", to RFC 3339 in op's query. Version
+// numbers are left unchanged.
 func resolveTimes(s *session, op *client.Op) error {
 	for _, name := range []string{"at", "from", "to"} {
 		if _, err := strconv.Atoi(s.text(name)); err == nil || s.text(name) == "" {
@@ -117,7 +118,7 @@ func (s *session) findHost(name string) (spec.HostName, error) {
 	return spec.HostName{Environment: found.Items[0].Environment, Host: found.Items[0].Name}, nil
 }
 
-// forDocument returns a command whose arguments begin with HOST COMMAND.
+// forDocument makes c call route for the inventory document that its arguments HOST and COMMAND identify.
 func forDocument(route string, c command) command {
 	printing := c
 	c.run = func(s *session) error {
@@ -132,6 +133,8 @@ func forDocument(route string, c command) command {
 	return c
 }
 
+// documentCommand declares "muster inventory document". A document is a host's stored, versioned response to an
+// inventory command.
 func documentCommand() command {
 	const example = "  muster inventory document diff web1 packages --from 7d"
 	return command{
@@ -320,6 +323,7 @@ func diffDocuments(s *session, op client.Op) error {
 	return s.printList(diff.Differences, columns("PATH", "path", "KIND", "kind", "FROM", "from", "TO", "to"))
 }
 
+// factCommand declares "muster inventory fact", which shows the properties that agents report about their machines.
 func factCommand() command {
 	long := "Agents keep these facts current:\n\n  " +
 		strings.Join(wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
@@ -379,6 +383,7 @@ func listFact(s *session) error {
 	}.print(s, op)
 }
 
+// packageCommand declares "muster inventory package", which lists the packages installed on hosts.
 func packageCommand() command {
 	const example = "  muster inventory package list openssl --older-than 3.0.15"
 	return command{

@@ -36,6 +36,7 @@ With HOST, list what has drifted on it, cannot be checked or is not applied.
 
 ` + diffHelp
 
+// driftCommand declares "muster drift". Drift is a difference between a machine and its desired state.
 func driftCommand() command {
 	return command{
 		use:   "drift",
@@ -168,7 +169,7 @@ func (s *session) noteWaiting(host map[string]string) error {
 	return err
 }
 
-// syncStatus returns why a host is not in sync.
+// syncStatus returns whether a host is in its desired state, and the resources that are not.
 func (s *session) syncStatus(host map[string]string) (status model.SyncStatus, err error) {
 	err = s.cl.Call(s.ctx, client.Op{Name: "host.sync.show", Params: host}, &status)
 	return status, err

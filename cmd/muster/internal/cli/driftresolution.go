@@ -35,7 +35,8 @@ const askHelp = `Ask what to do about drift. The question goes to the notificati
 webhooks for question.*. It is repeated until someone reapplies, adopts or waives, or the drift ends. Until then the
 resource is not enforced.`
 
-// answerCommands returns the subcommands of "muster drift" that resolve, waive or ask about drift.
+// answerCommands declares the subcommands of "muster drift" that respond to drift: they resolve it, waive it (accept it
+// for a time), or ask someone what to do.
 func answerCommands() []command {
 	return append(closingAnswers(), []command{
 		{
@@ -83,7 +84,8 @@ func answerCommands() []command {
 	}...)
 }
 
-// closingAnswers returns the commands that close a question.
+// closingAnswers declares reapply, adopt and waive, the three responses to drift that also close an open question about
+// it.
 func closingAnswers() []command {
 	return []command{
 		{
@@ -328,7 +330,7 @@ func (s *session) proposeAdoption(op client.Op) (string, error) {
 	return plan.Adoption.Proposal, err
 }
 
-// acceptCommand returns the command line that accepts a proposal in the waves of its review.
+// acceptCommand returns the command line that accepts a proposal, with the same wave flags as the current command.
 func (s *session) acceptCommand(op client.Op, a *model.Adoption) string {
 	words := []string{
 		"muster drift adopt", model.ShellWord(s.args[0]), model.ShellWord(a.Resource), "--accept", a.Proposal, "--wait",

@@ -62,8 +62,9 @@ func (s *session) addDriverAndSettings(doc map[string]any) error {
 	return err
 }
 
-// misspelledSettings returns a warning for each setting of a platform or distribution that looks like one of its
-// parameters, whose default would then count.
+// misspelledSettings returns a warning for each setting of a new platform or distribution whose key is close to, but
+// not the same as, the key of a parameter. The parameter would silently keep its default. answer is the server's
+// response.
 func misspelledSettings(answer []byte) (warnings []string) {
 	var doc struct{ Settings, Parameters []struct{ Key string } }
 	_ = json.Unmarshal(answer, &doc) // then there are no warnings

@@ -161,7 +161,7 @@ func (n noun) editor(s *session, path string, text []byte, lastErr error) ([]byt
 	return changed, err
 }
 
-// elsewhere returns the fields that an update of the object does not change.
+// elsewhere returns the fields that an update ignores, because they are computed or have commands of their own.
 func (n noun) elsewhere() []string {
 	fields := slices.Clone(n.Computed)
 	if n.Settings {

@@ -45,8 +45,8 @@ func (s *session) expectDesiredState(op client.Op) {
 	}
 }
 
-// updateAndExpect sends an update. If that changes nothing, --wait checks the hosts, because the same update may have
-// failed before.
+// updateAndExpect sends an update. If that changes nothing, it makes --wait check the affected hosts anyway, because
+// the same update may have failed on them before.
 func (n noun) updateAndExpect(s *session, op client.Op) error {
 	shown := func() string {
 		var doc []byte

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// fleetHostCommands returns the subcommands of host that ask about many hosts.
+// fleetHostCommands declares the subcommands of "muster host" that list and count hosts across the organization.
 func fleetHostCommands() []command {
 	return []command{
 		{
@@ -280,7 +280,7 @@ func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
 	}
 }
 
-// shownCauses is for how many hosts with one difference the likely cause is printed.
+// shownCauses is the maximum number of hosts for which the likely cause of one difference is printed.
 const shownCauses = 3
 
 // driftText formats groups of drift, each with its distinct differences and the hosts that have them. A group lists

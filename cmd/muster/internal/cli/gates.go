@@ -86,7 +86,8 @@ func requestColumns() []model.Column {
 		"HOSTS", "hosts", "DESCRIPTION", "description")
 }
 
-// requestCommands returns the commands for requests that wait for approval or for their time.
+// requestCommands declares the subcommands of "muster rollout" for requests that the server has stored until someone
+// approves them or their scheduled time arrives.
 func requestCommands() []command {
 	decide := func(verb string) func(*session) error {
 		return func(s *session) error { return s.decideRequest("requests." + verb) }

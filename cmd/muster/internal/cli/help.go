@@ -11,8 +11,8 @@ import (
 // helpGroup is a heading in the help, with the names of its commands.
 type helpGroup struct{ title, names string }
 
-// helpGroups returns the groups of the commands that have many subcommands. The first group of muster has a line for
-// each command.
+// helpGroups returns the headings under which the help groups subcommands, keyed by the parent command. In the help of
+// "muster" itself, only the first group shows a description for each command.
 func helpGroups() map[string][]helpGroup {
 	return map[string][]helpGroup{
 		"muster": {
@@ -75,7 +75,8 @@ func addGroups(root *cobra.Command) {
 	})
 }
 
-// overview returns the help of muster: the daily commands with a line each, and the others by name.
+// overview returns the help of "muster" itself. It describes each of the everyday commands on one line, and lists the
+// other commands and the help topics only by name.
 func overview(root *cobra.Command) string {
 	const indent, width = 15, 80
 	var b strings.Builder

@@ -35,7 +35,8 @@ func attach(field string) func(s *session, op *client.Op) error {
 	}
 }
 
-// hostCommands returns the commands that only hosts have.
+// hostCommands declares the subcommands of "muster host" beyond the standard ones. Most of them act on the applications
+// of a host.
 func hostCommands() []command {
 	return []command{
 		{
@@ -144,6 +145,8 @@ func hostCommands() []command {
 	}
 }
 
+// hostApplicationCommand declares "muster host application", which shows and configures the applications installed on a
+// host.
 func hostApplicationCommand() command {
 	return command{
 		use:   "application",
@@ -277,7 +280,9 @@ func (s *session) withStatus(op client.Op, hostID string, doc json.RawMessage) (
 
 func releaseFlag(f *pflag.FlagSet) { f.String("release", "", "version of the package") }
 
-// attachment returns the commands for a host's platform or distribution.
+// attachment declares "muster host platform" or "muster host distribution". what is the command's name, and name is its
+// argument in the usage line. A platform is where a host's machine is created, and a distribution is its operating
+// system.
 func attachment(what, name string) command {
 	cols := columns("HOST", "host", "NAME", what, "SETTINGS", "settings")
 	return command{

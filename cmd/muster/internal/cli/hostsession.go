@@ -16,6 +16,8 @@ import (
 	"github.com/muster-hq/muster/api/client"
 )
 
+// hostSessionCommand declares "muster host session", which lists, replays and ends the SSH sessions that pass through
+// agents.
 func hostSessionCommand() command {
 	return command{
 		use:   "session",

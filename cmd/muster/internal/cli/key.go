@@ -16,6 +16,8 @@ import (
 
 func dataFlag(f *pflag.FlagSet) { f.String("data", "/var/lib/muster", "data directory of the node") }
 
+// clusterKeyCommand declares "muster cluster key", which exports, imports and rotates the key that encrypts the
+// cluster's secrets.
 func clusterKeyCommand() command {
 	return command{
 		use:   "key",
@@ -202,6 +204,8 @@ func (s *session) printKeys(ring *seal.Keyring, name string, more any) error {
 	return s.printOne(doc, columns("FILE", "file", "KEYS", "keys", strings.ToUpper(name), name))
 }
 
+// organizationKey declares "muster organization key", which shows and rotates an organization's encryption and signing
+// keys.
 func organizationKey() command {
 	cols := columns("ID", "id", "CREATED", "created", "CLUSTER KEY", "clusterKey", "ROTATING", "rotating",
 		"GENERATION", "generation", "AGENTS WITH OLD KEYS", "agentsWithOldKeys")

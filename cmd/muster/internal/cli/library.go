@@ -13,6 +13,8 @@ import (
 	"github.com/muster-hq/muster/library"
 )
 
+// libraryCommand declares "muster application library", which copies the applications that ship with Muster into an
+// organization. The routes use the names of ComodIT's store, where a copy is "purchased".
 func libraryCommand() command {
 	ofApplications := func(*session) (string, error) { return "application", nil }
 	return command{

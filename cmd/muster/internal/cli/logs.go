@@ -111,6 +111,7 @@ func requestNewest(s *session, op *client.Op) error {
 	return err
 }
 
+// auditCommand declares "muster log audit", which lists and exports the audit log.
 func auditCommand() command {
 	return command{
 		use:     "audit",
@@ -175,7 +176,7 @@ func deliveries(n noun, short string) command {
 	}
 }
 
-// logCommand returns the commands for logs.
+// logCommand declares "muster log", with a subcommand for each of the server's logs.
 func logCommand() command {
 	c := command{
 		use:   "log",

@@ -40,7 +40,8 @@ func machineCommand() command {
 	}
 }
 
-// lifeCommands returns the commands that create and destroy machines, and enroll their agents.
+// lifeCommands declares the subcommands of "muster machine" that create and destroy the real or virtual machine of a
+// host, and that enroll and upgrade its agent.
 func lifeCommands() []command {
 	return []command{
 		{

@@ -33,7 +33,7 @@ the platform.`
 // refreshWait is how long a command waits for hosts to refresh their package index.
 const refreshWait = 5 * time.Minute
 
-// patchCommands returns the subcommands of host that install updates and reboot.
+// patchCommands declares "muster host patch", which installs operating system updates, and "muster host reboot".
 func patchCommands() []command {
 	return []command{
 		{

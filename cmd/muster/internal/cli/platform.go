@@ -122,7 +122,8 @@ func (s *session) printDHCP(answer []byte) error {
 	return err
 }
 
-// platformCommands returns the commands for what exists on a platform. name is the argument that names the platform.
+// platformCommands declares the subcommands of "muster platform" that list and clean up the machines, disks and images
+// at a provider. name is the platform's argument in the usage line.
 func platformCommands(name string) []command {
 	return []command{
 		{

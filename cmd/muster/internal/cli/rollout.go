@@ -257,7 +257,7 @@ func (s *session) controlRollout(verb string) error {
 	return s.callRollout(op)
 }
 
-// callRollout calls an operation that answers with a rollout, and prints it.
+// callRollout calls an operation that returns a rollout, and prints the rollout.
 func (s *session) callRollout(op client.Op) error {
 	var ro model.Rollout
 	if err := s.cl.Call(s.ctx, op, &ro); err != nil {

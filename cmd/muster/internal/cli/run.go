@@ -56,6 +56,8 @@ func runCommand() command {
 	}
 }
 
+// runsCommand declares "muster inventory runs", which shows and cancels earlier requests for hosts to execute an
+// inventory command.
 func runsCommand() command {
 	const example = "  muster inventory runs list"
 	return command{

@@ -244,6 +244,7 @@ func completeSelector(env func(string) string) cobra.CompletionFunc {
 	}
 }
 
+// selectorTopic returns the page "muster help selectors".
 func selectorTopic() *cobra.Command {
 	return &cobra.Command{
 		Use:   "selectors",

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 )
 
-// session is one run of a client command.
+// session holds the state of one invocation of a client command. It is unrelated to login sessions and SSH sessions.
 type session struct {
 	printer
 	ctx     context.Context

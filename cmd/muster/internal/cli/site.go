@@ -21,7 +21,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// siteCommands returns the commands for a site that need no server.
+// siteCommands declares "muster init" and "muster validate", which work without a server on a site: a directory of YAML
+// files that describes an organization.
 func siteCommands() []command {
 	return []command{
 		{

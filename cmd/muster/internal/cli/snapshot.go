@@ -24,6 +24,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// snapshotCommand declares "muster cluster snapshot", which saves, restores and checks copies of the cluster's whole
+// state.
 func snapshotCommand() command {
 	keys := func(help string) func(f *pflag.FlagSet) {
 		return func(f *pflag.FlagSet) { keyFileFlags(f, help) }

@@ -21,6 +21,8 @@ func delimiterFlags(f *pflag.FlagSet) {
 	f.String("end", "", "what closes it (default })")
 }
 
+// templateCommand declares "muster template", which renders FreeMarker templates for testing, either locally or with a
+// host's settings.
 func templateCommand() command {
 	return command{
 		use:   "template",

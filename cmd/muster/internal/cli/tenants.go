@@ -25,7 +25,8 @@ days, also after the organization's deletion.
 Cluster administrators see all organizations. Administrators of an organization see theirs: without a name, the
 current one.`
 
-// tenantCommands returns the commands that suspend organizations and report their usage.
+// tenantCommands declares the subcommands of "muster organization" that suspend and resume organizations and report
+// their usage.
 func tenantCommands() []command {
 	return []command{
 		{

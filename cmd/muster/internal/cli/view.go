@@ -25,6 +25,8 @@ const viewHelp = `A view is a CouchDB map function, optionally with a reduce fun
 doc is one host: system_name, environment, and a field for each inventory command, like facts, packages or facter.
 A view is computed when it is queried, within 10 seconds.`
 
+// viewCommand declares "muster inventory view". A view is a report that JavaScript map and reduce functions compute
+// from the hosts' inventory documents.
 func viewCommand() command {
 	const example = "  muster inventory view load ./_design\n  muster inventory view query reports/by_os --group"
 	return command{
@@ -135,7 +137,7 @@ func loadDesigns(s *session, op client.Op) (err error) {
 	return err
 }
 
-// listViews prints the views of the design documents that an operation answers.
+// listViews calls an operation that returns design documents, and prints their views.
 func listViews(s *session, op client.Op) error {
 	designs, err := client.List[spec.Design](s.ctx, s.cl, op)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// connectionLimits are the limits of a node that are settings.
+// connectionLimits holds the limits on connections and logins that an operator can configure.
 type connectionLimits struct{ Agents, Logins, API int }
 
 func (c *connectionLimits) define(s *settings) {

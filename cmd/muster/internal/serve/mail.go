@@ -116,7 +116,7 @@ func (a *mailLogin) Start(server *smtp.ServerInfo) (mechanism string, toServer [
 	return a.Auth.Start(server)
 }
 
-// message encodes the text in Base64, so that it arrives unchanged.
+// message builds an email. It encodes the body in Base64, so that the text arrives unchanged.
 func (m *mailServer) message(id string, to []string, subject, text string) (*mail.Msg, error) {
 	msg := mail.NewMsg(mail.WithEncoding(mail.EncodingB64), mail.WithNoDefaultUserAgent())
 	if err := msg.From(m.from); err != nil {

@@ -79,7 +79,7 @@ type observer interface {
 	Delivered(ok bool)
 }
 
-// observer returns nil if nothing is counted.
+// observer returns the counters for other packages to report to, or nil if metrics are not collected.
 func (m *metrics) observer() observer {
 	if m.counters == nil {
 		return nil

@@ -444,7 +444,8 @@ func (m *server) stopping(core context.Context) context.Context {
 	return ctx
 }
 
-// serve runs a server of the core until ctx ends. If it fails before, the node stops.
+// serve calls run in the background. If run fails before ctx ends, the whole server stops. what names the service in
+// the error.
 func (c *core) serve(ctx context.Context, m *server, what string, run func() error) {
 	c.wg.Go(func() {
 		if err := run(); err != nil && ctx.Err() == nil && !errors.Is(err, net.ErrClosed) {

@@ -20,7 +20,7 @@ const platformAllowHelp = "what platforms may use besides public addresses, sepa
 	"pxe, for network boot; or program.NAME, for a program in --driver-dir. " +
 	"A prefix like acme=local limits an entry to one organization"
 
-// realDrivers returns the drivers of an ordinary server.
+// realDrivers returns the built-in provisioning drivers by class name.
 func realDrivers() map[string]drivers.Driver {
 	hypervisors := libvirt.New()
 	return map[string]drivers.Driver{
@@ -48,7 +48,7 @@ func (c *config) loadPrograms(ctx context.Context) error {
 	return nil
 }
 
-// machines returns the drivers of this server.
+// machines returns the provisioning drivers that this server uses.
 func (c *config) machines() drivers.Set {
 	if c.drivers != nil {
 		return *c.drivers

@@ -168,7 +168,8 @@ func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *clust
 	return nil
 }
 
-// backUp uploads a snapshot and deletes old ones. It returns last with the result.
+// backUp uploads a snapshot and deletes old backups. It returns last, the record of the previous attempt, updated with
+// the result.
 func (d *duties) backUp(ctx context.Context, n *cluster.Node, last model.BackupRow) model.BackupRow {
 	stored, err := d.upload(ctx, n)
 	last.Tried = time.Now()
