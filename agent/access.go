@@ -17,14 +17,17 @@ import (
 // Access is what the machine's owner allows the orchestrator to do. The zero value allows everything, for all accounts.
 type Access struct {
 	Allow allow.List
-	Users []string // the accounts of sessions and commands; nil: any
+	// Users lists the accounts that sessions and commands may run as. Nil allows every account.
+	Users []string
 }
 
-// check returns an error if the machine's owner does not allow a message, or a part of one such as a step or a
-// question. Unknown types are refused, so that a new kind of request is never allowed by accident.
+// check returns an error if the machine's owner has not allowed a message from the orchestrator, or a part of one such
+// as a step or a question. The owner sets these limits in the agent's configuration file. Unknown types are refused, so
+// that a new kind of request is never allowed by accident.
 func (c Access) check(message any) error {
 	switch m := message.(type) {
 	case wire.Receipt, wire.SyncRequest, wire.Contents, wire.Collect, wire.KeyAnswer:
+		// These are always allowed: the owner has no setting for them.
 		return nil
 	case wire.Order, wire.Query, wire.Execution, wire.Grant:
 		// Their steps, questions and payloads are checked later, when the refusal can be reported to the orchestrator.
@@ -33,6 +36,7 @@ func (c Access) check(message any) error {
 		// A policy also carries the pause, which always applies. Its rules are checked separately.
 		return nil
 	case wire.Command:
+		// A command that names no account runs as the agent's own.
 		if m.As == "" {
 			m.As = ownAccount()
 		}

@@ -138,9 +138,11 @@ type Agent struct {
 	local bool
 }
 
-// Open returns an agent for an enrolled machine. It loads the keys, the journal, the expectations and the other state
-// from o.State, and applies defaults for unset options. The agent does nothing until Run is called, and must be closed
-// with Close.
+// Open returns an agent for an enrolled machine. From the directory o.State it loads the keys, the journal of orders,
+// the expectations (the desired states that it watches for drift) and the records of how it first found each resource.
+// It applies defaults for unset options.
+//
+// The agent does nothing until Run is called, and must be closed with Close.
 func Open(o Options) (*Agent, error) {
 	if o.Identity.Agent == "" || len(o.Identity.Keys.Signing) != ed25519.PublicKeySize ||
 		len(o.Key) != ed25519.PrivateKeySize {
@@ -170,7 +172,7 @@ func Open(o Options) (*Agent, error) {
 	a.streams.handlers = o.Streams
 	a.streams.answered = map[string]func() wire.Answer{}
 	a.causes = o.Causes
-	a.lastActive = lastActive(o.State)
+	a.lastActive = lastActive(o.State) // read before the journal is opened and written again
 	a.untrusted = o.Untrusted
 	if a.log == nil {
 		a.log = slog.New(slog.DiscardHandler)
@@ -241,8 +243,8 @@ func Open(o Options) (*Agent, error) {
 	return a, nil
 }
 
-// Run runs orders, queries and commands, and watches resources for drift, until ctx ends. It lets a running step finish
-// before it returns.
+// Run is the agent's main loop. Until ctx ends, it runs orders (changes that the orchestrator has sent), queries and
+// commands, and watches resources for drift. It lets a running step finish before it returns.
 //
 // It returns nil after an orderly stop, and ErrUpgrade if a new binary is ready. If the journal can no longer be
 // trusted, it returns that error, and the process must exit.
@@ -251,9 +253,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	defer cancel(nil)
 
 	var wg sync.WaitGroup
-	holding := make(chan struct{})
+	checksMayStart := make(chan struct{})
 	wg.Go(func() {
-		if err := a.runOrders(ctx, sync.OnceFunc(func() { close(holding) })); err != nil {
+		if err := a.runOrders(ctx, sync.OnceFunc(func() { close(checksMayStart) })); err != nil {
 			cancel(err)
 		}
 	})
@@ -264,6 +266,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		wg.Go(func() { a.inventory.Run(ctx) })
 	}
 
+	// Stop everything when another goroutine finds that the journal is broken.
 	wg.Go(func() {
 		select {
 		case <-ctx.Done():
@@ -273,8 +276,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	})
 
 	// The half-finished work of an interrupted order is not drift, so wait until its checks are suspended.
-	<-holding
-	a.watches.run(ctx)
+	<-checksMayStart
+	a.watches.run(ctx) // blocks until ctx ends
 	wg.Wait()
 	a.enforcer.close()
 	if err := context.Cause(ctx); errors.Is(err, journal.ErrBroken) || errors.Is(err, ErrUpgrade) {
@@ -340,8 +343,9 @@ func (a *Agent) stopIfBroken(err error) error {
 	return err
 }
 
-// deliver passes a message to the handler for its kind. Messages that are unreadable or of an unexpected kind are
-// logged and dropped. See Deliver for the meaning of the result.
+// deliver passes a message from the orchestrator to the handler for its kind. Messages that are unreadable or of an
+// unexpected kind are logged and dropped. It returns nil if the message may be acknowledged, and an error if it could
+// not be stored and must be delivered again.
 func (a *Agent) deliver(envelope []byte) error {
 	kind, err := wire.PeekKind(envelope)
 	if err != nil {
@@ -352,19 +356,19 @@ func (a *Agent) deliver(envelope []byte) error {
 	switch kind {
 	case wire.KindOrder:
 		return handle(a, envelope, kind, a.handleOrder)
-	case wire.KindReceipt:
+	case wire.KindReceipt: // confirms results and alerts that the agent has sent
 		return handle(a, envelope, kind, func(r wire.Receipt) error { return a.outbox.confirm(r.Sequences) })
 	case wire.KindSyncRequest:
 		return handle(a, envelope, kind, a.handleResync)
-	case wire.KindContents:
+	case wire.KindContents: // step lists and files that the agent has requested
 		return handle(a, envelope, kind, neverFails(a.storeContents))
 	case wire.KindQuery:
 		return handle(a, envelope, kind, neverFails(a.handleQuery))
-	case wire.KindPolicy:
+	case wire.KindPolicy: // rules for correcting drift
 		return handle(a, envelope, kind, neverFails(a.handlePolicy))
-	case wire.KindCollect:
+	case wire.KindCollect: // a request for inventory
 		return handle(a, envelope, kind, neverFails(a.handleCollect))
-	case wire.KindExecution:
+	case wire.KindExecution: // a user's command, which starts only after its grant
 		return handle(a, envelope, kind, neverFails(a.executions.Offer))
 	case wire.KindGrant:
 		return handle(a, envelope, kind, neverFails(a.executions.Grant))
@@ -401,10 +405,12 @@ func neverFails[T any](f func(T)) func(T) error {
 }
 
 // handleResync handles the request that an orchestrator sends after it was restored from a snapshot and started a new
-// epoch. The response, the sync state, lists the orders that this agent has run.
+// epoch (epochs count such restores). The snapshot may lack recent orders, so the agent responds with its sync state,
+// which lists the orders that it has run. A request for another agent or an earlier epoch is dropped.
 //
-// The fence is raised to the new epoch on disk before responding. Otherwise an old order that a broker still holds
-// could run afterward and make the response wrong. An error means that the request must be delivered again.
+// Before responding, it raises the fence, the position below which orders are refused, to the new epoch on disk.
+// Otherwise an old order that a broker still holds could run afterward and make the response wrong. An error means that
+// the request must be delivered again.
 func (a *Agent) handleResync(r wire.SyncRequest) error {
 	log := a.log.With("epoch", r.Epoch, "above", r.Above)
 	if r.Agent != a.identity.Agent {
@@ -439,12 +445,13 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 	return nil
 }
 
-// handleOrder accepts an order whose signature has been verified: it journals the order and wakes the executor. If the
-// order is already known, it records a cancellation that the new copy may carry, and sends any result again.
+// handleOrder accepts an order, which is the orchestrator's request to make one change on this machine. The caller has
+// verified its signature. handleOrder journals the order and wakes the executor. If the order is already known, it
+// records a cancellation that the new copy may carry, and sends any result again.
 //
 // Orders that are misaddressed, invalid, expired or not above the fence are logged and dropped. The fence is the
-// highest epoch, term and sequence accepted so far, and stops replays and orders from a deposed leader. An error means
-// that the journal could not be written, and the message must be delivered again.
+// highest epoch (number of cluster restores), Raft term and sequence accepted so far, and stops replays and orders from
+// a deposed leader. An error means that the journal could not be written, and the message must be delivered again.
 func (a *Agent) handleOrder(o wire.Order) error {
 	a.acceptMu.Lock()
 	defer a.acceptMu.Unlock()
@@ -455,6 +462,7 @@ func (a *Agent) handleOrder(o wire.Order) error {
 		return nil
 	}
 
+	// Expiry is judged by the time in signed messages, because the machine's clock may be wrong.
 	a.clock.advance(o.Epoch, o.Issued)
 	if a.journal.Known(o.ID) {
 		if o.Cancel && !a.journal.Canceled(o.ID) {
@@ -464,7 +472,7 @@ func (a *Agent) handleOrder(o wire.Order) error {
 				return fmt.Errorf("cancel order %s: %w", o.ID, err)
 			}
 
-			a.contents.wake()
+			a.contents.wake() // the executor may be waiting for this order's downloads
 		}
 
 		log.Debug("the order was delivered again; resending its result")
@@ -487,7 +495,8 @@ func (a *Agent) handleOrder(o wire.Order) error {
 		return nil
 	}
 
-	// Small contents travel with the order. They are stored separately to keep the journal small.
+	// Small step lists and files travel with the order. They are stored separately and removed from the order, to keep the
+	// journal small.
 	for _, c := range o.Contents {
 		if err := a.contents.put(c); err != nil {
 			log.Warn("a content could not be stored; it will be requested again", "error", err)
@@ -512,6 +521,7 @@ func (a *Agent) storeContents(c wire.Contents) {
 		return
 	}
 
+	// The response to pingOrchestrator also looks like a closed order.
 	if c.Closed != "" && !a.link.answer(c.Order) {
 		a.contents.close(c.Order, c.Closed)
 	}

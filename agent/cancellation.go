@@ -12,7 +12,7 @@ const interruptedText = "interrupted: the agent stopped while this ran, and the 
 	"check the machine before you retry it"
 
 // resolveCanceledStep fills in the result of the step that was running when the agent died, if its order has been
-// canceled in the meantime. It finds out whether the step tookEffect effect, but never repeats it.
+// canceled in the meantime. It finds out whether the step took effect, but never repeats it.
 func resolveCanceledStep(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) {
 	tookEffect := false
 	var err error

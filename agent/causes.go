@@ -13,9 +13,10 @@ import (
 
 // changeTimes narrows down when a resource changed.
 type changeTimes struct {
-	known       time.Time // when its reported state was last seen
-	checked     time.Time // the start of its latest check
-	first, last time.Time // of the events since known
+	known   time.Time // when its reported state was last seen
+	checked time.Time // the start of its latest check
+	// first and last are the times of the first and the last event after known.
+	first, last time.Time
 }
 
 // lastActive returns when the previous agent process last wrote the journal, or the current time if there is no
@@ -52,7 +53,7 @@ func (w *watch) onEvent(id string) {
 
 func (t *changeTimes) beginCheck() { t.checked = time.Now() }
 
-// reported records that the outcome of the latest check needs no further alert.
+// reported records that the outcome of the latest check needs no more alerts. Only events after that check still count.
 func (t *changeTimes) reported() {
 	t.known = t.checked
 	t.first = time.Time{}

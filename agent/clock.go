@@ -28,8 +28,9 @@ func newClock(last journal.Seen, boot func() (string, time.Duration)) *clock {
 	return c
 }
 
-// advance moves the clock forward to t, a time of an epoch. The first time of a later epoch may also set it back, since
-// the cluster's time was possibly reset. Times of earlier epochs are ignored.
+// advance moves the clock forward to t, a time that the cluster signed in the given epoch. The first time of a later
+// epoch may also set the clock back, because a restore may have reset the cluster's time. Times of earlier epochs are
+// ignored.
 func (c *clock) advance(epoch uint64, t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

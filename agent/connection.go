@@ -21,9 +21,9 @@ const (
 // errConsumerClosed ends a connection whose consumer was canceled by the broker.
 var errConsumerClosed = errors.New("the bus stopped delivering orders")
 
-// Connect keeps the agent connected to the bus at one of urls, and reconnects after failures. When ctx ends, it sends a
-// last heartbeat and returns nil. dir is the state directory, which holds the CA of the bus. An error means that the
-// configuration is invalid or that retrying is pointless, as when Options.Refused returns one.
+// Connect keeps the agent connected to the cluster's message bus at one of urls, and reconnects after failures. When
+// ctx ends, it sends a last heartbeat and returns nil. dir is the state directory, which holds the CA of the bus. An
+// error means that the configuration is invalid or that retrying is pointless, as when Options.Refused returns one.
 func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	tlsConfig, err := memberTLS(dir, a.identity, time.Now)
 	if err != nil {
@@ -41,6 +41,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 		Untrusted: a.untrusted,
 		Failed:    a.link.setFailure,
 		NetDial:   a.netDial,
+		// The password is a signed statement with a rising counter, so a recorded login cannot be replayed.
 		Login: func(context.Context) (string, string, error) {
 			n, err := a.NextLogin()
 			if err != nil {
@@ -55,9 +56,10 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 		return fmt.Errorf("connect: %w", err)
 	}
 
+	// The link starts conn.Run again whenever the agent forces a new connection to test a risky change.
 	err = a.link.run(ctx, func(ctx context.Context) error {
 		return conn.Run(ctx, func(ctx context.Context, s *bus.Session) error {
-			a.streams.setHubs(conn.Addresses())
+			a.streams.setHubs(conn.Addresses()) // SSH and libvirt streams dial the same addresses
 			return a.serveConnection(ctx, s)
 		})
 	})
@@ -74,7 +76,8 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
 	a.link.setFailure(nil)
 
-	// The consumer gets this context, since the parent ends a moment earlier: a stop could look like a lost consumer.
+	// The consumer must use this derived context. The parent ends a moment earlier, so with the parent an orderly stop
+	// could be mistaken for a lost consumer.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
@@ -95,6 +98,7 @@ func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
 
 	err = a.Report(ctx, &busPublisher{session: s, agent: a.identity.Agent})
 	if errors.Is(context.Cause(ctx), errRedial) {
+		// The agent is replacing this connection, which a network change may have killed, so don't wait long for it.
 		_ = s.CloseWithin(redialClose)
 	}
 
@@ -103,8 +107,8 @@ func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
 	return err
 }
 
-// handleDelivery handles one delivery. A message that cannot be acknowledged is delivered again, and recognized
-// then.
+// handleDelivery handles a message and acknowledges it, or returns it to the queue after a delay if it could not be
+// stored. If the acknowledgment fails, the bus delivers the message again and the agent recognizes the duplicate.
 func (a *Agent) handleDelivery(ctx context.Context, d bus.Delivery) {
 	if err := a.Deliver(d.Body); err != nil {
 		sleep(ctx, redeliveryDelay)

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// ReadContent returns a function that reads files' contents from an agent's state directory, by digest. It is for the
-// collections.
+// ReadContent returns a function that reads a downloaded file from an agent's state directory, by digest. Resource
+// types use it to get the desired content of files.
 func ReadContent(state string) func(digest string) ([]byte, error) {
 	return (&contents{dir: filepath.Join(state, contentsDir)}).get
 }
@@ -77,7 +77,7 @@ func (c *contents) get(digest string) ([]byte, error) {
 	return data, nil
 }
 
-// put stores p, which is either complete content or its next part, and wakes the goroutines that wait for it. Data is
+// put stores p, which is a whole downloaded file or its next part, and wakes the goroutines that wait for it. Data is
 // written to a temporary name until it is complete, and is rejected if it does not match its digest. A part that does
 // not continue at the stored offset is ignored, because the executor requests what is missing again.
 func (c *contents) put(p wire.Content) error {
@@ -89,6 +89,8 @@ func (c *contents) put(p wire.Content) error {
 	defer c.mu.Unlock()
 
 	part := c.path(p.Digest) + partSuffix
+
+	// A file that arrives in one piece is verified in memory.
 	if p.Offset == 0 && int64(len(p.Data)) == p.Size {
 		if wire.Digest(p.Data) != p.Digest {
 			return fmt.Errorf("the content %.12s does not have its digest", p.Digest)
@@ -102,7 +104,7 @@ func (c *contents) put(p wire.Content) error {
 	}
 
 	if p.Offset == 0 {
-		_ = os.Remove(part) // an older part
+		_ = os.Remove(part) // discard an earlier incomplete download, if there is one
 	}
 
 	if have := fileSize(part); have != p.Offset || len(p.Data) == 0 || p.Offset+int64(len(p.Data)) > p.Size {
@@ -128,6 +130,7 @@ func (c *contents) put(p wire.Content) error {
 		return fmt.Errorf("store downloaded content: %w", err)
 	}
 
+	// Reading the assembled file verifies its digest.
 	if _, err := c.get(p.Digest); err != nil {
 		return errors.Join(err, os.Remove(c.path(p.Digest)))
 	}

@@ -34,16 +34,20 @@ func (a *Agent) enforce(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// correctApplication corrects the drift of one application, whose enforcement rules are groups. It makes the repairs in
-// order, and stops early if an order arrives or a resource turns out to be still changing. If any repair is risky, all
-// of them are made in one trial, which keeps or reverts them together.
+// correctApplication brings the drifted resources of one application back to their desired state, without an order from
+// the orchestrator. groups are the application's enforcement rules. It makes the repairs in sequence, and stops early
+// if an order arrives or a resource turns out to be still changing.
+//
+// If any repair is risky, meaning that it could cut the machine off, correctRisky makes all of them and keeps or
+// reverts them together.
 func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup) {
 	// The findings may be out of date, so check again before deciding.
 	for _, r := range a.enforcer.listRepairs(groups) {
 		a.checkNow(ctx, r.subject().collection, r.id)
 	}
 
-	for _, g := range groups { // the drift may be the first sign of a package that is being upgraded or removed
+	// The drift may be the first sign of a package that is being upgraded or removed.
+	for _, g := range groups {
 		if g.Collection == packagesCollection {
 			for _, id := range g.Resources {
 				a.checkNow(ctx, g.Collection, id)
@@ -58,23 +62,25 @@ func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup)
 		steps[i].Resource = r.id
 	}
 
+	// Keep the agent's own work from being named as the cause of drift.
 	defer a.causes.Working()()
 
-	release := a.holdChecks(steps)
-	defer release(-1, true)
+	// Suspend the drift checks during the repairs. On return, resume all that remain (-1) and run them immediately.
+	resumeChecks := a.holdChecks(steps)
+	defer resumeChecks(-1, true)
 	if slices.ContainsFunc(repairs, func(r repair) bool { return r.risky != nil }) {
 		a.correctRisky(ctx, repairs)
 		return
 	}
 
 	for i, r := range repairs {
-		if _, ordered := a.journal.Next(); ordered || ctx.Err() != nil {
+		if _, hasOrder := a.journal.Next(); hasOrder || ctx.Err() != nil {
 			return
 		}
 
 		settled := a.correct(ctx, r)
 		a.checkNow(ctx, r.subject().collection, r.id)
-		release(i, false)
+		resumeChecks(i, false) // it has just been checked
 		if !settled {
 			return
 		}
@@ -95,11 +101,12 @@ func (a *Agent) checkNow(ctx context.Context, collection, id string) {
 	w.check(ctx, id)
 }
 
-// correct makes one repair: it runs a handler, or restarts a service and applies the resource as needed. Failures are
-// recorded in the enforcer and reported by the next drift check.
+// correct makes one repair of drift: it runs an application's handler (such as a reload), or restarts a service and
+// applies the resource as needed. An obstacle such as a missing mount postpones the repair. Failures are recorded in
+// the enforcer and reported by the next drift check.
 //
-// It returns false, without doing anything, if the resource has entered a transitional state or ctx ends while correct
-// waits for its lock. The caller must then skip the remaining repairs.
+// It returns false, without doing anything, if the resource is still changing (like a package in the middle of an
+// upgrade) or ctx ends while correct waits for its lock. The caller must then skip the remaining repairs.
 func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	unlock, err := a.locks.lock(ctx, r.key())
 	if err != nil {
@@ -130,7 +137,7 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 
 	if r.apply || a.enforcer.isRestartDue(r) {
 		err := a.findObstacle(ctx, expected)
-		a.enforcer.postpone(r.key(), err)
+		a.enforcer.postpone(r.key(), err) // nil clears an earlier obstacle
 		if err != nil {
 			return true
 		}
@@ -148,14 +155,16 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	return true
 }
 
-// reapply makes one counted attempt to bring a drifted resource back to its desired state want, if the enforcer allows
-// one now. The caller holds the resource's lock.
+// reapply makes one attempt to bring a drifted resource back to its desired state want, if the enforcer allows one now.
+// The enforcer counts the attempt against the policy's limit and records its outcome. The caller holds the resource's
+// lock.
 func (a *Agent) reapply(ctx context.Context, c resource.Collection, r repair, want json.RawMessage) {
 	end := a.enforcer.begin(r)
 	if end == nil {
 		return
 	}
 
+	// Let the collection look up the desired states of its other resources. A correction has no order id and no steps.
 	ctx = a.ledger.Change(a.collections, a.store.want, "", nil).WithPeers(ctx, r.collection)
 	var diff resource.Diff
 	err := a.checkCoupled(ctx, c, r)
@@ -179,13 +188,16 @@ func (a *Agent) reapply(ctx context.Context, c resource.Collection, r repair, wa
 
 	end(!diff.Empty(), err)
 	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", loggable(err))
+
+	// The package list that the agent reports may have changed.
 	if a.inventory != nil && r.collection == packagesCollection {
 		a.inventory.Refresh()
 	}
 }
 
-// checkCoupled returns an error if a repair would also overwrite drift that the agent must leave alone. This can happen
-// in a coupled collection (see resource.Coupler), if another of its resources has drifted and is not enforced.
+// checkCoupled returns an error if a repair would also overwrite drift that the agent must leave alone. In a coupled
+// collection (see resource.Coupler), applying one resource also applies the others. So the repair is refused if another
+// resource has drifted and is not set to be corrected automatically.
 func (a *Agent) checkCoupled(ctx context.Context, c resource.Collection, r repair) error {
 	if coupler, ok := c.(resource.Coupler); !ok || !coupler.Coupled() {
 		return nil
@@ -219,7 +231,9 @@ func (a *Agent) checkCoupled(ctx context.Context, c resource.Collection, r repai
 // restartCorrected restarts a service whose files were corrected. If that fails, its next check reports it.
 func (a *Agent) restartCorrected(ctx context.Context, r repair) {
 	err := a.restartIfRunning(ctx, r)
-	a.enforcer.recordRestart(r.id, err != nil && ctx.Err() == nil) // the agent stops during its own restart
+
+	// An error after ctx has ended is not a failure: the agent is stopped when it restarts its own service.
+	a.enforcer.recordRestart(r.id, err != nil && ctx.Err() == nil)
 	if err != nil {
 		a.log.Warn("a service did not restart after its files were corrected", "service", r.id, "error", loggable(err))
 	}
@@ -246,16 +260,16 @@ func (a *Agent) addFailedRestart(ctx context.Context, call caller, id string, d 
 // returns an error instead of restarting a service whose mount is missing. The caller holds the service's lock.
 func (a *Agent) restartIfRunning(ctx context.Context, r repair) error {
 	service := r.id
-	x, watched := a.store.get(servicesCollection, service)
+	expected, watched := a.store.get(servicesCollection, service)
 	c, err := a.collection(servicesCollection)
-	if err != nil || !watched || !wantsRunning(x.Want) {
+	if err != nil || !watched || !wantsRunning(expected.Want) {
 		return err
 	}
 
 	call := caller{log: a.log, c: c, limit: a.stepTimeout}
-	st, err := call.read(ctx, service)
+	st, err := call.read(ctx, service) // a restart would also start a stopped service
 	if err == nil && st["running"] == true {
-		err = a.checkMounts(ctx, x, nil)
+		err = a.checkMounts(ctx, expected, nil)
 	}
 
 	if err == nil && st["running"] == true {

@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// probeFile holds the counter of the last login of Diagnose, which cannot write the journal of a running agent. The
-// bus refuses a counter that has not grown, so each of the two stays above the other.
+// probeFile holds the counter of the last login by Diagnose, which cannot write the journal of a running agent. The bus
+// refuses a login whose counter has not grown, so the agent and Diagnose each read the other's counter and exceed it.
 const probeFile = "probe-login"
 
 // Advice for a failed permission check.
@@ -39,14 +39,16 @@ type DiagnoseOptions struct {
 	Now           func() time.Time
 }
 
-// Diagnose tests each stage of the connection to each address of the bus, and returns the results. It logs in as the
-// enrolled agent, or with the enrollment token if there is no identity yet.
+// Diagnose implements "muster-agent doctor". It tests each stage of the connection to each address of the message bus,
+// and returns the results. It logs in as the enrolled agent, or with the enrollment token if there is no identity yet.
 //
 // It does not enroll, take orders or send heartbeats, so it is safe while an agent is running. An error means that the
 // configuration or the state directory is invalid.
 func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, Timeout: o.Timeout, Name: "muster-agent doctor"}
 	d := bus.Diagnosis{Now: o.Now}
+
+	// Choose the credentials, the test of their permissions, and the advice (d.Unknown) for a bus that does not know them.
 	switch id := o.Identity; {
 	case id == nil && o.Token.ID == "":
 		d.Unknown = "This machine needs a token to trust the bus and to log in. " +
@@ -68,7 +70,8 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 			return nil, err
 		}
 
-		if bound != "" && bound != actual { // a login could lock the other machine out
+		// The state directory was copied from another machine. Logging in with its keys could lock that machine out.
+		if bound != "" && bound != actual {
 			check := bus.Failed(errOtherMachine, id.otherMachineAdvice())
 			check.Name = "identity"
 			return []bus.Check{check}, nil

@@ -24,8 +24,8 @@ const TrustFirstUse = "first-use"
 const trustFile = "trust"
 
 const (
-	// A waiting machine asks after askInterval at first. The pause grows to askGrowth times as much, in steps of a
-	// fortieth.
+	// askInterval is the first pause between the requests of a machine that waits to be accepted. The pause grows by 2.5%
+	// each time, up to askGrowth times its first value.
 	askInterval = 10 * time.Second
 	askGrowth   = 5
 	// askTimeout limits one request with its connection.
@@ -52,7 +52,7 @@ func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool,
 	}
 
 	trust := d.Trust
-	source := "trust"
+	source := "trust" // the setting or file to name in an error
 	switch trust {
 	case "":
 		return token, false, errors.New(
@@ -64,6 +64,7 @@ func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool,
 			return token, false, err
 		}
 
+		// The file has the environment's name on its first line, and the fingerprint on the second.
 		var ok bool
 		if trust, ok = strings.CutPrefix(strings.TrimSpace(string(data)), d.Name+"\n"); !ok {
 			return token, false, nil
@@ -77,7 +78,8 @@ func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool,
 	return token, true, nil
 }
 
-// ReadCode returns the code of the keys in a state directory, or "" if it has none.
+// ReadCode returns the short code by which an administrator accepts this machine. It is derived from the key in the
+// state directory dir, and is "" if there is no key.
 func ReadCode(dir string) string {
 	k, err := readKeys(dir)
 	if err != nil {
@@ -140,6 +142,7 @@ func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error
 			d.Waiting(lastStatus)
 		}
 
+		// Up to 20% of jitter spreads the requests of machines that started together.
 		if !sleep(ctx, pause+rand.N(pause/5+1)) {
 			return ctx.Err()
 		}

@@ -20,14 +20,14 @@ import (
 // Intervals of enforcement.
 const (
 	gatherDelay        = 500 * time.Millisecond // from drift to its correction, so that related drift is found, too
-	attemptsResetAfter = 10 * time.Minute       // without drift, after which the attempts are counted from zero
+	attemptsResetAfter = 10 * time.Minute       // time without drift after which attempts count from zero
 	maxAttemptWait     = time.Hour
 	// enforcerPoll is how often a waiting correction is reconsidered. A timer would notice neither a suspend nor the end
 	// of a local pause.
 	enforcerPoll = 2 * time.Second
 )
 
-// Collections with a part in the order of corrections.
+// Collections that affect the order of corrections.
 const (
 	packagesCollection = "packages"
 	servicesCollection = "services"
@@ -38,7 +38,7 @@ type finding int
 
 const (
 	foundNothing    finding = iota // it is compliant, or cannot be checked
-	foundDrift                     // which was reported
+	foundDrift                     // the drift has been reported
 	foundTransition                // a difference that may still settle
 )
 
@@ -50,9 +50,10 @@ type attempts struct {
 	// Applied means that the last attempt has started, and no check has reported its effect yet.
 	Applied bool `json:"applied,omitempty"`
 	// Undone means that the last attempt was risky and was reverted, so no more attempts are made.
-	Undone bool   `json:"undone,omitempty"`
-	Trial  string `json:"trial,omitempty"` // of the last one
-	Error  string `json:"error,omitempty"`
+	Undone bool `json:"undone,omitempty"`
+	// Trial is the id of the trial of the last attempt, if that was risky.
+	Trial string `json:"trial,omitempty"`
+	Error string `json:"error,omitempty"`
 	// CalmSince is when the resource became compliant. It is zero while the resource has drift.
 	CalmSince time.Time `json:"calmSince,omitzero"`
 }
@@ -82,7 +83,7 @@ type corrections struct {
 // orchestrator's policy provides the rules. correction.go does the actual work. Its methods may be called concurrently.
 type enforcer struct {
 	a            *Agent
-	pauseChanged chan struct{} // a heartbeat should confirm it
+	pauseChanged chan struct{} // signaled when a heartbeat should confirm a new pause
 
 	mu        sync.Mutex
 	policy    wire.Policy          // its Rules are never nil
@@ -99,8 +100,9 @@ type enforcer struct {
 	awaiting time.Time
 }
 
-// openEnforcer returns an enforcer with the policy and the correction attempts from the state directory. If either file
-// is unreadable, it logs that and starts empty, so nothing is corrected until the orchestrator sends the policy again.
+// openEnforcer returns the enforcer, which decides what drift to correct. It loads the policy (the orchestrator's rules
+// for corrections) and the earlier attempts from the state directory. If either file is unreadable, it logs that and
+// starts empty, so nothing is corrected until the orchestrator sends the policy again.
 func openEnforcer(a *Agent) *enforcer {
 	e := &enforcer{
 		a:            a,
@@ -125,9 +127,12 @@ func openEnforcer(a *Agent) *enforcer {
 
 	e.rules = e.allowedRules()
 
-	// The enforcer may have saved a later time than the journal has. After a reboot, only the wall clock can tell how long
-	// the machine was off, and only the estimate trusts it.
+	// a.clock is the cluster's time as far as the agent knows it. The enforcer may have saved a later time than the
+	// journal has.
 	a.clock.advance(e.stored.Seen.Epoch, newClock(e.stored.Seen, a.clock.boot).now())
+
+	// After a reboot, only the wall clock can tell how long the machine was off. It may be wrong, so that time is added
+	// only to the estimate, which is used for nothing but ending pauses.
 	e.estimate = newClock(e.stored.Estimate, a.clock.boot)
 	if boot, _ := a.clock.boot(); boot != e.stored.Estimate.Boot && !e.stored.Saved.IsZero() {
 		e.estimate.advance(e.stored.Estimate.Epoch, e.stored.Estimate.Time.Add(time.Since(e.stored.Saved)))
@@ -174,7 +179,7 @@ func (e *enforcer) close() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.policy.Digest != "" {
-		_ = e.save() // the estimate then depends on the machine's clock for longer
+		_ = e.save() // after a failure, the estimate only relies more on the wall clock
 	}
 }
 
@@ -201,11 +206,11 @@ func (e *enforcer) recordFinding(key string, f finding) {
 	wakeUp(e.a.wake)
 }
 
-// annotate adds the state of automatic correction to the alert for a drift check: whether the resource is enforced, how
-// many attempts were made, and why correction is waiting or has failed.
+// annotate adds the state of automatic correction to the alert that reports a drift check: whether the agent corrects
+// the resource by itself ("enforced"), how many attempts were made, and why correction is waiting or has failed.
 //
-// It also tracks how long the resource has been compliant. After attemptsResetAfter without drift, its attempts are
-// forgotten.
+// It also tracks how long the resource has been compliant (CalmSince). After attemptsResetAfter without drift, its
+// attempts are forgotten.
 func (e *enforcer) annotate(alert *wire.Alert) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -225,10 +230,12 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 	}
 
 	if !old.CalmSince.IsZero() && now.Sub(old.CalmSince) >= attemptsResetAfter && now.After(old.Next) {
-		delete(e.stored.Attempts, key) // the stored record has expired, too
+		delete(e.stored.Attempts, key) // no need to save: the record on disk has expired as well
 		return
 	}
 
+	// Applied marks an attempt whose effect no check has seen yet. This check is the first, so it clears the mark and, if
+	// the drift is gone, credits the correction.
 	updated := old
 	updated.Applied = false
 	if alert.Compliant {
@@ -263,13 +270,14 @@ func (e *enforcer) resetAttempts(key string) {
 	}
 }
 
-// next returns the rules of the first application that has a correction due now. If there is none, it returns nil and
-// how long to wait before asking again. A wait of 0 means that nothing is pending until the agent's wake channel is
-// signaled.
+// next chooses the drift to correct next. It returns the rules of the first application that has a correction due now.
+// If there is none, it returns nil and how long to wait before asking again. A wait of 0 means that nothing is pending
+// until the agent's wake channel is signaled.
 func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
+	// Work is pending if a restart is due, or a resource that differs has attempts left.
 	pending := false
 	for _, r := range e.stored.Restarts {
 		pending = pending || r.Due
@@ -283,6 +291,7 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 		return nil, 0
 	}
 
+	// A short delay lets related drift be found and corrected together.
 	if wait := time.Until(e.notBefore); wait > 0 {
 		return nil, wait
 	}
@@ -298,6 +307,7 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 		}
 	}
 
+	// Nothing is due yet. Poll, but no later than the end of the earliest backoff.
 	wait = enforcerPoll
 	for _, at := range e.stored.Attempts {
 		if left := at.Next.Sub(e.a.clock.now()); left > 0 {
@@ -448,15 +458,16 @@ func (e *enforcer) canAttempt(r repair) bool {
 	return !at.isExhausted(e.rules[r.key()].Attempts) && !e.a.clock.now().Before(at.Next) && !e.isSuspended(r)
 }
 
-// isEnforced reports whether the mode of a resource is enforce, and no waiver or question exempts it.
+// isEnforced reports whether the policy says to correct a resource automatically, and does not currently exempt it.
 func (e *enforcer) isEnforced(r repair) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.rules[r.key()].Attempts > 0 && !e.isSuspended(r)
 }
 
-// begin counts a correction attempt and marks the restarts that it causes as due. It writes both to disk first, so that
-// a crash can neither reset the count nor lose a restart.
+// begin is called before the agent tries to correct a drifted resource. It counts the attempt and marks the service
+// restarts that it causes as due. It writes both to disk first, so that a crash can neither reset the count nor lose a
+// restart.
 //
 // It returns nil if the attempt must not be made, or could not be saved. Otherwise the caller makes the attempt and
 // passes its outcome to end, which cancels the restarts if the attempt failed or changed nothing.
@@ -469,6 +480,8 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	}
 
 	key := r.key()
+
+	// A risky repair belongs to a trial, which may be rolled back. The id lets trialEnded find its attempts and restarts.
 	trial := ""
 	if r.trial != nil {
 		trial = r.trial.ID
@@ -499,6 +512,7 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 
+		// The backoff counts from the end of the attempt.
 		at := attempts{Count: previous.Count + 1, Next: e.a.clock.now().Add(wait), Applied: err == nil, Trial: trial}
 		if err != nil {
 			at.Error = fmt.Sprintf("%.4000s", err)

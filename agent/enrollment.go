@@ -22,8 +22,9 @@ const enrollRetry = 10 * time.Second
 
 // RefusedError is the organization's final refusal of an enrollment.
 type RefusedError struct {
-	Reason  string // says what to do about it
-	deleted bool   // answers EnrollOptions.again
+	Reason string // says what to do about it
+	// deleted is set in the response to EnrollOptions.again if the agent was deleted and the machine may enroll again.
+	deleted bool
 }
 
 // Error implements error.
@@ -39,9 +40,10 @@ type EnrollOptions struct {
 	URLs  []string // of the bus
 	Proxy string   // as in bus.Config
 	Token wire.EnrollToken
-	Name  string            // of the host to become
+	// Name is the name that the new host gets.
+	Name  string
 	Facts map[string]string // about the machine
-	// Inventory has the facts of the inventory, from which the first change is planned. It may be nil.
+	// Inventory holds the inventory's facts, from which the host's first change is planned. It may be nil.
 	Inventory map[string]any
 	// NetDial opens connections to the bus, as in bus.Config.
 	NetDial func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -68,6 +70,7 @@ func Enroll(ctx context.Context, s *State, o EnrollOptions) error {
 		return fmt.Errorf("enroll: %w", err)
 	}
 
+	// The caller only asked whether the agent was deleted. Being welcomed means that the cluster still knows it.
 	if o.again {
 		return errors.New("this agent was not deleted")
 	}
@@ -219,6 +222,8 @@ func (s *State) awaitEnrollResponse(
 
 			id, err := s.openEnrollResponse(delivery.Body, o.Token)
 			_ = delivery.Ack() // the queue is deleted with this connection anyway
+
+			// These results are real responses. Any other error means that the message was invalid, so keep waiting.
 			if id != nil || isRefusal(err) || errors.As(err, new(notYetError)) || errors.As(err, new(*otherKeyError)) {
 				return id, err
 			}
@@ -251,6 +256,7 @@ func (s *State) openEnrollResponse(data []byte, token wire.EnrollToken) (*Identi
 			return nil, err
 		}
 
+		// An organization introduces its keys when the request pinned other keys, or none.
 		return nil, &otherKeyError{keys}
 	}
 
@@ -261,6 +267,7 @@ func (s *State) openEnrollResponse(data []byte, token wire.EnrollToken) (*Identi
 			return nil, err
 		}
 
+		// NotYet is a temporary refusal. With a token, the caller ignores it and repeats the request.
 		if r.NotYet && !token.IsDiscovery() {
 			return nil, fmt.Errorf("the enrollment has to wait: %s", r.Reason)
 		}
@@ -278,6 +285,7 @@ func (s *State) openEnrollResponse(data []byte, token wire.EnrollToken) (*Identi
 		return nil, err
 	}
 
+	// The agent will encrypt its messages with this key.
 	if err := wire.CheckSealingKey(keys.Sealing); err != nil {
 		return nil, err
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// newExecutions returns the runner of executions. Commands run through the collection executables.
+// newExecutions returns the runner for work that must happen at most once, such as the commands of "muster run". It
+// runs them through the "executables" collection.
 func newExecutions(a *Agent) *once.Runner {
 	executors := map[string]once.Executor{}
 	if programs, ok := a.collections.Get("executables").(once.Programs); ok {

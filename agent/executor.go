@@ -46,17 +46,17 @@ var errStopping = errors.New("the agent is stopping")
 // runOrders runs the journaled orders one at a time until ctx ends, and corrects drift while there is no order. Doing
 // both in one goroutine guarantees that they never overlap.
 //
-// It calls holding as soon as drift checks may start: once the checks of an interrupted order's resources are
-// suspended, or when there is nothing to suspend. holding may be called more than once.
-func (a *Agent) runOrders(ctx context.Context, holding func()) error {
-	defer holding()
+// It calls allowChecks as soon as drift checks may start: once the checks of an interrupted order's resources are
+// suspended, or when there is nothing to suspend. allowChecks may be called more than once.
+func (a *Agent) runOrders(ctx context.Context, allowChecks func()) error {
+	defer allowChecks()
 	if err := a.recoverTrial(ctx); err != nil {
 		return err
 	}
 
 	for {
 		if p, ok := a.journal.Next(); ok && ctx.Err() == nil {
-			err := a.execute(ctx, p, holding)
+			err := a.execute(ctx, p, allowChecks)
 			if errors.Is(err, errStopping) {
 				return nil
 			} else if err != nil {
@@ -66,7 +66,7 @@ func (a *Agent) runOrders(ctx context.Context, holding func()) error {
 			continue
 		}
 
-		holding()
+		allowChecks()
 		if !a.enforce(ctx) {
 			return nil
 		}
@@ -101,12 +101,14 @@ type execution struct {
 	times   []wire.StepTime
 }
 
-// execute runs an order, or resumes it from the progress that the journal has, and journals its result. A step that
-// fails is part of the result. An error means that the order is unfinished and the agent must stop. See runOrders for
-// holding.
-func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func()) error {
+// execute runs an order (the list of steps for one change), or resumes it from the progress p that the journal has, and
+// journals its result. A step that fails is part of the result. An error means that the order is unfinished and the
+// agent must stop.
+//
+// It calls allowChecks as soon as drift checks can no longer mistake a half-finished order for drift.
+func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks func()) error {
 	ex := &execution{a: a, order: p.Order, begun: p.Begun}
-	if err := ex.load(ctx, holding); err != nil {
+	if err := ex.load(ctx, allowChecks); err != nil {
 		return err
 	}
 
@@ -114,11 +116,13 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 	started := len(p.Ended) > 0 || p.Begun != nil
 	ex.expired = !started && (!a.clock.now().Before(p.Order.Expires) || ex.missedReboot())
 
+	// The states between two steps are not drift, so suspend the checks. On return, resume all that remain (-1).
 	resumeChecks := a.holdChecks(ex.steps)
 	defer resumeChecks(-1, true)
 
-	holding()
+	allowChecks()
 
+	// If a step could cut the machine off, the order runs as a trial, which endTrial keeps or reverts as a whole.
 	ex.openTrial(fmt.Sprint("change ", p.Order.ChangeNum))
 
 	// Keep the agent's own work from being named as the cause of drift.
@@ -196,12 +200,13 @@ func (ex *execution) afterStep(
 	return nil
 }
 
-// load sets ex.steps once all catalogs and file contents of the order are on disk. It requests the missing ones from
-// the orchestrator, and repeats the request with exponential backoff.
+// load sets ex.steps once everything that the order needs is on disk: its catalogs (lists of steps) and file contents.
+// It requests the missing ones from the orchestrator, and repeats the request with exponential backoff. Before it
+// waits, it calls allowChecks, so that drift checks are not held up by a download.
 //
-// It leaves ex.steps nil if the order is canceled or closed in the meantime, or if its steps are unreadable or not
-// allowed on this machine. The only error is errStopping. See runOrders for holding.
-func (ex *execution) load(ctx context.Context, holding func()) error {
+// It leaves ex.steps nil if the order is canceled or the orchestrator has closed it in the meantime, or if its steps
+// are unreadable or not allowed on this machine. The only error is errStopping.
+func (ex *execution) load(ctx context.Context, allowChecks func()) error {
 	a := ex.a
 	wait := resendMin
 	for {
@@ -215,7 +220,7 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 
 		if len(missing) == 0 {
 			ex.steps = steps
-			ex.addCommands()
+			ex.addCommands() // fills in the arguments of the steps that run commands
 			return nil
 		}
 
@@ -224,7 +229,7 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 			return nil
 		}
 
-		holding() // nothing of the order has begun
+		allowChecks() // nothing of the order has begun
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: ex.order.ID, Missing: missing})
 		timer := time.NewTimer(jitter(wait))
 		select {
@@ -240,17 +245,18 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 	}
 }
 
-// loadSteps reads the steps of catalogs from disk, and returns what must still be fetched before they can run. Missing
-// catalogs come first, because only they reveal which file contents and which agent binary are needed.
+// loadSteps reads an order's steps from its catalogs, which are step lists stored by digest. It also returns what must
+// still be downloaded before the steps can run. Missing catalogs are returned alone, because only they reveal which
+// file contents and which agent binary are needed.
 //
 // It returns an error if a catalog is unreadable or the machine's owner does not allow one of the steps.
 func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire.Missing, err error) {
-	var names []string
+	var digests []string
 	for _, c := range catalogs {
-		names = append(names, c.Digest)
+		digests = append(digests, c.Digest)
 	}
 
-	missing = a.contents.missing(names)
+	missing = a.contents.missing(digests)
 	if len(missing) > 0 {
 		return nil, missing, nil
 	}
@@ -259,24 +265,25 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 		return nil, nil, err
 	}
 
-	names = names[:0]
+	digests = digests[:0]
 	for _, s := range steps {
 		if err := a.access.check(s.Step); err != nil { // nothing of the order runs
 			return nil, nil, err
 		}
 
 		if s.Content != "" {
-			names = append(names, s.Content)
+			digests = append(digests, s.Content)
 		} else if binary := a.neededBinary(s); binary != "" {
-			names = append(names, binary)
+			digests = append(digests, binary)
 		}
 	}
 
-	return steps, a.contents.missing(names), nil
+	return steps, a.contents.missing(digests), nil
 }
 
-// readCatalogs decodes stored catalogs and returns their steps as one list, numbered from 0. For a step that writes a
-// file, it adds the content's digest to the desired state, where the collection expects it.
+// readCatalogs decodes an order's catalogs (step lists, stored by digest) and returns their steps as one list, numbered
+// from 0. For a step that writes a file, it adds the content's digest to the desired state, where the code that manages
+// files expects it.
 func (a *Agent) readCatalogs(catalogs []wire.Catalog) ([]step, error) {
 	out := make([]step, 0, (&wire.Order{Catalogs: catalogs}).Steps())
 	for _, c := range catalogs {
@@ -294,6 +301,7 @@ func (a *Agent) readCatalogs(catalogs []wire.Catalog) ([]step, error) {
 			return nil, fmt.Errorf("a catalog has %d steps instead of %d", len(steps), c.Steps)
 		}
 
+		// Steps refer to each other by their index in the catalog, so remember where it starts.
 		first := len(out)
 		for _, s := range steps {
 			if s.Content != "" {
@@ -323,7 +331,7 @@ func withDigest(want json.RawMessage, digest string) json.RawMessage {
 // release(i, check) ends the hold of step i, and release(-1, check) ends all remaining holds. If check is true, the
 // resource is checked immediately. Ending a hold twice has no effect.
 func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
-	held := make([]*watch, len(steps))
+	held := make([]*watch, len(steps)) // nil once released, or if the step's resource type is unknown
 	for i, s := range steps {
 		if w := a.watches.get(s.Collection); w != nil {
 			w.hold(s.Resource)
@@ -435,9 +443,9 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 	}
 }
 
-// finish completes an order after its last step. It updates the records of original states, stores the expectations,
-// and journals the result, which the outbox then sends. The result is written last: if the agent dies earlier, the
-// order is still open and finish runs again.
+// finish completes an order after its last step. It updates the records of how the agent first found each resource,
+// stores the desired states to watch, and journals the result, which the outbox then sends. The result is written last:
+// if the agent dies earlier, the order is still open and finish runs again.
 func (ex *execution) finish(ctx context.Context) error {
 	a := ex.a
 	if a.inventory != nil {
@@ -448,7 +456,7 @@ func (ex *execution) finish(ctx context.Context) error {
 		return err
 	}
 
-	a.store.keepCatalogs(ex.order.Catalogs)
+	a.store.keepCatalogs(ex.order.Catalogs) // the same step lists are often applied again
 	if err := a.retryWrite(ctx, a.store.save); err != nil {
 		return err
 	}
@@ -461,9 +469,10 @@ func (ex *execution) finish(ctx context.Context) error {
 		return err
 	}
 
+	// The result supersedes an unsent progress report, and this call also wakes the outbox.
 	a.outbox.setProgress(nil)
 
-	// A waiting order may have brought contents that no expectation refers to yet.
+	// Delete unused downloads, unless another order is waiting: nothing refers to its downloads yet.
 	if _, more := a.journal.Next(); !more {
 		if err := a.contents.collect(a.store.references()); err != nil {
 			a.log.Warn("could not delete old contents", "error", err)
@@ -473,9 +482,10 @@ func (ex *execution) finish(ctx context.Context) error {
 	return nil
 }
 
-// runStep runs or skips step num, and journals its outcome if a restart of the agent must not forget it. A failure of
-// the step is reported in the result. An error means that the agent must stop.
+// runStep runs or skips step num of the order, and journals its outcome if a restart of the agent must not forget it. A
+// failure of the step is reported in the result. An error means that the agent must stop.
 func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, error) {
+	// begun is set if the agent died in the middle of this step.
 	var begun *journal.Begun
 	if ex.begun != nil && ex.begun.Step == num {
 		begun = ex.begun
@@ -483,6 +493,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 
 	r := wire.StepResult{Step: num, Status: wire.StatusOK}
 	if ex.steps == nil {
+		// The steps could not be loaded. skip puts the reason into r.
 		ex.skip(begun, &r)
 		return r, nil
 	}
@@ -503,13 +514,15 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 		ex.recordTime(r, started)
 	}
 
+	// debt sets or clears a pending service restart or handler run. If there is none and the step changed nothing, skip
+	// the disk sync: the step can run again after a crash.
 	debt := ex.restartDebt(s, r.Status)
 	if debt == nil && begun == nil && isSafeToRepeat(s, r) {
 		return r, nil
 	}
 
-	// A journaled step is never recorded again, so the original states must reach the disk first.
-
+	// The ledger records how resources were before the agent changed them. A journaled step is never recorded there again,
+	// so the ledger must reach the disk first.
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
 		return r, err
 	}
@@ -579,7 +592,7 @@ func (ex *execution) dispatchStep(ctx context.Context, s step, begun *journal.Be
 		return nil
 	}
 
-	call := ex.caller(c, s)
+	call := ex.caller(c, s) // adds a timeout, and turns a panic into an error
 	switch {
 	case ex.a.journal.Canceled(ex.order.ID):
 		// Only a step that was interrupted gets here. skip handles the other steps of a canceled order.
@@ -628,8 +641,8 @@ func (ex *execution) dependencyChanged(s step) bool {
 }
 
 // updateWatch starts or stops watching a step's resource for drift, according to the step and its status. After a
-// failed or skipped apply, the resource keeps its previous expectation, because a desired state that never reached the
-// machine is not drift. It returns an error only if the journal cannot be written.
+// failed or skipped apply, the agent keeps watching for the previous desired state, because a state that never reached
+// the machine is not drift. It returns an error only if the journal cannot be written.
 func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) error {
 	w := a.watches.get(s.Collection)
 	if w == nil || status == wire.StatusSkipped || s.Fail != "" {
@@ -641,6 +654,7 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 		a.enforcer.resetAttempts(journal.Key(s.Collection, s.Resource))
 	}
 
+	// s.Monitor says whether to watch the resource from now on. Nil leaves that as it is.
 	switch forget := s.Verb == wire.VerbForget && status == wire.StatusOK; {
 	case forget || (s.Monitor != nil && !*s.Monitor):
 		if a.store.remove(s.Collection, s.Resource) {
@@ -649,6 +663,7 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 
 		return a.retryWrite(ctx, func() error { return a.journal.Forget(s.Collection, s.Resource) })
 	case status == wire.StatusOK && s.Monitor != nil && s.Verb == wire.VerbApply && len(s.Want) > 0:
+		// A step may watch for less than it applies: a package is updated once, but afterward only has to be installed.
 		want := s.Want
 		if len(s.Watch) > 0 {
 			want = s.Watch

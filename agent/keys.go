@@ -19,8 +19,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// sealingKeyLifetime is how long an agent uses a sealing key. A thief of its disk cannot read recorded messages that
-// are older.
+// sealingKeyLifetime is how long an agent uses a key for decrypting messages. Somebody who steals its disk cannot read
+// recorded messages that are older than this.
 const sealingKeyLifetime = 30 * 24 * time.Hour
 
 // sealingKeys are the keys that decrypt the messages for an agent. They never leave the machine.
@@ -158,12 +158,12 @@ func (k *keyring) open(envelope []byte, kind wire.Kind, into any) error {
 	return nil
 }
 
-// status returns the keys for a heartbeat. It replaces the sealing key when that is due.
+// status returns the public keys that a heartbeat announces. It first replaces the sealing key if that is due.
 func (k *keyring) status() wire.KeyStatus {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	// The clock may have been ahead.
+	// Use the absolute age, because the clock may have been ahead when the key was created.
 	if k.sealing.Previous == nil && time.Since(k.sealing.Created).Abs() >= sealingKeyLifetime {
 		k.use(k.sealing.next(k.sealing.Serial + 1))
 	}
@@ -202,8 +202,8 @@ func (k *keyring) follow(answer wire.KeyAnswer) {
 	}
 }
 
-// replaceKeys creates a signing key and a sealing key. The signing key is used only once it is stored, since the
-// orchestrator refuses its predecessor from then on. The caller holds the lock.
+// replaceKeys creates a new signing key and a new sealing key. The signing key is used only after it is stored, because
+// once the orchestrator has seen it, it refuses the old one. The caller holds the lock.
 func (k *keyring) replaceKeys() error {
 	public, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	reachTimeout = 30 * time.Second // of one test of the bus
-	busProbe     = 5 * time.Second  // of the test before a risky correction
-	redialClose  = time.Second / 2  // for the old connection, which is dead after a change of the address
+	reachTimeout = 30 * time.Second // timeout of one test of the bus
+	busProbe     = 5 * time.Second  // timeout of the test before a risky correction
+	redialClose  = time.Second / 2  // time to close the old connection, which a network change may have killed
 	reachRepeat  = time.Second      // between the requests of a test
 )
 
@@ -123,6 +123,8 @@ func (a *Agent) pingOrchestrator(ctx context.Context, timeout time.Duration) err
 	}
 
 	l.mu.Unlock()
+
+	// A response calls l.answered, which cancels ctx and so ends the loop.
 	for ok := true; ok; ok = sleep(ctx, reachRepeat) && !l.failed() {
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: nonce})
 	}

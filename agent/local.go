@@ -122,7 +122,10 @@ func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepRes
 		}
 
 		ex.record(r)
-		ex.failed = false // a step that changed nothing counts as canceled, but the one that had begun must still be checked
+
+		// Steps that changed nothing were not journaled, so they now count as canceled, which sets ex.failed. Reset it,
+		// because the interrupted step must still be checked.
+		ex.failed = false
 		if err := report(s.Step, r); err != nil {
 			return err
 		}
@@ -150,14 +153,14 @@ func (l *Local) Begin(steps []wire.Step) {
 	}
 
 	l.ex.addCommands()
-	l.ex.owned = l.ex.newChange() // without Begin it records nothing: there is no uninstall
+	l.ex.owned = l.ex.newChange() // its Begin is never called, because standalone runs have no uninstall
 }
 
 // Pass skips the next step, which has nothing to do.
 func (l *Local) Pass() { l.ex.record(wire.StepResult{Step: len(l.ex.results), Status: wire.StatusOK}) }
 
-// Run runs the next step. It fails the step if the enrolled agent watches its resource, since each would undo the work
-// of the other. An error means that the catalog cannot continue.
+// Run runs the next step. It fails a step that would change a resource which the enrolled agent watches, because each
+// would undo the other's work. An error means that the remaining steps cannot run.
 func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 	managed, err := l.managed()
 	if err != nil {

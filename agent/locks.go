@@ -29,7 +29,7 @@ func (l *locks) lock(ctx context.Context, key string) (unlock func(), err error)
 		l.held[key] = k
 	}
 
-	k.users++
+	k.users++ // counts the holder and the waiters
 	l.mu.Unlock()
 	leave := func() {
 		l.mu.Lock()
@@ -40,6 +40,7 @@ func (l *locks) lock(ctx context.Context, key string) (unlock func(), err error)
 		}
 	}
 
+	// A channel with room for one token is a mutex that can be waited for together with ctx.
 	select {
 	case k.token <- struct{}{}:
 		return func() {

@@ -52,6 +52,7 @@ func (s *State) BindToMachine(root string, token wire.EnrollToken) error {
 		return err
 	}
 
+	// An empty bound means that the keys have not been tied to any machine yet.
 	if bound != "" {
 		if id := s.Identity; id != nil && (token.ID == id.Token || token.OrgID != id.OrgID) {
 			return fmt.Errorf("%w. %s", errOtherMachine, id.otherMachineAdvice())

@@ -35,9 +35,12 @@ func FollowToken(ctx context.Context, s *State, o EnrollOptions) error {
 	return nil
 }
 
-// followToken tests the new token by logging in to the bus with it, trusting only the token's CA. If that works and the
-// token is from the agent's organization, it pins that CA and returns ErrNewCA. For another organization, it returns
-// the result of leaveIfUnknown. Any error other than ErrNewCA and ErrDeleted says why the token was not used.
+// followToken recovers an agent that no longer trusts the certificate of the message bus. It tests a new enrollment
+// token by logging in with it, trusting only the token's CA. If that works and the token is from the agent's
+// organization, it pins that CA and returns ErrNewCA.
+//
+// If the token is from another organization that would enroll the machine, it deletes the agent's identity and returns
+// ErrDeleted. Any other error says why the token was not used.
 func followToken(ctx context.Context, s *State, o EnrollOptions) error {
 	if wasReplaced(s.Dir, o.Token.CA) { // the CA may have been replaced because it was stolen
 		return fmt.Errorf("it pins a CA that the cluster has replaced; if the cluster was restored without its newest keys, "+

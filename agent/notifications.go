@@ -122,7 +122,8 @@ func (a *Agent) runAction(ctx context.Context, r repair) (err error) {
 		})
 	}
 
-	a.enforcer.recordRestart(r.handles, err != nil && ctx.Err() == nil) // the agent stops during its own restart
+	// An error after ctx has ended is not a failure: the agent is stopped when it restarts its own service.
+	a.enforcer.recordRestart(r.handles, err != nil && ctx.Err() == nil)
 	return err
 }
 

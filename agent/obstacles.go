@@ -75,8 +75,8 @@ func (e *enforcer) forgetObstacle(key string) {
 	}
 }
 
-// checkMounts returns an error if a step would write below a missing mount, or start a service without it. The order's
-// own mounts are left to their steps.
+// checkMounts returns an error if a step would write below a missing mount, or start a service that needs one. It
+// ignores mounts that have a step in this order.
 func (ex *execution) checkMounts(ctx context.Context, s step) error {
 	if s.Collection == servicesCollection && s.Verb == wire.VerbRelease {
 		return nil

@@ -134,23 +134,24 @@ func (o *outbox) takeResync() *wire.SyncRequest {
 	return r
 }
 
-// takeDue returns the journaled messages to send now, and schedules their next attempt with exponential backoff.
-// Unconfirmed messages come first, by sequence, followed by the results that resendOrder asked for. next is the time of
-// the earliest scheduled attempt, or zero if there is none.
+// takeDue returns the results and drift alerts to send to the orchestrator now, and schedules their next attempt with
+// exponential backoff. Unconfirmed messages come first, by sequence, followed by confirmed results that resendOrder
+// asked to repeat. next is the time of the earliest scheduled attempt, or zero if there is none.
 func (o *outbox) takeDue(now time.Time) (due []journal.Message, next time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	open := o.agent.journal.Outstanding()
-	attempts := make(map[uint64]attempt, len(open))
+	// The map of attempts is rebuilt, which drops the entries of messages that have been confirmed.
+	unconfirmed := o.agent.journal.Outstanding()
+	attempts := make(map[uint64]attempt, len(unconfirmed))
 	alerted := map[string]bool{}
 	o.withheld = false
-	for _, m := range open {
+	for _, m := range unconfirmed {
 		// Send a resource's alerts one at a time, because the orchestrator ignores an alert that a later one has overtaken.
 		if m.Alert != nil {
 			key := journal.Key(m.Alert.Collection, m.Alert.Resource)
 			if alerted[key] {
-				o.withheld = true
+				o.withheld = true // makes the next receipt wake the sender
 				continue
 			}
 
@@ -329,12 +330,15 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 	defer timer.Stop()
 
 	connected := time.Now()
-	defer func() { // also if the stop interrupts a heartbeat
+
+	// The last heartbeat is deferred, so that it is also sent if the stop interrupts a regular one. It is best effort.
+	defer func() {
 		if errors.Is(context.Cause(ctx), context.Canceled) {
 			_ = a.sendPresence(context.WithoutCancel(ctx), l, connected, true)
 		}
 	}()
 
+	// The host may have been paused while the agent was offline, so drift corrections wait for the current policy.
 	a.enforcer.awaitPolicy(connected)
 	if err := a.sendPresence(ctx, l, connected, false); err != nil {
 		return err
@@ -387,8 +391,9 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 		return fmt.Errorf("sign a heartbeat: %w", err)
 	}
 
-	// A broker that confirms late is busy, and a new connection would only add to its work. One that is dead sends no AMQP
-	// heartbeats.
+	// The timeout is long, because a broker that confirms late is busy, and reconnecting would only add to its work. A
+	// dead broker is detected through AMQP's own heartbeats. Only the last heartbeat is hurried, because it delays the
+	// stop.
 	timeout := publishTimeout
 	if bye {
 		timeout = byeTimeout

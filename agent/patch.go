@@ -17,9 +17,9 @@ import (
 
 // Patcher patches and reboots the whole machine. Package updates implements it.
 type Patcher interface {
-	// SetDeclared sets the source of the attributes of the packages that applications declare, by id.
+	// SetDeclared sets a function that returns the desired state of each package that an application declares, by id.
 	SetDeclared(func() map[string]json.RawMessage)
-	// Read returns the inventory document updates.
+	// Read returns the pending updates, for the inventory document "updates".
 	Read(ctx context.Context, refresh bool) patch.Updates
 	// Upgrade installs updates. It calls begin before it changes anything, and returns the versions also after an error.
 	Upgrade(
@@ -35,8 +35,8 @@ type Patcher interface {
 	WaitForBoot(ctx context.Context)
 }
 
-// shutdownGrace is how long the agent waits for its stop after the program that reboots has failed: the shutdown may
-// have killed that.
+// shutdownGrace is how long the agent waits to be stopped after the reboot command has failed. The shutdown itself may
+// have killed the command.
 const shutdownGrace = 10 * time.Second
 
 func isPatchStep(s wire.Step) bool { return patch.IsVerb(string(s.Verb)) }
@@ -76,7 +76,10 @@ func (ex *execution) missedReboot() bool {
 }
 
 // runPatchStep runs a step that installs package updates, reboots the machine, or restarts the services that still run
-// replaced code. Failures go into r, and errors are as for dispatchStep.
+// replaced code. begun is non-nil if the step was running when the agent last stopped.
+//
+// A failure of the step goes into r. A returned error means that the step has no outcome, for example because the agent
+// is stopping.
 func (ex *execution) runPatchStep(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
 	switch {
 	case ex.a.patcher == nil:
@@ -89,6 +92,7 @@ func (ex *execution) runPatchStep(ctx context.Context, s step, begun *journal.Be
 		return ex.installUpdates(ctx, s, begun, r)
 	}
 
+	// The remaining verb restarts services. guard adds a timeout, and turns a panic into an error.
 	var restarted []string
 	err := caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "restart", func(ctx context.Context) (err error) {
 		restarted, err = ex.a.patcher.RestartStale(ctx)
@@ -111,8 +115,9 @@ func (ex *execution) runPatchStep(ctx context.Context, s step, begun *journal.Be
 // reboot as the step's output.
 //
 // After a crash (begun is non-nil), the step is repeated. Some packages may be upgraded already by then, so their old
-// versions are taken from the note that the first attempt journaled. Failures go into r, and errors are as for
-// dispatchStep.
+// versions are taken from the note that the first attempt journaled.
+//
+// A failure of the step goes into r. A returned error means that the start of the step could not be journaled.
 func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
 	wanted, err := patch.ParseUpgrades(s.Args)
 	if err != nil {
@@ -125,27 +130,30 @@ func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.
 		_ = json.Unmarshal(begun.Note, &first) // without it, only the report is incomplete
 	}
 
-	var unjournaled error
+	// Upgrade calls back just before it changes anything. An error from the journal is kept apart, because it is not a
+	// failure of the step.
+	var journalErr error
 	err = caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "patch", func(limited context.Context) (err error) {
 		done, err = ex.a.patcher.Upgrade(limited, wanted, func(expected []patch.Upgrade) error {
 			if begun == nil {
-				unjournaled = ex.begin(ctx, s, expected)
+				journalErr = ex.begin(ctx, s, expected)
 			}
 
-			return unjournaled
+			return journalErr
 		})
 
 		return err
 	})
 
-	if unjournaled != nil {
-		return unjournaled
+	if journalErr != nil {
+		return journalErr
 	}
 
 	done = withFirstAttempt(done, first, err == nil)
 	r.Changed = slices.ContainsFunc(done, func(u patch.Upgrade) bool { return u.Before != u.After })
 
-	// The orchestrator keeps only the beginning and the end of a long output, and takes the other lines from the plan.
+	// List the unplanned upgrades first. The orchestrator cuts the middle out of a long output, and can restore only the
+	// planned lines.
 	planned := func(u patch.Upgrade) bool { return slices.Contains(wanted, u) }
 	text := patch.Format(slices.DeleteFunc(slices.Clone(done), planned)) +
 		patch.Format(slices.DeleteFunc(done, func(u patch.Upgrade) bool { return !planned(u) }))
@@ -165,7 +173,8 @@ func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.
 	return nil
 }
 
-// withFirstAttempt adds what an interrupted attempt was about to change to the outcome of its repetition.
+// withFirstAttempt merges the upgrades that an interrupted attempt had journaled (first) into the result of the
+// repeated attempt (done), so that the report has the original versions.
 func withFirstAttempt(done, first []patch.Upgrade, succeeded bool) []patch.Upgrade {
 	for _, u := range first {
 		if i := slices.IndexFunc(done, func(d patch.Upgrade) bool { return d.Name == u.Name }); i >= 0 {
@@ -188,14 +197,14 @@ type rebootNote struct {
 // reboot runs a step that reboots the machine. The first attempt journals the current boot id, requests the reboot, and
 // waits to be stopped. After the reboot, the step runs again with begun set, sees a different boot id, and succeeds.
 //
-// The reboot is requested only once. If the boot id is still the same at the timeout, the step fails. Failures go into
-// r, and errors are as for dispatchStep.
+// The reboot is requested only once. If the boot id is still the same at the timeout, the step fails. A failure of the
+// step goes into r. A returned error means that the agent is stopping or its journal is broken.
 func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
 	a := ex.a
 	args, err := patch.ParseReboot(s.Args)
 	var note rebootNote
 	switch {
-	case err != nil:
+	case err != nil: // reported below
 	case begun != nil:
 		err = json.Unmarshal(begun.Note, &note)
 	default:
@@ -222,6 +231,7 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 		r.Output = asJSON(resource.Output{Stdout: strings.TrimSuffix("rebooted: "+note.Why, ": ")}, r)
 		r.Changed = true
 	case !sleep(ctx, note.Uptime+args.Timeout()-uptime):
+		// This is the normal end of the first attempt: the shutdown stops the agent before the timeout.
 		return errStopping
 	default:
 		fail(r, fmt.Errorf(
@@ -235,7 +245,9 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 // requestReboot journals the id of this boot, and asks for a reboot.
 func (ex *execution) requestReboot(ctx context.Context, s step, note *rebootNote) error {
 	a := ex.a
-	if s.num > 0 && !sleep(ctx, 2*progressInterval) { // the earlier steps are reported, in case the machine stays down
+
+	// Wait until the earlier steps have been reported, in case the machine stays down.
+	if s.num > 0 && !sleep(ctx, 2*progressInterval) {
 		return errStopping
 	}
 

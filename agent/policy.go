@@ -39,9 +39,9 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 	wakeUp(a.wake)
 }
 
-// accept replaces and stores the policy, unless p is older than the current one. A policy without rules keeps the
-// current rules, and is ignored unless it has their digest. accept returns the keys of the resources whose attempts
-// were reset because their rule changed.
+// accept replaces and stores the policy, the orchestrator's rules for which drift to correct. It ignores a policy that
+// is older than the current one. A policy without rules keeps the current rules, and is ignored unless it has their
+// digest. accept returns the keys of the resources whose correction attempts were reset because their rule changed.
 func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -59,6 +59,8 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 
 	p.Rules = cmp.Or(p.Rules, old.Rules)
 	e.policy = p
+
+	// The policy has brought the cluster's time, so any guess about how long the machine was off is obsolete.
 	e.estimate = newClock(e.a.clock.lastSeen(), e.a.clock.boot)
 	if p.Digest != old.Digest {
 		e.a.log.Info("accepted a policy", "enforcing", len(p.Rules.Applications) > 0, "paused", !p.Rules.PausedUntil.IsZero())
@@ -72,7 +74,7 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 	}
 
 	if !p.Rules.PausedUntil.Equal(old.Rules.PausedUntil) {
-		wakeUp(e.pauseChanged)
+		wakeUp(e.pauseChanged) // an early heartbeat confirms the new pause
 	}
 
 	return rearmed
@@ -99,8 +101,8 @@ func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
 	return rearmed
 }
 
-// allowedRules returns the rules of the policy as indexRules does, or none if the machine refuses them. The policy
-// stays whole, since the owner may allow them later.
+// allowedRules returns the policy's rules as indexRules does, or nil if the machine's owner does not allow changes. The
+// policy itself keeps its rules, because the owner may allow them later.
 func (e *enforcer) allowedRules() map[string]wire.Rule {
 	if e.a.access.check(*e.policy.Rules) != nil {
 		return nil

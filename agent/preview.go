@@ -29,8 +29,8 @@ func (a *Agent) predictApply(
 	}
 	defer unlock()
 
-	_, applied := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
-	if len(applied.Attributes) > 0 { // the response would reveal whether a guessed secret is right
+	_, currentSecrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
+	if len(currentSecrets.Attributes) > 0 { // the response would reveal whether a guessed secret is right
 		return resource.Plan{}
 	}
 
@@ -42,7 +42,7 @@ func (a *Agent) predictApply(
 		return resource.Plan{Effect: "unknown", Detail: "it depends on " + input + ", which an earlier step writes"}
 	case d.Empty():
 		return resource.Plan{Effect: "unchanged"}
-	case d.Observed[collection.Differs] != nil:
+	case d.Observed[collection.Differs] != nil: // the check has described the difference in words
 		return resource.Plan{Effect: "changed", Detail: fmt.Sprint(d.Observed[collection.Differs])}
 	case d.Context["reason"] != nil:
 		return resource.Plan{Effect: "changed", Detail: fmt.Sprint(d.Context["reason"])}
@@ -52,6 +52,7 @@ func (a *Agent) predictApply(
 		return resource.Plan{Effect: resource.Removed}
 	}
 
+	// Otherwise list the attributes that differ.
 	var changes []string
 	for _, name := range slices.Sorted(maps.Keys(d.Expected)) {
 		from, _ := json.Marshal(d.Observed[name]) // states are JSON
@@ -92,8 +93,8 @@ func briefValue(value []byte) string {
 	return string(value)
 }
 
-// withoutValidator returns the attributes of a step without the program that validates an edited file. A dry run is not
-// audited, and forms send one while the user types, so it must not run what it names.
+// withoutValidator returns a step's attributes without the program that validates an edited file. A dry run must not
+// run programs that it names, because it is not audited and web forms send one while the user types.
 func withoutValidator(s wire.Step) json.RawMessage {
 	want, err := collection.ParseObject(s.Want)
 	if err != nil || strings.HasPrefix(s.Collection, collection.PluginPrefix) {

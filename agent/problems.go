@@ -22,7 +22,8 @@ const (
 type problems struct {
 	mu     sync.Mutex
 	failed map[string]time.Time
-	text   string // of the first failure, so that the orchestrator commits one text
+	// text describes the first failure. It stays the same, so that the orchestrator does not store every variation.
+	text string
 }
 
 // record notes the outcome of a write and returns err.
@@ -44,7 +45,8 @@ func (p *problems) record(purpose string, err error) error {
 	return err
 }
 
-// current returns why the agent cannot work, or "". A failed write that is not repeated is no longer needed.
+// current returns why the agent cannot work, or "". It forgets failed writes that have not been retried recently,
+// because they are no longer needed.
 func (p *problems) current() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -23,8 +23,8 @@ const (
 	maxAnswers   = 64 // answers waiting for a connection, including refusals
 )
 
-// queries holds the queries being answered. They change nothing and are not journaled: the client repeats a
-// query that was lost.
+// queries holds the read-only requests that the agent is answering. They are not journaled, because they change nothing
+// and the client repeats a lost one.
 type queries struct {
 	agent   *Agent
 	backlog chan wire.Query
@@ -150,8 +150,8 @@ func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
 	return out.done
 }
 
-// sendAnswers publishes the waiting responses in order, and drops those whose query has expired. If publishing fails,
-// the response stays in the queue for the next connection.
+// sendAnswers publishes the waiting responses to the orchestrator's queries in order, and drops the ones whose query
+// has expired. If publishing fails, the response stays in the queue for the next connection.
 func (s *queries) sendAnswers(ctx context.Context, l publisher) error {
 	for {
 		s.mu.Lock()
@@ -160,6 +160,7 @@ func (s *queries) sendAnswers(ctx context.Context, l publisher) error {
 			return nil
 		}
 
+		// Publish without the lock, so that workers can queue more responses in the meantime.
 		next := s.answers[0]
 		s.mu.Unlock()
 		if s.agent.clock.now().Before(next.query.Expires) {
@@ -204,9 +205,9 @@ func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration
 	}
 }
 
-// answerFile responds to a query with q.Limit bytes at most of the file q.Name, starting at q.Offset. limit is the
-// timeout. Errors become refusals in the response.
-func (a *Agent) answerFile(ctx context.Context, q wire.Question, limit time.Duration) wire.Answer {
+// answerFile responds to the orchestrator's request to read part of a file on this machine: at most q.Limit bytes of
+// the file q.Name, starting at q.Offset. Errors, including the end of the timeout, become refusals in the response.
+func (a *Agent) answerFile(ctx context.Context, q wire.Question, timeout time.Duration) wire.Answer {
 	c, err := a.collection("files")
 	if err != nil {
 		return errorAnswer(err)
@@ -225,7 +226,7 @@ func (a *Agent) answerFile(ctx context.Context, q wire.Question, limit time.Dura
 	}
 
 	var part resource.Part
-	call := caller{log: a.log, c: c, limit: limit}
+	call := caller{log: a.log, c: c, limit: timeout}
 	err = call.guard(ctx, "read", func(ctx context.Context) error {
 		var err error
 		part, err = reader.ReadContent(ctx, q.Name, q.Offset, q.Limit)
@@ -263,7 +264,9 @@ func (a *Agent) answerSensor(ctx context.Context, q wire.Question, limit time.Du
 // with its secrets masked. It returns errResourceBusy if ctx ends while it waits for the resource's lock.
 func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Duration) (any, error) {
 	want := a.store.want(kind, name)
-	if kind == hostCollection && (want == nil || sensors()[name] != nil) { // else it is an entry of /etc/hosts
+
+	// "hosts" is also the resource type for entries of /etc/hosts. A sensor with the same name takes precedence.
+	if kind == hostCollection && (want == nil || sensors()[name] != nil) {
 		return a.hostSensor(ctx, name)
 	}
 
@@ -280,10 +283,13 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 
 	call := caller{log: a.log, c: c, limit: limit}
 	found, err := call.read(ctx, name)
-	stated, secrets := collection.CutSecrets(want)
+	declared, secrets := collection.CutSecrets(want)
+
+	// Resource types that can edit any file do not reveal its lines in Read. For a managed resource, a check can still
+	// show the values of the declared attributes.
 	showsOnlyPresence := len(found) == 1 && found["present"] == true
 	if err == nil && want != nil && collection.Has(kind) && showsOnlyPresence {
-		found, err = call.readByCheck(ctx, name, stated)
+		found, err = call.readByCheck(ctx, name, declared)
 	}
 
 	return secrets.MaskState(found), secrets.MaskError(err)

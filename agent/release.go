@@ -94,33 +94,36 @@ func (ex *execution) endsOrder(r wire.StepResult) bool {
 	return s.Verb != wire.VerbRelease || s.Action == wire.ActionStop || ex.failures >= maxReleaseTexts
 }
 
-// release stops managing a resource, and restores the state in which the agent first found it. If the resource is a
-// service that keeps running and its files have changed, release restarts it.
+// release runs a step that stops managing a resource, as in an uninstall. It restores the state in which the agent
+// first found the resource. If the resource is a service that keeps running and its files have changed, release
+// restarts it.
 //
-// After a crash (begun is non-nil), the release is planned again from the machine's current state. Failures go into r,
-// and errors are as for dispatchStep.
+// After a crash (begun is non-nil), the release is planned again from the machine's current state. A failure of the
+// step goes into r. A returned error means that the step has no outcome, for example because the agent is stopping.
 func (ex *execution) release(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
 	if err := ex.checkMounts(ctx, s); err != nil { // files on the missing mount would be left behind
 		fail(r, err)
 		return nil
 	}
 
-	var p resource.Plan
+	// This only plans the release. plan.Do is nil if there is nothing to restore.
+	var plan resource.Plan
 	err := call.guard(ctx, "restore", func(ctx context.Context) (err error) {
-		p, err = ex.owned.Release(ctx, s.num)
+		plan, err = ex.owned.Release(ctx, s.num)
 		return err
 	})
 
-	r.Changed = begun != nil
-	if err == nil && p.Do != nil {
+	r.Changed = begun != nil // the interrupted attempt may have done all the work
+	if err == nil && plan.Do != nil {
 		if err := ex.begin(ctx, s, nil); err != nil {
 			return err
 		}
 
-		err = call.guard(ctx, "restore", p.Do)
+		err = call.guard(ctx, "restore", plan.Do)
 		r.Changed = r.Changed || err == nil
 	}
 
+	// The release may also have removed a resource that this order applied under another name.
 	if err == nil && r.Changed {
 		err = ex.repairSuccessors(ctx, call, s)
 	}
@@ -131,12 +134,13 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		return nil
 	}
 
-	if p.InUse && ex.remarks < maxReleaseTexts {
+	// Explain why a resource that is still in use was left in place.
+	if plan.InUse && ex.remarks < maxReleaseTexts {
 		ex.remarks++
-		r.Output = asJSON(resource.Output{Stdout: "stays: " + secrets.MaskText(p.Detail)}, r)
+		r.Output = asJSON(resource.Output{Stdout: "stays: " + secrets.MaskText(plan.Detail)}, r)
 	}
 
-	if !p.Running || (!ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))) {
+	if !plan.Running || (!ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))) {
 		return nil
 	}
 
@@ -177,7 +181,7 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 
 	p := &predictor{
 		agent:   a,
-		change:  a.ledger.Change(a.collections, a.store.want, "", pointers),
+		change:  a.ledger.Change(a.collections, a.store.want, "", pointers), // a dry run has no order id
 		changes: map[int]bool{},
 		written: map[string]bool{},
 		vacated: map[string]bool{},
@@ -237,8 +241,9 @@ func (p *predictor) predictWithoutCheck(s wire.Step) (prediction wire.Prediction
 	return wire.Prediction{}, false
 }
 
-// plan asks a step's collection what the step would do. The plan is empty if the agent predicts nothing for such a
-// step.
+// plan predicts step num of a dry run by asking the code for its resource type (its collection) what it would do. An
+// error means that the step would fail. The plan is empty for the kinds of steps whose effect the agent does not
+// predict.
 func (p *predictor) plan(ctx context.Context, num int, s wire.Step) (resource.Plan, error) {
 	c, err := p.agent.collection(s.Collection)
 	if err != nil {
@@ -249,6 +254,8 @@ func (p *predictor) plan(ctx context.Context, num int, s wire.Step) (resource.Pl
 		return p.change.Release(ctx, num)
 	}
 
+	// Only entries, the resource types of package collection and of plugins, are compared with the machine. A dry run is
+	// not audited, so it must not run their validation programs.
 	isEntry := p.appliesEntry(s)
 	if isEntry {
 		s.Want = withoutValidator(s)

@@ -31,9 +31,9 @@ func (ex *execution) finalSteps() int {
 	return ex.order.Steps()
 }
 
-// markFailedReplacements finds the releases whose successor (the resource that replaces the released one) has not
-// succeeded, and changes their results to StatusUndone. It returns the ones that changed the machine, last step first,
-// for restoreReplaced to revert.
+// markFailedReplacements runs after the last step of an order. It finds the steps that released (removed) a resource to
+// make room for a successor which then did not succeed, and changes their results to StatusUndone. It returns the ones
+// that changed the machine, last step first, for restoreReplaced to revert.
 func (ex *execution) markFailedReplacements() (changed []step) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
@@ -50,6 +50,7 @@ func (ex *execution) markFailedReplacements() (changed []step) {
 			}
 		}
 
+		// A release can be reverted only if the resource's previous desired state is still stored.
 		if !s.awaitsSuccessor() || r.Status != wire.StatusOK || !unfinished[s.Successor] ||
 			ex.a.store.want(s.Collection, s.Resource) == nil {
 			continue

@@ -14,10 +14,10 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// The ids of the trials of corrections begin with these.
+// Prefixes of the ids of trials that correct drift.
 const (
 	correctionTrial = "correction-"
-	connectedTrial  = correctionTrial + "connected-" // the bus answered before it, so it must do so afterwards
+	connectedTrial  = correctionTrial + "connected-" // the bus was reachable before, so it must be afterward
 )
 
 // riskyCorrection is the trial of the repairs of one application.
@@ -89,24 +89,25 @@ func (a *Agent) endCorrection(ctx context.Context, t *risky.Trial, failure strin
 	return a.endTrial(ctx, t, failure, nil)
 }
 
-// runRepair calls change to carry out a repair. want is the desired state to apply, the arguments of a handler's
-// action, or nil for a service restart.
+// runRepair calls change to carry out a repair of drift. want is the desired state to apply, the arguments of a
+// handler's action, or nil for a service restart.
 //
-// If the repair belongs to a trial, runRepair first records what is needed to revert it, limits its duration, and
-// afterward notes a failure in the trial.
+// If the repair belongs to a trial (a group of risky repairs that is rolled back unless the machine still works),
+// runRepair first records what is needed to revert it, limits its duration, and afterward notes a failure in the trial.
 func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, change func(call caller) error) error {
 	call := caller{
 		log:           a.log,
 		c:             a.collections.Get(r.collection),
 		limit:         a.stepTimeout,
-		interruptible: risky.IsAgent(r.collection, r.id),
+		interruptible: risky.IsAgent(r.collection, r.id), // restarting the agent's own service waits for it to exit
 	}
 
-	c := r.trial
-	if c == nil {
+	trial := r.trial
+	if trial == nil {
 		return change(call)
 	}
 
+	// A trial records steps of orders, so describe the repair as one.
 	s := wire.Step{Collection: r.collection, Resource: r.id, Verb: wire.VerbApply, Want: want, Risky: r.risky}
 	if r.action != "" {
 		s.Verb = wire.VerbAct
@@ -115,16 +116,18 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 		s.Want = nil
 	}
 
-	call.limit = min(call.limit, cmp.Or(c.Limit(s), call.limit))
-	c.steps++
-	err := call.guard(ctx, "record", func(ctx context.Context) error { return c.Before(ctx, c.steps, s, nil) })
+	call.limit = min(call.limit, cmp.Or(trial.Limit(s), call.limit)) // 0 means that the trial sets no limit
+	trial.steps++
+	err := call.guard(ctx, "record", func(ctx context.Context) error { return trial.Before(ctx, trial.steps, s, nil) })
 	if err == nil {
 		err = change(call)
 	}
 
-	if err != nil && c.Pending() {
-		c.failure = fmt.Sprintf("the correction of %s failed\n%v", r.id, err)
-		c.mayRepeat = r.collection != servicesCollection && r.action == ""
+	if err != nil && trial.Pending() {
+		trial.failure = fmt.Sprintf("the correction of %s failed\n%v", r.id, err)
+
+		// A failed service or handler may have cut the machine off, so only other repairs may be tried again.
+		trial.mayRepeat = r.collection != servicesCollection && r.action == ""
 	}
 
 	return err

@@ -142,6 +142,7 @@ func OpenState(dir string) (*State, error) {
 		return nil, fmt.Errorf("lock the state directory: %w", err)
 	}
 
+	// If the identity file was deleted, remove the old keys and journal too, so that the machine enrolls as a new agent.
 	err = clearFormerIdentity(dir)
 	if err == nil {
 		err = s.loadKeys()
@@ -262,7 +263,7 @@ func ReadIdentity(dir string) (*Identity, error) {
 	return &id, nil
 }
 
-// saveIdentity stores the result of an enrollment, the CA first since the identity refers to it.
+// saveIdentity stores the result of an enrollment. The CA is written first, because the identity refers to it.
 func (s *State) saveIdentity(id Identity, ca []byte) error {
 	if len(ca) > 0 {
 		if err := atomicfile.Write(filepath.Join(s.Dir, caFile), ca); err != nil {

@@ -24,16 +24,18 @@ type stepNote struct {
 	Restarting bool `json:"restarting,omitempty"` // the restart has started
 }
 
-// apply brings a resource to its desired state, unless it is already there. If the resource is a running service whose
-// files have changed, apply then restarts it.
+// apply runs a step that brings a resource to its desired state, unless it is already there. If the resource is a
+// running service whose files have changed, apply then restarts it.
 //
-// Applying is idempotent, so a step that was interrupted (begun is non-nil) is repeated. Failures go into r, and errors
-// are as for dispatchStep.
+// Applying is idempotent, so a step that a crash interrupted (begun is non-nil) is repeated. A failure of the step goes
+// into r. A returned error means that the step has no outcome, for example because the agent is stopping.
 func (ex *execution) apply(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
+	// A restart may also be left over from a drift correction or an earlier order that failed.
 	_, restartFailed := ex.a.enforcer.failedRestart(s.Collection, s.Resource)
 	needsRestart := restartFailed || ex.dependencyChanged(s) ||
 		ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))
 
+	// The note says how the resource was before the first attempt, which cannot be observed after a crash.
 	var note stepNote
 	if begun == nil {
 		var hasWork bool
@@ -46,9 +48,10 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 			return err
 		}
 	} else if json.Unmarshal(begun.Note, &note) != nil {
-		note = stepNote{Changes: true}
+		note = stepNote{Changes: true} // the note is unreadable, so assume a change
 	}
 
+	// ex.owned keeps the records from which an uninstall restores the original state.
 	diff, err := call.apply(ex.owned.WithPeers(ctx, s.Collection), s.Resource, s.Want)
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num) })
 
@@ -88,6 +91,7 @@ func (ex *execution) prepareApply(
 	diff, err := call.check(ctx, s.Resource, s.Want)
 	note.Changes = err != nil || !diff.Empty()
 	if !note.Changes && !needsRestart {
+		// Nothing has to change, but some resource types must still learn what this resource declares.
 		if err := call.claim(ctx, s.Resource, s.Want); err != nil {
 			fail(r, err)
 		}
@@ -100,6 +104,7 @@ func (ex *execution) prepareApply(
 		return note, false
 	}
 
+	// Only a service that was already running needs a restart, and after the apply that can no longer be seen.
 	if needsRestart || len(s.Restart) > 0 {
 		state, err := call.read(ctx, s.Resource)
 		note.Running = err == nil && state["running"] == true
@@ -119,7 +124,9 @@ func wantsRunning(want json.RawMessage) bool {
 
 // restart restarts the service of a step, after journaling that it is about to. If the agent died during an earlier
 // restart and the collection cannot confirm that it happened, the service is restarted again: a second restart is
-// harmless, but running with old settings is not. Failures go into r, and errors are as for dispatchStep.
+// harmless, but running with old settings is not.
+//
+// A failure of the restart goes into r. A returned error means that its start could not be journaled.
 func (ex *execution) restart(
 	ctx context.Context, call caller, s step, begun *journal.Begun, note stepNote, r *wire.StepResult,
 ) error {
@@ -149,8 +156,10 @@ func (ex *execution) restart(
 }
 
 // act runs the action of a step, such as a script, at most once. If the agent died during the action (begun is
-// non-nil), act asks the collection whether it took effect, and runs it again only if it certainly did not. If that is
-// unknown, the step is reported as interrupted. Failures go into r, and errors are as for dispatchStep.
+// non-nil), act asks the resource type whether it took effect, and runs it again only if it certainly did not. If that
+// is unknown, the step is reported as interrupted.
+//
+// A failure of the action goes into r. A returned error means that its start could not be journaled.
 func (ex *execution) act(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
 	action := resource.Action{Verb: s.Action, Args: s.Args, Digest: ex.desiredDigest(s)}
 	if begun != nil {
@@ -181,6 +190,7 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 		return nil
 	}
 
+	// Journal the start first. Otherwise a crash could make the action run twice.
 	if err := ex.begin(ctx, s, nil); err != nil {
 		return err
 	}
@@ -264,8 +274,9 @@ type caller struct {
 	interruptible bool
 }
 
-// guard calls f with the time limit, and turns a panic into an error. what names the call in the log. Unless the caller
-// is interruptible, f keeps running when ctx is canceled, so that stopping the agent does not leave a step half done.
+// guard calls f, which reads or changes resources, with the time limit, and turns a panic into an error. what names the
+// call in the log. Unless k is interruptible, f keeps running when ctx is canceled, so that stopping the agent does not
+// leave a step half done.
 func (k caller) guard(ctx context.Context, what string, f func(ctx context.Context) error) (err error) {
 	if !k.interruptible {
 		ctx = context.WithoutCancel(ctx)

@@ -49,8 +49,9 @@ type storedBody struct {
 	Catalogs     []string      `json:"catalogs"`
 }
 
-// openStore reads the expectations from path, which need not exist. A damaged file is logged and renamed instead of
-// failing the agent's start. Nothing is watched then until the host is applied again.
+// openStore reads the expectations, the desired states of the resources that the agent watches, from path. The file
+// need not exist. A damaged file is logged and renamed instead of failing the agent's start. Nothing is watched then
+// until the host is applied again.
 func openStore(path string, log *slog.Logger) (*store, error) {
 	s := &store{path: path, expected: map[string]map[string]expectation{}}
 	data, err := os.ReadFile(path)
@@ -78,7 +79,7 @@ func openStore(path string, log *slog.Logger) (*store, error) {
 	}
 
 	s.catalogs = body.Catalogs
-	s.unsaved = false
+	s.unsaved = false // put has set it
 	return s, nil
 }
 
@@ -198,7 +199,8 @@ func (s *store) references() map[string]bool {
 	return out
 }
 
-// save replaces the file, with a checksum, if anything has changed. The expectations are on disk when it returns nil.
+// save writes the desired states of the watched resources to the store's file, with a checksum, if anything has
+// changed. They are on disk when it returns nil.
 func (s *store) save() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,6 +217,8 @@ func (s *store) save() error {
 	slices.SortFunc(body.Expectations, func(a, b expectation) int {
 		return cmp.Or(cmp.Compare(a.Collection, b.Collection), cmp.Compare(a.Resource, b.Resource))
 	})
+
+	// The checksum covers the encoded body, so the body is encoded first and then wrapped.
 	data, err := json.Marshal(body)
 	if err == nil {
 		data, err = json.Marshal(stored{Sum: wire.Digest(data), Body: data})

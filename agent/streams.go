@@ -58,6 +58,8 @@ func (a *Agent) answerStream(ctx context.Context, req *wire.StreamRequest) wire.
 	if once == nil {
 		once = sync.OnceValue(func() wire.Answer { return a.streamAnswer(req, handler(ctx, call)) })
 		s.answered[req.ID] = once
+
+		// Forget the response once the stream's secret has long expired.
 		time.AfterFunc(2*wire.StreamSecretLife, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -66,7 +68,7 @@ func (a *Agent) answerStream(ctx context.Context, req *wire.StreamRequest) wire.
 	}
 
 	s.mu.Unlock()
-	return once()
+	return once() // outside the lock, because the handler dials
 }
 
 // streamAnswer converts the result of a handler to a response.

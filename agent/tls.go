@@ -67,7 +67,7 @@ func readCAs(dir string) (cas []*x509.Certificate, err error) {
 	return cas, nil
 }
 
-// replaceCA pins the CA with that DER.
+// replaceCA pins the DER-encoded CA certificate der. The old CAs stay in the file after it, for wasReplaced.
 func replaceCA(dir string, der []byte) error {
 	if _, err := x509.ParseCertificate(der); err != nil {
 		return fmt.Errorf("the new CA: %w", err)
@@ -82,7 +82,7 @@ func replaceCA(dir string, der []byte) error {
 	return atomicfile.Write(path, append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), old...))
 }
 
-// digestOf returns the digest of a CA as tokens have it.
+// digestOf returns the digest of a CA in the form that enrollment tokens use.
 func digestOf(ca *x509.Certificate) string {
 	sum := sha256.Sum256(ca.Raw)
 	return hex.EncodeToString(sum[:])

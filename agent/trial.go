@@ -73,7 +73,8 @@ func (ex *execution) dispatchGuarded(ctx context.Context, s step, begun *journal
 	return err
 }
 
-// stopsAgent reports whether a step may wait for the agent to stop, so that the agent must not wait for the step.
+// stopsAgent reports whether a step concerns the agent's own service. Such a step may wait for the agent to exit, so
+// the agent must not wait for the step.
 func (ex *execution) stopsAgent(s step) bool {
 	return !ex.a.local && risky.IsAgent(s.Collection, s.Resource)
 }
@@ -154,7 +155,7 @@ func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, failure string, re
 	}
 
 	if t.Report != "" {
-		a.link.redial() // without waiting for the back-off
+		a.link.redial() // the rollback may have repaired the network, so reconnect without the backoff
 	}
 
 	return err

@@ -9,8 +9,9 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// ErrUpgrade ends Run when a new binary is staged. Close the agent and its state, and call Switch of Options.Binary.
-// If that returns, open the agent again: it reports the failure.
+// ErrUpgrade ends Run when a new binary is staged. The caller must close the agent and its state, and then call
+// Options.Binary.Switch. If Switch returns, the upgrade has failed, and the caller opens the agent again, which reports
+// that.
 var ErrUpgrade = errors.New("a new binary of the agent is staged")
 
 // neededBinary returns the digest of the binary that must be requested for a step, or "".
@@ -33,12 +34,13 @@ func (a *Agent) neededBinary(s step) string {
 //   - The new binary runs on trial as a child process, and waits here until it is stopped.
 //   - Whichever binary runs afterward finds the step begun. It succeeds if it has the requested digest.
 //
-// Failures go into r, and errors are as for dispatchStep.
+// A failure of the step goes into r. A returned error means that the step has no outcome yet and this process must
+// stop.
 func (ex *execution) upgrade(ctx context.Context, s step, begun bool, r *wire.StepResult) error {
 	a := ex.a
 	u, err := wire.ParseUpgrade(s.Args)
 	switch {
-	case err != nil:
+	case err != nil: // reported below
 	case a.binary == nil:
 		err = errors.New("this agent has no binary of its own")
 	case upgrade.OnTrial():
@@ -47,7 +49,7 @@ func (ex *execution) upgrade(ctx context.Context, s step, begun bool, r *wire.St
 	case a.binary.Has(u.Digest):
 		r.Changed = begun
 		return nil
-	case begun:
+	case begun: // the old binary is running again, so the new one has failed
 		err = a.binary.Abandon()
 	default:
 		if err := ex.begin(ctx, s, nil); err != nil {

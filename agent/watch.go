@@ -182,6 +182,7 @@ func (w *watch) run(ctx context.Context) {
 		case <-timer.C:
 		}
 
+		// listDue scans all resources, so don't call it for every event of a burst.
 		if !sleep(ctx, searchPause) {
 			return
 		}
@@ -224,11 +225,11 @@ func (w *watch) take(id string) bool {
 	return true
 }
 
-// check compares one resource with its expectation, raises an alert if the outcome has changed, and schedules the next
-// check. It tells the enforcer what it found, so that drift can be corrected.
+// check compares one resource with its desired state, raises an alert if the outcome has changed, and schedules the
+// next check. It tells the enforcer what it found, so that drift can be corrected.
 //
 // A check that keeps failing for failureDelay is reported like drift, with the error as the observed state, but is not
-// corrected. A collection that is unavailable on this machine is not reported.
+// corrected. A resource type that is unavailable on this machine is not reported.
 func (w *watch) check(ctx context.Context, id string) {
 	unlock, err := w.a.locks.lock(ctx, journal.Key(w.c.Name(), id))
 	if err != nil {
@@ -249,13 +250,14 @@ func (w *watch) check(ctx context.Context, id string) {
 	call := w.checker(x.Want)
 	d, err := call.check(ctx, id, x.Want)
 	if call.interruptible && ctx.Err() != nil {
-		return
+		return // the agent's stop cut the check short, so its result means nothing
 	}
 
+	// A restart or a handler that failed after a correction also counts as drift.
 	w.a.addFailedRestart(ctx, call, id, &d)
 	w.a.enforcer.addFailedActions(w.c.Name(), id, &d)
 	next := w.nextCheck(id)
-	wait := w.recordFailure(id, err)
+	gracePeriod := w.recordFailure(id, err)
 	if err != nil {
 		if !call.interruptible { // a slow check keeps its own interval
 			next = min(jitter(2*checkRetry), w.a.interval)
@@ -265,8 +267,8 @@ func (w *watch) check(ctx context.Context, id string) {
 		case errors.Is(err, resource.ErrUnavailable):
 			w.scheduleCheck(id, next)
 			return
-		case wait > 0:
-			w.scheduleCheck(id, min(wait, next))
+		case gracePeriod > 0:
+			w.scheduleCheck(id, min(gracePeriod, next))
 			return
 		}
 
@@ -274,6 +276,7 @@ func (w *watch) check(ctx context.Context, id string) {
 		d.Add("error", "", err.Error())
 	}
 
+	// A resource that is still changing, such as a service that is starting, has not drifted yet.
 	if w.waitsToSettle(id, d) {
 		found = foundTransition
 		return
@@ -287,6 +290,7 @@ func (w *watch) check(ctx context.Context, id string) {
 		resource.Explain(ctx, e, id, x.Want, d.Observed)
 	}
 
+	// If the alert cannot be journaled, heartbeats report the problem, and a broken journal stops the agent.
 	if err := w.a.stopIfBroken(w.a.problems.record(journal.Key(w.c.Name(), id), w.report(ctx, x, d))); err != nil {
 		w.a.log.Warn("drift could not be reported", "collection", w.c.Name(), "resource", id, "error", err)
 		next = min(jitter(2*checkRetry), w.a.interval)
@@ -361,7 +365,7 @@ func (w *watch) forget(id string) {
 // If the resource has exceeded its rate limit, report schedules another check instead, so that the final state is still
 // reported.
 func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) error {
-	reported := w.a.journal.LastAlert(x.Collection, x.Resource)
+	lastDigest := w.a.journal.LastAlert(x.Collection, x.Resource)
 	alert := wire.Alert{
 		Agent:      w.a.identity.Agent,
 		Collection: x.Collection,
@@ -372,9 +376,11 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 	}
 
 	w.a.enforcer.annotate(&alert)
+
+	// The empty digest stands for a resource without drift.
 	digest := ""
 	if d.Empty() {
-		if reported == "" {
+		if lastDigest == "" {
 			w.updateTimes(x.Resource, (*changeTimes).reported)
 			return nil
 		}
@@ -393,7 +399,7 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 
 		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed, fmt.Append(nil, alert.Correction)))
 		digest = hex.EncodeToString(sum[:16])
-		if digest == reported {
+		if digest == lastDigest {
 			w.updateTimes(x.Resource, (*changeTimes).reported)
 			return nil
 		}
@@ -412,6 +418,7 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 		return fmt.Errorf("journal an alert: %w", err)
 	}
 
+	// Count the alert against the resource's rate limit.
 	w.mu.Lock()
 	w.alerts[x.Resource] = alertRate{level: w.alerts[x.Resource].now() + 1, at: time.Now()}
 	w.mu.Unlock()
@@ -466,8 +473,10 @@ func (w *watch) runWatcher(ctx context.Context) {
 			}
 
 			stopPrevious()
-			w.scheduleChecks(fresh, 0)                                         // changes before the new Watch started
-			time.AfterFunc(secondCheck, func() { w.scheduleChecks(fresh, 0) }) // harmless after run has ended
+			w.scheduleChecks(fresh, 0)
+
+			// Check again later, in case a busy machine started the subscription late. This is harmless after ctx has ended.
+			time.AfterFunc(secondCheck, func() { w.scheduleChecks(fresh, 0) })
 		}
 
 		select {
@@ -476,6 +485,7 @@ func (w *watch) runWatcher(ctx context.Context) {
 		case <-w.ids:
 		}
 
+		// An order changes many ids in a row, so wait for more before subscribing again.
 		if !sleep(ctx, rewatchDelay) {
 			return
 		}
@@ -499,6 +509,7 @@ func (w *watch) startWatcher(ctx context.Context, watcher resource.Watcher, ids 
 				return
 			}
 
+			// A Watch that worked for a long time resets the backoff.
 			if time.Since(start) > watchRetryMax {
 				wait = watchRetryMin
 			}

@@ -52,8 +52,8 @@ func (ws *watches) all() map[string]*watch {
 	return maps.Clone(ws.byName)
 }
 
-// checkAfterPreview checks the watched resources that a dry run has compared with other attributes. Some collections
-// learn from each check which files to watch.
+// checkAfterPreview schedules checks of the watched resources that a dry run has compared with a different desired
+// state. Some collections learn from each check which files to watch, and must learn the real ones again.
 func (ws *watches) checkAfterPreview(steps []wire.Step) {
 	all := ws.all()
 	for _, s := range steps {
@@ -111,7 +111,8 @@ func (ws *watches) watchAccounts(ctx context.Context) {
 	}
 }
 
-// accountsDelay is the time from a change of the accounts to the checks: the tools write several files.
+// accountsDelay is the time from a change of the accounts to the checks. The tools write several files, one after
+// another.
 const accountsDelay = time.Second
 
 // namesAccount reports whether a resource may name a user or a group.

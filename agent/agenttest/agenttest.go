@@ -50,8 +50,8 @@ type Orchestrator struct {
 	session  *bus.Session
 }
 
-// Start runs an orchestrator until the test ends. The functions in adjust change the configuration of its hub,
-// for example to lose messages.
+// Start runs a fake orchestrator with its own message broker (the hub) until the test ends. The functions in adjust
+// change the hub's configuration, for example to lose messages.
 func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 	t.Helper()
 	_, key, err := ed25519.GenerateKey(rand.Reader)
@@ -96,6 +96,7 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 		t.Fatal(err)
 	}
 
+	// Agents connect to the outer address with TLS, and the orchestrator to the inner, trusted one.
 	outer := net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
 	inner := net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[1]))
 	o.startHub = func() {
@@ -291,6 +292,8 @@ func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Deliv
 	keys := KeysFor(o.key, e.Key, e.SealingKey)
 	o.mu.Lock()
 	refuse := o.refuse
+
+	// With Again, an agent only asks whether it was deleted. "Yes" is sent as a refusal with Deleted set.
 	mayEnroll := e.Again && refuse == "" && o.agents[e.Agent].Key == nil
 	if mayEnroll {
 		refuse = "this agent was deleted"

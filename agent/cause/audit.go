@@ -35,7 +35,7 @@ func parseAudit(text string) (writes []write) {
 		switch {
 		case f["type"] == "SYSCALL":
 			call = f
-		case call["success"] != "yes" || call["msg"] != f["msg"]:
+		case call["success"] != "yes" || call["msg"] != f["msg"]: // the call failed, or the record is from another event
 		case f["type"] == "CWD":
 			call["cwd"] = f["cwd"]
 		case f["type"] == "PATH" &&

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// logDelay is how long a program may take to log what it did. Logs that were read later than that are used again, for
-	// cacheTime.
+	// logDelay is how long a program may take to log what it did. Logs that were read at least that long after a change
+	// include it, and are reused for up to cacheTime.
 	logDelay  = 250 * time.Millisecond
 	cacheTime = time.Second
 	// maxOwn is how many periods of the agent's own work are remembered.
@@ -109,7 +109,8 @@ func (f *Finder) Find(ctx context.Context, d Drift) string {
 	return string(text[:min(len(text), maxText)])
 }
 
-// logsAfter returns logs that include a moment. When many resources drift at once, the logs are read once.
+// logsAfter returns logs that were read late enough to include what happened at moment. It caches them briefly, so that
+// many resources that drift together cause only one read.
 func (f *Finder) logsAfter(ctx context.Context, moment time.Time) *logs {
 	f.cacheMu.Lock()
 	defer f.cacheMu.Unlock()

@@ -60,15 +60,15 @@ func nameOrDots(name string) string {
 	return "..."
 }
 
-// quote returns a command line with "..." for the arguments that are neither plain words nor allowed: they may be
-// secret.
+// quote returns a command line in backquotes, for display. Arguments may be secret, so they are replaced with "..."
+// unless they are in plainWords or allowed accepts them.
 func quote(command string, allowed func(arg string) bool) string {
 	const maxWords, maxArg = 10, 100
 	program, args := split(command)
 	words := []string{nameOrDots(program)}
 	for _, arg := range args {
 		shown := oneOf(plainWords, arg) || allowed(arg)
-		if strings.Contains(arg, "/..") { // what it cancels may be any text
+		if strings.Contains(arg, "/..") { // the elements that ".." cancels could contain any text
 			arg = path.Clean(arg)
 		}
 

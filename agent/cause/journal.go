@@ -54,7 +54,7 @@ func (f *Finder) readJournal(ctx context.Context) []entry {
 		argv = append(argv, "SYSLOG_IDENTIFIER="+program)
 	}
 
-	r, _ := f.machine.Run(ctx, sys.Command{Argv: argv, Limit: 4 * maxLog}) // a part is of use, too
+	r, _ := f.machine.Run(ctx, sys.Command{Argv: argv, Limit: 4 * maxLog}) // partial output is useful too
 	if strings.Contains(r.Stderr, "--output-fields") {                     // unknown before systemd 236
 		argv = slices.DeleteFunc(argv, func(arg string) bool { return strings.HasPrefix(arg, "--output-fields") })
 		r, _ = f.machine.Run(ctx, sys.Command{Argv: argv, Limit: 4 * maxLog})
@@ -84,8 +84,9 @@ var (
 	unitEnd     = regexp.MustCompile(`: Main process exited, code=(\w+), status=(\S+)$`)
 )
 
-// addEntries adds the messages that only root can have sent. sudo logs its command with the ids of the user, so that
-// line counts only if the same process then opens a session with an id of root, and if it names no other user.
+// addEntries adds the journal messages that only root can have sent, so that users cannot forge a cause. sudo logs its
+// command with the invoking user's ids, so that line is used only if the same process then opens a session as root, and
+// if the line names no other user.
 func (l *logs) addEntries(entries []entry, users []sys.User) {
 	commands := map[int]string{}
 	stopping := map[string]bool{}
@@ -182,7 +183,7 @@ func (l *logs) addAccountRecord(e entry) {
 // are an effect and not a cause.
 func (l *logs) addUnitRecord(e entry, stopping map[string]bool) {
 	r := record{at: e.time(), unit: e.Unit}
-	m := unitEnd.FindStringSubmatch(e.Message)
+	m := unitEnd.FindStringSubmatch(e.Message) // m[1] is how the process ended, and m[2] its status or signal
 	switch {
 	case strings.HasPrefix(e.Message, "Start"):
 		stopping[e.Unit] = false
@@ -199,6 +200,7 @@ func (l *logs) addUnitRecord(e entry, stopping map[string]bool) {
 	case strings.HasSuffix(e.Message, ": Deactivated successfully."), strings.HasSuffix(e.Message, ": Succeeded."):
 		r.text = "its main process ended, and systemd had not stopped it"
 	case strings.HasPrefix(e.Message, "Stopped "): // a unit that stops at once has no line "Stopping"
+		// systemd did stop it after all, so withdraw the previous record's explanation.
 		if n := len(l.records); n > 0 && l.records[n-1].unit == e.Unit &&
 			strings.Contains(l.records[n-1].text, "had not stopped") {
 			l.records[n-1].text = ""

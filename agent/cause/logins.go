@@ -77,6 +77,8 @@ func utmpSize() int {
 func parseWtmp(data []byte) (logins []session) {
 	for ; len(data) >= utmpSize(); data = data[utmpSize():] {
 		number := func(offset int) int64 { return int64(binary.NativeEndian.Uint32(data[offset:])) }
+
+		// The time is in seconds and microseconds. Its fields are wider on arm64.
 		t := time.Unix(number(340), number(344)*1000)
 		if runtime.GOARCH == "arm64" {
 			t = time.Unix(number(344), number(352)*1000)

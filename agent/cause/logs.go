@@ -13,7 +13,7 @@ import (
 // maxLog is how many bytes are read from the end of each log.
 const maxLog = 256 << 10
 
-// logs has what the logs of a machine say, each list with the oldest first.
+// logs holds the parsed logs of a machine. Each list is sorted with the oldest entry first.
 type logs struct {
 	read     time.Time
 	changes  []change
@@ -65,7 +65,8 @@ func (f *Finder) log(name string) string {
 	return f.tail(name+".1", maxLog-len(text)) + text
 }
 
-// tail returns up to n bytes from the end of a file, unless every user may write to it.
+// tail returns up to n bytes from the end of a file. It returns "" if the file is unreadable, or world-writable and
+// therefore untrustworthy.
 func (f *Finder) tail(name string, n int) string {
 	file, _, err := f.machine.OpenContent(name)
 	if err != nil {

@@ -50,7 +50,8 @@ func readChanges(read func(name string) string, now time.Time) (all []change) {
 	return all
 }
 
-// pastTense returns the word of a report for a verb of a log, or "" if it changes no package.
+// pastTense translates a verb from a package log to "installed", "replaced" or "removed". It returns "" for a verb that
+// changes no package.
 func pastTense(verb string) string {
 	switch strings.ToLower(verb[:min(len(verb), 3)]) {
 	case "ins":

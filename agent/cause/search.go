@@ -44,7 +44,7 @@ func (f *Finder) newSearch(d Drift) *search {
 		return s
 	}
 
-	// The time of a directory also changes with its entries.
+	// A file's ctime pins down the moment. A directory's does not, because it also changes with its entries.
 	if info, err := f.machine.Lstat(s.path); err == nil && !info.Type.IsDir() &&
 		s.window.overlaps(period{info.Changed, info.Changed.Add(tick)}) {
 		s.moment = info.Changed
@@ -55,8 +55,9 @@ func (f *Finder) newSearch(d Drift) *search {
 	return s
 }
 
-// subject returns what to look for in the logs to find changes to a resource: the file that holds it, or else the names
-// by which commands and log messages refer to it. Both are empty if there is nothing to look for.
+// subject returns what to look for in the logs to find who changed a resource of the given type (collection) and id:
+// the file that holds it, or else the names by which commands and log messages refer to it. Both are empty if there is
+// nothing to look for.
 func (f *Finder) subject(collection, id string) (file string, names []string) {
 	first, rest, _ := strings.Cut(id, "#")
 	switch collection {
@@ -81,7 +82,7 @@ func (f *Finder) subject(collection, id string) (file string, names []string) {
 	case "services":
 		name := strings.TrimSuffix(id, ".service")
 		return "", []string{name, name + ".service"}
-	case "packages": // apache2,dnf=httpd
+	case "packages": // the id may list a name per package manager, as in "apache2,dnf=httpd"
 		for name := range strings.SplitSeq(id, ",") {
 			name, _, _ = strings.Cut(name[strings.Index(name, "=")+1:], ":")
 			names = append(names, name)
@@ -90,6 +91,7 @@ func (f *Finder) subject(collection, id string) (file string, names []string) {
 		return "", names
 	}
 
+	// Resources that are part of a file have an id of the form PATH#NAME.
 	if path.IsAbs(first) {
 		return first, nil
 	}
@@ -98,7 +100,7 @@ func (f *Finder) subject(collection, id string) (file string, names []string) {
 }
 
 func (f *Finder) homeOf(user string) string {
-	all, _ := f.machine.Users() // without them there is no cause
+	all, _ := f.machine.Users() // after an error, no cause is found
 	for _, u := range all {
 		if u.Name == user {
 			return u.Home
@@ -122,8 +124,8 @@ func (s *search) hasMember(file string) bool {
 	return oneOf("git archives", s.Collection) && strings.HasPrefix(file, s.path+"/")
 }
 
-// byRecord returns what systemd or a tool for accounts logged last about the resource, and sets the moment of the
-// change.
+// byRecord returns the last thing that systemd or an account tool such as usermod logged about the resource, or "". It
+// sets s.moment to the time of that message.
 func (s *search) byRecord() string {
 	for _, r := range slices.Backward(s.records) {
 		unit := s.Collection == "services" && slices.Contains(s.names, r.unit)
@@ -150,6 +152,7 @@ func (s *search) byTransaction() string {
 			continue
 		}
 
+		// belongsTo reads files, so only the newest maxPackages changes are examined that way.
 		searched++
 		if !slices.Contains(s.names, c.name) && (searched > maxPackages || !s.belongsTo(c.name)) {
 			continue
@@ -159,6 +162,7 @@ func (s *search) byTransaction() string {
 			return ""
 		}
 
+		// The command's other arguments may be secret, so only common words are shown.
 		text := quote(c.command, func(arg string) bool { return arg == c.name })
 		if who := s.requester(c); who != "" {
 			text += " by " + who
@@ -195,6 +199,7 @@ func (s *search) belongsTo(pkg string) bool {
 			return true
 		}
 
+		// With a merged /usr, the package may list the path without that prefix.
 		endings = []string{"\n" + s.path + "\n", "\n" + strings.TrimPrefix(s.path, "/usr") + "\n"}
 	case s.Collection == "services":
 		endings = []string{"/system/" + s.names[1] + "\n", "/init.d/" + s.names[0] + "\n"}
@@ -302,8 +307,8 @@ func (s *search) describe(command session) string {
 	return text
 }
 
-// bySession is the last resort for finding a cause. It describes the person who had enough permissions and was active
-// at the moment of the change, preferably by their sudo or su command and otherwise by their login.
+// bySession is the last resort for finding who caused a drift. It describes the person who had enough permissions and
+// was active at the moment of the change, preferably by their sudo or su command and otherwise by their login.
 //
 // It returns "" if the moment is unknown, the agent was working then, or several people qualify, because naming one of
 // them would be a guess.
@@ -324,11 +329,11 @@ func (s *search) bySession() string {
 
 		user = session.user
 		switch {
-		case session.command != "":
+		case session.command != "": // sudo or su
 			command = s.describe(session) + " ran at that time"
 		case login == "" || login == session.who():
 			login = session.who()
-		default:
+		default: // several logins of the same person, so don't name a place
 			login = user
 		}
 	}
@@ -347,6 +352,7 @@ func (s *search) wasActive(session session) bool {
 	moment := period{s.moment, s.moment.Add(tick)}
 	switch {
 	case session.unverified, oneOf(fileTools, program) && (s.path != "" || oneOf("services packages", s.Collection)):
+		// An unverified line may be forged, and a tool such as cp changes only the files that it names.
 		return false
 	case oneOf(managers, program) && s.Collection == "packages": // each transaction is an event for all packages
 		return false
@@ -363,6 +369,7 @@ func (s *search) wasActive(session session) bool {
 		return session.to.Sub(s.moment) < maxIdle
 	}
 
+	// The shell is still open. Its terminal's modification time shows when it last printed something.
 	terminal, err := s.machine.Lstat(path.Join("/dev", session.tty))
 	return err == nil && s.moment.Sub(terminal.Modified).Abs() < maxIdle
 }

@@ -17,10 +17,13 @@ import (
 // maxInterfaces is the number of network interfaces that have facts.
 const maxInterfaces = 64
 
-// Facts implements Machine. It omits the facts that it cannot determine. Values that change all the time, such as free
-// memory, are deliberately not facts, because each change would produce a new document.
+// Facts implements Machine. It returns the properties of this machine, such as its OS, hardware and addresses, by name,
+// and omits the ones that it cannot determine. Values that change all the time, such as free memory, are deliberately
+// not facts, because the agent reports the facts again after every change.
 func (l Linux) Facts() map[string]any {
 	release := osrelease.Read(l.Root)
+
+	// The directory that an agent is confined to may have no os-release, so fall back on the machine's.
 	if len(release) == 0 {
 		release = osrelease.Read("")
 	}
@@ -54,7 +57,7 @@ func (l Linux) Facts() map[string]any {
 	}
 
 	if boot := leadingNumber(valueOf(readText("/proc/stat"), "btime", " ")); boot > 0 {
-		// It moves when the clock is set.
+		// The kernel's boot time shifts when the clock is adjusted, so keep only whole minutes.
 		facts["bootTime"] = time.Unix(boot, 0).UTC().Truncate(time.Minute).Format(time.RFC3339)
 	}
 

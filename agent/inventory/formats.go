@@ -75,6 +75,7 @@ func parseYAML(output string) (any, error) {
 		return nil, err
 	}
 
+	// Only empty documents may follow.
 	for {
 		var next yaml.Node
 		if err := d.Decode(&next); errors.Is(err, io.EOF) {
@@ -103,7 +104,7 @@ type yamlConverter struct{ bytesLeft int }
 // convert returns the JSON value of a node, with aliases and merge keys expanded. If the value is too large or too
 // deeply nested, it makes c.bytesLeft negative, and the result must be discarded.
 func (c *yamlConverter) convert(n *yaml.Node, depth int) any {
-	c.bytesLeft -= len(n.Value) + 4
+	c.bytesLeft -= len(n.Value) + 4 // the extra bytes make empty nodes count too
 	if c.bytesLeft < 0 || depth > maxDepth {
 		c.bytesLeft = -1
 		return nil
@@ -180,6 +181,8 @@ func parsePython(output string) (any, error) {
 
 	syntax := strings.NewReplacer("(", "[", ")", "]", "None", "null", ":", ": ", "L", "")
 	var flow strings.Builder
+
+	// Each round translates the text up to the next string, and then that string.
 	for {
 		at := strings.IndexAny(rest, `'"`)
 		if at < 0 {

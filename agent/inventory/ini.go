@@ -144,7 +144,7 @@ func (s *section) value(key string) (string, error) {
 				"%s refers to an option that does not exist: write %%(KEY)s, or %%%% for a percent sign", key)
 		}
 
-		rest = other.value + tail
+		rest = other.value + tail // scanned again, because it may contain references too
 		references++
 	}
 
@@ -174,7 +174,7 @@ func splitWords(line string) ([]string, error) {
 			}
 		case c != ' ' && c != '\t' && c != '\n':
 			word = append(word, c)
-		case word != nil:
+		case word != nil: // unquoted whitespace ends the word
 			words = append(words, string(word))
 			word = nil
 		}

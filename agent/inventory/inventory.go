@@ -108,7 +108,7 @@ func (v *Inventory) Digests() wire.NativeDigests {
 	}
 }
 
-// Refresh makes Run look for changes at once.
+// Refresh makes Run look for changes immediately.
 func (v *Inventory) Refresh() {
 	for _, refresh := range []chan struct{}{v.refresh, v.refreshUpdates} {
 		select {
@@ -118,7 +118,8 @@ func (v *Inventory) Refresh() {
 	}
 }
 
-// Request accepts a verified request without blocking. It drops one that is being answered.
+// Request queues a verified request without blocking. It drops the request if its command name is invalid, it is
+// already being answered, or too many are.
 func (v *Inventory) Request(c wire.Collect) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -164,7 +165,8 @@ func (v *Inventory) send(ctx context.Context, d wire.Document) {
 	}
 }
 
-// respond executes a command, unless it has just done so for the same run.
+// respond returns the document for a request. It reuses the cached result if the request is a repeat, and omits the
+// value if the orchestrator already has it.
 func (v *Inventory) respond(ctx context.Context, c wire.Collect) wire.Document {
 	d, ok := v.cachedFor(c.Run)
 	if !ok {
@@ -199,11 +201,12 @@ func (v *Inventory) cachedFor(run string) (wire.Document, bool) {
 	return wire.Document{}, false
 }
 
-// watch polls the built-in documents for facts, packages and commands until ctx ends. When one changes, it sends only
-// the digest, and the orchestrator requests the value if it lacks it.
+// watch keeps the orchestrator's copy of this machine's inventory current, until ctx ends. It polls the three built-in
+// documents: facts, installed packages, and the list of inventory commands. When one changes, it sends only the digest,
+// and the orchestrator requests the value if it lacks it.
 //
-// Listing packages is expensive, so it happens only when their stamp changes or the last attempt failed. watch also
-// expires the cached responses.
+// Listing packages is expensive, so it happens only when their stamp, a cheap fingerprint of the package databases,
+// changes or the last attempt failed. watch also expires the cached responses.
 func (v *Inventory) watch(ctx context.Context) {
 	announced := map[string]string{}
 	announce := func(command string) (ok bool) {
@@ -221,24 +224,25 @@ func (v *Inventory) watch(ctx context.Context) {
 	defer ticker.Stop()
 
 	var factsRead time.Time
-	stamp := ""
+	packagesStamp := ""
 	factsStamp := 0
 	packagesRead := false
 	for {
-		due := time.Since(factsRead) >= factsInterval
+		factsDue := time.Since(factsRead) >= factsInterval
 		if m, ok := v.machine.(FactsStamper); ok && m.FactsStamp() != factsStamp {
 			factsStamp = m.FactsStamp()
-			due = true
+			factsDue = true
 		}
 
-		if due {
+		if factsDue {
 			factsRead = time.Now()
 			announce(wire.CommandFacts)
 		}
 
-		if now := v.machine.PackagesStamp(); now != stamp || (due && !packagesRead) {
+		// A failed listing is retried only as often as the facts are read.
+		if stamp := v.machine.PackagesStamp(); stamp != packagesStamp || (factsDue && !packagesRead) {
 			packagesRead = announce(wire.CommandPackages)
-			stamp = now
+			packagesStamp = stamp
 		}
 
 		announce(wire.CommandCommands)
@@ -259,9 +263,9 @@ func (v *Inventory) Collect(ctx context.Context, command string) wire.Document {
 	return v.collect(ctx, command, true)
 }
 
-// collect runs a built-in command or a plugin, and returns its document, which holds any error. For a built-in command,
-// it also remembers the digest for heartbeats. requested means that a user asked for the command, which makes "updates"
-// refresh the package index first.
+// collect runs an inventory command, which is built in or a plugin, and returns its result as a JSON document that also
+// holds any error. For a built-in command, it remembers the digest, which heartbeats report. requested means that a
+// user asked for the command, which makes "updates" refresh the package index first.
 func (v *Inventory) collect(ctx context.Context, command string, requested bool) wire.Document {
 	d := wire.Document{Command: command, Format: "json"}
 	start := time.Now()
@@ -311,9 +315,9 @@ func (v *Inventory) loadCommands() Commands {
 	return c
 }
 
-// collectPlugin runs the plugin with this name or alias, and parses its output into a document. An unknown or forbidden
-// plugin yields a refusal. If the plugin exits with a non-zero status but prints something, the document has both the
-// error and the value, as in Vogeler.
+// collectPlugin runs the inventory plugin with this name or alias, and parses its output into a document for the
+// orchestrator. An unknown or forbidden plugin yields a refusal. If the plugin exits with a non-zero status but prints
+// something, the document has both the error and the value, for compatibility with the Vogeler inventory tool.
 func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Document {
 	p, err := v.loadCommands().find(name)
 	if err != nil {
@@ -328,7 +332,7 @@ func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Documen
 	r, err := v.machine.Execute(ctx, p.argv)
 	d := wire.Document{Command: p.Name, Format: p.Format, Duration: time.Since(start), ExitStatus: r.ExitCode}
 	if err != nil {
-		// As a shell says for a program that it cannot start.
+		// 127 is the status that a shell reports for a program that it cannot start.
 		d.Error = err.Error()
 		d.ExitStatus = cmp.Or(r.ExitCode, 127)
 		return d

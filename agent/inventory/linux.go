@@ -40,11 +40,12 @@ func (Linux) Execute(ctx context.Context, argv []string) (sys.Result, error) {
 	}
 	defer m.Close()
 
+	// Look the program up in the agent's own PATH, which may differ from the fixed one that m.Run searches.
 	if path, err := exec.LookPath(argv[0]); err == nil && filepath.IsAbs(path) {
 		argv = append([]string{filepath.Clean(path)}, argv[1:]...)
 	}
 
-	flood := fmt.Errorf("%s printed more than %d MiB and was stopped", argv[0], wire.MaxDocument>>20)
+	errTooMuchOutput := fmt.Errorf("%s printed more than %d MiB and was stopped", argv[0], wire.MaxDocument>>20)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 
@@ -56,7 +57,7 @@ func (Linux) Execute(ctx context.Context, argv []string) (sys.Result, error) {
 	})
 
 	if r.Truncated {
-		return r, flood
+		return r, errTooMuchOutput
 	}
 
 	return r, err
@@ -70,7 +71,7 @@ func (l Linux) PackagesStamp() string {
 func (l Linux) stamp(paths []string) string {
 	var stamp strings.Builder
 	for _, path := range paths {
-		// queries touch an empty log
+		// Skip SQLite's write-ahead log while it is empty, because even a query changes its time.
 		if info, err := os.Stat(l.Root + path); err == nil && (info.Size() > 0 || !strings.HasSuffix(path, "-wal")) {
 			fmt.Fprintln(&stamp, info.ModTime().UnixNano(), info.Size())
 		}
@@ -113,7 +114,7 @@ func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 		all.add(pkgmgr.CutVersion(e.Name()))
 	}
 
-	if l.stamp(pkgmgr.RPMFiles()) == "" {
+	if l.stamp(pkgmgr.RPMFiles()) == "" { // there is no rpm database
 		return all, nil
 	}
 
@@ -154,6 +155,7 @@ func (l Linux) addRPMs(ctx context.Context, all packageList) error {
 // nameKey and versionKey select the fields. It skips packages that dpkg lists but has removed, even if their
 // configuration files remain.
 func (p packageList) addStanzas(r io.Reader, nameKey, versionKey string) error {
+	// An empty line ends a paragraph, so add one after the last.
 	lines := bufio.NewScanner(io.MultiReader(r, strings.NewReader("\n\n")))
 	lines.Buffer(nil, 1<<20)
 	name := ""

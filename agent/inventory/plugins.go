@@ -44,9 +44,10 @@ type Commands struct {
 	problemOf map[string]string // by the name of the command that it probably concerns
 }
 
-// Load returns the built-in inventory commands and the plugins in the *.cfg files of dir, which need not exist. A bad
-// file or section is reported in Problems and does not affect the others. If unprivileged users can change the
-// directory, no plugin is loaded.
+// Load returns the inventory commands of a machine, which are the things that it can be asked to report. They are the
+// built-in commands and the plugins in the *.cfg files of dir, which need not exist. A bad file or section is reported
+// in Problems and does not affect the others. If unprivileged users can change the directory, no plugin is loaded,
+// because they could run programs as the agent.
 func Load(dir fs.FS) Commands {
 	c := Commands{
 		Problems:  []string{},
@@ -82,6 +83,7 @@ func Load(dir fs.FS) Commands {
 		return c
 	}
 
+	// The machine's owner can restrict the plugins by listing them in AllowedFile.
 	allowed := func(string) bool { return true }
 	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == AllowedFile }) {
 		names := c.loadAllowed(dir)
@@ -186,6 +188,7 @@ func parsePlugin(s *section) (p Plugin, err error) {
 		*o.into = value
 	}
 
+	// These two are sent to the orchestrator, so limit their length.
 	p.Description = fmt.Sprintf("%.200s", p.Description)
 	p.Alias = fmt.Sprintf("%.64s", p.Alias)
 	if !isValidName(p.Name) {
@@ -264,7 +267,7 @@ func statProtected(dir fs.FS, name string) (fs.FileInfo, error) {
 	}
 
 	file, onDisk := info.Sys().(*syscall.Stat_t)
-	if !onDisk {
+	if !onDisk { // an in-memory file system has no owners
 		return info, nil
 	}
 

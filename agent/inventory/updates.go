@@ -9,13 +9,13 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// UpdateReader provides the document updates.
+// UpdateReader provides the "updates" document, which lists pending package updates and reasons for a reboot.
 type UpdateReader interface {
 	// Read returns the document, and is cheap while nothing changes. With refresh, it first fetches the package index.
 	Read(ctx context.Context, refresh bool) patch.Updates
 }
 
-// SetUpdates adds the document updates. Call it before all other methods.
+// SetUpdates sets the source of the "updates" document. Call it before all other methods.
 func (v *Inventory) SetUpdates(r UpdateReader) { v.updates = r }
 
 func (v *Inventory) readUpdates(ctx context.Context, refresh bool) (patch.Updates, error) {
@@ -26,8 +26,8 @@ func (v *Inventory) readUpdates(ctx context.Context, refresh bool) (patch.Update
 	return v.updates.Read(ctx, refresh), nil
 }
 
-// watchUpdates announces the document updates when it changes. It is apart from watch, since package managers can take
-// minutes.
+// watchUpdates announces the "updates" document when it changes. It runs separately from watch, because package
+// managers can take minutes.
 func (v *Inventory) watchUpdates(ctx context.Context) {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()

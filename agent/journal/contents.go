@@ -116,11 +116,12 @@ func (c *contents) checkOpen(id string) error {
 	return nil
 }
 
-// apply updates the in-memory state with one record. It is used both for replaying the file and after each append. It
-// returns an error if the record is malformed, contradicts the state, or is from a newer format.
+// apply updates the journal's in-memory state with one record, which is one line of its file. It is used both for
+// replaying the file and after each append. It returns an error if the record is malformed, contradicts the state, or
+// is from a newer format.
 func (c *contents) apply(r record) error {
 	switch r.Kind {
-	case kindBegin:
+	case kindBegin: // the file's header
 		if r.Version != formatVersion {
 			return fmt.Errorf("the journal has format %d and this agent reads format %d", r.Version, formatVersion)
 		}
@@ -130,7 +131,7 @@ func (c *contents) apply(r record) error {
 		return c.applyState(r)
 	case kindAccepted:
 		return c.applyAccepted(r)
-	case kindBegun:
+	case kindBegun: // a step of an order is about to change the machine
 		if r.Begun == nil {
 			return fmt.Errorf("a begun record without contents")
 		}
@@ -152,10 +153,10 @@ func (c *contents) apply(r record) error {
 		return c.applyResult(r)
 	case kindAlert:
 		return c.applyAlert(r)
-	case kindForget:
+	case kindForget: // a resource is no longer watched for drift
 		delete(c.alerts, r.Key)
 		c.dropAlerts(r.Key)
-	case kindReceipt:
+	case kindReceipt: // the orchestrator has confirmed these messages
 		for _, s := range r.Sequences {
 			delete(c.outstanding, s)
 		}
@@ -168,8 +169,9 @@ func (c *contents) apply(r record) error {
 	return nil
 }
 
-// applyState merges a state record, which compaction, Resync and assignID write. The fence and the counters only ever
-// rise.
+// applyState merges a state record into the journal's in-memory state. Such a record holds everything except orders and
+// messages, and is written by compaction, Resync and assignID. The counters and the fence (the position of the highest
+// accepted order) only ever rise.
 func (c *contents) applyState(r record) error {
 	if r.State == nil {
 		return fmt.Errorf("a state record without contents")
@@ -177,6 +179,8 @@ func (c *contents) applyState(r record) error {
 
 	s := r.State
 	c.raiseFence(s.Fence)
+
+	// A restored orchestrator may have lost alerts. Forgetting what was reported makes the agent report it again.
 	if s.AlertsResetAt > c.alertsResetAt {
 		c.alertsResetAt = s.AlertsResetAt
 		clear(c.alerts)
@@ -197,7 +201,8 @@ func (c *contents) applyState(r record) error {
 	return nil
 }
 
-// applyAccepted adds a new unfinished order and raises the fence to it.
+// applyAccepted handles the record that the agent has accepted an order (a change from the orchestrator). It adds the
+// order as unfinished, and raises the fence to the order's position, so that older orders are refused from then on.
 func (c *contents) applyAccepted(r record) error {
 	o := r.Accepted
 	if o == nil || o.ID != r.Order || o.ID == "" {
@@ -226,8 +231,9 @@ func (c *contents) applyAccepted(r record) error {
 	return nil
 }
 
-// applyStep records the outcome of a step of an unfinished order, and updates the pending restarts and notifications.
-// They are in the same record so that a crash cannot separate a change from the restart it requires.
+// applyStep handles the record that one step of an unfinished order has ended. It stores the outcome, and updates which
+// service restarts and handlers are pending. Both are in the same record so that a crash cannot separate a change from
+// the restart it requires.
 func (c *contents) applyStep(r record) error {
 	if r.Step == nil {
 		return fmt.Errorf("a step record without contents")
@@ -251,6 +257,7 @@ func (c *contents) applyStep(r record) error {
 		o.begun = nil
 	}
 
+	// Handlers that the step has notified share one map with the pending restarts.
 	for _, key := range r.Notified {
 		c.restartsDue[key] = true
 	}
@@ -266,8 +273,9 @@ func (c *contents) applyStep(r record) error {
 	return nil
 }
 
-// applyResult finishes an order. It adds the order to the history, drops everything but its result, and queues that
-// result for sending unless it was confirmed before the journal was compacted.
+// applyResult handles the record that an order has finished. It adds the order to the history, frees everything but its
+// result, and queues that result for sending to the orchestrator, unless it was confirmed before the journal was
+// compacted.
 func (c *contents) applyResult(r record) error {
 	if r.Result == nil || r.Result.Sequence == 0 || r.Result.Order != r.Order {
 		return fmt.Errorf("a result record without contents")
@@ -417,6 +425,7 @@ func (c *contents) records() []record {
 
 	slices.SortFunc(orders, func(a, b *order) int { return compare(a.arrival, b.arrival) })
 	for _, o := range orders {
+		// An unfinished order has a body and its steps so far. A finished one has only its result.
 		if o.body != nil {
 			out = append(out, record{Kind: kindAccepted, Order: o.id, Accepted: o.body})
 		}
@@ -426,8 +435,8 @@ func (c *contents) records() []record {
 		}
 
 		if o.result != nil {
-			_, open := c.outstanding[o.result.Sequence]
-			out = append(out, record{Kind: kindResult, Order: o.id, Result: o.result, Confirmed: !open})
+			_, unconfirmed := c.outstanding[o.result.Sequence]
+			out = append(out, record{Kind: kindResult, Order: o.id, Result: o.result, Confirmed: !unconfirmed})
 		}
 
 		if o.begun != nil {

@@ -87,14 +87,15 @@ func (m *history) digest() string {
 	return m.ends[len(m.ends)-1]
 }
 
-// historyEntry summarizes an order for the sync state: one letter per step for its outcome so far, and the error of the
-// first step that did not succeed. The order's body must not be nil.
+// historyEntry summarizes an order for an orchestrator that was restored from a snapshot and may not know its outcome.
+// The summary has one letter per step for its outcome so far, and the error of the first step that did not succeed.
+// o.body must not be nil.
 func (o *order) historyEntry() wire.HeldOrder {
 	h := o.entry
 	ended := o.steps()
 	if o.result != nil {
 		h.Done = true
-		h.Expires = time.Time{}
+		h.Expires = time.Time{} // a finished order cannot expire
 		h.Steps = o.result.Outcomes
 		ended = o.result.StepResults()
 	} else {
@@ -125,7 +126,7 @@ func truncate(s string) string {
 	return strings.ToValidUTF8(s, "")
 }
 
-// assignID gives a journal without an id a new one. Its history starts then.
+// assignID stores a new id if the journal has none. The history of finished orders starts at that point.
 func (j *Journal) assignID() error {
 	if j.contents.history.id != "" {
 		return nil
@@ -147,9 +148,9 @@ func (j *Journal) ID() string {
 	return j.contents.history.id
 }
 
-// Resync raises the fence to an epoch, so that orders of earlier epochs are refused and the next
-// sync state stays true. It also makes LastAlert forget earlier alerts, since the orchestrator may have lost
-// them in a restore.
+// Resync raises the fence to a new epoch after the orchestrator was restored, so that no order of an earlier epoch can
+// run after SyncState has answered. It also makes LastAlert forget earlier alerts, because the restore may have lost
+// them.
 func (j *Journal) Resync(epoch uint64, seen Seen) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -162,9 +163,10 @@ func (j *Journal) Resync(epoch uint64, seen Seen) error {
 	return j.append(record{Kind: kindState, State: &state{Fence: f, Seen: seen, AlertsResetAt: j.contents.sequence}}, true)
 }
 
-// SyncState returns what an orchestrator needs after it was restored from a snapshot: the finished orders after the
-// sequence above, followed by all unfinished ones. Its chained digests, from before the first listed order and after
-// the last finished one, let the orchestrator detect a gap. The caller sets Agent and Epoch.
+// SyncState tells an orchestrator that was restored from a snapshot which orders (changes) this agent has run. It lists
+// the finished orders whose sequence number is greater than above, followed by all unfinished ones. Its chained
+// digests, from before the first listed order and after the last finished one, let the orchestrator detect a gap. The
+// caller sets Agent and Epoch.
 func (j *Journal) SyncState(above uint64) wire.SyncState {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -181,6 +183,7 @@ func (j *Journal) SyncState(above uint64) wire.SyncState {
 		AlertsReset: j.contents.alertsResetAt,
 	}
 
+	// Skip the leading orders that the orchestrator already knows. Before then covers them too.
 	for i, h := range m.done {
 		if len(s.Orders) == 0 && h.Sequence <= above {
 			s.Before = m.ends[i]

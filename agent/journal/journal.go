@@ -81,7 +81,7 @@ func Open(dir string, o Options) (*Journal, error) {
 		return nil, fmt.Errorf("read the journal: %w", err)
 	}
 
-	good, err := replay(data, j.contents)
+	validBytes, err := replay(data, j.contents)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
@@ -90,7 +90,7 @@ func Open(dir string, o Options) (*Journal, error) {
 		return nil, fmt.Errorf("open the journal: %w", err)
 	}
 
-	j.size = int64(good)
+	j.size = int64(validBytes) // startFile cuts off the rest
 	if err := j.startFile(path, len(data)); err != nil {
 		_ = j.file.Close()
 		return nil, err
@@ -99,12 +99,12 @@ func Open(dir string, o Options) (*Journal, error) {
 	return j, nil
 }
 
-// startFile prepares the opened file for appending. found is its size on disk, and anything beyond j.size is an
+// startFile prepares the opened file for appending. diskSize is its size on disk, and anything beyond j.size is an
 // incomplete record, which is cut off. An empty file gets its first record, with the format version and a new journal
-// id.
-func (j *Journal) startFile(path string, found int) error {
-	if int64(found) > j.size {
-		j.log.Warn("removed the journal's last record, which was cut off", "file", path, "bytes", int64(found)-j.size)
+// id. An existing journal gets an id if it has none.
+func (j *Journal) startFile(path string, diskSize int) error {
+	if int64(diskSize) > j.size {
+		j.log.Warn("removed the journal's last record, which was cut off", "file", path, "bytes", int64(diskSize)-j.size)
 		if err := j.file.Truncate(j.size); err != nil {
 			return fmt.Errorf("remove the torn end of the journal: %w", err)
 		}
@@ -178,13 +178,13 @@ func (j *Journal) write(r record, sync bool) error {
 	}
 
 	err = fmt.Errorf("write the journal: %w", err)
-	cut := j.file.Truncate(j.size)
-	if cut == nil {
-		cut = j.file.Sync()
+	undoErr := j.file.Truncate(j.size)
+	if undoErr == nil {
+		undoErr = j.file.Sync()
 	}
 
-	if cut != nil {
-		j.broken = fmt.Errorf("%w: %w, and undoing the write failed: %w", ErrBroken, err, cut)
+	if undoErr != nil {
+		j.broken = fmt.Errorf("%w: %w, and undoing the write failed: %w", ErrBroken, err, undoErr)
 		return j.broken
 	}
 
@@ -232,7 +232,7 @@ func (j *Journal) compact() error {
 	_ = j.file.Close()
 	j.file = f
 	j.size = int64(len(out))
-	j.compactAt = max(j.compactAt, 2*j.size)
+	j.compactAt = max(j.compactAt, 2*j.size) // or a large state would be compacted after every record
 	if err := j.disk.SyncDir(j.dir); err != nil {
 		j.broken = fmt.Errorf("%w: sync the journal's directory: %w", ErrBroken, err)
 	}

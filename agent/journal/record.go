@@ -136,6 +136,7 @@ func replay(data []byte, st *contents) (int, error) {
 		}
 
 		if err != nil {
+			// A last line with NUL bytes is an append that a power failure interrupted.
 			if bytes.IndexByte(data[good:good+end], 0) >= 0 && bytes.IndexByte(data[good+end+1:], '\n') < 0 {
 				return good, nil
 			}

@@ -26,7 +26,8 @@ type Programs interface {
 // Commands is the Executor of wire.ExecuteCommand.
 type Commands struct{ Programs Programs }
 
-// Execute implements Executor.
+// Execute implements Executor. It runs a user's command, or the script in w.Content with the interpreter that its first
+// line names. A command with Repeat set runs again until it succeeds or ctx ends.
 func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 	var cmd wire.Command
 	if json.Unmarshal(w.Payload, &cmd) != nil {
@@ -45,7 +46,8 @@ func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 		case <-time.After(repeatDelay):
 		}
 
-		if again := c.run(ctx, cmd, w); ctx.Err() == nil || again.ExitStatus != nil { // an attempt that was cut off says less
+		// If ctx cut this attempt short, the previous failure is more informative.
+		if again := c.run(ctx, cmd, w); ctx.Err() == nil || again.ExitStatus != nil {
 			out = again
 		}
 	}
@@ -69,8 +71,8 @@ func (c Commands) run(ctx context.Context, cmd wire.Command, w Work) wire.Execut
 	return wire.ExecutionResult{ExitStatus: &r.ExitCode, Output: r.Stdout}
 }
 
-// interpreter returns the command that the first line of a script names: like the kernel, a program and at most one
-// argument. The script is not executed itself, since a machine may forbid that for a file in memory.
+// interpreter returns the command that the first line of a script names. As in the kernel, that is a program and at
+// most one argument. The script is not executed directly, because a machine may forbid that for a file in memory.
 func interpreter(script string) []string {
 	line, _, _ := strings.Cut(strings.TrimPrefix(script, "#!"), "\n")
 	line = strings.TrimSpace(line)

@@ -20,8 +20,9 @@ type lines struct {
 
 	mu      sync.Mutex
 	pending []byte
-	omitted int  // bytes after pending
-	midLine bool // the beginning of the current line was left out
+	omitted int // bytes after pending
+	// midLine is set if the beginning of the current line was dropped.
+	midLine bool
 	timer   *time.Timer
 	closed  bool
 }
@@ -44,7 +45,8 @@ func (l *lines) Write(p []byte) (int, error) {
 		l.timer = time.AfterFunc(flushInterval, l.flush)
 	}
 
-	if l.omitted == 0 && l.midLine { // its beginning was counted in the last message
+	// The start of the current line was dropped before the last flush, so skip to its end.
+	if l.omitted == 0 && l.midLine {
 		_, p, _ = bytes.Cut(p, []byte("\n"))
 		l.midLine = p == nil
 	}
@@ -57,6 +59,7 @@ func (l *lines) Write(p []byte) (int, error) {
 		l.pending = append(l.pending, p...)
 		return n, nil
 	} else if l.omitted == 0 {
+		// The buffer overflows: keep the whole lines that fit. room is subtracted because all of p is added below.
 		l.pending = append(l.pending, p[:room]...)
 		whole := bytes.LastIndexByte(l.pending, '\n') + 1
 		l.omitted = len(l.pending) - whole - room
@@ -89,7 +92,7 @@ func (l *lines) flush() {
 	}
 }
 
-// close ends the sending. The outcome has the last lines.
+// close stops the sending. Unsent lines are not lost, because the final result has the end of the output.
 func (l *lines) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

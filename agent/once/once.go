@@ -103,9 +103,10 @@ func (r *Runner) send(kind wire.Kind, body any) bool {
 	}
 }
 
-// Offer handles the leader's offer of an execution, which the leader repeats until it has the result. A new execution
-// is queued or refused. For a finished one, the stored result is sent again. For one that is queued or running, the
-// offer has no effect unless it asks to kill it. Offer does not block.
+// Offer handles the orchestrator's offer of an execution, which is work that must run at most once, such as a user's
+// command. The orchestrator repeats the offer until it has the result. A new execution is queued or refused. For a
+// finished one, the stored result is sent again. For one that is queued or running, the offer has no effect unless it
+// asks to kill it. Offer does not block.
 func (r *Runner) Offer(e wire.Execution) {
 	if !isValidID(e.ID) {
 		r.o.Log.Warn("dropped an execution with an invalid id")
@@ -134,6 +135,8 @@ func (r *Runner) Offer(e wire.Execution) {
 		return
 	}
 
+	// The token exists only in this process, and the orchestrator grants only one. So a restarted agent cannot run the
+	// work again.
 	t := &task{Execution: e, token: rand.Text(), grants: make(chan wire.Grant, 1)}
 	t.killed, t.kill = context.WithCancel(context.Background())
 	if e.Kill {
@@ -143,7 +146,7 @@ func (r *Runner) Offer(e wire.Execution) {
 	select {
 	case r.waiting <- t:
 		r.tasks[e.ID] = t
-	default: // it is offered again
+	default: // the queue is full, but the offer will be repeated
 	}
 }
 
@@ -182,7 +185,7 @@ func (r *Runner) Run(ctx context.Context) {
 		case <-clean.C:
 			r.outcomes.deleteOld()
 		case t := <-r.waiting:
-			slots <- struct{}{} // all end with ctx
+			slots <- struct{}{} // cannot block forever, because all running work ends with ctx
 			wg.Go(func() {
 				defer func() { <-slots }()
 				r.work(ctx, t)
@@ -215,7 +218,8 @@ func (r *Runner) work(ctx context.Context, t *task) {
 	}
 }
 
-// claim asks for the permission to begin until it gets a fresh response, or ctx ends.
+// claim asks the orchestrator for permission to start, and repeats the request until it gets a response that is at most
+// grantAge old. granted is false if the response is a denial or ctx ends.
 func (r *Runner) claim(ctx context.Context, t *task) (g wire.Grant, granted bool) {
 	for wait := claimMin; ctx.Err() == nil; wait = min(2*wait, claimMax) {
 		r.send(wire.KindClaim, wire.Claim{ID: t.ID, Token: t.token, At: r.o.SinceBoot()})
@@ -232,23 +236,25 @@ func (r *Runner) claim(ctx context.Context, t *task) (g wire.Grant, granted bool
 	return g, false
 }
 
-// execute runs a granted execution, and streams its output to the orchestrator. The work is stopped if the agent's
-// context ends, a user kills it, or it exceeds its time limit. The result's Failure then says which of these happened.
-func (r *Runner) execute(agent context.Context, t *task, content []byte) wire.ExecutionResult {
+// execute runs work that the orchestrator has permitted to start, such as a user's command, and streams its output to
+// the orchestrator. content is its script, if any. The work is stopped if agentCtx ends, a user kills it, or it exceeds
+// its time limit. The result's Failure then says which of these happened.
+func (r *Runner) execute(agentCtx context.Context, t *task, content []byte) wire.ExecutionResult {
 	if t.killed.Err() != nil {
 		return wire.ExecutionResult{Failure: errKilled.Error(), Killed: true}
 	}
 
-	ctx, cancel := context.WithCancelCause(context.WithoutCancel(agent))
+	// Detach from agentCtx, so that each of the three ways to stop sets its own cause.
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(agentCtx))
 	defer cancel(nil)
-	defer context.AfterFunc(agent, func() { cancel(errors.New("interrupted: the agent was stopped")) })()
+	defer context.AfterFunc(agentCtx, func() { cancel(errors.New("interrupted: the agent was stopped")) })()
 	defer context.AfterFunc(t.killed, func() { cancel(errKilled) })()
 	defer time.AfterFunc(t.Limit, func() {
 		cancel(fmt.Errorf("killed: it ran longer than its limit of %s", t.Limit))
 	}).Stop()
 
 	live := newLines(func(text string) bool {
-		// leaves room for the other messages
+		// Live output may fill only half of the queue, to leave room for claims and results.
 		return len(r.messages) < 2*maxConcurrent && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text})
 	})
 

@@ -49,9 +49,9 @@ func (c *Change) indexFamilies() {
 	}
 }
 
-// aliases returns the other names under which the ledger or the steps know a resource, such as /lib/x for /usr/lib/x,
-// or sshd for ssh. Resolving a name requires looking at the machine, so only names of the same family are compared, and
-// their canonical names are cached.
+// aliases returns the other names under which the stored records or the steps of this change know a resource, such as
+// /lib/x for /usr/lib/x, or sshd for ssh. Resolving a name requires looking at the machine, so only names of the same
+// family (for paths, the same base name) are compared, and their canonical names are cached.
 func (c *Change) aliases(ctx context.Context, k key) []key {
 	aliaser, ok := c.collections.Get(k.Collection).(resource.Aliaser)
 	if !ok {

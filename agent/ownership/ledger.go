@@ -52,7 +52,8 @@ type record struct {
 	key
 	resource.History
 	Order string `json:"order"` // that made the record
-	// Undeclared marks what no application declares: a parent directory, or what was in use when it was released.
+	// Undeclared marks a resource that no application declares: a parent directory, or a resource that was still in use
+	// when it was released.
 	Undeclared bool `json:"undeclared,omitempty"`
 }
 
@@ -159,8 +160,8 @@ func (l *Ledger) list(collection string) (ids []string) {
 	return ids
 }
 
-// Keep implements resource.Copies. It stores a copy of content and returns its SHA-256. The copy is durable after the
-// next Sync.
+// Keep implements resource.Copies. It saves the original content of a file that the agent is about to change, so that
+// an uninstall can restore it, and returns its SHA-256. The copy is durable after the next Sync.
 func (l *Ledger) Keep(content io.Reader) (string, error) {
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return "", err
@@ -172,6 +173,7 @@ func (l *Ledger) Keep(content io.Reader) (string, error) {
 	}
 	defer os.Remove(f.Name())
 
+	// sparseWriter skips zeros, so Truncate must set the size in case the content ends with them.
 	sum := sha256.New()
 	size, err := io.Copy(io.MultiWriter(sparseWriter{f}, sum), content)
 	if err = errors.Join(err, f.Truncate(size), f.Close()); err != nil {
@@ -180,16 +182,19 @@ func (l *Ledger) Keep(content io.Reader) (string, error) {
 
 	digest := hex.EncodeToString(sum.Sum(nil))
 	l.unsynced = append(l.unsynced, digest)
-	l.garbage = true
-	if _, err := l.Copy(digest); err == nil { // a power failure must not damage the copy of another record
+	l.garbage = true // no record refers to the copy yet
+
+	// Keep an intact copy that already exists. Another record relies on it, and a power failure could damage an unsynced
+	// replacement.
+	if _, err := l.Copy(digest); err == nil {
 		return digest, nil
 	}
 
 	return digest, os.Rename(f.Name(), l.path(digest))
 }
 
-// sparseWriter leaves holes in place of zeros. Otherwise files that cost their user no space could fill the agent's
-// disk.
+// sparseWriter leaves holes in place of zeros. Otherwise a user could fill the agent's disk with copies of sparse
+// files.
 type sparseWriter struct{ file *os.File }
 
 // Write implements io.Writer.
@@ -299,7 +304,7 @@ func (l *Ledger) writeRecords() error {
 			return err
 		}
 
-		return atomicfile.SyncDir(filepath.Dir(l.dir))
+		return atomicfile.SyncDir(filepath.Dir(l.dir)) // l.dir itself may be new
 	}
 
 	f, err := os.OpenFile(l.path(recordsFile), os.O_WRONLY|os.O_APPEND, 0o600)

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Collections whose resources also come into being with other resources.
+// Collections that need special care: directories are created implicitly, and packages bring other resources.
 const (
 	directories = "directories"
 	packages    = "packages"
@@ -84,9 +84,9 @@ func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (reso
 	return resource.Record(ctx, restorer, k.ID, want, c.ledger)
 }
 
-// Begin records the current state of every resource that the order manages and that has no record yet. This must happen
-// before the first step, because one step may change the resource of another, as a package does with its configuration
-// files.
+// Begin records the current state of every resource that the order (the steps of this change) manages and that has no
+// record yet, so that an uninstall can restore it. This must happen before the first step, because one step may change
+// the resource of another, as a package does with its configuration files.
 //
 // journaled is the last step that was started before the agent restarted, or -1. The records of that step and earlier
 // ones are not updated.
@@ -102,6 +102,7 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 			continue
 		}
 
+		// A record with this order's id was made before the agent restarted, and still counts as new.
 		if !known || r.Order == c.order {
 			c.first[r.key] = i
 		}
@@ -109,7 +110,7 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 		switch {
 		case !known:
 			_ = c.record(ctx, i, "") // Reach tries again, and returns the error
-		case r.Undeclared:
+		case r.Undeclared: // for example a parent directory that the agent created, and that an application now declares
 			r.Undeclared = false
 			c.ledger.put(r)
 		case r.Order == c.order:
@@ -118,8 +119,9 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 	}
 }
 
-// record records the original state of a step's resource, or refreshes the record that this order made earlier. In the
-// meantime the resource may have appeared, for example with the package pkg, or a file may have been edited.
+// record saves the state of a step's resource before the agent changes it, so that an uninstall can restore it. If this
+// order has already made a record, record refreshes it: in the meantime the resource may have appeared, or a file may
+// have been edited. pkg names the package that was just installed and may have brought the resource, or is "".
 //
 // It does nothing once the agent may have changed the resource, because the agent's own work must not become the
 // original.
@@ -135,6 +137,7 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 		return nil
 	}
 
+	// The resource may already have a record under another name, such as /lib/x for /usr/lib/x.
 	if c.inherit(ctx, step) {
 		return nil
 	}
@@ -154,7 +157,7 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	}
 
 	r.Original = now
-	r.Added = r.Added || !now.Exists
+	r.Added = r.Added || !now.Exists // missing at any point means that this order adds it
 	r.Order = c.order
 	r.Stated = withAttributeNames(r.Stated, c.steps[step].Want)
 	c.ledger.put(r)
@@ -169,24 +172,27 @@ func (c *Change) mayReplace(k key) bool {
 }
 
 // recordParents records dir and its ancestors, as far up as they are missing. Applying a resource creates them, so they
-// are marked as added by the agent but not declared by any application. That allows a release to remove them again.
+// are marked as added by the agent but not declared by any application. That allows an uninstall to remove them again.
 func (c *Change) recordParents(ctx context.Context, dir string) {
 	for ; len(dir) > 1; dir = path.Dir(dir) {
 		r, known := c.ledger.get(key{directories, dir})
+
+		// If dir was examined before, so were its ancestors. But if the order also releases (removes) resources, an ancestor
+		// may have disappeared in the meantime.
 		if _, seen := c.dirs[r.key]; seen && len(c.releases) == 0 {
 			return
 		} else if seen {
 			continue
 		}
 
-		c.dirs[r.key] = known && r.Order == c.order
+		c.dirs[r.key] = known && r.Order == c.order // true means that this order creates it
 		if known {
 			continue
 		}
 
 		var err error
 		if r.Original, err = c.observe(ctx, r.key, nil); err != nil || r.Exists {
-			if len(c.releases) > 0 { // one of them may remove what is there
+			if len(c.releases) > 0 { // a release may still remove the directory, so examine it again next time
 				delete(c.dirs, r.key)
 			}
 
@@ -277,10 +283,10 @@ func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
 	}
 }
 
-// End updates the ledger after the last step of the order. results has the result of every step.
+// End updates the records of original states after the last step of the order. results has the result of every step.
 //
-// It deletes the records of released resources, and of resources that a failed order did not affect. Otherwise,
-// whatever somebody creates there later would be mistaken for the agent's work.
+// It deletes the records of resources that were released (are no longer managed), and of resources that a failed order
+// did not affect. Otherwise, whatever somebody creates there later would be mistaken for the agent's work.
 func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 	for k, step := range c.first {
 		if status := results[step].Status; status != wire.StatusOK {

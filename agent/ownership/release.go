@@ -50,10 +50,11 @@ func (c *Change) assignParents(step int) {
 	}
 }
 
-// Release plans a step that releases a resource, based on the machine's current state. If the resource will be gone,
-// the plan also removes the parent directories that the agent created for it, where possible.
+// Release plans a step that releases a resource: the agent stops managing it, and restores the state in which it was
+// found. The plan is based on the machine's current state. If the resource will be gone, the plan also removes the
+// parent directories that the agent created for it, where possible.
 //
-// Release changes nothing. The caller runs Plan.Do, which is nil if there is nothing to do.
+// Release does not change the machine. The caller runs Plan.Do, which is nil if there is nothing to do.
 func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 	k := c.key(step)
 	p, err := c.plan(ctx, k, step)
@@ -62,7 +63,7 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 	}
 
 	plans := []resource.Plan{p}
-	also := p.Also
+	also := p.Also // what else is removed, for the description
 	for _, parent := range c.parents[step] {
 		if !p.Effect.Gone() {
 			c.effects[parent] = resource.Stays
@@ -84,7 +85,7 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 	p.Do = func(ctx context.Context) error {
 		for _, p := range plans {
 			if err := p.Do(c.WithPeers(ctx, k.Collection)); err != nil {
-				c.effects[k] = resource.Stays
+				c.effects[k] = resource.Stays // later steps must not assume that it is gone
 				return err
 			}
 		}
@@ -95,9 +96,10 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 	return p, nil
 }
 
-// plan asks the collection how to restore k, which is the resource of a step or one of its parent directories, and
-// remembers the effect for Effect. A resource stays if it has no record and is not purged, or if it is still managed
-// under another name.
+// plan asks the code for k's resource type how to restore k to its state before the agent managed it. k is the resource
+// of a step or one of its parent directories. plan remembers the effect, which the plans of other resources look up
+// through Effect. A resource stays if it has no record and the step does not purge it, or if it is still managed under
+// another name.
 func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, error) {
 	// Restore may call Effect for other resources, which may ask about k in turn. This default ends such a cycle.
 	c.effects[k] = resource.Stays
@@ -110,7 +112,7 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 
 	if heir, want, ok := c.remainingAlias(ctx, k); ok {
 		if s.Action == wire.ActionStop {
-			want = nil
+			want = nil // a step that only stops a service must not apply the other name's desired state
 		}
 
 		return c.planHandover(ctx, heir, want)
@@ -129,6 +131,8 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 	if err == nil {
 		c.effects[k] = p.Effect
 		c.inUse[k] = p.InUse
+
+		// Other resources may disappear with this one, such as the files of a package.
 		for _, name := range p.Files {
 			c.effects[keyOf("files", name)] = resource.Removed
 		}
@@ -164,8 +168,9 @@ func (c *Change) WithPeers(ctx context.Context, collection string) context.Conte
 	})
 }
 
-// Effect implements resource.Change. It returns what the whole change does to a resource, and plans that resource's
-// release if that has not happened yet.
+// Effect implements resource.Change. It returns what the whole change does to a resource, such as removing it or
+// leaving it in place. An uninstall uses it to decide, for example, whether a directory will be empty. If the change
+// releases the resource and that step is not planned yet, Effect plans it.
 func (c *Change) Effect(ctx context.Context, collection, id string) resource.Effect {
 	k := keyOf(collection, id)
 	if collection != "mounts" && c.isPathReused(id) {
@@ -181,7 +186,7 @@ func (c *Change) Effect(ctx context.Context, collection, id string) resource.Eff
 		}
 	}
 
-	if !ok && collection == packages { // it may go with another one
+	if !ok && collection == packages { // it may be removed together with another package
 		c.planUnwanted(ctx, packages)
 	}
 

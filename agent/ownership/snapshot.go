@@ -30,8 +30,8 @@ func (l *Ledger) Snapshot(
 	return r.Exists, nil
 }
 
-// Undo returns the Change whose steps release resources to their snapshots. applied returns what the change has
-// applied.
+// Undo returns a Change whose steps restore resources to their snapshots. applied returns the desired state that the
+// change being reverted had applied to a resource.
 func (l *Ledger) Undo(collections resource.Set, applied Watched, steps []*wire.Step) *Change {
 	c := l.Change(collections, applied, "", steps)
 	c.undo = true

@@ -106,6 +106,7 @@ func (d *Description) parseState(answer []byte) (resource.State, error) {
 		return nil, errors.New(`"differs" must be a string that says how the resource differs`)
 	}
 
+	// These two are not in the schema, so take them out for the validation.
 	delete(state, "present")
 	delete(state, collection.Differs)
 	if err := d.checkValues(state); err != nil {

@@ -84,6 +84,7 @@ var propertyName = regexp.MustCompile(`^[A-Za-z]\w{0,62}$`)
 // parseDescription decodes and validates a plugin's response to "describe", fills in the default limits, and compiles
 // its schema.
 func parseDescription(answer []byte) (*Description, error) {
+	// Check the syntax, size and nesting first. A schema is nested more deeply than the values that it describes.
 	if _, err := parseObject(answer, maxDescription, 3*maxDepth); err != nil {
 		return nil, err
 	}
@@ -107,7 +108,6 @@ func parseDescription(answer []byte) (*Description, error) {
 	}
 
 	// A path that starts with a placeholder can be validated only once that is filled in.
-
 	for _, name := range d.Watch {
 		if err := sys.CheckPath(name); err != nil && !strings.HasPrefix(name, "{") {
 			return nil, fmt.Errorf("watch: %w", err)
@@ -146,7 +146,7 @@ func (d *Description) compile() (err error) {
 			return fmt.Errorf("the property %s must be an object", name)
 		}
 
-		// Within allOf, a string does not pass for a number.
+		// Wrapping the schema in allOf makes it strict: a string that contains a number is not accepted as a number.
 		p.compiled, err = jsonschema.Compile(fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name]))
 		if err != nil {
 			return err

@@ -21,7 +21,7 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
-// The orchestrator refuses a document of facts as a whole, so these limits keep within its own.
+// These limits stay below the orchestrator's, which would otherwise reject all facts of the machine together.
 const (
 	maxFactPlugins = 24
 	maxFacts       = 64      // of one plugin
@@ -71,6 +71,7 @@ func (d *Description) parseFacts(prefix string, answer []byte) (resource.State, 
 		return nil, err
 	}
 
+	// The whole schema may have rules that span properties, such as "required".
 	if err := new(jsonschema.Checker).Check(d.compiled, encode(values)); err != nil {
 		return nil, err
 	}
@@ -124,8 +125,8 @@ type factSource struct {
 	failure string // that was logged
 }
 
-// NewFacts returns facts that are kept in file, unless it is "": a host must not drop out of selectors while its agent
-// starts.
+// NewFacts returns the facts of base together with the plugins' facts. Unless file is "", the plugins' facts are cached
+// there, so that the host keeps matching selectors while its agent starts.
 func NewFacts(base inventory.Machine, m *sys.Machine, file string, log *slog.Logger) *Facts {
 	f := &Facts{Machine: base, sys: m, log: log, file: file, sources: map[string]*factSource{}}
 	if data, err := os.ReadFile(file); err != nil || json.Unmarshal(data, &f.values) != nil || f.values == nil {
@@ -163,8 +164,9 @@ func (f *Facts) Run(ctx context.Context) {
 	}
 }
 
-// Update scans the directory of fact plugins and drops the facts of removed ones. It then concurrently runs the plugins
-// that are new, changed or due, and waits for them. A plugin that is still running from an earlier call is skipped.
+// Update refreshes the facts (properties of the machine) that plugins provide. It scans their directory and drops the
+// facts of removed plugins. It then concurrently runs the plugins that are new, changed or due, and waits for them. A
+// plugin that is still running from an earlier call is skipped.
 func (f *Facts) Update(ctx context.Context) {
 	programs, err := List(f.sys, FactDir)
 	if err != nil {
@@ -174,6 +176,8 @@ func (f *Facts) Update(ctx context.Context) {
 
 	programs = slices.DeleteFunc(programs, func(p *Program) bool { return !pluginName.MatchString(p.Name()) })
 	programs = programs[:min(len(programs), maxFactPlugins)]
+
+	// Wait is deferred before Unlock, so it runs after it: the goroutines need the lock.
 	var wg sync.WaitGroup
 	defer wg.Wait()
 

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// maxMembers bounds the collections that are remembered: a query may name any.
+// maxMembers limits how many collections are cached, because a query may name any number of plugins.
 const maxMembers = 4096
 
 var errNoMember = errors.New("name the plugin, as in plugin.NAME")

@@ -95,6 +95,7 @@ func (p *Program) Describe(ctx context.Context) (*Description, error) {
 		return d, nil
 	}
 
+	// The plugin's own limits are not known yet, so this call gets the defaults.
 	answer, err := p.call(ctx, &Description{Limits: defaultLimits()}, "describe", request{})
 	if err != nil {
 		return nil, err
@@ -131,7 +132,7 @@ type timeoutError struct{ error }
 // If the plugin fails, the error includes its standard error with secrets masked. After a timeout, the error wraps a
 // timeoutError.
 func (p *Program) call(ctx context.Context, d *Description, verb string, r request) ([]byte, error) {
-	root := p.Machine.HostPath("/")
+	root := p.Machine.HostPath("/") // "/" unless the agent is confined to a directory
 	seconds := d.Limits.ReadSeconds
 	if verb == "apply" {
 		seconds = d.Limits.ApplySeconds

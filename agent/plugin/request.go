@@ -21,7 +21,8 @@ type request struct {
 	Attributes resource.State `json:"attributes,omitzero"`
 }
 
-// checkName refuses names that are unsafe in a path or as an argument, so that plugins need not.
+// checkName refuses resource names that are unsafe in a path or as an argument, so that plugins don't have to check
+// them.
 func checkName(name string) error {
 	if name == "" || strings.ContainsAny(name[:1], "-.") || strings.Contains(name, "/") ||
 		strings.ContainsFunc(name, unicode.IsControl) {
@@ -44,6 +45,7 @@ func (d *Description) parseRequest(name string, want json.RawMessage) (r request
 		return r, fmt.Errorf("the object of attributes: %w", err)
 	}
 
+	// "ensure" belongs to the protocol and not to the plugin's schema, so it moves to its own field.
 	if ensure, ok := r.Attributes["ensure"]; ok {
 		if r.Ensure, err = resource.Ensure(text(ensure), resource.Present, resource.Absent); err != nil {
 			return r, err
@@ -71,7 +73,7 @@ func (d *Description) parseRequest(name string, want json.RawMessage) (r request
 	return r, nil
 }
 
-// convert reads a string as JSON if the property cannot be a string: templates yield only strings.
+// convert parses a string value as JSON if the property's type is not string. Templates can produce only strings.
 func (p *property) convert(value any) any {
 	if s, ok := value.(string); ok && p.Type != nil && !strings.Contains(text(p.Type), "string") && json.Valid([]byte(s)) {
 		if object, err := parseObject([]byte(`{"v":`+s+`}`), maxState, maxDepth); err == nil && len(object) == 1 {

@@ -15,8 +15,8 @@ import (
 // original is the record of a resource.
 type original struct{ Found, Stated resource.State }
 
-// hang is a timeout of Record. An order records each of its resources several times, and should wait for a hanging
-// plugin only once.
+// hang is a remembered timeout of Record. An order records each of its resources several times, and should wait for a
+// hanging plugin only once.
 type hang struct {
 	err     error
 	version sys.Info
@@ -25,9 +25,12 @@ type hang struct {
 
 const hangMemory = 5 * time.Second
 
-// Record implements resource.Restorer. It records what the plugin reads, together with the desired attributes, which
-// the plugin may need to find the resource again. A timeout is remembered for hangMemory and returned without calling
-// the plugin, so that a hanging plugin delays an order only once.
+// Record implements resource.Restorer. It captures the state of a plugin's resource before the agent first changes it,
+// so that an uninstall can restore it. The record also has the desired attributes, which the plugin may need to find
+// the resource again.
+//
+// A timeout is remembered for hangMemory and returned without calling the plugin, so that a hanging plugin delays a
+// change only once.
 func (c *Collection) Record(
 	ctx context.Context, id string, want json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
@@ -42,7 +45,7 @@ func (c *Collection) Record(
 	var state resource.State
 	d, r, err := c.prepare(ctx, id, want)
 	if err == nil && d.Keep {
-		return resource.Original{Exists: true}, nil
+		return resource.Original{Exists: true}, nil // the plugin never restores resources, so there is nothing to read
 	} else if err == nil {
 		state, err = c.read(ctx, d, r)
 	}
@@ -59,8 +62,9 @@ func (c *Collection) Record(
 	}, err
 }
 
-// Restore implements resource.Restorer. It plans to remove a resource that did not exist before or is purged, and
-// otherwise to apply the values that Record read. The resource stays if its plugin is missing or has declared "keep".
+// Restore implements resource.Restorer. It plans what happens to a plugin's resource when the agent stops managing it.
+// The plan removes a resource that did not exist before or is purged, and otherwise applies the original values that
+// Record read. The resource stays if its plugin is missing or has declared "keep".
 func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	d, err := c.program.Describe(ctx)
 	if errors.Is(err, errNotInstalled) {
@@ -80,7 +84,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{}, err
 	}
 
-	// Prefer the attributes that were applied last, because a password may have changed after the record was made.
+	// Prefer the attributes that were applied last, because a password may have changed after the record was made. The
+	// rollback of a risky change (Undo) keeps the recorded attributes.
 	applied, _ := collection.CutSecrets(release.Applied)
 	if last, err := d.parseRequest(id, applied); err == nil && !release.Undo {
 		old.Stated = last.Attributes

@@ -54,6 +54,7 @@ type outcome struct {
 // the plugin is reported in the outcome. An error means that the supervisor itself failed, in which case start kills
 // the processes that it left behind.
 func (j job) start(ctx context.Context) (o outcome, err error) {
+	// The plugin's processes inherit this variable, by which killOrphans finds them.
 	mark := "MUSTER_CALL=" + rand.Text()
 	j.Env = append(j.Env, mark)
 	input, err := json.Marshal(j)
@@ -61,6 +62,7 @@ func (j job) start(ctx context.Context) (o outcome, err error) {
 		return o, err
 	}
 
+	// The supervisor enforces j.Timeout itself. This longer one is for a supervisor that hangs.
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout+2*killTimeout)
 	defer cancel()
 
@@ -140,7 +142,7 @@ func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 		OnLimit: func() { stop(fmt.Errorf("it printed more than %d MiB", maxOutput>>20)) },
 	})
 
-	exceeded := context.Cause(ctx)
+	exceeded := context.Cause(ctx) // read it before stop sets a cause
 	stop(nil)
 	wg.Wait()
 	tree.reap()
@@ -150,6 +152,7 @@ func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 	case err != nil:
 		return outcome{Failure: err.Error()}
 	case r.ExitCode != 0:
+		// A status of 128+N stands for signal N. For other statuses, the name is empty.
 		failure := fmt.Sprintf("it exited with status %d %s", r.ExitCode, unix.SignalName(syscall.Signal(r.ExitCode-128)))
 		return outcome{Failure: strings.TrimSpace(failure), Stderr: r.Stderr + r.Advice}
 	}

@@ -27,8 +27,11 @@ func (t Trial) print(result, step, format string, args ...any) {
 	fmt.Fprintf(t.Out, "%-7s %-8s %s\n", result, step, fmt.Sprintf(format, args...))
 }
 
-// Run tests the plugin step by step: it describes it, reads twice, compares, and with t.Apply also applies and restores
-// the resource. It prints a line for each step that passes, and returns the error of the first step that fails.
+// Run implements "muster-agent plugin test", with which an author tests a plugin. It asks the plugin to describe
+// itself, reads twice to see that the result is stable, and compares the result with t.Attributes. With t.Apply, it
+// also applies and restores the resource. A plugin that provides facts is only described and read.
+//
+// Run prints a line for each step that passes, and returns the error of the first step that fails.
 func (t Trial) Run(ctx context.Context) error {
 	d, err := t.Program.Describe(ctx)
 	if err != nil {
@@ -54,6 +57,7 @@ func (t Trial) Run(ctx context.Context) error {
 		return t.readTwice(d, read)
 	}
 
+	// Check comes first, because it stores the attributes that Read passes to the plugin.
 	diff, err := c.Check(ctx, t.Name, encode(t.Attributes))
 	if err != nil {
 		return err

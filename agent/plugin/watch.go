@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A plugin whose read writes to a watched path would cause checks without end. So a resource gets eventBurst events at
-// once, and then one for each eventRefill.
+// A plugin whose "read" writes to a watched path would cause endless checks. So each resource is limited to a burst of
+// eventBurst events, and then to one per eventRefill.
 const (
 	eventBurst  = 10
 	eventRefill = 10 * time.Second
@@ -24,6 +24,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 
+	// Look the interval up each time, because the plugin may not have been described yet, or may be replaced.
 	wg.Go(func() {
 		for last := time.Now(); sleep(ctx, minInterval*time.Second); {
 			if d, _ := c.program.lastDescription(); d != nil && d.Interval > 0 &&
@@ -61,6 +62,7 @@ func throttle(ctx context.Context, events <-chan string, changed func(id string)
 		case now := <-tick:
 			tick = nil
 			for id := range pending {
+				// Each forwarded event adds eventRefill to the time until the bucket is full again.
 				if used := max(0, refilled[id].Sub(now)); used <= (eventBurst-1)*eventRefill {
 					refilled[id] = now.Add(used + eventRefill)
 					delete(pending, id)

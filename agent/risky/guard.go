@@ -21,7 +21,8 @@ const (
 	restartLimit = 10 * time.Minute // an agent that hangs must be killed first
 )
 
-// Guard describes the process that holds the deadline outside the agent's process and unit.
+// Guard describes the process that enforces the deadline of a risky change. It runs outside the agent's process and
+// systemd unit, so that it survives them.
 type Guard struct {
 	System *sys.Machine // not confined
 	// Argv is a command that calls Machine.RunGuard. It gets the state directory as a further argument.
@@ -51,9 +52,10 @@ func (m *Machine) deleteBootJob() error {
 	return m.Guard.System.DeleteBootJob(m.bootJob())
 }
 
-// startGuard starts the guard process for the trial with this id, and waits until the guard confirms through a file
-// that it is watching. It returns an error if the guard exits first. If Guard.AtBoot is set, the guard is also
-// installed to run after a reboot. Without a Guard, it does nothing.
+// startGuard starts the guard, a separate process that rolls back the risky change with this id if the agent dies or
+// misses its deadline. It waits until the guard confirms through a file that it is watching, and returns an error if
+// the guard exits first. If Guard.AtBoot is set, the guard is also installed to run after a reboot. Without a Guard, it
+// does nothing.
 func (m *Machine) startGuard(ctx context.Context, id string) error {
 	if m.Guard == nil {
 		return nil
@@ -69,6 +71,7 @@ func (m *Machine) startGuard(ctx context.Context, id string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
+	// The guard must outlive both ctx and the agent. If it exits early, that ends the wait below.
 	go func() {
 		r, err := m.Guard.System.Run(context.WithoutCancel(ctx), sys.Command{Argv: job.Argv, OutlivesAgent: true})
 		cancel(errors.Join(err, &resource.ExitError{Code: r.ExitCode, Stderr: r.Stderr}))
@@ -83,8 +86,9 @@ func (m *Machine) startGuard(ctx context.Context, id string) error {
 	return fmt.Errorf("start the guard: %w", context.Cause(ctx))
 }
 
-// RunGuard is the main function of the guard process. It waits until the pending trial has ended, and reverts the
-// change itself if the agent misses its deadline or the machine has rebooted.
+// RunGuard is the main function of the guard, the process that protects a machine from being cut off by a risky change,
+// such as to its firewall. It waits until the agent has kept or reverted the pending change, and reverts the change
+// itself if the agent misses its deadline or the machine has rebooted.
 //
 // After a rollback, it restarts the agent if that is gone or was started with the reverted files. Several guards may
 // run concurrently.
@@ -120,7 +124,8 @@ func (m *Machine) RunGuard(ctx context.Context) error {
 		})
 	}
 
-	// Removing the file claims the request, so that only one guard restarts the agent.
+	// The rollback creates restartFile if the agent needs a restart. Removing the file claims that request, so that only
+	// one guard restarts the agent.
 	if os.Remove(m.path(restartFile)) != nil {
 		return err
 	}

@@ -101,8 +101,8 @@ func ReadRecord(state string) (r Record, err error) {
 
 func (m *Machine) path(name string) string { return filepath.Join(m.State, name) }
 
-// locked calls f with the record while no other process changes it. A damaged record counts as none, so that it blocks
-// no later change.
+// locked calls f with the record while holding a lock against other processes. A damaged record counts as none, so that
+// it cannot block later changes.
 func (m *Machine) locked(f func(r *Record) error) error {
 	if err := os.MkdirAll(m.path(trialDir), 0o700); err != nil {
 		return err

@@ -70,10 +70,11 @@ type Trial struct {
 	ledger *ownership.Ledger
 }
 
-// Recover handles a trial that a dead process left pending. It takes the trial over and starts a new guard. The trial
-// continues if it has this id, the machine has not rebooted, and no rollback has started. Otherwise its change is
-// reverted.
+// Recover is called at startup, and handles a risky change that a dead process left neither kept nor reverted. It takes
+// the change over and starts a new guard process to watch it. The change continues if it has this id, the machine has
+// not rebooted, and no rollback has started. Otherwise it is reverted.
 func (m *Machine) Recover(ctx context.Context, id string) error {
+	// Usually nothing is pending, so look without the lock first. A damaged record counts as none.
 	if r, _ := ReadRecord(m.State); !r.Pending() {
 		return nil
 	}
@@ -100,8 +101,8 @@ func (m *Machine) Recover(ctx context.Context, id string) error {
 	})
 }
 
-// Open returns the trial with an id, which may have begun or ended before. It writes nothing. services are those that
-// read the files of the change.
+// Open returns the trial with this id, which may already have started or ended. It writes nothing. services lists the
+// services that read the files of the change.
 func (m *Machine) Open(id, title string, services []string) *Trial {
 	r, err := ReadRecord(m.State)
 	if err != nil || r.ID != id {
@@ -111,7 +112,8 @@ func (m *Machine) Open(id, title string, services []string) *Trial {
 	return &Trial{Record: r, m: m}
 }
 
-// update calls f with the current record, which the guard may have changed.
+// update calls f under the lock, after reloading t.Record, which the guard may have changed. If the stored record
+// belongs to an earlier trial, it is replaced with t's.
 func (t *Trial) update(f func() error) error {
 	return t.m.locked(func(r *Record) error {
 		if r.ID == t.ID {
@@ -149,9 +151,10 @@ func (r Record) Limit(s wire.Step) time.Duration {
 	return max(limit, minStep)
 }
 
-// Before durably records the resource that step num is about to change, so that the step can be reverted. The first
-// risky step starts the deadline and the guard. previous is the resource's desired state before the change, or nil. An
-// error wraps ErrNotBegun, and means that the step must not run.
+// Before is called before step num of a risky change modifies its resource. It durably records the resource, so that
+// the step can be reverted. The first risky step starts the deadline for confirming the change, and the guard process
+// that enforces it. previous is the resource's desired state before the change, or nil. An error wraps ErrNotBegun, and
+// means that the step must not run.
 func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.RawMessage) error {
 	err := t.update(func() error {
 		name := t.m.path(fmt.Sprintf("%s/%06d", entriesDir, num))
@@ -159,7 +162,8 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 			return errors.New("the change has been undone")
 		}
 
-		if _, err := os.Stat(name); err == nil || !t.Ended.IsZero() { // a step that is repeated gets no more time
+		// A step that is repeated after a crash keeps its first snapshot, and does not extend the deadline.
+		if _, err := os.Stat(name); err == nil || !t.Ended.IsZero() {
 			return nil
 		}
 
@@ -181,9 +185,9 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 	return nil
 }
 
-// snapshot durably records the current state of a step's resource in the trial's own ledger, if its collection can
-// restore it, and returns the entry from which the step is reverted. The entry keeps the previous desired state only if
-// the resource currently matches it.
+// snapshot prepares the rollback of one step of a risky change. It durably records the current state of the step's
+// resource, if resources of that type can be restored, and returns the entry from which the step is reverted. The entry
+// keeps the previous desired state only if the resource currently matches it.
 func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous json.RawMessage) (e entry, err error) {
 	e = entry{Num: num, Collection: s.Collection, Resource: s.Resource, Want: s.Want, Risky: s.Risky != nil}
 	if s.Verb == wire.VerbAct {
@@ -201,9 +205,12 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	}
 
 	c := t.m.Collections.Get(s.Collection)
+
+	// want only selects the attributes to record. For a service, that includes whether it runs, which even a restart can
+	// change.
 	want := s.Want
 	if s.Collection == services {
-		want = json.RawMessage(`{"running":true}`) // a restart changes it, too
+		want = json.RawMessage(`{"running":true}`)
 	} else if previous != nil && matches(ctx, c, s.Resource, previous) {
 		e.Previous = previous
 	}
@@ -222,8 +229,9 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	return e, errors.Join(err, t.ledger.Sync())
 }
 
-// arm sets the deadline for a step, once the trial has reached a risky step. For the first risky step, it also reserves
-// disk space for the rollback and starts the guard.
+// arm sets the deadline after which a risky change is rolled back. It is called before each step, and does nothing
+// until the first risky one. For that step, it also reserves disk space for the rollback and starts the guard, the
+// process that enforces the deadline.
 func (t *Trial) arm(ctx context.Context, s wire.Step) error {
 	first := len(t.Marks) == 0
 	if first && s.Risky == nil {
@@ -232,12 +240,13 @@ func (t *Trial) arm(ctx context.Context, s wire.Step) error {
 
 	if first {
 		reserve := make([]byte, reserveSize)
-		_, _ = rand.Read(reserve) // file systems may compress; it never fails
+		_, _ = rand.Read(reserve) // random, because a file system could compress zeros; Read never fails
 		if err := os.WriteFile(t.m.path(reserveFile), reserve, 0o600); err != nil {
 			return errors.Join(err, os.Remove(t.m.path(reserveFile)))
 		}
 	}
 
+	// Marks collects the distinct timeouts, checks and undo commands of the risky steps.
 	if s.Risky != nil && !slices.ContainsFunc(t.Marks, func(mark wire.Risky) bool {
 		return reflect.DeepEqual(mark, *s.Risky)
 	}) {
@@ -261,11 +270,12 @@ func (t *Trial) setDeadline(limit time.Duration) error {
 	return t.m.save(&t.Record)
 }
 
-// End decides whether to keep the change, and reverts it if not. After a rollback, t.Report is set.
+// End is called after the last step of a risky change. It decides whether to keep the change, and reverts it if not.
+// After a rollback, t.Report is set.
 //
-// failure says why the change is incomplete, or is "" if all steps succeeded. In that case the trial's checks must
-// pass, and so must reach, which tests the connection to the orchestrator and may be nil. If ctx ends before the
-// decision, the trial stays pending. End may be repeated after an error.
+// failure says why the change is incomplete, or is "" if all steps succeeded. In that case the check commands of the
+// risky steps must pass, and so must reach, which tests the connection to the orchestrator and may be nil. If ctx ends
+// before the decision, the trial stays pending. End may be repeated after an error.
 func (t *Trial) End(ctx context.Context, failure string, reach func(context.Context) error) error {
 	if t.PID == 0 || !t.Ended.IsZero() { // no step has changed anything, or it is over
 		return nil
@@ -283,6 +293,8 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 	}
 
 	return t.update(func() error {
+		// Work on a copy, so that t stays pending after an error. r.Reason is set if a rollback was already decided, for
+		// example by the guard process.
 		r := t.Record
 		var err error
 		if r.Pending() && failure+r.Reason != "" {
@@ -302,9 +314,9 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 
 func (t *Trial) canceled() bool { return t.Canceled != nil && t.Canceled() }
 
-// confirm tests whether the machine still works. It retries the check commands and then reach, which may be nil, until
-// they pass or the trial's timeout is over. It returns the reason for reverting the change, or "" if the change can
-// stay.
+// confirm tests whether the machine still works after a risky change. It retries the check commands of the risky steps
+// (t.Marks), and then reach, until they pass or the timeout is over. reach tests the connection to the orchestrator,
+// and may be nil. confirm returns the reason for reverting the change, or "" if the change can stay.
 func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) string {
 	if err := t.update(t.startConfirming); err != nil {
 		return "the agent could not write to its state directory\n" + err.Error()
@@ -322,7 +334,7 @@ func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) 
 		}
 	}()
 
-	sleep(ctx, settleTime)
+	sleep(ctx, settleTime) // daemons keep reconfiguring the machine after their restart has returned
 	for _, mark := range t.Marks {
 		if len(mark.Check) == 0 {
 			continue

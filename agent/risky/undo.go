@@ -37,18 +37,20 @@ type phase struct {
 	action string
 }
 
-// undo reverts a pending change as far as possible, writes a report into r, and ends the trial. A reason that r already
-// has takes precedence over reason. Steps that cannot be reverted are listed in the report. An error means only that
-// the outcome could not be stored. The caller holds the lock.
+// undo reverts a pending risky change as far as possible, writes a report into r, and marks the change as ended. A
+// reason that r already has takes precedence over reason. Steps that cannot be reverted are listed in the report. An
+// error means only that the outcome could not be stored. The caller holds the lock.
 func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	r.Reason = cmp.Or(r.Reason, reason)
 	r.Left = map[int]string{}
+
+	// Only the first line is logged. The rest may quote a program's output.
 	why, details, _ := strings.Cut(r.Reason, "\n")
 	m.Log.Warn("undoing a risky change", "what", r.Title, "reason", why)
 
 	// Store the reason first, so that the decision stands even if this process dies.
-	_ = os.Remove(m.path(reserveFile))
-	_ = m.save(r) // a full disk must not keep the machine cut off
+	_ = os.Remove(m.path(reserveFile)) // frees the disk space that was reserved for this
+	_ = m.save(r)                      // a full disk must not keep the machine cut off
 	u := &rollback{Machine: m, r: r, steps: map[phase]int{}}
 	if err := u.load(); err != nil {
 		u.left = append(u.left, "what was recorded: "+err.Error())
@@ -66,7 +68,9 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	}
 
 	m.Log.Warn("a risky change was undone", "what", r.Title, "putBack", u.putBack, "notUndone", len(u.left))
-	if !m.Standalone && (r.Resumed || r.PID != os.Getpid()) { // the agent is gone, or has read the new files
+
+	// Ask the guard process to restart the agent if it is gone, or was started with the files that are now reverted.
+	if !m.Standalone && (r.Resumed || r.PID != os.Getpid()) {
 		_ = os.WriteFile(m.path(restartFile), nil, 0o600) // end reports a full disk
 	}
 
@@ -127,8 +131,9 @@ func (u *rollback) readEntries() error {
 	return err
 }
 
-// releaseSteps returns the steps that release the recorded resources, in reverse order of the change, and indexes them
-// in u.steps. Resources that an undo command needs come last.
+// releaseSteps returns the steps that roll back a risky change by releasing each recorded resource, which restores its
+// snapshot. They are in reverse order of the change, except that resources which an undo command needs come last. A
+// service gets an extra step that stops it before its files are restored. The steps are indexed in u.steps.
 func (u *rollback) releaseSteps() []*wire.Step {
 	var steps []*wire.Step
 	add := func(e entry, action string) {
@@ -192,6 +197,7 @@ func (u *rollback) undoAll(ctx context.Context) {
 		}
 	}
 
+	// After a reboot, even services that the change never restarted are running with the new files.
 	if u.r.Reason == rebootReason {
 		u.restartBootedServices(ctx)
 	}
@@ -321,9 +327,9 @@ func (u *rollback) restore(ctx context.Context, e entry) error {
 	switch c := u.Collections.Get(e.Collection); {
 	case e.Previous != nil && !matches(ctx, c, e.Resource, e.Previous):
 		_, err = resource.Apply(ctx, c, e.Resource, e.Previous)
-	case e.Previous != nil && !e.Recorded:
+	case e.Previous != nil && !e.Recorded: // there is no snapshot, but it matches its previous desired state
 		err = nil
-	case err != nil:
+	case err != nil: // returned below
 	case p.InUse:
 		err = errors.New(p.Detail)
 	case p.Effect == resource.Missing && !e.Added:

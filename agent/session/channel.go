@@ -21,7 +21,7 @@ const (
 	notStarted   = 255       // exit status
 )
 
-// Variables reach programs that run as root, so their values name no paths.
+// The client's environment variables reach programs that run as root, so their values must not contain paths.
 var (
 	localeName = regexp.MustCompile(`^(LANG|LC_[A-Z_]{1,32})$`)
 	plainValue = regexp.MustCompile(`^[A-Za-z0-9_.@+-]{0,64}$`)
@@ -40,12 +40,15 @@ type channel struct {
 	started  bool
 }
 
+// serveProgram serves an SSH channel of type "session", which runs one shell, command or SFTP server. It handles the
+// client's requests until the channel or the session ends, and then hangs up on the program and waits for it.
 func (s *server) serveProgram(request ssh.NewChannel) {
 	accepted, requests, err := request.Accept()
 	if err != nil {
 		return
 	}
 
+	// The program runs in the background, so that window changes are still handled.
 	c := &channel{Channel: accepted, s: s, locale: map[string]string{}}
 	ctx, hangUp := context.WithCancel(s.ctx)
 	var wg sync.WaitGroup
@@ -82,8 +85,8 @@ type job struct {
 }
 
 // handle processes one SSH request on the channel, and returns an error to refuse it. For a shell, a command or SFTP,
-// it waits until the node has recorded the request, and returns the job to start. Once a program has started, only
-// changes of the window size are accepted.
+// it waits until the cluster has added the request to the session's audit recording, and returns the job to start. The
+// job is nil for other requests. Once a program has started, only changes of the window size are accepted.
 func (c *channel) handle(r *ssh.Request) (*job, error) {
 	var text struct{ Value string }
 	switch {
@@ -94,7 +97,7 @@ func (c *channel) handle(r *ssh.Request) (*job, error) {
 		}
 
 		return nil, c.resize(size.Columns, size.Rows)
-	case c.started:
+	case c.started: // refused below
 	case r.Type == "env":
 		return nil, c.setLocale(r.Payload)
 	case r.Type == "pty-req" && c.terminal == nil:
@@ -103,8 +106,9 @@ func (c *channel) handle(r *ssh.Request) (*job, error) {
 		return &job{}, c.s.record("shell")
 	case r.Type == "shell":
 		return &job{}, c.s.record("shell without a terminal")
-	case ssh.Unmarshal(r.Payload, &text) != nil:
+	case ssh.Unmarshal(r.Payload, &text) != nil: // the remaining types carry one string; anything else is refused
 	case r.Type == "exec" && len(text.Value) <= maxCommand:
+		// An empty command would mean a shell, so run "true" instead.
 		return &job{command: cmp.Or(text.Value, "true")}, c.s.record("exec: %s", text.Value)
 	case r.Type == "subsystem" && text.Value == "sftp" && c.terminal == nil:
 		return &job{command: sftpCommand, sftp: true}, c.s.record("sftp")
@@ -172,6 +176,8 @@ func (c *channel) run(ctx context.Context, j *job) {
 	_, _ = c.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
 }
 
+// runInTerminal runs a job in the channel's pseudo-terminal, and copies its output to the session's recording and then
+// to the client. It returns the exit status, or an error if the program could not start.
 func (c *channel) runInTerminal(ctx context.Context, j *job) (int, error) {
 	t := c.terminal
 	defer t.close()
@@ -193,7 +199,9 @@ func (c *channel) runInTerminal(ctx context.Context, j *job) (int, error) {
 
 	wg.Go(func() { c.s.copy(io.MultiWriter(recorder{c.s}, c), &output{t: t}) })
 	status := wait(ctx, cmd)
-	_ = t.master.SetReadDeadline(time.Now()) // it may be closed
+
+	// Send the output that is already buffered, but don't wait for background jobs. The terminal may be closed by now.
+	_ = t.master.SetReadDeadline(time.Now())
 	return status, nil
 }
 
@@ -213,8 +221,9 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (int, error) {
 	cmd := c.command(j.command)
 	var stdin io.WriteCloser
 	var stdout, stderr io.Reader
-	stderr, cmd.Stderr = p.from()
-	if j.sftp { // apart from standard output, to which a profile may print
+	stderr, cmd.Stderr = p.from() // p.start reports any error in creating the pipes
+	if j.sftp {
+		// SFTP gets its own descriptors, because a shell profile may print to standard output.
 		stdin, stdout, cmd.ExtraFiles = p.forSFTP()
 		cmd.Stdout = cmd.Stderr
 	} else {

@@ -21,9 +21,9 @@ var errNotForwarded = errors.New(
 	"the machine forwards only to its loopback addresses and to the session-forward addresses in " +
 		"/etc/muster-agent/agent.yaml")
 
-// forward serves a channel for local port forwarding (ssh -L). It has the node record the target, connects to the
-// target if that is allowed, and copies data in both directions until both sides are done. Errors in writing to the
-// client are ignored, because they mean that it is gone.
+// forward serves a channel for local port forwarding (ssh -L). It adds the target to the session's audit recording,
+// connects to the target if that is allowed, and copies data in both directions until both sides are done. Errors in
+// writing to the client are ignored, because they mean that it is gone.
 func (s *server) forward(c ssh.NewChannel) {
 	var to struct {
 		Host     string
@@ -38,7 +38,7 @@ func (s *server) forward(c ssh.NewChannel) {
 	}
 
 	if s.record("forward: %s", net.JoinHostPort(to.Host, fmt.Sprint(to.Port))) != nil {
-		return
+		return // the session has ended, and nothing may happen unrecorded
 	}
 
 	target, err := s.dial(to.Host, uint16(to.Port))

@@ -30,8 +30,8 @@ import (
 // Command is the subcommand of the agent that calls Main.
 const Command = "session"
 
-// maxProcesses bounds what a stolen server can start. It is above the limit that nodes enforce, since a process
-// outlives its session briefly.
+// maxProcesses limits how many sessions a compromised server can start. It is above the limit that nodes enforce,
+// because a process outlives its session briefly.
 const maxProcesses = 32
 
 // ready is what the process prints once it has dialed. Anything else is the reason for its failure.
@@ -72,9 +72,9 @@ func forbidden(format string, args ...any) error {
 	return &stream.Refusal{Code: wire.RefusedForbidden, Text: fmt.Sprintf(format, args...)}
 }
 
-// Start implements stream.Handler. It starts the process for one SSH session, and returns once that process has
-// connected to the node. It refuses if maxProcesses sessions are already running. The caller has checked that the
-// machine allows sessions for the account.
+// Start implements stream.Handler. It starts the process that serves one "muster ssh" session, and returns once that
+// process has connected to the server node that relays it. It refuses if maxProcesses sessions are already running. The
+// caller has checked that the machine allows sessions for the account.
 func (l *Launcher) Start(ctx context.Context, call stream.Call) error {
 	var p wire.SessionParams
 	if err := json.Unmarshal(call.Request.Params, &p); err != nil {
@@ -100,6 +100,7 @@ func (l *Launcher) Start(ctx context.Context, call stream.Call) error {
 		l.Log.Info("opened a session", "session", p.ID, "user", p.User, "account", p.Account)
 	}
 
+	// Reap the process and free its slot, even if spawn failed.
 	go func() {
 		wait()
 		l.running.Add(-1)
@@ -136,6 +137,7 @@ func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config
 			"this agent runs with --root or without privileges, so it has sessions only for its own account")
 	}
 
+	// Setting Home makes programs run directly as the agent's account, without runuser.
 	cfg.Home = l.Root
 	if cfg.Home == "" {
 		cfg.Home, err = os.UserHomeDir()
@@ -238,8 +240,10 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 		return wait, fmt.Errorf("start the process of the session: %w", err)
 	}
 
-	wait = func() { _ = cmd.Wait() }                                  // it reports to the node
-	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })() // it may have ended
+	wait = func() { _ = cmd.Wait() } // the process reports its own errors to the node
+
+	// Kill the process if ctx ends before its report, which it finishes by closing its standard output.
+	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })()
 	switch report, _ := io.ReadAll(io.LimitReader(out, 4096)); string(report) {
 	case ready:
 		return wait, nil
@@ -277,8 +281,8 @@ func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 		report = err.Error()
 	}
 
-	_, failed := io.WriteString(out, report)
-	if err = errors.Join(err, failed, out.Close()); err != nil {
+	_, writeErr := io.WriteString(out, report)
+	if err = errors.Join(err, writeErr, out.Close()); err != nil {
 		return err
 	}
 
@@ -289,6 +293,8 @@ func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	go func() { served <- serve(ctx, conn, input.Config) }()
 	<-conn.Done()
 	cancel() // a client can keep the server from reading, and so from noticing the end
+
+	// Give the programs time to exit after the hangup, but don't wait forever.
 	select {
 	case err = <-served:
 	case <-time.After(5 * hangupGrace):

@@ -85,7 +85,7 @@ func wait(ctx context.Context, cmd *exec.Cmd) int {
 
 	select {
 	case <-ended:
-	case <-time.After(hangupGrace): // runuser then closes the session of PAM
+	case <-time.After(hangupGrace): // spare the leader, runuser, so that it can close the PAM session
 		signalSession(cmd.Process.Pid, unix.SIGKILL)
 	}
 

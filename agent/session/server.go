@@ -62,7 +62,7 @@ func serve(ctx context.Context, stream net.Conn, cfg config) error {
 		case <-s.ctx.Done():
 		}
 
-		if c == nil {
+		if c == nil { // the client has disconnected, or the session has ended
 			s.end(io.EOF)
 			return nil
 		}
@@ -144,8 +144,9 @@ func (s *server) record(format string, args ...any) error {
 }
 
 // login performs the SSH handshake within loginTimeout, and returns the channels that the client opens. The client must
-// log in as the session's account. It needs a key only if the machine has session-keys, in which case the key's
-// fingerprint is recorded.
+// log in as the session's account. The cluster has already authenticated the user, so the client needs a key only if
+// the agent is configured with session-keys. In that case the key's fingerprint is added to the session's audit
+// recording.
 func (s *server) login() (<-chan ssh.NewChannel, error) {
 	hostKey, err := ssh.NewSignerFromKey(s.cfg.HostKey)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 // SFTPArgument follows Command in the arguments of the process that calls ServeSFTP.
 const SFTPArgument = "sftp"
 
-// The SFTP server is the agent's program, run by the account's shell. It inherits the program as a descriptor, since an
-// upgrade may replace the file and the account may not reach it.
+// The SFTP server is the agent's own binary, started by the account's shell. The binary is passed as a descriptor,
+// because an upgrade may replace the file, and the account may have no access to its path.
 const (
 	sftpCommand = "exec /proc/self/fd/3 " + Command + " " + SFTPArgument
 	sftpInput   = 4
@@ -52,6 +52,7 @@ const maxSFTPPacket = 256 << 10
 // reads or changes a path before forwarding it. This happens outside the SFTP server, because the session's account
 // controls that process and could suppress the records.
 func copySFTP(to io.Writer, from io.Reader, record func(format string, args ...any) error) error {
+	// Each packet starts with its length in 4 bytes.
 	packet := make([]byte, 4)
 	for {
 		if _, err := io.ReadFull(from, packet[:4]); err != nil {
@@ -90,24 +91,24 @@ func sftpEvent(packet []byte) string {
 	first, rest := cutString(packet[5:])
 	second, last := cutString(rest)
 	switch packet[0] {
-	case 3:
+	case 3: // SSH_FXP_OPEN, whose flags follow the path
 		const readOnly = 1
 		if len(rest) >= 4 && binary.BigEndian.Uint32(rest) == readOnly {
 			return "read " + first
 		}
 
 		return "write " + first
-	case 9:
+	case 9: // SSH_FXP_SETSTAT
 		return "change attributes of " + first
-	case 11:
+	case 11: // SSH_FXP_OPENDIR
 		return "list " + first
-	case 13, 15:
+	case 13, 15: // SSH_FXP_REMOVE, SSH_FXP_RMDIR
 		return "delete " + first
-	case 14:
+	case 14: // SSH_FXP_MKDIR
 		return "create directory " + first
-	case 18:
+	case 18: // SSH_FXP_RENAME
 		return "rename " + first + " to " + second
-	case 20:
+	case 20: // SSH_FXP_SYMLINK, where OpenSSH sends the target first
 		return "link " + second + " to " + first
 	case 200: // an extension, such as posix-rename@openssh.com
 		third, _ := cutString(last)

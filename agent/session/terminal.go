@@ -21,6 +21,7 @@ func openTerminal(uid int, modes []byte) (_ *terminal, err error) {
 		return nil, err
 	}
 
+	// Get the number of the slave device and unlock it, like ptsname(3) and unlockpt(3).
 	var number int
 	err = t.control(func(fd int) (err error) {
 		number, err = unix.IoctlGetInt(fd, unix.TIOCGPTN)
@@ -42,10 +43,11 @@ func openTerminal(uid int, modes []byte) (_ *terminal, err error) {
 	return t, nil
 }
 
+// close closes both ends. It ignores errors, because either may be closed already or nil.
 func (t *terminal) close() {
 	_ = t.master.Close()
 	_ = t.slave.Close()
-} // either may be closed or nil
+}
 
 // control calls f with the descriptor of the master.
 func (t *terminal) control(f func(fd int) error) (err error) {

@@ -57,8 +57,9 @@ func readHistory(dir string) (h history, stored []byte, err error) {
 	return h, stored, nil
 }
 
-// attempt records the settings of the run that is starting, and returns the keys that trigger handlers: "_install"
-// until a run has succeeded, and afterward the keys whose value differs from the last successful run.
+// attempt records the settings of the standalone run that is starting. It returns the keys that trigger the
+// application's handlers (actions such as a service reload): "_install" until a run has succeeded, and afterward the
+// keys of the settings whose value differs from the last successful run.
 func (h *history) attempt(doc *model.Application, settings []plan.Effective) (keys []string) {
 	now := map[string]string{}
 	var secrets []string
@@ -69,11 +70,12 @@ func (h *history) attempt(doc *model.Application, settings []plan.Effective) (ke
 		}
 	}
 
+	// After a secret has changed, files may still contain the old value, which diffs must hide.
 	h.Rotated = h.Rotated || !slices.Equal(secrets, h.Secrets)
 	h.Secrets = secrets
 	if !maps.Equal(now, h.Attempted) {
 		h.Attempted = now
-		h.Done = nil
+		h.Done = nil // actions that succeeded with other settings must run again
 	}
 
 	if !h.Installed {

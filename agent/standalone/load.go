@@ -34,8 +34,9 @@ type description struct {
 	warnings []string
 }
 
-// load reads and validates the application at path, which is a document, a directory, or "-" for stdin, along with the
-// contents of its files. It returns a state in which this machine is the only host and has the application installed.
+// load reads and validates the application for "muster-agent apply" or "check", along with the contents of its files.
+// path is a document, a directory, or "-" for stdin. It returns an in-memory imitation of the orchestrator's state, in
+// which this machine is the only host and has the application installed, so that the ordinary planner can be used.
 func load(path string, stdin io.Reader) (*description, error) {
 	file, err := findDocument(path)
 	if err != nil {
@@ -64,6 +65,8 @@ func load(path string, stdin io.Reader) (*description, error) {
 	d.app.Object = model.NewObject(org.ID, org.ID, doc.Name)
 	d.app.Files = make(map[string]model.FileState, len(doc.Files))
 	d.app.Derived = &sync.Map{}
+
+	// A context row means that an application is installed on a host.
 	d.context = &model.ContextRow{ID: model.NewID(), OrgID: org.ID, HostID: host.ID, AppID: d.app.ID}
 	d.rows.Add(org, env, host, d.app, d.context)
 	if doc.IsTemplate() { // the planner finds the mistakes of other documents
@@ -107,7 +110,7 @@ func readInput(file string, stdin io.Reader) ([]byte, error) {
 	return os.ReadFile(file)
 }
 
-// toJSON returns an object that is written as JSON or YAML as JSON.
+// toJSON converts an object in JSON or YAML to JSON.
 func toJSON(text []byte) ([]byte, error) {
 	if json.Valid(text) && bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
 		return text, nil
@@ -164,7 +167,8 @@ func (d *description) loadContents(dir string) error {
 		return filepath.Join(dir, archive.FilesDir, archive.FileName(doc.Files[i].Name, ""))
 	}
 
-	// An application may have thousands of files, so read them in parallel.
+	// An application may have thousands of files, so read them in parallel. The function always returns true, so that all
+	// are read.
 	contents := make([][]byte, len(doc.Files))
 	errs := make([]error, len(doc.Files))
 	firstFailure(len(doc.Files), func(i int) bool {
@@ -179,7 +183,7 @@ func (d *description) loadContents(dir string) error {
 
 	for i, content := range contents {
 		file := &doc.Files[i]
-		file.Content = nil
+		file.Content = nil // as on a server, contents are stored by digest and not in the document
 
 		err := errs[i]
 		if err == nil {
@@ -228,8 +232,9 @@ func (d *description) warnMissingContent(file *model.File, source string) {
 	}
 }
 
-// loadTree reads the directory or archive with the files of a tree, adds them to the application as ordinary resources,
-// and validates their templates. A missing tree counts as empty and causes a warning.
+// loadTree loads a tree, which is a whole directory declared as one resource of an application. It reads the directory
+// or archive with the tree's files, adds them to the application as ordinary resources, and validates their templates.
+// A missing tree counts as empty and causes a warning.
 func (d *description) loadTree(dir string, t *model.Tree) error {
 	dir = filepath.Join(dir, archive.TreesDir)
 	name := archive.FileName(t.Name, "")
@@ -248,7 +253,7 @@ func (d *description) loadTree(dir string, t *model.Tree) error {
 
 	d.app.ExpandTree(t, tree.Entries)
 	for _, r := range t.Resources() {
-		if f, ok := r.(*model.File); ok && !f.Verbatim() {
+		if f, ok := r.(*model.File); ok && !f.Verbatim() { // a verbatim file is not a template
 			if err := plan.CheckTemplate(d.rows, d.app.OrgID, f, tree.Contents[d.app.Files[f.Name].Content]); err != nil {
 				return err
 			}
@@ -278,15 +283,15 @@ func (d *description) addFacts(read func() (map[string]any, error)) error {
 	return nil
 }
 
-// expanded returns the application as this machine has it. While the settings stay the same, the planner gets the same
-// value.
+// expanded returns the application with its templates rendered for this machine. As long as the settings stay the same,
+// the planner gets the same value, and so sees changes to it.
 func (d *description) expanded() *model.ApplicationRow {
 	app, _ := plan.ApplicationOn(d.rows, d.context) // load has added it
 	return app
 }
 
-// dropDeclaredOwners removes owners and groups that the application itself creates, which it cannot do below another
-// root.
+// dropDeclaredOwners clears the owner and group of files and directories if the application itself creates those
+// accounts. It is for runs below another root directory, where accounts cannot be created.
 func (d *description) dropDeclaredOwners() {
 	doc := &d.expanded().Document
 	declared := map[string]bool{}

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// firstFailure calls try with the numbers from 0 to n-1 on all processors, until it returns false. It returns the
-// lowest number for which it did, or n.
+// firstFailure calls try concurrently with the numbers from 0 to n-1, and stops once a call returns false. It returns
+// the lowest number for which that happened, or n.
 func firstFailure(n int, try func(i int) bool) int {
 	var next atomic.Int64
 	var mu sync.Mutex

@@ -19,7 +19,7 @@ import (
 // maxCompared is the size in bytes of the largest file whose diff is shown.
 const maxCompared = 1 << 20
 
-// describe puts a difference into the words of a compliance error.
+// describe describes a difference in the same words as a drift report. With r.Diff, it adds the diff of a file.
 func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) finding {
 	if e, ok := r.collections.Get(s.Collection).(resource.Explainer); ok {
 		resource.Explain(ctx, e, s.Resource, agent.WantOf(s), d.Observed)
@@ -41,15 +41,15 @@ func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) findin
 // diff returns a unified diff from a file on the machine to its desired content, with secrets masked. missing means
 // that the file does not exist. If no diff can be shown, the result is a line that says why.
 func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
-	var found resource.Part
+	var current resource.Part
 	if reader, ok := r.collections.Get(s.Collection).(resource.ContentReader); ok && !missing {
 		var err error
-		if found, err = reader.ReadContent(ctx, s.Resource, 0, maxCompared); err != nil {
+		if current, err = reader.ReadContent(ctx, s.Resource, 0, maxCompared); err != nil {
 			return "no diff: " + err.Error()
 		}
 	}
 
-	if (!missing && !found.End) || len(r.contents[s.Content]) > maxCompared {
+	if (!missing && !current.End) || len(r.contents[s.Content]) > maxCompared {
 		return "no diff: the file is too large"
 	}
 
@@ -59,12 +59,12 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 	}
 
 	// The file may contain an old secret whose value is no longer known, and which therefore can't be masked by value.
-	_, mayHave := slices.BinarySearch(r.history.SecretFiles, s.Resource)
-	if _, reads := slices.BinarySearch(r.secret, s.Resource); mayHave && (!reads || r.history.Rotated) {
+	_, hadSecrets := slices.BinarySearch(r.history.SecretFiles, s.Resource)
+	if _, hasSecrets := slices.BinarySearch(r.secret, s.Resource); hadSecrets && (!hasSecrets || r.history.Rotated) {
 		versions.MaskUnknownLines()
 	}
 
-	diff, _, note := versions.Diff(found.Data, missing, true)
+	diff, _, note := versions.Diff(current.Data, missing, true)
 	if note != "" {
 		return "no diff: " + note
 	}

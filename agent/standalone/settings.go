@@ -49,7 +49,7 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 		if row := rows[p.Key]; row != nil {
 			value = row.Value
 		} else if d.app.Document.IsTemplate() && len(model.TemplatesIn(value)) > 0 {
-			continue // the expansion checks what it gives
+			continue // the default is a template, which is validated after it is rendered
 		} else if model.ParseSecrecy(p.Schema) != nil && bytes.Contains(value, []byte(`"`+archive.Mask+`"`)) {
 			return fmt.Errorf("the export has masked the default of parameter %q: pass a value with --secret %s=FILE",
 				p.Name, p.Key)
@@ -89,7 +89,8 @@ func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow,
 	row := &model.SettingRow{Owner: lookup.OwnerOf(d.context), Name: s.Key}
 	if s.Secret != "" {
 		text, err := readInput(s.Secret, stdin)
-		if err != nil { // without the name of the file, in case the secret was given in its place
+		if err != nil {
+			// Unwrap drops the file name, in case the user passed the secret itself by mistake.
 			return nil, fmt.Errorf("--secret takes the name of a file with the value: %w", cmp.Or(errors.Unwrap(err), err))
 		}
 

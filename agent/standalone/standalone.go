@@ -92,10 +92,12 @@ func Apply(ctx context.Context, o Options) (Summary, error) {
 		return r.summary, err
 	}
 
+	// Fill in the parameters that generate a secret, with the same values as in earlier runs.
 	if err := r.addGenerated(); err != nil {
 		return r.summary, err
 	}
 
+	// Below another root directory, the application's accounts cannot be created, so they cannot own files.
 	if o.Confined {
 		r.dropDeclaredOwners()
 	}
@@ -188,9 +190,10 @@ func (r *run) content(digest string) ([]byte, error) {
 	return content, nil
 }
 
-// execute changes the machine. It cleans up after an interrupted run, plans and runs the steps, and confirms or reverts
-// a risky change. The history marks the settings as applied only if every step succeeded, so that the handlers of a
-// failed run are still due next time.
+// execute applies the application to this machine. It cleans up after an interrupted run, plans and runs the steps, and
+// confirms or reverts a risky change. The history marks the settings as applied only if every step succeeded, so that
+// the handlers (actions such as a reload) of a failed run are still due next time. A failed step is counted in
+// r.summary, and is not an error.
 func (r *run) execute(ctx context.Context, all []resource.Collection) (err error) {
 	r.executor, err = agent.OpenLocal(agent.LocalOptions{
 		Log:         r.Log,
@@ -206,6 +209,7 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 
 	defer func() { err = errors.Join(err, r.executor.Close()) }()
 
+	// Stop if the last run died in an action whose effect is unknown, so that the user can check the machine.
 	if err := r.recoverLastRun(ctx); err != nil || r.summary.Failed > 0 {
 		return err
 	}
@@ -307,10 +311,11 @@ func (r *run) saveHistory() error {
 	return r.executor.WriteFile(historyFile, data)
 }
 
-// plan renders the application and sets r.steps: all resources, followed by the handlers that are due. It omits the
-// actions that already succeeded in an earlier, failed run with the same settings. A template that cannot be rendered
-// is an error.
+// plan renders the application and sets r.steps: all resources, followed by the handlers (actions such as a reload)
+// that are due. It omits the actions that already succeeded in an earlier, failed run with the same settings. It also
+// updates r.history in memory. A template that cannot be rendered is an error.
 func (r *run) plan(ctx context.Context) error {
+	// Password salts are derived from this key. The stored seed keeps the hashes the same from run to run.
 	r.rows.Add(&model.OrgKey{OrgID: r.app.OrgID, Seed: []byte(r.history.Seed)})
 	settings, err := plan.Resolve(r.rows, r.app.OrgID, r.context.HostID, r.app.ID)
 	if err != nil {
@@ -332,6 +337,7 @@ func (r *run) plan(ctx context.Context) error {
 			r.secret = append(r.secret, task.Resource)
 		}
 
+		// A file that is not a template has its content in the state. Steps for other resources have none.
 		content, rendered := draft.Contents[i]
 		if !rendered {
 			content, _ = state.Content(r.rows, r.app.OrgID, task.Content)
@@ -351,11 +357,16 @@ func (r *run) plan(ctx context.Context) error {
 	}
 
 	r.history.Timed = timed
+
+	// A changed file normally restarts the application's services. After the first installation, an application in the
+	// older, ComodIT format leaves that to its handlers where they cover the service.
 	if r.history.Installed && r.app.Document.Format != model.Format2 {
 		leaveRestartsToHandlers(r.steps)
 	}
 
 	slices.Sort(r.secret)
+
+	// Until this run has succeeded, both the old and the new files may contain secrets.
 	r.history.SecretFiles = slices.Compact(slices.Sorted(slices.Values(append(r.history.SecretFiles, r.secret...))))
 	return nil
 }

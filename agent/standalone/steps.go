@@ -43,6 +43,7 @@ func (r *run) runSteps(ctx context.Context) error {
 			return err
 		}
 
+		// A step that changed something triggers its handlers, which come later in the list.
 		for _, key := range s.Notifies {
 			due[key] = due[key] || w.changed[i]
 		}
@@ -140,8 +141,7 @@ func (w *stepWalker) reportDryRun(i int, found finding) {
 	w.printText(found.diff)
 }
 
-// errNotChecked stands for the result of a command's check in a dry run, which should run nothing that the application
-// brings.
+// errNotChecked replaces the result of a command's check in a dry run, which must not run the application's programs.
 var errNotChecked = errors.New("not checked: add --run-checks to run its check")
 
 func skipReason(err error) string {
@@ -188,14 +188,16 @@ func (r *run) pass() {
 	}
 }
 
-// check compares a step with the machine, and describes what it has to do. An action always has something to do.
-// restart means that the step's service must restart if it is running. In a dry run, check also asks the collection
-// whether the change would work, and does not run a command's check unless RunChecks is set.
+// check compares a step with the machine, and describes what it has to do. The finding is empty if there is nothing. An
+// action always has something to do. restart means that the step's service must restart if it is running.
+//
+// In a dry run, check also asks the resource type whether the change would work. It does not run the check program of a
+// command resource then, unless RunChecks is set.
 func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 	c := r.collections.Get(s.Collection)
 	if s.Verb == wire.VerbAct {
 		if r.Confined && s.Collection == model.TypeServices {
-			return finding{err: resource.ErrUnavailable}
+			return finding{err: resource.ErrUnavailable} // services cannot be controlled below another root directory
 		}
 
 		return finding{sentence: s.Action + " (handler)"}

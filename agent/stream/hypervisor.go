@@ -43,6 +43,8 @@ func (h *Hypervisor) Set(uri string) error {
 	socket := query.Get("socket")
 	query.Del("socket")
 	known := []string{"qemu/system", "lxc/system", "lxc/", "test/default"}
+
+	// A user's session daemon has no fixed socket, so it is accepted only with an explicit one.
 	if socket != "" {
 		known = append(known, "qemu/session")
 	}
@@ -62,9 +64,10 @@ func (h *Hypervisor) Set(uri string) error {
 	return nil
 }
 
-// Serve is the Handler for wire.PurposeLibvirt. It connects to the local libvirt, or to a guest's VNC port if the
-// request names one, dials the node, and then relays between the two in the background. It refuses if no hypervisor is
-// configured, and refuses ports below the VNC range.
+// Serve is the Handler for wire.PurposeLibvirt, through which the cluster manages virtual machines on this host. It
+// connects to the local libvirt, or to a guest's VNC port if the request names one, dials the server node that asked,
+// and then relays between the two in the background. It refuses if no hypervisor is configured, and refuses ports below
+// the VNC range.
 func (h *Hypervisor) Serve(ctx context.Context, call Call) error {
 	if h.uri == "" {
 		return &Refusal{

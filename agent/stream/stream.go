@@ -38,9 +38,9 @@ type Refusal struct{ Code, Text string }
 // Error returns the text.
 func (r *Refusal) Error() string { return r.Text }
 
-// Dial opens a stream to the first node that accepts it. It tries the addresses in order, and starts the next attempt
-// in parallel whenever one fails or takes longer than nextAddress. It takes at most 10 seconds, and ctx limits only the
-// dialing.
+// Dial opens a stream, a dedicated connection for an SSH session or libvirt, to the first server node that accepts it.
+// It tries the addresses in order, and starts the next attempt in parallel whenever one fails or takes longer than
+// nextAddress. It takes at most 10 seconds, and ctx limits only the dialing.
 func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -67,7 +67,8 @@ func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 		case result = <-results:
 		}
 
-		// The hello is sent here instead of in the goroutines, so that only one node at a time gets it.
+		// The hello identifies the stream and carries its secret. It is sent here instead of in the goroutines, so that only
+		// one node at a time gets it.
 		if result.err == nil {
 			result.err = present(ctx, result.conn, call.Request.StreamHello)
 		}

@@ -66,7 +66,7 @@ func (c *accountCache[T]) get(m *Machine, name string, parse func([]byte) []T) (
 	var st unix.Stat_t
 	err := unix.Lstat(m.HostPath(name), &st)
 	if m.confined != nil && errors.Is(err, fs.ErrNotExist) {
-		err = unix.Lstat(name, &st)
+		err = unix.Lstat(name, &st) // the root directory has no such file, so the machine's own is used
 	}
 
 	version := fileVersion{st.Ino, st.Size, st.Ctim}
@@ -75,7 +75,7 @@ func (c *accountCache[T]) get(m *Machine, name string, parse func([]byte) []T) (
 	defer c.mu.Unlock()
 
 	if stable && version == c.version {
-		return c.entries, m.checkHook(OpOpen, name)
+		return c.entries, m.checkHook(OpOpen, name) // a failure that a test injects applies to cached entries too
 	}
 
 	text, err := m.accountFile(name)
@@ -83,7 +83,7 @@ func (c *accountCache[T]) get(m *Machine, name string, parse func([]byte) []T) (
 		return nil, err
 	}
 
-	entries := slices.Clip(parse(text)) // callers append
+	entries := slices.Clip(parse(text)) // so that a caller's append copies instead of changing the cache
 	if stable {
 		c.version = version
 		c.entries = entries
@@ -163,7 +163,7 @@ func ParseGroup(text []byte) []Group {
 // that are not in /etc/passwd, such as LDAP accounts. A valid number always counts as a user. If it has no account, its
 // GID is -1.
 func (m *Machine) LookupUser(ctx context.Context, name string) (User, bool, error) {
-	if m.anyAccount {
+	if m.anyAccount { // a simulated machine, on which every account exists
 		return User{Name: name, UID: -1, GID: -1}, true, nil
 	}
 
@@ -192,9 +192,10 @@ func (m *Machine) LookupUser(ctx context.Context, name string) (User, bool, erro
 	return User{Name: name, UID: id, GID: -1}, true, nil
 }
 
-// LookupGroup finds a group by name, or else by number, as LookupUser does.
+// LookupGroup finds a group by name, or else by number, and reports whether it exists. It asks getent(1) for groups
+// that are not in /etc/group, such as LDAP groups. A valid number always counts as a group.
 func (m *Machine) LookupGroup(ctx context.Context, name string) (Group, bool, error) {
-	if m.anyAccount {
+	if m.anyAccount { // a simulated machine, on which every account exists
 		return Group{Name: name, GID: -1}, true, nil
 	}
 
@@ -291,9 +292,9 @@ func (m *Machine) shadowField(name string, index int) (string, error) {
 	}
 
 	for line := range bytes.Lines(text) {
-		f := strings.Split(string(line), ":")
-		if len(f) > index && f[0] == name {
-			return f[index], nil
+		fields := strings.Split(string(line), ":")
+		if len(fields) > index && fields[0] == name {
+			return fields[index], nil
 		}
 	}
 

@@ -61,11 +61,12 @@ func (j BootJob) files() []bootFile {
 	depend := "after net"
 	background := " </dev/null >/dev/null 2>&1 &"
 	runlevels := []string{"/etc/runlevels/default/" + j.Name}
-	if j.Early { // the service nftables deletes all firewall rules
+	if j.Early {
+		// Run before the network starts, but after the nftables service, which deletes all firewall rules.
 		target = "sysinit.target"
 		depend = "after localmount nftables; before net muster-agent"
 		background = ""
-		runlevels = append(runlevels, "/etc/runlevels/boot/"+j.Name) // Debian never enters this one
+		runlevels = append(runlevels, "/etc/runlevels/boot/"+j.Name) // in addition, because Debian never enters this runlevel
 	}
 
 	units := "/etc/systemd/system/"
@@ -85,8 +86,8 @@ func (j BootJob) files() []bootFile {
 			depend, SearchPath, forShell, background),
 	}, {
 		marker:  "/etc",
-		name:    "/etc/cron.d/boot-" + j.Name,
-		perm:    0o644, // muster-NAME belongs to a cron entry
+		name:    "/etc/cron.d/boot-" + j.Name, // the prefix avoids muster-NAME, which cron resources use
+		perm:    0o644,
 		content: "PATH=" + SearchPath + "\n@reboot root" + strings.ReplaceAll(forShell, "%", `\%`) + "\n",
 	}}
 }

@@ -35,7 +35,7 @@ func (m *Machine) OpenContent(name string) (f *os.File, real string, err error) 
 		return nil, "", withPath(name, err)
 	}
 
-	if base == "" {
+	if base == "" { // the path ends at a directory
 		return nil, "", fmt.Errorf("%s %w", name, ErrNotRegular)
 	}
 
@@ -50,11 +50,11 @@ func (m *Machine) OpenContent(name string) (f *os.File, real string, err error) 
 		return nil, "", &fs.PathError{Op: string(OpStat), Path: name, Err: err}
 	}
 
-	if infoOf(&st).Type != 0 {
+	if infoOf(&st).Type != 0 { // a regular file has no type bits
 		return nil, "", fmt.Errorf("%s %w", name, ErrNotRegular)
 	}
 
-	at := "/proc/self/fd/" + strconv.Itoa(fd)
+	procPath := "/proc/self/fd/" + strconv.Itoa(fd)
 
 	// Resolve the directory instead of the file, whose link in /proc ends in " (deleted)" once the file is replaced.
 	dir, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(w.at().fd))
@@ -63,12 +63,12 @@ func (m *Machine) OpenContent(name string) (f *os.File, real string, err error) 
 	}
 
 	// Reopening through /proc yields the file that was checked, even if name has been replaced in the meantime.
-	again, err := unix.Open(at, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	readFD, err := unix.Open(procPath, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, "", &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
 	}
 
-	return os.NewFile(uintptr(again), name), filepath.Join(dir, base), nil
+	return os.NewFile(uintptr(readFD), name), filepath.Join(dir, base), nil
 }
 
 // withPath replaces the path in an error by the one that the caller gave.

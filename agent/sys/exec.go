@@ -96,6 +96,8 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 		return Result{}, err
 	}
 
+	// Root must not run a file that other users can change. Such a program runs from a private copy with a verified
+	// digest.
 	if c.Verify && filepath.IsAbs(c.Argv[0]) && c.As == nil && os.Geteuid() == 0 {
 		private, err := m.copyIfExposed(c.Argv[0], c.Digest)
 		if err != nil {
@@ -138,8 +140,9 @@ func (m *Machine) runWhenNotBusy(ctx context.Context, c Command, program string)
 	}
 }
 
-// run makes one attempt to start the executable at the host path program, waits for it, and collects its output. Its
-// results are as for Run.
+// run makes one attempt to start the executable at the host path program, waits for it, and collects its output. A
+// non-zero exit status is part of the result. An error means that the program could not be started or was stopped
+// because ctx ended.
 func (m *Machine) run(ctx context.Context, c Command, program string) (Result, error) {
 	stdout, err := newOutput(c)
 	if err != nil {
@@ -157,7 +160,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	cmd.Stdout = cmp.Or(c.Output, stdout.file)
 	cmd.Stderr = stderr.file
 	if c.Live != nil {
-		cmd.Stderr = cmd.Stdout
+		cmd.Stderr = cmd.Stdout // one pipe keeps both outputs in order
 	}
 
 	// Note the agent's processes now, to recognize the daemons that the program leaves behind.
@@ -172,7 +175,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 			return Result{}, err
 		}
 		defer script.Close()
-		cmd.ExtraFiles = []*os.File{script}
+		cmd.ExtraFiles = []*os.File{script} // descriptor 3, which is ScriptPath
 	}
 
 	if err := cmd.Start(); err != nil {
@@ -185,6 +188,8 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 
 	waitErr := cmd.Wait()
 	readers := m.finishOutputs(stdout, stderr)
+
+	// Move those daemons out of the agent's systemd service, so that they survive when the agent stops.
 	if len(before) > 0 {
 		m.releaseDaemons(context.WithoutCancel(ctx), program, before, readers)
 	}
@@ -280,6 +285,7 @@ func (m *Machine) program(name string) (string, error) {
 		return "", fmt.Errorf("the program to run: %w", err)
 	}
 
+	// m.confined is an os.Root if the agent is confined to a directory. It refuses links that lead out of it.
 	var info os.FileInfo
 	var err error
 	if m.confined != nil {
@@ -329,6 +335,7 @@ func (h *headTail) Write(p []byte) (int, error) {
 		p = p[take:]
 	}
 
+	// Only the last bytes of p can end up in the tail, which grows until it is full and is then used as a ring.
 	if len(p) > half {
 		p = p[len(p)-half:]
 	}

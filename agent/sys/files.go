@@ -133,8 +133,8 @@ func (m *Machine) Open(name string) (f *os.File, err error) {
 // MaxDigest is the size in bytes of the largest file that Digest reads.
 const MaxDigest = 1 << 30
 
-// ErrTooLarge is returned by Digest for a file that is larger than MaxDigest. Any user can make one of any length, with
-// holes.
+// ErrTooLarge is returned by Digest for a file that is larger than MaxDigest. The limit exists because any user can
+// create a sparse file of any size.
 var ErrTooLarge = errors.New("the file is too large to compare its content")
 
 // Digest returns the SHA-256 of a regular file's content in hexadecimal.
@@ -151,7 +151,7 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 	}
 
 	var st unix.Stat_t
-	regular := func(err error) error {
+	requireRegular := func(err error) error {
 		if err == nil && st.Mode&unix.S_IFMT != unix.S_IFREG {
 			return ErrNotRegular
 		}
@@ -162,7 +162,7 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 	err = m.inParentDir(OpOpen, name, func(dir directory, base string) error {
 		// Check the type before opening, because opening a device may have an effect. Check it again afterward, in case the
 		// file was replaced in between.
-		if err := regular(unix.Fstatat(dir.fd, base, &st, unix.AT_SYMLINK_NOFOLLOW)); err != nil {
+		if err := requireRegular(unix.Fstatat(dir.fd, base, &st, unix.AT_SYMLINK_NOFOLLOW)); err != nil {
 			return err
 		}
 
@@ -171,7 +171,7 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 			return err
 		}
 		defer unix.Close(fd) //nolint:errcheck // nothing was written
-		if err = regular(unix.Fstat(fd, &st)); err == nil {
+		if err = requireRegular(unix.Fstat(fd, &st)); err == nil {
 			digest, err = digestOf(ctx, fd, st.Size, limit)
 		}
 
@@ -357,6 +357,7 @@ func (w writer) overwrite(content []byte, a Attr) error {
 		_, err = f.Write(content)
 	}
 
+	// The old content may have been longer.
 	if err == nil {
 		err = f.Truncate(int64(len(content)))
 	}
@@ -405,8 +406,9 @@ func unwrapPathError(err error) error {
 }
 
 // withPathFD opens name with O_PATH, without following a final link, and calls do with its descriptor and status. The
-// safe argument is nil if the owner and mode may be changed, and otherwise says why not (see checkAttributeChange).
-func (m *Machine) withPathFD(op Op, name string, do func(fd int, st *unix.Stat_t, safe error) error) error {
+// unsafeErr argument is nil if the owner and mode may be changed, and otherwise says why not (see
+// checkAttributeChange).
+func (m *Machine) withPathFD(op Op, name string, do func(fd int, st *unix.Stat_t, unsafeErr error) error) error {
 	return m.inParentDir(op, name, func(dir directory, base string) error {
 		fd, err := unix.Openat(dir.fd, base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		if err != nil {
@@ -419,24 +421,24 @@ func (m *Machine) withPathFD(op Op, name string, do func(fd int, st *unix.Stat_t
 			return err
 		}
 
-		safe := dir.checkAttributeChange(name, &st)
-		if safe != nil && isMountedByRoot(fd) {
-			safe = nil
+		unsafeErr := dir.checkAttributeChange(name, &st)
+		if unsafeErr != nil && isMountedByRoot(fd) {
+			unsafeErr = nil
 		}
 
-		return do(fd, &st, safe)
+		return do(fd, &st, unsafeErr)
 	})
 }
 
 // Chmod sets the twelve permission bits of a file or directory. It fails for a link. It fails with ErrUnsafePath if it
 // would add permissions to a file that an unprivileged user may have planted there.
 func (m *Machine) Chmod(name string, perm uint32) error {
-	return m.withPathFD(OpChmod, name, func(fd int, st *unix.Stat_t, safe error) error {
+	return m.withPathFD(OpChmod, name, func(fd int, st *unix.Stat_t, unsafeErr error) error {
 		switch {
 		case st.Mode&unix.S_IFMT == unix.S_IFLNK:
 			return unix.ELOOP
-		case safe != nil && perm&^st.Mode != 0:
-			return safe
+		case unsafeErr != nil && perm&^st.Mode != 0:
+			return unsafeErr
 		}
 
 		return chmod(fd, perm)
@@ -449,9 +451,9 @@ func chmod(fd int, perm uint32) error { return unix.Chmod("/proc/self/fd/"+strco
 // Chown sets the owner and group of name without following a link; -1 leaves one unchanged. It fails with ErrUnsafePath
 // if an unprivileged user may have put somebody else's file or directory there.
 func (m *Machine) Chown(name string, uid, gid int) error {
-	return m.withPathFD(OpChown, name, func(fd int, _ *unix.Stat_t, safe error) error {
-		if safe != nil {
-			return safe
+	return m.withPathFD(OpChown, name, func(fd int, _ *unix.Stat_t, unsafeErr error) error {
+		if unsafeErr != nil {
+			return unsafeErr
 		}
 
 		return unix.Fchownat(fd, "", uid, gid, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW)
@@ -477,6 +479,7 @@ func (m *Machine) Mkdir(name string, a Attr) error {
 }
 
 // initDirectory sets the owner and mode of the directory base that was just created in parent. name is its full path.
+// If parent belongs to an unprivileged user, that user is the default owner. A UID or GID of -1 is left unchanged.
 func (m *Machine) initDirectory(parent directory, base, name string, a Attr) error {
 	fd, err := unix.Openat(parent.fd, base, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -129,6 +129,7 @@ func (m *Machine) Link(target, name string) error {
 		}
 
 		return m.inParentDir(OpCreate, name, func(dir directory, base string) error {
+			// link(2) cannot replace a file, so link under a temporary name and rename that.
 			temp := dir.tempName(base)
 			if err := unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", f.Fd()), dir.fd,
 				temp, unix.AT_SYMLINK_FOLLOW); err != nil {

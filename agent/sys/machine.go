@@ -109,6 +109,7 @@ func (m *Machine) Unprivileged() bool { return m.unprivileged }
 // HostPath returns name as processes outside the root see it. It does not resolve links.
 func (m *Machine) HostPath(name string) string { return filepath.Join(m.root, name) }
 
+// checkHook lets tests make an operation fail, through Options.Before. Without that hook it returns nil.
 func (m *Machine) checkHook(op Op, name string) error {
 	if m.before == nil {
 		return nil

@@ -82,8 +82,8 @@ func (m *Machine) IsMountPoint(name string) bool {
 	return slices.Contains(slices.Collect(maps.Values(readMounts())), m.HostPath(m.RealPath(name)))
 }
 
-// WithMountPoint calls use with a path that leads to name, whatever users rename or link meanwhile. Other programs can
-// use it too.
+// WithMountPoint calls use with a path in /proc that keeps referring to name, even if users rename or link directories
+// in the meantime. The path can also be passed to other programs.
 func (m *Machine) WithMountPoint(name string, use func(pinned string) error) error {
 	return m.withPathFD(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
 		if st.Mode&unix.S_IFMT == unix.S_IFLNK {
@@ -106,8 +106,8 @@ func (m *Machine) Unmount(name string) error {
 	})
 }
 
-// isMountedByRoot reports whether an open directory is the top of a mount, which no user can have moved there. Users
-// can mount with FUSE, and claim any owner.
+// isMountedByRoot reports whether an open directory is the top of a mount, so that no user can have moved it there.
+// FUSE mounts don't count, because users can create them and claim any owner.
 func isMountedByRoot(fd int) bool {
 	var st unix.Statx_t
 	var system unix.Statfs_t

@@ -71,11 +71,13 @@ func (o *output) close() {
 // SIGPIPE, so finishOutputs starts a cat process that discards the output. It returns the ids of these processes.
 func (m *Machine) finishOutputs(outputs ...*output) (readers []string) {
 	for _, o := range outputs {
-		if o.pipe == nil { // the file's position is shared with the program
+		if o.pipe == nil {
+			// The output is in a memory file. Read it by offset, because its position is shared with the program.
 			_, _ = io.Copy(&o.headTail, io.NewSectionReader(o.file, 0, math.MaxInt64)) // memory cannot fail
 			continue
 		}
 
+		// Close our write end, so that the reader sees EOF unless another process still has it.
 		o.file.Close()
 		_ = o.pipe.SetReadDeadline(time.Now().Add(outputTimeout)) // pipes support deadlines
 	}
@@ -90,7 +92,7 @@ func (m *Machine) finishOutputs(outputs ...*output) (readers []string) {
 			continue
 		}
 
-		// A goroutine would end with the agent. cat ends with the last writer.
+		// A goroutine would end when the agent exits, but cat runs until the last writer has closed the pipe.
 		reader := &exec.Cmd{
 			Path:        cat,
 			Dir:         "/",

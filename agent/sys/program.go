@@ -39,6 +39,7 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 		return nil, err
 	}
 
+	// w.exposed means that an unprivileged user can replace a directory on the way.
 	var st unix.Stat_t
 	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil ||
 		(!w.exposed && !w.writableByUsers(&st)) {
@@ -51,6 +52,7 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 	}
 	defer f.Close()
 
+	// Running a copy must not bypass a noexec mount.
 	var mount unix.Statfs_t
 	if unix.Fstatfs(int(f.Fd()), &mount) == nil && mount.Flags&unix.ST_NOEXEC != 0 {
 		return nil, errors.New("its file system is mounted with noexec; move the file to another file system")

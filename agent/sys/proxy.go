@@ -20,8 +20,8 @@ func ProxyEnvironment() (env []string) {
 // proxyLogin matches a variable up to the end of its user and password. The scheme is optional.
 var proxyLogin = regexp.MustCompile(`(?s)^(\w+=(?:\w+://)?).*@`)
 
-// PublicProxyEnvironment is like ProxyEnvironment without credentials, for programs of other users, who can read their
-// environment.
+// PublicProxyEnvironment is like ProxyEnvironment, but removes user names and passwords. It is for programs that run as
+// other users, who could read them.
 func PublicProxyEnvironment() []string {
 	env := ProxyEnvironment()
 	for i, variable := range env {

@@ -49,7 +49,7 @@ func (m *Machine) InScope(ctx context.Context, argv []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, scopeTimeout)
 	defer cancel()
 
-	// The exit status does not tell a failure of systemd-run from one of the program, so a scope is tried first.
+	// A failure of systemd-run looks like a failure of the program, so first try a scope with a harmless command.
 	probe := exec.CommandContext(ctx, systemdRun, wrap("true")[1:]...)
 	probe.Env = []string{"PATH=" + SearchPath}
 	if probe.Run() != nil {
@@ -91,6 +91,8 @@ func (m *Machine) releaseDaemons(ctx context.Context, program string, before, re
 	defer cancel()
 	failed := false
 	for range moveRounds {
+		// A daemon has been orphaned, so it no longer descends from the agent's earlier processes. It may fork while it is
+		// moved, so repeat until none is left.
 		pids := slices.DeleteFunc(m.unitProcesses(), func(pid string) bool {
 			return !slices.Contains(readers, pid) && descendsFrom(pid, before)
 		})
@@ -98,7 +100,8 @@ func (m *Machine) releaseDaemons(ctx context.Context, program string, before, re
 			return
 		}
 
-		if failed { // one process that has ended fails the whole request
+		// One process that has already ended fails the whole request, so after a failure move only one.
+		if failed {
 			pids = pids[:1]
 		}
 

@@ -11,8 +11,8 @@ import (
 // ScriptPath is where a program reads Command.Script.
 const ScriptPath = "/dev/fd/3"
 
-// openScript returns a file in memory that has a script and cannot be changed. A program of another user could not open
-// a pipe.
+// openScript returns a read-only file in memory that contains script. A pipe would not work, because a program that
+// runs as another user could not open it.
 func openScript(script string) (*os.File, error) {
 	fd, err := unix.MemfdCreate("script", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {

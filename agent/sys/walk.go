@@ -61,6 +61,7 @@ func (w *walk) close() {
 	}
 }
 
+// at returns the current directory.
 func (w *walk) at() directory { return w.dirs[len(w.dirs)-1] }
 
 // push makes an open directory the current one, after the check of its owner.
@@ -113,21 +114,22 @@ func (w *walk) follow(name string, final bool) (base string, err error) {
 			continue
 		}
 
-		at := path.Join(w.at().name, part)
-		target, isLink, err := w.link(part, at)
+		fullPath := path.Join(w.at().name, part)
+		target, isLink, err := w.link(part, fullPath)
 		switch {
 		case err != nil:
 			return "", err
 		case !isLink && final && len(parts) == 0:
 			return part, nil
 		case !isLink:
-			return "", &fs.PathError{Op: string(OpOpen), Path: at, Err: unix.ENOTDIR}
+			return "", &fs.PathError{Op: string(OpOpen), Path: fullPath, Err: unix.ENOTDIR}
 		case path.IsAbs(target) && w.m.confined != nil:
-			return "", fmt.Errorf("%s: %w", at, errEscapes)
+			return "", fmt.Errorf("%s: %w", fullPath, errEscapes)
 		case path.IsAbs(target):
 			w.returnToRoot()
 		}
 
+		// Continue with the link's target, followed by the rest of the path.
 		parts = append(strings.Split(target, "/"), parts...)
 	}
 
@@ -254,7 +256,7 @@ func (m *Machine) atDir(name string, do func(dir directory) error) error {
 // inDir calls do with a directory, which is open for reading.
 func (m *Machine) inDir(name string, do func(dir directory) error) error {
 	return m.atDir(name, func(dir directory) (err error) {
-		// O_PATH cannot be synced
+		// Reopen it, because a descriptor with O_PATH cannot be synced.
 		if dir.fd, err = unix.Openat(dir.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0); err != nil {
 			return &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
 		}

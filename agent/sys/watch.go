@@ -29,8 +29,9 @@ func (m *Machine) Watch(ctx context.Context, names []string, changed func(name s
 	return m.WatchAndNotify(ctx, names, func() {}, changed)
 }
 
-// WatchAndNotify is like Watch, but also calls begun once the watches are in place. No change after that call is
-// missed.
+// WatchAndNotify calls changed whenever one of the named files may have changed, until ctx ends. It uses inotify, and
+// also watches the mount table. Unlike Watch, it calls begun once the watches are in place, and no change after that
+// call is missed. It returns nil when ctx ends, and an error if watching fails.
 func (m *Machine) WatchAndNotify(ctx context.Context, names []string, begun func(), changed func(name string)) error {
 	inotify, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -71,7 +72,7 @@ func (w *watch) run(ctx context.Context, mounts <-chan string) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-w.rewatch:
+		case <-w.rewatch: // a directory or link on the way to a watched file was replaced
 			err = w.updateWatches()
 		case point := <-mounts:
 			// Mounting or unmounting has the same effect as replacing the mount point.
@@ -279,6 +280,7 @@ func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok
 			continue
 		}
 
+		// Anything but a directory must be a link that belongs to root or the agent's user.
 		target, err := os.Readlink(next)
 		st, known := info.Sys().(*syscall.Stat_t)
 		links++

@@ -31,6 +31,6 @@ func (m *Machine) IsOpenForWriting(name string) (bool, error) {
 
 	kind := uint32(st.Type)
 
-	// These refuse most leases.
+	// Network file systems refuse most leases even without a writer.
 	return kind != unix.NFS_SUPER_MAGIC && kind != unix.CIFS_SUPER_MAGIC && kind != unix.SMB2_SUPER_MAGIC, nil
 }

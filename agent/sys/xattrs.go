@@ -24,20 +24,22 @@ const (
 // have been read.
 func ReadXattrs(f *os.File) (Xattrs, error) { return readXattrs(int(f.Fd())) }
 
-// readXattrs is ReadXattrs for a descriptor, which may have been opened with O_PATH. In the security namespace, it
-// reads only the SELinux label and the capabilities. A file system without extended attributes is not an error.
+// readXattrs returns the extended attributes of the file fd, which may have been opened with O_PATH. In the security
+// namespace, it reads only the SELinux label and the capabilities. Attributes in the user namespace are skipped once
+// maxXattr bytes have been read. A file system without extended attributes is not an error.
 func readXattrs(fd int) (Xattrs, error) {
-	at := "/proc/self/fd/" + strconv.Itoa(fd) // fd may have O_PATH
-	if n, err := unix.Listxattr(at, nil); isUnsupported(err) || (err == nil && n == 0) {
+	// Go through /proc, because the calls that take a descriptor reject one with O_PATH.
+	procPath := "/proc/self/fd/" + strconv.Itoa(fd)
+	if n, err := unix.Listxattr(procPath, nil); isUnsupported(err) || (err == nil && n == 0) {
 		return nil, nil
 	}
 
 	x := Xattrs{}
 	size := 0
 	buf := make([]byte, maxXattr)
-	n, err := unix.Listxattr(at, buf)
+	n, err := unix.Listxattr(procPath, buf)
 
-	// With too many names, or without /proc, there are none.
+	// If there are too many names to list, or /proc is missing, treat the file as having no attributes.
 	if err != nil && !errors.Is(err, unix.E2BIG) && !errors.Is(err, unix.ENOENT) {
 		return nil, fmt.Errorf("list the extended attributes: %w", err)
 	}
@@ -49,7 +51,7 @@ func readXattrs(fd int) (Xattrs, error) {
 			continue
 		}
 
-		if n, err := unix.Getxattr(at, name, buf); err == nil {
+		if n, err := unix.Getxattr(procPath, name, buf); err == nil {
 			x[name] = append([]byte{}, buf[:n]...)
 			size += n
 		} else if !isUnsupported(err) {

@@ -109,8 +109,8 @@ func (m *Machine) RebootReasons() []string {
 	return rebootReasons(os.DirFS("/"), staleServices(os.DirFS("/")))
 }
 
-// RestartStale restarts the stale services and returns them. It leaves out D-Bus and logind, whose restart ends
-// sessions, the agent, and one-shot units.
+// RestartStale restarts the services that still run deleted code, and returns them. It skips the agent, one-shot units,
+// and D-Bus and logind, whose restart would end users' sessions.
 func (m *Machine) RestartStale(ctx context.Context) (restarted []string, err error) {
 	defer m.rescan()
 	root := os.DirFS("/")
@@ -119,8 +119,8 @@ func (m *Machine) RestartStale(ctx context.Context) (restarted []string, err err
 	}))
 }
 
-// restartServices leaves out one-shot units, such as a backup or cloud-init: a restart would kill their work and run it
-// a second time.
+// restartServices restarts the units that are running, and returns them along with any errors. It skips one-shot units,
+// such as a backup or cloud-init, because a restart would kill their work and run it a second time.
 func restartServices(ctx context.Context, r apt.Runner, units []string) (restarted []string, err error) {
 	for _, unit := range units {
 		shown, failed := pkgmgr.Query(ctx, r, "systemctl", "show", "--property=Type", "--", unit)

@@ -88,12 +88,13 @@ func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 		m.refresh(ctx)
 	}
 
+	// The stamp is a cheap fingerprint of the package database and of the packages that applications declare.
 	declared := m.declared()
 	stamp := m.readStamp(declared)
 	if stamp != m.stamp || time.Since(m.listed) > listAge {
 		m.stamp = stamp
 		m.listed = time.Now()
-		m.scanned = time.Time{}
+		m.scanned = time.Time{} // list replaces the whole document, so the scan below must run too
 		m.list(ctx, declared)
 	}
 
@@ -152,7 +153,7 @@ func (m *Machine) list(ctx context.Context, declared packages.Declared) {
 	all, err := m.packages.Updates(ctx, declared)
 	if err != nil {
 		m.doc.Error = cmp.Or(m.doc.Error, publicText(err))
-		m.listed = time.Now().Add(scanAge - listAge)
+		m.listed = time.Now().Add(scanAge - listAge) // retry after scanAge
 	}
 
 	m.doc.Packages = append(m.doc.Packages, all...)

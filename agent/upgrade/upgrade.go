@@ -84,7 +84,7 @@ func runningDigest() string {
 	return hex.EncodeToString(sum.Sum(nil))
 }
 
-// Stage writes a new binary for Switch, which gives it the time trial to reach the bus.
+// Stage writes a new binary next to the running one, for Switch. trial is how long it may take to reach the bus.
 func (b *Binary) Stage(data []byte, trial time.Duration) error {
 	b.trial = trial
 	b.failure = nil
@@ -130,9 +130,9 @@ func (b *Binary) Switch(ctx context.Context, log io.Writer) error {
 	return b.failure
 }
 
-// try runs the staged binary on trial, with the arguments of this process. It returns nil only if the binary reports
-// that it reached the bus and exits cleanly within the trial's time. The binary's standard error is copied to log, and
-// an excerpt is added to the error.
+// try tests the new agent binary that Stage has written, before it replaces the old one. It runs the binary as a child
+// with the arguments of this process. It returns nil only if the binary reports that it reached the message bus and
+// exits cleanly within b.trial. The binary's standard error is copied to log, and an excerpt is added to the error.
 func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, b.trial)
 	defer cancel()
@@ -153,7 +153,7 @@ func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	}
 
 	err := cmd.Wait()
-	_ = cmd.Cancel() // its children may hold the lock of the state directory
+	_ = cmd.Cancel() // kill any children that it left, which may hold the lock of the state directory
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		err = fmt.Errorf("it did not reach the bus within %s", b.trial)
@@ -189,7 +189,7 @@ func (b *Binary) install() error {
 		syscall.Exec(b.path, os.Args, os.Environ()))
 }
 
-// excerpt keeps the beginning of an output, where a panic has its cause, and the end, where a log has it.
+// excerpt keeps the beginning and the end of an output. A panic prints its cause first, and a log prints it last.
 type excerpt struct {
 	head, tail []byte
 	gap        string

@@ -86,7 +86,7 @@ func parseApply(
 		if err := fs.Parse(args); errors.Is(err, flag.ErrHelp) {
 			return o, "", errHelp
 		} else if err != nil {
-			return o, "", usageError("")
+			return o, "", usageError("") // the flag package has printed the message
 		}
 
 		if fs.NArg() == 0 {
@@ -105,8 +105,9 @@ func parseApply(
 		return o, "", usageError("--step-timeout must be positive")
 	}
 
+	// Refuse --root="", so that an unset shell variable cannot turn a test run into a change of the real machine.
 	fs.Visit(func(f *flag.Flag) {
-		if f.Name == "root" && root == "" { // an unset variable must not turn a trial into the real thing
+		if f.Name == "root" && root == "" {
 			err = usageError("--root is empty: name a directory, or omit the flag")
 		}
 	})
@@ -171,8 +172,9 @@ func standaloneState(root string, stderr io.Writer) (string, error) {
 	return *state, err
 }
 
-// applyCommand runs apply or check, which apply an application to this machine, or preview it, without a server. After
-// a completed run it returns an exitStatus, possibly 0, that tells whether anything changed or failed.
+// applyCommand implements "muster-agent apply" and "muster-agent check", as selected by name. They apply an application
+// to this machine, or preview it, without a server. After a completed run it returns an exitStatus, possibly 0, that
+// tells whether anything changed or failed.
 func applyCommand(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
 	var manager managerFlags
 	o, root, err := parseApply(name, args, &manager, stderr)
@@ -216,16 +218,18 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		return (&runFlags{root: root, state: o.State, manager: manager}).readFacts(ctx, o.Log)
 	}
 
+	// The guard is a separate process that rolls back a risky change if this one dies.
 	if o.Guard, err = newGuard(root, manager, true); err != nil {
 		return err
 	}
 
-	defer heap.Loading()() // most of what a run allocates is needed until it ends
+	// Most of what a run allocates is needed until it ends, so garbage collection would be wasted work.
+	defer heap.Loading()()
 
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	context.AfterFunc(ctx, stop) // a second signal ends the process immediately
 	summary, err := standalone.Apply(ctx, o)
 	switch {
 	case err != nil:

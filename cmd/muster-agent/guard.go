@@ -62,6 +62,7 @@ func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 		m.Collections[c.Name()] = c
 	}
 
+	// The guard needs its own description to remove the job that starts it at boot.
 	if m.Guard, err = newGuard(*root, manager, m.Standalone); err != nil {
 		return err
 	}

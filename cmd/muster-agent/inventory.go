@@ -41,8 +41,9 @@ func (f *runFlags) machine() inventory.Linux {
 }
 
 // inventoryCommand implements "muster-agent inventory". Without an argument, it lists this machine's inventory
-// commands. With a command's name, it runs that command locally and prints the resulting document as JSON. If the
-// document reports an error, any partial value is printed before the error is returned.
+// commands, which are the things that it can report, such as its facts or packages. With a command's name, it runs that
+// command locally and prints the resulting document as JSON. If the document reports an error, any partial value is
+// printed before the error is returned.
 func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	var f runFlags
 	fs := flag.NewFlagSet("muster-agent inventory", flag.ContinueOnError)
@@ -71,15 +72,17 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	}
 	defer m.Close()
 
+	// The resource types are needed only to ask about the machine's tools and updates, so they get no file contents.
 	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
 	if err != nil {
 		return err
 	}
 	defer closeAll()
 
+	// The empty file names here and below keep this command from writing the agent's caches.
 	machine := plugin.NewFacts(withProviders{f.machine(), all}, m, "", newLog(stderr, slog.LevelWarn))
 	if name == wire.CommandFacts {
-		machine.Update(ctx)
+		machine.Update(ctx) // runs the plugins that provide facts
 	}
 
 	v := inventory.New(machine, slog.New(slog.DiscardHandler))

@@ -98,6 +98,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	case "version", "--version", "-version":
 		fmt.Fprintln(stdout, "muster-agent", versionText())
 	case session.Command:
+		// The agent starts itself with this command, and with "guard" and plugin.SupervisorCommand below.
 		err = sessionCommand(ctx, args[1:])
 	case "guard":
 		err = guardCommand(ctx, args[1:], stderr)

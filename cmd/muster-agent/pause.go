@@ -19,9 +19,9 @@ const (
 	maxPauseReason = 200 // bytes
 )
 
-// pauseCommand runs pause or resume, as selected by name. A pause stops the agent from correcting drift for a while, so
-// that someone can work on the machine. It is stored in the agent's state directory, so it needs no connection to the
-// server.
+// pauseCommand implements "muster-agent pause" and "muster-agent resume", as selected by name. A pause stops the agent
+// from correcting drift for a while, so that someone can work on the machine. It is stored in the agent's state
+// directory, so it needs no connection to the server.
 func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	set := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
 	var f runFlags
@@ -37,7 +37,7 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 		return withRootHint(err)
 	}
 
-	length := model.ParseDuration(lengthText)
+	length := model.ParseDuration(lengthText) // unlike time.ParseDuration, it accepts days
 	if length < time.Second || length > maxPause {
 		return usageError("--for must be between 1s and 30d, like 2h")
 	}

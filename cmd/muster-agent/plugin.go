@@ -37,9 +37,9 @@ Usage:
 Flags:
 `
 
-// pluginCommand implements "muster-agent plugin". The subcommand list shows the installed plugins and their problems.
-// The subcommand test calls one plugin as the agent would and checks its responses, and changes the machine only with
-// --apply.
+// pluginCommand implements "muster-agent plugin". A plugin is an executable that adds a resource type or facts to the
+// agent. The subcommand "list" shows the installed plugins and their problems. The subcommand "test" calls one plugin
+// as the agent would and checks its responses, and changes the machine only with --apply.
 func pluginCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	trial := plugin.Trial{Out: stdout, Attributes: map[string]any{}}
 	fs := flag.NewFlagSet("muster-agent plugin", flag.ContinueOnError)
@@ -74,7 +74,7 @@ func pluginCommand(ctx context.Context, args []string, stdout, stderr io.Writer)
 	if errors.Is(err, flag.ErrHelp) {
 		return errHelp
 	} else if err != nil {
-		return usageError("")
+		return usageError("") // the flag package has printed the message
 	}
 
 	m, err := sys.New(sys.Options{Root: *root})

@@ -56,8 +56,8 @@ func (m withProviders) Facts() map[string]any {
 	return facts
 }
 
-// providersCommand implements "muster-agent providers". For each collection that can use different tools, such as apt
-// or dnf for packages, it prints which tool (the provider) was chosen and why.
+// providersCommand implements "muster-agent providers". For each resource type (collection) that can use different
+// tools, such as apt or dnf for packages, it prints which tool (the provider) was chosen and why.
 func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	var f runFlags
 	fs := flag.NewFlagSet("muster-agent providers", flag.ContinueOnError)
@@ -72,7 +72,7 @@ func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 		return usageError(fmt.Sprintf("-o %s is not known; use table or json", *form))
 	}
 
-	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
+	all, closeAll, err := collections(f.root, f.state, f.manager, nil) // no file contents are needed
 	if err != nil {
 		return err
 	}

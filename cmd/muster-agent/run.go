@@ -142,6 +142,7 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 		return err
 	}
 
+	// A hypervisor may pass the enrollment token and the bus address as systemd credentials.
 	if err := f.useCredentials(credentialDirs(), fs.Lookup("config").Value.String()); err != nil {
 		return err
 	}
@@ -158,7 +159,7 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	context.AfterFunc(ctx, stop) // a second signal ends the process immediately
 	binary, err := upgrade.Open()
 	if err != nil {
 		log.Warn("this agent cannot upgrade itself", "error", err)
@@ -188,8 +189,8 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	return nil
 }
 
-// check validates the flags of the run command and prepares them for use. It shuffles the bus addresses, and makes
-// --root absolute and creates that directory.
+// check validates the flags of "muster-agent run" and prepares them for use. It shuffles the bus addresses, makes
+// --root absolute, and creates that directory. With --simulate, it also prepares the directory as a simulated machine.
 func (f *runFlags) check() error {
 	if len(f.urls) == 0 {
 		return usageError(
@@ -203,6 +204,7 @@ func (f *runFlags) check() error {
 		return usageError("--trust needs --discover; a token says itself whom to trust")
 	}
 
+	// Building the token validates --discover and --trust.
 	if _, _, err := f.discovery.Token(f.state); err != nil && f.discovery.Name != "" {
 		return usageError(err.Error())
 	}
@@ -288,22 +290,23 @@ func runAgent(
 
 	loadFirewall(ctx, collections, log)
 	logProviders(ctx, log, collections)
-	logs, err := sys.New(sys.Options{Root: f.root})
+	system, err := sys.New(sys.Options{Root: f.root})
 	if err != nil {
 		return fmt.Errorf("open the machine: %w", err)
 	}
-	defer logs.Close()
+	defer system.Close()
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 
+	// The guard is a separate process that rolls back a risky change, such as to the network, if the agent cannot.
 	guard, err := newGuard(f.root, f.manager, false)
 	if err != nil {
 		return err
 	}
 
 	if f.simulate {
-		guard = nil // it would undo with the real collections
+		guard = nil // it would roll back real resources instead of simulated ones
 	}
 
 	machine, stopFacts, err := f.withPluginFacts(ctx, withProviders{f.machine(), collections}, log)
@@ -327,18 +330,20 @@ func runAgent(
 		Binary:        binary,
 		Guard:         guard,
 		Inventory:     machine,
-		Causes:        cause.New(logs, causeTimeout),
-		Patcher:       patcherOf(logs, collections, filepath.Join(state.Dir, "updates.json")),
+		Causes:        cause.New(system, causeTimeout),
+		Patcher:       patcherOf(system, collections, filepath.Join(state.Dir, "updates.json")),
 		Streams:       f.streams(state, log),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 
-			// During an upgrade trial, this binary only has to prove that it can reach the bus, and then exits.
+			// If the old agent is testing this binary for an upgrade, it only has to prove that it can reach the bus, and then
+			// exits.
 			if up && upgrade.OnTrial() {
 				upgrade.Pass()
 				time.AfterFunc(trialRun, stop)
 			}
 		},
+		// If the bus refuses the agent or has an unknown certificate, a new enrollment token may let it recover.
 		Refused:   f.withToken(state, log, agent.LeaveIfDeleted),
 		Untrusted: f.withToken(state, log, agent.FollowToken),
 	})
@@ -346,7 +351,7 @@ func runAgent(
 		return err
 	}
 
-	service.SetProbe(a.Probe)
+	service.SetProbe(a.Probe) // for systemd's watchdog
 	log.Info("the agent is running", "agent", state.Identity.Agent, "organization", state.Identity.Organization,
 		"environment", state.Identity.Environment, "host", state.Identity.Host, "version", versionText())
 	err = serve(ctx, f, a, log)
@@ -392,13 +397,13 @@ func serve(ctx context.Context, f runFlags, a *agent.Agent, log *slog.Logger) er
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	connection, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	connCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
 	defer disconnect()
 
 	var wg sync.WaitGroup
 	var connectErr error
 	wg.Go(func() {
-		connectErr = a.Connect(connection, f.state, f.urls)
+		connectErr = a.Connect(connCtx, f.state, f.urls)
 		cancel()
 	})
 
@@ -406,7 +411,7 @@ func serve(ctx context.Context, f runFlags, a *agent.Agent, log *slog.Logger) er
 	disconnect()
 	wg.Wait()
 	if errors.Is(err, agent.ErrUpgrade) {
-		return err
+		return err // not a failure: runCommand switches to the new binary
 	}
 
 	if err != nil {
@@ -454,6 +459,8 @@ func enroll(ctx context.Context, f runFlags, state *agent.State, service *sdnoti
 
 	// A missing or invalid token is not an error yet, because enrolled machines and discovery don't need one.
 	o, tokenErr := f.enrollOptions(log)
+
+	// A cloned machine must not act as the original, so its copied keys are replaced or refused.
 	if err := state.BindToMachine(f.root, o.Token); err != nil {
 		return err
 	}
@@ -473,14 +480,14 @@ func enroll(ctx context.Context, f runFlags, state *agent.State, service *sdnoti
 		return tokenErr
 	}
 
+	// The server plans the host's first change from these facts.
 	var err error
-
 	if o.Inventory, err = f.readFacts(ctx, log); err != nil {
 		return err
 	}
 
 	if discovers {
-		f.discovery.Waiting = service.Ready
+		f.discovery.Waiting = service.Ready // shows the status in systemctl status
 		return agent.Discover(ctx, state, o, f.discovery)
 	}
 

@@ -35,8 +35,9 @@ type status struct {
 	Pause    string          `json:"pause,omitempty"` // begun on this machine
 }
 
-// statusCommand runs status or doctor, as selected by name. Both test the connection to the bus and print the results.
-// status also describes the agent's identity and pending work, and doctor returns an error if a check fails.
+// statusCommand implements "muster-agent status" and "muster-agent doctor", as selected by name. Both test the
+// connection to the message bus and print the results. "status" also describes the agent's identity and pending work,
+// and "doctor" returns an error if a check fails.
 func statusCommand(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
 	var f runFlags
 	set := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
@@ -65,6 +66,7 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 		return err
 	}
 
+	// Test through the same proxy as the service, whose environment file is next to the configuration file.
 	useServiceProxy(filepath.Join(filepath.Dir(set.Lookup("config").Value.String()), "environment"))
 	s := status{
 		Version:  versionText(),
@@ -75,6 +77,7 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 		Checks:   f.diagnose(ctx, id, *timeout),
 	}
 
+	// Show whether the last risky change was kept or rolled back.
 	if trial, err := risky.ReadRecord(f.state); err == nil {
 		s.Risky = trial.String()
 	}
@@ -124,9 +127,10 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 		return []bus.Check{check}
 	}
 
+	// An error here concerns only the token file, which matters only for a machine that is not enrolled.
 	o, err := f.enrollOptions(slog.New(slog.DiscardHandler))
 	if len(o.URLs) == 0 && id != nil {
-		o.URLs = id.Bus
+		o.URLs = id.Bus // the addresses with which it enrolled
 	}
 
 	if len(o.URLs) == 0 {
@@ -189,7 +193,7 @@ func (s status) print(stdout io.Writer, command, form, dir string) error {
 // printAgent prints the agent's identity and the counts from its journal. For a machine that is not enrolled, it prints
 // the discovery code or explains how to enroll. dir is the state directory.
 func (s status) printAgent(stdout io.Writer, dir string) error {
-	if s.Code != "" {
+	if s.Code != "" { // the machine has asked to join without a token, and is accepted by this code
 		_, err := fmt.Fprintf(stdout, "This machine is not accepted yet. Its code is %s.\n\n", s.Code)
 		return err
 	}
