@@ -21,10 +21,10 @@ func accountEndpoints() map[string]endpoint {
 		"account.show": {
 			secrets: noSecrets,
 			read: withCaller(func(c *call, r state.Reader, user *model.UserRow) (any, error) {
-				_, codes := account.TOTP(r, user.ID)
+				_, hasCodes := account.TOTP(r, user.ID)
 				doc := spec.Account{
 					User:      account.UserDoc(user),
-					TOTP:      codes,
+					TOTP:      hasCodes,
 					Rights:    c.caller.permissions(r),
 					Suspended: c.caller.suspensions(r),
 				}
@@ -134,6 +134,10 @@ func verifyAccount(c *call, _ *state.View, _ scope) (any, error) {
 
 // openSession creates a session that lasts for life, and returns it with its token. The caller must have sent a
 // password, so that a stolen session cannot renew itself, and a one-time code if the account uses them.
+//
+// kind says whether the session is for a browser or another client, and description names that client in the user's
+// list of sessions. It returns a Forbidden error for an API key or an existing session, and status 429 after too many
+// wrong codes.
 func openSession(c *call, kind, description string, life time.Duration) (*model.SessionRow, string, error) {
 	user, err := c.requireUser()
 	if err != nil {
@@ -171,11 +175,13 @@ func newSession(
 	var key model.LoginKey
 	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) (err error) {
 		tx.SetActor(user.Username)
+
+		// The password was verified before this transaction, and may have been changed since.
 		if err := c.caller.checkStillValid(tx); err != nil {
 			return err
 		}
 
-		if _, codes := account.TOTP(tx, user.ID); codes {
+		if _, hasCodes := account.TOTP(tx, user.ID); hasCodes {
 			if err := account.UseCode(tx, user.ID, code, codeStep(tx)); err != nil {
 				return err
 			}
@@ -185,6 +191,7 @@ func newSession(
 			return err
 		}
 
+		// The empty scope sends the record to the cluster's audit log, because a login belongs to no organization.
 		return c.audit(tx, scope{}, reply{})
 	})
 	if err == nil {
@@ -216,6 +223,7 @@ func createSession(c *call, view *state.View, _ scope, doc spec.SessionRequest) 
 		return nil, err
 	}
 
+	// This is the only response that ever contains the session's token.
 	response := account.SessionDoc(view, row)
 	if doc.Cookie {
 		c.setCookie(sessionCookie, token, life)

@@ -40,6 +40,7 @@ func actionEndpoints() map[string]endpoint {
 	maps.Copy(all, commandEndpoints())
 	for _, action := range rollout.Actions() {
 		for _, route := range action.Routes {
+			// An action that edits the host, such as installing an application, is served by that object's own endpoints.
 			if !route.Edit {
 				all[route.Name] = hostActionEndpoint(action, route)
 			}
@@ -65,23 +66,23 @@ func needOf(right model.Right) auth.Action {
 // hostActionEndpoint returns the endpoint that runs an action on the host in the path. Depending on the route, the
 // action's arguments are in the body or in the URL.
 func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
-	do := func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
-		a.Action = action.Name
-		a.Verb = route.Verb
-		result, err := c.world().Do(tx, at.host, a)
+	perform := func(c *call, tx *state.Tx, at scope, args model.HostAction) (any, error) {
+		args.Action = action.Name
+		args.Verb = route.Verb
+		result, err := c.rolloutServices().Do(tx, at.host, args)
 		if err != nil {
 			return nil, err
 		}
 
-		return actionResponse(c, tx, at, a.Action, result)
+		return actionResponse(c, tx, at, args.Action, result)
 	}
 
 	if route.Body {
-		return changing(needOf(action.Right), noSecrets, withBody(do))
+		return changing(needOf(action.Right), noSecrets, withBody(perform))
 	}
 
 	e := acting(needOf(action.Right), noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-		return do(c, tx, at, urlArguments(c, action.Name))
+		return perform(c, tx, at, urlArguments(c, action.Name))
 	})
 
 	// The machine is created or destroyed later, so ask the platform now whether that can succeed.
@@ -119,7 +120,7 @@ func urlArguments(c *call, action string) model.HostAction {
 // result depends on the action. Most actions return the change that they queued, or a nil change if there was nothing
 // to do. For actions about drift, it also sets the message of the audit record.
 func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) (any, error) {
-	change, queues := result.(*model.Change)
+	change, isChange := result.(*model.Change)
 	switch action {
 	case "handler":
 		// The client compares the response with the keys of changes, so it has no quotes and no newline (contract section
@@ -130,11 +131,12 @@ func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) 
 
 		return text(change.ID), nil
 	case "waive":
-		w := result.(*model.WaiverRow)
-		doc := drift.DescribeWaiver(tx, w)
-		c.summary = "waived the drift of " + doc.Resource + " on " + doc.Host + ": " + w.Reason
+		waiver := result.(*model.WaiverRow)
+		doc := drift.DescribeWaiver(tx, waiver)
+		c.summary = "waived the drift of " + doc.Resource + " on " + doc.Host + ": " + waiver.Reason
 		return doc, nil
 	case "revoke":
+		// The transaction has deleted the waiver, so describe it in the earlier state.
 		doc := drift.DescribeWaiver(tx.Before(), result.(*model.WaiverRow))
 		c.summary = "revoked the waiver for " + doc.Resource + " of " + doc.Host
 		return doc, nil
@@ -145,21 +147,23 @@ func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) 
 	case "provision":
 		return instanceResponse(tx, at, nil)
 	case "pause":
-		h, _ := state.Get[model.HostRow](tx, at.host.ID)
-		return h.Pause, nil
+		// at.host was read before the action paused it, so read the host again.
+		host, _ := state.Get[model.HostRow](tx, at.host.ID)
+		return host.Pause, nil
 	case "resume":
 		return done{true}, nil
 	}
 
-	if queues {
+	if isChange {
 		return queuedChangeResponse(c, tx, at, change, nil)
 	}
 
+	// The remaining actions have an empty response.
 	return nil, nil
 }
 
-// world returns the server's services that the rules for rollouts need.
-func (c *call) world() rollout.World {
+// rolloutServices returns the server's services that the rules for rollouts need.
+func (c *call) rolloutServices() rollout.World {
 	return rollout.World{
 		May:         ActorMay,
 		Select:      selectFor(c.srv.cfg.Fleet),
@@ -168,9 +172,10 @@ func (c *call) world() rollout.World {
 	}
 }
 
-// runAction starts an action on the hosts that the body selects, and returns the new rollout. The caller must be
-// allowed to run the action on every one of them. A selector that could match more hosts than intended must be
-// confirmed with "yes", and the error lists the hosts.
+// runAction starts an action, such as restarting a service, on the hosts that the body selects. It returns the new
+// rollout, which tracks the action across those hosts. The caller must be allowed to run the action on every one of
+// them. A selector that could match more hosts than intended must be confirmed with "yes": true in the body, and the
+// error lists the hosts.
 func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, error) {
 	for _, name := range []string{"waves", "batch", "max_failures", "maxFailures", "canary", "check", "soak"} {
 		// Silently ignoring such a field would run the action on all hosts at the same time.
@@ -180,6 +185,7 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 		}
 	}
 
+	// Select in the state before the transaction, so that concurrent edits of hosts cause no conflict.
 	view := tx.Before()
 	hosts, selected, err := actionHosts(c, view, at, req)
 	if err != nil {
@@ -190,8 +196,9 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 		return nil, err
 	}
 
-	bare := selected.NeedsConfirmation && req.Hosts == nil
-	if bare && !req.Yes && !tx.IsDryRun() {
+	// Hosts that are listed by name need no confirmation, and neither does a dry run, which changes nothing.
+	needsConfirmation := selected.NeedsConfirmation && req.Hosts == nil
+	if needsConfirmation && !req.Yes && !tx.IsDryRun() {
 		return nil, &orchestrate.InUseError{
 			Hosts: hosts,
 			Refused: model.Errorf(model.Invalid,
@@ -201,14 +208,16 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 		}
 	}
 
+	// startAction replaces c.selection, which feeds a dry run's plan, so the warnings are added afterward.
 	doc, err := startAction(c, tx, at, req, hosts)
 	c.selection.Warnings = selected.Warnings
-	c.selection.Confirm = bare
+	c.selection.Confirm = needsConfirmation
 	return doc, err
 }
 
-// startAction starts the rollout of an action and returns its document. The query says how to divide the hosts into
-// waves. The caller's permission to run the action on hosts must already have been checked.
+// startAction starts an action on hosts as a rollout, which tracks its progress, and returns the rollout's document.
+// The query says how to divide the hosts into waves, the batches that are changed together. The caller's permission to
+// run the action on the hosts must already have been checked.
 func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts []*model.HostRow) (any, error) {
 	view := tx.Before()
 	waves, err := parseWaves(c, view, at)
@@ -220,7 +229,10 @@ func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts
 		return nil, err
 	}
 
-	waves.Author = c.caller.jobActor()
+	// Later waves start after this request has ended, so the rollout stores whose permissions apply to them.
+	waves.Author = c.caller.asActor()
+
+	// Planning for many hosts is expensive, so wait for the organization's share of the CPU.
 	state.Admit(tx, at.org.ID)
 
 	// Actions are tried on the state before this transaction, so the application cannot be copied from the library here.
@@ -229,12 +241,14 @@ func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts
 			"only the library has the application %q: add it first, with muster application library add %[1]s", req.Application)
 	}
 
-	if c.rollout, c.selection, err = c.world().Start(tx, at.org.ID, req, hosts, waves); err != nil {
+	if c.rollout, c.selection, err = c.rolloutServices().Start(tx, at.org.ID, req, hosts, waves); err != nil {
 		return nil, err
 	}
 
 	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title + auditedCommand(view, c.rollout, hosts)
-	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
+
+	// These reads only build the response, so they need not conflict with concurrent writes.
+	return c.rolloutViewer(tx.Untracked(), at).Describe(c.rollout), nil
 }
 
 // actionHosts returns the hosts that an action is for: those that match the selector req.Q and, if req.Hosts is set,
@@ -248,23 +262,24 @@ func actionHosts(
 			`no hosts are selected: specify a selector in q, or their names in hosts; "*" selects all`)
 	}
 
-	named := map[string]bool{}
+	isNamed := map[string]bool{}
 	for _, name := range req.Hosts {
 		h, err := at.findHost(view, "hosts", name)
 		if err != nil {
 			return nil, nil, err
 		}
 
-		named[h.ID] = true
+		isNamed[h.ID] = true
 	}
 
+	// An empty selector matches all hosts, so a list of names also works on its own.
 	selected, err = c.selectHosts(view, at, req.Q)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	for _, h := range selected.Hosts {
-		if req.Hosts == nil || named[h.Row.ID] {
+		if req.Hosts == nil || isNamed[h.Row.ID] {
 			hosts = append(hosts, h.Row)
 		}
 	}
@@ -287,16 +302,18 @@ func (at scope) mayAt(r state.Reader, h *model.HostRow, right model.Right) bool 
 
 // checkMayActOnAll returns an error unless the caller may run an action on all of the hosts. A Forbidden error carries
 // the refused hosts, so that the response can name them. An unknown action returns Invalid.
-func (at scope) checkMayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.HostAction) error {
-	def, err := rollout.ActionNamed(a.Action)
+func (at scope) checkMayActOnAll(r state.Reader, hosts []*model.HostRow, action *model.HostAction) error {
+	definition, err := rollout.ActionNamed(action.Action)
 	if err != nil {
 		return err
 	}
 
-	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return at.mayAt(r, h, def.Right) })
+	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool {
+		return at.mayAt(r, h, definition.Right)
+	})
 	if len(refused) > 0 {
 		what := "changing"
-		if def.Right == model.RightExecute {
+		if definition.Right == model.RightExecute {
 			what = "running commands, which can reveal secrets, on"
 		}
 
@@ -307,13 +324,15 @@ func (at scope) checkMayActOnAll(r state.Reader, hosts []*model.HostRow, a *mode
 		}
 	}
 
+	// Moving or relabeling a host needs more: access to the target environment, and to the secrets of any role that the
+	// host would join.
 	for _, h := range hosts {
-		if err := at.checkMayAct(r, h, a); err != nil {
+		if err := at.checkMayAct(r, h, action); err != nil {
 			return err
 		}
 	}
 
-	return at.checkMayJoinRoles(r, hosts, a)
+	return at.checkMayJoinRoles(r, hosts, action)
 }
 
 // checkMayAct checks the permissions that an action needs beyond its host. Only a move has any: in the target
@@ -326,8 +345,9 @@ func (at scope) checkMayAct(r state.Reader, h *model.HostRow, a *model.HostActio
 	return at.checkMayMoveTo(r, h, a.Environment)
 }
 
-// completePlan adds to a dry run's plan what the request collected while it ran: the waves of its rollout, notes about
-// gates, the selected and skipped hosts, and the orchestrations that it would trigger.
+// completePlan adds to the result of a dry run what the request collected while it ran: how its hosts would be divided
+// into waves (batches), notes about gates (approvals and maintenance windows), the selected and skipped hosts, and the
+// orchestrations that it would trigger.
 func completePlan(c *call, plan *model.Plan) {
 	plan.Groups = orchestrate.GroupHosts(plan.Hosts)
 	plan.Adoption = c.selection.Adoption
@@ -335,19 +355,22 @@ func completePlan(c *call, plan *model.Plan) {
 	if c.rollout != nil {
 		plan.Waves = c.rollout.Waves
 		plan.ByEnvironment = len(c.rollout.Environments) > 0
+
+		// The canary is the host that is changed first. The rollout stores its id, so prefer the name that the caller wrote.
 		plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
 	}
 
-	if s := c.selection; s.Selected != nil {
-		plan.Description = s.Description
-		plan.Selected = s.Selected
-		plan.Skipped = s.Skipped
-		plan.Refused = s.Refused
-		plan.Count = s.Count
-		plan.LeftOut = s.LeftOut
-		plan.Confirm = s.Confirm
-		plan.Warnings = s.Warnings
-		plan.Operations = s.Operations
+	// Only requests that act on a selection of hosts fill in these fields.
+	if selection := c.selection; selection.Selected != nil {
+		plan.Description = selection.Description
+		plan.Selected = selection.Selected
+		plan.Skipped = selection.Skipped
+		plan.Refused = selection.Refused
+		plan.Count = selection.Count
+		plan.LeftOut = selection.LeftOut
+		plan.Confirm = selection.Confirm
+		plan.Warnings = selection.Warnings
+		plan.Operations = selection.Operations
 	}
 
 	plan.Operations = slices.Concat(plan.Operations, c.triggered.operations)

@@ -26,6 +26,8 @@ func callOf(ctx context.Context) *call {
 
 // admitted wraps the services of a configuration so that each expensive call first waits for a turn of the request in
 // its context. Handlers only ever see the wrapped services, so they cannot bypass admission.
+//
+// A turn is a slot in a fair semaphore that organizations share.
 func admitted(cfg Config) Config {
 	cfg.Store = admittedStore{cfg.Store}
 	cfg.Machines = admittedMachines{cfg.Machines}
@@ -103,11 +105,11 @@ func beforeWaiting(ctx context.Context) {
 // onPlatform calls ask once the request's organization has a turn for calls to platforms.
 func onPlatform(ctx context.Context, ask func() error) error {
 	c := callOf(ctx)
-	if c == nil || c.charged == "" {
+	if c == nil || c.chargedOrgID == "" {
 		return errNotAdmitted
 	}
 
-	release, err := c.turn(ctx, c.srv.shares.platforms, c.charged, "requests of this organization that ask platforms")
+	release, err := c.turn(ctx, c.srv.shares.platforms, c.chargedOrgID, "requests of this organization that ask platforms")
 	if err != nil {
 		return err
 	}
@@ -227,7 +229,7 @@ func (a admittedAgents) ReadFile(ctx context.Context, hostID, path string, offse
 		return FilePart{}, errNotAdmitted
 	}
 
-	if err := c.holdContent(); err != nil {
+	if err := c.reserveTransfer(); err != nil {
 		return FilePart{}, err
 	}
 
@@ -237,7 +239,7 @@ func (a admittedAgents) ReadFile(ctx context.Context, hostID, path string, offse
 		return part, err
 	}
 
-	return part, c.holdBytes(len(part.Data))
+	return part, c.reserveMemory(len(part.Data))
 }
 
 // Sensor implements Agents.

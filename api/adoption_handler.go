@@ -91,8 +91,9 @@ func fetchAdopted(c *call) ([]byte, error) {
 	return content, nil
 }
 
-// driftedFile reads the file that the body wants to adopt from the host's machine, and records the read in the audit
-// log. It returns nil if the drift is not about a file's content.
+// driftedFile reads a file from a host's machine, so that its current content can be adopted as the desired state. The
+// body names the resource that has drifted, which means that it differs from its desired state. The read is recorded in
+// the audit log. driftedFile returns nil and no error if the drift is not about a file's content.
 func driftedFile(c *call, view *state.View) ([]byte, error) {
 	at, err := c.scope(view)
 	if err != nil {
@@ -104,8 +105,8 @@ func driftedFile(c *call, view *state.View) ([]byte, error) {
 		return nil, err
 	}
 
-	found, err := drift.Find(view, at.host, req.Resource)
-	if err != nil || !drift.NeedsContent(found) {
+	drifted, err := drift.Find(view, at.host, req.Resource)
+	if err != nil || !drift.NeedsContent(drifted) {
 		return nil, err
 	}
 
@@ -113,11 +114,12 @@ func driftedFile(c *call, view *state.View) ([]byte, error) {
 		return nil, err
 	}
 
-	if err := c.holdContent(); err != nil {
+	// Limit how many large files the organization holds in memory at the same time.
+	if err := c.reserveTransfer(); err != nil {
 		return nil, err
 	}
 
-	path := agents.ResourceOf(view, found).ID
+	path := agents.ResourceOf(view, drifted).ID
 	content, err := readMachineFile(c, at, path)
 	if model.CodeOf(err) == model.NotFound {
 		err = model.Errorf(model.Conflict, "%s was deleted after the agent reported it: review a new proposal in a moment",
@@ -158,8 +160,9 @@ func adoptDrift(c *call, tx *state.Tx, at scope, content []byte) (any, error) {
 		return nil, err
 	}
 
-	found, err := drift.Find(tx, at.host, req.Resource)
-	if err == nil && drift.NeedsContent(found) {
+	// The file was read before this transaction, so check the permission to read it again.
+	drifted, err := drift.Find(tx, at.host, req.Resource)
+	if err == nil && drift.NeedsContent(drifted) {
 		err = checkMayAdoptContent(c, tx, at)
 	}
 
@@ -167,31 +170,39 @@ func adoptDrift(c *call, tx *state.Tx, at scope, content []byte) (any, error) {
 		return nil, err
 	}
 
+	// Computing the proposal is expensive, so wait for the organization's share of the CPU.
 	state.Admit(tx, at.org.ID)
-	p, err := drift.Propose(tx, drift.AdoptRequest{Host: at.host, Drift: found, Content: content, See: c.sees(tx, at)})
+	proposed, err := drift.Propose(tx, drift.AdoptRequest{
+		Host:    at.host,
+		Drift:   drifted,
+		Content: content,
+		See:     c.sees(tx, at),
+	})
+
 	switch {
 	case err != nil:
 		return nil, err
-	case p.EditsApplication() && !at.grants.role("", "").May(auth.Design):
+	case proposed.EditsApplication() && !at.grants.role("", "").May(auth.Design):
 		return nil, model.Errorf(model.Forbidden,
 			"adopting this edits the application for all its hosts, which you may not: ask somebody with muster drift ask")
-	case p.EditsHost() && !at.role.May(auth.Operate):
+	case proposed.EditsHost() && !at.role.May(auth.Operate):
 		return nil, model.Errorf(model.Forbidden,
 			"adopting this edits the host, which you may not: ask a member of its group users")
 	case req.Proposal == "" && !tx.IsDryRun():
 		return nil, model.Errorf(model.Invalid,
 			"proposal is missing: review this request with ?dry_run=true, and send adoption.proposal of that response")
-	case req.Proposal != "" && req.Proposal != p.Proposal:
+	case req.Proposal != "" && req.Proposal != proposed.Proposal:
 		return nil, model.Errorf(model.Conflict,
 			"the machine or its desired state has changed since proposal %.40q: review a new one", req.Proposal)
 	}
 
-	if err := p.Apply(); err != nil {
+	if err := proposed.Apply(); err != nil {
 		return nil, err
 	}
 
-	c.selection.Adoption = &p.Adoption
-	c.rolloutTitle = "Adopt " + p.Adoption.Resource
-	c.summary = "adopted the drift of " + p.Resource + " from " + at.host.Name
-	return p.Adoption, nil
+	// These fields feed a dry run's response, the title of the resulting rollout, and the audit record.
+	c.selection.Adoption = &proposed.Adoption
+	c.rolloutTitle = "Adopt " + proposed.Adoption.Resource
+	c.summary = "adopted the drift of " + proposed.Resource + " from " + at.host.Name
+	return proposed.Adoption, nil
 }

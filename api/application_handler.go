@@ -23,11 +23,13 @@ func applicationEndpoints() map[string]endpoint {
 		change:  auth.Design,
 		secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.ApplicationRow) model.Application {
-			doc := document.Application(r, row, c.show(at.role))
+			doc := document.Application(r, row, c.showOptions(at.role))
 			if c.route.Name == "applications.show" && c.flag("contents", false) && at.role.May(auth.Read) {
 				document.AddContents(r, row, &doc)
 			}
 
+			// For a copy of a built-in library application, set the fields by which ComodIT's client offers an update. Origin
+			// fails for all other applications.
 			if _, outdated, err := library.Origin(&doc); err == nil {
 				doc.SetPurchased(outdated)
 			}
@@ -36,6 +38,7 @@ func applicationEndpoints() map[string]endpoint {
 		},
 		create: created(orchestrate.CreateApplication),
 		update: func(c *call, tx *state.Tx, at scope, id string) (*model.ApplicationRow, error) {
+			// With parts=true, the update also replaces the files and parameters, which otherwise have routes of their own.
 			if c.route.HasQuery("parts") && c.flag("parts", false) {
 				return orchestrate.WriteApplication(tx, at.org.ID, id, c.body, c.trigger())
 			}
@@ -62,54 +65,58 @@ func applicationEndpoints() map[string]endpoint {
 // fileEndpoints returns the endpoints for the template files and the picture of an application, a platform or a
 // distribution.
 func fileEndpoints() map[string]endpoint {
-	upload := func(body bodyKind, put func(c *call, tx *state.Tx, of fileOwner) error) endpoint {
+	upload := func(body bodyKind, put func(c *call, tx *state.Tx, owner fileOwner) error) endpoint {
 		return endpoint{
 			need:    auth.Design,
 			body:    body,
 			secrets: noSecrets,
-			write: withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
-				return nil, put(c, tx, of)
+			write: withTemplated(func(c *call, tx *state.Tx, owner fileOwner) (any, error) {
+				return nil, put(c, tx, owner)
 			}),
 		}
 	}
 
 	return map[string]endpoint{
-		"files.list": reading(auth.Read, noSecrets, withTemplated(func(_ *call, r state.Reader, of fileOwner) (any, error) {
-			files, err := document.Files(r, of.orgID, of.ofID)
-			return list(files), err
-		})),
-		"files.create": creating(auth.Design, noSecrets,
-			withTemplated(withBody(func(_ *call, tx *state.Tx, of fileOwner, doc model.File) (any, error) {
-				return orchestrate.CreateFile(tx, of.orgID, of.ofID, doc)
-			}))),
-		"files.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
-			return document.File(r, of.orgID, of.ofID, c.params["file"])
-		})),
-		"files.update": changing(auth.Design, noSecrets,
-			withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
-				return orchestrate.UpdateFile(tx, of.orgID, of.ofID, c.params["file"], c.body)
+		"files.list": reading(auth.Read, noSecrets,
+			withTemplated(func(_ *call, r state.Reader, owner fileOwner) (any, error) {
+				files, err := document.Files(r, owner.orgID, owner.objectID)
+				return list(files), err
 			})),
-		"files.delete": acting(auth.Design, noSecrets, withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
-			return nil, orchestrate.DeleteFile(tx, of.orgID, of.ofID, c.params["file"])
-		})),
+		"files.create": creating(auth.Design, noSecrets,
+			withTemplated(withBody(func(_ *call, tx *state.Tx, owner fileOwner, doc model.File) (any, error) {
+				return orchestrate.CreateFile(tx, owner.orgID, owner.objectID, doc)
+			}))),
+		"files.show": reading(auth.Read, noSecrets,
+			withTemplated(func(c *call, r state.Reader, owner fileOwner) (any, error) {
+				return document.File(r, owner.orgID, owner.objectID, c.params["file"])
+			})),
+		"files.update": changing(auth.Design, noSecrets,
+			withTemplated(func(c *call, tx *state.Tx, owner fileOwner) (any, error) {
+				return orchestrate.UpdateFile(tx, owner.orgID, owner.objectID, c.params["file"], c.body)
+			})),
+		"files.delete": acting(auth.Design, noSecrets,
+			withTemplated(func(c *call, tx *state.Tx, owner fileOwner) (any, error) {
+				return nil, orchestrate.DeleteFile(tx, owner.orgID, owner.objectID, c.params["file"])
+			})),
 		"files.content.show": reading(auth.Read, noSecrets,
-			withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
-				b, err := orchestrate.FileContent(r, of.orgID, of.ofID, c.params["file"])
+			withTemplated(func(c *call, r state.Reader, owner fileOwner) (any, error) {
+				b, err := orchestrate.FileContent(r, owner.orgID, owner.objectID, c.params["file"])
 				return raw(b), err
 			})),
-		"files.content.set": upload(uploadBody, func(c *call, tx *state.Tx, of fileOwner) error {
-			return orchestrate.PutFileContent(tx, of.orgID, of.ofID, c.params["file"], c.body)
+		"files.content.set": upload(uploadBody, func(c *call, tx *state.Tx, owner fileOwner) error {
+			return orchestrate.PutFileContent(tx, owner.orgID, owner.objectID, c.params["file"], c.body)
 		}),
-		"thumb.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
-			b, err := orchestrate.Thumb(r, of.orgID, of.ofID)
-			if model.CodeOf(err) == model.NotFound && c.flag("or_empty", false) { // browsers log each 404 as an error
-				err = nil
-			}
+		"thumb.show": reading(auth.Read, noSecrets,
+			withTemplated(func(c *call, r state.Reader, owner fileOwner) (any, error) {
+				b, err := orchestrate.Thumb(r, owner.orgID, owner.objectID)
+				if model.CodeOf(err) == model.NotFound && c.flag("or_empty", false) { // browsers log each 404 as an error
+					err = nil
+				}
 
-			return raw(b), err
-		})),
-		"thumb.set": upload(pictureBody, func(c *call, tx *state.Tx, of fileOwner) error {
-			return orchestrate.PutThumb(tx, of.orgID, of.ofID, c.body)
+				return raw(b), err
+			})),
+		"thumb.set": upload(pictureBody, func(c *call, tx *state.Tx, owner fileOwner) error {
+			return orchestrate.PutThumb(tx, owner.orgID, owner.objectID, c.body)
 		}),
 	}
 }
@@ -119,35 +126,35 @@ func fileEndpoints() map[string]endpoint {
 func parameterEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"parameters.list": reading(auth.Read, marksSecrets,
-			withTemplated(func(_ *call, r state.Reader, of fileOwner) (any, error) {
-				params, err := document.Parameters(r, of.orgID, of.ofID, of.show)
+			withTemplated(func(_ *call, r state.Reader, owner fileOwner) (any, error) {
+				params, err := document.Parameters(r, owner.orgID, owner.objectID, owner.show)
 				return list(params), err
 			})),
 		"parameters.create": creating(auth.Design, marksSecrets,
-			withTemplated(withBody(func(_ *call, tx *state.Tx, of fileOwner, doc model.Parameter) (any, error) {
-				doc, err := orchestrate.CreateParameter(tx, of.orgID, of.ofID, doc)
-				if err != nil || !of.show.Obfuscate {
+			withTemplated(withBody(func(_ *call, tx *state.Tx, owner fileOwner, doc model.Parameter) (any, error) {
+				doc, err := orchestrate.CreateParameter(tx, owner.orgID, owner.objectID, doc)
+				if err != nil || !owner.show.Obfuscate {
 					return doc, err
 				}
 
-				return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
+				return document.Parameter(tx, owner.orgID, owner.objectID, doc.Name, owner.show)
 			}))),
 		"parameters.show": reading(auth.Read, marksSecrets,
-			withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
-				return document.Parameter(r, of.orgID, of.ofID, c.params["param"], of.show)
+			withTemplated(func(c *call, r state.Reader, owner fileOwner) (any, error) {
+				return document.Parameter(r, owner.orgID, owner.objectID, c.params["param"], owner.show)
 			})),
 		"parameters.update": changing(auth.Design, marksSecrets,
-			withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
-				doc, err := orchestrate.UpdateParameter(tx, of.orgID, of.ofID, c.params["param"], c.body)
+			withTemplated(func(c *call, tx *state.Tx, owner fileOwner) (any, error) {
+				doc, err := orchestrate.UpdateParameter(tx, owner.orgID, owner.objectID, c.params["param"], c.body)
 				if err != nil {
 					return nil, err
 				}
 
-				return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
+				return document.Parameter(tx, owner.orgID, owner.objectID, doc.Name, owner.show)
 			})),
 		"parameters.delete": acting(auth.Design, noSecrets,
-			withTemplated(func(c *call, tx *state.Tx, of fileOwner) (any, error) {
-				return nil, orchestrate.DeleteParameter(tx, of.orgID, of.ofID, c.params["param"])
+			withTemplated(func(c *call, tx *state.Tx, owner fileOwner) (any, error) {
+				return nil, orchestrate.DeleteParameter(tx, owner.orgID, owner.objectID, c.params["param"])
 			})),
 	}
 }

@@ -45,12 +45,14 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 		rec.HostID = at.host.ID
 	}
 
-	about := trimOrganization(object)
-	if i := strings.LastIndex(about, "/_"); i >= 0 && strings.HasSuffix(object, c.segments[len(c.segments)-1]) {
-		about = about[:i] // the name's last part is the action, which is recorded separately
+	// A last segment such as /_clone names the action. It becomes the message's verb, so it is removed from the subject.
+	subject := trimOrganization(object)
+	if i := strings.LastIndex(subject, "/_"); i >= 0 && strings.HasSuffix(object, c.segments[len(c.segments)-1]) {
+		subject = subject[:i]
 	}
 
-	rec.Message = cmp.Or(c.summary, auditVerb(c)+" "+about) + c.gates.audited
+	// If the change needed an approval or was declared an emergency, c.gates.audited says so.
+	rec.Message = cmp.Or(c.summary, auditVerb(c)+" "+subject) + c.gates.audited
 	return rec
 }
 
@@ -126,6 +128,7 @@ func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 		orgID = at.org.ID
 	}
 
+	// No organization's quota covers such a request, so it is rate-limited by account.
 	if at.org == nil {
 		if err := chargeAccount(c); err != nil {
 			return err
@@ -134,9 +137,10 @@ func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 
 	rec := c.record(at, auditObject(c, response))
 	rec.Read = c.showsSecret
-	if c.guestOf != "" {
-		// The user may have declined.
-		orgID = c.guestOf
+	if c.invitingOrgID != "" {
+		// The user is responding to an invitation and may have declined it, so the organization does not learn their full
+		// name or IP address.
+		orgID = c.invitingOrgID
 		rec.Fullname = ""
 		rec.Address = ""
 	}
@@ -206,31 +210,34 @@ func (c *call) auditSecretRead(object string) error {
 		return nil
 	}
 
-	within := recordWithin
+	timeout := recordWithin
 	if c.acceptsStale() {
-		within = recordStale
+		timeout = recordStale
 	}
 
-	ctx, cancel := context.WithTimeout(c.req.Context(), within)
+	ctx, cancel := context.WithTimeout(c.req.Context(), timeout)
 	defer cancel()
 
-	logs := c.secretsOf // recorded in the log of each organization
-	if len(logs) == 0 {
-		logs = []string{""}
+	// An empty id stands for the cluster's own log.
+	orgIDs := c.secretsOf
+	if len(orgIDs) == 0 {
+		orgIDs = []string{""}
 		if c.at.org != nil {
-			logs[0] = c.at.org.ID
+			orgIDs[0] = c.at.org.ID
 		}
 	}
 
 	rec := c.record(c.at, object)
 	rec.Message = "read secrets of " + trimOrganization(object)
+
+	// The records for many organizations may not fit in one commit, so they are written in batches.
 	var commits errgroup.Group
 	commits.SetLimit(recordCommits)
-	for some := range slices.Chunk(logs, notify.ReadsPerCommit(rec)) {
+	for batch := range slices.Chunk(orgIDs, notify.ReadsPerCommit(rec)) {
 		commits.Go(func() error {
 			return c.srv.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 				tx.SetActor(c.caller.name)
-				for _, orgID := range some {
+				for _, orgID := range batch {
 					if err := notify.AuditRead(tx, orgID, rec); err != nil {
 						return err
 					}
@@ -251,6 +258,7 @@ func (c *call) auditSecretRead(object string) error {
 		}
 	}
 
+	// Remember the read only after it is recorded, so that a failed attempt is repeated.
 	c.srv.secrets.add(key)
 	return nil
 }

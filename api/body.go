@@ -68,11 +68,11 @@ func admitBody(c *call) error {
 		return nil
 	}
 
-	if err := c.holdContent(); err != nil || size >= 0 {
+	if err := c.reserveTransfer(); err != nil || size >= 0 {
 		return err
 	}
 
-	return c.holdBytes(decoderBytes)
+	return c.reserveMemory(decoderBytes)
 }
 
 // admitDecoding waits for a computing turn before a large body is decoded. A document can take a hundred times the
@@ -86,17 +86,19 @@ func admitDecoding(c *call) error {
 }
 
 // readBody reads the request's body into c.body and validates it for the endpoint's bodyKind. A large body first waits
-// for its turns. For streamBody it only hands the real body to the handler. The request must already be authorized.
+// until its organization may use the memory. For streamBody it only hands the unread body to the handler. The request
+// must already be authorized.
 //
-// It returns TooLarge for a body above the limit, status 408 for one that arrives too slowly, and Invalid for a
-// malformed one. A stored request already has its body.
+// It returns a TooLarge error for a body above the limit, status 408 for one that arrives too slowly, status 415 for an
+// unsupported encoding, and an Invalid error for malformed JSON. It does nothing for a request that was stored to run
+// later, whose body is already loaded.
 func readBody(c *call) error {
-	want := c.endpoint.body
-	if want == noBody || c.gates.stored != nil {
+	kind := c.endpoint.body
+	if kind == noBody || c.gates.stored != nil {
 		return nil
 	}
 
-	// gzip and zstd are already decoded
+	// compressHandler has already decoded gzip and zstd, so any remaining encoding is unsupported.
 	if coding := c.req.Header.Get("Content-Encoding"); coding != "" && coding != "identity" {
 		c.header.Set("Accept-Encoding", "gzip, zstd")
 		return &statusError{
@@ -105,12 +107,12 @@ func readBody(c *call) error {
 		}
 	}
 
-	if want == streamBody {
+	if kind == streamBody {
 		c.req.Body = c.unread
 		return admitBody(c)
 	}
 
-	limit := want.limit(&c.srv.cfg)
+	limit := kind.limit(&c.srv.cfg)
 
 	// An upload's form adds some bytes. A body whose Content-Length is too large is refused before it is sent: a client
 	// that waits for "100 Continue", as the published one does, reads the error.
@@ -127,11 +129,13 @@ func readBody(c *call) error {
 		rc:         http.NewResponseController(c.writer),
 		start:      time.Now(),
 		length:     c.req.ContentLength,
-		hold:       c.holdBytes,
+		hold:       c.reserveMemory,
 	}
 
 	c.req.Body = http.MaxBytesReader(c.writer, pace, limit+64<<10)
-	err := readWithin(c, want, limit)
+	err := readWithin(c, kind, limit)
+
+	// Restore the placeholder that fails all reads, so that handlers can only use c.body.
 	c.req.Body = (unadmittedBody{})
 	if err != nil {
 		return pace.cause(err)
@@ -144,9 +148,9 @@ func readBody(c *call) error {
 	}
 
 	switch err := admitDecoding(c); {
-	case err != nil || want.isUpload() || want == textBody:
+	case err != nil || kind.isUpload() || kind == textBody:
 		return err
-	case want == listBody:
+	case kind == listBody:
 		return checkDocument(c, '[')
 	}
 
@@ -198,6 +202,7 @@ func readUpload(r *http.Request, limit int64) ([]byte, error) {
 			continue
 		}
 
+		// Read one byte more than the limit, to tell a file that just fits from one that is too large.
 		b, err := io.ReadAll(io.LimitReader(part, limit+1))
 		if err != nil {
 			return nil, bodyError(err, limit)
@@ -237,11 +242,11 @@ type pacedBody struct {
 	start  time.Time
 	n      int64 // bytes received
 	late   bool
-	length int64 // announced; -1 is unknown
+	length int64 // Content-Length, or -1 if unknown
 
 	hold    func(bytes int) error // counts bytes in memory
 	held    int64
-	refused error // by hold
+	refused error // the error from hold, if any
 }
 
 // Read reads from the body. It fails if the body is too slow, or if the organization has no memory left for it.

@@ -23,7 +23,7 @@ func bootEndpoints() map[string]endpoint {
 	forInstaller := func(
 		secrets secrecy,
 		body bodyKind,
-		run func(c *call, r state.Reader, i *model.InstanceRow) (any, error),
+		run func(c *call, r state.Reader, instance *model.InstanceRow) (any, error),
 	) endpoint {
 		return endpoint{
 			secrets:        secrets,
@@ -32,12 +32,13 @@ func bootEndpoints() map[string]endpoint {
 			whileSuspended: true,
 			owner:          ownerOfBootLink,
 			run: func(c *call, view *state.View, _ scope) (any, error) {
-				i, err := machines.InstanceOfBootLink(view, c.params["link"])
+				// The secret in the URL identifies the machine that is being installed.
+				instance, err := machines.InstanceOfBootLink(view, c.params["link"])
 				if err != nil {
 					return nil, err
 				}
 
-				return run(c, view, i)
+				return run(c, view, instance)
 			},
 		}
 	}
@@ -61,7 +62,8 @@ func ownerOfBootLink(c *call, r state.Reader) (string, error) {
 // previewBoot returns the boot values for templates that are rendered for a user instead of a machine. It omits the
 // enrollment token and the installer's secret URL.
 func previewBoot(c *call, r state.Reader, at scope) plan.Boot {
-	boot, _ := c.srv.cfg.Machines.Boot(r, at.org.ID, at.host.ID) // errors concern the secrets
+	// It can only fail to produce the secrets, which are omitted.
+	boot, _ := c.srv.cfg.Machines.Boot(r, at.org.ID, at.host.ID)
 	boot.Link = ""
 	boot.Token = ""
 	return boot
@@ -73,7 +75,7 @@ func showBootFile(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 		return nil, err
 	}
 
-	if err := c.holdContent(); err != nil { // the file stays in memory while the download is recorded
+	if err := c.reserveTransfer(); err != nil { // the file stays in memory while the download is recorded
 		return nil, err
 	}
 
@@ -110,8 +112,9 @@ func recordDownload(c *call, what string, failure error) error {
 	})
 }
 
-// asInstaller commits write together with an audit record for the installer. It fails if the installer's URL is no
-// longer valid.
+// asInstaller commits write together with an audit record that names a machine's operating system installer as the
+// actor. write receives the machine that the secret URL belongs to. asInstaller fails if that URL is no longer valid or
+// the host was deleted.
 func asInstaller(c *call, message string, write func(tx *state.Tx, i *model.InstanceRow) error) error {
 	return c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor("installer")
@@ -148,6 +151,8 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 	case "started", "done", "failed":
 	case "step", "question":
 		subject, log, _ = strings.Cut(log, "\n")
+
+		// Masking can change the length, so it is checked both before and after.
 		if len(subject) <= maxReportSubject {
 			subject = strings.TrimSpace(plan.MaskMachineOutput(r, i.HostID, subject))
 		}
@@ -161,9 +166,11 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 			status)
 	}
 
-	cut := len(log) >= plan.MaxMasked
+	mayBeTruncated := len(log) >= plan.MaxMasked
 	log = plan.StripEscapes(log)
-	if cut { // the first line may begin within a secret
+
+	// Drop the first line of a truncated log. It may start in the middle of a secret, which masking would not recognize.
+	if mayBeTruncated {
 		_, log, _ = strings.Cut(log[max(0, len(log)-plan.MaxMasked):], "\n")
 	}
 

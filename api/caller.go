@@ -85,9 +85,10 @@ func errCodeNeeded() error {
 		"a one-time code is needed: send it in %s to /account/_verify, and use the JWT in the response", spec.HeaderTOTP)
 }
 
-// authenticate identifies the caller from the request's credentials and sets c.caller. It returns the view from which a
-// read should respond. Errors are Unauthenticated for wrong credentials or a missing one-time code, and status 429
-// after too many wrong passwords.
+// authenticate identifies the caller from the request's credentials and sets c.caller. It returns the snapshot of the
+// cluster's state in which the credentials are valid, from which a read should respond. It returns an Unauthenticated
+// error for wrong credentials or a missing one-time code, a Forbidden error for a cookie that may have been sent by
+// another site, and status 429 after too many wrong passwords.
 func (s *Server) authenticate(c *call) (*state.View, error) {
 	if c.acceptsStale() {
 		setAgeHeader(c) // before the state is read, so that the age is not too low
@@ -105,6 +106,7 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 			"a cookie is accepted only with the header Origin, which browsers send: send it, or a JWT in %s", spec.HeaderJWT)
 	}
 
+	// This delays callers who have recently sent wrong passwords.
 	attempt, err := s.admit(c, local, creds)
 	if err != nil {
 		return nil, rateLimitError(err)
@@ -116,6 +118,8 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 		return nil, err
 	}
 
+	// With two-factor authentication, a password is only good for the endpoints that exchange it and a code for a session.
+	// Those endpoints verify the code.
 	if c.caller.hasCodes && (c.req.Header.Get(spec.HeaderTOTP) == "" || !c.endpoint.takesCode) {
 		return nil, errCodeNeeded()
 	}
@@ -150,6 +154,7 @@ func (s *Server) recognize(
 		return nil, viewErr
 	}
 
+	// The credentials were valid locally, but may have been revoked in the newer state.
 	if err == nil {
 		return newest, c.caller.checkStillValid(newest)
 	}
@@ -257,13 +262,14 @@ func sessionCaller(r state.Reader, jwt string) (caller, error) {
 func (s *Server) passwordCaller(
 	ctx context.Context, r state.Reader, creds auth.Credentials, attempt *auth.Attempt,
 ) (caller, error) {
-	var found *model.UserRow
+	var matched *model.UserRow
 	for _, login := range creds.Users {
 		user, err := account.UserByName(r, login.User)
 		if err != nil && model.CodeOf(err) != model.NotFound {
 			return caller{}, err
 		}
 
+		// For an unknown user the hash stays empty, and Verify spends the same time on a decoy.
 		hash := ""
 		if err == nil {
 			hash = user.PasswordHash
@@ -274,17 +280,17 @@ func (s *Server) passwordCaller(
 			return caller{}, rateLimitError(err)
 		}
 
-		if ok && found == nil {
-			found = user
+		if ok && matched == nil {
+			matched = user
 		}
 	}
 
-	if found == nil {
+	if matched == nil {
 		return caller{}, errUnauthenticated()
 	}
 
-	_, hasCodes := account.TOTP(r, found.ID)
-	return caller{name: found.Username, user: found, hasCodes: hasCodes}, nil
+	_, hasCodes := account.TOTP(r, matched.ID)
+	return caller{name: matched.Username, user: matched, hasCodes: hasCodes}, nil
 }
 
 // loginKeys returns the keys that sign session tokens and logins.

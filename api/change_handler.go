@@ -91,7 +91,7 @@ func listChanges(c *call, r state.Reader, at scope) (any, error) {
 func showChange(c *call, r state.Reader, at scope, num int) (any, error) {
 	change, err := orchestrate.GetChange(r, at.org.ID, at.host.ID, num, c.sees(r, at))
 	row, exists := state.Get[model.Change](r, change.UUID)
-	if exists && c.flag("diff", false) && at.role.May(auth.ReadSecret) && c.rollouts(r, at).Uniform {
+	if exists && c.flag("diff", false) && at.role.May(auth.ReadSecret) && c.rolloutViewer(r, at).Uniform {
 		state.Admit(r, at.org.ID)
 		for task, diff := range plan.WrittenDiffs(r, row) {
 			change.Tasks[task].Diff = diff
@@ -141,21 +141,24 @@ func queuedChangeResponse(c *call, r state.Reader, at scope, change *model.Chang
 // complianceEndpoints returns the endpoints for a host's compliance errors, which is ComodIT's name for drift:
 // resources on the machine that differ from their desired state.
 func complianceEndpoints() map[string]endpoint {
+	// show returns the endpoint for one drifted resource, whose name is in the path parameter param. If typ is empty, the
+	// path also has the resource's type.
 	show := func(typ, param string) endpoint {
 		return reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			t := typ
-			if t == "" {
-				t = c.params["type"]
+			resourceType := typ
+			if resourceType == "" {
+				resourceType = c.params["type"]
 			}
 
-			return agents.GetComplianceError(r, at.org.ID, at.host.ID, c.params["app"], t, c.params[param], c.sees(r, at))
+			return agents.GetComplianceError(r, at.org.ID, at.host.ID, c.params["app"],
+				resourceType, c.params[param], c.sees(r, at))
 		})
 	}
 
 	return map[string]endpoint{
 		"host.compliance.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			found, err := agents.ComplianceErrors(r, at.org.ID, at.host.ID, c.sees(r, at))
-			return list(found), err
+			drifts, err := agents.ComplianceErrors(r, at.org.ID, at.host.ID, c.sees(r, at))
+			return list(drifts), err
 		}),
 		"host.compliance.services.show": show("services", "svc"),
 		"host.compliance.files.show":    show("files", "file"),

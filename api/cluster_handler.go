@@ -11,7 +11,7 @@ import (
 // clusterEndpoints returns the endpoints with which cluster administrators manage nodes, join tokens and keys. They
 // authenticate against this node's state, so they also work while there is no leader.
 func clusterEndpoints() map[string]endpoint {
-	of := func(
+	admin := func(
 		body bodyKind,
 		secrets secrecy,
 		audit auditing,
@@ -34,51 +34,52 @@ func clusterEndpoints() map[string]endpoint {
 	}
 
 	return map[string]endpoint{
-		"cluster.show": of(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
+		"cluster.show": admin(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return cl.Status(c.req.Context())
 		}),
-		"cluster.token": of(smallBody, holdsSecrets, auditedAfter, withBody(joinToken)),
-		"cluster.tokens.list": of(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
+		"cluster.token": admin(smallBody, holdsSecrets, auditedAfter, withBody(joinToken)),
+		"cluster.tokens.list": admin(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			tokens, err := cl.Tokens(c.req.Context())
 			return list(tokens), err
 		}),
-		"cluster.tokens.delete": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
-			return done{true}, cl.RevokeToken(c.req.Context(), c.params["id"])
-		}),
-		"cluster.transfer": of(smallBody, noSecrets, auditedAfter,
+		"cluster.tokens.delete": admin(noBody, noSecrets, auditedAfter,
+			func(c *call, _ *state.View, cl Cluster) (any, error) {
+				return done{true}, cl.RevokeToken(c.req.Context(), c.params["id"])
+			}),
+		"cluster.transfer": admin(smallBody, noSecrets, auditedAfter,
 			withBody(func(c *call, _ *state.View, cl Cluster, doc spec.LeaderRequest) (any, error) {
 				return done{true}, cl.Transfer(c.req.Context(), doc.To)
 			})),
-		"cluster.rotate": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
+		"cluster.rotate": admin(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return done{true}, cl.RotateGossipKey(c.req.Context())
 		}),
-		"cluster.key.rotate": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
+		"cluster.key.rotate": admin(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			if c.flag("ca", false) {
 				return done{true}, cl.RotateCA(c.req.Context())
 			}
 
 			return done{true}, cl.RotateClusterKey(c.req.Context())
 		}),
-		"cluster.time.reset": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
+		"cluster.time.reset": admin(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return done{true}, cl.ResetTime(c.req.Context())
 		}),
-		// Recorded before, because this node cannot write after it has left.
-		"cluster.leave": of(noBody, noSecrets, auditsItself, func(c *call, _ *state.View, cl Cluster) (any, error) {
+		// The audit record is written first, because this node cannot write after it has left.
+		"cluster.leave": admin(noBody, noSecrets, auditsItself, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			if err := auditSeparately(c.req.Context(), c); err != nil {
 				return nil, err
 			}
 
 			return done{true}, cl.Leave(c.req.Context(), c.flag("force", false))
 		}),
-		"cluster.remove": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
+		"cluster.remove": admin(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return done{true}, cl.Remove(c.req.Context(), c.params["name"], c.flag("force", false))
 		}),
-		"cluster.loglevel.list": of(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
+		"cluster.loglevel.list": admin(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return list(cl.LogLevels(c.req.Context())), nil
 		}),
-		"cluster.loglevel.set": of(smallBody, noSecrets, auditsItself, withBody(setLogLevel)),
-		"cluster.debug.bundle": of(noBody, noSecrets, auditsItself, saveBundle),
-		"cluster.join":         of(smallBody, noSecrets, auditsItself, withBody(joinCluster)),
+		"cluster.loglevel.set": admin(smallBody, noSecrets, auditsItself, withBody(setLogLevel)),
+		"cluster.debug.bundle": admin(noBody, noSecrets, auditsItself, saveBundle),
+		"cluster.join":         admin(smallBody, noSecrets, auditsItself, withBody(joinCluster)),
 	}
 }
 

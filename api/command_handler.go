@@ -71,7 +71,7 @@ func auditedCommand(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow
 }
 
 func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
-	v := c.rollouts(r, at)
+	v := c.rolloutViewer(r, at)
 	ro, err := v.Get(c.params["rollout"])
 	if err != nil {
 		return nil, err
@@ -98,17 +98,18 @@ func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
 // leader and is limited to the hosts whose output the caller may see. It may contain secrets, so the read is audited
 // unless the caller started the rollout.
 func showLiveOutput(c *call, view *state.View, at scope) (any, error) {
-	v := c.rollouts(view, at)
-	ro, err := v.Get(c.params["rollout"])
+	viewer := c.rolloutViewer(view, at)
+	ro, err := viewer.Get(c.params["rollout"])
 	if err != nil {
 		return nil, err
 	}
 
-	names, err := v.OutputHosts(ro)
+	hostNames, err := viewer.OutputHosts(ro)
 	if err != nil {
 		return nil, err
 	}
 
+	// A server without this service reports no output instead of an error.
 	if c.srv.cfg.LiveOutput == nil {
 		return model.LiveOutput{Lines: []model.LiveLines{}}, nil
 	}
@@ -121,14 +122,15 @@ func showLiveOutput(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
-	// The leader identifies hosts by id, and names has only the hosts that the caller may see.
-	out.Lines = slices.DeleteFunc(out.Lines, func(l model.LiveLines) bool { return names[l.Host] == "" })
+	// The leader identifies hosts by id, and hostNames has only the hosts that the caller may see.
+	out.Lines = slices.DeleteFunc(out.Lines, func(l model.LiveLines) bool { return hostNames[l.Host] == "" })
 	for i := range out.Lines {
-		out.Lines[i].Host = names[out.Lines[i].Host]
+		out.Lines[i].Host = hostNames[out.Lines[i].Host]
 	}
 
 	if len(out.Lines) > 0 && ro.Actor != c.caller.name {
-		c.at = at // it selects the organization's log
+		// auditSecretRead writes to the log of the organization in c.at.
+		c.at = at
 		err = c.auditSecretRead(auditObject(c, reply{}))
 	}
 

@@ -32,7 +32,7 @@ type Consoles interface {
 }
 
 const (
-	consolePoll = 200 * time.Millisecond // between questions to the leader while a request waits for output
+	consolePoll = 200 * time.Millisecond // how often a waiting request asks the leader for output
 	maxCursor   = 64
 )
 
@@ -44,7 +44,8 @@ func consoleEndpoints() map[string]endpoint {
 	}
 }
 
-// machineWithConsole returns the machine of the host in the path. Errors: NotFound, Conflict.
+// machineWithConsole returns the machine of the host in the path. It returns a NotFound error if there is none, and a
+// Conflict error if the server has no drivers.
 func machineWithConsole(c *call, r state.Reader, at scope) (*model.InstanceRow, error) {
 	i, ok := state.Get[model.InstanceRow](r, at.host.ID)
 	if !ok {
@@ -85,6 +86,7 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 		return nil, model.Errorf(model.Invalid, "after: specify the cursor of an earlier response")
 	}
 
+	// If the caller did not ask to wait, this context has already expired and the loop runs once.
 	waiting, cancel := c.waitContext(view, c.wait)
 	defer cancel()
 	for {
@@ -165,12 +167,13 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
-	i, err := machineWithScreen(c, view, at)
+	instance, err := machineWithScreen(c, view, at)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := gate.CheckSession(view, at.host, c.caller.jobActor()); err != nil {
+	// An environment can require that another person approves interactive sessions.
+	if err := gate.CheckSession(view, at.host, c.caller.asActor()); err != nil {
 		return nil, err
 	}
 
@@ -185,9 +188,9 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 		defer context.AfterFunc(c.srv.cfg.Stop, cancel)()
 	}
 
-	late := time.AfterFunc(driverTimeout, cancel)
-	machine, err := c.srv.cfg.Consoles.Dial(ctx, view, i)
-	late.Stop()
+	dialTimer := time.AfterFunc(driverTimeout, cancel)
+	machine, err := c.srv.cfg.Consoles.Dial(ctx, view, instance)
+	dialTimer.Stop()
 	if err != nil {
 		return nil, err
 	}
@@ -200,6 +203,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 		return nil, upgradeRequired(c, "noVNC")
 	}
 
+	// The screen can show any secret, so record the session in the organization's audit log before it starts.
 	c.at = at
 	c.showsSecret = true
 	if err := c.auditSecretRead(strings.Join(c.segments, "/")); err != nil {
@@ -222,12 +226,15 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	wg.Go(func() { keepOpen(ctx, socket) })
 	code := websocket.StatusNormalClosure
 	reason := "the console was closed"
-	if waitForRevocation(ctx, c, view, i.ID) {
+
+	// This blocks for the rest of the session.
+	if waitForRevocation(ctx, c, view, instance.ID) {
 		code = websocket.StatusPolicyViolation
 		reason = "you may no longer use this console"
 	}
 
-	_ = machine.Close()            // first: nothing may pass while the viewer delays the closing handshake
+	// Close the machine's side first, so that no input reaches it while the viewer delays the closing handshake.
+	_ = machine.Close()
 	_ = socket.Close(code, reason) // the viewer may be gone
 	return reply{sent: true}, nil
 }
@@ -259,7 +266,7 @@ func keepOpen(ctx context.Context, socket *websocket.Conn) {
 	for {
 		select {
 		case <-time.After(streamIdle):
-			_ = socket.Ping(ctx) // reading fails, too
+			_ = socket.Ping(ctx) // if the connection is broken, reading fails too
 		case <-ctx.Done():
 			return
 		}
@@ -273,7 +280,7 @@ func waitForRevocation(ctx context.Context, c *call, first *state.View, instance
 		view := c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(start))).Watched(ws)
 		at, err := c.scope(view)
 		if err != nil || c.caller.checkStillValid(view) != nil ||
-			gate.CheckSession(view, at.host, c.caller.jobActor()) != nil {
+			gate.CheckSession(view, at.host, c.caller.asActor()) != nil {
 			return true
 		}
 

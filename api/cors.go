@@ -32,13 +32,15 @@ func parseOrigins(all []string, cross *http.CrossOriginProtection) (origins, err
 	return origins(all), nil
 }
 
-// allow sets the CORS headers if a request comes from an allowed origin. It does not allow cookies, so such pages must
-// authenticate with headers. done reports that the request is a preflight, which needs no other response.
+// allow sets the CORS response headers in w if a request comes from an allowed origin. It does not allow cookies, so
+// such pages must authenticate with headers. The result reports whether the request is a preflight, which needs no
+// other response.
 func (o origins) allow(w http.Header, r *http.Request) (done bool) {
 	if len(o) == 0 {
 		return false
 	}
 
+	// The response depends on the origin even if that is not allowed, and caches must know that.
 	w.Add("Vary", "Origin")
 	origin := r.Header.Get("Origin")
 	if !slices.Contains(o, origin) {
@@ -46,6 +48,8 @@ func (o origins) allow(w http.Header, r *http.Request) (done bool) {
 	}
 
 	w.Set("Access-Control-Allow-Origin", origin)
+
+	// For an actual request, list the response headers that the page's scripts may read.
 	if r.Method != http.MethodOptions || r.Header.Get("Access-Control-Request-Method") == "" {
 		w.Set("Access-Control-Expose-Headers", strings.Join([]string{
 			"ETag", "Retry-After", spec.HeaderRequestID, spec.HeaderIndex, spec.HeaderEpoch, spec.HeaderAge, spec.HeaderReplayed,

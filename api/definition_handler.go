@@ -22,7 +22,7 @@ func hostgroupEndpoints() map[string]endpoint {
 		change:  auth.Operate,
 		secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.HostgroupRow) model.Hostgroup {
-			return document.Hostgroup(r, row, c.show(at.role), at.mayRead)
+			return document.Hostgroup(r, row, c.showOptions(at.role), at.mayRead)
 		},
 		create: func(_ *call, tx *state.Tx, at scope, doc model.Hostgroup) (*model.HostgroupRow, error) {
 			return orchestrate.CreateHostgroup(tx, at.org.ID, doc, at.mayRead)
@@ -42,9 +42,11 @@ func hostgroupEndpoints() map[string]endpoint {
 
 // orchestrationEndpoints returns the endpoints that define orchestrations. An orchestration is a named sequence of
 // operations for a set of hosts.
+//
+// It also returns the endpoint that lists the orchestrations which include a given host.
 func orchestrationEndpoints() map[string]endpoint {
 	doc := func(c *call, r state.Reader, at scope, row *model.OrchestrationRow) model.Orchestration {
-		return document.Orchestration(r, row, c.show(at.grants.role("", "")), at.mayRead)
+		return document.Orchestration(r, row, c.showOptions(at.grants.role("", "")), at.mayRead)
 	}
 	all := objects[model.OrchestrationRow, model.Orchestration, *model.OrchestrationRow]{
 		read:    auth.Read,
@@ -65,15 +67,15 @@ func orchestrationEndpoints() map[string]endpoint {
 			// An orchestration chooses its hosts by host groups, or by a selector if it has one.
 			grouped := document.OrchestrationsOfHost(r, at.org.ID, at.host.ID)
 			for _, row := range lookup.All[model.OrchestrationRow](r, at.org.ID) {
-				concerns := slices.ContainsFunc(grouped, func(o *model.OrchestrationRow) bool { return o.ID == row.ID })
+				includesHost := slices.ContainsFunc(grouped, func(o *model.OrchestrationRow) bool { return o.ID == row.ID })
 				if row.Query != "" {
 					selected, err := c.selectHosts(r, at, row.Query) // a query that has become invalid has no hosts
-					concerns = err == nil && slices.ContainsFunc(selected.Hosts, func(h *fleet.Host) bool {
+					includesHost = err == nil && slices.ContainsFunc(selected.Hosts, func(h *fleet.Host) bool {
 						return h.Row.ID == at.host.ID
 					})
 				}
 
-				if concerns {
+				if includesHost {
 					docs = append(docs, doc(c, r, at, row))
 				}
 			}
@@ -151,23 +153,24 @@ func withOwner[R state.Reader](
 	}
 }
 
-// storedEndpoints returns the endpoints that list, show, create, update and delete the objects of a stored type, whose
-// documents are kept as they were sent. Changing an object that belongs to an application needs the same permission as
-// changing the application.
-func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endpoint {
+// storedEndpoints returns the endpoints that list, show, create, update and delete the objects of type t. It serves the
+// simple types, such as webhooks, whose documents are stored as they were sent. Changing an object that belongs to an
+// application needs the same permission as changing the application.
+func storedEndpoints(t model.Type, stored orchestrate.AnyStoredType) map[string]endpoint {
 	need := auth.Operate
 	if t.Owner != string(model.LevelOrganization) {
 		need = auth.Design
 	}
 
+	// respond marks a response that has an unmasked secret, so that the read is audited.
 	respond := func(c *call, doc any, err error) (any, error) {
-		c.showsSecret = c.showsSecret || (err == nil && of.ShowsSecret(doc))
+		c.showsSecret = c.showsSecret || (err == nil && stored.ShowsSecret(doc))
 		return doc, err
 	}
 
 	// Some objects receive events, which report on the whole organization: callers who may not see all of it may not
 	// create them.
-	written := func(c *call, at storedOwner, doc any, err error) (any, error) {
+	respondToWrite := func(c *call, at storedOwner, doc any, err error) (any, error) {
 		if to, ok := doc.(interface{ GetsEvents() bool }); ok && err == nil && to.GetsEvents() {
 			err = at.checkMayReadEvents()
 		}
@@ -178,32 +181,33 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 	return map[string]endpoint{
 		t.Route + ".list": reading(auth.Read, marksSecrets,
 			withOwner(t, func(c *call, r state.Reader, at storedOwner) (any, error) {
-				docs, err := of.List(r, at.org.ID, at.ownerID, at.secret)
-				c.showsSecret = c.showsSecret || slices.ContainsFunc(docs, of.ShowsSecret)
+				docs, err := stored.List(r, at.org.ID, at.ownerID, at.secret)
+				c.showsSecret = c.showsSecret || slices.ContainsFunc(docs, stored.ShowsSecret)
 				return list(docs), err
 			})),
 		t.Route + ".show": reading(auth.Read, marksSecrets,
 			withOwner(t, func(c *call, r state.Reader, at storedOwner) (any, error) {
-				doc, err := of.Get(r, at.org.ID, at.ownerID, c.params[t.Param], at.secret)
+				doc, err := stored.Get(r, at.org.ID, at.ownerID, c.params[t.Param], at.secret)
 				return respond(c, doc, err)
 			})),
 		t.Route + ".create": creating(need, marksSecrets,
 			withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
-				doc, err := of.CreateJSON(tx, at.org.ID, at.ownerID, c.body, at.secret)
-				return written(c, at, doc, err)
+				doc, err := stored.CreateJSON(tx, at.org.ID, at.ownerID, c.body, at.secret)
+				return respondToWrite(c, at, doc, err)
 			})),
 		t.Route + ".update": changing(need, marksSecrets,
 			withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
-				doc, err := of.Update(tx, at.org.ID, at.ownerID, c.params[t.Param], c.body,
+				// Unlike at.secret, the last argument ignores obfuscate=true, which only affects the response and is applied below.
+				doc, err := stored.Update(tx, at.org.ID, at.ownerID, c.params[t.Param], c.body,
 					at.role.May(auth.ReadSecret) && !c.maskSecrets)
 				if err == nil && !at.secret {
-					doc = of.Masked(doc)
+					doc = stored.Masked(doc)
 				}
 
-				return written(c, at, doc, err)
+				return respondToWrite(c, at, doc, err)
 			})),
 		t.Route + ".delete": acting(need, noSecrets, withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
-			return nil, of.Delete(tx, at.org.ID, at.ownerID, c.params[t.Param])
+			return nil, stored.Delete(tx, at.org.ID, at.ownerID, c.params[t.Param])
 		})),
 	}
 }

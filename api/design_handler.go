@@ -75,7 +75,7 @@ func compileDesigns(c *call) error {
 
 // runViews runs a job over documents, once the organization has a turn for views.
 func runViews(c *call, job views.Job, documents iter.Seq[views.Document]) (spec.ViewResult, error) {
-	release, err := c.turn(c.req.Context(), c.srv.shares.views, c.charged, "views of this organization")
+	release, err := c.turn(c.req.Context(), c.srv.shares.views, c.chargedOrgID, "views of this organization")
 	if err != nil {
 		return spec.ViewResult{}, err
 	}
@@ -97,9 +97,9 @@ func loadDesigns(_ *call, tx *state.Tx, at scope, body spec.Designs) (any, error
 	return list(body.Designs), nil
 }
 
-// queryView computes the map/reduce view in the path over the inventory of the selected hosts. Plugin output that the
-// caller may not see is omitted, with a warning. If the view reads any plugin output, that is audited as a read of
-// secrets.
+// queryView computes a CouchDB-style map/reduce view, named in the path, over the inventory that the selected hosts
+// have reported. The output of inventory plugins can contain secrets, so output that the caller may not see is omitted
+// with a warning. If the view reads any plugin output, that is audited as a read of secrets.
 func queryView(c *call, r *state.View, at scope) (any, error) {
 	job, err := parseViewJob(c, r, at)
 	if err != nil {
@@ -111,12 +111,12 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
-	incomplete := 0
+	incompleteHosts := 0
 	result, err := runViews(c, job, func(yield func(views.Document) bool) {
 		for _, h := range selected.Hosts {
 			doc, hidden := systemRecord(c, r, at, h.Row)
 			if hidden {
-				incomplete++
+				incompleteHosts++
 			}
 
 			if doc.Fields != nil && !yield(doc) {
@@ -126,16 +126,18 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 	})
 
 	c.at = at
-	if c.showsSecret { // also after an error, which may quote documents
+
+	// systemRecord sets showsSecret. The read is audited even if the view failed, because the error may quote documents.
+	if c.showsSecret {
 		if err := c.auditSecretRead(strings.Join(c.segments, "/")); err != nil {
 			return nil, err
 		}
 	}
 
-	if incomplete > 0 {
+	if incompleteHosts > 0 {
 		result.Warnings = append(result.Warnings,
 			fmt.Sprintf("the output of plugins on %d host(s) is left out: it may contain secrets that you may not see",
-				incomplete))
+				incompleteHosts))
 	}
 
 	return result, err
@@ -169,6 +171,7 @@ func parseViewJob(c *call, r state.Reader, at scope) (views.Job, error) {
 		EndKey:     cmp.Or(c.query.Get("key"), c.query.Get("endkey")),
 	}
 
+	// group=true groups rows by their whole key, however many elements it has.
 	if c.flag("group", false) {
 		job.GroupLevel = math.MaxInt32
 	}
@@ -208,34 +211,36 @@ func systemRecord(c *call, r state.Reader, at scope, h *model.HostRow) (doc view
 	}
 
 	// Go from oldest to newest, so that updated_at and last_error end up with the latest values.
-	slices.SortFunc(rows, func(a, b *model.DocumentRow) int { return a.Checked.At.Compare(b.Checked.At) })
-	for _, d := range rows {
-		if !canSeeOutput(c, r, at, h, d.Command) {
+	slices.SortFunc(rows, func(agent, b *model.DocumentRow) int { return agent.Checked.At.Compare(b.Checked.At) })
+	for _, row := range rows {
+		if !canSeeOutput(c, r, at, h, row.Command) {
 			hidden = true
 			continue
 		}
 
-		noteOutputShown(c, d.Command)
-		if content, ok := state.Content(r, h.OrgID, d.Latest.Digest); ok {
-			doc.Fields[d.Command] = content
+		// If the command is a plugin, this causes the read to be audited.
+		noteOutputShown(c, row.Command)
+		if content, ok := state.Content(r, h.OrgID, row.Latest.Digest); ok {
+			doc.Fields[row.Command] = content
 		}
 
-		meta["updated_at"] = d.Checked.At.UTC().Format(time.RFC3339)
-		if d.Error != "" {
-			meta["last_error"] = map[string]any{"timestamp": meta["updated_at"], "message": d.Error}
+		meta["updated_at"] = row.Checked.At.UTC().Format(time.RFC3339)
+		if row.Error != "" {
+			meta["last_error"] = map[string]any{"timestamp": meta["updated_at"], "message": row.Error}
 		}
 	}
 
-	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID)); ok {
-		meta["created_at"] = a.Enrolled.UTC().Format(time.RFC3339)
+	if agent, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID)); ok {
+		meta["created_at"] = agent.Enrolled.UTC().Format(time.RFC3339)
 	}
 
+	// Also offer the built-in package list under the field name system_packages, unless a plugin provides that field.
 	if packages, ok := doc.Fields[model.DocumentPackages]; ok && doc.Fields["system_packages"] == nil {
 		doc.Fields["system_packages"] = packages
 	}
 
 	for name, value := range meta {
-		doc.Fields[name], _ = json.Marshal(value) // they are strings
+		doc.Fields[name], _ = json.Marshal(value) // strings and maps of strings always encode
 	}
 
 	return doc, hidden

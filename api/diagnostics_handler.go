@@ -53,8 +53,8 @@ func setLogLevel(c *call, _ *state.View, cl Cluster, doc spec.LogLevelRequest) (
 	return list(cl.SetLogLevel(c.req.Context(), doc.Level, d)), nil
 }
 
-// saveBundle streams a debug bundle. An error after the first byte closes the connection, so that the client notices
-// it.
+// saveBundle streams a debug bundle, an archive of diagnostics from all nodes. The query parameter "seconds" is the
+// duration of its CPU profiles. An error after the first byte closes the connection, so that the client notices it.
 func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 	seconds, err := strconv.Atoi(cmp.Or(c.query.Get("seconds"), "5"))
 	if err != nil || seconds < 0 || seconds > maxProfileSeconds {

@@ -79,9 +79,10 @@ func discoveryDoc(c *call, r state.Reader, at scope) spec.Discovery {
 	return doc
 }
 
-// updateDiscovery turns discovery on or off for an environment, and sets the networks from which machines are accepted
-// automatically. Fields that the body omits are unchanged. Automatic acceptance needs a message broker that reports
-// addresses, and must not let new machines receive secrets that the caller may not see.
+// updateDiscovery turns discovery, with which machines ask to join without a token, on or off for an environment. It
+// also sets the networks from which machines are accepted automatically. Fields that the body omits are unchanged.
+// Automatic acceptance needs a message broker that reports addresses, and must not let new machines receive secrets
+// that the caller may not see.
 func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest) (_ any, err error) {
 	service := c.srv.cfg.Discovery
 	switch {
@@ -109,7 +110,9 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 			"autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrollment token")
 	}
 
-	if guard := at.roleGuard(tx.Untracked()); guard != nil { // a rule creates only new hosts without labels
+	// Automatic acceptance only creates hosts without labels, so check which roles, and thus secrets, such a host would
+	// receive. There is no guard if the caller may see all secrets.
+	if guard := at.roleGuard(tx.Untracked()); guard != nil {
 		err = guard.CheckHost(nil, &model.HostRow{Object: model.NewObject(at.org.ID, at.env.ID, "new")})
 	}
 
@@ -155,17 +158,19 @@ func listPendingMachines(c *call, view *state.View, at scope) (any, error) {
 			continue
 		}
 
+		// With nil codes, the leader returns all machines that wait for this environment.
 		candidates, err := pendingMachines(c, view, env, nil)
 		if err != nil {
 			return nil, err
 		}
 
-		if err := c.holdBytes(len(candidates) * pendingBytes); err != nil {
+		// Count the list against the organization's memory limit until the response is sent.
+		if err := c.reserveMemory(len(candidates) * pendingBytes); err != nil {
 			return nil, err
 		}
 
-		for _, m := range candidates {
-			doc := describePendingMachine(view, env, m)
+		for _, candidate := range candidates {
+			doc := describePendingMachine(view, env, candidate)
 			machine := fleet.PendingMachine{
 				Name:        doc.Name,
 				Code:        doc.Code,
@@ -175,7 +180,7 @@ func listPendingMachines(c *call, view *state.View, at scope) (any, error) {
 			}
 
 			// The leader may have built its list before a machine was accepted or rejected.
-			if matches(machine) && m.Pending(view) {
+			if matches(machine) && candidate.Pending(view) {
 				docs = append(docs, doc)
 			}
 		}
@@ -298,22 +303,24 @@ func acceptMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candid
 
 	var out spec.Decisions
 	var hosts []*model.HostRow
-	for _, m := range machines {
-		if why := m.DuplicateReason(tx.Before()); why != "" && len(machines) > 1 {
+	for _, machine := range machines {
+		// Compare with the state before the transaction, which does not have the machines accepted earlier in this loop.
+		if why := machine.DuplicateReason(tx.Before()); why != "" && len(machines) > 1 {
 			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and %s: leave it out, and accept it alone",
-				m.Code, m.Name, why)
+				machine.Code, machine.Name, why)
 		}
 
-		a, err := enrollment.AcceptMachine(tx, m, doc.Host)
+		agent, err := enrollment.AcceptMachine(tx, machine, doc.Host)
 		if err != nil {
 			return nil, err
 		}
 
-		h, _ := state.Get[model.HostRow](tx, a.HostID)
-		hosts = append(hosts, h)
-		out.Machines = append(out.Machines, spec.Decision{Code: m.Code, Host: h.Name})
+		host, _ := state.Get[model.HostRow](tx, agent.HostID)
+		hosts = append(hosts, host)
+		out.Machines = append(out.Machines, spec.Decision{Code: machine.Code, Host: host.Name})
 	}
 
+	// The secrets that a machine receives depend on its host, so this is checked last. An error discards the transaction.
 	return out, at.checkMayGiveMachines(tx, hosts)
 }
 

@@ -80,6 +80,8 @@ func nameOfHost(r state.Reader, h *model.HostRow) spec.HostName {
 // describeDocument returns the metadata of one version of a host's inventory document, without its value. For the
 // latest version it includes the result of the command's most recent run. If the caller may not see the output, the
 // document is marked as hidden.
+//
+// An inventory document is the stored output of one command that reports facts about a machine.
 func describeDocument(
 	c *call, r state.Reader, at scope, h *model.HostRow, command string, v model.DocumentVersion,
 ) spec.Document {
@@ -96,6 +98,7 @@ func describeDocument(
 		Hidden:     !canSeeOutput(c, r, at, h, command),
 	}
 
+	// A run whose output is unchanged creates no version, so the latest run can be newer than the latest version.
 	if d, _ := inventory.Get(r, h.ID, command); d != nil && d.Latest.Version == v.Version {
 		out.Checked = d.Checked.At
 		out.DurationMS = d.Checked.DurationMS
@@ -154,12 +157,15 @@ func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (js
 
 	if d.Command == model.DocumentFacts {
 		path, _ = inventory.FactName(path)
+
+		// The uptime is computed when it is read, so it does not come from the stored document.
 		if seconds, ok := inventory.Fact(r, h.ID, path); ok && path == "uptime" {
-			n, _ := strconv.Atoi(seconds) // it is computed
+			n, _ := strconv.Atoi(seconds) // Fact formats it, so it is a number
 			return json.Marshal(n)
 		}
 	}
 
+	// Decoding a large document is expensive, so wait for the organization's share of the CPU.
 	state.Admit(r, h.OrgID)
 	content, err := inventory.Content(r, h.ID, d.Command, d.Version)
 	if err != nil {
@@ -217,8 +223,9 @@ func listDocumentVersions(c *call, r state.Reader, at scope) (any, error) {
 	return list(items), nil
 }
 
-// diffDocuments compares two versions of a host's inventory document, or with the query parameter other, the documents
-// of two hosts. The parameters from and to select versions. For a single host, from defaults to the version before to.
+// diffDocuments compares two versions of an inventory document, which is the stored output of a command on a host. If
+// the query parameter "other" names a second host, it compares the documents of the two hosts. The parameters "from"
+// and "to" select the versions. For a single host, "from" defaults to the version that precedes "to".
 func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
 	other, err := otherHost(r, at, c.query.Get("other"))
 	if err != nil {
@@ -235,11 +242,13 @@ func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
 		from = strconv.Itoa(max(out.To.Version-1, 1))
 	}
 
+	// If "from" is a time before the document existed, compare with its first version.
 	out.From, err = readableDocument(c, r, at, at.host, inventory.NotBeforeFirst(r, at.host.ID, out.To.Command, from))
 	if err != nil {
 		return nil, err
 	}
 
+	// Comparing large documents is expensive, so wait for the organization's share of the CPU.
 	state.Admit(r, at.org.ID)
 	before, err := inventory.Content(r, at.host.ID, out.From.Command, out.From.Version)
 	if err != nil {
@@ -292,6 +301,7 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 
+	// This may read thousands of documents, so wait for the organization's share of the CPU.
 	state.Admit(r, at.org.ID)
 	command := c.query.Get("command")
 	var items []spec.Document
@@ -345,6 +355,7 @@ func documentListItem(
 		return item, true, nil
 	}
 
+	// A plugin's output may contain secrets, so showing its value must be audited.
 	noteOutputShown(c, row.Command)
 	if item.Value, err = valueAt(r, h, item, valuePath); err != nil {
 		return item, false, fmt.Errorf("read document %s: %w", row.Key(), err)
@@ -387,6 +398,8 @@ func packagesOf(c *call, r state.Reader, hostID, pattern string) (found []patch.
 func listPackages(c *call, r state.Reader, at scope) (any, error) {
 	pattern := cmp.Or(c.query.Get("name"), "*")
 	olderThan := c.query.Get("older_than")
+
+	// Matching against an empty string only validates the pattern.
 	if _, err := path.Match(pattern, ""); err != nil || len(pattern) > 200 {
 		return nil, model.Errorf(model.Invalid, "name: specify the name of a package, or a pattern like libssl*")
 	}
@@ -396,6 +409,7 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 
+	// This may read the packages of thousands of hosts, so wait for the organization's share of the CPU.
 	state.Admit(r, at.org.ID)
 	var items []spec.InstalledPackage
 	for _, h := range selected.Hosts {
@@ -404,24 +418,28 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 			continue
 		}
 
-		first, dates := inventory.DatesOfPackages(r, h.Row.ID)
+		// A package without dates of its own uses the time of the host's first report.
+		firstReport, dates := inventory.DatesOfPackages(r, h.Row.ID)
+
+		// The rules for comparing versions depend on the operating system's family.
 		family, _ := inventory.Fact(r, h.Row.ID, "osFamily")
-		for _, p := range matching {
-			if olderThan == "" || version.Installed(family, p.Installed, olderThan) < 0 {
+		for _, pkg := range matching {
+			if olderThan == "" || version.Installed(family, pkg.Installed, olderThan) < 0 {
 				items = append(items, spec.InstalledPackage{
 					HostName:    nameOfHost(r, h.Row),
-					Package:     p.Name,
-					Version:     p.Installed,
-					Offered:     p.Offered,
-					Security:    p.Security,
-					Held:        p.Held,
-					Since:       cmp.Or(dates[p.Name].Changed, first),
-					Installed:   cmp.Or(dates[p.Name].Installed, first),
-					FirstReport: first,
+					Package:     pkg.Name,
+					Version:     pkg.Installed,
+					Offered:     pkg.Offered,
+					Security:    pkg.Security,
+					Held:        pkg.Held,
+					Since:       cmp.Or(dates[pkg.Name].Changed, firstReport),
+					Installed:   cmp.Or(dates[pkg.Name].Installed, firstReport),
+					FirstReport: firstReport,
 				})
 			}
 		}
 
+		// The 0 is the size of document values, which this list does not have.
 		if err := checkListSize(c, len(items), 0); err != nil {
 			return nil, err
 		}

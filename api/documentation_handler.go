@@ -41,6 +41,8 @@ func documentationEndpoints() map[string]endpoint {
 					return nil, err
 				}
 
+				// Unlike other responses, this one may be cached and revalidated. It does not depend on the cluster's state, so its
+				// ETag uses the epoch 0.
 				c.header.Set("Cache-Control", "no-cache")
 				response := reply{status: http.StatusOK, kind: kindJSON, body: doc}
 				response.tag = tagOf(0, response)

@@ -38,6 +38,8 @@ func driftEndpoints() map[string]endpoint {
 // fileDiff reads an application's file from the host's machine and compares it with the desired content, using
 // plan.FileVersions.Diff. A file that is missing on the machine is not an error. Any file may contain secrets, so the
 // caller must be allowed to see the machine's secrets, and the read is audited before the diff is returned.
+//
+// Dry runs set repair, to show what restoring the desired content would do to the machine's file.
 func fileDiff(c *call, r state.Reader, at scope, app, file string, repair bool) (spec.FileDiff, error) {
 	var out spec.FileDiff
 	if c.srv.cfg.Agents == nil {
@@ -48,7 +50,8 @@ func fileDiff(c *call, r state.Reader, at scope, app, file string, repair bool) 
 		return out, err
 	}
 
-	if err := c.holdContent(); err != nil {
+	// Limit how many large files the organization holds in memory at the same time.
+	if err := c.reserveTransfer(); err != nil {
 		return out, err
 	}
 
@@ -58,7 +61,7 @@ func fileDiff(c *call, r state.Reader, at scope, app, file string, repair bool) 
 	}
 
 	out.Path = versions.Path
-	found, err := readMachineFile(c, at, out.Path)
+	actual, err := readMachineFile(c, at, out.Path)
 	missing := model.CodeOf(err) == model.NotFound
 	if err != nil && !missing {
 		return out, err
@@ -68,8 +71,9 @@ func fileDiff(c *call, r state.Reader, at scope, app, file string, repair bool) 
 		return out, err
 	}
 
+	// Computing a diff is expensive, so wait for the organization's share of the CPU.
 	state.Admit(r, at.org.ID)
-	out.Diff, out.Lines, out.Note = versions.Diff(found, missing, repair)
+	out.Diff, out.Lines, out.Note = versions.Diff(actual, missing, repair)
 	return out, nil
 }
 

@@ -68,6 +68,7 @@ func authorizeDryRun(c *call) (*state.View, error) {
 // runDryRun responds with the plan of a request: the objects and hosts that it would change. It runs the endpoint in a
 // transaction that is never committed. view is the result of authorizeDryRun.
 func runDryRun(c *call, view *state.View) (reply, error) {
+	// An endpoint without a transaction cannot be tried safely, so it is not run at all.
 	if !c.endpoint.isWrite() {
 		return encode(http.StatusOK, model.Plan{
 			DryRun:  true,
@@ -81,17 +82,21 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 		return reply{}, err
 	}
 
+	// tryWrite takes the organization's share of the CPU, which must be released.
 	defer c.endComputation()
 
 	var plan model.Plan
 	var at scope
 	err := tryWrite(c, view, func(tx *state.Tx, txScope scope) error {
 		at = txScope
+
+		// The client can send this id with the real request, which then fails if it would do anything else.
 		id, err := dryRunPlanID(c, tx, at)
 		if err != nil {
 			return err
 		}
 
+		// A request outside of an organization shows no hosts.
 		mayRead := func(*model.HostRow) bool { return false }
 		if at.org != nil {
 			mayRead = at.mayRead
@@ -146,6 +151,7 @@ func tryWrite(c *call, view *state.View, then func(tx *state.Tx, at scope) error
 			return err
 		}
 
+		// A large deletion or an action on a selection is carried out in several commits, so its size is not an error.
 		if err := tx.CheckSize(); err != nil && c.endpoint.markDeleted == nil && c.selection.Selected == nil {
 			return err
 		}

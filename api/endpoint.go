@@ -196,7 +196,7 @@ func acting(need auth.Action, secrets secrecy, f writeFunc) endpoint {
 // endpoints returns all endpoints by route name.
 func endpoints() map[string]endpoint {
 	all := map[string]endpoint{}
-	for _, some := range []map[string]endpoint{
+	for _, group := range []map[string]endpoint{
 		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(),
 		keyEndpoints(), settingEndpoints(), environmentEndpoints(),
 		fleetEndpoints(),
@@ -215,7 +215,7 @@ func endpoints() map[string]endpoint {
 		orchestrationEndpoints(), orchestrationHandlerEndpoints(),
 		definitionEndpoints(), webhookEndpoints(), transferEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
 	} {
-		maps.Copy(all, some)
+		maps.Copy(all, group)
 	}
 
 	warnOfUnappliedTypes(all)
@@ -225,6 +225,7 @@ func endpoints() map[string]endpoint {
 		all[t.Route+".rename"] = all[t.Route+".update"]
 	}
 
+	// Mark the endpoints that "muster apply" may combine into one transaction.
 	allowInSites(all)
 	return all
 }

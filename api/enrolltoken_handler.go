@@ -39,21 +39,21 @@ func enrollEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"enrolltokens.list": reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			docs := []spec.EnrollToken{}
-			for _, t := range state.List[model.EnrollToken](r, model.EnrollTokensOf(at.env.ID)) {
-				docs = append(docs, enrollToken(r, at, t))
+			for _, token := range state.List[model.EnrollToken](r, model.EnrollTokensOf(at.env.ID)) {
+				docs = append(docs, enrollToken(r, at, token))
 			}
 
 			return list(docs), nil
 		}),
 		"enrolltokens.create": create,
 		"enrolltokens.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			t, ok := state.Get[model.EnrollToken](tx, c.params["id"])
-			if !ok || t.EnvID != at.env.ID {
+			token, ok := state.Get[model.EnrollToken](tx, c.params["id"])
+			if !ok || token.EnvID != at.env.ID {
 				return nil, model.Errorf(model.NotFound, "there is no enrollment token %q in environment %q",
 					c.params["id"], at.env.Name)
 			}
 
-			state.Delete[model.EnrollToken](tx, t.ID)
+			state.Delete[model.EnrollToken](tx, token.ID)
 			return nil, nil
 		}),
 	}
@@ -62,6 +62,8 @@ func enrollEndpoints() map[string]endpoint {
 // createEnrollToken creates an enrollment token and returns it with its secret, which is shown only this once. By
 // default it enrolls one machine within 24 hours. The token's labels must not put new hosts into roles with secrets
 // that the caller may not see.
+//
+// An agent presents the token to join the environment as a host.
 func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if c.srv.cfg.EnrollToken == nil {
 		return nil, notImplemented(c.route)
@@ -100,6 +102,7 @@ func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
+	// There is no guard if the caller may see all secrets. An error discards the transaction, and the token with it.
 	if guard := at.roleGuard(tx.Untracked()); guard != nil {
 		if err := guard.CheckToken(row); err != nil {
 			return nil, err
@@ -122,26 +125,26 @@ func newEnrollToken(c *call, r state.Reader, at scope, row *model.EnrollToken, t
 
 // enrollToken returns the document of an enrollment token, without its secret. It uses placeholders for a host or an
 // application that no longer exists.
-func enrollToken(r state.Reader, at scope, t *model.EnrollToken) spec.EnrollToken {
+func enrollToken(r state.Reader, at scope, token *model.EnrollToken) spec.EnrollToken {
 	doc := spec.EnrollToken{
-		ID:           t.ID,
+		ID:           token.ID,
 		Organization: at.org.Name,
 		Environment:  at.env.Name,
-		Uses:         t.Uses,
-		Used:         t.Used,
-		Expires:      model.FormatTime(t.Expires),
-		Labels:       t.Labels,
-		TakeOver:     t.TakeOver,
+		Uses:         token.Uses,
+		Used:         token.Used,
+		Expires:      model.FormatTime(token.Expires),
+		Labels:       token.Labels,
+		TakeOver:     token.TakeOver,
 	}
 
-	if t.HostID != "" {
+	if token.HostID != "" {
 		doc.Host = "(deleted or moved)"
-		if h, ok := state.Get[model.HostRow](r, t.HostID); ok && h.EnvID() == at.env.ID {
+		if h, ok := state.Get[model.HostRow](r, token.HostID); ok && h.EnvID() == at.env.ID {
 			doc.Host = h.Name
 		}
 	}
 
-	for _, id := range t.AppIDs {
+	for _, id := range token.AppIDs {
 		doc.Applications = append(doc.Applications, cmp.Or(lookup.ApplicationName(r, id), "(deleted)"))
 	}
 

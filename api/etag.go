@@ -53,13 +53,13 @@ func clientHasResponse(c *call, response reply) bool {
 // ETags are digests of responses, so the current one is computed by running a GET of the same path. That GET reads
 // through the transaction, so the condition still holds at the commit.
 func checkConditions(c *call, tx *state.Tx) error {
-	wanted := tags(c.req.Header, "If-Match")
-	unwanted := tags(c.req.Header, "If-None-Match")
+	ifMatch := tags(c.req.Header, "If-Match")
+	ifNoneMatch := tags(c.req.Header, "If-None-Match")
 	if c.isRead() { // for a GET that changes something, If-None-Match refers to its own response
-		unwanted = nil
+		ifNoneMatch = nil
 	}
 
-	if len(wanted)+len(unwanted) == 0 {
+	if len(ifMatch)+len(ifNoneMatch) == 0 {
 		return nil
 	}
 
@@ -69,6 +69,7 @@ func checkConditions(c *call, tx *state.Tx) error {
 			"this path cannot be read, so there is no version to compare with: leave out If-Match and If-None-Match")
 	}
 
+	// The ETag depends on the query with which the client read the object, so try each possible one.
 	for _, query := range taggedQueries(route) {
 		get := *c
 		get.route = route
@@ -79,22 +80,23 @@ func checkConditions(c *call, tx *state.Tx) error {
 
 		current, err := currentTag(&get, tx)
 		switch {
-		case len(wanted) == 0 && isMissing(err):
+		// If-None-Match is satisfied by an object that does not exist.
+		case len(ifMatch) == 0 && isMissing(err):
 			return nil
 		case err != nil:
 			return err
-		case matchesWeakly(unwanted, current):
+		case matchesWeakly(ifNoneMatch, current):
 			return model.Errorf(model.Changed, "If-None-Match: it exists already: leave the header out to change or delete it")
-		case slices.Contains(wanted, "*") || slices.Contains(wanted, current):
+		case slices.Contains(ifMatch, "*") || slices.Contains(ifMatch, current):
 			return nil
 		}
 	}
 
-	if len(wanted) == 0 {
+	if len(ifMatch) == 0 {
 		return nil
 	}
 
-	return errVersionChanged(wanted, tx.Epoch())
+	return errVersionChanged(ifMatch, tx.Epoch())
 }
 
 // taggedQueries returns the queries with which a client may have read an object: with or without masked secrets, and

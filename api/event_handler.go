@@ -23,7 +23,7 @@ import (
 const (
 	defaultEvents = 100
 	maxEvents     = 1000
-	streamIdle    = 15 * time.Second // between comments that keep the connection open
+	streamIdle    = 15 * time.Second // time between messages that keep an idle connection open
 )
 
 // allEvents is the value of eventCursor.seen for a cursor that is past all events of its commit.
@@ -75,7 +75,7 @@ type eventReader struct {
 	cursor eventCursor
 	limit  int
 	start  time.Time
-	first  time.Time // of the first view, which is not kept: it would keep deleted rows
+	first  time.Time // time of the first view; keeping the view itself would hold deleted rows in memory
 }
 
 // now returns this node's current state, with the leader's time estimated from this node's clock.
@@ -85,6 +85,9 @@ func (f *eventReader) now() *state.View {
 
 // listEvents responds with the events after a cursor: as a stream of server-sent events if the client accepts one, and
 // otherwise as a list.
+//
+// An event says that an object was created, changed or deleted. The query parameter "after" has the cursor. listEvents
+// returns an Unavailable error if this node does not catch up with the cursor in time.
 func listEvents(c *call, view *state.View, _ scope) (any, error) {
 	reader := &eventReader{c: c, limit: defaultEvents, start: time.Now(), first: view.Now()}
 
@@ -147,6 +150,8 @@ func (f *eventReader) cursorGone(view *state.View, why string) error {
 // read returns the next events that the caller may see, and advances the cursor. It checks credentials and permissions
 // in the same view, and adds everything that it read to ws, so that a stream wakes up both for new events and for lost
 // access. It returns Gone if the cursor is from another epoch or its events have been deleted.
+//
+// The epoch changes when the cluster is restored, which makes earlier positions meaningless.
 func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, error) {
 	watched := view.Watched(ws)
 	if err := f.c.caller.checkStillValid(watched); err != nil {
@@ -169,6 +174,7 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 				f.cursor.epoch, view.Epoch()))
 	}
 
+	// Without an organization in the path, match stays nil and a cluster administrator receives all events.
 	var match func(*state.Event) bool
 	if at.org != nil {
 		match = func(e *state.Event) bool { return e.Org == at.org.ID }
@@ -185,8 +191,9 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 		skip = int(f.cursor.seen)
 	}
 
-	most := f.limit + min(skip, maxEvents*16)
-	found, _, err := state.Events(view, after, most, match)
+	// Read extra events to make up for the skipped ones. skip comes from the client, so it is capped.
+	maxRead := f.limit + min(skip, maxEvents*16)
+	events, _, err := state.Events(view, after, maxRead, match)
 	if model.CodeOf(err) == model.Gone {
 		return nil, f.cursorGone(view, "events after "+f.cursor.String()+" are no longer kept")
 	}
@@ -195,29 +202,31 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 		return nil, err
 	}
 
-	return f.number(view, found, uint64(skip), len(found) < most), nil
+	return f.number(view, events, uint64(skip), len(events) < maxRead), nil
 }
 
 // number converts events for the response, assigns their cursors, and advances the reader's cursor. It drops the first
-// skip events of the cursor's commit, which the client has seen. all reports that found has every remaining event, so
+// skip events of the cursor's commit, which the client has seen. isComplete reports that there are no more events, so
 // the cursor can move to the end of the view.
-func (f *eventReader) number(view *state.View, found []state.Event, skip uint64, all bool) []spec.Event {
+func (f *eventReader) number(view *state.View, events []state.Event, skip uint64, isComplete bool) []spec.Event {
 	docs := []spec.Event{}
-	here := eventCursor{epoch: f.cursor.epoch}
-	for i := range found {
-		e := &found[i]
-		if e.Version.Index != here.index {
-			here.index = e.Version.Index
-			here.seen = 0
+	position := eventCursor{epoch: f.cursor.epoch}
+	for i := range events {
+		e := &events[i]
+
+		// An index identifies a commit, and the events of each commit are numbered from 1.
+		if e.Version.Index != position.index {
+			position.index = e.Version.Index
+			position.seen = 0
 		}
 
-		here.seen++
-		if here.index == f.cursor.index && here.seen <= skip {
+		position.seen++
+		if position.index == f.cursor.index && position.seen <= skip {
 			continue
 		}
 
 		docs = append(docs, spec.Event{
-			Cursor:       here.String(),
+			Cursor:       position.String(),
 			Time:         model.FormatTime(e.Time),
 			Organization: orgName(view, e.Org),
 			Kind:         e.Kind,
@@ -230,10 +239,10 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 	}
 
 	switch {
-	case all:
+	case isComplete:
 		f.cursor = eventCursor{f.cursor.epoch, max(view.Index(), f.cursor.index), allEvents}
-	case here.index > 0:
-		f.cursor = here
+	case position.index > 0:
+		f.cursor = position
 	}
 
 	return docs
@@ -316,7 +325,9 @@ func (f *eventReader) stream(view *state.View) (any, error) {
 	c := f.c
 	f.limit = maxEvents
 	ws := state.NewWatchSet()
-	docs, err := f.read(view, ws) // an error can still be answered with its status
+
+	// Read once before sending the headers, so that an error can still have its own HTTP status.
+	docs, err := f.read(view, ws)
 	if err != nil {
 		return nil, err
 	}
@@ -343,13 +354,15 @@ func (f *eventReader) stream(view *state.View) (any, error) {
 
 		ws = state.NewWatchSet()
 		if docs, err = f.read(f.now(), ws); err != nil {
-			data, _ := json.Marshal(problem(err, c.id)) // strings and numbers
+			// A problem has only strings and numbers, so encoding it cannot fail.
+			data, _ := json.Marshal(problem(err, c.id))
 			_, _ = fmt.Fprintf(c.writer, "event: error\ndata: %s\n\n", data)
 			_ = http.NewResponseController(c.writer).Flush() // the client may be gone
 			break
 		}
 	}
 
+	// The response is already written, so the middleware must not send another.
 	return reply{sent: true}, nil
 }
 

@@ -60,8 +60,8 @@ func limitReached(limit string, e *model.Error) error {
 // heldShares is the part of the shares that a request currently holds.
 type heldShares struct {
 	turns   []func() // end the turns that last until the response is sent
-	rated   bool     // counted in the rate of its account
-	content bool     // one of them is for a large content
+	rated   bool     // the request has been counted in its account's rate limit
+	content bool     // one of the turns is for holding a large file in memory
 
 	mu        sync.Mutex // goroutines of a handler may end the computation
 	computing func()     // ends the turn of an expensive computation
@@ -161,15 +161,15 @@ func chargeAccount(c *call) error {
 
 // Sizes of bodies and responses in bytes.
 const (
-	smallContent  = 64 << 10 // up to which the bound on requests suffices
-	largeResponse = 1 << 20  // above which a response needs a turn
+	smallContent  = 64 << 10 // up to this size, the limit on concurrent requests is enough
+	largeResponse = 1 << 20  // above this size, a response counts as a large transfer
 )
 
 // party returns the name under which the request competes for turns: its organization, or else its caller, or else its
 // network.
 func (c *call) party() string {
-	if c.charged != "" {
-		return c.charged
+	if c.chargedOrgID != "" {
+		return c.chargedOrgID
 	}
 
 	return c.sender()
@@ -205,8 +205,9 @@ func delayError(c *call) {
 	}
 }
 
-// holdContent waits for the request's turn to hold a large file in memory. The turn lasts until the response is sent.
-func (c *call) holdContent() error {
+// reserveTransfer waits for the request's turn to hold a large file in memory. The turn lasts until the response is
+// sent.
+func (c *call) reserveTransfer() error {
 	if c.content {
 		return nil
 	}
@@ -216,11 +217,13 @@ func (c *call) holdContent() error {
 	return err
 }
 
-// holdBytes counts n bytes of memory against the request's party until the response is sent. It fails instead of
+// reserveMemory counts n bytes of memory against the request's party until the response is sent. It fails instead of
 // waiting, because the memory is already in use.
-func (c *call) holdBytes(n int) error {
+func (c *call) reserveMemory(n int) error {
 	path := []string{c.party()}
-	if c.charged == "" { // addresses are plentiful, so all that is outside of organizations has the share of one
+
+	// An attacker can use many addresses, so all requests outside of organizations share one allowance.
+	if c.chargedOrgID == "" {
 		path = []string{"", c.party()}
 	}
 
@@ -240,9 +243,9 @@ func holdResponse(c *call, size int) error {
 		return nil
 	}
 
-	err := c.holdBytes(size)
+	err := c.reserveMemory(size)
 	if err == nil && size > largeResponse {
-		err = c.holdContent()
+		err = c.reserveTransfer()
 	}
 
 	if c.committed {

@@ -64,14 +64,16 @@ func nextCursor(c *call, r state.Reader, position string) string {
 	return encodeListCursor(c, r.Epoch(), position)
 }
 
-// listFleet returns one page of summaries of the hosts that match the selector q, across all environments. The facets,
-// and the groups that the query parameter group asks for, count the whole selection and not only the page.
+// listFleet returns one page of summaries of the hosts that match the selector in the query parameter q, across all
+// environments. The response also has facets, which count the hosts by properties such as status, and the groups that
+// the query parameter "group" asks for. Both count the whole selection and not only the page.
 func listFleet(c *call, r state.Reader, at scope) (any, error) {
 	req, err := parsePageRequest(c, r, defaultPage)
 	if err != nil {
 		return nil, err
 	}
 
+	// fleetAccess restricts the selection to the hosts that the caller may read.
 	selection, err := c.fleet(r, at).Select(c.query.Get("q"), c.fleetAccess(r, at))
 	if err != nil {
 		return nil, err

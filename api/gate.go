@@ -78,16 +78,17 @@ func isOneLine(text string, most int) bool {
 // approval or must wait for a maintenance window. Gates judge the rows that were written, so this is the last step of
 // every transaction.
 //
-// If the change must wait, for a gate or because the query has the parameter at, checkGates returns a *heldError. Other
-// errors are Forbidden, Invalid, and Conflict for a stored request that would now do something else. A dry run is never
-// held, but collects notes for its plan.
+// If the change must wait, for a gate or because the query parameter "at" schedules it, checkGates returns a
+// *heldError. Other errors are Forbidden, Invalid, and Conflict for a stored request that would now do something else.
+// A dry run is never held, but collects notes for its plan.
 func checkGates(c *call, tx *state.Tx, at scope) error {
 	// The changes within a site are judged together, by the request that applies it.
 	if at.org == nil || c.partOfSite {
 		return nil
 	}
 
-	// The path of a stored request has a name, which may belong to another organization by now.
+	// stored is set if this call replays a request that had to wait. Its path has the organization's name, which may
+	// belong to another organization by now.
 	stored := c.gates.stored
 	if stored != nil && stored.OrgID != at.org.ID {
 		return gate.ErrOutdated()
@@ -95,7 +96,7 @@ func checkGates(c *call, tx *state.Tx, at scope) error {
 
 	req := gate.Request{
 		OrgID:     at.org.ID,
-		Actor:     c.caller.jobActor(),
+		Actor:     c.caller.asActor(),
 		Approved:  stored != nil && stored.Approver != "",
 		Emergency: c.query.Get(spec.ParamEmergency),
 	}
@@ -106,8 +107,11 @@ func checkGates(c *call, tx *state.Tx, at scope) error {
 	}
 
 	c.gates.notes = slices.Concat(verdict.Reasons, verdict.Notes)
+
+	// The transaction may be repeated, so discard the text from an earlier run.
 	c.gates.audited = ""
 	switch {
+	// An approver is previewing the stored request.
 	case tx.IsDryRun() && stored != nil:
 		return reviewWrite(c, tx)
 	case tx.IsDryRun():
@@ -123,11 +127,15 @@ func checkGates(c *call, tx *state.Tx, at scope) error {
 	}
 
 	noteClearance(c, req, verdict)
+
+	// Record in the transaction's rollouts that they have passed the gates, and report an emergency.
 	return gate.Clear(tx, req, verdict, describeWrite(c, at))
 }
 
-// examineGates returns the gates' verdict on a transaction, with only the explanations that the caller may see. runAt
-// is the time in the query parameter at, or zero.
+// examineGates asks whether the gates of the affected environments (required approvals and maintenance windows) let a
+// transaction commit now. The verdict has only the explanations that the caller may see. runAt is the time for which
+// the query parameter "at" schedules the change, or zero. It returns a Forbidden error if the caller edits or bypasses
+// gates without permission.
 func examineGates(
 	c *call, tx *state.Tx, at scope, req gate.Request,
 ) (verdict gate.Verdict, runAt time.Time, err error) {
@@ -139,7 +147,7 @@ func examineGates(
 		return verdict, runAt, err
 	}
 
-	// The explanations name environments.
+	// The explanations name environments, which may be hidden from the caller.
 	if !at.mayInAll(verdict.Gated, auth.SeeName) {
 		verdict.Notes = nil
 		if verdict.Holds() {
@@ -209,7 +217,8 @@ func describeWrite(c *call, at scope) string {
 	switch {
 	case c.gates.continued != nil:
 		return describeRest(c.gates.continued)
-	case c.rollout == nil && c.selection.Description != "": // the summary names a run, which gets another id later
+	// Avoid c.summary here. It names a run, which will have another id when a stored request is replayed.
+	case c.rollout == nil && c.selection.Description != "":
 		return c.selection.Description
 	case c.rollout != nil && c.params["rollout"] != "" && c.rollout.ID == c.params["rollout"]:
 		return auditVerb(c) + " rollout " + c.rollout.ID + ": " + c.rollout.Title
@@ -236,10 +245,10 @@ func describeRest(run *model.PipelineRunRow) string {
 	return "Continue run " + run.ID + " of pipeline " + run.Name + " with " + strings.Join(steps, ", ")
 }
 
-// newHeldError returns the *heldError for a change that must wait. The error has a row with the request as it will be
-// replayed later, and a digest of its effects, so that an approval only covers exactly this change. later is the time
-// for which the change is scheduled, or zero.
-func newHeldError(c *call, tx *state.Tx, at scope, v gate.Verdict, later time.Time) error {
+// newHeldError returns the *heldError for a change that must wait for an approval, a maintenance window or a scheduled
+// time. The error has a row with the request as it will be replayed later, and a digest of its effects, so that an
+// approval covers exactly this change. runAt is the scheduled time, or zero.
+func newHeldError(c *call, tx *state.Tx, at scope, verdict gate.Verdict, runAt time.Time) error {
 	// These parameters apply only to this request, and the plan id is stored in a field of its own.
 	query := maps.Clone(c.query)
 	for _, name := range []string{spec.ParamAt, spec.ParamPlan, "wait"} {
@@ -248,9 +257,9 @@ func newHeldError(c *call, tx *state.Tx, at scope, v gate.Verdict, later time.Ti
 
 	row := model.StoredRequestRow{
 		OrgID:       at.org.ID,
-		Actor:       c.caller.jobActor(),
+		Actor:       c.caller.asActor(),
 		Description: describeWrite(c, at),
-		At:          later,
+		At:          runAt,
 	}
 
 	row.Write = model.StoredWrite{
@@ -261,11 +270,12 @@ func newHeldError(c *call, tx *state.Tx, at scope, v gate.Verdict, later time.Ti
 		Plan:    c.query.Get(spec.ParamPlan),
 	}
 
+	// The request's environment and host determine who may see and approve it.
 	if at.env != nil {
 		row.EnvID = at.env.ID
-	} else if c.rollout != nil && c.rollout.Action != nil && len(v.Gated) > 0 {
+	} else if c.rollout != nil && c.rollout.Action != nil && len(verdict.Gated) > 0 {
 		// An action on a selection needs no permission at the organization, so the request belongs to a gated environment.
-		row.EnvID = v.Gated[0]
+		row.EnvID = verdict.Gated[0]
 	}
 
 	if at.host != nil {
@@ -277,20 +287,21 @@ func newHeldError(c *call, tx *state.Tx, at scope, v gate.Verdict, later time.Ti
 		return err
 	}
 
+	// A client that has not agreed to storing the request receives this error.
 	refusal := model.Errorf(model.Conflict,
 		"nothing was done: %s. Make this write with muster or the web interface, which store it until it may run, "+
-			"or send the header Prefer: %s", strings.Join(v.Reasons, "; "), spec.PreferAsync)
-	return &heldError{refusal, v, row, at}
+			"or send the header Prefer: %s", strings.Join(verdict.Reasons, "; "), spec.PreferAsync)
+	return &heldError{refusal, verdict, row, at}
 }
 
 // storeHeldWrite stores a change that must wait, and responds with status 202 and the stored request. It does so only
 // if the client sent "Prefer: respond-async". Other clients would mistake 202 for success, so they receive the Conflict
 // in held. A stored request that is held again is not stored a second time.
 func storeHeldWrite(c *call, held *heldError, key *idempotencyKey) (response reply, err error) {
-	wanted := slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
+	acceptsAsync := slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
 		return strings.Contains(v, spec.PreferAsync)
 	})
-	if !wanted || c.gates.stored != nil {
+	if !acceptsAsync || c.gates.stored != nil {
 		return reply{}, held
 	}
 
@@ -298,8 +309,10 @@ func storeHeldWrite(c *call, held *heldError, key *idempotencyKey) (response rep
 	index, err := c.srv.cfg.Store.UpdateIndex(c.req.Context(), func(tx *state.Tx) (err error) {
 		tx.SetActor(c.caller.name)
 		epoch = tx.Epoch()
-		var done bool
-		if response, done, err = replayResponse(c, tx, key); done || err != nil {
+
+		// A retry with the same idempotency key receives the first response, instead of storing a second request.
+		var replayed bool
+		if response, replayed, err = replayResponse(c, tx, key); replayed || err != nil {
 			return err
 		}
 
@@ -322,8 +335,10 @@ func storeHeldWrite(c *call, held *heldError, key *idempotencyKey) (response rep
 	return response, nil
 }
 
-// storeHeldWriteOnce is one run of storeHeldWrite's transaction. Unless the client specified a plan id, it computes
-// one, so that the request later runs only if its plan is unchanged.
+// storeHeldWriteOnce stores a request that must wait for an approval or a later time, with its audit record, and
+// returns the response with status 202. It is the body of storeHeldWrite's transaction. Unless the client specified a
+// plan id, which is a digest of a dry run, it computes one, so that the request later runs only if it still has the
+// same effect.
 func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 	row := held.row
 	if row.Write.Plan == "" {
@@ -344,9 +359,13 @@ func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 		return reply{}, err
 	}
 
+	// These fields are left from the aborted attempt to make the change, and must not describe this response or its audit
+	// record.
 	c.rollout = nil
 	c.showsSecret = false
 	c.summary = "stored request " + stored.ID + ", which has not run yet: " + stored.Description
+
+	// Untracked reads cause no conflicts, which is right for reads that only build the response.
 	response, err := encode(http.StatusAccepted, describeRequest(c, tx.Untracked(), held.at, stored))
 	if err != nil {
 		return reply{}, err
@@ -364,7 +383,7 @@ func declareNewPlan(c *call, tx *state.Tx, ro *model.RolloutRow) error {
 		return nil
 	}
 
-	err := c.world().CheckPlan(c.req.Context(), tx.Before(), ro)
+	err := c.rolloutServices().CheckPlan(c.req.Context(), tx.Before(), ro)
 	differ, ok := errors.AsType[*orchestrate.InUseError](err)
 	if !ok {
 		return err
@@ -398,7 +417,7 @@ func requestSessions(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	until, err := gate.OpenSessions(tx, at.host, c.caller.jobActor())
+	until, err := gate.OpenSessions(tx, at.host, c.caller.asActor())
 	c.summary = "Allow sessions for an hour"
 	return spec.SessionGrant{Until: model.FormatTime(until)}, err
 }

@@ -11,7 +11,7 @@ import (
 // groupEndpoints returns the endpoints for the permission groups of an organization, an environment and a host. All
 // three levels use the same handlers, which find the level in the scope.
 func groupEndpoints() map[string]endpoint {
-	listed := reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
+	listGroups := reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 		return list(account.Groups(r, at.owner)), nil
 	})
 	show := reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
@@ -27,7 +27,7 @@ func groupEndpoints() map[string]endpoint {
 	})
 	all := map[string]endpoint{}
 	for _, level := range []string{"", "environment.", "host."} {
-		all[level+"groups.list"] = listed
+		all[level+"groups.list"] = listGroups
 		all[level+"groups.show"] = show
 		all[level+"groups.update"] = update
 		all[level+"groups.tree.show"] = tree
@@ -37,7 +37,7 @@ func groupEndpoints() map[string]endpoint {
 }
 
 // keyEndpoints returns the endpoints for an organization's API keys. Whoever creates or resets a key sees its secret,
-// so gates treat the key as that person.
+// and is recorded as its holder. Otherwise a person could use a key to approve their own requests.
 func keyEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"applicationkeys.list": reading(auth.Read, holdsSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
@@ -50,7 +50,7 @@ func keyEndpoints() map[string]endpoint {
 					return nil, err
 				}
 
-				return key, gate.RecordKeyHolder(tx, c.caller.jobActor())
+				return key, gate.RecordKeyHolder(tx, c.caller.asActor())
 			})),
 		"applicationkeys.show": reading(auth.Read, holdsSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return account.GetApplicationKey(r, at.org.ID, c.params["key"])
@@ -64,7 +64,7 @@ func keyEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
-			return key, gate.RecordKeyHolder(tx, c.caller.jobActor())
+			return key, gate.RecordKeyHolder(tx, c.caller.asActor())
 		}),
 		"applicationkeys.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, account.DeleteApplicationKey(tx, at.org.ID, c.params["key"])

@@ -11,10 +11,12 @@ import (
 )
 
 // hostEndpoints returns the endpoints for the hosts of an environment. In addition to the generic ones, the list
-// accepts a selector in q, and a host can be cloned.
+// accepts a selector in the query parameter q, and a host can be cloned.
 func hostEndpoints() map[string]endpoint {
 	doc := func(c *call, r state.Reader, at scope, row *model.HostRow) model.Host {
-		host := document.Host(r, row, c.show(at.grants.role(row.EnvID(), row.ID)))
+		host := document.Host(r, row, c.showOptions(at.grants.role(row.EnvID(), row.ID)))
+
+		// Labels that roles assign are computed, and are not stored in the host's row.
 		host.RuleLabels = ruleLabels(c, r, at, row.ID)
 		return host
 	}
@@ -39,6 +41,7 @@ func hostEndpoints() map[string]endpoint {
 		remove: orchestrate.DeleteHost,
 	}.endpoints()
 
+	// Wrap the generic list handler, which knows no selectors.
 	listAll := all["hosts.list"].read
 	all["hosts.list"] = reading(auth.SeeName, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 		if !c.query.Has("q") {
@@ -52,6 +55,7 @@ func hostEndpoints() map[string]endpoint {
 
 		var docs []model.Host
 		for _, h := range selection.Hosts {
+			// A selector matches hosts in the whole organization.
 			if h.Row.EnvID() == at.env.ID {
 				docs = append(docs, doc(c, r, at, h.Row))
 			}
@@ -60,6 +64,7 @@ func hostEndpoints() map[string]endpoint {
 		return list(docs), nil
 	})
 
+	// A clone includes the host's secret settings, and is created in the host's environment.
 	all["hosts.clone"] = endpoint{
 		need:       auth.ReadSecret,
 		parentNeed: auth.Operate,
@@ -122,7 +127,7 @@ func contextEndpoints() map[string]endpoint {
 		"host.applications.list": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			docs := []model.ApplicationContext{}
 			for _, row := range lookup.Contexts(r, at.org.ID, at.host.ID) {
-				docs = append(docs, document.ApplicationContext(r, row, c.show(at.role)))
+				docs = append(docs, document.ApplicationContext(r, row, c.showOptions(at.role)))
 			}
 
 			return list(docs), nil
@@ -143,6 +148,7 @@ func contextEndpoints() map[string]endpoint {
 }
 
 func installApplication(c *call, tx *state.Tx, at scope, doc model.ApplicationContext) (any, error) {
+	// Only the server may mark an application as installed by a role.
 	doc.ByRole = false
 	if err := addIfMissing(c, tx, at, doc.Application); err != nil {
 		return nil, err
@@ -180,20 +186,23 @@ func showSettingOrigin(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 
-	see := c.sees(r, at)
+	// canSee(owner, secret) reports whether the caller may see an owner's ordinary settings, or its secret ones.
+	canSee := c.sees(r, at)
 	switch source := origin.Source; {
 	case source.Owner.ID == "":
 		// The value is a parameter's default. That may be a template over other settings, so let Explain mask it.
 		installed, _, _ := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"]) // Origin has found it
-		explanation, err := plan.Explain(r, lookup.OwnerOf(installed), origin.Key, see)
+		explanation, err := plan.Explain(r, lookup.OwnerOf(installed), origin.Key, canSee)
 		origin.Value = explanation.Value
 		return origin, err
-	case !see(source.Owner, false):
+	case !canSee(source.Owner, false):
 		origin.Value = nil
 	case !source.Secret:
 		// There is nothing to hide.
-	case see(source.Owner, true):
+	case canSee(source.Owner, true):
+		// The secret is returned unmasked, so the read must be audited.
 		c.showsSecret = true
+	// The whole value is secret, and the caller did not ask for a mask in its place.
 	case origin.Secrecy.Whole() && !c.flag("obfuscate", false):
 		return nil, errForbidden()
 	default:
@@ -208,5 +217,5 @@ func contextResponse(c *call, r state.Reader, at scope, row *model.ContextRow, e
 		return nil, err
 	}
 
-	return document.ApplicationContext(r, row, c.show(at.role)), nil
+	return document.ApplicationContext(r, row, c.showOptions(at.role)), nil
 }

@@ -33,13 +33,15 @@ type idempotencyKey struct {
 	secret   []byte // derived from the key
 	target   string // digest of method, path and query
 	request  string // target, and the digest of the body
-	repeated bool   // a write was done with the key, so the request may only get its response
+	repeated bool   // the key was used before, so the request may only receive the stored response
 	replayed bool
 	rollout  string // id of the write's rollout
 }
 
 // parseIdempotencyKey returns the request's idempotency key, or nil if it has none. It returns Invalid for a malformed
 // key.
+//
+// A client sends such a key so that retrying a change does not make it twice.
 func parseIdempotencyKey(c *call) (*idempotencyKey, error) {
 	values := c.req.Header.Values(spec.HeaderIdempotencyKey)
 	if len(values) == 0 {
@@ -62,6 +64,9 @@ func parseIdempotencyKey(c *call) (*idempotencyKey, error) {
 	}
 
 	row := sha256.Sum256([]byte("request\x00" + sender + "\x00" + key))
+
+	// The first half of the secret encrypts the stored response, and the second half is the key for digests of the
+	// request.
 	secret, err := hkdf.Key(sha256.New, []byte(key), row[:], "muster idempotency 1", 64)
 	if err != nil {
 		return nil, fmt.Errorf("deriving the secret of a request: %w", err)
@@ -118,20 +123,22 @@ func errOtherRequest() error {
 // replayResponse looks for an earlier request with the same idempotency key. If it returns true, the change must not
 // run, and the result is the stored response or an error: the key was used for a different request, the response was
 // not kept, or the caller may no longer see it.
-func replayResponse(c *call, r state.Reader, k *idempotencyKey) (reply, bool, error) {
-	if k == nil {
+func replayResponse(c *call, r state.Reader, key *idempotencyKey) (reply, bool, error) {
+	if key == nil {
 		return reply{}, false, nil
 	}
 
-	k.replayed = false
-	row, ok := orchestrate.Request(r, k.row)
+	// The transaction may be repeated, so discard the result of an earlier run.
+	key.replayed = false
+	row, ok := orchestrate.Request(r, key.row)
 	switch {
-	case !ok && k.repeated:
+	// The request skipped its permission check because the key was known, so it must not run now that the record is gone.
+	case !ok && key.repeated:
 		return reply{}, true, model.Errorf(model.Conflict,
 			"this request was done before, but its response is no longer stored: read the result")
 	case !ok:
 		return reply{}, false, nil
-	case row.Digest != k.request:
+	case row.Digest != key.request:
 		return reply{}, true, errOtherRequest()
 	case row.Large:
 		return reply{}, true, model.Errorf(model.Conflict,
@@ -140,22 +147,23 @@ func replayResponse(c *call, r state.Reader, k *idempotencyKey) (reply, bool, er
 
 	response := reply{status: row.Status}
 	if len(row.Answer) > 0 {
-		if err := checkMayReplay(c, r, k, row); err != nil {
+		if err := checkMayReplay(c, r, key, row); err != nil {
 			return reply{}, true, err
 		}
 
-		plain, err := k.open(row.Answer)
+		plain, err := key.open(row.Answer)
 		if err != nil {
 			return reply{}, true, err
 		}
 
+		// The stored form is the content type, a zero byte, and the body.
 		kind, body, _ := bytes.Cut(plain, []byte{0})
 		response.kind = string(kind)
 		response.body = body
 	}
 
-	k.replayed = true
-	k.rollout = row.Rollout
+	key.replayed = true
+	key.rollout = row.Rollout
 	return response, true, nil
 }
 
@@ -174,8 +182,10 @@ func checkMayReplay(c *call, r state.Reader, k *idempotencyKey, row *model.Reque
 		"this request was done before; your groups have changed since, so its response is not sent again: read the result")
 }
 
-// store stores the encrypted response in the request's transaction, with a digest of the caller's groups for
-// checkMayReplay. If the response is too large or is made after the commit, it records only that the request was done.
+// store saves the encrypted response in the request's transaction, so that a retry with the same idempotency key
+// receives it again. It includes a digest of the caller's groups for checkMayReplay. If the response is too large or is
+// made after the commit, it records only that the request was done. It does nothing if k is nil, which means that the
+// request has no key.
 func (k *idempotencyKey) store(tx *state.Tx, response reply, c *call, at scope) error {
 	if k == nil {
 		return nil
@@ -203,6 +213,7 @@ func (k *idempotencyKey) store(tx *state.Tx, response reply, c *call, at scope) 
 			return err
 		}
 
+		// The plaintext is the content type, a zero byte, and the body. The request's digest is authenticated with it.
 		row.Answer = aead.Seal(nil, nil, append(append([]byte(response.kind), 0), response.body...), []byte(k.request))
 	}
 

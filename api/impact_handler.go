@@ -12,7 +12,7 @@ import (
 // only if the caller may see all of them.
 func settingTree(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.org.ID)
-	show := c.show(at.role)
+	show := c.showOptions(at.role)
 	show.Key = c.query.Get("key")
 	check := func(role auth.Role) {
 		show.NoSecret = show.NoSecret || (role.May(auth.Read) && !role.May(auth.ReadSecret))
@@ -34,28 +34,30 @@ func settingTree(c *call, r state.Reader, at scope) (any, error) {
 // does.
 func settingImpact(c *call, r state.Reader, at scope) (any, error) {
 	// For a caller who may not see secret settings, they do not exist.
-	if _, err := lookup.GetSetting(r, at.owner, c.params["key"], masked(c.show(at.role))); err != nil {
+	if _, err := lookup.GetSetting(r, at.owner, c.params["key"], masked(c.showOptions(at.role))); err != nil {
 		return nil, err
 	}
 
-	impact, err := plan.Impact(r, at.owner, c.params["key"], func(o model.Owner) (lookup.Show, bool) {
+	// The callback says how to show the settings of each affected owner, and whether the caller may read that owner at
+	// all. Empty ids ask for the caller's role at the organization.
+	impact, err := plan.Impact(r, at.owner, c.params["key"], func(owner model.Owner) (lookup.Show, bool) {
 		role := at.grants.role("", "")
-		switch o.Level {
+		switch owner.Level {
 		case model.LevelEnvironment:
-			role = at.grants.role(o.ID, "")
+			role = at.grants.role(owner.ID, "")
 		case model.LevelHost:
-			h, ok := state.Get[model.HostRow](r, o.ID)
+			h, ok := state.Get[model.HostRow](r, owner.ID)
 			if !ok {
 				return lookup.Show{}, false
 			}
 
-			role = at.grants.role(h.EnvID(), o.ID)
+			role = at.grants.role(h.EnvID(), owner.ID)
 		}
 
-		return masked(c.show(role)), role.May(auth.Read)
+		return masked(c.showOptions(role)), role.May(auth.Read)
 	})
 	if err == nil && at.grants.role("", "").May(auth.Read) {
-		impact.OrchestrationHandlerExecutions = c.world().Impact(r, at.owner, c.params["key"], c.caller.jobActor())
+		impact.OrchestrationHandlerExecutions = c.rolloutServices().Impact(r, at.owner, c.params["key"], c.caller.asActor())
 	}
 
 	return impact, err

@@ -107,7 +107,7 @@ func instanceEndpoints() map[string]endpoint {
 		"host.instance.vnc.show": reading(auth.Read, noSecrets, showConsole),
 		"host.instance.create_image": changing(auth.Operate, noSecrets,
 			withBody(func(c *call, tx *state.Tx, at scope, image model.Image) (any, error) {
-				// distributions belong to the organization
+				// A distribution belongs to the organization, so creating one needs permission there and not only on the host.
 				if bool(image.CreateDistribution) && !at.grants.role("", "").May(auth.Design) {
 					return nil, errForbidden()
 				}
@@ -134,17 +134,18 @@ func instanceEndpoints() map[string]endpoint {
 				return !at.machineRole(r, m.ID).May(auth.Read)
 			})), nil
 		}),
+		// checkMayChangeWork adds the check at the machine's host, which the path does not name.
 		"machines.retry": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			if err := checkMayChangeWork(c, tx, at); err != nil {
 				return nil, err
 			}
 
-			w, err := machines.RetryMachine(tx, at.org.ID, c.params["id"])
+			work, err := machines.RetryMachine(tx, at.org.ID, c.params["id"])
 			if err != nil {
 				return nil, err
 			}
 
-			return machines.DescribeMachine(tx, w), nil
+			return machines.DescribeMachine(tx, work), nil
 		}),
 		"machines.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			if err := checkMayChangeWork(c, tx, at); err != nil {
@@ -176,7 +177,7 @@ func (at scope) machineRole(r state.Reader, id string) auth.Role {
 	return at.grants.role("", "")
 }
 
-// checkMayChangeWork refuses callers who may not change the machine's host. Errors: NotFound, Forbidden.
+// checkMayChangeWork refuses callers who may not change the machine's host, with a NotFound or Forbidden error.
 func checkMayChangeWork(c *call, r state.Reader, at scope) error {
 	switch role := at.machineRole(r, c.params["id"]); {
 	case !role.May(auth.Read):

@@ -123,6 +123,7 @@ func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 
+	// Unsafe means that the selector may match hosts that were meant to be excluded.
 	if selection.Unsafe {
 		return nil, model.Errorf(model.Invalid,
 			"q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
@@ -132,7 +133,9 @@ func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
 
 	hostvars := map[string]map[string]any{}
 	inventory := spec.AnsibleInventory{"_meta": {Hostvars: hostvars}}
-	terms := map[string]string{} // of the selectors that the groups stand for
+
+	// terms maps each group's name to the selector term that it stands for, to detect collisions.
+	terms := map[string]string{}
 	for _, h := range selection.Hosts {
 		name := spec.JoinSSHName(h.Summary.Environment, h.Summary.Name)
 		hostvars[name] = ansibleVariables(at.org.Name, &h.Summary)

@@ -35,8 +35,9 @@ func (at scope) hostRole(r state.Reader, hostID string) auth.Role {
 	return at.roleAt(r, model.Owner{OrgID: at.org.ID, Level: model.LevelHost, ID: hostID})
 }
 
-// createRun starts an inventory run on the hosts that match a selector. The caller must be allowed to operate all of
-// them. Hosts without an agent are skipped and counted in the response.
+// createRun starts an inventory run, which asks the hosts that match a selector to run an inventory command now and
+// report its output. The caller must be allowed to operate all of them. Hosts without an agent are skipped and counted
+// in the response. It returns a Conflict error if no host has an agent.
 func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error) {
 	if strings.TrimSpace(req.Q) == "" {
 		return nil, model.Errorf(model.Invalid, "q: select the hosts, for example env:prod, or * for all")
@@ -58,6 +59,7 @@ func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error
 				"select other hosts, or ask an administrator of the organization", h.Row.Name)
 		}
 
+		// The read is untracked, so that concurrent updates of agents do not make the transaction start over.
 		if _, ok := state.Find[model.Agent](tx.Untracked(), model.AgentOfHost(h.Row.ID)); ok {
 			hostIDs = append(hostIDs, h.Row.ID)
 		}
@@ -77,8 +79,9 @@ func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error
 	return out, nil
 }
 
-// describeRun returns a run's document as if the run had only the hosts that the caller may read, so that the counts
-// and the state reveal nothing about hidden hosts.
+// describeRun returns the document of an inventory run, which asks hosts to report a command's output. It describes the
+// run as if it had only the hosts that the caller may read, so that the counts and the state reveal nothing about
+// hidden hosts.
 func describeRun(r state.Reader, at scope, run inventory.Run) spec.Run {
 	out := spec.Run{
 		ID:      run.ID,
@@ -110,6 +113,7 @@ func describeRun(r state.Reader, at scope, run inventory.Run) spec.Run {
 		}
 	}
 
+	// For this caller the run is done, even if hidden hosts have yet to report.
 	if out.Answered == out.Hosts {
 		out.State = model.RunDone
 	}
@@ -170,9 +174,9 @@ func cancelRun(c *call, tx *state.Tx, at scope) (any, error) {
 	return out, inventory.EndRun(tx, run.ID, out.State)
 }
 
-// showRun returns the progress of an inventory run: the results since the position in the query parameter after, and a
-// limited list of the hosts that have not reported yet. Offline hosts come first, because they explain why a run does
-// not finish.
+// showRun returns the progress of an inventory run, which asks hosts to report a command's output. The response has the
+// results since the position in the query parameter "after", and a limited list of the hosts that have not reported
+// yet. Offline hosts come first, because they explain why a run does not finish.
 func showRun(c *call, r state.Reader, at scope) (any, error) {
 	run, err := visibleRun(c, r, at)
 	if err != nil {
@@ -184,6 +188,7 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 		return nil, model.Errorf(model.Invalid, "after: specify the field next of an earlier response")
 	}
 
+	// Results are stored in numbered batches. The client sends Next as "after" in its next request.
 	out := spec.RunProgress{
 		Run:     describeRun(r, at, run),
 		Answers: runResults(c, r, at, run, after),
@@ -194,6 +199,7 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 	var online []spec.WaitingHost
 	for _, id := range run.Waiting() {
 		switch h, ok := state.Get[model.HostRow](r, id); {
+		// Deleted and hidden hosts are omitted.
 		case !ok || !at.grants.role(h.EnvID(), id).May(auth.Read):
 		case !inventory.Online(r, id):
 			out.Waiting = append(out.Waiting, spec.WaitingHost{HostName: nameOfHost(r, h), Offline: true})
@@ -233,6 +239,7 @@ func runResults(c *call, r state.Reader, at scope, run inventory.Run, after int)
 			ExitStatus: reported.ExitStatus,
 		}
 
+		// The output and errors of a plugin may contain the host's secrets.
 		result.Hidden = !canSeeOutput(c, r, at, h, result.Command)
 		result.Error = commandError(c, result.Command, reported.Error, result.Hidden)
 		if result.Error != "" {

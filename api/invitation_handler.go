@@ -30,8 +30,9 @@ func invitationEndpoints() map[string]endpoint {
 		"account.invitations.accept": {
 			secrets: noSecrets,
 			write: withInvitation(func(tx *state.Tx, orgID string, user *model.UserRow) (any, error) {
-				left, err := account.AcceptInvitations(tx, orgID, user)
-				return list(left), err
+				// The response lists the invitations that an administrator of the organization must still confirm.
+				unconfirmed, err := account.AcceptInvitations(tx, orgID, user)
+				return list(unconfirmed), err
 			}),
 		},
 		"account.invitations.decline": {
@@ -43,7 +44,8 @@ func invitationEndpoints() map[string]endpoint {
 	}
 }
 
-// withInvitation calls f with the organization in the path, which has invited the caller. Error: NotFound.
+// withInvitation calls f with the organization in the path, which has invited the caller. Without an invitation, the
+// handler returns a NotFound error.
 func withInvitation(f func(tx *state.Tx, orgID string, user *model.UserRow) (any, error)) writeFunc {
 	return withCaller(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 		orgID, err := account.InvitingOrganization(tx, c.params["organization"], user)
@@ -55,7 +57,7 @@ func withInvitation(f func(tx *state.Tx, orgID string, user *model.UserRow) (any
 			return nil, errSuspended()
 		}
 
-		c.guestOf = orgID
+		c.invitingOrgID = orgID
 		return f(tx, orgID, user)
 	})
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// jobActor returns the caller as it is stored in a job.
-func (c caller) jobActor() model.JobActor {
+// asActor returns the caller as it is stored in a job.
+func (c caller) asActor() model.JobActor {
 	m := model.JobActor{Name: c.name}
 	switch {
 	case c.user != nil:
@@ -49,7 +49,7 @@ func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok 
 	}
 
 	at = scope{org: org, grants: c.grantsOf(r, orgID)}
-	return at, at.grants.any
+	return at, at.grants.hasAccess
 }
 
 // ActorMay reports whether a user or API key currently has a permission on a host. It is for work that outlasts its
@@ -70,9 +70,11 @@ func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
 	}
 }
 
-// compareActors implements jobs.World.Compare. Two actors' roles can differ only at levels where one of them is in a
+// compareActors implements jobs.World.Compare. It compares the permissions of editor, who is changing a job, with the
+// permissions of actor, in whose name the job runs. Their roles can differ only at levels where one of them is in a
 // group, so only those levels are compared. No action needs more than the role User.
 func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
+	// A deleted user or key has an empty scope, which allows nothing.
 	own, _ := scopeOfActor(r, editor, orgID)
 	other, _ := scopeOfActor(r, actor, orgID)
 	covers := func(envID, hostID string) bool {
@@ -97,9 +99,9 @@ func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) j
 	return c
 }
 
-// selectForJob implements jobs.World.Select. It returns the hosts on which a job acts now, with the same checks as
-// runAction but for the job's stored actor. A selector that would need a confirmation is refused, because nobody is
-// there to confirm it.
+// selectForJob implements jobs.World.Select. It returns the hosts on which a scheduled job acts now. It makes the same
+// checks as runAction, with the current permissions of the job's actor: the user or API key in whose name it runs. A
+// selector that may match unintended hosts is refused, because nobody is there to confirm it.
 func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.Selection, err error) {
 	at, ok := scopeOfActor(tx, req.Actor, req.OrgID)
 	if !ok {
@@ -126,6 +128,7 @@ func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.
 		out.Hosts = append(out.Hosts, h.Row)
 	}
 
+	// The canary is the host that is changed first, on its own.
 	if req.Canary != "" {
 		canary, err := at.findHost(view, "canary", req.Canary)
 		if err != nil {
@@ -138,7 +141,7 @@ func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.
 	return out, at.checkMayActOnAll(view, out.Hosts, &req.Action)
 }
 
-func jobWorld(c *call) jobs.World { return JobWorld(c.world(), c.srv.cfg.Fleet) }
+func jobWorld(c *call) jobs.World { return JobWorld(c.rolloutServices(), c.srv.cfg.Fleet) }
 
 func jobEndpoints() map[string]endpoint {
 	all := objects[model.JobRow, model.Job, *model.JobRow]{
@@ -147,11 +150,11 @@ func jobEndpoints() map[string]endpoint {
 		secrets: noSecrets,
 		doc:     func(_ *call, r state.Reader, _ scope, row *model.JobRow) model.Job { return jobs.Doc(r, row) },
 		create: func(c *call, tx *state.Tx, at scope, doc model.Job) (*model.JobRow, error) {
-			j, err := jobs.Create(tx, at.org.ID, doc, c.caller.jobActor())
+			j, err := jobs.Create(tx, at.org.ID, doc, c.caller.asActor())
 			return checkedJob(c, tx, j, err)
 		},
 		update: func(c *call, tx *state.Tx, at scope, _ string) (*model.JobRow, error) {
-			j, err := jobs.Update(tx, at.org.ID, c.params["job"], c.body, c.caller.jobActor())
+			j, err := jobs.Update(tx, at.org.ID, c.params["job"], c.body, c.caller.asActor())
 			return checkedJob(c, tx, j, err)
 		},
 		remove: jobs.Delete,
@@ -225,7 +228,7 @@ func (j *jobRun) start(c *call, tx *state.Tx, at scope) (any, error) {
 		state.Admit(tx, at.org.ID)
 	}
 
-	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.jobActor(), waves, jobWorld(c))
+	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.asActor(), waves, jobWorld(c))
 	j.job, _ = state.Get[model.JobRow](tx, row.ID) // it was found above
 	j.skipped = c.rollout == nil && row.Document.Query != ""
 	return spec.JobResult{Done: true}, err
@@ -239,6 +242,7 @@ func (j *jobRun) await(c *call) (any, error) {
 		return spec.JobResult{Done: true, Result: model.RolloutSkipped}, nil
 	}
 
+	// A job on a single host can have a rollout too, but then the request waits for the host instead.
 	var selectionRollout *model.RolloutRow
 	if c.rollout != nil && c.rollout.Action != nil {
 		selectionRollout = c.rollout
@@ -261,6 +265,7 @@ func (j *jobRun) await(c *call) (any, error) {
 		return nil, err
 	}
 
+	// The watch set records the rows that result reads, and Wait returns when one of them changes.
 	for {
 		ws := state.NewWatchSet()
 		if result, finished := j.result(c.srv.cfg.Store.Local().Watched(ws), selectionRollout); finished {

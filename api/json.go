@@ -42,10 +42,12 @@ func checkJSON(body []byte, want jsontext.Kind) error {
 		case dec.StackDepth() > maxDepth:
 			return model.Errorf(model.Invalid, "the body nests deeper than %d levels at %s",
 				maxDepth, model.JSONPlace(dec.StackPointer()))
+		// The kind '0' stands for any number.
 		case token.Kind() == '0' && !isDouble(token.String()):
 			return model.Errorf(model.Invalid,
 				"%s: the number %s is out of the range of a double (5e-324 to 1.8e308): write it as a string",
 				model.JSONPlace(dec.StackPointer()), token)
+		// The top-level value is complete, so only whitespace may follow.
 		case dec.StackDepth() == 0:
 			end := dec.InputOffset()
 			if _, err := dec.ReadToken(); !errors.Is(err, io.EOF) {

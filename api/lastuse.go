@@ -49,6 +49,7 @@ func (s *Server) recordUse(c *call, r state.Reader) {
 		id = c.caller.session.ID
 	}
 
+	// id is empty for a password, whose uses are not stored.
 	if id == "" || s.uses.has(id) || !account.LastUseDue(r, id) {
 		return
 	}
@@ -59,8 +60,11 @@ func (s *Server) recordUse(c *call, r state.Reader) {
 		return
 	}
 
+	// Remember the id before the commit, so that concurrent requests don't all start one.
 	s.uses.add(id)
 	address := addressText(c)
+
+	// The commit outlasts the request, so it cannot use the request's context.
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
 	go func() {
 		defer func() {

@@ -27,6 +27,7 @@ func libraryEndpoints() map[string]endpoint {
 		"purchased.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			var docs []spec.Purchased
 			for _, row := range lookup.All[model.ApplicationRow](r, at.org.ID) {
+				// An error means that the application is not a copy from the library.
 				if doc, err := libraryCopyDoc(r, at, row); err == nil {
 					docs = append(docs, doc)
 				}
@@ -101,7 +102,7 @@ func libraryDoc(name string) (spec.Published, error) {
 	}, err
 }
 
-// libraryCopyDoc describes a copy from the library. Error: NotFound for other applications.
+// libraryCopyDoc describes a copy from the library. It returns a NotFound error for other applications.
 func libraryCopyDoc(r state.Reader, at scope, row *model.ApplicationRow) (spec.Purchased, error) {
 	app, outdated, err := library.Origin(&row.Document)
 	if err != nil {
@@ -165,8 +166,9 @@ func addIfMissing(c *call, tx *state.Tx, at scope, name string) error {
 	return err
 }
 
-// pullFromLibrary updates an organization's copy of a library application to the library's version. The copy keeps its
-// name and its drift rule. If it was edited, the update returns Conflict unless it is forced.
+// pullFromLibrary updates an organization's copy of a built-in library application to the library's version. The copy
+// keeps its name and its drift rule, which says how to treat changes made on machines. If the copy was edited, it
+// returns a Conflict error unless the update is forced. An unedited, current copy is returned unchanged.
 func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, error) {
 	row, err := libraryCopy(c, tx, at)
 	if err != nil {
@@ -183,7 +185,8 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 			"move the edits into settings, or pass --force (forceUpdate)", row.Name)
 	}
 
-	app, _ := library.Get(old.Library) // purchased has found it
+	// This cannot fail, because libraryCopyDoc has just found the application.
+	app, _ := library.Get(old.Library)
 	doc, err := app.Document()
 	if err != nil {
 		return nil, err

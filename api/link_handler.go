@@ -21,7 +21,9 @@ const linkPath = "/links/"
 // linkEndpoints returns the endpoints for one-time links, with which a rendered file can be downloaded once without
 // credentials.
 func linkEndpoints() map[string]endpoint {
-	// This GET writes: the link is a row, so that it works once, on any node.
+	// link returns the endpoint that creates a link. level says whether the file belongs to the host's application,
+	// platform or distribution. Although it is a GET, it writes: the link is stored, so that it works only once and on any
+	// node.
 	link := func(level string) endpoint {
 		return acting(auth.ReadSecret, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			owner, err := contextOwner(c, tx, at, level)
@@ -29,6 +31,7 @@ func linkEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
+			// Only the token's hash is stored.
 			token := rand.Text()
 			expires, err := orchestrate.CreateFileLink(tx, at.org.ID, at.host.ID, owner, c.params["file"],
 				model.HashSecret(token), c.sees(tx, at))
@@ -36,6 +39,7 @@ func linkEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
+			// The file name only names the download, and is ignored when the link is used.
 			address := publicRoot(c) + linkPath + token
 			if !c.flag("short", false) {
 				address += "/" + url.PathEscape(c.params["file"])
@@ -96,13 +100,14 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, err
 	}
 
-	if err := c.holdContent(); err != nil {
+	// Limit how many large files the organization holds in memory at the same time.
+	if err := c.reserveTransfer(); err != nil {
 		return nil, err
 	}
 
 	// A template error is kept apart from the transaction's error, so that it uses the link up too.
 	var content []byte
-	var failure error
+	var renderErr error
 	_, err := c.srv.cfg.Store.UpdateIndex(c.req.Context(), func(tx *state.Tx) (err error) {
 		tx.SetActor("one-time address")
 		link, err := orchestrate.GetFileLink(tx, digest)
@@ -110,12 +115,13 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 			return err
 		}
 
+		// Installer templates need values that are not stored, such as the machine's enrollment token.
 		boot, err := c.srv.cfg.Machines.Boot(tx, link.OrgID, link.HostID)
 		if err != nil {
 			return err
 		}
 
-		content, failure = orchestrate.UseFileLink(tx, digest, boot)
+		content, renderErr = orchestrate.UseFileLink(tx, digest, boot)
 		host, err := lookup.ByID[model.HostRow](tx, link.OrgID, link.HostID)
 		if err != nil {
 			return err
@@ -124,6 +130,8 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		rec := c.record(scope{}, "hosts/"+host.Name+"/files/"+link.File+" (address made by "+link.Actor+")")
 		rec.EnvID = host.EnvID()
 		rec.HostID = host.ID
+
+		// A rendered file may contain secrets, so this counts as a read of them.
 		rec.Read = true
 		return notify.Audit(tx, link.OrgID, rec)
 	})
@@ -133,7 +141,7 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, err
 	}
 
-	return raw(content), failure
+	return raw(content), renderErr
 }
 
 // maxLoggedPath limits how many bytes of a path are logged, because anyone can send a long one.

@@ -28,29 +28,30 @@ const (
 // auditEndpoints returns the endpoints that read logs: the audit logs of the cluster and of organizations, and an
 // organization's notification, agent and other logs. Most exist for the organization, an environment and a host.
 func auditEndpoints() map[string]endpoint {
-	lines := func(logs ...func(orgID string) string) endpoint {
+	// Each function in logs returns the name of one of an organization's logs. The endpoint merges their lines.
+	logEndpoint := func(logs ...func(orgID string) string) endpoint {
 		return reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return listLines(c, r, at, logs...)
 		})
 	}
 
-	site := func(c *call, r state.Reader, at scope) (any, error) { return listAudit(c, r, at) }
+	audit := func(c *call, r state.Reader, at scope) (any, error) { return listAudit(c, r, at) }
 	all := map[string]endpoint{
-		"site.audit.list":   {clusterAdmin: true, secrets: marksSecrets, read: site},
+		"site.audit.list":   {clusterAdmin: true, secrets: marksSecrets, read: audit},
 		"site.audit.export": {clusterAdmin: true, secrets: marksSecrets, run: exportAudit},
 		"audit.export":      {need: auth.Read, secrets: marksSecrets, run: exportAudit},
 	}
 
 	all["webhooks.deliveries.list"] = reading(auth.Read, noSecrets, listDeliveries)
 	for _, level := range []string{"", "environment.", "host."} {
-		all[level+"audit.list"] = reading(auth.Read, marksSecrets, site)
-		all[level+"notification.list"] = lines(model.NotificationLogOf)
-		all[level+"agent.list"] = lines(model.AgentLogOf)
-		all[level+"other.list"] = lines(model.OtherLogOf)
+		all[level+"audit.list"] = reading(auth.Read, marksSecrets, audit)
+		all[level+"notification.list"] = logEndpoint(model.NotificationLogOf)
+		all[level+"agent.list"] = logEndpoint(model.AgentLogOf)
+		all[level+"other.list"] = logEndpoint(model.OtherLogOf)
 	}
 
 	// The published client reads a host's agent log here (contract section 2.1).
-	all["host.other.list"] = lines(model.OtherLogOf, model.AgentLogOf)
+	all["host.other.list"] = logEndpoint(model.OtherLogOf, model.AgentLogOf)
 	delete(all, "host.agent.list")
 	return all
 }
@@ -99,6 +100,7 @@ func parseLogQuery(c *call, r state.Reader) (logQuery, error) {
 		return q, err
 	}
 
+	// The parameter "read" selects either reads of secrets or changes. Without it, q.read is nil and both match.
 	if text := c.query.Get("read"); text != "" {
 		read := c.flag("read", true)
 		if read != c.flag("read", false) { // flag has used its default, so the value is invalid
@@ -155,7 +157,8 @@ func parseLogCursor(c *call, q *logQuery, r state.Reader) error {
 
 	q.rng.Before = n[1]
 	if n[1] == 0 {
-		q.rng.Until = time.Unix(0, 1) // nothing is before the first
+		// Before = 0 would mean "no bound", so select nothing by a time that precedes all records.
+		q.rng.Until = time.Unix(0, 1)
 	}
 
 	return nil
@@ -186,29 +189,31 @@ func timeParameter(c *call, r state.Reader, name string) (time.Time, error) {
 func (q *logQuery) cursor(seq uint64) string { return fmt.Sprintf("%d-%d", q.epoch, seq) }
 
 // scan calls take for each record of a log that is in the query's range and contains its text, in the requested order.
-// It stops when take returns false or after reading most records, where -1 means no limit. It returns the cursor of the
-// next page, or "" at the end of the log.
-func (q *logQuery) scan(r state.Reader, log string, most int, take func(l state.LogRecord) bool) (next string) {
+// It stops when take returns false or after reading maxScanned records, where -1 means no limit. It returns the cursor
+// of the next page, or "" at the end of the log.
+func (q *logQuery) scan(r state.Reader, log string, maxScanned int, take func(l state.LogRecord) bool) (next string) {
 	read := state.ReadLog
-	looked := 0
-	ended := true
+	scanned := 0
+	reachedEnd := true
 	if q.newest {
 		read = state.ReadLogBack
 	}
 
 	read(r, log, q.rng, func(l state.LogRecord) bool {
-		if looked == most {
-			ended = false
+		if scanned == maxScanned {
+			reachedEnd = false
 			return false
 		}
 
-		looked++
+		scanned++
 		next = q.cursor(l.Seq)
-		ended = (len(q.text) > 0 && !bytes.Contains(bytes.ToLower(l.Data), q.text)) || take(l)
-		return ended
+
+		// A record without the text is skipped. reachedEnd stays true unless something stops the scan early.
+		reachedEnd = (len(q.text) > 0 && !bytes.Contains(bytes.ToLower(l.Data), q.text)) || take(l)
+		return reachedEnd
 	})
 
-	if ended {
+	if reachedEnd {
 		return ""
 	}
 
@@ -226,29 +231,30 @@ func listAudit(c *call, r state.Reader, at scope) (any, error) {
 	reversed := !q.limited && !q.newest && c.query.Get("cursor") == ""
 	q.newest = q.newest || reversed
 	out := spec.AuditList{Items: []spec.AuditLog{}}
-	see := newAuditFilter(c, r, at)
-	var bad error
+	filter := newAuditFilter(c, r, at)
+	var decodeErr error
 	out.Cursor = q.scan(r, auditLog(at), maxLogScanned, func(l state.LogRecord) bool {
 		rec, err := model.DecodeAudit(l.Data)
 		if err != nil {
-			bad = err
+			decodeErr = err
 			return false
 		}
 
-		if q.matches(&rec) && see.record(&rec) {
-			out.Items = append(out.Items, see.doc(&q, l, rec))
+		if q.matches(&rec) && filter.record(&rec) {
+			out.Items = append(out.Items, filter.doc(&q, l, rec))
 		}
 
 		return len(out.Items) < q.limit
 	})
 
+	// The scan's cursor leads to older records, which would not continue a list that is oldest first.
 	if reversed {
 		slices.Reverse(out.Items)
 		out.Cursor = ""
 	}
 
 	out.Count = len(out.Items)
-	return out, bad
+	return out, decodeErr
 }
 
 func auditLog(at scope) string {
@@ -329,7 +335,7 @@ func (s logFilter) record(rec *model.AuditRecord) bool {
 // doc converts an audit record for the response. It omits changes to hidden environments and hosts, and the client's IP
 // address unless the caller may operate there.
 func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) spec.AuditLog {
-	d := spec.AuditLog{
+	out := spec.AuditLog{
 		Timestamp:    model.FormatTime(l.Time),
 		Message:      rec.Message,
 		Username:     rec.Actor,
@@ -346,7 +352,7 @@ func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) sp
 	}
 
 	if s.address {
-		d.Address = rec.Address
+		out.Address = rec.Address
 	}
 
 	for _, ch := range rec.Changes {
@@ -359,7 +365,7 @@ func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) sp
 			fields[i] = spec.AuditField(f)
 		}
 
-		d.Changes = append(d.Changes, spec.AuditChange{
+		out.Changes = append(out.Changes, spec.AuditChange{
 			Kind:   ch.Kind,
 			Object: ch.Object,
 			Action: ch.Action,
@@ -368,7 +374,7 @@ func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) sp
 		})
 	}
 
-	return d
+	return out
 }
 
 // listLines returns the lines of logs other than the audit log that match the query and that the caller may see.
@@ -379,23 +385,25 @@ func listLines(c *call, r state.Reader, at scope, logs ...func(orgID string) str
 		return nil, err
 	}
 
-	see := newLogFilter(at)
+	filter := newLogFilter(at)
 	out := spec.LogList{Items: []spec.Log{}}
 	type line struct {
 		at  time.Time
 		doc spec.Log
 	}
 
-	var found []line
+	var lines []line
 	for _, log := range logs {
 		n := 0
 		next := q.scan(r, log(at.org.ID), maxLogScanned, func(l state.LogRecord) bool {
 			var rec model.LogRecord
-			if json.Unmarshal(l.Data, &rec) != nil || !see.matches(rec.EnvID, rec.HostID) {
+
+			// Skip records that are unreadable or hidden from the caller.
+			if json.Unmarshal(l.Data, &rec) != nil || !filter.matches(rec.EnvID, rec.HostID) {
 				return true
 			}
 
-			found = append(found, line{
+			lines = append(lines, line{
 				l.Time,
 				spec.Log{Timestamp: model.FormatTime(l.Time), Message: rec.Message, Cursor: q.cursor(l.Seq)},
 			})
@@ -409,7 +417,7 @@ func listLines(c *call, r state.Reader, at scope, logs ...func(orgID string) str
 		}
 	}
 
-	slices.SortStableFunc(found, func(a, b line) int {
+	slices.SortStableFunc(lines, func(a, b line) int {
 		if q.newest {
 			return b.at.Compare(a.at)
 		}
@@ -417,7 +425,8 @@ func listLines(c *call, r state.Reader, at scope, logs ...func(orgID string) str
 		return a.at.Compare(b.at)
 	})
 
-	for _, l := range found[:min(q.limit, len(found))] {
+	// Each log has contributed up to the limit, so cut the merged list.
+	for _, l := range lines[:min(q.limit, len(lines))] {
 		out.Items = append(out.Items, l.doc)
 	}
 
@@ -439,7 +448,7 @@ func exportAudit(c *call, view *state.View, at scope) (any, error) {
 			"order, limit: an export always has all records, oldest first: omit these parameters")
 	}
 
-	see := newAuditFilter(c, view, at)
+	filter := newAuditFilter(c, view, at)
 	c.setStateHeaders(view.Epoch(), view.Index())
 	c.header.Set("Content-Type", "application/x-ndjson")
 	c.header.Set("Content-Disposition", `attachment; filename="audit.jsonl"`)
@@ -451,8 +460,8 @@ func exportAudit(c *call, view *state.View, at scope) (any, error) {
 	// send writes the buffer once it has at least the specified size, and reports whether the client is still there.
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
-	send := func(least int) bool {
-		if b.Len() < least {
+	send := func(minBytes int) bool {
+		if b.Len() < minBytes {
 			return true
 		}
 
@@ -462,23 +471,25 @@ func exportAudit(c *call, view *state.View, at scope) (any, error) {
 		return err == nil && c.conn.Err() == nil
 	}
 
+	// The -1 means that the number of scanned records is not limited.
 	q.scan(view, auditLog(at), -1, func(l state.LogRecord) bool {
 		rec, err := model.DecodeAudit(l.Data)
 		if err != nil {
 			panic(http.ErrAbortHandler) // so that the client notices
 		}
 
-		if !q.matches(&rec) || !see.record(&rec) {
+		if !q.matches(&rec) || !filter.record(&rec) {
 			return true
 		}
 
-		if err := enc.Encode(see.doc(&q, l, rec)); err != nil {
+		if err := enc.Encode(filter.doc(&q, l, rec)); err != nil {
 			panic(http.ErrAbortHandler)
 		}
 
 		return send(64 << 10)
 	})
 
+	// Send whatever remains in the buffer.
 	send(1)
 	return reply{sent: true}, nil
 }
@@ -514,6 +525,8 @@ func deliveryList(c *call, r state.Reader, at scope, health notify.Health) (any,
 
 	out.Cursor = q.scan(r, model.DeliveryLogOf(at.org.ID, health.HookID), maxLogScanned, func(l state.LogRecord) bool {
 		var rec model.DeliveryRecord
+
+		// Skip an unreadable record instead of failing the whole list.
 		if json.Unmarshal(l.Data, &rec) != nil {
 			return true
 		}

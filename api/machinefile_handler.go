@@ -106,27 +106,30 @@ func showMachineFile(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
-	name, err := machinePath(c)
+	filePath, err := machinePath(c)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := c.holdContent(); err != nil {
+	// Limit how many large files the organization holds in memory at the same time.
+	if err := c.reserveTransfer(); err != nil {
 		return nil, err
 	}
 
-	content, err := readMachineFile(c, at, name)
+	content, err := readMachineFile(c, at, filePath)
 	if err != nil {
 		return nil, err
 	}
 
+	// The agent may have taken seconds, during which the caller could have lost access.
 	if err := checkStillAllowed(c, at); err != nil {
 		return nil, err
 	}
 
+	// auditSecretRead writes to the log of the organization in c.at.
 	c.at = at
 	c.showsSecret = true
-	if err := c.auditSecretRead(strings.Join(c.segments, "/") + name); err != nil {
+	if err := c.auditSecretRead(strings.Join(c.segments, "/") + filePath); err != nil {
 		return nil, err
 	}
 
@@ -185,6 +188,7 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
+	// The agent may have taken seconds, during which the caller could have lost access.
 	if err := checkStillAllowed(c, at); err != nil {
 		return nil, err
 	}
@@ -193,7 +197,9 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 		value = withoutDigest(value)
 	}
 
-	if coll := c.params["coll"]; model.HasFreeText(coll) && coll != "hosts" { // see showsContents
+	// Free text in a resource's state may quote secrets. The type "hosts" is exempt, because it has the machine's general
+	// sensors.
+	if coll := c.params["coll"]; model.HasFreeText(coll) && coll != "hosts" {
 		value = plan.MaskState(view, at.host.ID, value)
 	}
 
@@ -221,11 +227,12 @@ func sensorID(c *call, view *state.View, at scope, collection, name string) (str
 		return "", err
 	}
 
+	// A resource that one of the host's applications describes has an id that can differ from its name.
 	if id, ok := plan.EntryID(view, at.host.ID, collection, name); ok {
 		return id, nil
 	}
 
-	// Any file could be read without a record in the audit log.
+	// With an arbitrary name, these types would let the caller read any file without a record in the audit log.
 	if collection == "lines" || collection == "blocks" || collection == "ini" {
 		return "", model.Errorf(model.NotFound, "no application of the host describes %s %.200q: read the whole file instead",
 			collection, name)

@@ -19,21 +19,24 @@ const maxEnvironmentsWithZeros = 200
 // organizationMetrics returns an organization's gauges in the Prometheus text format: hosts by environment and status,
 // open changes, active rollouts, and quota usage. It counts only what the caller may see.
 func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
+	// This visits every host, so wait for the organization's share of the CPU.
 	state.Admit(r, at.org.ID)
+
+	// The empty selector matches all hosts that the caller may read.
 	visible, err := c.fleet(r, at).Select("", c.fleetAccess(r, at))
 	if err != nil {
 		return nil, err
 	}
 
 	environments := map[string]model.StatusCounts{}
-	open := 0
+	openChanges := 0
 	for _, h := range visible.Hosts {
 		if environments[h.Summary.Environment] == nil {
 			environments[h.Summary.Environment] = model.StatusCounts{}
 		}
 
 		environments[h.Summary.Environment][h.Summary.Status]++
-		open += len(state.Keys[model.Change](r, model.OpenChangesOf(h.Summary.UUID)))
+		openChanges += len(state.Keys[model.Change](r, model.OpenChangesOf(h.Summary.UUID)))
 	}
 
 	var out gauges
@@ -47,9 +50,9 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	out.begin("muster_changes_open", "Changes of hosts that are not done.")
-	out.add(int64(open))
+	out.add(int64(openChanges))
 	out.begin("muster_rollouts", "Rollouts in waves and actions that have not ended, by state.")
-	rollouts := c.rollouts(r, at).CountActive()
+	rollouts := c.rolloutViewer(r, at).CountActive()
 	for _, s := range []model.RolloutState{model.RolloutRunning, model.RolloutPaused, model.RolloutStopped} {
 		out.add(int64(rollouts[s]), "state", string(s))
 	}

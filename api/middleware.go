@@ -135,15 +135,19 @@ func responseMiddleware(g *gin.Context) {
 		}
 	}
 
+	// Once a response has started, an error can no longer be sent.
 	err := lastError(g)
 	if err == nil || g.Writer.Written() {
 		return
 	}
 
+	// The client is not told the details of an internal error, so they are logged, unless the request was canceled or
+	// timed out.
 	if model.CodeOf(err) == model.Internal && c.req.Context().Err() == nil {
 		c.srv.cfg.Log.Error("a request failed", "id", c.id, "route", c.route.Name, "error", err)
 	}
 
+	// Slow down clients that cause many errors.
 	delayError(c)
 	writeError(g.Writer, c.req, err, c.id)
 }
@@ -295,6 +299,8 @@ func scopeMiddleware(g *gin.Context) {
 }
 
 // handleEndpoint runs the endpoint of an authorized request, and leaves its response for responseMiddleware.
+//
+// It is the last stage of every route, and chooses between a dry run, a read, a transaction, and any other handler.
 func handleEndpoint(g *gin.Context) {
 	c := callFrom(g)
 

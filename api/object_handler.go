@@ -32,6 +32,7 @@ type objects[T, D any, P interface {
 // endpoints returns the endpoints that list, show, create, update and delete objects of the type, by route name. It
 // adds those for cloning and locking if the type supports them.
 func (o objects[T, D, P]) endpoints() map[string]endpoint {
+	// The row's table has the name of its model.Type, which provides the route names and the path parameter.
 	t, _ := model.TypeNamed(P(nil).Table())
 
 	// If the list is filtered by object, anyone who can see the owner may request it.

@@ -31,8 +31,8 @@ type Answered struct {
 // observeRequest reports a finished request to the Observer, if there is one. The report has nothing that the client
 // chose, so the number of distinct metric labels stays bounded.
 func observeRequest(c *call, status int, err error) {
-	to := c.srv.cfg.Observer
-	if to == nil {
+	observer := c.srv.cfg.Observer
+	if observer == nil {
 		return
 	}
 
@@ -46,6 +46,7 @@ func observeRequest(c *call, status int, err error) {
 		Abandoned:   err != nil && c.conn.Err() != nil,
 	}
 
+	// A route name such as "hosts.list" belongs to the group "hosts".
 	if c.route.Name != "" {
 		r.Group, _, _ = strings.Cut(c.route.Name, ".")
 	}
@@ -54,16 +55,16 @@ func observeRequest(c *call, status int, err error) {
 		r.Limit = e.limit
 	}
 
-	to.Answered(r)
+	observer.Answered(r)
 }
 
 // organizationName returns the name of the organization that the request is about, or "".
 func organizationName(c *call) string {
-	if name, ok := c.params["org"]; ok || c.charged == "" {
+	if name, ok := c.params["org"]; ok || c.chargedOrgID == "" {
 		return model.CutText(name, maxLoggedPath/4)
 	}
 
-	if org, ok := state.Get[model.OrganizationRow](c.srv.cfg.Store.Local(), c.charged); ok { // of a one-time address
+	if org, ok := state.Get[model.OrganizationRow](c.srv.cfg.Store.Local(), c.chargedOrgID); ok { // of a one-time address
 		return org.Name
 	}
 

@@ -22,7 +22,8 @@ import (
 type Provider interface {
 	// Begin returns the provider's address for a login. The browser returns to redirect with a code.
 	Begin(ctx context.Context, f auth.Flow, redirect string) (address string, err error)
-	// Redeem returns the person for a code. Errors: Unauthenticated, Unavailable.
+	// Redeem returns the person for a code. It returns an Unauthenticated error for a wrong code, and an Unavailable error
+	// if the provider fails.
 	Redeem(ctx context.Context, code, redirect string, f auth.Flow) (auth.Subject, error)
 }
 
@@ -51,7 +52,8 @@ func oidcEndpoints() map[string]endpoint {
 	}
 }
 
-// oidcProvider returns the OpenID provider, and the address to which it redirects browsers. Error: NotFound.
+// oidcProvider returns the OpenID provider, and the address to which it redirects browsers. It returns a NotFound error
+// if none is configured.
 func oidcProvider(c *call) (Provider, string, error) {
 	p := c.srv.cfg.Login.OIDC
 	if p == nil {
@@ -101,7 +103,7 @@ func beginLink(c *call, _ *state.View, _ scope) (any, error) {
 //
 // The flow's state is kept in a signed cookie instead of the store, so any node can finish it.
 func beginFlow(c *call, back, link string) (string, error) {
-	p, redirect, err := oidcProvider(c)
+	provider, redirect, err := oidcProvider(c)
 	if err != nil {
 		return "", err
 	}
@@ -116,8 +118,17 @@ func beginFlow(c *call, back, link string) (string, error) {
 			"return: specify a path of this site that begins with one slash, at most 500 bytes")
 	}
 
-	f := auth.Flow{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Return: back, Link: link}
-	address, err := p.Begin(c.req.Context(), f, redirect)
+	// The state ties the callback to this browser, the nonce ties the ID token to this login, and the verifier is for
+	// PKCE.
+	flow := auth.Flow{
+		State:    rand.Text(),
+		Nonce:    rand.Text(),
+		Verifier: oauth2.GenerateVerifier(),
+		Return:   back,
+		Link:     link,
+	}
+
+	address, err := provider.Begin(c.req.Context(), flow, redirect)
 	if err != nil {
 		return "", logProviderError(c, err)
 	}
@@ -139,7 +150,7 @@ func beginFlow(c *call, back, link string) (string, error) {
 		return "", err
 	}
 
-	token, err := auth.FlowToken(key, f, now, flowLife)
+	token, err := auth.FlowToken(key, flow, now, flowLife)
 	if err == nil {
 		c.setCookie(loginCookie, token, flowLife)
 	}
@@ -157,12 +168,12 @@ func logProviderError(c *call, err error) error {
 // exchanges the code for the person's identity, and either opens a session or links the identity. Then it redirects to
 // the page where the flow started.
 func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
-	p, redirect, err := oidcProvider(c)
+	provider, redirect, err := oidcProvider(c)
 	if err != nil {
 		return nil, err
 	}
 
-	f, err := flowFromCookie(c)
+	flow, err := flowFromCookie(c)
 	if err != nil {
 		return nil, err
 	}
@@ -172,29 +183,31 @@ func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
 			providerCode(c.query.Get("error")))
 	}
 
+	// Delay addresses that have sent many invalid codes.
 	attempt, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {
 		return nil, rateLimitError(err)
 	}
 	defer attempt.Cancel()
 
-	who, err := p.Redeem(c.req.Context(), c.query.Get("code"), redirect, f)
+	subject, err := provider.Redeem(c.req.Context(), c.query.Get("code"), redirect, flow)
 	if err != nil {
 		attempt.Done(false)
 		return nil, logProviderError(c, err)
 	}
 
-	token, err := completeLogin(c, who, f)
+	token, err := completeLogin(c, subject, flow)
 	if err != nil {
 		return nil, err
 	}
 
+	// The flow is finished, so delete its cookie. There is no token if it only linked an identity.
 	c.setCookie(loginCookie, "", 0)
 	if token != "" {
 		c.setCookie(sessionCookie, token, sessionLife)
 	}
 
-	c.header.Set("Location", f.Return)
+	c.header.Set("Location", flow.Return)
 	return reply{status: http.StatusFound}, nil
 }
 
@@ -240,21 +253,22 @@ func providerCode(code string) string {
 // completeLogin commits the result of an OpenID flow with its audit record. For a login it creates a session for who
 // and returns the session's token. If the flow was started to link an identity, it links who to that session's user and
 // returns "".
-func completeLogin(c *call, who auth.Subject, f auth.Flow) (token string, err error) {
-	var row *model.SessionRow
+func completeLogin(c *call, who auth.Subject, flow auth.Flow) (token string, err error) {
+	var session *model.SessionRow
 	var key model.LoginKey
 	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
-		row = nil
+		// The transaction may be repeated, so discard the session from an earlier run.
+		session = nil
 		var user *model.UserRow
 		var err error
-		if f.Link != "" {
-			if _, user, err = account.OpenSession(tx, f.Link); err == nil {
+		if flow.Link != "" {
+			if _, user, err = account.OpenSession(tx, flow.Link); err == nil {
 				tx.SetActor(user.Username)
 				_, err = account.LinkIdentity(tx, user.ID, who.Issuer, who.Subject)
 			}
 		} else if user, err = userOfSubject(c, tx, who); err == nil {
 			tx.SetActor(user.Username)
-			row, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser,
+			session, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser,
 				c.req.UserAgent(), addressText(c), sessionLife)
 		}
 
@@ -262,22 +276,25 @@ func completeLogin(c *call, who auth.Subject, f auth.Flow) (token string, err er
 			return err
 		}
 
+		// The request itself has no credentials, so name the user in the record explicitly.
 		rec := c.record(scope{}, "users/"+user.Username)
 		rec.Actor = user.Username
 		rec.Kind = model.ActorUser
 		rec.Fullname = user.Fullname
 		rec.Message = "logged in by the OpenID provider"
+
+		// The empty organization id selects the cluster's audit log.
 		return notify.Audit(tx, "", rec)
 	})
-	if err != nil || row == nil {
+	if err != nil || session == nil {
 		return "", err
 	}
 
-	return auth.SessionToken(key, row)
+	return auth.SessionToken(key, session)
 }
 
 // userOfSubject returns the user who is linked to a login at the provider, or creates one if the server allows that.
-// Error: Forbidden.
+// Otherwise it returns a Forbidden error.
 func userOfSubject(c *call, tx *state.Tx, who auth.Subject) (*model.UserRow, error) {
 	if user, known := account.UserOfIdentity(tx, who.Issuer, who.Subject); known {
 		return user, nil

@@ -25,7 +25,7 @@ func orchestrationRunEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
-			return list(c.rollouts(r, at).Contexts(o.ID)), nil
+			return list(c.rolloutViewer(r, at).Contexts(o.ID)), nil
 		}),
 		"orchestrations.contexts.show": reading(auth.SeeName, noSecrets,
 			func(c *call, r state.Reader, at scope) (any, error) {
@@ -34,7 +34,7 @@ func orchestrationRunEndpoints() map[string]endpoint {
 					return nil, err
 				}
 
-				return c.rollouts(r, at).Context(ro), nil
+				return c.rolloutViewer(r, at).Context(ro), nil
 			}),
 	}
 
@@ -67,7 +67,7 @@ func addControls(
 
 // runOrchestration runs an orchestration on its hosts, or on the host in the path.
 func runOrchestration(c *call, tx *state.Tx, at scope) (_ any, err error) {
-	req := rollout.RunRequest{Author: c.caller.jobActor()}
+	req := rollout.RunRequest{Author: c.caller.asActor()}
 	if req.Orchestration, err = lookup.ByName[model.OrchestrationRow](tx, at.org.ID, c.params["orch"]); err != nil {
 		return nil, err
 	}
@@ -81,12 +81,12 @@ func runOrchestration(c *call, tx *state.Tx, at scope) (_ any, err error) {
 	}
 
 	state.Admit(tx, at.org.ID)
-	if c.rollout, c.selection, err = c.world().StartRun(tx, req); err != nil {
+	if c.rollout, c.selection, err = c.rolloutServices().StartRun(tx, req); err != nil {
 		return nil, err
 	}
 
 	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title
-	return c.rollouts(tx.Untracked(), at).Context(c.rollout), nil
+	return c.rolloutViewer(tx.Untracked(), at).Context(c.rollout), nil
 }
 
 // orchestrationRun returns the run in the path. A caller who may not see it does not learn whether its orchestration
@@ -97,35 +97,38 @@ func orchestrationRun(c *call, r state.Reader, at scope) (*model.RolloutRow, err
 		id = o.ID
 	}
 
-	return c.rollouts(r, at).GetRun(id, c.params["ctx"])
+	return c.rolloutViewer(r, at).GetRun(id, c.params["ctx"])
 }
 
-// controlOrchestration applies a verb, such as pause or resume, to the orchestration run in the path, and returns the
-// run's document.
+// controlOrchestration applies a verb, such as pause or resume, to the run in the path, and returns the run's document.
+// A run of an orchestration carries out its operations on one host after another, and is stored as a rollout. It
+// returns a Forbidden error if the caller may not apply the verb.
 func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, error) {
-	ro, err := orchestrationRun(c, tx.Before(), at)
+	run, err := orchestrationRun(c, tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
 
-	if !c.rollouts(tx.Before(), at).May(ro, verb) {
+	if !c.rolloutViewer(tx.Before(), at).May(run, verb) {
 		return nil, errForbidden()
 	}
 
-	if c.rollout, err = rollout.ControlRun(tx, ro, verb); err != nil {
+	if c.rollout, err = rollout.ControlRun(tx, run, verb); err != nil {
 		return nil, err
 	}
 
-	if err := declareNewPlan(c, tx, ro); err != nil {
+	// If resuming accepts changed work for some hosts, that may need approval again.
+	if err := declareNewPlan(c, tx, run); err != nil {
 		return nil, err
 	}
 
-	// Its id accepts what the remaining hosts would get.
-	if tx.IsDryRun() && ro.Plan != "" && ro.Halt != "" && c.rollout.Halt == "" {
-		c.selection, err = c.world().PreviewRest(tx, *ro, at.mayRead)
+	// When a dry run resumes a halted run that is bound to a reviewed plan, show what the remaining hosts would receive.
+	// The caller can then accept that by the new plan's id.
+	if tx.IsDryRun() && run.Plan != "" && run.Halt != "" && c.rollout.Halt == "" {
+		c.selection, err = c.rolloutServices().PreviewRest(tx, *run, at.mayRead)
 	}
 
-	return c.rollouts(tx.Untracked(), at).Context(c.rollout), err
+	return c.rolloutViewer(tx.Untracked(), at).Context(c.rollout), err
 }
 
 // selectFor returns an implementation of rollout.World.Select, which evaluates a selector with the current permissions
@@ -137,6 +140,8 @@ func selectFor(index *fleet.Index) func(state.Reader, string, model.JobActor, st
 			return nil, model.Errorf(model.Forbidden, "%s has no permissions in the organization anymore", actor.Name)
 		}
 
+		// Match only the hosts and settings that the actor may see. The argument false leaves secrets unmasked if the actor
+		// may see them.
 		selected, err := index.Get(r, orgID).Select(query, at.fleetAccess(r, at.sees(r, false)))
 		if err != nil {
 			return nil, err
@@ -230,8 +235,8 @@ func (at scope) checkMayEditOrchestration(o *model.OrchestrationRow) error {
 		"so you need permission to %s in the whole organization: ask a member of its group users", o.Name, what)
 }
 
-// triggered holds the orchestration runs that a transaction has started by changing settings.
-type triggered struct {
+// triggeredRuns holds the orchestration runs that a transaction has started by changing settings.
+type triggeredRuns struct {
 	runs       []*model.RolloutRow
 	operations []model.PlanOperations // only in a dry run
 }
@@ -243,7 +248,7 @@ func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 		return nil
 	}
 
-	runs, err := c.world().Trigger(tx, at.org.ID, c.rollout, c.caller.jobActor())
+	runs, err := c.rolloutServices().Trigger(tx, at.org.ID, c.rollout, c.caller.asActor())
 	if err != nil {
 		refused, ok := errors.AsType[*model.Error](withHostNames(tx, at, err))
 		if !ok || len(refused.Messages) == 0 {
@@ -258,7 +263,7 @@ func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 		}
 	}
 
-	c.triggered = triggered{runs, rollout.TriggeredOperations(tx)}
+	c.triggered = triggeredRuns{runs, rollout.TriggeredOperations(tx)}
 	return nil
 }
 

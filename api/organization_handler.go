@@ -27,7 +27,7 @@ func organizationEndpoints() map[string]endpoint {
 					return nil, err
 				}
 
-				return document.Organization(tx, row, c.show(auth.Admin)), nil
+				return document.Organization(tx, row, c.showOptions(auth.Admin)), nil
 			}),
 		},
 		"organizations.show": {
@@ -69,9 +69,12 @@ func organizationEndpoints() map[string]endpoint {
 				return nil, orchestrate.DeleteOrganization(tx, at.org.ID)
 			},
 		},
+		// This replaces the secret key in the organization's access credentials.
 		"access.set": acting(auth.Manage, holdsSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
 			return orchestrate.ResetAccess(tx, at.org.ID)
 		}),
+		// The seal key encrypts the organization's stored secrets. Clients use the sealing key below to encrypt a secret for
+		// the server.
 		"organizations.key.show": reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			return orchestrate.SealKeyOf(r, at.org.ID)
 		}),
@@ -107,19 +110,22 @@ func organizationDoc(c *call, r state.Reader, row *model.OrganizationRow) model.
 		}
 	}
 
-	g := c.caller.grantsOf(r, row.ID)
-	role := g.role("", "")
-	doc := document.Organization(r, row, c.show(role))
-	if c.show(role).Obfuscate {
+	callerGrants := c.caller.grantsOf(r, row.ID)
+
+	// Empty ids ask for the role at the organization itself.
+	role := callerGrants.role("", "")
+	doc := document.Organization(r, row, c.showOptions(role))
+	if c.showOptions(role).Obfuscate {
 		doc.Access = nil
 	}
 
+	// The access credentials are secrets, so showing them must be audited.
 	c.showsSecret = c.showsSecret || (role.May(auth.Manage) && doc.Access != nil)
 	if !role.May(auth.Manage) {
 		doc.Access = nil
 		var visible []string
 		for _, e := range lookup.All[model.EnvironmentRow](r, row.ID) {
-			if g.role(e.ID, "").May(auth.SeeName) {
+			if callerGrants.role(e.ID, "").May(auth.SeeName) {
 				visible = append(visible, e.Name)
 			}
 		}
@@ -182,7 +188,7 @@ func environmentEndpoints() map[string]endpoint {
 // environmentDoc returns an environment as the caller may see it.
 func environmentDoc(c *call, r state.Reader, at scope, row *model.EnvironmentRow) model.Environment {
 	role := at.grants.role(row.ID, "")
-	doc := document.Environment(r, row, c.show(role))
+	doc := document.Environment(r, row, c.showOptions(role))
 	if !role.May(auth.Manage) {
 		var visible []string
 		for _, h := range lookup.Hosts(r, row.OrgID, row.ID) {

@@ -17,21 +17,23 @@ import (
 func (c caller) permissions(r state.Reader) []spec.Right {
 	all := []spec.Right{}
 	for _, org := range c.organizations(r) {
-		g := c.grantsOf(r, org.ID)
-		role := g.role("", "")
+		callerGrants := c.grantsOf(r, org.ID)
+		role := callerGrants.role("", "")
 		if !role.May(auth.SeeName) || org.Suspended != nil {
 			continue
 		}
 
-		right := spec.Right{Organization: org.Name, May: allowedActions(role)}
-		if (scope{org: org, role: role, grants: g}).checkMayReadEvents() == nil {
-			right.May = append(right.May, "events")
+		entry := spec.Right{Organization: org.Name, May: allowedActions(role)}
+
+		// Reading events is not an action of any role, because it also requires that nothing in the organization is hidden.
+		if (scope{org: org, role: role, grants: callerGrants}).checkMayReadEvents() == nil {
+			entry.May = append(entry.May, "events")
 		}
 
-		all = append(all, right)
+		all = append(all, entry)
 
 		// id names a host, an environment, or the organization. The lookup of an environment fails for the last.
-		for id := range g.groups {
+		for id := range callerGrants.groups {
 			envID := id
 			hostID := ""
 			hostName := ""
@@ -42,7 +44,7 @@ func (c caller) permissions(r state.Reader) []spec.Right {
 			}
 
 			env, err := lookup.ByID[model.EnvironmentRow](r, org.ID, envID)
-			if role := g.role(envID, hostID); err == nil && role.May(auth.SeeName) {
+			if role := callerGrants.role(envID, hostID); err == nil && role.May(auth.SeeName) {
 				all = append(all, spec.Right{
 					Organization: org.Name,
 					Environment:  env.Name,

@@ -33,18 +33,18 @@ func pipelineEndpoints() map[string]endpoint {
 	all["pipelines.run"] = acting(auth.Operate, noSecrets, withPipeline(runPipeline))
 	all["pipelines.contexts.list"] = reading(auth.Read, noSecrets,
 		withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
-			return list(c.rollouts(r, at).PipelineContexts(p.ID)), nil
+			return list(c.rolloutViewer(r, at).PipelineContexts(p.ID)), nil
 		}))
 
 	all["pipelines.contexts.show"] = reading(auth.Read, noSecrets,
 		withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
-			v := c.rollouts(r, at)
-			run, err := v.GetPipelineRun(p.ID, c.params["ctx"])
+			viewer := c.rolloutViewer(r, at)
+			run, err := viewer.GetPipelineRun(p.ID, c.params["ctx"])
 			if err != nil {
 				return nil, err
 			}
 
-			return v.PipelineContext(run), nil
+			return viewer.PipelineContext(run), nil
 		}))
 
 	addControls(all, "pipelines.contexts.", auth.Operate, controlPipeline)
@@ -73,31 +73,34 @@ func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, er
 	}
 
 	state.Admit(tx, at.org.ID)
-	run, found, err := c.world().StartPipeline(tx, p, c.caller.jobActor())
+	run, found, err := c.rolloutServices().StartPipeline(tx, p, c.caller.asActor())
 	if err != nil {
 		return nil, err
 	}
 
 	c.selection = found
 	c.summary = "run " + run.ID + " of pipeline " + p.Name
-	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
+	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
 }
 
 // controlPipeline applies a verb, such as pause or resume, to the pipeline run in the path, and returns the run's
 // document.
+//
+// A pipeline runs orchestrations and webhooks in stages. It returns a Forbidden error if the caller may not apply the
+// verb.
 func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 	p, err := lookup.ByName[model.PipelineRow](tx, at.org.ID, c.params["pipe"])
 	if err != nil {
 		return nil, err
 	}
 
-	v := c.rollouts(tx.Before(), at)
-	run, err := v.GetPipelineRun(p.ID, c.params["ctx"])
+	viewer := c.rolloutViewer(tx.Before(), at)
+	run, err := viewer.GetPipelineRun(p.ID, c.params["ctx"])
 	if err != nil {
 		return nil, err
 	}
 
-	if !v.MayPipeline(run, verb) {
+	if !viewer.MayPipeline(run, verb) {
 		return nil, errForbidden()
 	}
 
@@ -105,21 +108,22 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 		return nil, err
 	}
 
-	// The run goes on, so a gate that holds this request must describe the remaining steps.
+	// The run continues. If this request needs an approval, the approver must see the remaining steps.
 	if verb != rollout.VerbPause && verb != rollout.VerbCancel {
 		c.gates.continued = run
 	}
 
-	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
+	// These reads only build the response, so they need not conflict with concurrent writes.
+	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
 }
 
 // pipelineParts describes the stages of a pipeline, or the steps of a stage. Their endpoints edit the document of the
 // pipeline.
 type pipelineParts[D any] struct {
-	param  string                                         // of the path, and the word for a part
+	param  string                                         // path parameter, "stage" or "step"
 	all    func(c *call, p *model.Pipeline) (*[]D, error) // returns the parts that the path names
 	fields func(*D) (name string, order *int, owner *string)
-	owner  string // the parameter with the name of what has the parts
+	owner  string // path parameter that names the enclosing pipeline or stage
 }
 
 func stageParts() pipelineParts[model.Stage] {
@@ -147,7 +151,7 @@ func stepParts() pipelineParts[model.Step] {
 	}
 }
 
-// index returns the place of the part with a name. Error: NotFound.
+// index returns the position of the stage or step with a name, or a NotFound error.
 func (k pipelineParts[D]) index(parts []D, name string) (int, error) {
 	i := slices.IndexFunc(parts, func(part D) bool {
 		own, _, _ := k.fields(&part)
@@ -226,7 +230,7 @@ func (k pipelineParts[D]) create(c *call, parts *[]D) (string, error) {
 
 	if n := len(*parts); n > 0 && !model.Sends(c.body, "order") {
 		_, last, _ := k.fields(&(*parts)[n-1])
-		*order = max(*last, *last+1) // it does not overflow
+		*order = max(*last, *last+1) // max guards against overflow
 	}
 
 	*parts = append(*parts, part)

@@ -79,7 +79,7 @@ func bindRollout(c *call, tx *state.Tx, hosts orchestrate.Digests) error {
 		return nil
 	}
 
-	if err := c.world().BindSteps(c.req.Context(), tx); err != nil || c.rollout == nil {
+	if err := c.rolloutServices().BindSteps(c.req.Context(), tx); err != nil || c.rollout == nil {
 		return err
 	}
 
@@ -102,7 +102,7 @@ func tryPlan(c *call, view *state.View) (p triedPlan, err error) {
 
 // planOf computes the plan of a dry run whose transaction has run.
 func planOf(ctx context.Context, c *call, tx *state.Tx, at scope) (p triedPlan, err error) {
-	if p.Hosts, err = c.world().Digests(ctx, tx, c.rollout); err != nil {
+	if p.Hosts, err = c.rolloutServices().Digests(ctx, tx, c.rollout); err != nil {
 		return p, err
 	}
 
@@ -186,7 +186,8 @@ func plannedBody(c *call) []byte {
 		return c.body
 	}
 
-	if c.endpoint.dryRunField { // the hosts count, not how they were selected
+	// For an action, the plan covers the resulting hosts and not how they were selected.
+	if c.endpoint.dryRunField {
 		for _, name := range []string{"dry_run", "q", "hosts", "yes"} {
 			delete(fields, name)
 		}
@@ -195,49 +196,54 @@ func plannedBody(c *call) []byte {
 	return model.ToJSON(fields)
 }
 
-// comparePlan returns Conflict unless the query parameter plan equals the id of the current plan now. The error says
-// whether the request itself or its effect on hosts has changed. It lists the hosts that differ if the id can locate
-// them, and otherwise all hosts of the plan. Only hosts that the caller may read are named.
-func comparePlan(c *call, view *state.View, now triedPlan) error {
+// comparePlan checks that a request still does what its reviewed dry run showed. The query parameter "plan" has the id
+// of that dry run's plan, and current is the plan as it is now. If the ids differ, it returns a Conflict error that
+// says whether the request itself or its effect on hosts has changed. The error lists the hosts that differ if the id
+// can locate them, and otherwise all hosts of the plan. Only hosts that the caller may read are named.
+func comparePlan(c *call, view *state.View, current triedPlan) error {
 	const again = "; nothing was done: review a new dry run"
-	given, _ := parsePlanID(c.query.Get(spec.ParamPlan)) // it was validated
-	if given.String() == now.ID {
+	reviewed, _ := parsePlanID(c.query.Get(spec.ParamPlan)) // it was validated
+	if reviewed.String() == current.ID {
 		return nil
 	}
 
 	text := "the plan has changed" + again
-	named := slices.Collect(maps.Keys(now.Hosts))
-	list := ". Too many hosts differ to tell which; the write would now change these"
-	if given[0] != now.key.number("request") {
+	hostIDs := slices.Collect(maps.Keys(current.Hosts))
+	listIntro := ". Too many hosts differ to tell which; the write would now change these"
+
+	// The first number of an id is a hash of the request alone.
+	if reviewed[0] != current.key.number("request") {
 		text = "the plan is of another request: its arguments, its waves, or the objects that it writes differ" + again
-		list = ". This request would change these hosts"
-	} else if now.at.org != nil {
-		found, count := now.key.differences(given, now.Hosts,
-			state.Keys[model.HostRow](view, model.HostsOfOrganization(now.at.org.ID)))
-		if count > len(found) {
-			text = fmt.Sprintf("the plan has changed, and %d of its hosts no longer exist%s", count-len(found), again)
+		listIntro = ". This request would change these hosts"
+	} else if current.at.org != nil {
+		// The id also has checksums from which the differing hosts can be recovered. count includes deleted hosts, and is 0
+		// if too many differ.
+		differing, count := current.key.differences(reviewed, current.Hosts,
+			state.Keys[model.HostRow](view, model.HostsOfOrganization(current.at.org.ID)))
+		if count > len(differing) {
+			text = fmt.Sprintf("the plan has changed, and %d of its hosts no longer exist%s", count-len(differing), again)
 		}
 
 		if count > 0 {
-			named = found
-			list = ". These hosts differ"
+			hostIDs = differing
+			listIntro = ". These hosts differ"
 		}
 	}
 
 	var hosts []*model.HostRow
-	for _, id := range named {
-		if h, ok := state.Get[model.HostRow](view, id); ok && now.at.org != nil {
+	for _, id := range hostIDs {
+		if h, ok := state.Get[model.HostRow](view, id); ok && current.at.org != nil {
 			hosts = append(hosts, h)
 		}
 	}
 
-	if !slices.ContainsFunc(hosts, now.at.mayRead) {
+	if !slices.ContainsFunc(hosts, current.at.mayRead) {
 		return model.Errorf(model.Conflict, "%s", text)
 	}
 
 	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
-	return withHostNames(view, now.at, &orchestrate.InUseError{
+	return withHostNames(view, current.at, &orchestrate.InUseError{
 		Hosts:   hosts,
-		Refused: model.Errorf(model.Conflict, "%s%s", text, list),
+		Refused: model.Errorf(model.Conflict, "%s%s", text, listIntro),
 	})
 }

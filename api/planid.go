@@ -187,11 +187,13 @@ func locatorOf(sums []uint64) []uint64 {
 	shift := 1
 	previousMiss := uint64(1)
 	for n := range sums {
+		// Compute how far the current recurrence is from predicting sums[n].
 		var miss uint64
 		for i := range degree + 1 {
 			miss = (miss + locator[i]*sums[n-i]) % planPrime
 		}
 
+		// Cancel the discrepancy with a shifted multiple of the previous polynomial.
 		before := slices.Clone(locator)
 		for i := range locator {
 			locator[i] = locator[i] * previousMiss % planPrime
@@ -201,6 +203,8 @@ func locatorOf(sums []uint64) []uint64 {
 		}
 
 		shift++
+
+		// No recurrence of the current degree fits the sums so far, so the degree grows.
 		if miss != 0 && 2*degree <= n {
 			degree = n + 1 - degree
 			shift = 1

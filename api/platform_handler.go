@@ -28,8 +28,8 @@ func namedTemplated(c *call, r state.Reader, at scope) (model.TemplatedRow, erro
 
 // fileOwner identifies the owner of files, parameters and a picture: an application, a platform or a distribution.
 type fileOwner struct {
-	orgID, ofID string
-	show        lookup.Show // whether to show secrets
+	orgID, objectID string
+	show            lookup.Show // whether to show secrets
 }
 
 // withTemplated calls f with the application, platform or distribution that the path names.
@@ -42,7 +42,7 @@ func withTemplated[R state.Reader](
 			return nil, err
 		}
 
-		return f(c, r, fileOwner{at.org.ID, k.Base().ID, c.show(at.role)})
+		return f(c, r, fileOwner{at.org.ID, k.Base().ID, c.showOptions(at.role)})
 	}
 }
 
@@ -65,7 +65,7 @@ func platformEndpoints() map[string]endpoint {
 	return all
 }
 
-// namedPlatform returns the platform in the path. Error: NotFound.
+// namedPlatform returns the platform in the path, or a NotFound error.
 func namedPlatform(c *call, r state.Reader, at scope) (*model.PlatformRow, error) {
 	return lookup.ByName[model.PlatformRow](r, at.org.ID, c.params["plat"])
 }
@@ -83,6 +83,7 @@ func imageEndpoints() map[string]endpoint {
 			ctx, cancel := context.WithTimeout(c.req.Context(), driverTimeout)
 			defer cancel()
 
+			// An error from this server's own rate limit keeps its status 429.
 			images, err := c.srv.cfg.Machines.Images(ctx, r, row)
 			if isTooMany(err) {
 				return nil, err
@@ -111,7 +112,7 @@ func imageEndpoints() map[string]endpoint {
 
 // platformDoc returns the document of a platform, with its driver's description.
 func platformDoc(c *call, r state.Reader, at scope, row *model.PlatformRow) model.Platform {
-	doc := document.Platform(r, row, c.show(at.role))
+	doc := document.Platform(r, row, c.showOptions(at.role))
 	if info, ok := c.srv.cfg.Machines.Driver(doc.Driver.ClassName); ok {
 		doc.Driver.Name = info.Name
 		doc.Driver.Description = info.Text
@@ -126,7 +127,7 @@ func distributionEndpoints() map[string]endpoint {
 		change:  auth.Design,
 		secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.DistributionRow) model.Distribution {
-			return document.Distribution(r, row, c.show(at.role))
+			return document.Distribution(r, row, c.showOptions(at.role))
 		},
 		create:  createDistribution,
 		update:  updated(orchestrate.UpdateDistribution),
@@ -195,7 +196,7 @@ func (a attachment[T, Of, D]) endpoints(route string) map[string]endpoint {
 				return nil, err
 			}
 
-			return a.doc(r, row, c.show(at.role)), nil
+			return a.doc(r, row, c.showOptions(at.role)), nil
 		}),
 		route + ".set": changing(auth.Operate, marksSecrets,
 			withBody(func(c *call, tx *state.Tx, at scope, doc D) (any, error) {
@@ -204,13 +205,15 @@ func (a attachment[T, Of, D]) endpoints(route string) map[string]endpoint {
 					return nil, err
 				}
 
-				return a.doc(tx, row, c.show(at.role)), nil
+				return a.doc(tx, row, c.showOptions(at.role)), nil
 			})),
 		route + ".delete": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
 			return nil, a.detach(tx, at.org.ID, at.host.ID)
 		}),
 		route + ".files.show": reading(auth.ReadSecret, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			b, err := a.render(r, at.org.ID, at.host.ID, c.params["file"], c.sees(r, at), previewBoot(c, r, at))
+
+			// A rendered file may contain secrets, so the read is always audited.
 			c.showsSecret = true
 			return raw(b), err
 		}),

@@ -14,8 +14,8 @@ import (
 
 // Platforms asks platforms what they have and can do.
 type Platforms interface {
-	// Test checks the settings of a new platform. admin is set for a cluster administrator. Errors: Forbidden,
-	// Invalid (with one message per problem).
+	// Test checks the settings of a new platform. admin is set for a cluster administrator. It returns a Forbidden error,
+	// or an Invalid error with one message per problem.
 	Test(
 		ctx context.Context,
 		r state.Reader,
@@ -25,14 +25,16 @@ type Platforms interface {
 		manages machines.Manages,
 	) error
 	// CheckWrite refuses platforms and settings in a transaction that would give the caller a hypervisor, and returns
-	// warnings about those that do not reach existing machines at once. It asks no platform. Error: Forbidden.
+	// warnings about those that do not reach existing machines at once. It asks no platform. A refusal is a Forbidden
+	// error.
 	CheckWrite(tx *state.Tx, admin bool) (warnings []string, err error)
 	// Check returns Conflict, with one message per problem, if the machine that a dry run has begun to provision cannot
 	// be created, or the one that it has begun to destroy must stay. It calls rendered before it waits for the platform.
 	Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error
 	// Objects lists the machines, disks and images of a platform.
 	Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error)
-	// DHCP returns the lines for the DHCP server of a platform whose machines boot from the network. Error: Conflict.
+	// DHCP returns the lines for the DHCP server of a platform whose machines boot from the network. Otherwise it returns
+	// a Conflict error.
 	DHCP(ctx context.Context, r state.Reader, p *model.PlatformRow) (model.DHCPConfig, error)
 	// DeleteOrphan deletes an object that nothing uses from a platform.
 	DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool) error
@@ -130,14 +132,15 @@ func checkMachineAction(c *call, action string) error {
 		defer c.endComputation()
 
 		err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
-			if _, err := c.world().Do(tx, at.host, model.HostAction{Action: action}); err != nil {
+			if _, err := c.rolloutServices().Do(tx, at.host, model.HostAction{Action: action}); err != nil {
 				return err
 			}
 
 			return c.srv.cfg.Platforms.Check(ctx, tx, at.host.ID, c.endComputation)
 		})
 		if model.CodeOf(err) != model.Conflict {
-			return nil // a busy node leaves the check to the job
+			// Other errors, such as a busy node, do not refuse the request. The check is left to the background job.
+			return nil
 		}
 
 		return err
@@ -220,24 +223,26 @@ func hasDryRunParameter(c *call) bool {
 // showMachineTimeline returns the provisioning steps of a host's machine, even if the host has been deleted. For
 // callers who may read the console, it adds the console's last lines to the most recent failed step.
 func showMachineTimeline(c *call, r state.Reader, at scope) (any, error) {
+	// The scope has no host if it was deleted.
 	if at.host == nil {
 		return list(slices.Clone(lookup.DeletedHostTimeline(r, at.env.ID, c.params["host"]).Entries)), nil
 	}
 
 	var entries []model.MachineEntry
 	if t, ok := state.Get[model.MachineTimeline](r, at.host.ID); ok {
+		// Stored rows are shared, so copy the entries before one is modified below.
 		entries = slices.Clone(t.Entries)
 	}
 
-	for n, e := range slices.Backward(entries) {
-		if e.Result != model.StepFailed {
+	for i, entry := range slices.Backward(entries) {
+		if entry.Result != model.StepFailed {
 			continue
 		}
 
-		if w, ok := state.Get[model.MachineWork](r, e.Instance); ok && w.HostID == at.host.ID &&
-			w.Console != "" && at.role.May(auth.Operate) {
-			lines := strings.Split(strings.TrimSpace(w.Console), "\n")
-			entries[n].Text += "\nThe machine's output ends with:\n" +
+		if work, ok := state.Get[model.MachineWork](r, entry.Instance); ok && work.HostID == at.host.ID &&
+			work.Console != "" && at.role.May(auth.Operate) {
+			lines := strings.Split(strings.TrimSpace(work.Console), "\n")
+			entries[i].Text += "\nThe machine's output ends with:\n" +
 				strings.Join(lines[max(len(lines)-consoleLines, 0):], "\n")
 		}
 

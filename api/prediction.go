@@ -18,7 +18,7 @@ import (
 const (
 	previewTimeout = 25 * time.Second // for all agents together; they run their package managers
 	previewsAtOnce = 16
-	maxPredictions = 2 << 20 // bytes of the strings of one agent, which arrive compressed
+	maxPredictions = 2 << 20 // total bytes of text from one agent, after decompression
 )
 
 // Prediction says what a task would do to a machine, with the fields of model.PlanTask.
@@ -35,35 +35,39 @@ func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 	defer wg.Wait()
 	running := make(chan struct{}, previewsAtOnce)
 	for i := range p.Hosts {
-		h := &p.Hosts[i]
-		if err := orchestrate.CheckAgentAllows(r, h); err != nil {
-			h.Warning = "this will fail, since " + err.Error()
+		host := &p.Hosts[i]
+
+		// An agent's own configuration can forbid kinds of tasks.
+		if err := orchestrate.CheckAgentAllows(r, host); err != nil {
+			host.Warning = "this will fail, since " + err.Error()
 			continue
 		}
 
-		tasks, shown := orchestrate.TasksToPredict(h)
+		tasks, shown := orchestrate.TasksToPredict(host)
 		if len(tasks) == 0 {
 			continue
 		}
 
-		visible := c.sees(r, at).Secrets(plan.HostSecrets(r, h.ID))
+		seesSecrets := c.sees(r, at).Secrets(plan.HostSecrets(r, host.ID))
 		running <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-running }()
 
+			// A prediction can quote the machine's files, so the agent is only asked if the caller may see the host's secrets.
 			err := errors.New("files of the machine may contain secrets that you may not see")
-			if visible {
-				// Try recovers from a refused admission, which would end the process in this goroutine.
+			if seesSecrets {
+				// The transaction is unused. Try is only here to recover the panic with which the store refuses an expensive
+				// computation, which would otherwise end the process from this goroutine.
 				err = state.DryRun(state.Committed(r), "").Try(func(*state.Tx) error {
-					return predict(ctx, c, r, h.ID, tasks, shown)
+					return predict(ctx, c, r, host.ID, tasks, shown)
 				})
 			}
 
 			if err != nil {
-				h.Warning = "what would be removed, restored or refused is unknown, since the machine cannot be asked: " +
+				host.Warning = "what would be removed, restored or refused is unknown, since the machine cannot be asked: " +
 					err.Error()
-			} else if len(state.Keys[model.Change](r, model.OpenChangesOf(h.ID))) > 0 {
-				h.Warning = "this describes the machine as it is now, but earlier changes are not done yet"
+			} else if len(state.Keys[model.Change](r, model.OpenChangesOf(host.ID))) > 0 {
+				host.Warning = "this describes the machine as it is now, but earlier changes are not done yet"
 			}
 		})
 	}
@@ -78,18 +82,19 @@ func predict(
 		return errors.New("this server does not talk to agents")
 	}
 
-	all, err := c.srv.cfg.Agents.Preview(ctx, hostID, tasks)
+	predictions, err := c.srv.cfg.Agents.Preview(ctx, hostID, tasks)
 	if err != nil {
 		return err
 	}
 
-	if len(all) != len(tasks) {
+	if len(predictions) != len(tasks) {
 		return errors.New("the answer of the agent does not fit the question")
 	}
 
+	// Collect each prediction's detail and error in turn, so that one call masks all of them.
 	var texts []string
 	size := 0
-	for _, p := range all {
+	for _, p := range predictions {
 		size += len(p.Effect) + len(p.Detail) + len(p.Error)
 		texts = append(texts, agents.Truncate(p.Detail, plan.MaxMasked), agents.Truncate(p.Error, plan.MaxMasked))
 	}
@@ -100,8 +105,8 @@ func predict(
 
 	texts = plan.MaskTexts(r, hostID, texts...)
 	for i, t := range shown {
-		// The agent does not try a task that is known to fail.
-		t.Effect = model.PlainText(all[i].Effect)
+		// An error that the plan already has takes precedence, because the agent does not try a task that is known to fail.
+		t.Effect = model.PlainText(predictions[i].Effect)
 		t.Detail = texts[2*i]
 		t.Error = cmp.Or(t.Error, texts[2*i+1])
 	}

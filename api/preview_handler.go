@@ -29,14 +29,16 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 			return previewApplication(c, r, at, doc)
 		}
 
-		o := freemarker.Options{}
+		options := freemarker.Options{}
 		if doc.Delimiter != nil {
-			o = freemarker.Options{Start: doc.Delimiter.Start, End: doc.Delimiter.End}
+			options = freemarker.Options{Start: doc.Delimiter.Start, End: doc.Delimiter.End}
 		}
 
 		b, err := plan.Preview(c.req.Context(), r, at.org.ID, at.host.ID, doc.Application, doc.Context,
-			doc.Template, o, c.sees(r, at), previewBoot(c, r, at))
-		c.showsSecret = !c.show(at.role).Obfuscate && at.role.May(auth.ReadSecret)
+			doc.Template, options, c.sees(r, at), previewBoot(c, r, at))
+
+		// If secrets were not masked, the output may contain them and the read must be audited.
+		c.showsSecret = !c.showOptions(at.role).Obfuscate && at.role.May(auth.ReadSecret)
 		return raw(b), err
 	})
 

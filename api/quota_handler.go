@@ -29,8 +29,8 @@ func quotaEndpoints() map[string]endpoint {
 			secrets:      noSecrets,
 			read: func(_ *call, r state.Reader, _ scope) (any, error) {
 				docs := []model.QuotaUse{}
-				for _, o := range lookup.Organizations(r) {
-					docs = append(docs, orchestrate.DescribeQuota(r, o))
+				for _, org := range lookup.Organizations(r) {
+					docs = append(docs, orchestrate.DescribeQuota(r, org))
 				}
 
 				return list(docs), nil
@@ -40,12 +40,12 @@ func quotaEndpoints() map[string]endpoint {
 			clusterAdmin: true,
 			secrets:      noSecrets,
 			read: func(c *call, r state.Reader, _ scope) (any, error) {
-				o, err := lookup.OrganizationByName(r, c.params["name"])
+				org, err := lookup.OrganizationByName(r, c.params["name"])
 				if err != nil {
 					return nil, err
 				}
 
-				return orchestrate.DescribeQuota(r, o), nil
+				return orchestrate.DescribeQuota(r, org), nil
 			},
 		},
 		"quotas.update": {
@@ -53,25 +53,25 @@ func quotaEndpoints() map[string]endpoint {
 			body:         objectBody,
 			secrets:      noSecrets,
 			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
-				o, err := lookup.OrganizationByName(tx, c.params["name"])
+				org, err := lookup.OrganizationByName(tx, c.params["name"])
 				if err == nil {
-					err = orchestrate.SetQuota(tx, o.ID, c.body)
+					err = orchestrate.SetQuota(tx, org.ID, c.body)
 				}
 
 				if err != nil {
 					return nil, err
 				}
 
-				return orchestrate.DescribeQuota(tx, o), nil
+				return orchestrate.DescribeQuota(tx, org), nil
 			},
 		},
 		"quotas.delete": {
 			clusterAdmin: true,
 			secrets:      noSecrets,
 			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
-				o, err := lookup.OrganizationByName(tx, c.params["name"])
+				org, err := lookup.OrganizationByName(tx, c.params["name"])
 				if err == nil {
-					orchestrate.ResetQuota(tx, o.ID)
+					orchestrate.ResetQuota(tx, org.ID)
 				}
 
 				return nil, err
@@ -93,7 +93,7 @@ func quotaSeenAt(r state.Reader, at scope) model.QuotaUse {
 // charge counts the request toward its organization's rate limits. Repeated calls count it only once. If a limit is
 // reached, the error has status 429 and says when to try again.
 func (c *call) charge(r state.Reader, orgID string) error {
-	if c.charged != "" {
+	if c.chargedOrgID != "" {
 		return nil
 	}
 
@@ -107,14 +107,14 @@ func (c *call) charge(r state.Reader, orgID string) error {
 		return limitReached(name, e)
 	}
 
-	c.charged = orgID
+	c.chargedOrgID = orgID
 	return nil
 }
 
 // chargeBytes counts bytes received or sent. If they exceed the quota, the next requests wait.
 func (c *call) chargeBytes(n int) {
-	if c.charged != "" && n > 0 {
-		c.srv.rates.spend(c.charged, n)
+	if c.chargedOrgID != "" && n > 0 {
+		c.srv.rates.spend(c.chargedOrgID, n)
 	}
 }
 
@@ -150,10 +150,11 @@ func (l *rates) take(orgID string, q model.Quota, now time.Time) (name string, l
 		l.of.Add(orgID, b)
 	}
 
-	if past := now.Sub(b.at).Seconds(); past > 0 { // a later request may have come first
+	// now is when the request arrived, so it can precede the last refill if a later request got here first.
+	if elapsed := now.Sub(b.at).Seconds(); elapsed > 0 {
 		b.at = now
-		b.requests += past * requests
-		b.bytes += past * bytes
+		b.requests += elapsed * requests
+		b.bytes += elapsed * bytes
 	}
 
 	b.requests = min(b.requests, requests)

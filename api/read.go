@@ -119,10 +119,13 @@ func readOnce(c *call, view *state.View) (reply, error) {
 // readResponse calls the endpoint's read handler, and returns the requested page of its result with an ETag.
 // authorizeInView must have succeeded for the view. A NotFound error from the handler is wrapped in missingError.
 func readResponse(c *call, view *state.View) (reply, error) {
+	// Expensive work on this view waits for the organization's share of the CPU, which is released on return.
 	view = view.WithAdmission(c.admit)
 	defer c.endComputation()
 
 	c.setStateHeaders(view.Epoch(), view.Index())
+
+	// A blocking read calls this repeatedly, so discard what the previous call noted for the audit log.
 	c.showsSecret = false
 	c.secretsOf = nil
 	value, err := c.endpoint.read(c, view, c.at)
@@ -167,20 +170,22 @@ func waitForNewer(c *call, view *state.View, index uint64) (reply, error) {
 	first := view
 
 	// A view's time only advances with commits, so estimate the leader's time with this node's clock.
-	now := func() *state.View { return c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(start))) }
+	latestView := func() *state.View { return c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(start))) }
 	ctx, cancel := c.waitContext(view, c.wait)
 	defer cancel()
 
+	// This watch set also notices rows that have already changed since index.
 	ws := state.NewWatchSetSince(index)
 	response, err := readOnce(c, view.Watched(ws))
 	finished := false
 	if ws.Changed() {
 		// The change may be newer than the view, so read again. If-None-Match can tell that it made no difference.
 		ws = state.NewWatchSet()
-		response, err = readOnce(c, now().Watched(ws))
+		response, err = readOnce(c, latestView().Watched(ws))
 		finished = !clientHasResponse(c, response)
 	}
 
+	// A missing object may still be created, so that error does not end the wait.
 	for !finished && (err == nil || isMissing(err)) {
 		response.body = nil // thousands of requests may be waiting, and only the ETag is compared
 		waitErr := ctx.Err()
@@ -192,7 +197,9 @@ func waitForNewer(c *call, view *state.View, index uint64) (reply, error) {
 			return reply{}, err
 		}
 
-		view = now()
+		view = latestView()
+
+		// The epoch changes when the cluster is restored, and then the caller's index has no meaning.
 		if view.Epoch() != first.Epoch() {
 			return reply{}, checkEpoch(c, view, first.Epoch())
 		}

@@ -43,31 +43,34 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 
 	user := model.User{Username: doc.Username, Fullname: doc.Fullname, Email: doc.Email}
 	var token string
-	var taken bool
+	var isTaken bool
 	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor("registration")
 		var err error
 		token, err = account.Register(tx, user, hash, limits.Network(c.address))
-		_, unknown := account.UserByName(tx, doc.Username)
-		taken = unknown == nil
+
+		// Register does not look at existing users, so it does the same work whether or not the name is taken.
+		_, lookupErr := account.UserByName(tx, doc.Username)
+		isTaken = lookupErr == nil
 		if err != nil {
 			return err
 		}
 
+		// The empty organization id selects the cluster's audit log.
 		return notify.Audit(tx, "", c.record(scope{}, "users/"+doc.Username))
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	return done{true}, sendToken(c, user, token, taken)
+	return done{true}, sendToken(c, user, token, isTaken)
 }
 
 // sendToken emails the token that confirms a registration, or logs it if there is no mailer. If the username is taken,
 // the email says that instead. Anyone can register any address, so the email has no text from the request.
 func sendToken(c *call, user model.User, token string, taken bool) error {
-	l := c.srv.cfg.Login
-	if l.Mail == nil {
+	login := c.srv.cfg.Login
+	if login.Mail == nil {
 		if !taken {
 			c.srv.cfg.Log.Warn("a registration waits for its confirmation; there is no mail server to send its token by",
 				"username", user.Username, "token", token)
@@ -76,16 +79,16 @@ func sendToken(c *call, user model.User, token string, taken bool) error {
 		return nil
 	}
 
-	text := "Somebody, probably you, asked for an account of Muster" + atURL(l.PublicURL) + ".\n\n" +
+	text := "Somebody, probably you, asked for an account of Muster" + atURL(login.PublicURL) + ".\n\n" +
 		"To confirm it within " + account.RegistrationLife.String() +
 		", run \"muster account confirm\" and type this token:\n\n  " + token + "\n\n" +
 		"If it was not you, do nothing: there will be no such account.\n"
 	if taken {
-		text = "Somebody, probably you, asked for an account of Muster" + atURL(l.PublicURL) + ".\n\n" +
+		text = "Somebody, probably you, asked for an account of Muster" + atURL(login.PublicURL) + ".\n\n" +
 			"The name that you chose is taken already: log in if it is yours, or register under another one.\n"
 	}
 
-	if err := l.Mail.Send(c.req.Context(), user.Email, "Your account of Muster", text); err != nil {
+	if err := login.Mail.Send(c.req.Context(), user.Email, "Your account of Muster", text); err != nil {
 		c.srv.cfg.Log.Error("the mail of a registration was not sent", "error", err)
 		return model.Errorf(model.Unavailable, "the mail with the confirmation could not be sent: try again later")
 	}
@@ -104,11 +107,11 @@ func atURL(url string) string {
 // confirmAccount creates the account for a registration token. A wrong token counts as a failed attempt from the
 // client's address, which slows down guessing.
 func confirmAccount(c *call, _ *state.View, _ scope, doc spec.Confirmation) (any, error) {
-	guarded, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
+	attempt, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {
 		return nil, rateLimitError(err)
 	}
-	defer guarded.Cancel()
+	defer attempt.Cancel()
 
 	var user *model.UserRow
 	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
@@ -119,10 +122,11 @@ func confirmAccount(c *call, _ *state.View, _ scope, doc spec.Confirmation) (any
 			return err
 		}
 
+		// The empty organization id selects the cluster's audit log.
 		return notify.Audit(tx, "", c.record(scope{}, "users/"+user.Username))
 	})
 	if model.CodeOf(err) == model.NotFound {
-		guarded.Done(false)
+		attempt.Done(false)
 	}
 
 	if err != nil {

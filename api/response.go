@@ -38,15 +38,15 @@ type outcome struct {
 	secretsOf   []string // ids of the organizations whose secrets it has, if it covers several
 	maskSecrets bool     // mask all secrets, because the audit log cannot be written
 
-	at        scope  // the scope of the most recent read
-	charged   string // id of the organization whose quota the request uses
-	committed bool   // the request has changed something
+	at           scope  // the scope of the most recent read
+	chargedOrgID string // id of the organization whose quota the request uses
+	committed    bool   // the request has changed something
 
 	// summary is the message of the audit record, for requests whose path does not say what they did.
 	summary string
-	// guestOf is the id of an organization whose audit log records the request although the path does not name it, and the
-	// caller may not be a member.
-	guestOf string
+	// invitingOrgID is the id of an organization whose audit log records the request although the path does not name it,
+	// and the caller may not be a member.
+	invitingOrgID string
 }
 
 // reply is an encoded response.
@@ -130,12 +130,14 @@ func (e *statusError) Unwrap() error { return e.err }
 
 // problem returns the response document for an error. The text of an Internal error is not included, and appears only
 // in the log.
+//
+// It has the format of RFC 9457, with the messages that ComodIT's client expects.
 func problem(err error, requestID string) spec.Problem {
 	code := model.CodeOf(err)
 	status := spec.StatusOf(code)
-	var other *statusError
-	if errors.As(err, &other) {
-		status = other.status
+	var withStatus *statusError
+	if errors.As(err, &withStatus) {
+		status = withStatus.status
 	}
 
 	p := spec.Problem{
@@ -181,7 +183,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error, requestID str
 		w.Header().Set("Retry-After", strconv.Itoa(int((after+time.Second-1)/time.Second)))
 	}
 
-	// cannot fail: it has only strings and numbers
+	// Encoding cannot fail, because a problem has only strings and numbers.
 	b, _ := json.Marshal(p)
 
 	// The client may have disconnected.

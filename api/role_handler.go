@@ -11,17 +11,21 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// roleEndpoints returns the endpoints for host roles, which assign labels, applications and settings to the hosts that
+// match a selector. They are unrelated to a caller's auth.Role. A role that assigns anything can affect every host, so
+// writing one needs permission to see secrets in the whole organization.
 func roleEndpoints() map[string]endpoint {
 	return objects[model.RoleRow, model.Role, *model.RoleRow]{
 		read:    auth.Read,
 		change:  auth.Operate,
 		secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.RoleRow) model.Role {
-			return document.Role(r, row, c.show(at.role))
+			return document.Role(r, row, c.showOptions(at.role))
 		},
 		create: func(c *call, tx *state.Tx, at scope, doc model.Role) (*model.RoleRow, error) {
 			if len(doc.Labels)+len(doc.Applications)+len(doc.Settings) > 0 && !at.grants.mayEverywhere(auth.ReadSecret) {
-				return nil, errRolePermission() // before an error can name a hidden host
+				// Refuse before CreateRole runs, because its errors could name a hidden host.
+				return nil, errRolePermission()
 			}
 
 			return orchestrate.CreateRole(tx, at.org.ID, doc)
@@ -72,6 +76,7 @@ func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 // changed roles, and the roles must still be valid. A host that the transaction changes must not join a role with
 // secrets that the caller may not see, because the caller could then read them on that host.
 func checkRoles(c *call, tx *state.Tx, at scope) error {
+	// The transaction may have deleted the organization.
 	if at.org == nil || !lookup.OrganizationExists(tx.Untracked(), at.org.ID) {
 		return nil
 	}
@@ -90,22 +95,24 @@ func checkRoles(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
-	hosts := state.Changed[model.HostRow](tx)
-	if len(hosts) == 0 {
+	hostChanges := state.Changed[model.HostRow](tx)
+	if len(hostChanges) == 0 {
 		return nil
 	}
 
+	// guard is nil if the caller may see all secrets. Deleted hosts need no check either.
 	guard := at.roleGuard(tx.Untracked())
-	for _, h := range hosts {
-		if guard == nil || h.New == nil {
+	for _, change := range hostChanges {
+		if guard == nil || change.New == nil {
 			continue
 		}
 
-		if h.Old == nil { // without labels, it gets what its environment gives every host
-			h.Old = &model.HostRow{Object: h.New.Object}
+		// Compare a new host with one that has no labels, because every host of the environment receives what that one does.
+		if change.Old == nil {
+			change.Old = &model.HostRow{Object: change.New.Object}
 		}
 
-		if err := guard.CheckHost(h.Old, h.New); err != nil {
+		if err := guard.CheckHost(change.Old, change.New); err != nil {
 			return err
 		}
 	}
@@ -126,8 +133,8 @@ func (at scope) roleGuard(r state.Reader) *orchestrate.RoleGuard {
 // checkMayJoinRoles checks that a label or move action would not put hosts into roles with secrets that the caller may
 // not see. The leader carries out the action later, without checkRoles, so this function simulates its effect on each
 // host now.
-func (at scope) checkMayJoinRoles(r state.Reader, hosts []*model.HostRow, a *model.HostAction) error {
-	if a.Action != "label" && a.Action != "move" {
+func (at scope) checkMayJoinRoles(r state.Reader, hosts []*model.HostRow, action *model.HostAction) error {
+	if action.Action != "label" && action.Action != "move" {
 		return nil
 	}
 
@@ -140,14 +147,16 @@ func (at scope) checkMayJoinRoles(r state.Reader, hosts []*model.HostRow, a *mod
 		after := *h
 		after.Labels = model.Labels{}
 		maps.Copy(after.Labels, h.Labels)
-		for key, value := range a.Labels {
+		for key, value := range action.Labels {
+			// A nil value removes the label.
 			delete(after.Labels, key)
 			if value != nil {
 				after.Labels[key] = *value
 			}
 		}
 
-		if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, a.Environment); err == nil {
+		// Only a move names an environment. For other actions the lookup fails and the host stays where it is.
+		if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, action.Environment); err == nil {
 			after.OwnerID = env.ID
 		}
 

@@ -25,18 +25,20 @@ func rolloutEndpoints() map[string]endpoint {
 		"rollouts.hosts.list": reading(auth.SeeName, noSecrets, listRolloutHosts),
 		"rollouts.revert":     {need: auth.SeeName, secrets: noSecrets, setsLinks: true, write: revertRollout},
 		"rollouts.show": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			v := c.rollouts(r, at)
-			ro, err := v.Get(c.params["rollout"])
+			viewer := c.rolloutViewer(r, at)
+			ro, err := viewer.Get(c.params["rollout"])
 			if err != nil {
 				return nil, err
 			}
 
-			return v.Progress(ro), nil
+			return viewer.Progress(ro), nil
 		}),
 	}
 
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {
 		control := func(c *call, tx *state.Tx, at scope) (any, error) { return controlRollout(c, tx, at, verb) }
+
+		// Pausing and canceling stop work, so they are allowed even when a quota is used up.
 		all["rollouts."+verb] = endpoint{
 			need:      auth.SeeName,
 			secrets:   noSecrets,
@@ -48,8 +50,8 @@ func rolloutEndpoints() map[string]endpoint {
 	return all
 }
 
-// rollouts returns a viewer that shows an organization's rollouts as far as the caller may see them.
-func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
+// rolloutViewer returns a viewer that shows an organization's rollouts as far as the caller may see them.
+func (c *call) rolloutViewer(r state.Reader, at scope) rollout.Viewer {
 	may := func(action auth.Action) func(envID, hostID string) bool {
 		return func(envID, hostID string) bool { return at.grants.role(envID, hostID).May(action) }
 	}
@@ -72,50 +74,53 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 	}
 }
 
-// parseWaves parses the query parameters that divide a rollout into waves: batch, max_failures, canary, check and soak.
-// It returns Invalid for a misspelled, repeated or empty parameter instead of ignoring it, because the rollout would
-// then reach more hosts than the caller intended.
-func parseWaves(c *call, r state.Reader, at scope) (w model.Waves, err error) {
+// parseWaves parses the query parameters that make a change reach its hosts in waves: "batch" is the size of a wave,
+// "canary" is a host that goes first, "check" is a health check, "soak" is how long to watch a host after that, and
+// "max_failures" is the number of failed hosts that stops the rollout. It returns an Invalid error for a misspelled,
+// repeated or empty parameter instead of ignoring it, because the change would then reach more hosts than the caller
+// intended.
+func parseWaves(c *call, r state.Reader, at scope) (waves model.Waves, err error) {
 	if c.query.Has("max-failures") || c.query.Has("maxFailures") {
-		return w, model.Errorf(model.Invalid, "the limit of failed hosts is the parameter max_failures; nothing was done")
+		return waves, model.Errorf(model.Invalid, "the limit of failed hosts is the parameter max_failures; nothing was done")
 	}
 
 	for _, name := range []string{"batch", "max_failures", "canary", "check", "soak"} {
 		if n := len(c.query[name]); n > 1 {
-			return w, model.Errorf(model.Invalid, "%s is given %d times: specify it once; nothing was done", name, n)
+			return waves, model.Errorf(model.Invalid, "%s is given %d times: specify it once; nothing was done", name, n)
 		}
 	}
 
-	w.Batch = c.query.Get("batch")
-	w.Check = c.query.Get("check")
-	w.Soak = c.query.Get("soak")
-	if c.query.Has("check") && w.Check == "" {
-		return w, model.Errorf(model.Invalid,
+	waves.Batch = c.query.Get("batch")
+	waves.Check = c.query.Get("check")
+	waves.Soak = c.query.Get("soak")
+	if c.query.Has("check") && waves.Check == "" {
+		return waves, model.Errorf(model.Invalid,
 			"check is empty: specify a shell command, or leave the parameter out; nothing was done")
-	} else if w.Check != "" {
-		w.Author = c.caller.jobActor()
+	} else if waves.Check != "" {
+		// The check is a shell command that runs later, with the permissions of this caller.
+		waves.Author = c.caller.asActor()
 	}
 
 	if text := c.query.Get("max_failures"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 0 {
-			return w, model.Errorf(model.Invalid,
+			return waves, model.Errorf(model.Invalid,
 				"max_failures is %.40q: specify the number of failed hosts at which the rollout stops", text)
 		}
 
-		w.MaxFailures = max(n, 1) // both 0 and 1 stop at the first failure
+		waves.MaxFailures = max(n, 1) // both 0 and 1 stop at the first failure
 	}
 
 	if name := c.query.Get("canary"); name != "" {
 		h, err := at.findHost(r, "canary", name)
 		if err != nil {
-			return w, err
+			return waves, err
 		}
 
-		w.Canary = h.ID
+		waves.Canary = h.ID
 	}
 
-	return w, w.Validate()
+	return waves, waves.Validate()
 }
 
 // checkMayRunHealthCheck returns Forbidden if the rollout's health check, which is a shell command, may not run on one
@@ -126,7 +131,7 @@ func checkMayRunHealthCheck(c *call, r state.Reader, at scope, w model.Waves, ho
 	}
 
 	for _, h := range hosts {
-		if err := c.world().MayCheck(r, w.Author, h); err != nil && at.mayRead(h) {
+		if err := c.rolloutServices().MayCheck(r, w.Author, h); err != nil && at.mayRead(h) {
 			return model.Errorf(model.Forbidden, "the check cannot run on host %q, so nothing was done: %s", h.Name, err)
 		} else if err != nil {
 			return model.Errorf(model.Forbidden,
@@ -145,7 +150,7 @@ func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, er
 		return h, nil
 	}
 
-	var found []*model.HostRow
+	var matches []*model.HostRow
 	for _, env := range lookup.All[model.EnvironmentRow](r, at.org.ID) {
 		h, ok := state.Find[model.HostRow](r, model.ObjectNamed(env.ID, strings.TrimPrefix(name, env.Name+"/")))
 		if !ok || !at.mayRead(h) {
@@ -156,23 +161,24 @@ func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, er
 			return h, nil
 		}
 
-		found = append(found, h)
+		matches = append(matches, h)
 	}
 
-	switch len(found) {
+	switch len(matches) {
 	case 0:
 		return nil, model.Errorf(model.Invalid, "%s: there is no host %.200q", field, name)
 	case 1:
-		return found[0], nil
+		return matches[0], nil
 	}
 
 	return nil, model.Errorf(model.Invalid, "%s: several environments have a host %.200q: write it as ENVIRONMENT/HOST",
 		field, name)
 }
 
-// beginRollout groups the changes that a transaction has queued for hosts into a rollout, with the waves that the query
-// specifies, and stores it in c.rollout. It does nothing if the handler has started a rollout itself, or if the call is
-// part of a site.
+// beginRollout groups the changes that a transaction has queued for hosts into a rollout, which tracks them and
+// releases them in the waves (batches of hosts) that the query specifies. It sets c.rollout if there are such changes.
+// It does nothing if the handler has started a rollout itself, or if the call is one of the requests of "muster apply",
+// which share one rollout.
 func beginRollout(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || c.rollout != nil || c.partOfSite {
 		return nil
@@ -183,6 +189,7 @@ func beginRollout(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
+	// A health check is a shell command, so the caller must be allowed to run commands on every changed host.
 	if waves.Check != "" {
 		var hosts []*model.HostRow
 		for _, change := range orchestrate.OwnChanges(tx) {
@@ -210,7 +217,7 @@ func beginRollout(c *call, tx *state.Tx, at scope) error {
 
 // rolloutToControl returns the rollout in the path, or Forbidden if the caller may not apply a verb to it.
 func rolloutToControl(c *call, tx *state.Tx, at scope, verb string) (*model.RolloutRow, error) {
-	v := c.rollouts(tx.Before(), at)
+	v := c.rolloutViewer(tx.Before(), at)
 	ro, err := v.Get(c.params["rollout"])
 	if err == nil && !v.May(ro, verb) {
 		err = errForbidden()
@@ -219,7 +226,8 @@ func rolloutToControl(c *call, tx *state.Tx, at scope, verb string) (*model.Roll
 	return ro, err
 }
 
-// hostParameter returns the id of the host in the parameter host, or "" without one. Error: Invalid.
+// hostParameter returns the id of the host in the parameter host, or "" without one. It returns an Invalid error for an
+// unknown or ambiguous host.
 func hostParameter(c *call, r state.Reader, at scope) (string, error) {
 	name := c.query.Get("host")
 	if name == "" {
@@ -234,8 +242,9 @@ func hostParameter(c *call, r state.Reader, at scope) (string, error) {
 	return h.ID, nil
 }
 
-// controlRollout pauses, resumes, cancels or retries the rollout in the path, and returns its document. The query
-// parameter host restricts the verb to one host, and kill makes a cancellation end running commands too.
+// controlRollout pauses, resumes, cancels or retries the rollout in the path, and returns its document. A rollout is
+// the set of changes that one request causes on hosts. The query parameter "host" restricts the verb to one host, and
+// "kill" makes a cancellation end running commands too.
 func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 	ro, err := rolloutToControl(c, tx, at, verb)
 	if err != nil {
@@ -258,7 +267,9 @@ func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 		return nil, err
 	}
 
-	if verb == rollout.VerbResume || ro.Orchestration != nil { // a retry also resumes an orchestration
+	// If resuming accepts changed work for some hosts, that may need approval again. A retry also resumes an
+	// orchestration.
+	if verb == rollout.VerbResume || ro.Orchestration != nil {
 		if err := declareNewPlan(c, tx, ro); err != nil {
 			return nil, err
 		}
@@ -266,23 +277,25 @@ func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 
 	// A rollout that is bound to a plan may resume only if that plan still holds, or if the caller accepts a new one by
 	// its id. A dry run shows what the remaining hosts would receive.
-	bound := verb == rollout.VerbResume && ro.Plan != ""
+	resumesBoundPlan := verb == rollout.VerbResume && ro.Plan != ""
 	switch {
-	case bound && tx.IsDryRun():
-		c.selection, err = c.world().PreviewRest(tx, *ro, at.mayRead)
+	case resumesBoundPlan && tx.IsDryRun():
+		c.selection, err = c.rolloutServices().PreviewRest(tx, *ro, at.mayRead)
 	case tx.IsDryRun():
-		c.selection = c.rollouts(tx.Before(), at).Preview(ro, verb, hostID)
-	case bound && !c.query.Has(spec.ParamPlan):
-		err = c.world().CheckPlan(c.req.Context(), tx.Before(), ro)
+		c.selection = c.rolloutViewer(tx.Before(), at).Preview(ro, verb, hostID)
+	case resumesBoundPlan && !c.query.Has(spec.ParamPlan):
+		err = c.rolloutServices().CheckPlan(c.req.Context(), tx.Before(), ro)
 	}
 
-	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), err
+	// These reads only build the response, so they need not conflict with concurrent writes.
+	return c.rolloutViewer(tx.Untracked(), at).Describe(c.rollout), err
 }
 
-// revertRollout starts a new rollout that undoes the one in the path, and returns its document. For each host, the
-// caller needs the permissions that the reverting action would need on its own.
+// revertRollout undoes the rollout in the path, which is the set of changes that an earlier request caused on hosts. It
+// starts a new rollout for that and returns its document. For each host, the caller needs the permissions that the
+// reverting action would need on its own.
 func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
-	of, err := rolloutToControl(c, tx, at, rollout.VerbRevert)
+	original, err := rolloutToControl(c, tx, at, rollout.VerbRevert)
 	if err != nil {
 		return nil, err
 	}
@@ -292,7 +305,8 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	may := func(h *model.HostRow, a *model.HostAction) error {
+	// Revert calls this with each host and the action that would undo the change there.
+	checkAllowed := func(h *model.HostRow, a *model.HostAction) error {
 		// The restored settings may have been secret, and their parameters may no longer say so.
 		if len(a.Settings) > 0 && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret) {
 			return model.Errorf(model.Forbidden,
@@ -306,12 +320,12 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 		return at.checkMayJoinRoles(tx.Untracked(), []*model.HostRow{h}, a)
 	}
 
-	if c.rollout, c.selection, err = c.world().Revert(tx, of, waves, may); err != nil {
+	if c.rollout, c.selection, err = c.rolloutServices().Revert(tx, original, waves, checkAllowed); err != nil {
 		return nil, err
 	}
 
-	c.summary = "reverted rollout " + of.ID
-	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
+	c.summary = "reverted rollout " + original.ID
+	return c.rolloutViewer(tx.Untracked(), at).Describe(c.rollout), nil
 }
 
 // stateParameter reads the parameter state, which may be missing.
@@ -326,7 +340,7 @@ func stateParameter(c *call, allowed ...model.RolloutState) (model.RolloutState,
 }
 
 func listRolloutHosts(c *call, r state.Reader, at scope) (any, error) {
-	v := c.rollouts(r, at)
+	v := c.rolloutViewer(r, at)
 	ro, err := v.Get(c.params["rollout"])
 	if err != nil {
 		return nil, err
@@ -372,7 +386,7 @@ func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
 		c.query.Set("limit", strconv.Itoa(defaultPage))
 	}
 
-	return rolloutPages{c.rollouts(r, at), f}, nil
+	return rolloutPages{c.rolloutViewer(r, at), f}, nil
 }
 
 // rolloutID returns the id of the write's rollout, or "".

@@ -18,6 +18,7 @@ func rolloutPause(pending int) time.Duration {
 // a response header. index is the commit that created the rollout. Hosts that the caller may not read are not counted.
 // The commit has already succeeded, so an error only ends the wait.
 func awaitRollout(c *call, id string, index uint64) {
+	// Until this node has applied the commit, the rollout would not be found.
 	view, err := c.srv.cfg.Store.Local().Await(c.req.Context(), index)
 	if err != nil {
 		return
@@ -66,7 +67,7 @@ func rolloutProgress(c *call, view *state.View, epoch uint64, id string) (progre
 	}
 
 	if at.org != nil {
-		viewer := c.rollouts(view, at)
+		viewer := c.rolloutViewer(view, at)
 		if ro, err := viewer.Get(id); err == nil {
 			progress = viewer.Progress(ro)
 		}

@@ -65,6 +65,7 @@ func runOther(c *call, view *state.View) (reply, error) {
 		return reply{}, err
 	}
 
+	// The handler has changed something, so its response must not be refused by a memory limit.
 	if !c.isRead() && c.endpoint.changes(c.req.Method) {
 		c.committed = true
 	}

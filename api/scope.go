@@ -14,17 +14,17 @@ type scope struct {
 	env    *model.EnvironmentRow
 	host   *model.HostRow
 	role   auth.Role
-	owner  model.Owner // of settings and groups
-	grants grants      // in the organization
+	owner  model.Owner // the object whose settings and groups the route concerns
+	grants grants      // the caller's groups in the organization
 }
 
 // grants holds a caller's groups in one organization, from which its role at each level follows.
 type grants struct {
-	orgID  string
-	groups map[string][]string // by id of the organization, environment or host
-	hosts  map[string]string   // environment ids of the hosts whose groups contain the caller, by host id
-	inEnv  map[string]bool     // environments with a host that the caller may see
-	any    bool                // the caller may see something in the organization
+	orgID     string
+	groups    map[string][]string // by id of the organization, environment or host
+	hosts     map[string]string   // environment ids of the hosts whose groups contain the caller, by host id
+	inEnv     map[string]bool     // environments with a host that the caller may see
+	hasAccess bool                // the caller may see something in the organization
 }
 
 // organizations returns the organizations in which the caller has a group, by name.
@@ -54,22 +54,24 @@ func (c caller) grantsOf(r state.Reader, orgID string) grants {
 	if c.key != nil {
 		if c.key.OrgID == orgID {
 			g.groups[orgID] = []string{c.key.Group}
-			g.any = true
+			g.hasAccess = true
 		}
 
 		return g
 	}
 
-	for _, m := range account.MembershipsIn(r, c.user.ID, orgID) {
-		g.groups[m.Owner.ID] = append(g.groups[m.Owner.ID], m.Group)
-		if m.Owner.Level == model.LevelHost {
-			if host, err := lookup.ByID[model.HostRow](r, orgID, m.Owner.ID); err == nil {
+	for _, membership := range account.MembershipsIn(r, c.user.ID, orgID) {
+		g.groups[membership.Owner.ID] = append(g.groups[membership.Owner.ID], membership.Group)
+
+		// Note the host's environment, which is visible to anyone who can see one of its hosts.
+		if membership.Owner.Level == model.LevelHost {
+			if host, err := lookup.ByID[model.HostRow](r, orgID, membership.Owner.ID); err == nil {
 				g.hosts[host.ID] = host.EnvID()
-				g.inEnv[host.EnvID()] = g.inEnv[host.EnvID()] || m.Group != model.GroupNoAccess
+				g.inEnv[host.EnvID()] = g.inEnv[host.EnvID()] || membership.Group != model.GroupNoAccess
 			}
 		}
 
-		g.any = g.any || m.Group != model.GroupNoAccess
+		g.hasAccess = g.hasAccess || membership.Group != model.GroupNoAccess
 	}
 
 	return g
@@ -83,13 +85,13 @@ func (g grants) role(envID, hostID string) auth.Role {
 	}
 
 	role := auth.Resolve(g.groups[g.orgID])
-	below := g.any
+	hasAccessInside := g.hasAccess
 	if envID != "" {
 		role = auth.Resolve(g.groups[g.orgID], g.groups[envID])
-		below = g.inEnv[envID]
+		hasAccessInside = g.inEnv[envID]
 	}
 
-	if role == auth.NoRole && below {
+	if role == auth.NoRole && hasAccessInside {
 		return auth.Visitor
 	}
 
@@ -102,6 +104,7 @@ func (g grants) role(envID, hostID string) auth.Role {
 // A hidden object returns the same NotFound as a missing one. Visibility is checked first, so that errors about quotas,
 // suspension and permissions reveal nothing to outsiders.
 func (c *call) scope(r state.Reader) (at scope, err error) {
+	// A route outside of any organization has an empty scope.
 	name, ok := c.params["org"]
 	if !ok {
 		return at, nil
@@ -110,6 +113,8 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 	at.org, err = lookup.OrganizationByName(r, name)
 	if err == nil {
 		at.grants = c.caller.grantsOf(r, at.org.ID)
+
+		// Empty ids ask for the role at the organization itself.
 		at.role = at.grants.role("", "")
 		at.owner = lookup.OwnerOf(at.org)
 	}
@@ -138,6 +143,7 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 		return at, err
 	}
 
+	// Settings can also belong to other objects in the path, such as a platform.
 	return at, addOwnerScope(c, r, &at)
 }
 
@@ -160,6 +166,7 @@ func addEnvironmentScope(c *call, r state.Reader, at *scope) (err error) {
 		return nil
 	}
 
+	// A client that follows a host identifies it by id, because its name can change.
 	if c.isRead() && c.params["host"] != "" && c.query.Has("host_id") {
 		return addHostScopeByID(c, r, at)
 	}
@@ -258,12 +265,12 @@ func addOwnerScope(c *call, r state.Reader, at *scope) (err error) {
 	case "context", "platformcontext", "distributioncontext":
 		at.owner, err = contextOwner(c, r, *at, c.route.Level)
 	case "platform", "distribution":
-		k, tErr := namedTemplated(c, r, *at)
+		templated, tErr := namedTemplated(c, r, *at)
 		if tErr != nil {
 			return tErr
 		}
 
-		at.owner = lookup.OwnerOf(k)
+		at.owner = lookup.OwnerOf(templated)
 	case "role":
 		role, err := lookup.ByName[model.RoleRow](r, at.org.ID, c.params["role"])
 		if err != nil {
@@ -273,10 +280,11 @@ func addOwnerScope(c *call, r state.Reader, at *scope) (err error) {
 		at.owner = lookup.OwnerOf(role)
 	}
 
+	// Routes for a host group have no level of their own, and are recognized by their path parameter.
 	if name, ok := c.params["hg"]; ok && err == nil {
-		var g *model.HostgroupRow
-		if g, err = lookup.ByName[model.HostgroupRow](r, at.org.ID, name); err == nil {
-			at.owner = lookup.OwnerOf(g)
+		var group *model.HostgroupRow
+		if group, err = lookup.ByName[model.HostgroupRow](r, at.org.ID, name); err == nil {
+			at.owner = lookup.OwnerOf(group)
 		}
 	}
 

@@ -25,6 +25,7 @@ func checkSecrecy(c *call, tx *state.Tx, at scope) error {
 		return nil
 	}
 
+	// Empty ids ask for the role at the organization itself.
 	orgRole := at.grants.role("", "")
 	if key := orchestrate.ExposedSetting(tx, at.org.ID); key != "" {
 		if !orgRole.May(auth.ReadSecret) {
@@ -182,24 +183,26 @@ func errHostListPermission() error {
 
 // linkRole returns the caller's role at the target of a setting's link. If the target does not exist, the role at its
 // parent applies, because the target may be created later.
+//
+// A link makes a setting take its value from another setting.
 func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
-	t, err := model.ParseLink(link)
+	target, err := model.ParseLink(link)
 	if err != nil {
 		return auth.NoRole, err
 	}
 
 	envID := ""
 	hostID := ""
-	if t.Environment != "" {
+	if target.Environment != "" {
 		var env *model.EnvironmentRow
-		if env, err = lookup.ByName[model.EnvironmentRow](r, at.org.ID, t.Environment); err == nil {
+		if env, err = lookup.ByName[model.EnvironmentRow](r, at.org.ID, target.Environment); err == nil {
 			envID = env.ID
 		}
 	}
 
-	if envID != "" && t.Host != "" {
+	if envID != "" && target.Host != "" {
 		var host *model.HostRow
-		if host, err = lookup.HostByName(r, at.org.ID, envID, t.Host); err == nil {
+		if host, err = lookup.HostByName(r, at.org.ID, envID, target.Host); err == nil {
 			hostID = host.ID
 		}
 	}
@@ -227,8 +230,9 @@ func (at scope) sees(r state.Reader, masked bool) plan.See {
 	}
 }
 
-// roleAt returns the caller's role at an owner of settings. A host's contexts have the host's role. Any other owner,
-// including one that no longer exists, has the organization's role, and an owner in another organization has none.
+// roleAt returns the caller's role at an object that owns settings. A context, which is an application, platform or
+// distribution on a host, has the host's role. Any owner other than an environment, a host or a context has the
+// organization's role, and so does a host that no longer exists. An owner in another organization has none.
 func (at scope) roleAt(r state.Reader, o model.Owner) auth.Role {
 	if at.org == nil || o.OrgID != at.org.ID {
 		return auth.NoRole

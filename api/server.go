@@ -1,4 +1,4 @@
-// package Package api serves Muster's REST API over HTTP.
+// Package api serves Muster's REST API over HTTP.
 package api
 
 import (
@@ -184,6 +184,8 @@ func New(cfg Config) (*Server, error) {
 	cfg.Fleet = cmp.Or(cfg.Fleet, &fleet.Index{})
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, 1<<20)
 	cfg.MaxContent = cmp.Or(cfg.MaxContent, 8<<20)
+
+	// admitted wraps the services, so that handlers cannot start expensive work without waiting for their share.
 	s := &Server{
 		cfg:       admitted(cfg),
 		endpoints: endpoints(),
@@ -203,6 +205,7 @@ func New(cfg Config) (*Server, error) {
 		}
 	}
 
+	// The OpenAPI document is only built when someone first asks for it.
 	s.docs = sync.OnceValues(func() ([]byte, error) { return newDocumentation(cfg.Root) })
 	var err error
 	if s.origins, err = parseOrigins(cfg.Origins, s.cross); err != nil {

@@ -22,7 +22,7 @@ func settingEndpoints() map[string]endpoint {
 		"settings.explain.show": reading(auth.Read, marksSecrets, explainSetting),
 		"settings.explain.list": reading(auth.Read, marksSecrets, explainSettings),
 		"settings.list": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			show := c.show(at.role)
+			show := c.showOptions(at.role)
 			show.Key = c.query.Get("key")
 			return list(lookup.Settings(r, at.owner, show)), nil
 		}),
@@ -32,7 +32,7 @@ func settingEndpoints() map[string]endpoint {
 				return settingResponse(c, tx, at, made, err)
 			})),
 		"settings.show": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			return lookup.GetSetting(r, at.owner, c.params["key"], c.show(at.role))
+			return lookup.GetSetting(r, at.owner, c.params["key"], c.showOptions(at.role))
 		}),
 		"settings.update": changing(auth.Operate, marksSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			doc, err := orchestrate.UpdateSetting(tx, at.owner, c.params["key"], c.body, c.trigger())
@@ -44,9 +44,11 @@ func settingEndpoints() map[string]endpoint {
 		"settings.bulk": changing(auth.Operate, marksSecrets, withBody(replaceSettings)),
 	}
 
-	for name, end := range all {
-		end.setsLinks = true
-		all[name] = end
+	// A setting can link to another one. A link that changes in these endpoints was changed on purpose, so the caller must
+	// be allowed to read its target.
+	for name, e := range all {
+		e.setsLinks = true
+		all[name] = e
 	}
 
 	return all
@@ -67,7 +69,8 @@ func replaceSettings(c *call, tx *state.Tx, at scope, doc model.SettingBulk) (an
 			"you do not see secret settings, so you may not replace the whole list: use no_delete=true")
 	}
 
-	for i, s := range *doc.Settings { // as in a PUT of one setting, a missing schema stays; null removes it
+	// As in a PUT of one setting, an omitted schema is kept, and only null removes it.
+	for i, s := range *doc.Settings {
 		if old, ok := state.Get[model.SettingRow](tx, model.SettingKey(at.owner.ID, s.Key)); ok && len(s.Schema) == 0 {
 			(*doc.Settings)[i].Schema = old.Schema
 		}
@@ -78,7 +81,7 @@ func replaceSettings(c *call, tx *state.Tx, at scope, doc model.SettingBulk) (an
 	}
 
 	// The response also has settings that were not sent. Concurrent changes to them must not cause a conflict.
-	return list(lookup.Settings(tx.Untracked(), at.owner, c.show(at.role))), nil
+	return list(lookup.Settings(tx.Untracked(), at.owner, c.showOptions(at.role))), nil
 }
 
 // settingResponse returns the response to a change of a setting, or err if that is not nil. The stored value may be a
@@ -89,13 +92,16 @@ func settingResponse(c *call, r state.Reader, at scope, doc model.Setting, err e
 		return doc, err
 	}
 
-	sees := at.role.May(auth.ReadSecret) && !c.flag("obfuscate", false)
-	sent := model.Sends(c.body, "value") && !bytes.Contains(c.body, []byte(model.MaskText))
-	if sees && sent {
+	seesSecrets := at.role.May(auth.ReadSecret) && !c.flag("obfuscate", false)
+	sentValue := model.Sends(c.body, "value") && !bytes.Contains(c.body, []byte(model.MaskText))
+
+	// Echoing a value that the caller has just sent reveals nothing.
+	if seesSecrets && sentValue {
 		return doc, nil
 	}
 
-	shown, err := lookup.GetSetting(r, at.owner, doc.Key, lookup.Show{
+	// NotFound means that the setting is a secret which the caller may not list. The value is then empty.
+	maskedDoc, err := lookup.GetSetting(r, at.owner, doc.Key, lookup.Show{
 		NoSecret:  !at.role.May(auth.ReadSecret),
 		Obfuscate: true,
 	})
@@ -103,10 +109,11 @@ func settingResponse(c *call, r state.Reader, at scope, doc model.Setting, err e
 		return nil, err
 	}
 
-	if !sees {
-		doc.Value = shown.Value
-	} else if string(doc.Value) != string(shown.Value) {
-		c.showsSecret = true // the caller did not send the value
+	if !seesSecrets {
+		doc.Value = maskedDoc.Value
+	} else if string(doc.Value) != string(maskedDoc.Value) {
+		// The value differs from its masked form, so it has a secret that the caller did not send.
+		c.showsSecret = true
 	}
 
 	return doc, nil
@@ -176,9 +183,9 @@ func visibleKeys(r state.Reader, at scope) []string {
 	return slices.Compact(keys)
 }
 
-// show returns the options for showing settings: those that the query asks for, without secret settings unless role may
-// see them.
-func (c *call) show(role auth.Role) lookup.Show {
+// showOptions returns the options for showing settings: those that the query asks for, without secret settings unless
+// role may see them.
+func (c *call) showOptions(role auth.Role) lookup.Show {
 	s := lookup.Show{
 		SecretOnly: c.flag("secret_only", false),
 		NoSecret:   c.flag("no_secret", false),

@@ -50,7 +50,10 @@ func createSignInCode(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 // redeemSignInCode exchanges a one-time sign-in code for the cookie of a new session. With preview, it only names the
 // code's account. The page asks for that first, because anyone can send a victim a link that signs in to the sender's
 // account.
+//
+// The command "muster web" creates such a code to sign a browser in.
 func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, error) {
+	// Delay addresses that have sent many invalid codes.
 	attempt, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {
 		return nil, rateLimitError(err)
@@ -75,6 +78,8 @@ func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, er
 		}
 
 		tx.SetActor(user.Username)
+
+		// The request has no credentials, so set the caller for the audit record.
 		c.caller = caller{name: user.Username, user: user}
 		session, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser, c.req.UserAgent(), addressText(c), life)
 		if err != nil {

@@ -43,8 +43,8 @@ func siteEndpoints() map[string]endpoint {
 	}
 }
 
-// allowInSites marks the endpoints that a site may use, which are those for the objects that its directory can
-// describe.
+// allowInSites marks the endpoints that applySite may call. A site is a directory of configuration files, and these are
+// the endpoints for the objects that it can describe.
 func allowInSites(all map[string]endpoint) {
 	mark := func(use siteUse, names ...string) {
 		for _, name := range names {
@@ -64,6 +64,8 @@ func allowInSites(all map[string]endpoint) {
 		}
 
 		mark(editsInSite, t.Route+".update", t.Route+".rename", t.Route+".settings.bulk", t.Route+".settings.delete")
+
+		// Only the organization has no owner, and a site can neither create nor delete it.
 		if t.Owner != "" {
 			mark(editsInSite, t.Route+".delete")
 			mark(createsInSite, t.Route+".create", t.Route+".set")
@@ -93,6 +95,7 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 		}
 	}
 
+	// Together plans the hosts' changes once, after the last request, so that no host receives an intermediate state.
 	var created []string
 	err := orchestrate.Together(tx, at.org.ID, doc.Site, func() (err error) {
 		created, err = runSiteCalls(c.req.Context(), tx, calls, doc.Writes)
@@ -105,10 +108,16 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 	c.site = doc.Site
 	c.rolloutTitle = "Apply site " + doc.Site
 	c.summary = "applied site " + doc.Site
+
+	// The record lists what the site has created, because it may later prune only those objects. doc.Forget has the ids
+	// that no longer exist.
 	return orchestrate.RecordSite(tx, at.org.ID, doc.Site, created, doc.Forget)
 }
 
 // runSiteCalls runs the calls for a site's requests in order, and returns the ids of the objects that they created.
+//
+// A site is a directory of configuration files that is applied in one transaction. writes[i] is the request behind
+// calls[i], and provides its title for errors.
 func runSiteCalls(
 	ctx context.Context, tx *state.Tx, calls []*call, writes []model.SiteWrite,
 ) (created []string, err error) {
@@ -136,22 +145,25 @@ func runSiteCalls(
 	return created, nil
 }
 
-// siteCall returns the call for one of a site's requests. The call has the same caller and turns as c. siteCall checks
-// that the route is allowed in a site, validates the body, and evaluates the request's If-Match condition.
-func siteCall(c *call, tx *state.Tx, w model.SiteWrite) (*call, error) {
-	path, query, _ := strings.Cut(w.Path, "?")
+// siteCall returns the call for one of the requests with which a site, a directory of configuration files, is applied
+// in one transaction. The call has the same caller as c and shares its resource limits. siteCall checks that the route
+// is allowed in a site, validates the body, and evaluates the request's If-Match condition.
+func siteCall(c *call, tx *state.Tx, write model.SiteWrite) (*call, error) {
+	path, query, _ := strings.Cut(write.Path, "?")
 	target, err := url.ParseRequestURI(c.srv.cfg.Root + path)
-	if err != nil || isRead(w.Method) {
+	if err != nil || isRead(write.Method) {
 		return nil, model.Errorf(model.Invalid, "specify a method that writes, and a path below the root of the API")
 	}
 
 	target.RawQuery = query
 	sub := &call{srv: c.srv, request: c.request, caller: c.caller, heldShares: c.heldShares}
 	sub.partOfSite = true
-	sub.outcome = outcome{writer: c.writer, header: c.header, charged: c.charged}
+	sub.outcome = outcome{writer: c.writer, header: c.header, chargedOrgID: c.chargedOrgID}
 	sub.req = c.req.WithContext(c.req.Context()) // a shallow copy
-	sub.req.Method = w.Method
+	sub.req.Method = write.Method
 	sub.req.URL = target
+
+	// Drop the outer request's headers, such as its idempotency key and conditions. Only Prefer applies to each request.
 	sub.req.Header = http.Header{"Prefer": c.req.Header.Values("Prefer")}
 	if err := findEndpoint(sub); err != nil {
 		return nil, err
@@ -162,22 +174,23 @@ func siteCall(c *call, tx *state.Tx, w model.SiteWrite) (*call, error) {
 			"a site only creates, updates and deletes objects of its organization: send this request on its own")
 	}
 
+	// Other parameters, such as dry_run or the size of waves, only make sense for the site as a whole.
 	for name := range sub.query {
 		if name != "parts" && name != "no_delete" {
 			return nil, model.Errorf(model.Invalid, "the query may have only parts and no_delete, not %.40q", name)
 		}
 	}
 
-	if err := setSiteBody(sub, w); err != nil {
+	if err := setSiteBody(sub, write); err != nil {
 		return nil, err
 	}
 
-	if w.IfMatch == "" {
+	if write.IfMatch == "" {
 		return sub, nil
 	}
 
 	// Remove the header afterward, or checkedWrite would evaluate it again after the site's earlier changes.
-	sub.req.Header.Set("If-Match", w.IfMatch)
+	sub.req.Header.Set("If-Match", write.IfMatch)
 	defer sub.req.Header.Del("If-Match")
 	if _, err := sub.scope(tx); err != nil {
 		return nil, err
@@ -210,6 +223,8 @@ func setSiteBody(sub *call, w model.SiteWrite) error {
 // createdIDs returns the ids of the object and the settings that one of a site's requests has explicitly created, so
 // that the site can record them as its own. Indirect effects, such as the applications that a role installs on hosts,
 // do not count. result is the value of the request's response.
+//
+// A site is a directory of configuration files, and may only prune what it has created.
 func createdIDs(c *call, tx *state.Tx, at scope, result any) (ids []string) {
 	type keyed struct{ Key string }
 	var doc struct {
@@ -219,20 +234,24 @@ func createdIDs(c *call, tx *state.Tx, at scope, result any) (ids []string) {
 
 	ownerID := at.owner.ID
 	if c.endpoint.inSite == createsInSite {
-		_ = json.Unmarshal(model.ToJSON(result), &doc) // it is a document
+		// The response to a creation is always a JSON object, so this cannot fail.
+		_ = json.Unmarshal(model.ToJSON(result), &doc)
 		ownerID = doc.UUID
 		ids = []string{doc.UUID}
+
+		// Only the settings in the request's body count, and they are decoded next.
 		doc.Settings = nil
 	}
 
 	if !c.endpoint.body.isUpload() {
-		_ = json.Unmarshal(c.body, &doc) // a deletion has none
+		// This fails for a deletion, which has no body and creates no settings.
+		_ = json.Unmarshal(c.body, &doc)
 	}
 
 	for _, s := range slices.Concat(doc.Settings, doc.NewOrUpdatedSettings) {
 		key := model.SettingKey(ownerID, s.Key)
-		_, older := state.Get[model.SettingRow](tx.Before(), key)
-		if row, ok := state.Get[model.SettingRow](tx, key); ok && !older {
+		_, existed := state.Get[model.SettingRow](tx.Before(), key)
+		if row, ok := state.Get[model.SettingRow](tx, key); ok && !existed {
 			ids = append(ids, row.ID)
 		}
 	}

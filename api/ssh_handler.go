@@ -40,14 +40,14 @@ type SessionConn = interface {
 // Sessions relays SSH to machines, and has the recordings.
 type Sessions interface {
 	// Open stores row in one transaction with the writes of audit, and then connects to the machine; ctx covers only that.
-	// The session ends when allowed returns an error. Errors: Conflict, Forbidden, Invalid, Unavailable.
+	// The session ends when allowed returns an error. Errors have the code Conflict, Forbidden, Invalid or Unavailable.
 	Open(
 		ctx context.Context,
 		row model.HostSessionRow,
 		audit func(*state.Tx) error,
 		allowed func(state.Reader) error,
 	) (SessionConn, error)
-	// WriteRecording writes a recording as asciicast v2. Error: Conflict, before anything is written.
+	// WriteRecording writes a recording as asciicast v2. A Conflict error means that nothing was written.
 	WriteRecording(ctx context.Context, w io.Writer, row *model.HostSessionRow) error
 }
 
@@ -62,7 +62,8 @@ func sshEndpoints() map[string]endpoint {
 	}
 }
 
-// hostKey returns the SSH host key of a host's machine, which is the signing key of its agent. Error: Conflict.
+// hostKey returns the SSH host key of a host's machine, which is the signing key of its agent. It returns a Conflict
+// error if there is no agent.
 func hostKey(r state.Reader, h *model.HostRow) (ssh.PublicKey, error) {
 	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID))
 	if !ok && instances.IsAgentless(r, h) {
@@ -105,10 +106,12 @@ func checkSession(c *call, view *state.View, at scope, account string) error {
 			account)
 	}
 
+	// Only a machine with an agent has a host key.
 	if _, err := hostKey(view, at.host); err != nil {
 		return err
 	}
 
+	// The agent's own configuration can forbid sessions.
 	if err := inventory.Allowed(view, at.host.ID).Check(allow.Sessions); err != nil {
 		return model.Errorf(model.Forbidden, "%s", err)
 	}
@@ -144,7 +147,7 @@ func checkMayUseHost(c *call, r state.Reader, orgID, hostID string) error {
 		return err
 	}
 
-	return gate.CheckSession(r, at.host, c.caller.jobActor())
+	return gate.CheckSession(r, at.host, c.caller.asActor())
 }
 
 // scopeOfHost returns the scope of the host with an id, without checking permissions. It returns NotFound if the host
@@ -177,6 +180,8 @@ type hostSession struct {
 
 // openHostSession opens an SSH session as account on the host in the path. The session is audited and recorded, and
 // ends when the caller loses permission. The result must be closed.
+//
+// account is the login name on the machine, and client says whether the session is for an SSH client or a browser.
 func openHostSession(
 	c *call, view *state.View, at scope, account string, client model.ClientKind,
 ) (*hostSession, error) {
@@ -205,10 +210,13 @@ func openHostSession(
 		CallerID: c.caller.party(),
 	}
 
+	// A shell can reveal any secret of the machine, so the session is audited as a read of secrets.
 	c.at = at
 	c.showsSecret = true
 	rec := c.record(at, strings.Join(c.segments, "/"))
 	rec.Message = fmt.Sprintf("asked for session %s as %s on %s/%s", row.ID, account, row.Environment, row.Host)
+
+	// Open calls audit in the transaction that stores the session.
 	audit := func(tx *state.Tx) error {
 		tx.SetActor(c.caller.name)
 		if err := orchestrate.CheckQuota(tx); err != nil {
@@ -218,6 +226,8 @@ func openHostSession(
 		return notify.AuditRead(tx, row.OrgID, rec)
 	}
 
+	// Release the organization's share of the CPU before waiting for the machine. Open calls the last argument repeatedly,
+	// and ends the session when it fails.
 	c.endComputation()
 	conn, err := c.srv.cfg.Sessions.Open(c.req.Context(), row, audit, func(r state.Reader) error {
 		return checkMayUseHost(c, r, row.OrgID, row.HostID)
@@ -233,6 +243,8 @@ func openHostSession(
 // WebSocket's close frame says why the session ended.
 func relaySSH(c *call, view *state.View, at scope) (any, error) {
 	account := c.query.Get("account")
+
+	// Check first, so that a plain HTTP request learns why a session would be refused.
 	if err := checkSession(c, view, at, account); err != nil {
 		return nil, err
 	}
@@ -241,11 +253,11 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 		return nil, upgradeRequired(c, "muster ssh")
 	}
 
-	s, err := openHostSession(c, view, at, account, model.ClientSSH)
+	session, err := openHostSession(c, view, at, account, model.ClientSSH)
 	if err != nil {
 		return nil, err
 	}
-	defer s.Close()
+	defer session.Close()
 
 	socket, err := acceptWebSocket(c)
 	if err != nil {
@@ -261,17 +273,21 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 	client := websocket.NetConn(ctx, socket, websocket.MessageBinary)
 	wg.Go(func() { keepOpen(ctx, socket) })
 	wg.Go(func() {
-		_, _ = io.CopyBuffer(s, client, make([]byte, sshBuffer)) // an error ends the session like a close
-		_ = s.Close()                                            // it cannot fail
-		select {                                                 // a client that does not read must not keep the request
+		_, _ = io.CopyBuffer(session, client, make([]byte, sshBuffer)) // an error ends the session like a close
+		_ = session.Close()                                            // it cannot fail
+
+		// Give the copy below time to finish, and then abort it, so that a client that does not read cannot keep the request
+		// open.
+		select {
 		case <-time.After(streamIdle):
 			cancel()
 		case <-ctx.Done():
 		}
 	})
 
-	_, _ = io.CopyBuffer(client, s, make([]byte, sshBuffer))
-	_ = socket.Close(websocket.StatusNormalClosure, s.Reason()) // the client may be gone
+	// This returns when the session ends, and session.Reason then says why.
+	_, _ = io.CopyBuffer(client, session, make([]byte, sshBuffer))
+	_ = socket.Close(websocket.StatusNormalClosure, session.Reason()) // the client may be gone
 	return reply{sent: true}, nil
 }
 
@@ -313,7 +329,7 @@ func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
 }
 
 // visibleSession returns the session in the path, if it is the caller's or on a host that the caller administers.
-// Error: NotFound.
+// Otherwise it returns a NotFound error.
 func visibleSession(c *call, r state.Reader, at scope) (*model.HostSessionRow, error) {
 	row, ok := state.Get[model.HostSessionRow](r, c.params["id"])
 	if !ok || row.OrgID != at.org.ID || (row.CallerID != c.caller.party() && !isSessionAdmin(r, at, row)) {
@@ -353,10 +369,12 @@ func showRecording(c *call, view *state.View, at scope) (any, error) {
 
 	c.at = at
 	c.showsSecret = true
+
+	// If the host was deleted, it is no longer known which secrets it had, so the organization's permission decides.
 	if hostScope, lookupErr := scopeOfHost(c, view, row.OrgID, row.HostID); lookupErr == nil {
 		err = checkSeesMachine(c, view, hostScope)
 		c.at = hostScope
-	} else if !at.role.May(auth.ReadSecret) { // it is no longer known which secrets the machine had
+	} else if !at.role.May(auth.ReadSecret) {
 		err = model.Errorf(model.Forbidden, "the host was deleted, and its recordings may contain secrets that you may "+
 			"not see: ask an administrator of the organization")
 	}
@@ -369,7 +387,8 @@ func showRecording(c *call, view *state.View, at scope) (any, error) {
 		return nil, model.Errorf(model.Conflict, "this server has no recordings")
 	}
 
-	if err := c.holdContent(); err != nil {
+	// Limit how many large downloads the organization runs at the same time.
+	if err := c.reserveTransfer(); err != nil {
 		return nil, err
 	}
 

@@ -39,7 +39,7 @@ func storedRequestEndpoints() map[string]endpoint {
 }
 
 func ownsRequest(c *call, r state.Reader, row *model.StoredRequestRow) bool {
-	return gate.Person(r, c.caller.jobActor()) == row.Person
+	return gate.Person(r, c.caller.asActor()) == row.Person
 }
 
 // mayAtRequest reports whether the caller is allowed an action on the object of a stored request, and in all
@@ -49,7 +49,8 @@ func (at scope) mayAtRequest(row *model.StoredRequestRow, action auth.Action) bo
 		((row.HostID != "" && len(row.Gated) == 1 && row.Gated[0] == row.EnvID) || at.mayInAll(row.Gated, action))
 }
 
-// visibleRequest returns the request in the path. Error: NotFound, also if the caller may not see it.
+// visibleRequest returns the request in the path. It returns a NotFound error if there is none or the caller may not
+// see it.
 func visibleRequest(c *call, r state.Reader, at scope) (*model.StoredRequestRow, error) {
 	row, ok := state.Get[model.StoredRequestRow](r, model.StoredRequestKey(at.org.ID, c.params["request"]))
 	if !ok || (!ownsRequest(c, r, row) && !at.mayAtRequest(row, auth.Read)) {
@@ -71,7 +72,7 @@ func describeRequest(c *call, r state.Reader, at scope, row *model.StoredRequest
 	case ownsRequest(c, r, row):
 		doc.Actions = []string{"withdraw"}
 	case !at.mayAtRequest(row, auth.Operate):
-	case gate.CheckApprover(r, row, c.caller.jobActor()) == nil:
+	case gate.CheckApprover(r, row, c.caller.asActor()) == nil:
 		doc.Actions = []string{"approve", "reject"}
 	default:
 		doc.Actions = []string{"reject"}
@@ -122,22 +123,25 @@ func showRequest(c *call, view *state.View, at scope) (any, error) {
 	return doc, nil
 }
 
-// reviewStoredWrite does a dry run of a stored request with the caller's permissions, and returns its plan and the
-// command that it would run, if any. It returns Forbidden if the caller could not make the change, and Conflict if the
-// request would no longer do what it did when it was stored.
+// reviewStoredWrite shows an approver what a stored request, which waits for an approval or a later time, would do. It
+// does a dry run with the caller's permissions, and returns the plan and the command that would run on hosts, if any.
+// It returns a Forbidden error if the caller could not make the change, and a Conflict error if the request would no
+// longer do what it did when it was stored.
 func reviewStoredWrite(
 	c *call, view *state.View, row *model.StoredRequestRow,
 ) (plan *model.Plan, command *model.HostCommand, err error) {
+	// The dry run waits for its own share of the CPU, so release this request's share first.
 	c.endComputation()
 	err = c.srv.asCall(c.req.Context(), view, row, c.caller, func(sub *call) error {
 		// The review is part of c, so it is not charged again. It must not need the permission for an emergency.
-		sub.charged = c.charged
+		sub.chargedOrgID = c.chargedOrgID
 		sub.query.Del(spec.ParamEmergency)
 		response, err := dryRun(sub)
 		if err != nil {
 			return err
 		}
 
+		// The binding is a digest of the request's effects.
 		if sub.gates.binding != row.Write.Binding {
 			return gate.ErrOutdated()
 		}
@@ -155,7 +159,8 @@ func reviewStoredWrite(
 		return nil, nil, err
 	}
 
-	plan.Gates = nil // they would be the caller's
+	// The notes about required approvals would apply to the reviewer, not to the request's author.
+	plan.Gates = nil
 	return plan, command, nil
 }
 
@@ -168,6 +173,9 @@ func approvalSteps() steps {
 
 // reviewToApprove checks that the caller may approve the stored request in the path, which includes being allowed to
 // make its change. It returns the id of the request's current plan.
+//
+// A stored request is a change that waits for approval. Its plan id is a digest of its dry run, so the approval covers
+// exactly those effects. This is slow, so it runs before the approving transaction.
 func reviewToApprove(c *call) (planID string, err error) {
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err != nil {
@@ -184,7 +192,7 @@ func reviewToApprove(c *call) (planID string, err error) {
 		return "", err
 	}
 
-	if err := gate.CheckApprover(view, row, c.caller.jobActor()); err != nil {
+	if err := gate.CheckApprover(view, row, c.caller.asActor()); err != nil {
 		return "", err
 	}
 
@@ -214,7 +222,7 @@ func approveRequest(c *call, tx *state.Tx, at scope, planID string) (any, error)
 		return nil, err
 	}
 
-	if row, err = gate.Approve(tx, row.Key(), c.caller.jobActor(), planID); err != nil {
+	if row, err = gate.Approve(tx, row.Key(), c.caller.asActor(), planID); err != nil {
 		return nil, err
 	}
 
@@ -249,6 +257,7 @@ func runApproved(c *call) (any, error) {
 			return describeRequest(c, view, at, row), nil
 		}
 
+		// An error here concerns the store or the timeout. If the request itself fails, that is recorded in its row.
 		if err := c.srv.runStored(ctx, view, row); err != nil {
 			return nil, model.Errorf(model.Unknown,
 				"the request is approved, but it is not known yet whether it has run: see muster rollout requests %s", row.ID)
@@ -304,6 +313,9 @@ func endRequest(
 
 // asCall rebuilds the call of a stored request as if who had sent it now, and passes it to f. The call does not go
 // through the middleware and has no connection, so f must authorize it. A panic in f is returned as an error.
+//
+// A stored request is a change that had to wait for an approval or a later time. runStored calls asCall with its author
+// to run it, and reviewStoredWrite with an approver to preview it.
 func (s *Server) asCall(
 	ctx context.Context,
 	view *state.View,
@@ -342,6 +354,7 @@ func (s *Server) asCall(
 		return err
 	}
 
+	// With the stored plan id, the request fails unless it still has the effects that were reviewed.
 	if row.Write.Plan != "" {
 		c.query.Set(spec.ParamPlan, row.Write.Plan)
 	}
@@ -359,9 +372,11 @@ func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 		return nil
 	}
 
-	c.charged = row.OrgID
-	err := c.holdContent()
-	c.charged = ""
+	// reserveTransfer queues by c.chargedOrgID. Reset it afterward, so that scope still counts the request toward the
+	// quota.
+	c.chargedOrgID = row.OrgID
+	err := c.reserveTransfer()
+	c.chargedOrgID = ""
 	if err != nil {
 		return err
 	}
@@ -379,9 +394,9 @@ func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 //
 // Several nodes may call runStored concurrently, because the transaction that makes the change also ends the request.
 func (s *Server) runStored(ctx context.Context, view *state.View, row *model.StoredRequestRow) error {
-	failed := error(model.Errorf(model.Forbidden, "%s no longer exists, or has expired", row.Actor.Name))
+	runErr := error(model.Errorf(model.Forbidden, "%s no longer exists, or has expired", row.Actor.Name))
 	if who, ok := callerOfActor(view, row.Actor); ok {
-		failed = s.asCall(ctx, view, row, who, func(c *call) error {
+		runErr = s.asCall(ctx, view, row, who, func(c *call) error {
 			if err := authorizeWrite(c, view); err != nil {
 				return err
 			}
@@ -391,21 +406,22 @@ func (s *Server) runStored(ctx context.Context, view *state.View, row *model.Sto
 		})
 	}
 
-	if failed == nil || ctx.Err() != nil {
+	if runErr == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
 
-	if model.CodeOf(failed) == model.Internal {
-		s.cfg.Log.Error("a stored request failed", "id", row.ID, "error", failed)
+	if model.CodeOf(runErr) == model.Internal {
+		s.cfg.Log.Error("a stored request failed", "id", row.ID, "error", runErr)
 	}
 
 	return s.cfg.Store.Update(ctx, func(tx *state.Tx) error {
+		// This update is the server's own, and not the author's.
 		tx.SetActor("")
-		if held, ok := errors.AsType[*heldError](failed); ok {
+		if held, ok := errors.AsType[*heldError](runErr); ok {
 			return gate.Postpone(tx, row.Key(), held.verdict)
 		}
 
-		return gate.Fail(tx, row.Key(), failed)
+		return gate.Fail(tx, row.Key(), runErr)
 	})
 }
 
@@ -429,11 +445,11 @@ func (s *Server) RunStoredRequests(ctx context.Context) {
 	}
 }
 
-// stepStored runs or expires at most one pending request for each organization, so that no organization can starve the
-// others. A slow request continues in the background. It returns how long there is nothing more to do, unless a row in
-// ws changes.
+// stepStored is one iteration of RunStoredRequests. It runs or expires at most one pending request for each
+// organization, so that no organization can starve the others. A slow request continues in the background. It returns
+// how long the caller may sleep, unless a row in ws changes.
 func (s *Server) stepStored(
-	ctx context.Context, ws *state.WatchSet, slow *limits.Background,
+	ctx context.Context, ws *state.WatchSet, background *limits.Background,
 ) (idle time.Duration, err error) {
 	view, err := s.cfg.Store.View(ctx)
 	if err != nil {
@@ -448,20 +464,24 @@ func (s *Server) stepStored(
 		}
 
 		served[row.OrgID] = true
+
+		// The organization may have more pending requests, so the caller must not sleep.
 		idle = 0
-		failed := slow.Do(row.OrgID, func() error {
+		stepErr := background.Do(row.OrgID, func() error {
 			if gate.IsDue(view, row) {
 				return s.runStored(ctx, view, row)
 			}
 
 			return s.cfg.Store.Update(ctx, func(tx *state.Tx) error {
+				// Expiry is the server's own doing, so it has no actor.
 				tx.SetActor("")
 				return gate.Expire(tx, row.Key())
 			})
 		})
 
-		if !errors.Is(failed, limits.ErrPending) {
-			err = errors.Join(err, failed)
+		// ErrPending only means that the work is still running.
+		if !errors.Is(stepErr, limits.ErrPending) {
+			err = errors.Join(err, stepErr)
 		}
 	}
 

@@ -38,13 +38,13 @@ func tenantEndpoints() map[string]endpoint {
 			secrets:      noSecrets,
 			overQuota:    true,
 			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
-				o, err := lookup.OrganizationByName(tx, c.params["name"])
+				org, err := lookup.OrganizationByName(tx, c.params["name"])
 				if err != nil {
 					return nil, err
 				}
 
-				c.summary = "resumed organizations/" + o.Name
-				return nil, orchestrate.Resume(tx, o)
+				c.summary = "resumed organizations/" + org.Name
+				return nil, orchestrate.Resume(tx, org)
 			},
 		},
 		"usage.list": {
@@ -131,9 +131,9 @@ func reportUsage(find func(c *call, r state.Reader, at scope, p usage.Period) ([
 // it ends today (UTC) and has defaultUsageDays days. It returns Invalid for a period that is reversed or longer than
 // usage is kept.
 func parsePeriod(c *call, now time.Time) (p usage.Period, err error) {
-	day := func(name string, otherwise time.Time) (time.Time, error) {
+	parseDay := func(name string, fallback time.Time) (time.Time, error) {
 		if !c.query.Has(name) {
-			return otherwise, nil
+			return fallback, nil
 		}
 
 		t, err := time.Parse(time.DateOnly, c.query.Get(name))
@@ -144,11 +144,11 @@ func parsePeriod(c *call, now time.Time) (p usage.Period, err error) {
 		return t, nil
 	}
 
-	if p.To, err = day("to", now.UTC().Truncate(usage.Day)); err != nil {
+	if p.To, err = parseDay("to", now.UTC().Truncate(usage.Day)); err != nil {
 		return p, err
 	}
 
-	p.From, err = day("from", p.To.AddDate(0, 0, 1-defaultUsageDays))
+	p.From, err = parseDay("from", p.To.AddDate(0, 0, 1-defaultUsageDays))
 	switch {
 	case err != nil:
 	case p.From.After(p.To):

@@ -64,7 +64,9 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 	}
 
 	var size terminalRequest
-	size.Columns, _ = strconv.Atoi(cmp.Or(c.query.Get("columns"), "80")) // an error gives no valid size
+
+	// After a parse error the size is out of range, which hasSize rejects.
+	size.Columns, _ = strconv.Atoi(cmp.Or(c.query.Get("columns"), "80"))
 	size.Rows, _ = strconv.Atoi(cmp.Or(c.query.Get("rows"), "24"))
 	if !size.hasSize() {
 		return nil, model.Errorf(model.Invalid, "columns, rows: specify numbers from 1 to %d", maxTerminalSize)
@@ -88,18 +90,18 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 
 	wg.Go(func() { keepOpen(ctx, socket) })
 
-	end := terminalStatus{Failed: true}
+	finalStatus := terminalStatus{Failed: true}
 	if session, err := openHostSession(c, view, at, account, model.ClientBrowser); err != nil {
-		end.Text = err.Error()
+		finalStatus.Text = err.Error()
 	} else {
 		t := &terminal{socket: socket, session: session, unshown: make(chan struct{}, maxUnshown)}
-		end = t.run(ctx, &wg, account, size)
+		finalStatus = t.run(ctx, &wg, account, size)
 	}
 
-	last, stop := context.WithTimeout(ctx, 5*time.Second)
+	writeCtx, stop := context.WithTimeout(ctx, 5*time.Second)
 	defer stop()
 
-	_ = wsjson.Write(last, socket, end) // the page may be gone
+	_ = wsjson.Write(writeCtx, socket, finalStatus) // the page may be gone
 	_ = socket.Close(websocket.StatusNormalClosure, "")
 	return reply{sent: true}, nil
 }
@@ -116,21 +118,23 @@ type terminal struct {
 func (t *terminal) run(ctx context.Context, wg *sync.WaitGroup, account string, size terminalRequest) terminalStatus {
 	defer t.session.Close()
 
-	late := time.AfterFunc(shellTimeout, func() { _ = t.session.Close() })
+	// Closing the session makes startShell fail if the machine does not respond.
+	startTimer := time.AfterFunc(shellTimeout, func() { _ = t.session.Close() })
 	sh, err := startShell(t.session, account, size)
-	late.Stop()
+	startTimer.Stop()
 	if err != nil {
 		return terminalStatus{Text: cmp.Or(t.session.Reason(), "the machine started no shell: "+err.Error()), Failed: true}
 	}
 
-	_ = wsjson.Write(ctx, t.socket, terminalStatus{Ready: true}) // reading fails, too
+	// If this write fails, relayInput's read fails too and ends the session.
+	_ = wsjson.Write(ctx, t.socket, terminalStatus{Ready: true})
 
 	// open ends when the SSH connection is lost, so that relayOutput stops waiting for the page's confirmations.
-	open, lost := context.WithCancel(ctx)
-	defer lost()
+	open, markLost := context.WithCancel(ctx)
+	defer markLost()
 
 	wg.Go(func() {
-		defer lost()
+		defer markLost()
 		_ = sh.client.Wait() // the session knows the reason
 	})
 
@@ -168,13 +172,15 @@ func (t *terminal) relayInput(ctx context.Context, sh *shell) {
 		switch request, err := parseTerminalRequest(message); {
 		case err != nil:
 			return
+		// Free one slot for output. The default case ignores surplus confirmations.
 		case request.Shown:
 			select {
 			case <-t.unshown:
 			default:
 			}
 		default:
-			_ = sh.WindowChange(request.Rows, request.Columns) // as for input
+			// An error means that the shell has ended, which relayOutput notices.
+			_ = sh.WindowChange(request.Rows, request.Columns)
 		}
 	}
 }

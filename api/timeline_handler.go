@@ -56,7 +56,8 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 	if at.host == nil {
 		t.addMachine(lookup.DeletedHostTimeline(r, at.env.ID, c.params["host"]))
 	} else {
-		t.addEdits() // causes come before their effects of the same time
+		// The sort below is stable, so adding edits first puts causes before effects that have the same time.
+		t.addEdits()
 		t.addActions()
 		if machine, ok := state.Get[model.MachineTimeline](r, at.host.ID); ok {
 			t.addMachine(machine)
@@ -95,8 +96,12 @@ func (t *timeline) scan(log string, f func(l state.LogRecord)) {
 // host, such as a setting of its environment.
 func (t *timeline) addEdits() {
 	filter := newLogFilter(t.at)
+
+	// A request changed the host if it started a rollout, the set of resulting changes, that includes the host.
 	rolloutOfRequest := map[string]*model.RolloutRow{}
-	t.eachRollout(func(ro *model.RolloutRow, _ *model.RolloutHostRow) { rolloutOfRequest[ro.Cause.Request] = ro })
+	t.eachRollout(func(rolloutRow *model.RolloutRow, _ *model.RolloutHostRow) {
+		rolloutOfRequest[rolloutRow.Cause.Request] = rolloutRow
+	})
 	t.scan(auditLog(t.at), func(l state.LogRecord) {
 		rec, err := model.DecodeAudit(l.Data)
 		if err != nil || rec.Read || !filter.may(rec.EnvID, rec.HostID) {
@@ -104,21 +109,22 @@ func (t *timeline) addEdits() {
 		}
 
 		// Actions on selections are added by addActions, and an installer's reports by addMachine.
-		ro := rolloutOfRequest[rec.Request]
-		concernsHost := rec.HostID == t.at.host.ID || (ro != nil && ro.Action == nil)
+		rolloutRow := rolloutOfRequest[rec.Request]
+		concernsHost := rec.HostID == t.at.host.ID || (rolloutRow != nil && rolloutRow.Action == nil)
 		if !concernsHost || strings.HasPrefix(rec.Message, installerAudit) {
 			return
 		}
 
 		when := l.Time
 		entry := spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: rec.Message}
-		if ro != nil {
-			when = ro.Created
-			entry.Rollout = ro.ID
+		if rolloutRow != nil {
+			when = rolloutRow.Created
+			entry.Rollout = rolloutRow.ID
 		}
 
-		if ro != nil && ro.Edit != nil && !ro.Reverts {
-			entry.Message = ro.Title
+		// Prefer the title of the edit's rollout to the audit message.
+		if rolloutRow != nil && rolloutRow.Edit != nil && !rolloutRow.Reverts {
+			entry.Message = rolloutRow.Title
 		}
 
 		entry.Message += changedValues(filter.doc(&t.q, l, rec))
@@ -185,37 +191,47 @@ func (t *timeline) addMachine(machine *model.MachineTimeline) {
 
 // addChanges adds the host's most recent changes with their results. It reads them newest first so that it can stop at
 // the limit, and then reverses them.
+//
+// A change is a numbered list of tasks for the host's agent.
 func (t *timeline) addChanges() {
-	first := agents.FirstOpen(t.r, t.at.host.ID)
-	from := len(t.entries)
-	defer func() { slices.Reverse(t.entries[from:]) }()
-	for c := range agents.NewestChanges(t.r, t.at.host.ID, 0) {
-		if len(t.entries)-from == t.q.limit || (t.q.kind != "" && t.q.kind != spec.TimelineChange) {
+	firstOpen := agents.FirstOpen(t.r, t.at.host.ID)
+	start := len(t.entries)
+	defer func() { slices.Reverse(t.entries[start:]) }()
+
+	// The 0 is the lowest change number to include.
+	for change := range agents.NewestChanges(t.r, t.at.host.ID, 0) {
+		if len(t.entries)-start == t.q.limit || (t.q.kind != "" && t.q.kind != spec.TimelineChange) {
 			return
 		}
 
-		e := spec.TimelineEntry{Kind: spec.TimelineChange, Actor: c.Actor, Change: &c.OrderNum, Result: "succeeded"}
-		e.Message = fmt.Sprintf("change %d: %s", c.OrderNum, c.Description)
-		if ro, ok := state.Get[model.RolloutRow](t.r, c.Rollout); ok {
-			e.Rollout = ro.ID
+		entry := spec.TimelineEntry{
+			Kind:   spec.TimelineChange,
+			Actor:  change.Actor,
+			Change: &change.OrderNum,
+			Result: "succeeded",
+		}
+
+		entry.Message = fmt.Sprintf("change %d: %s", change.OrderNum, change.Description)
+		if ro, ok := state.Get[model.RolloutRow](t.r, change.Rollout); ok {
+			entry.Rollout = ro.ID
 		}
 
 		switch {
-		case !c.Done:
-			e.Result = "pending"
-			e.Message += "; " + agents.ChangeWaitReason(t.r, first, c)
-		case c.Failed() && c.Canceled:
-			e.Result = "canceled"
-		case c.Failed():
-			e.Result = "failed"
-			e.Message += t.failure(c)
+		case !change.Done:
+			entry.Result = "pending"
+			entry.Message += "; " + agents.ChangeWaitReason(t.r, firstOpen, change)
+		case change.Failed() && change.Canceled:
+			entry.Result = "canceled"
+		case change.Failed():
+			entry.Result = "failed"
+			entry.Message += t.failure(change)
 		}
 
-		if c.Done && !c.Started.IsZero() {
-			e.Millis = c.Ended.Sub(c.Started).Milliseconds()
+		if change.Done && !change.Started.IsZero() {
+			entry.Millis = change.Ended.Sub(change.Started).Milliseconds()
 		}
 
-		t.add(cmp.Or(c.Started, c.Created), e)
+		t.add(cmp.Or(change.Started, change.Created), entry)
 	}
 }
 

@@ -48,12 +48,15 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 		return nil, err
 	}
 
-	if err := c.holdContent(); err != nil {
+	// Limit how many large downloads the organization runs at the same time.
+	if err := c.reserveTransfer(); err != nil {
 		return nil, err
 	}
 
 	rec := c.record(at, "organizations/"+at.org.Name)
 	rec.Message = "exported the organization"
+
+	// The export counts as a read of secrets only if it includes them.
 	rec.Read = seal.Passphrase != "" || len(seal.Recipients) > 0
 	err := c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor(c.caller.name)
@@ -67,6 +70,7 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 		return nil, err
 	}
 
+	// The export may outlast the request's timeout. It still ends if the client stops reading.
 	w := &streamWriter{c: c, name: "organization.muster"}
 	if err := transfer.Export(context.WithoutCancel(c.req.Context()), view, at.org.ID, seal, w); err != nil {
 		if w.started {
@@ -89,6 +93,7 @@ func importOrganization(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, err
 	}
 
+	// The key decrypts the file's secrets. Without one, they are omitted.
 	key, err := unsealKey(c.req.Header.Get(spec.HeaderUnseal))
 	if err != nil {
 		return nil, err

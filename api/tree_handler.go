@@ -11,7 +11,7 @@ func treeEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"trees.content.show": reading(auth.Read, noSecrets,
 			withTemplated(func(c *call, r state.Reader, of fileOwner) (any, error) {
-				tree, err := orchestrate.TreeContent(r, of.orgID, of.ofID, c.params["tree"])
+				tree, err := orchestrate.TreeContent(r, of.orgID, of.objectID, c.params["tree"])
 				if err != nil {
 					return nil, err
 				}

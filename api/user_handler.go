@@ -107,7 +107,9 @@ const freshSession = 10 * time.Minute
 // account without a password must have signed in recently instead. Otherwise it returns Forbidden.
 func confirmPassword(c *call) error {
 	session := c.caller.session
-	if session == nil { // the request has the password, or a key that the route refuses
+
+	// Without a session, the request either has the password already, or an API key that the route will refuse.
+	if session == nil {
 		return nil
 	}
 

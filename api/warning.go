@@ -84,13 +84,13 @@ func checkIgnoredFields(c *call, result any) error {
 
 	// With parts=true, the update also writes the fields that otherwise need a route of their own.
 	if c.route.HasQuery("parts") && c.flag("parts", false) {
-		ignored = slices.DeleteFunc(ignored, func(f spec.IgnoredField) bool { return f.Remedy != "" })
+		ignored = slices.DeleteFunc(ignored, func(field spec.IgnoredField) bool { return field.Remedy != "" })
 	}
 
 	var sent, stored map[string]json.RawMessage
 	_ = jsonv2.Unmarshal(c.body, &sent) // the write has decoded it
-	for _, f := range ignored {
-		if sent[f.Name] == nil {
+	for _, field := range ignored {
+		if sent[field.Name] == nil {
 			continue
 		}
 
@@ -98,22 +98,24 @@ func checkIgnoredFields(c *call, result any) error {
 			_ = json.Unmarshal(model.ToJSON(result), &stored) // it is an object
 		}
 
-		var given, have any
+		var sentValue, storedValue any
 
 		// A missing field is nil.
-		_ = json.Unmarshal(sent[f.Name], &given)
-		_ = json.Unmarshal(stored[f.Name], &have)
-		if describes(given, have) {
+		_ = json.Unmarshal(sent[field.Name], &sentValue)
+		_ = json.Unmarshal(stored[field.Name], &storedValue)
+		if describes(sentValue, storedValue) {
 			continue
 		}
 
-		text := fmt.Sprintf("only the server sets %q, so the value that you sent is ignored", f.Name)
-		if f.Remedy != "" {
+		text := fmt.Sprintf("only the server sets %q, so the value that you sent is ignored", field.Name)
+
+		// Remedy names the route or command that can change the field. Without one, only the server sets it.
+		if field.Remedy != "" {
 			text = fmt.Sprintf("an update does not change %q: leave the field out, and use %s, or muster apply",
-				f.Name, f.Remedy)
+				field.Name, field.Remedy)
 		}
 
-		if f.Remedy != "" && isStrict(c) {
+		if field.Remedy != "" && isStrict(c) {
 			return model.Errorf(model.Invalid, "%s", text)
 		}
 

@@ -14,8 +14,8 @@ import (
 type Hooks interface {
 	// Check returns an Invalid error if a webhook cannot be run.
 	Check(w *model.Webhook) error
-	// Run calls a webhook, with retries, and returns all attempts. Errors: Conflict (nothing was sent),
-	// Unknown. They contain no secrets.
+	// Run calls a webhook, with retries, and returns all attempts. A Conflict error means that nothing was sent, and an
+	// Unknown error that the outcome is not known. Errors contain no secrets.
 	Run(ctx context.Context, w *model.Webhook, id string) (model.WebhookResult, []model.DeliveryRecord, error)
 }
 
@@ -33,7 +33,7 @@ func webhookRunSteps() steps {
 
 // takeWebhookTurn limits how many webhooks of an organization run for callers at the same time.
 func takeWebhookTurn(c *call) error {
-	return c.take(c.srv.shares.runs, c.charged, "runs of this organization's webhooks")
+	return c.take(c.srv.shares.runs, c.chargedOrgID, "runs of this organization's webhooks")
 }
 
 func webhookEndpoints() map[string]endpoint {

@@ -27,7 +27,7 @@ type writeState struct {
 
 	rollout      *model.RolloutRow // nil if the transaction changes no host
 	rolloutTitle string            // replaces the default title of a new rollout
-	triggered    triggered
+	triggered    triggeredRuns
 	gates        gating
 	selection    model.Plan // the parts of a dry run's plan that only the handler knows
 
@@ -38,13 +38,17 @@ type writeState struct {
 	partOfSite bool   // the call is one of a site's changes, so it has no rollout of its own
 }
 
-// runWrite reads the body, prepares the endpoint, commits its transaction and returns the response. authorizeWrite must
-// have succeeded. If a gate holds the change back, the request is stored for later instead.
+// runWrite serves a request that changes the state: it reads the body, prepares the endpoint, commits its transaction
+// and returns the response. authorizeWrite must have succeeded. If the body asks for a dry run, nothing is committed.
+// If the change must wait for an approval, a maintenance window or a scheduled time, the request is stored for later
+// instead.
 func runWrite(c *call) (reply, error) {
 	if err := readBody(c); err != nil {
 		return reply{}, err
 	}
 
+	// A retry with a known idempotency key has skipped its permission check, so it may do nothing but receive the stored
+	// response.
 	if !c.key.isRepeat() && bodyWantsDryRun(c) {
 		return dryRun(c)
 	}
@@ -65,6 +69,7 @@ func runWrite(c *call) (reply, error) {
 		return reply{}, err
 	}
 
+	// The change has taken effect, so its response must not be refused by a memory limit.
 	c.committed = true
 	c.setStateHeaders(result.epoch, result.index)
 	if c.key != nil && c.key.replayed {
@@ -175,11 +180,12 @@ func authorizeWrite(c *call, view *state.View) error {
 // writeOnce is one run of a request's transaction. It returns the stored response if the idempotency key was used
 // before. Otherwise it calls write, and stores the audit record and the response for the key in the same transaction.
 func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
-	if response, done, err := replayResponse(c, tx, c.key); done || err != nil {
+	if response, replayed, err := replayResponse(c, tx, c.key); replayed || err != nil {
 		return response, err
 	}
 
-	planned, err := checkPlan(c, tx)
+	// If the client sent the id of a reviewed dry run, the request must still have the same effect.
+	hostDigests, err := checkPlan(c, tx)
 	if err != nil {
 		return reply{}, err
 	}
@@ -190,7 +196,8 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 		return reply{}, err
 	}
 
-	if err := bindRollout(c, tx, planned); err != nil {
+	// Hosts that are changed later are compared with their reviewed digests again at that time.
+	if err := bindRollout(c, tx, hostDigests); err != nil {
 		return reply{}, err
 	}
 
@@ -236,19 +243,24 @@ func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, 
 		return at, nil, err
 	}
 
+	// The prepare step left this error. It is reported only now, so that it cannot hide a stored response.
 	if c.refusal != nil {
 		return at, nil, c.refusal
 	}
 
+	// Decoding a large body waits for the organization's share of the CPU.
 	if err := admitDecoding(c); err != nil {
 		return at, nil, err
 	}
 
+	// Enforce If-Match and If-None-Match.
 	if err := checkConditions(c, tx); err != nil {
 		return at, nil, err
 	}
 
 	c.rollout = nil // an earlier run may have set it
+
+	// An earlier attempt was too large for one commit, so the hosts' changes are left to be planned later.
 	if c.deferChanges {
 		orchestrate.DeferChanges(tx)
 	}
@@ -265,6 +277,7 @@ func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, 
 		return at, nil, err
 	}
 
+	// Group the resulting changes of hosts, and start the orchestrations that changed settings trigger.
 	if err := beginRollout(c, tx, at); err != nil {
 		return at, nil, err
 	}
@@ -273,13 +286,15 @@ func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, 
 		return at, nil, err
 	}
 
-	// Gates come last, because they judge everything that the transaction has caused.
+	// Gates (required approvals and maintenance windows) come last, because they judge everything that the transaction has
+	// caused.
 	return at, value, checkGates(c, tx, at)
 }
 
 // checkWrittenRows enforces the permissions and quotas that depend on which rows a transaction has written rather than
 // on its route. It also records the caller as the editor of jobs, orchestrations and pipelines.
 func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
+	// The first checks keep the caller from gaining access to secrets or hidden hosts by a detour.
 	if err := checkSecrecy(c, tx, at); err != nil {
 		return err
 	}
@@ -300,7 +315,8 @@ func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
-	if err := gate.RecordEditor(tx, c.caller.jobActor()); err != nil {
+	// These objects may later run in somebody else's name, and approvals need to know who decided what they do.
+	if err := gate.RecordEditor(tx, c.caller.asActor()); err != nil {
 		return err
 	}
 
@@ -308,6 +324,7 @@ func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
+	// Endpoints that stop work are exempt from quotas.
 	if err := orchestrate.CheckQuota(tx); err != nil && !c.endpoint.overQuota {
 		return err
 	}
@@ -321,17 +338,17 @@ const maxNamed = 50
 // withHostNames adds the hosts of an orchestrate.InUseError to its messages, as ENVIRONMENT/HOST. Hosts that the caller
 // may not read, and those beyond maxNamed, are only counted. Other errors are returned unchanged.
 func withHostNames(r state.Reader, at scope, err error) error {
-	var used *orchestrate.InUseError
-	if !errors.As(err, &used) || at.org == nil {
+	var inUse *orchestrate.InUseError
+	if !errors.As(err, &inUse) || at.org == nil {
 		return err
 	}
 
-	out := &model.Error{Code: used.Refused.Code, Messages: slices.Clone(used.Refused.Messages), Err: used.Refused.Err}
-	more := 0
-	may := at.mayRead
-	for _, h := range used.Hosts {
-		if !may(h) || len(out.Messages) > maxNamed {
-			more++
+	out := &model.Error{Code: inUse.Refused.Code, Messages: slices.Clone(inUse.Refused.Messages), Err: inUse.Refused.Err}
+	omitted := 0
+	mayRead := at.mayRead
+	for _, h := range inUse.Hosts {
+		if !mayRead(h) || len(out.Messages) > maxNamed {
+			omitted++
 			continue
 		}
 
@@ -343,8 +360,9 @@ func withHostNames(r state.Reader, at scope, err error) error {
 		out.Messages = append(out.Messages, env+"/"+h.Name)
 	}
 
-	if more > 0 && len(out.Messages) > 1 {
-		out.Messages = append(out.Messages, strconv.Itoa(more)+" more")
+	// If no host could be named, the count is omitted too.
+	if omitted > 0 && len(out.Messages) > 1 {
+		out.Messages = append(out.Messages, strconv.Itoa(omitted)+" more")
 	}
 
 	return out

@@ -26,6 +26,7 @@ func ForFlavor(flavor string) (content []byte, used []model.Parameter) {
 		"windows":    "windows.ps1",
 	}[flavor]
 
+	// An unknown flavor has an empty name, so there is no such file.
 	content, err := templates.ReadFile("templates/" + name + ".fmt")
 	if err != nil {
 		return nil, nil

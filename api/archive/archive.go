@@ -228,7 +228,8 @@ type tap func(n int64) error
 // Write counts the bytes.
 func (t tap) Write(p []byte) (int, error) { return len(p), t(int64(len(p))) }
 
-// NewReader reads the manifest. The caller must close the reader. Error: Invalid (no archive, or another version).
+// NewReader starts reading an archive and parses its manifest. The caller must close the reader. It returns an Invalid
+// error if r is not an archive, or has another version of the format.
 func NewReader(r io.Reader) (*Reader, error) {
 	out := &Reader{counter: counter{list: sha256.New()}}
 	sent := io.TeeReader(r, tap(func(n int64) error {
@@ -348,13 +349,13 @@ func (r *Reader) file(name string, size int64) (*File, error) {
 	}
 
 	r.done = true
-	var want checksum
-	if err := json.Unmarshal(content, &want); err != nil || want.Files != r.files {
+	var recorded checksum
+	if err := json.Unmarshal(content, &recorded); err != nil || recorded.Files != r.files {
 		return nil, model.Errorf(model.Invalid,
-			"the archive should have %d files, but has %d: something is missing or was added", want.Files, r.files)
+			"the archive should have %d files, but has %d: something is missing or was added", recorded.Files, r.files)
 	}
 
-	if want != r.sum() {
+	if recorded != r.sum() {
 		return nil, model.Errorf(model.Invalid, "the checksum is wrong: the archive was damaged or changed")
 	}
 

@@ -121,6 +121,8 @@ func fileNameOn(system, name, ending string) string {
 
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(name)) // a hash takes everything
+
+	// The percent sign and the 16 digits of the hash take 17 bytes.
 	return fmt.Sprintf("%s%%%016x%s", strings.ToValidUTF8(name[:maxFileName-len(ending)-17], ""), h.Sum64(), ending)
 }
 

@@ -100,28 +100,30 @@ func RenameOrganization(t model.Type, doc *ordered.Object, from, to string) {
 // copy of an organization from acting alongside the original. Pause reports whether it changed doc, which it only does
 // if the object would have been active.
 func Pause(t model.Type, doc *ordered.Object) bool {
-	field := "paused"
-	paused := any(true)
+	pauseField := "paused"
+	pausedValue := any(true)
 	events, _ := doc.Get("events").([]any)
 	views, _ := doc.Get("notifiableViews").([]any)
-	active := func(v any) bool {
+	isActive := func(v any) bool {
 		o, ok := v.(*ordered.Object)
 		return ok && o.Get("active") == true
 	}
 
 	switch {
 	case t.Name == "job":
-		field = "enabled"
-		paused = false
-	case t.Name == "webhook" && len(events) > 0, t.Name == "notification" && slices.ContainsFunc(views, active):
+		pauseField = "enabled"
+		pausedValue = false
+	// These are only active if they subscribe to something. They use the default field.
+	case t.Name == "webhook" && len(events) > 0, t.Name == "notification" && slices.ContainsFunc(views, isActive):
 	default:
 		return false
 	}
 
-	if fmt.Sprint(doc.Get(field)) == fmt.Sprint(paused) {
+	// Compare as text, so that the string "true" counts like the boolean.
+	if fmt.Sprint(doc.Get(pauseField)) == fmt.Sprint(pausedValue) {
 		return false
 	}
 
-	doc.SetValueForKey(field, paused)
+	doc.SetValueForKey(pauseField, pausedValue)
 	return true
 }

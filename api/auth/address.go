@@ -54,22 +54,22 @@ func (p Proxies) Client(r *http.Request) netip.Addr {
 		return netip.Addr{}
 	}
 
-	at := clean(ap.Addr())
+	client := clean(ap.Addr())
 	if len(p) == 0 {
-		return at
+		return client
 	}
 
 	addresses := strings.Split(strings.Join(r.Header.Values("X-Forwarded-For"), ","), ",")
-	for i := len(addresses) - 1; i >= 0 && p.Trusts(at); i-- {
+	for i := len(addresses) - 1; i >= 0 && p.Trusts(client); i-- {
 		next, ok := parseHop(addresses[i])
 		if !ok {
 			break
 		}
 
-		at = next
+		client = next
 	}
 
-	return at
+	return client
 }
 
 func parseHop(s string) (netip.Addr, bool) {

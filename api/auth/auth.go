@@ -35,8 +35,8 @@ const maxCredential = 1024
 // looks for an API key, a session JWT, a user and password, and a session cookie with the given name. Errors have the
 // code Unauthenticated and never quote the credentials.
 func FromRequest(h http.Header, cookie string) (Credentials, error) {
-	value := h.Get("Authorization")
-	scheme, encoded, _ := strings.Cut(value, " ")
+	authorization := h.Get("Authorization")
+	scheme, encoded, _ := strings.Cut(authorization, " ")
 	token := h.Get(spec.HeaderAppKey)
 	if token == "" && strings.EqualFold(scheme, "Bearer") {
 		token = strings.TrimSpace(encoded)
@@ -54,7 +54,8 @@ func FromRequest(h http.Header, cookie string) (Credentials, error) {
 		return Credentials{JWT: token}, nil
 	}
 
-	if value == "" {
+	// Browsers send the cookie automatically, so it only counts if there are no explicit credentials.
+	if authorization == "" {
 		if c, err := (&http.Request{Header: h}).Cookie(cookie); err == nil && c.Value != "" {
 			return Credentials{JWT: c.Value, Cookie: true}, nil
 		}

@@ -192,10 +192,10 @@ func (g *Guard) start(a *Attempt) (busy *failures, changed <-chan struct{}, afte
 
 	now := time.Now()
 	for _, c := range a.counters {
-		f := g.stateOf(c, now)
-		after = max(after, f.next.Sub(now))
-		if busy == nil && !f.hasCapacity(c) {
-			busy = f
+		failed := g.stateOf(c, now)
+		after = max(after, failed.next.Sub(now))
+		if busy == nil && !failed.hasCapacity(c) {
+			busy = failed
 		}
 	}
 
@@ -212,9 +212,9 @@ func (g *Guard) start(a *Attempt) (busy *failures, changed <-chan struct{}, afte
 	}
 
 	for _, c := range a.counters {
-		f := g.stateOf(c, now)
-		f.running++
-		g.failed.Add(c.key, f)
+		failed := g.stateOf(c, now)
+		failed.running++
+		g.failed.Add(c.key, failed)
 	}
 
 	return nil, nil, 0, nil

@@ -34,7 +34,7 @@ func SessionToken(key model.LoginKey, s *model.SessionRow) (string, error) {
 }
 
 // VerifySessionToken returns the ids of the session and of the login key that signed the token. The caller must check
-// that both still exist. Error: Unauthenticated, without the reason.
+// that both still exist. An invalid token returns an Unauthenticated error that does not say why.
 func VerifySessionToken(token string, find KeyFinder, now time.Time) (id, key string, err error) {
 	var claims jwt.RegisteredClaims
 	noted := func(id string) (model.LoginKey, bool) {
@@ -71,7 +71,8 @@ func FlowToken(key model.LoginKey, f Flow, now time.Time, life time.Duration) (s
 	})
 }
 
-// VerifyFlowToken returns the flow in a token. Error: Unauthenticated.
+// VerifyFlowToken returns the flow in a token. It returns an Unauthenticated error if the token is invalid or has
+// expired.
 func VerifyFlowToken(token string, find KeyFinder, now time.Time) (Flow, error) {
 	var claims flowClaims
 	if err := verify(token, find, now, audienceOIDC, &claims); err != nil || claims.State == "" {

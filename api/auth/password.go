@@ -142,8 +142,8 @@ func (p *Passwords) turn(ctx context.Context, a *Attempt) (release func(), err e
 // nil. Pass an empty hash for an unknown user: Verify then checks a decoy, so that the response time doesn't reveal
 // whether the user exists. The error is a *DelayError if the queue is full, or wraps ctx's error.
 func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, password string) (bool, error) {
-	id := p.cacheKey(user, stored, password)
-	if stored != "" && p.isCached(id) {
+	key := p.cacheKey(user, stored, password)
+	if stored != "" && p.isCached(key) {
 		return true, nil
 	}
 
@@ -153,7 +153,7 @@ func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, passwo
 	}
 	defer release()
 
-	if stored != "" && p.isCached(id) { // a concurrent request may have verified it while this one waited
+	if stored != "" && p.isCached(key) { // a concurrent request may have verified it while this one waited
 		return true, nil
 	}
 
@@ -167,7 +167,7 @@ func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, passwo
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.seen.Add(id, p.now().Add(cacheTTL))
+	p.seen.Add(key, p.now().Add(cacheTTL))
 	return true, nil
 }
 

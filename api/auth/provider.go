@@ -23,7 +23,7 @@ type Provider struct {
 	cfg         ProviderConfig
 	client      *http.Client
 	discovering chan struct{}  // semaphore for the discovery
-	found       *oidc.Provider // nil before the discovery; protected by asking
+	found       *oidc.Provider // nil before the discovery; protected by discovering
 }
 
 // ProviderConfig configures a Provider.
@@ -69,6 +69,7 @@ func NewProvider(cfg ProviderConfig) (*Provider, error) {
 		cfg.Scopes = []string{"profile", "email"}
 	}
 
+	// The client follows no redirects, and limits the time and size of each response.
 	return &Provider{
 		cfg:         cfg,
 		discovering: make(chan struct{}, 1),
@@ -143,7 +144,8 @@ func (p *Provider) oauth(found *oidc.Provider, redirect string) *oauth2.Config {
 	}
 }
 
-// Begin returns the provider's address for a login, from which the browser returns to redirect. Error: Unavailable.
+// Begin returns the provider's address for a login, from which the browser returns to redirect. It returns an
+// Unavailable error if the provider cannot be reached.
 func (p *Provider) Begin(ctx context.Context, f Flow, redirect string) (string, error) {
 	found, err := p.discover(ctx)
 	if err != nil {
@@ -159,13 +161,13 @@ func (p *Provider) Begin(ctx context.Context, f Flow, redirect string) (string, 
 // The error is Unauthenticated if the code or the token does not belong to this login, and Unavailable if the provider
 // failed or rejected this server's credentials.
 func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (Subject, error) {
-	found, err := p.discover(ctx)
+	discovered, err := p.discover(ctx)
 	if err != nil {
 		return Subject{}, err
 	}
 
 	ctx = oidc.ClientContext(ctx, p.client)
-	token, err := p.oauth(found, redirect).Exchange(ctx, code, oauth2.VerifierOption(f.Verifier))
+	token, err := p.oauth(discovered, redirect).Exchange(ctx, code, oauth2.VerifierOption(f.Verifier))
 	var refused *oauth2.RetrieveError
 	switch {
 	case errors.As(err, &refused) && refused.Response.StatusCode < 500 && refused.ErrorCode != "invalid_client":
@@ -174,17 +176,18 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 		return Subject{}, unavailable(errors.New("the provider gave no token for a code"))
 	}
 
-	text, ok := token.Extra("id_token").(string)
+	rawIDToken, ok := token.Extra("id_token").(string)
 	if !ok {
 		return Subject{}, unavailable(errors.New("the provider gave no id_token"))
 	}
 
-	id, err := found.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, text)
+	idToken, err := discovered.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, rawIDToken)
 	if err != nil {
 		return Subject{}, invalidResponse(fmt.Errorf("id_token: %w", err))
 	}
 
-	if id.Nonce != f.Nonce || f.Nonce == "" {
+	// The nonce proves that the token was issued for this login, and is not replayed from another.
+	if idToken.Nonce != f.Nonce || f.Nonce == "" {
 		return Subject{}, invalidResponse(errors.New("id_token: another nonce"))
 	}
 
@@ -196,7 +199,7 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 		Party         string `json:"azp"`
 	}
 
-	if err := id.Claims(&claims); err != nil {
+	if err := idToken.Claims(&claims); err != nil {
 		return Subject{}, invalidResponse(fmt.Errorf("id_token: %w", err))
 	}
 
@@ -204,7 +207,7 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 		return Subject{}, invalidResponse(errors.New("id_token: made for another client"))
 	}
 
-	return Subject{id.Issuer, id.Subject, claims.Username, claims.Name, claims.Email, claims.EmailVerified}, nil
+	return Subject{idToken.Issuer, idToken.Subject, claims.Username, claims.Name, claims.Email, claims.EmailVerified}, nil
 }
 
 func invalidResponse(err error) error {

@@ -87,6 +87,8 @@ func (c *Client) changesAfter(
 //
 // If the server is unreachable or unavailable, WaitChanges retries after interval, so it survives the loss of a node.
 // If ctx ends, it returns the last result and the context's cause.
+//
+// A change is a numbered list of tasks for the host's agent. host has the path parameters of the host.
 func (c *Client) WaitChanges(
 	ctx context.Context,
 	host map[string]string,
@@ -104,7 +106,7 @@ func (c *Client) WaitChanges(
 	var last []model.ChangeView
 	position := ""
 	for {
-		all, coming, next, err := c.changesAfter(ctx, host, after, position)
+		all, moreComing, next, err := c.changesAfter(ctx, host, after, position)
 		advanced := false
 		switch {
 		case ctx.Err() != nil:
@@ -112,7 +114,7 @@ func (c *Client) WaitChanges(
 		case err == nil:
 			last = slices.DeleteFunc(all, func(ch model.ChangeView) bool { return ch.OrderNum <= after })
 			report(last)
-			if !coming && !slices.ContainsFunc(last, model.ChangeView.Pending) {
+			if !moreComing && !slices.ContainsFunc(last, model.ChangeView.Pending) {
 				return last, nil
 			}
 

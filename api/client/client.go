@@ -228,18 +228,18 @@ func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, 
 		return err
 	}
 
-	endless := *c.cfg.HTTP
-	endless.Timeout = 0
-	resp, err := c.do(ctx, &endless, route.Method, path, body, size, "application/octet-stream", op)
+	untimed := *c.cfg.HTTP
+	untimed.Timeout = 0
+	resp, err := c.do(ctx, &untimed, route.Method, path, body, size, "application/octet-stream", op)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
 
-	from := io.Reader(resp.Body)
+	source := io.Reader(resp.Body)
 	if c.cfg.DryRun && resp.Header.Get("Content-Type") == "application/json" {
 		// The response may be a plan, which must not be written to w. JSON responses are small enough to buffer.
-		b, err := io.ReadAll(from)
+		b, err := io.ReadAll(source)
 		if err == nil {
 			err = c.planError(b)
 		}
@@ -248,25 +248,27 @@ func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, 
 			return err
 		}
 
-		from = bytes.NewReader(b)
+		source = bytes.NewReader(b)
 	}
 
-	if _, err := io.Copy(w, from); err != nil {
+	if _, err := io.Copy(w, source); err != nil {
 		return c.connectionError(ctx, resp.Request, err)
 	}
 
 	return nil
 }
 
-// Target returns the method of an operation, and its path below the root of the API, with the query. Error: Invalid.
+// Target returns the method of an operation, and its path below the root of the API, with the query. It returns an
+// Invalid error for an unknown operation or a missing path parameter.
 func (op Op) Target() (method, path string, err error) {
 	route, path, err := new(Client).target(op)
 	return route.Method, path, err
 }
 
 // target looks up op's route and builds the request path, relative to the API root. The query combines op.Query with
-// the client's wave, plan and dry run options. The error is Invalid if the route is unknown, a path parameter is
-// missing or empty, or a plan is set for a route that cannot honor it.
+// the client's options for every write: how to batch hosts (Config.Waves), the id of a reviewed dry run (Config.Plan),
+// and Config.DryRun. It returns an Invalid error if the route is unknown, a path parameter is missing or empty, or a
+// plan is set for a route that cannot honor it.
 func (c *Client) target(op Op) (spec.Route, string, error) {
 	route, ok := routes()[routeKey{op.Name, op.Level}]
 	if !ok {
@@ -284,6 +286,7 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 		}
 	}
 
+	// Only writes take the wave options. Reads send the id from PinHost, which finds a host after it was renamed.
 	query := url.Values{}
 	if route.Method != spec.GET {
 		maps.Copy(query, c.cfg.Waves)
@@ -300,6 +303,7 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 		query.Set(spec.ParamPlan, c.cfg.Plan)
 	}
 
+	// The operation's own parameters override the client's, except that nothing can turn off a dry run.
 	maps.Copy(query, op.Query)
 	if c.cfg.DryRun {
 		query.Set("dry_run", "true")
@@ -321,11 +325,12 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	}
 
 	once := func(key string) (response, error) { return c.once(ctx, route.Method, path, body, contentType, key, op) }
-	var a response
+	var resp response
 	if c.cfg.RetryFor == 0 || route.Method == spec.GET || route.NoTransaction {
-		a, err = once("")
+		// A request that is not retried needs no idempotency key.
+		resp, err = once("")
 	} else {
-		a, err = c.retry(ctx, once)
+		resp, err = c.retry(ctx, once)
 	}
 
 	if err == nil && c.sendsPlan(route) {
@@ -333,14 +338,15 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	}
 
 	if err == nil {
-		c.rollout.track(op.Params["org"], a.header.Get(spec.HeaderRollout), a.header.Get(spec.HeaderBatch) != "")
+		// A rollout is the set of changes that a write causes on hosts. track does nothing unless the client tracks them.
+		c.rollout.track(op.Params["org"], resp.header.Get(spec.HeaderRollout), resp.header.Get(spec.HeaderBatch) != "")
 	}
 
-	if warnings := a.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
+	if warnings := resp.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
 		c.cfg.Warn(warnings)
 	}
 
-	return a, err
+	return resp, err
 }
 
 // once sends one request and reads the response.
@@ -362,25 +368,28 @@ func (c *Client) once(
 		return response{}, c.connectionError(ctx, resp.Request, err)
 	}
 
-	if resp.StatusCode == http.StatusAccepted && len(b) > 0 { // work of drivers is accepted without a body
+	// Status 202 with a body means that the request was stored to run later. Without a body, it only means that a driver
+	// works in the background.
+	if resp.StatusCode == http.StatusAccepted && len(b) > 0 {
 		return response{}, storedError(b)
 	}
 
 	return response{b, resp.Header}, c.planError(b)
 }
 
-// do sends one authenticated request using the HTTP client with, and returns the response if its status is 2xx. The
+// do sends one authenticated request with httpClient, and returns the response if its status is 2xx. The
 // caller must close the body. Any other status becomes a *model.Error, and a connection failure becomes an
 // *UnreachableError.
 func (c *Client) do(
 	ctx context.Context,
-	with *http.Client,
+	httpClient *http.Client,
 	method, path string,
 	body io.Reader,
 	size int64,
 	contentType string,
 	op Op,
 ) (*http.Response, error) {
+	// With a body and a length of 0, net/http would treat the length as unknown.
 	if size == 0 {
 		body = nil
 	}
@@ -411,7 +420,7 @@ func (c *Client) do(
 		req.Header[http.CanonicalHeaderKey(name)] = values
 	}
 
-	resp, err := with.Do(req)
+	resp, err := httpClient.Do(req)
 	if err != nil {
 		return nil, c.connectionError(ctx, req, err)
 	}
@@ -427,6 +436,7 @@ func (c *Client) do(
 		return nil, c.connectionError(ctx, req, err)
 	}
 
+	// The server is there, but the URL must start with https.
 	if wantsTLS(resp, b) {
 		return nil, &UnreachableError{c.base, errWantsTLS}
 	}

@@ -61,12 +61,12 @@ type request struct {
 	route spec.Route
 	op    Op
 	tag   *string // nil unless SaveTag was given
-	err   error   // from preparing it
+	err   error   // the first use of the request returns this error from preparing it
 
 	body        []byte
 	contentType string
 	reader      io.Reader // replaces body if it may be too large for memory
-	size        int64     // of reader
+	size        int64     // number of bytes in reader
 }
 
 // request prepares a call of a typed method. values holds the path parameters, followed by the required query

@@ -40,9 +40,9 @@ func (c *Client) retry(ctx context.Context, once func(key string) (response, err
 	start := time.Now()
 	pause := firstPause
 	for tried := false; ; tried = true {
-		a, err := once(key)
+		resp, err := once(key)
 		if err == nil || !isRetryable(err, tried) || ctx.Err() != nil {
-			return a, err
+			return resp, err
 		}
 
 		wait := pause
@@ -51,14 +51,14 @@ func (c *Client) retry(ctx context.Context, once func(key string) (response, err
 		}
 
 		if time.Since(start)+wait > c.cfg.RetryFor {
-			return a, err
+			return resp, err
 		}
 
 		pause = min(2*pause, maxPause)
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
-			return a, err
+			return resp, err
 		}
 	}
 }

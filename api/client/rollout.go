@@ -73,41 +73,43 @@ func (f *Rollout) track(org, id string, inWaves bool) {
 // Progress adds up the progress of all tracked rollouts, counting only hosts that the caller may read. The result's
 // Rollout field describes a rollout that has stopped, if there is one, and otherwise the first that has not succeeded.
 // Progress returns the same errors as Client.Call.
+//
+// A rollout is the set of changes that one write causes on hosts.
 func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	f.mu.Lock()
 	writes := slices.Clone(f.writes)
 	f.mu.Unlock()
-	all := model.RolloutProgress{Failures: []model.RolloutFailure{}}
-	for _, p := range writes {
-		one, err := f.progressOf(ctx, p)
+	total := model.RolloutProgress{Failures: []model.RolloutFailure{}}
+	for _, write := range writes {
+		progress, err := f.progressOf(ctx, write)
 		if model.CodeOf(err) == model.NotFound {
 			// NotFound is only harmless if the organization still exists. If it was renamed, the outcome is unknown.
-			if _, err = f.c.GetOrganization(ctx, p.org, WithObfuscate(true)); err == nil {
+			if _, err = f.c.GetOrganization(ctx, write.org, WithObfuscate(true)); err == nil {
 				continue // the changes were deleted, or concern hosts that the caller may not read
 			}
 		}
 
 		if err != nil {
-			return all, err
+			return total, err
 		}
 
-		isReplaced := slices.ContainsFunc(writes, func(later trackedWrite) bool { return later.id == one.ReplacedBy })
-		if isReplaced && one.Pending == 0 {
+		isReplaced := slices.ContainsFunc(writes, func(later trackedWrite) bool { return later.id == progress.ReplacedBy })
+		if isReplaced && progress.Pending == 0 {
 			continue // a later rollout took over its hosts, so don't count them twice
 		}
 
-		if all.State == "" || all.State == model.RolloutSucceeded || one.State == model.RolloutStopped {
-			all.Rollout = one.Rollout
+		if total.State == "" || total.State == model.RolloutSucceeded || progress.State == model.RolloutStopped {
+			total.Rollout = progress.Rollout
 		}
 
-		all.Processed += one.Processed
-		all.Failed += one.Failed
-		all.Pending += one.Pending
-		all.Failures = append(all.Failures, one.Failures...)
-		all.Waiting = append(all.Waiting, one.Waiting...)
+		total.Processed += progress.Processed
+		total.Failed += progress.Failed
+		total.Pending += progress.Pending
+		total.Failures = append(total.Failures, progress.Failures...)
+		total.Waiting = append(total.Waiting, progress.Waiting...)
 	}
 
-	return all, nil
+	return total, nil
 }
 
 func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress model.RolloutProgress, err error) {
@@ -132,16 +134,16 @@ func (f *Rollout) Wait(
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
-		now, err := f.Progress(ctx)
+		progress, err := f.Progress(ctx)
 		switch {
 		case err == nil:
-			last = now
+			last = progress
 			if report != nil {
-				report(now)
+				report(progress)
 			}
 
-			if now.Pending == 0 || now.State == model.RolloutStopped {
-				return now, nil
+			if progress.Pending == 0 || progress.State == model.RolloutStopped {
+				return progress, nil
 			}
 		case ctx.Err() == nil && !isTemporary(err):
 			return last, err

@@ -24,12 +24,13 @@ func (c *Client) FollowRun(
 		Query:  url.Values{"values": {strconv.FormatBool(values)}},
 	}
 
+	// A failure to connect is only retried after the first attempt, because at first it more likely means a wrong address.
 	for responded := false; ctx.Err() == nil; responded = true {
 		pause := firstPause / 2
-		switch a, err := c.send(ctx, op, nil, "application/json"); {
+		switch resp, err := c.send(ctx, op, nil, "application/json"); {
 		case err == nil:
 			var progress spec.RunProgress
-			if err := op.decode(a.body, &progress); err != nil {
+			if err := op.decode(resp.body, &progress); err != nil {
 				return err
 			}
 
@@ -39,7 +40,7 @@ func (c *Client) FollowRun(
 
 			// Make the next request skip these results, and block until there is something new.
 			op.Query.Set("after", strconv.Itoa(progress.Next))
-			op.Query.Set("index", a.header.Get(spec.HeaderEpoch)+"-"+a.header.Get(spec.HeaderIndex))
+			op.Query.Set("index", resp.header.Get(spec.HeaderEpoch)+"-"+resp.header.Get(spec.HeaderIndex))
 			op.Query.Set("wait", c.longPollTimeout().String())
 		case ctx.Err() == nil && !isRetryable(err, responded):
 			return err

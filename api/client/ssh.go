@@ -32,7 +32,8 @@ func (c *Client) RelaySSH(
 		return "", fmt.Errorf("opening a session: %w", err)
 	}
 
-	// req is never sent. It only provides the headers for the WebSocket handshake, and context for errors.
+	// req is never sent. It only provides the headers for the WebSocket handshake, and context for errors. The empty
+	// string selects the configured one-time code.
 	c.authorize(req, "")
 	socket, resp, err := websocket.Dial(ctx, c.base+path, &websocket.DialOptions{
 		HTTPClient: c.cfg.HTTP,
@@ -46,6 +47,7 @@ func (c *Client) RelaySSH(
 	}
 	defer socket.CloseNow() //nolint:errcheck // it may be closed
 
+	// Messages are streamed to out, so their size needs no limit.
 	socket.SetReadLimit(-1)
 
 	// The anonymous structs hide WriterTo and ReaderFrom, so that io.CopyBuffer uses our buffers. A write error needs no

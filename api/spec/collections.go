@@ -89,27 +89,28 @@ func attributeRows(prefix string, schema *ordered.Object) (rows [][]string) {
 
 	required, _ := schema.Get("required").([]any)
 	for _, name := range properties.Keys() {
-		p, ok := properties.Get(name).(*ordered.Object)
+		property, ok := properties.Get(name).(*ordered.Object)
 		if !ok {
 			continue
 		}
 
-		kind := typeInWords(p)
+		kind := typeInWords(property)
 		if slices.Contains(required, any(name)) {
 			kind += ", required"
 		}
 
-		if p.Has("x-id") {
+		// x-id marks the attributes that identify a resource.
+		if property.Has("x-id") {
 			kind += ", id"
 		}
 
-		rows = append(rows, []string{prefix + name, kind, fmt.Sprint(p.Get("description"))})
-		if items, ok := p.Get("items").(*ordered.Object); ok {
-			p = items
+		rows = append(rows, []string{prefix + name, kind, fmt.Sprint(property.Get("description"))})
+		if items, ok := property.Get("items").(*ordered.Object); ok {
+			property = items
 			name += "[]"
 		}
 
-		rows = append(rows, attributeRows(prefix+name+".", p)...)
+		rows = append(rows, attributeRows(prefix+name+".", property)...)
 	}
 
 	return rows

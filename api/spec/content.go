@@ -91,6 +91,7 @@ func WireTypes() []reflect.Type {
 		}
 	}
 
+	// Some types, such as the one for errors, belong to every route without being listed in it.
 	for _, t := range everyRouteTypes() {
 		add(t)
 	}

@@ -21,8 +21,8 @@ type jsonObject = map[string]any
 // OpenAPI returns an OpenAPI 3.1 document that describes all implemented routes. Its schemas are derived from the Go
 // types and their comments.
 func OpenAPI() ([]byte, error) {
-	s := &schemas{types: map[string]reflect.Type{}, done: jsonObject{}}
-	if err := json.Unmarshal(descriptionsJSON, &s.described); err != nil {
+	builder := &schemas{types: map[string]reflect.Type{}, done: jsonObject{}}
+	if err := json.Unmarshal(descriptionsJSON, &builder.described); err != nil {
 		return nil, fmt.Errorf("read the descriptions of types: %w", err)
 	}
 
@@ -40,17 +40,18 @@ func OpenAPI() ([]byte, error) {
 		}
 
 		if paths[path][method] == nil { // a rename has the same path as the update, which comes first
-			paths[path][method] = s.operation(r, common)
+			paths[path][method] = builder.operation(r, common)
 		}
 	}
 
 	problem := jsonObject{
 		"description": "An error; its message says what to change.",
 		"content": jsonObject{
-			ContentTypeProblem: jsonObject{"schema": s.of(reflect.TypeFor[Problem](), false)}},
+			ContentTypeProblem: jsonObject{"schema": builder.of(reflect.TypeFor[Problem](), false)}},
 	}
 
-	s.of(reflect.TypeFor[model.Plan](), false) // only the description of dry_run refers to it
+	// Register the schema of Plan. No route returns it by default, but the description of dry_run refers to it.
+	builder.of(reflect.TypeFor[model.Plan](), false)
 	doc := []struct {
 		key   string
 		value any
@@ -71,7 +72,7 @@ func OpenAPI() ([]byte, error) {
 			{"session": []string{}},
 		}},
 		{"components", jsonObject{
-			"schemas":    s.done,
+			"schemas":    builder.done,
 			"responses":  jsonObject{"Problem": problem},
 			"parameters": common,
 			"securitySchemes": jsonObject{
@@ -87,17 +88,17 @@ func OpenAPI() ([]byte, error) {
 	var b bytes.Buffer
 	b.WriteByte('{')
 	for _, part := range doc {
-		v, err := json.Marshal(part.value)
+		encoded, err := json.Marshal(part.value)
 		if err != nil {
 			return nil, fmt.Errorf("write the OpenAPI document: %w", err)
 		}
 
-		fmt.Fprintf(&b, "%q:%s,\n", part.key, v)
+		fmt.Fprintf(&b, "%q:%s,\n", part.key, encoded)
 	}
 
 	b.WriteString(`"paths":{`)
 	for i, path := range sortedKeys(paths) {
-		v, err := json.Marshal(paths[path])
+		encoded, err := json.Marshal(paths[path])
 		if err != nil {
 			return nil, fmt.Errorf("write the OpenAPI document: %w", err)
 		}
@@ -106,7 +107,7 @@ func OpenAPI() ([]byte, error) {
 			b.WriteByte(',')
 		}
 
-		fmt.Fprintf(&b, "\n%q:%s", path, v)
+		fmt.Fprintf(&b, "\n%q:%s", path, encoded)
 	}
 
 	b.WriteString("\n}}\n")
@@ -173,6 +174,8 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 	for _, p := range r.Params() {
 		key := p.Name
 		object := p.openAPI("query")
+
+		// The route's own parameters are written in place.
 		if r.HasQuery(p.Name) {
 			all = append(all, object)
 			continue
@@ -305,6 +308,7 @@ func (s *schemas) content(c Content, input bool) map[string]jsonObject {
 	schema := s.of(c.Type, input)
 	switch {
 	case c.List:
+		// The schema of the generic List has a property "items", an array whose element schema is replaced here.
 		item := schema
 		schema = s.object(reflect.TypeFor[List[any]](), input)
 		schema["properties"].(jsonObject)["items"].(jsonObject)["items"] = item

@@ -14,27 +14,27 @@ import (
 // SortKey. If more items follow, more is true and last is the key to pass for the next page. Paging by key instead of
 // by offset keeps pages stable when items are added or removed.
 func (l List[T]) Page(after string, limit int) (page any, last string, more bool) {
-	type placed struct {
+	type keyed struct {
 		place string
 		item  T
 	}
 
-	rest := make([]placed, 0, len(l.Items))
+	remaining := make([]keyed, 0, len(l.Items))
 	for _, item := range l.Items {
 		if p := SortKey(item); p > after {
-			rest = append(rest, placed{p, item})
+			remaining = append(remaining, keyed{p, item})
 		}
 	}
 
-	slices.SortStableFunc(rest, func(a, b placed) int { return cmp.Compare(a.place, b.place) })
-	more = len(rest) > limit
+	slices.SortStableFunc(remaining, func(a, b keyed) int { return cmp.Compare(a.place, b.place) })
+	more = len(remaining) > limit
 	if more {
-		rest = rest[:limit]
-		last = rest[limit-1].place
+		remaining = remaining[:limit]
+		last = remaining[limit-1].place
 	}
 
-	out := List[T]{Items: make([]T, 0, len(rest))}
-	for _, p := range rest {
+	out := List[T]{Items: make([]T, 0, len(remaining))}
+	for _, p := range remaining {
 		out.Items = append(out.Items, p.item)
 	}
 
@@ -55,7 +55,8 @@ func SortKey(item any) string {
 		return own.sortKey()
 	}
 
-	if s, ok := item.(model.HostSession); ok { // newest first
+	// Sessions sort newest first, so the key counts down from the largest number.
+	if s, ok := item.(model.HostSession); ok {
 		return fmt.Sprintf("%020d %s", math.MaxInt64-s.Began.UnixMicro(), s.ID)
 	}
 
@@ -64,32 +65,34 @@ func SortKey(item any) string {
 		return ""
 	}
 
-	if about := v.FieldByName("Subject"); about.Kind() == reflect.Struct { // of a waiver or a question
-		return sortable(about, "Environment") + "\x00" + sortable(about, "Host") + "\x00" + sortable(about, "Resource")
+	// Waivers and questions have a Subject: the drifted resource of a host that they are about.
+	if subject := v.FieldByName("Subject"); subject.Kind() == reflect.Struct {
+		return sortable(subject, "Environment") + "\x00" + sortable(subject, "Host") + "\x00" + sortable(subject, "Resource")
 	}
 
-	place := ""
+	key := ""
 	for _, name := range identifiers() {
-		place = sortable(v, name)
-		if place != "" {
+		key = sortable(v, name)
+		if key != "" {
 			break
 		}
 	}
 
-	if place == "" {
+	if key == "" {
 		return ""
 	}
 
 	// Items with the same identifier differ in these fields, which never change.
 	for _, name := range []string{"UUID", "ID"} {
-		place += "\x00" + sortable(v, name)
+		key += "\x00" + sortable(v, name)
 	}
 
-	if v.FieldByName("ExpectedState").IsValid() { // the name of a compliance error is unique in its application and type
-		place += "\x00" + sortable(v, "Application") + "\x00" + sortable(v, "Type")
+	// Only drift reports have this field. Their names are only unique within an application and a resource type.
+	if v.FieldByName("ExpectedState").IsValid() {
+		key += "\x00" + sortable(v, "Application") + "\x00" + sortable(v, "Type")
 	}
 
-	return place
+	return key
 }
 
 // sortable returns a field as a string that sorts like its value; "" if the field does not exist.

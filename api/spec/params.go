@@ -60,6 +60,7 @@ func (r Row) MasksSecrets() bool {
 func (r Route) Params() []Param {
 	var common []Param
 	switch {
+	// A route that needs no credentials has none of these parameters.
 	case r.Public:
 	case r.Method == GET:
 		common = []Param{
@@ -77,6 +78,7 @@ func (r Route) Params() []Param {
 		if r.Response.List && !r.Response.Unpaged {
 			common = pageParams(common...)
 		}
+	// A request within an organization can change hosts in batches, and can be scheduled or need an approval.
 	case !r.NoTransaction && strings.HasPrefix(r.Pattern, orgPath):
 		common = waveParams(param[time.Duration]("wait",
 			"Wait up to this long for hosts to process the resulting changes. "+HeaderChanges+" reports their progress."))
@@ -87,6 +89,7 @@ func (r Route) Params() []Param {
 		common = append(common, obfuscateParam())
 	}
 
+	// Writes marks the few GET routes that change something.
 	if r.Method != GET || r.Writes {
 		common = append(common, param[bool]("dry_run",
 			"Change nothing, and return a Plan with status 200 instead of the usual response."))
@@ -120,6 +123,7 @@ func (r Route) PathParams() []Param {
 		"status": "What the installer reports: started, step, question, done or failed.",
 	}
 
+	// Every other parameter names an object, and is described by its type.
 	for _, t := range model.Types() {
 		if docs[t.Param] == "" {
 			docs[t.Param] = "Name of the " + t.Title + "."

@@ -28,31 +28,31 @@ func SplitPath(escaped string) ([]string, error) {
 // Path fills in the parameters of a route pattern with their escaped values. The value of a {name...} parameter may
 // span several segments, so its slashes are not escaped. Parameters that have no value are left in place.
 func Path(pattern string, params map[string]string) string {
-	segs := strings.Split(pattern, "/")
-	for i, s := range segs {
-		name, ok := strings.CutPrefix(s, "{")
+	segments := strings.Split(pattern, "/")
+	for i, segment := range segments {
+		name, ok := strings.CutPrefix(segment, "{")
 		if !ok {
 			continue
 		}
 
 		name = strings.TrimSuffix(name, "}")
-		name, long := strings.CutSuffix(name, "...")
-		v, ok := params[name]
+		name, spansSegments := strings.CutSuffix(name, "...")
+		value, ok := params[name]
 		switch {
 		case !ok:
-		case long:
-			parts := strings.Split(v, "/")
+		case spansSegments:
+			parts := strings.Split(value, "/")
 			for j, p := range parts {
 				parts[j] = escape(p)
 			}
 
-			segs[i] = strings.Join(parts, "/")
+			segments[i] = strings.Join(parts, "/")
 		default:
-			segs[i] = escape(v)
+			segments[i] = escape(value)
 		}
 	}
 
-	return strings.Join(segs, "/")
+	return strings.Join(segments, "/")
 }
 
 // escape encodes one segment. "." and ".." need no escaping, because the server does not interpret them.

@@ -131,6 +131,7 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 
 		properties[f.name] = property
 
+		// A handler is the one preserved document whose name is optional.
 		isRequired := !f.optional
 		if preserves {
 			isRequired = f.name == "name" && t != reflect.TypeFor[model.Handler]()
@@ -146,6 +147,7 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 		out["description"] = doc
 	}
 
+	// A request may omit any field and add unknown ones, so only responses have the constraints below.
 	if input {
 		out["type"] = []string{"object", "null"}
 		return out
@@ -181,6 +183,7 @@ func orTemplate(schema jsonObject) jsonObject {
 // bodies, where an enum may also be empty or null. preserves is set if the struct returns values as they were sent, so
 // an enum may be empty in a response too.
 func (s *schemas) property(f field, input, preserves bool) jsonObject {
+	// An optional pointer is omitted instead of null, and a request accepts null anyway, so both use the element's schema.
 	t := f.typ
 	if (f.optional || input) && t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -268,7 +271,7 @@ func kindOf(t reflect.Type) string {
 // of returns the schema of a Go type. Named structs are added to s and returned as references. If input is set, the
 // schema is for a request body, so it also accepts null and the alternative forms that the server tolerates.
 func (s *schemas) of(t reflect.Type, input bool) jsonObject {
-	or := func(a jsonObject, kind string) jsonObject {
+	orKind := func(a jsonObject, kind string) jsonObject {
 		return jsonObject{"anyOf": []any{a, jsonObject{"type": kind}}}
 	}
 	kind := kindOf(t)
@@ -279,15 +282,16 @@ func (s *schemas) of(t reflect.Type, input bool) jsonObject {
 
 	switch {
 	case t.Kind() == reflect.Pointer:
-		return or(s.of(t.Elem(), input), "null")
+		return orKind(s.of(t.Elem(), input), "null")
 	case kind == "":
 		return jsonObject{}
+	// Risky is either an object with options, or just true or false.
 	case t == reflect.TypeFor[model.Risky]():
-		return or(s.named(t, input), "boolean")
+		return orKind(s.named(t, input), "boolean")
 	case input && t == reflect.TypeFor[model.LooseBool]():
-		return or(schema, "string")
+		return orKind(schema, "string")
 	case input && t == reflect.TypeFor[[]model.File](): // old exports list only the names of files
-		schema["items"] = or(s.named(t.Elem(), input), "string")
+		schema["items"] = orKind(s.named(t.Elem(), input), "string")
 	case t == reflect.TypeFor[time.Time]():
 		schema["format"] = "date-time"
 	case kind == "array":

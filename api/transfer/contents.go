@@ -19,7 +19,7 @@ type upload struct {
 
 // fileContent adds the content of one of an object's files to the batch. All of an object's contents in a batch share
 // one step, so that its row is written only once.
-func (i *importer) fileContent(ctx context.Context, of *objectDir, name string, f *archive.File) error {
+func (i *importer) fileContent(ctx context.Context, owner *objectDir, name string, f *archive.File) error {
 	// Store large content in advance. Otherwise the transaction would have to store it and then run a second time.
 	if len(f.Content) > batchBytes {
 		if _, err := state.StageContent(ctx, i.store, i.orgID, f.Content); err != nil {
@@ -28,10 +28,10 @@ func (i *importer) fileContent(ctx context.Context, of *objectDir, name string, 
 	}
 
 	i.res.Imported["content"]++
-	if i.uploads[of] == nil {
+	if i.uploads[owner] == nil {
 		i.batch = append(i.batch, step{f.Name, func(tx *state.Tx) error {
-			return orchestrate.PutFileContents(tx, i.orgID, of.id, func(yield func(string, []byte) bool) {
-				for _, u := range i.uploads[of] {
+			return orchestrate.PutFileContents(tx, i.orgID, owner.id, func(yield func(string, []byte) bool) {
+				for _, u := range i.uploads[owner] {
 					i.at = u.file.Name
 					if !yield(u.name, u.file.Content) {
 						return
@@ -41,7 +41,7 @@ func (i *importer) fileContent(ctx context.Context, of *objectDir, name string, 
 		}})
 	}
 
-	i.uploads[of] = append(i.uploads[of], upload{name, f})
+	i.uploads[owner] = append(i.uploads[owner], upload{name, f})
 	return i.grow(ctx, len(f.Content))
 }
 

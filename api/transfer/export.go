@@ -34,7 +34,7 @@ import (
 // The error is NotFound if the organization does not exist, Invalid if seal is invalid, TooLarge if a file exceeds the
 // archive's limits, or an error from w or ctx.
 func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io.Writer) error {
-	to, err := seal.recipients()
+	recipients, err := seal.recipients()
 	if err != nil {
 		return err
 	}
@@ -44,6 +44,7 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 		return err
 	}
 
+	// An export only lists objects, so it needs no actor for creating jobs.
 	e := &exporter{
 		ctx:        ctx,
 		r:          view,
@@ -54,11 +55,14 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 
 	manifest := archive.Manifest{Organization: org.Name, Epoch: view.Epoch(), Index: view.Index()}
 	var sealed bytes.Buffer
-	if len(to) > 0 { // the secrets come first, because an import needs them before the documents
-		hidden, err := age.Encrypt(&sealed, to...)
+
+	// Write the archive of secrets first. It goes at the start of the outer archive, because an import needs it before the
+	// documents.
+	if len(recipients) > 0 {
+		encrypter, err := age.Encrypt(&sealed, recipients...)
 		if err == nil {
 			e.secrets = true
-			err = errors.Join(e.write(hidden, manifest), hidden.Close())
+			err = errors.Join(e.write(encrypter, manifest), encrypter.Close())
 		}
 
 		if err != nil {
@@ -223,7 +227,8 @@ func (e *exporter) contents(t model.Type, home, id string, doc *ordered.Object) 
 // extras writes the members of the object's user groups. For the organization, it also writes the quota, unless that is
 // the default.
 func (e *exporter) extras(t model.Type, home, id string) error {
-	if quota, own := state.Get[model.QuotaRow](e.r, id); own && home == "" {
+	// Only the organization has the empty directory name.
+	if quota, hasQuota := state.Get[model.QuotaRow](e.r, id); hasQuota && home == "" {
 		if err := e.out.JSON(archive.QuotaFile, quota.Quota); err != nil {
 			return err
 		}

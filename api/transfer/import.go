@@ -51,31 +51,33 @@ const (
 //
 // The error is Invalid for a bad archive (naming the file) or a wrong key, Conflict if the name is taken, TooLarge if a
 // limit is exceeded, or an error from ctx.
-func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.ImportResult, error) {
+func Import(ctx context.Context, store Store, r io.Reader, options Options) (spec.ImportResult, error) {
 	in, err := archive.NewReader(r)
 	if err != nil {
 		return spec.ImportResult{}, err
 	}
 	defer in.Close()
 
-	if o.Name == "" {
-		o.Name = in.Manifest.Organization
+	if options.Name == "" {
+		options.Name = in.Manifest.Organization
 	}
 
-	if o.Key != "" && !in.Manifest.Sealed {
+	if options.Key != "" && !in.Manifest.Sealed {
 		return spec.ImportResult{}, model.Errorf(model.Invalid, "the archive has no secrets: leave out the passphrase or key")
 	}
 
 	i := &importer{
 		store:      store,
 		in:         in,
-		o:          o,
+		o:          options,
 		layout:     archive.NewLayout(),
-		operations: operationsByType(model.JobActor{UserID: o.AdminID, Name: o.Actor}),
+		operations: operationsByType(model.JobActor{UserID: options.AdminID, Name: options.Actor}),
 		res:        spec.ImportResult{Imported: map[string]int{}},
 	}
 
 	i.uploads = map[*objectDir][]upload{}
+
+	// run opens i.secrets if the archive has secrets and the caller has a key.
 	err = i.run(ctx)
 	if i.secrets != nil {
 		i.secrets.Close()
@@ -149,6 +151,7 @@ func (i *importer) run(ctx context.Context) error {
 		}
 	}
 
+	// Secrets are consumed in the order of their documents, so one that remains belongs to no document.
 	if i.nextSecret != nil {
 		return model.Errorf(model.Invalid, "%s has secrets of %s, which is missing", archive.SecretsFile, i.nextSecret.Name)
 	}
@@ -157,6 +160,7 @@ func (i *importer) run(ctx context.Context) error {
 		return model.Errorf(model.Invalid, "the archive has no organization: %s is missing", archive.Definition)
 	}
 
+	// No directory contains the empty name, so this finishes all remaining objects.
 	if err := i.closeDirs(ctx, ""); err != nil {
 		return i.withFile(err)
 	}
@@ -208,6 +212,7 @@ func (i *importer) drop(ctx context.Context) error {
 // archive, so the file's path is interpreted relative to the innermost open directory that contains it.
 func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 	if f.Name == archive.SecretsFile {
+		// Without a key, the documents are imported without their secrets.
 		if i.o.Key == "" {
 			return nil
 		}
@@ -231,33 +236,34 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 		return err
 	}
 
-	in := i.open[len(i.open)-1]
-	rest := strings.TrimPrefix(strings.TrimPrefix(f.Name, in.home), "/")
-	tree, isTree := strings.CutPrefix(rest, archive.TreesDir+"/")
-	content, isContent := strings.CutPrefix(rest, archive.FilesDir+"/")
+	dir := i.open[len(i.open)-1]
+	relative := strings.TrimPrefix(strings.TrimPrefix(f.Name, dir.home), "/")
+	tree, isTree := strings.CutPrefix(relative, archive.TreesDir+"/")
+	content, isContent := strings.CutPrefix(relative, archive.FilesDir+"/")
 	switch {
-	case isContent && in.t.Files:
-		return i.fileContent(ctx, in, content, f)
-	case isTree && in.t.Name == "application":
-		return i.tree(ctx, in, tree, f)
-	case rest == archive.PictureFile && in.t.Picture:
+	case isContent && dir.t.Files:
+		return i.fileContent(ctx, dir, content, f)
+	case isTree && dir.t.Name == "application":
+		return i.tree(ctx, dir, tree, f)
+	case relative == archive.PictureFile && dir.t.Picture:
 		i.res.Imported["content"]++
 		return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
-			return orchestrate.PutThumb(tx, i.orgID, in.id, f.Content)
+			return orchestrate.PutThumb(tx, i.orgID, dir.id, f.Content)
 		})
-	case rest == archive.GroupsFile && archive.HasGroups(in.t):
-		return i.groups(ctx, in, f)
+	case relative == archive.GroupsFile && archive.HasGroups(dir.t):
+		return i.groups(ctx, dir, f)
 	case f.Name == archive.QuotaFile:
 		return i.quota(ctx, f)
 	}
 
-	t, ok := i.layout.Find(in.t, rest)
+	// Anything else must be the document of a child object.
+	t, ok := i.layout.Find(dir.t, relative)
 	if !ok {
 		return model.Errorf(model.Invalid,
 			"unexpected file: its owner must come before it, or the archive is from a newer version of Muster")
 	}
 
-	return i.document(ctx, t, in, f)
+	return i.document(ctx, t, dir, f)
 }
 
 // nextSecrets reads the next document with secrets.
@@ -306,10 +312,11 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *objectDir,
 		return err
 	}
 
-	this := &objectDir{t: t, home: homeOf(f.Name), locked: doc.Get("locked") == true}
+	dir := &objectDir{t: t, home: homeOf(f.Name), locked: doc.Get("locked") == true}
 	var settings []any
 	if t.Settings {
-		if list, ok := doc.Get("settings").([]any); ok { // anything else is an error of the document
+		// If "settings" is not a list, it stays in the document, and creating the object reports the error.
+		if list, ok := doc.Get("settings").([]any); ok {
 			settings = list
 			doc.RemoveValueForKey("settings")
 		}
@@ -328,10 +335,10 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *objectDir,
 	}
 
 	if owner == nil {
-		err = i.begin(ctx, this, text)
+		err = i.begin(ctx, dir, text)
 	} else {
 		err = i.add(ctx, f.Name, len(text), func(tx *state.Tx) (err error) {
-			this.id, err = i.operations[t.Name].create(tx, i.orgID, owner.id, text)
+			dir.id, err = i.operations[t.Name].create(tx, i.orgID, owner.id, text)
 			return err
 		})
 	}
@@ -342,11 +349,11 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *objectDir,
 
 	i.res.Imported[t.Name]++
 	if !archive.IsFlat(t) {
-		i.open = append(i.open, this)
+		i.open = append(i.open, dir)
 	}
 
 	for _, item := range settings {
-		if err := i.setting(ctx, this, f.Name, item); err != nil {
+		if err := i.setting(ctx, dir, f.Name, item); err != nil {
 			return err
 		}
 	}
@@ -367,6 +374,7 @@ func homeOf(file string) string {
 // if there is one, and removes and reports any secrets that are still masked. If the organization gets a new name,
 // decode also updates references to it and pauses its jobs, webhooks and notification channels.
 func (i *importer) decode(t model.Type, f *archive.File) (*ordered.Object, error) {
+	// Both archives have their files in the same order, so only the next secret document can match.
 	if i.nextSecret != nil && i.nextSecret.Name == f.Name {
 		f = i.nextSecret
 		if err := i.nextSecrets(); err != nil {
@@ -467,6 +475,7 @@ func (i *importer) setGroupMembers(tx *state.Tx, owner *objectDir, group string,
 		}
 	}
 
+	// Only the organization has the empty directory name.
 	if owner.home == "" && group == model.GroupAdmin && !anyExists {
 		admin, err := account.UserByID(tx, i.o.AdminID)
 		if err != nil {
@@ -481,6 +490,7 @@ func (i *importer) setGroupMembers(tx *state.Tx, owner *objectDir, group string,
 		return err
 	}
 
+	// The argument true adds the users as a cluster administrator would.
 	_, err = account.UpdateGroup(tx, ownerOf(owner.t, i.orgID, owner.id), group, patch, true)
 	return err
 }

@@ -27,8 +27,10 @@ type operations struct {
 }
 
 // operationsByType returns the functions that list and create each type of object in an archive, keyed by type name.
-// Imported jobs run with the permissions of maker.
-func operationsByType(maker model.JobActor) map[string]operations {
+// Imported jobs run with the permissions of jobActor.
+func operationsByType(jobActor model.JobActor) map[string]operations {
+	// A "context" is an application, platform or distribution on a host. A nil argument below filters no hosts, because an
+	// export covers the whole organization.
 	all := map[string]operations{
 		"application": organizationOperations(lookup.All[model.ApplicationRow],
 			document.Application, orchestrate.CreateApplication),
@@ -62,7 +64,7 @@ func operationsByType(maker model.JobActor) map[string]operations {
 		"pipeline": organizationOperations(lookup.All[model.PipelineRow], document.Pipeline, orchestrate.CreatePipeline),
 		"job": organizationOperations(jobs.List, jobDoc,
 			func(tx *state.Tx, orgID string, doc model.Job) (*model.JobRow, error) {
-				return &model.JobRow{}, jobs.Import(tx, orgID, doc, maker)
+				return &model.JobRow{}, jobs.Import(tx, orgID, doc, jobActor)
 			}),
 	}
 
@@ -114,15 +116,15 @@ func organizationOperations[R interface{ Key() string }, D any](
 
 // storedOperations builds the operations for a type whose documents are stored as they were sent. Its objects have no
 // children or files, so they need no IDs.
-func storedOperations(of orchestrate.AnyStoredType) operations {
+func storedOperations(stored orchestrate.AnyStoredType) operations {
 	return operations{
 		func(r state.Reader, orgID, ownerID string) ([]object, error) {
-			clear, err := of.List(r, orgID, ownerID, true)
+			unmasked, err := stored.List(r, orgID, ownerID, true)
 			if err != nil {
 				return nil, err
 			}
 
-			masked, err := of.List(r, orgID, ownerID, false)
+			masked, err := stored.List(r, orgID, ownerID, false)
 			out := make([]object, len(masked))
 			for i := range masked {
 				out[i].doc = func(s lookup.Show) any {
@@ -130,14 +132,14 @@ func storedOperations(of orchestrate.AnyStoredType) operations {
 						return masked[i]
 					}
 
-					return clear[i]
+					return unmasked[i]
 				}
 			}
 
 			return out, err
 		},
 		func(tx *state.Tx, orgID, ownerID string, text []byte) (string, error) {
-			_, err := of.CreateJSON(tx, orgID, ownerID, text, true)
+			_, err := stored.CreateJSON(tx, orgID, ownerID, text, true)
 			return "", err
 		},
 	}

@@ -67,26 +67,26 @@ func (s Seal) Check() error {
 // openSecrets decrypts an archive's secrets, and returns a reader for the nested archive of unmasked documents. key is
 // either an age identity (AGE-SECRET-KEY-1...) or a passphrase. A wrong key is an Invalid error.
 func openSecrets(sealed []byte, key string) (*archive.Reader, error) {
-	var id age.Identity
+	var identity age.Identity
 	if strings.HasPrefix(key, "AGE-SECRET-KEY-") {
-		own, err := age.ParseX25519Identity(strings.TrimSpace(key))
+		parsed, err := age.ParseX25519Identity(strings.TrimSpace(key))
 		if err != nil {
 			return nil, model.Errorf(model.Invalid, "the key of age is wrong")
 		}
 
-		id = own
+		identity = parsed
 	} else {
-		own, err := age.NewScryptIdentity(key)
+		parsed, err := age.NewScryptIdentity(key)
 		if err != nil {
 			return nil, model.Errorf(model.Invalid, "the passphrase cannot be used: %s", err)
 		}
 
 		// The archive specifies the work factor, so limit it, or an upload could exhaust the server's memory.
-		own.SetMaxWorkFactor(scryptWork + 1)
-		id = own
+		parsed.SetMaxWorkFactor(scryptWork + 1)
+		identity = parsed
 	}
 
-	r, err := age.Decrypt(bytes.NewReader(sealed), id)
+	r, err := age.Decrypt(bytes.NewReader(sealed), identity)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid,
 			"the secrets of the archive cannot be opened: another passphrase or key is needed, or the archive was changed")

@@ -41,6 +41,8 @@ func readBundle(static fs.FS) (*bundle, error) {
 		}
 
 		content, err := fs.ReadFile(static, name)
+
+		// A read error is returned at the end of this function, and the digest is then discarded.
 		fmt.Fprintf(digest, "%q %x\n", name, sha256.Sum256(content))
 		if ext := path.Ext(name); (ext == ".js" || ext == ".css") && path.Dir(name) != "vendor" {
 			content = trimSource(content)

@@ -63,8 +63,11 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	header.Set("X-Content-Type-Options", "nosniff")
 	header.Set("Cache-Control", "no-store")
 
+	// The gallery is a page for developers that shows all components.
 	isGallery := h.development && r.URL.Path == "/ui/parts.html"
 	isPage := isGallery || isScreen(r.URL.EscapedPath())
+
+	// In development, each page load rereads the files.
 	b, err := h.bundle(isPage)
 	if err != nil {
 		http.Error(w, "the web interface cannot be read: "+err.Error(), http.StatusInternalServerError)
@@ -77,6 +80,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		found = b.gallery
 	case isPage:
 		found = b.page
+
+		// The terminal emulator needs inline styles, which the default policy forbids.
 		if hasTerminal(r.URL.EscapedPath()) {
 			header.Set("Content-Security-Policy", terminalPolicy())
 		}

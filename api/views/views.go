@@ -72,6 +72,9 @@ func OwnProgram() Runner {
 
 // Run starts a worker process, sends it the job and the documents, and returns its result. The error is Invalid if a
 // JavaScript function is faulty or exceeds the limits on time, memory or output.
+//
+// A job is a CouchDB-style map/reduce query. Its functions are written by tenants, so they run in a process whose
+// resources the kernel limits.
 func (r Runner) Run(ctx context.Context, job Job, documents iter.Seq[Document]) (spec.ViewResult, error) {
 	var out Output
 	if len(r.Command) == 0 {
@@ -111,6 +114,8 @@ func (r Runner) Run(ctx context.Context, job Job, documents iter.Seq[Document]) 
 func (r Runner) execute(ctx context.Context, job Job, documents iter.Seq[Document]) (printed []byte, err error) {
 	var stdout bytes.Buffer
 	cmd := exec.CommandContext(ctx, r.Command[0], r.Command[1:]...)
+
+	// The worker runs untrusted code, so it inherits nothing from the server's environment.
 	cmd.Env = []string{"GOMAXPROCS=1", "GOTRACEBACK=none", "TZ=UTC"}
 	cmd.Dir = "/"
 	cmd.Stdout = &stdout

@@ -24,6 +24,9 @@ type ApplyOptions struct {
 //
 // Apply is not a transaction. It stops at the first error, which names the object. Call Compare again to get the
 // remaining differences.
+//
+// all comes from Compare, and lists the objects that differ between a local directory and the organization org on the
+// server.
 func Apply(
 	ctx context.Context, c *client.Client, org string, all []Difference, how ApplyOptions,
 ) (done int, err error) {
@@ -88,20 +91,22 @@ func (a *applier) apply(ctx context.Context) error {
 // checkUnchanged reads the object again and returns a Conflict error if someone changed or deleted it after the
 // comparison. Otherwise it saves the object's ETag, so that the next request can be made conditional on it.
 func (a *applier) checkUnchanged(ctx context.Context) error {
-	old := a.d.server
-	if old == nil || a.trial != nil {
+	compared := a.d.server
+	if compared == nil || a.trial != nil {
 		// A dry run overwrites nothing, and a creation fails anyway if the name has been taken.
 		return nil
 	}
 
 	// The documents of these types list other objects, which earlier steps may have changed or deleted.
-	if a.d.Action == Delete && (old.Type.Name == "hostgroup" || old.Type.Name == "orchestration") {
+	if a.d.Action == Delete && (compared.Type.Name == "hostgroup" || compared.Type.Name == "orchestration") {
 		return nil
 	}
 
-	now := newObject(old.Type, old.owner, old.name)
-	f := &fetcher{c: a.c, org: a.org, how: FetchOptions{Secrets: old.hasSecrets}, slots: make(chan struct{}, 1)}
-	err := f.show(ctx, now)
+	current := newObject(compared.Type, compared.owner, compared.name)
+
+	// Fetch the object with or without secrets as before, so that the two versions are comparable.
+	f := &fetcher{c: a.c, org: a.org, how: FetchOptions{Secrets: compared.hasSecrets}, slots: make(chan struct{}, 1)}
+	err := f.show(ctx, current)
 	if model.CodeOf(err) == model.NotFound {
 		return model.Errorf(model.Conflict,
 			"it was deleted on the server after the comparison, so it was not changed: see muster diff, and apply again")
@@ -112,12 +117,12 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 	}
 
 	// Compare in both directions, because a comparison ignores the keys that its first argument lacks.
-	if len(diffObject(now, old)) > 0 || len(diffObject(old, now)) > 0 {
+	if len(diffObject(current, compared)) > 0 || len(diffObject(compared, current)) > 0 {
 		return model.Errorf(model.Conflict, "it was changed on the server after the comparison, "+
 			"so it was not changed here: see muster diff, merge the changes, and apply again")
 	}
 
-	a.tag = now.tag
+	a.tag = current.tag
 	return nil
 }
 
@@ -168,6 +173,8 @@ func (a *applier) send(ctx context.Context, op client.Op, name string, content [
 // definitions. It then uploads the file contents, picture and trees that the request did not contain.
 func (a *applier) create(ctx context.Context, o *Object) error {
 	verb := ".create"
+
+	// A host has at most one platform and one distribution, which are set instead of created.
 	if o.Type.Single {
 		verb = ".set"
 	}
@@ -200,6 +207,7 @@ func (o *Object) newDoc(org string) *ordered.Object {
 	for _, key := range o.Doc.Keys() {
 		v := o.Doc.Get(key)
 		switch {
+		// The organization itself takes the target's name, which may differ from the directory's.
 		case key == o.Type.NameField && o.owner == nil:
 			v = org
 		case key == "settings" && o.embeds(key):
@@ -245,6 +253,7 @@ func (a *applier) update(ctx context.Context) error {
 		return a.call(ctx, o.op(o.Type.Route+".set", a.org), o.newDoc(a.org))
 	}
 
+	// An application in a YAML site is described completely, so it is replaced in one request.
 	if o.whole && o.Type.Files {
 		return a.replaceApplication(ctx)
 	}

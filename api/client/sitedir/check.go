@@ -16,10 +16,10 @@ import (
 func Check(local, server *Tree) (warnings []string, err error) {
 	warnings = local.ignoredFiles()
 	onServer := server.objectsByPath()
-	members := map[string][]string{} // object names by collection path
+	childNames := map[string][]string{} // object names by collection path
 	for _, o := range local.all().Objects {
 		if o.owner != nil {
-			members[collection(o.owner, o.Type)] = append(members[collection(o.owner, o.Type)], o.name)
+			childNames[collection(o.owner, o.Type)] = append(childNames[collection(o.owner, o.Type)], o.name)
 		}
 	}
 
@@ -31,7 +31,7 @@ func Check(local, server *Tree) (warnings []string, err error) {
 		}
 
 		warnings = append(warnings, o.ignoredParts(serverDoc)...)
-		mismatches, err := o.checkChildLists(members, serverDoc, exists)
+		mismatches, err := o.checkChildLists(childNames, serverDoc, exists)
 		if err != nil {
 			return nil, err
 		}
@@ -58,13 +58,14 @@ func (o *Object) checkChildLists(
 		}
 
 		listed := names(o.Doc.Get(t.Path))
-		files := slices.Sorted(slices.Values(members[collection(o, t)]))
-		if slices.Equal(listed, files) {
+		described := slices.Sorted(slices.Values(members[collection(o, t)]))
+		if slices.Equal(listed, described) {
 			continue
 		}
 
+		// A list that still equals the server's is merely out of date.
 		edited := !slices.Equal(listed, names(serverDoc.Get(t.Path)))
-		text := fmt.Sprintf("%s: %q is %q, but the files beside it describe %q", o.file, t.Path, listed, files)
+		text := fmt.Sprintf("%s: %q is %q, but the files beside it describe %q", o.file, t.Path, listed, described)
 		switch {
 		case o.Type.Name == "host" && edited:
 			return nil, model.Errorf(model.Invalid, "%s: make them agree, or remove the field; nothing was done", text)
@@ -197,22 +198,22 @@ func NeedsSecrets(local, server *Tree) bool {
 // MissingSecrets returns the paths of the secrets that would have no value after Apply, such as "environments/Dev
 // settings/password". These are masked or absent locally, and the server has no value to keep. server may be nil.
 func MissingSecrets(local, server *Tree) (missing []string) {
-	have := server.objectsByPath()
+	onServer := server.objectsByPath()
 	for _, o := range local.Objects {
-		ours := flatten(o.Doc)
-		theirs := map[string]any{}
-		if old := have[o.home]; old != nil && old.name == o.name { // another platform of a host has new settings
-			theirs = flatten(old.Doc)
+		localValues := flatten(o.Doc)
+		serverValues := map[string]any{}
+		if old := onServer[o.home]; old != nil && old.name == o.name { // another platform of a host has new settings
+			serverValues = flatten(old.Doc)
 		}
 
 		for key, setting := range items(o.Doc, "settings") {
-			if at := "settings/" + key; isUnknownSecret(setting) && theirs[at] == nil {
-				ours[at+"/value"] = archive.Mask
+			if at := "settings/" + key; isUnknownSecret(setting) && serverValues[at] == nil {
+				localValues[at+"/value"] = archive.Mask
 			}
 		}
 
-		for _, at := range slices.Sorted(maps.Keys(ours)) {
-			if isMask(ours[at]) && theirs[at] == nil {
+		for _, at := range slices.Sorted(maps.Keys(localValues)) {
+			if isMask(localValues[at]) && serverValues[at] == nil {
 				missing = append(missing, strings.TrimSpace(o.home+" "+strings.TrimSuffix(at, "/value")))
 			}
 		}
@@ -239,6 +240,7 @@ func Deletable(all []Difference, prune bool) (out []Difference, kept []string, e
 			kept = append(kept, d.spareSecrets()...)
 		}
 
+		// An update has no fields left if it would only have deleted secrets.
 		if (d.Extra() && !prune) || (d.Action == Update && len(d.Fields) == 0) {
 			continue
 		}

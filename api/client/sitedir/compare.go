@@ -74,14 +74,16 @@ func (d *Difference) Extra() bool {
 // The differences are in an order in which they can be applied: creations and updates first, then deletions in reverse
 // order of creation. An object is only deleted if the local tree lists its collection completely.
 func Compare(local, server *Tree) []Difference {
-	have := map[string]*Object{}
+	onServer := map[string]*Object{}
 	if server != nil {
-		have = server.byPath()
+		onServer = server.byPath()
 	}
 
 	var out []Difference
+
+	// usedFirst moves each role after the roles that its selector refers to.
 	for _, o := range usedFirst(local.Objects) {
-		d := Difference{Action: Create, Kind: o.Type.Title, Path: o.home, local: o, server: have[o.home]}
+		d := Difference{Action: Create, Kind: o.Type.Title, Path: o.home, local: o, server: onServer[o.home]}
 		if d.server != nil {
 			d.Action = Update
 			d.Fields = diffObject(o, d.server)
@@ -96,17 +98,18 @@ func Compare(local, server *Tree) []Difference {
 		return out
 	}
 
-	want := local.byPath()
+	inLocal := local.byPath()
 	deleted := map[*Object]bool{}
-	var last []Difference
+	var deletions []Difference
 	for _, o := range usedFirst(server.Objects) {
-		if o.owner == nil || want[o.home] != nil {
+		// The organization itself, which has no owner, is never deleted.
+		if o.owner == nil || inLocal[o.home] != nil {
 			continue
 		}
 
 		deleted[o] = deleted[o.owner] || local.complete[collection(o.owner, o.Type)]
 		if deleted[o] && !deleted[o.owner] { // otherwise it is deleted with its owner
-			last = append(last, Difference{
+			deletions = append(deletions, Difference{
 				Action: Delete,
 				Kind:   o.Type.Title,
 				Path:   o.home,
@@ -116,8 +119,8 @@ func Compare(local, server *Tree) []Difference {
 		}
 	}
 
-	slices.Reverse(last)
-	return append(out, last...)
+	slices.Reverse(deletions)
+	return append(out, deletions...)
 }
 
 // serverFields are set only by the server, in any document.
@@ -184,6 +187,9 @@ func diffObject(local, server *Object) []Field {
 func diffKey(local, server *Object, key string) []Field {
 	current := server.plain(key)
 	desired := local.plain(key)
+
+	// A YAML site orders the steps of orchestrations and pipelines by their place in the file, so ignore the server's
+	// position numbers.
 	if local.whole && isProcedure(local.Type) {
 		current = rewrite(key, current, withoutRanks)
 	}
@@ -267,42 +273,45 @@ func (o *Object) plain(key string) any {
 func diffList(list string, server *ordered.Object, o *Object) []Field {
 	var out []Field
 	local := o.Doc
-	whole := o.whole && list != "settings"
-	old := items(server, list)
-	is := items(local, list)
+	isComplete := o.whole && list != "settings"
+	serverItems := items(server, list)
+	localItems := items(local, list)
 	for _, name := range itemNames(local, list) {
-		a := old[name]
-		b := is[name]
+		serverItem := serverItems[name]
+		localItem := localItems[name]
 		f := Field{Name: list + "/" + name, list: list, item: name}
 		if list == "settings" {
-			b = withoutServerValues(b)
+			localItem = withoutServerValues(localItem)
 		}
 
 		switch {
-		case list == "settings" && a == nil && isUnknownSecret(b):
+		case list == "settings" && serverItem == nil && isUnknownSecret(localItem):
 			// The secret cannot be created without its value. MissingSecrets reports it.
-		case list == "settings" && isAlreadyGenerated(a, b):
+		case list == "settings" && isAlreadyGenerated(serverItem, localItem):
 			// A secret is generated only once.
-		case a == nil:
-			out = append(out, newField(f, nil, withoutSecrets(b)))
-		case !matches(a, b), whole && !matches(b, a), list == "settings" && o.source != "" && !sameSource(a, b):
-			out = append(out, newField(f, withoutSecrets(a), withoutSecrets(b)))
+		case serverItem == nil:
+			out = append(out, newField(f, nil, withoutSecrets(localItem)))
+		// matches ignores the fields that its second argument lacks, so a complete item is compared in both directions. A
+		// setting from a YAML site also differs if its value now comes from another source, such as a link.
+		case !matches(serverItem, localItem), isComplete && !matches(localItem, serverItem),
+			list == "settings" && o.source != "" && !sameSource(serverItem, localItem):
+			out = append(out, newField(f, withoutSecrets(serverItem), withoutSecrets(localItem)))
 		}
 	}
 
 	for _, name := range itemNames(server, list) {
-		if is[name] == nil {
+		if localItems[name] == nil {
 			out = append(out, Field{
 				Name:   list + "/" + name,
-				Server: withoutSecrets(old[name]),
+				Server: withoutSecrets(serverItems[name]),
 				list:   list,
 				item:   name,
-				extra:  !whole,
+				extra:  !isComplete,
 			})
 		}
 	}
 
-	if whole && out == nil && !slices.Equal(itemNames(server, list), itemNames(local, list)) {
+	if isComplete && out == nil && !slices.Equal(itemNames(server, list), itemNames(local, list)) {
 		out = append(out, Field{Name: "order of " + list, Server: itemNames(server, list), Folder: itemNames(local, list)})
 	}
 

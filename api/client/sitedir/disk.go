@@ -43,12 +43,13 @@ func Read(dir string) (*Tree, error) {
 
 	org := r.layout.Organization()
 
+	// The organization has no owner, and its directory is the root.
 	err = r.object(nil, org, archive.Definition, "")
 	if errors.Is(err, fs.ErrNotExist) {
 		// The directory holds only part of an organization. Its objects get a placeholder as their owner.
-		part := newObject(org, nil, "")
-		part.Doc = ordered.New()
-		err = r.readChildren(part, "")
+		placeholder := newObject(org, nil, "")
+		placeholder.Doc = ordered.New()
+		err = r.readChildren(placeholder, "")
 	}
 
 	if err != nil {
@@ -86,12 +87,12 @@ func (r *reader) errorf(at, format string, args ...any) error {
 // object reads the object of type t from file, validates it, and adds it to the tree, followed by everything in its
 // directory. owner is nil for the organization. If the file does not exist, the error wraps fs.ErrNotExist.
 func (r *reader) object(owner *Object, t model.Type, file, dir string) error {
-	b, err := r.file(file, maxDocument)
+	content, err := r.file(file, maxDocument)
 	if err != nil {
 		return err
 	}
 
-	doc, err := ordered.DecodeObject(b)
+	doc, err := ordered.DecodeObject(content)
 	if err != nil {
 		return r.errorf(file, "%s", err)
 	}
@@ -119,6 +120,8 @@ func (r *reader) object(owner *Object, t model.Type, file, dir string) error {
 
 	r.seen[o.home] = true
 	r.tree.Objects = append(r.tree.Objects, o)
+
+	// A flat object is a single file, without a directory for contents or children.
 	if archive.IsFlat(t) {
 		return nil
 	}
@@ -149,6 +152,8 @@ func (r *reader) noteIgnored(o *Object, dir string) error {
 
 	for _, t := range r.layout.Children(o.Type) {
 		known = append(known, t.Path)
+
+		// A child of which there is at most one, such as a host's platform, is a file instead of a directory.
 		if t.Single {
 			known[len(known)-1] += ".json"
 		}
@@ -262,36 +267,36 @@ func (r *reader) readCollection(owner *Object, t model.Type, dir string) error {
 	return nil
 }
 
-// entry reads the object at path at, which is the entry e of a collection's directory. Depending on t, an object is
+// entry reads the object at entryPath, which is the entry e of a collection's directory. Depending on t, an object is
 // either a file NAME.json or a directory with definition.json. Anything else is an error, unless it belongs to a tool
 // such as Git.
-func (r *reader) entry(owner *Object, t model.Type, at string, e fs.DirEntry) error {
-	file := at
+func (r *reader) entry(owner *Object, t model.Type, entryPath string, e fs.DirEntry) error {
+	file := entryPath
 	if !archive.IsFlat(t) {
-		file = path.Join(at, archive.Definition)
+		file = path.Join(entryPath, archive.Definition)
 	}
 
-	foreign := isForeign(e.Name())
+	isToolFile := isForeign(e.Name())
 	switch {
-	case archive.IsFlat(t) && !strings.HasSuffix(at, ".json"):
-		if foreign {
+	case archive.IsFlat(t) && !strings.HasSuffix(entryPath, ".json"):
+		if isToolFile {
 			return nil
 		}
 
-		return r.errorf(at, "only files NAME.json belong here: remove it")
+		return r.errorf(entryPath, "only files NAME.json belong here: remove it")
 	case !archive.IsFlat(t) && !e.IsDir():
-		if foreign {
+		if isToolFile {
 			return nil
 		}
 
-		return r.errorf(at, "this must be a directory with %s, not a %s", archive.Definition, describeMode(e.Type()))
+		return r.errorf(entryPath, "this must be a directory with %s, not a %s", archive.Definition, describeMode(e.Type()))
 	}
 
-	err := r.object(owner, t, file, at)
+	err := r.object(owner, t, file, entryPath)
 	switch {
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
-	case foreign:
+	case isToolFile:
 		return nil
 	}
 
@@ -300,6 +305,8 @@ func (r *reader) entry(owner *Object, t model.Type, at string, e fs.DirEntry) er
 
 // contents reads the files in dir that belong to o but are not objects: its groups, quota, picture, trees, and the
 // contents of its files. All of them are optional.
+//
+// A tree is a directory of files that an application deploys.
 func (r *reader) contents(o *Object, dir string) error {
 	extras := []string{archive.GroupsFile}
 	if o.owner == nil {

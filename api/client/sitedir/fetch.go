@@ -97,6 +97,8 @@ func (f *fetcher) show(ctx context.Context, o *Object) error {
 	}
 
 	f.mu.Unlock()
+
+	// A host in the state DEFINED has no machine.
 	if state, _ := o.Doc.Get("state").(string); o.Type.Name == "host" && state != "DEFINED" {
 		if _, err := f.call(ctx, o.op("host.instance.show", f.org), &raw); model.CodeOf(err) == model.NotFound {
 			return nil
@@ -145,22 +147,23 @@ func isOnlyByRole(o *Object) bool {
 // subtree reads all descendants of o concurrently. It returns o, whose document must already be loaded, followed by the
 // descendants in the order in which they can be created.
 func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
-	var below []*Object
+	var children []*Object
 	for _, t := range f.layout.Children(o.Type) {
 		found, err := f.list(ctx, o, t)
 		if err != nil {
 			return nil, err
 		}
 
-		below = append(below, found...)
+		children = append(children, found...)
 	}
 
-	all := make([][]*Object, len(below))
+	// Each goroutine writes its own element, which keeps the order and needs no lock.
+	subtrees := make([][]*Object, len(children))
 	g, ctx := errgroup.WithContext(ctx)
-	for i, sub := range below {
+	for i, child := range children {
 		g.Go(func() (err error) {
-			if err = f.show(ctx, sub); err == nil && !isOnlyByRole(sub) {
-				all[i], err = f.subtree(ctx, sub)
+			if err = f.show(ctx, child); err == nil && !isOnlyByRole(child) {
+				subtrees[i], err = f.subtree(ctx, child)
 			}
 
 			return err
@@ -169,12 +172,14 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 
 	err := g.Wait()
 	out := []*Object{o}
-	for i, list := range all {
+	for i, list := range subtrees {
 		out = append(out, list...)
 
 		// An application that was skipped because it comes from a role must also leave the host's list.
 		if names, ok := o.Doc.Get("applications").([]any); ok && err == nil && list == nil {
-			o.Doc.SetValueForKey("applications", slices.DeleteFunc(names, func(name any) bool { return name == below[i].name }))
+			o.Doc.SetValueForKey("applications", slices.DeleteFunc(names, func(name any) bool {
+				return name == children[i].name
+			}))
 		}
 	}
 
@@ -187,6 +192,8 @@ func (f *fetcher) list(ctx context.Context, owner *Object, t model.Type) (found 
 	var list struct {
 		Items []map[string]any `json:"items"`
 	}
+
+	// A host's platform or distribution has no list route, and is named in the host's own document.
 	if t.Single {
 		list.Items = []map[string]any{{t.NameField: owner.Doc.Get(t.NameField)}}
 	} else if _, err := f.call(ctx, owner.op(t.Route+".list", f.org), &list); model.CodeOf(err) == model.Unimplemented {

@@ -24,7 +24,7 @@ func (r *siteReader) addLibrary(top *node) {
 		}
 
 		n := r.parse(item.file, []byte(app.Source))
-		doc, _ := app.Document() // parse has reported it
+		doc, _ := app.Document() // parse has already reported any error
 		n.set("copyOf", &node{kind: "string", scalar: doc.CopyOf})
 		n.moveTo(item)
 		r.addObject(top, "applications", app.Name, n)
@@ -86,7 +86,7 @@ func (o *Object) isAsInLibrary(doc *ordered.Object) bool {
 		}
 	}
 
-	want, _ := app.Document() // it differs then
+	want, _ := app.Document() // after an error, the comparison below fails
 	have, err := model.Decode[model.Application](model.ToJSON(whole.withInlineContents(doc)))
 	return err == nil && have.CopyOf == want.CopyOf && have.DriftRule == want.DriftRule && library.Diff(have, want) == ""
 }

@@ -27,7 +27,7 @@ const (
 // node is a value of a YAML file with its position. Aliases and merges are resolved.
 type node struct {
 	file   string
-	line   int    // of its key, if it has one
+	line   int    // line of the value's key, if it has one
 	tag    string // such as "!env"; "" for the tags of YAML itself
 	kind   string // as JSON Schema names it
 	blank  bool   // nothing is written, not even null
@@ -115,7 +115,9 @@ func (n *node) entry(label string) *node {
 // It is a heuristic: it follows the path at the start of the message, such as files[1].mode, and then searches there
 // for the first two strings that the message quotes. If nothing matches, it returns n.
 func (n *node) locate(message string) *node {
-	at := n
+	best := n
+
+	// Messages about an orchestration count its operations from 1, so translate that into a path.
 	number := 0
 	if _, err := fmt.Sscanf(message, "operation %d:", &number); err == nil {
 		message = fmt.Sprintf("applicationsOperations[%d]", number-1)
@@ -123,26 +125,28 @@ func (n *node) locate(message string) *node {
 
 	path := regexp.MustCompile(`^[A-Za-z]+(\[\d+\]|\.[A-Za-z]+)*`).FindString(message)
 	for _, step := range strings.FieldsFunc(path, func(r rune) bool { return strings.ContainsRune(".[]", r) }) {
-		if i, err := strconv.Atoi(step); err == nil && i < len(at.items) {
-			at = at.items[i]
-		} else if at.fields[step] != nil {
-			at = at.fields[step]
+		if i, err := strconv.Atoi(step); err == nil && i < len(best.items) {
+			best = best.items[i]
+		} else if best.fields[step] != nil {
+			best = best.fields[step]
 		}
 	}
 
-	within := at
+	within := best
 	for _, quoted := range regexp.MustCompile(`"([^"]+)"`).FindAllStringSubmatch(message, 2) {
 		found := within.find(quoted[1])
+
+		// An entry of "resources" is quoted as TYPE/NAME, which is not a string in the file.
 		if found == nil && within.fields["resources"] != nil {
 			found = within.fields["resources"].entry(quoted[1])
 		}
 
 		if found != nil {
-			at = found
+			best = found
 		}
 	}
 
-	return at
+	return best
 }
 
 // mistakes collects the errors found in a site, so that the user sees several at a time.
@@ -239,8 +243,8 @@ func syntaxError(text []byte, err error) (line int, problem string) {
 
 // convert turns a parsed YAML value into a node, expanding aliases. Aliases can make a small file expand exponentially,
 // so the number of nodes and the depth are limited. Problems are recorded in m, and the result is never nil.
-func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
-	n := &node{file: file, line: y.Line, kind: "null"}
+func (m *mistakes) convert(file string, source *yaml.Node, depth int) *node {
+	n := &node{file: file, line: source.Line, kind: "null"}
 	m.nodes++
 	if m.nodes > maxNodes || depth > maxDepth {
 		m.nodes = maxNodes // ends all further work
@@ -248,27 +252,27 @@ func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
 		return n
 	}
 
-	if y.Kind == yaml.AliasNode {
-		return m.convert(file, y.Alias, depth+1)
+	if source.Kind == yaml.AliasNode {
+		return m.convert(file, source.Alias, depth+1)
 	}
 
-	n.tag = ordered.UnknownTag(y)
-	switch y.Kind {
+	n.tag = ordered.UnknownTag(source)
+	switch source.Kind {
 	case yaml.SequenceNode:
 		n.kind = "array"
-		for _, item := range y.Content {
+		for _, item := range source.Content {
 			n.items = append(n.items, m.convert(file, item, depth+1))
 		}
 	case yaml.MappingNode:
-		m.convertFields(n, y, depth)
+		m.convertFields(n, source, depth)
 	default:
 		var err error
-		if n.scalar, err = ordered.ScalarFromYAML(y); err != nil {
+		if n.scalar, err = ordered.ScalarFromYAML(source); err != nil {
 			m.add(n, "%v", err)
 		}
 
 		n.kind = kindOf(n.scalar)
-		n.blank = n.scalar == nil && y.Value == ""
+		n.blank = n.scalar == nil && source.Value == ""
 	}
 
 	return n
@@ -283,6 +287,8 @@ func (m *mistakes) convertFields(n *node, y *yaml.Node, depth int) {
 	for pair := range slices.Chunk(y.Content, 2) {
 		key := pair[0]
 		value := m.convert(n.file, pair[1], depth+1)
+
+		// Errors point to the key, because a nested value starts on a later line.
 		value.line = key.Line
 		switch first := n.fields[key.Value]; {
 		case key.ShortTag() == "!!merge" && value.kind == "array":

@@ -19,7 +19,7 @@ type Object struct {
 	Type     model.Type
 	Doc      *ordered.Object
 	Contents map[string][]byte // by path in the object's directory: "files/nginx.conf", "thumb"
-	Instance *ordered.Object   // of a host that has one; only for export
+	Instance *ordered.Object   // a host's machine, if it has one; only used for export
 
 	trees      map[string]*filetree.Tree // of an application, by name
 	name       string
@@ -142,7 +142,7 @@ func (t *Tree) Only(paths ...string) *Tree {
 		return t
 	}
 
-	within := func(path string) bool {
+	isSelected := func(path string) bool {
 		return slices.ContainsFunc(paths, func(p string) bool {
 			return strings.HasPrefix(path+"/", strings.Trim(p, "/")+"/")
 		})
@@ -157,18 +157,18 @@ func (t *Tree) Only(paths ...string) *Tree {
 	}
 
 	for _, file := range t.ignored {
-		if within(file) {
+		if isSelected(file) {
 			out.ignored = append(out.ignored, file)
 		}
 	}
 
 	for _, o := range t.Objects {
-		if within(o.home) {
+		if isSelected(o.home) {
 			out.Objects = append(out.Objects, o)
 		}
 	}
 
-	maps.DeleteFunc(out.complete, func(path string, _ bool) bool { return !within(strings.Trim(path, "/")) })
+	maps.DeleteFunc(out.complete, func(path string, _ bool) bool { return !isSelected(strings.Trim(path, "/")) })
 	return out
 }
 

@@ -99,8 +99,8 @@ func withoutRanks(key string, v any) any {
 	return v
 }
 
-// checkProcedure walks n, which is part of an orchestration or pipeline. It reports invalid selectors, and references
-// to objects that the site top does not define.
+// checkProcedure walks n, which is part of an orchestration or pipeline in a site's YAML. It reports invalid selectors,
+// and references to objects that the site does not define. top is the site's whole document.
 func (r *siteReader) checkProcedure(top, n *node) {
 	for _, item := range n.items {
 		r.checkProcedure(top, item)
@@ -108,6 +108,7 @@ func (r *siteReader) checkProcedure(top, n *node) {
 
 	for _, key := range n.keys {
 		switch value := n.fields[key]; {
+		// Handlers and empty values are not checked.
 		case key == "handlers", value.kind == "null", value.kind == "string" && value.text() == "":
 		case key == "query":
 			r.checkSelector(value, value.text())

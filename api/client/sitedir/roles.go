@@ -21,10 +21,12 @@ func usedFirst(objects []*Object) []*Object {
 		}
 
 		seen[o] = true
+
+		// This is true only if o is a role. Its selector is in the field q.
 		if roles[o.name] == o {
 			text, _ := o.Doc.Get("q").(string)
-			tree, _ := selector.Parse(text) // the server reports errors
-			for _, used := range selector.ValuesOf(tree, "role") {
+			parsed, _ := selector.Parse(text) // the server reports errors
+			for _, used := range selector.ValuesOf(parsed, "role") {
 				add(roles[used.Text])
 			}
 		}

@@ -33,10 +33,10 @@ type shape struct {
 	enum     []string
 	keys     []string
 	fields   map[string]*shape
-	item     *shape   // of a list, or of an object with any keys
+	item     *shape   // shape of a list's items, or of a map's values
 	or       *shape   // another kind of value that is allowed
-	tags     []string // that the value may have
-	template bool     // a template may stand for it
+	tags     []string // YAML tags that the value may have
+	template bool     // a template string may replace the value
 }
 
 func (s *shape) set(key string, value *shape) {
@@ -52,14 +52,17 @@ func (s *shape) remove(key string) {
 	s.keys = slices.DeleteFunc(s.keys, func(k string) bool { return k == key })
 }
 
-// shapeOf derives a shape from a Go type of the model, including only the fields that clients may write. template is
-// set inside applications, where a template string may replace any value.
+// shapeOf derives a shape, which describes the values allowed at one place in a site's YAML, from a Go type of the
+// model. It includes only the fields that clients may write. template is set inside applications, where a template
+// string may replace any value.
 func shapeOf(t reflect.Type, template bool) *shape {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
 
 	s := &shape{kind: spec.KindOf(t), template: template}
+
+	// These types have a second form in JSON.
 	switch {
 	case t == reflect.TypeFor[model.Risky]():
 		s.or = &shape{kind: "boolean"}
@@ -75,10 +78,13 @@ func shapeOf(t reflect.Type, template bool) *shape {
 			field := shapeOf(f.Type, template)
 			field.doc = f.Doc
 			field.enum = f.Values
+
+			// These are strings because they can be percentages, but YAML reads a plain count as a number.
 			if f.Name == "batch" || f.Name == "maxHosts" {
 				field.or = &shape{kind: "integer"}
 			}
 
+			// A webhook's header or parameter may take its secret value from a file or an environment variable.
 			if t == reflect.TypeFor[model.Pair]() && f.Name == "value" {
 				field.tags = []string{tagFile, tagEnv}
 			}
@@ -90,10 +96,12 @@ func shapeOf(t reflect.Type, template bool) *shape {
 	return s
 }
 
-// objectShape returns the shape of an object of type t as a site writes it. Unlike the API's document, it has no
-// computed fields, its settings are a map, and its children are nested in it by name.
+// objectShape returns the keys and values that are allowed for an object of type t in a site's YAML files. Unlike the
+// API's document, it has no computed fields, its settings are a map, and its children are nested in it by name.
 func objectShape(t model.Type) *shape {
 	s := shapeOf(reflect.TypeOf(t.New()), t.Name == "application")
+
+	// A template may replace an application's fields, but not the application itself.
 	s.template = false
 	for _, key := range t.Computed {
 		s.remove(key)
@@ -121,30 +129,33 @@ func objectShape(t model.Type) *shape {
 		s.simplifyProcedure()
 	}
 
+	// The API calls a role's selector "q", and a site calls it "hosts".
 	if t.Name == "role" {
 		s.set("hosts", s.fields["q"])
 		s.remove("q")
 	}
 
-	for _, sub := range archive.NewLayout().Children(t) {
-		inner := objectShape(sub)
+	for _, child := range archive.NewLayout().Children(t) {
+		childShape := objectShape(child)
 		switch {
-		case sub.Name == "host": // they are listed at the top
-		case sub.Single:
-			inner.remove(sub.NameField)
-			inner.set("name", &shape{kind: "string"})
-			inner.or = &shape{kind: "string"}
-			inner.doc = "The name of its " + sub.NameField + ", or an object with name and settings."
-			s.set(sub.Path, inner)
-		case sub.Owner == "host":
-			s.set(sub.Path, &shape{
+		// Hosts are listed at the top of the site instead of in their environments.
+		case child.Name == "host":
+		case child.Single:
+			childShape.remove(child.NameField)
+			childShape.set("name", &shape{kind: "string"})
+			childShape.or = &shape{kind: "string"}
+			childShape.doc = "The name of its " + child.NameField + ", or an object with name and settings."
+			s.set(child.Path, childShape)
+		// A host's applications are a map with settings, or just a list of names.
+		case child.Owner == "host":
+			s.set(child.Path, &shape{
 				kind: "object",
-				item: inner,
+				item: childShape,
 				or:   &shape{kind: "array", item: &shape{kind: "string"}},
 				doc:  "Applications of this host alone.",
 			})
 		default:
-			s.set(sub.Path, &shape{kind: "object", item: inner, doc: "Each " + sub.Title + " by its name."})
+			s.set(child.Path, &shape{kind: "object", item: childShape, doc: "Each " + child.Title + " by its name."})
 		}
 	}
 
@@ -284,6 +295,8 @@ func proposal(s *shape, n *node) string {
 // Schema returns the JSON Schema for a file of a site. The argument is "site" for muster.yaml, a type name such as
 // "role" for a file with one object, or a top-level key such as "roles" for a file that holds that key's value. Any
 // other name is an Invalid error.
+//
+// A site is a directory of YAML files that describes an organization.
 func Schema(of string) ([]byte, error) {
 	site := siteShape()
 	shapes := map[string]*shape{"site": site}
@@ -342,6 +355,7 @@ func (s *shape) schema() map[string]any {
 		forms = append(forms, s.or.schema())
 	}
 
+	// A field that accepts any value or any string already accepts a template.
 	if s.template && s.kind != "" && (s.kind != "string" || s.enum != nil) {
 		forms = append(forms, map[string]any{"type": "string", "pattern": `\$\{`})
 	}

@@ -31,9 +31,10 @@ func IsSite(dir string) bool {
 	return err == nil
 }
 
-// ReadSite reads and validates the site in dir, and translates it into objects. It does not contact a server. If the
-// site is invalid, the error is a *model.Error with the code Invalid, which lists the first mistakes with their files
-// and lines.
+// ReadSite reads and validates the site in dir, and translates it into objects. A site is a directory of YAML files,
+// with muster.yaml at the top, that describes an organization. ReadSite does not contact a server. If the site is
+// invalid, the error is a *model.Error with the code Invalid, which lists the first mistakes with their files and
+// lines.
 func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -97,6 +98,7 @@ func (r *siteReader) document(name string) (*node, error) {
 // assemble reads all YAML files of the site and merges them into one document, as if everything were written in
 // muster.yaml. Mistakes in the files are recorded in r. The error is for files that cannot be read.
 func (r *siteReader) assemble() (*node, error) {
+	// If muster.yaml is not a mapping, nothing can be merged into it. The later check of its shape reports that.
 	top, err := r.document(SiteFile)
 	if err != nil || (top.kind != "object" && top.kind != "null") {
 		return top, err
@@ -125,6 +127,7 @@ func (r *siteReader) assemble() (*node, error) {
 		}
 	}
 
+	// Add the built-in applications that the site lists by name.
 	r.addLibrary(top)
 	return top, nil
 }
@@ -137,6 +140,7 @@ func (r *siteReader) addTopLevelFile(top *node, e fs.DirEntry, keys []string) er
 		return nil
 	}
 
+	// This node only provides the position for errors.
 	at := &node{file: path.Join(r.dir, e.Name()), line: 1}
 	nearest := typo.Nearest(key, keys)
 	isKey := nearest == key
@@ -177,6 +181,7 @@ func (r *siteReader) addCollectionDir(top *node, t model.Type) error {
 		return nil
 	}
 
+	// After any other error, entries is empty and the error is returned at the end.
 	for _, e := range entries {
 		name, isYAML := cutYAML(e.Name())
 		file := path.Join(t.Path, e.Name())

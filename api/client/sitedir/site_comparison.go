@@ -27,9 +27,10 @@ type SiteComparison struct {
 	site   string
 }
 
-// CompareSite is like Compare, but only deletes what the site created. created holds the IDs of those objects and
-// settings. Even among these, it spares hosts with machines and objects that contain something that must stay. server
-// is nil if the organization does not exist.
+// CompareSite is like Compare for a site, a directory of YAML files that may describe only part of an organization. It
+// only deletes what the site created, and created holds the IDs of those objects and settings. Even among these, it
+// spares hosts with machines and objects that contain something that must stay. server is nil if the organization does
+// not exist.
 func CompareSite(local, server *Tree, created []string) SiteComparison {
 	c := SiteComparison{site: local.Site}
 	if server == nil {
@@ -37,12 +38,13 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 		return c
 	}
 
-	own := ownership{}
+	owned := ownership{}
 	for _, id := range created {
-		own[id] = true
+		owned[id] = true
 	}
 
-	c.forget = own.missingIn(server.all())
+	// The server can drop these ids from its record of the site.
+	c.forget = owned.missingIn(server.all())
 
 	// Applications that roles installed follow from those roles, so they are not compared.
 	current := *server
@@ -56,21 +58,21 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 	}
 
 	// Compare deletes every object that desired lacks, so add a placeholder for each one that must stay.
-	protected := own.protectedObjects(current.Objects)
+	protected := owned.protectedObjects(current.Objects)
 	for _, o := range current.Objects {
 		if inSite[o.home] != nil || protected[o] == nil {
 			continue
 		}
 
 		desired.Objects = append(desired.Objects, o.withoutContent())
-		if own.has(o) {
+		if owned.has(o) {
 			c.Warnings = append(c.Warnings,
 				fmt.Sprintf("%s is no longer in the site, but is not pruned: %s", o.Title(), protectedReason(protected[o])))
 		}
 	}
 
 	for _, d := range Compare(desired, &current) {
-		c.spareForeignItems(&d, own, inSite[d.Path] != nil)
+		c.spareForeignItems(&d, owned, inSite[d.Path] != nil)
 		if d.Action != Update || len(d.Fields) > 0 {
 			c.Differences = append(c.Differences, d)
 		}
@@ -227,11 +229,13 @@ func (c *SiteComparison) Select(prune bool) (secrets []string) {
 }
 
 // Writes returns the request that applies all differences as one transaction. It writes nothing. The organization must
-// exist. Error: Conflict if an object has changed since the comparison.
+// exist. It returns a Conflict error if an object has changed since the comparison.
 func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org string) (model.SiteWrites, error) {
 	out := model.SiteWrites{Site: c.site, Forget: c.forget}
 	all := slices.Clone(c.Differences)
-	rank := func(d Difference) int { // settings are checked against the new parameters
+
+	// Write applications first, so that settings are checked against their new parameters.
+	rank := func(d Difference) int {
 		if d.Action != Delete && d.local.Type.Name == "application" {
 			return 0
 		}

@@ -26,6 +26,9 @@ type tagged struct {
 // WriteSite writes the tree to dir as a site with the given name. The tree must have been fetched without secrets.
 // Secrets that are not sealed are omitted, and so are hosts with a machine that have nothing but labels. If dir is not
 // empty, the error has the code Conflict.
+//
+// A site is a directory of YAML files with muster.yaml at the top. A sealed secret is encrypted for the server, so it
+// is safe to write.
 func (t *Tree) WriteSite(dir, site string) error {
 	top := ordered.New()
 	top.SetValueForKey("site", site)
@@ -33,6 +36,8 @@ func (t *Tree) WriteSite(dir, site string) error {
 
 	hosts := ordered.New()
 	docs, separate := t.nestDocuments(top, hosts)
+
+	// Unmodified copies of built-in applications are only listed by name.
 	separate = nameInLibrary(top, separate, docs)
 
 	// A host's document is only complete now that its applications have been nested in it.
@@ -47,6 +52,7 @@ func (t *Tree) WriteSite(dir, site string) error {
 		top.SetValueForKey("hosts", hosts)
 	}
 
+	// The two false arguments mean that nothing is replaced, and that the files need not be private.
 	return writeDir(dir, false, false, func(
 		file func(string, []byte) error, _ func(string) error, tree func(string, *filetree.Tree) error,
 	) error {
@@ -79,6 +85,7 @@ func (t *Tree) nestDocuments(top, hosts *ordered.Object) (docs map[*Object]*orde
 			separate = append(separate, o)
 		case o.Type.Name == "host":
 			hosts.SetValueForKey(o.owner.name+"/"+o.name, doc)
+		// A host's platform or distribution is nested directly, with its name as a field.
 		case o.Type.Single:
 			doc.SetValueForKey("name", o.name)
 			docs[o.owner].SetValueForKey(o.Type.Path, doc)
@@ -98,20 +105,21 @@ func (t *Tree) nestDocuments(top, hosts *ordered.Object) (docs map[*Object]*orde
 // fields, and masked secrets. Settings become a map, in which each setting has its shortest form: a plain value,
 // !hosts, !sealed, or else !setting.
 func (o *Object) siteDocument() *ordered.Object {
-	from := o.Doc.Clone()
+	source := o.Doc.Clone()
 	for _, key := range slices.Concat(o.Type.Computed, []string{o.Type.NameField, "settings"}) {
-		from.RemoveValueForKey(key)
+		source.RemoveValueForKey(key)
 	}
 
+	// The API calls a role's selector "q", and a site calls it "hosts".
 	if o.Type.Name == "role" {
-		from.SetValueForKey("hosts", from.Get("q"))
+		source.SetValueForKey("hosts", source.Get("q"))
 	}
 
 	if isProcedure(o.Type) {
-		from = rewrite("", from, groupsAsNames).(*ordered.Object)
+		source = rewrite("", source, groupsAsNames).(*ordered.Object)
 	}
 
-	doc := trimToShape(from, objectShape(o.Type)).(*ordered.Object)
+	doc := trimToShape(source, objectShape(o.Type)).(*ordered.Object)
 	settings := ordered.New()
 	for _, key := range o.Type.Secrets {
 		doc.RemoveValueForKey(key)
@@ -119,23 +127,26 @@ func (o *Object) siteDocument() *ordered.Object {
 
 	byKey := items(o.Doc, "settings")
 	for _, key := range itemNames(o.Doc, "settings") {
-		s := trimToShape(withoutServerValues(byKey[key]), settingShape()).(*ordered.Object)
-		if s.Has("sealed") {
-			s.RemoveValueForKey("value")
-			if schema, ok := s.Get("schema").(*ordered.Object); ok && len(schema.Keys()) == 1 { // it only marks the secret
-				s.RemoveValueForKey("schema")
+		setting := trimToShape(withoutServerValues(byKey[key]), settingShape()).(*ordered.Object)
+
+		// The encrypted text replaces the value. A schema with a single key only marks the setting as secret, which !sealed
+		// implies.
+		if setting.Has("sealed") {
+			setting.RemoveValueForKey("value")
+			if schema, ok := setting.Get("schema").(*ordered.Object); ok && len(schema.Keys()) == 1 {
+				setting.RemoveValueForKey("schema")
 			}
 		}
 
-		switch keys := s.Keys(); {
-		case archive.MaskedFields("", s) != nil:
+		switch keys := setting.Keys(); {
+		case archive.MaskedFields("", setting) != nil:
 			// The value is unknown, so the setting is omitted.
 		case len(keys) == 1 && (keys[0] == "hosts" || keys[0] == "sealed"):
-			settings.SetValueForKey(key, tagged{"!" + keys[0], s.Get(keys[0])})
-		case !slices.ContainsFunc(s.Keys(), func(k string) bool { return k != "value" }):
-			settings.SetValueForKey(key, s.Get("value"))
+			settings.SetValueForKey(key, tagged{"!" + keys[0], setting.Get(keys[0])})
+		case !slices.ContainsFunc(setting.Keys(), func(k string) bool { return k != "value" }):
+			settings.SetValueForKey(key, setting.Get("value"))
 		default:
-			settings.SetValueForKey(key, tagged{tagSetting, s})
+			settings.SetValueForKey(key, tagged{tagSetting, setting})
 		}
 	}
 
@@ -158,17 +169,19 @@ func trimToShape(v any, s *shape) any {
 		return out
 	}
 
-	from, ok := v.(*ordered.Object)
+	object, ok := v.(*ordered.Object)
 	if !ok || s.fields == nil {
 		return v
 	}
 
 	out := ordered.New()
 	for _, key := range s.keys {
-		value := trimToShape(from.Get(key), s.fields[key])
-		inner := s.fields[key]
-		meaningful := inner.kind == "" || inner.or != nil || inner.kind == "boolean" || optionalFields()[key]
-		if value != nil && (meaningful || !isEmpty(value) || from.Has("collection")) {
+		value := trimToShape(object.Get(key), s.fields[key])
+		fieldShape := s.fields[key]
+		meaningful := fieldShape.kind == "" || fieldShape.or != nil || fieldShape.kind == "boolean" || optionalFields()[key]
+
+		// An object with a "collection" is an entry of an application's resources, in which every value counts.
+		if value != nil && (meaningful || !isEmpty(value) || object.Has("collection")) {
 			out.SetValueForKey(key, value)
 		}
 	}

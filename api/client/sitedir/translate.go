@@ -22,8 +22,8 @@ import (
 // maxSecret is the largest file of !file, in bytes.
 const maxSecret = 1 << 20
 
-// translate converts the assembled site, whose shape has been checked, into objects in r.tree. Mistakes in the site are
-// recorded in r. The error is only for files that cannot be read.
+// translate converts a site's merged YAML document, whose keys and types have been checked, into API objects in r.tree.
+// Mistakes in the site are recorded in r. The error is only for files that cannot be read.
 func (r *siteReader) translate(top *node) error {
 	r.tree.Site = top.get("site").text()
 	r.tree.Organization = top.get("organization").text()
@@ -47,11 +47,12 @@ func (r *siteReader) translate(top *node) error {
 		}
 	}
 
-	own := *top
-	own.keys = slices.DeleteFunc(slices.Clone(top.keys), func(key string) bool {
+	// The remaining top-level keys describe the organization itself.
+	organization := *top
+	organization.keys = slices.DeleteFunc(slices.Clone(top.keys), func(key string) bool {
 		return slices.Contains([]string{"site", "organization", "library", "hosts"}, key)
 	})
-	return r.addTranslated(top, nil, r.layout.Organization(), r.tree.Organization, &own)
+	return r.addTranslated(top, nil, r.layout.Organization(), r.tree.Organization, &organization)
 }
 
 // chooseOrAdd proposes the object that was meant, or to add one.
@@ -74,13 +75,18 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 
 	o := newObject(t, owner, name)
 	o.source = n.at()
+
+	// A site describes these types completely, so a field that it omits is cleared on the server.
 	o.whole = isProcedure(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
 	o.Doc = r.ownFields(t, name, n)
 	if isProcedure(t) {
 		r.checkProcedure(top, n)
+
+		// A site lists host groups by name, but the API expects objects.
 		o.Doc = rewrite("", o.Doc, namesAsGroups).(*ordered.Object)
 	}
 
+	// These fields can be percentages, so the API takes them as strings.
 	numberAsString(o.Doc, "batch")
 	numberAsString(o.Doc.Get("waves"), "batch")
 	numberAsString(o.Doc.Get("gates"), "maxHosts")
@@ -95,6 +101,7 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 	r.validate(top, o, n)
 	r.tree.Objects = append(r.tree.Objects, o)
 	for _, childType := range r.layout.Children(t) {
+		// Marking the collection as complete allows pruning what the site no longer lists.
 		r.tree.complete[collection(o, childType)] = true
 		children := r.members(childType, n.get(childType.Path))
 		for _, key := range children.keys {
@@ -213,6 +220,7 @@ func (r *siteReader) secret(n *node) string {
 		_ = f.Close()
 	}
 
+	// Editors end a file with a newline, which is not part of a one-line secret.
 	text := string(b)
 	if line := strings.TrimRight(text, "\r\n"); !strings.Contains(line, "\n") {
 		text = line
@@ -239,6 +247,7 @@ func (r *siteReader) settings(all *node) []any {
 		case n.tag == tagSetting && n.kind == "object":
 			doc = r.value(n).(*ordered.Object)
 			valueTag = cmp.Or(n.get("value"), &node{}).tag
+		// The tag's name without its "!" is the name of the API's field.
 		case n.tag == tagHosts || n.tag == tagSealed:
 			doc.SetValueForKey(n.tag[1:], n.text())
 		case n.blank || n.tag == tagSetting:
@@ -307,9 +316,9 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 		}
 	}
 
-	for name, f := range items(o.Doc, "files") {
-		content, inline := f.Get("content").(string)
-		f.RemoveValueForKey("content")
+	for name, file := range items(o.Doc, "files") {
+		content, inline := file.Get("content").(string)
+		file.RemoveValueForKey("content")
 		if !inline {
 			continue
 		}
@@ -349,20 +358,21 @@ func (r *siteReader) readObjectDir(o *Object, dir string) error {
 // validate records the mistakes in o, which was translated from n. It checks that the site defines the applications
 // that a role or host refers to, and runs the server's checks that need no other objects.
 func (r *siteReader) validate(top *node, o *Object, n *node) {
-	var named []*node
+	var appRefs []*node
 	switch {
+	// A context is an application on a host, and has the application's name.
 	case o.Type.Name == "context":
-		named = []*node{{file: n.file, line: n.line, scalar: o.name}}
+		appRefs = []*node{{file: n.file, line: n.line, scalar: o.name}}
 	case o.Type.Name != "role":
 	case n.get("hosts") == nil:
 		r.add(n, `%s: "hosts" is missing: specify a selector like label.role:web, or "*" for all hosts`, o.Title())
 		return
 	case n.get("applications") != nil:
-		named = n.get("applications").items
+		appRefs = n.get("applications").items
 	}
 
 	apps := cmp.Or(top.get("applications"), &node{})
-	for _, item := range named {
+	for _, item := range appRefs {
 		if name := item.text(); apps.fields[name] == nil {
 			r.add(item, "the site has no application %.80q: %s", name, missingApplication(name, apps.keys))
 		}
@@ -390,17 +400,17 @@ func (o *Object) validate(how SiteOptions) error {
 		return &model.Error{Code: model.Invalid, Messages: unused}
 	}
 
-	var all []error
-	if v, ok := doc.(interface{ Validate() error }); ok && o.owner != nil {
-		all = append(all, v.Validate())
+	var errs []error
+	if v, isApp := doc.(interface{ Validate() error }); isApp && o.owner != nil {
+		errs = append(errs, v.Validate())
 	}
 
-	if v, ok := doc.(interface{ CheckDrift() error }); ok {
-		all = append(all, v.CheckDrift())
+	if v, isApp := doc.(interface{ CheckDrift() error }); isApp {
+		errs = append(errs, v.CheckDrift())
 	}
 
-	if env, ok := doc.(*model.Environment); ok {
-		all = append(all, env.Gates.Validate())
+	if env, isApp := doc.(*model.Environment); isApp {
+		errs = append(errs, env.Gates.Validate())
 	}
 
 	waves, err := model.Decode[model.Waves](model.ToJSON(o.Doc.Get("waves")))
@@ -409,17 +419,17 @@ func (o *Object) validate(how SiteOptions) error {
 	}
 
 	if err != nil {
-		all = append(all, model.Errorf(model.Invalid, "waves: %v", err))
+		errs = append(errs, model.Errorf(model.Invalid, "waves: %v", err))
 	}
 
-	app, ok := doc.(*model.Application)
-	if err := cmp.Or(all...); err != nil || !ok || how.CheckTemplates == nil {
+	app, isApp := doc.(*model.Application)
+	if err := cmp.Or(errs...); err != nil || !isApp || how.CheckTemplates == nil {
 		return err
 	}
 
 	contents := map[string][]byte{}
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
-		if file, ok := strings.CutPrefix(name, archive.FilesDir+"/"); ok {
+		if file, isApp := strings.CutPrefix(name, archive.FilesDir+"/"); isApp {
 			contents[file] = o.Contents[name]
 		}
 	}

@@ -37,19 +37,19 @@ func (r *reader) trees(o *Object, dir string) error {
 
 	names := o.treeNames()
 	for _, e := range entries {
-		at := path.Join(dir, e.Name())
+		treePath := path.Join(dir, e.Name())
 		i := slices.IndexFunc(names, func(name string) bool { return archive.FileName(name, "") == e.Name() })
 		if i < 0 && isForeign(e.Name()) {
 			continue
 		}
 
 		if i < 0 {
-			return r.errorf(at, "%s has no tree of this name: add it to \"trees\", or remove it", o.Title())
+			return r.errorf(treePath, "%s has no tree of this name: add it to \"trees\", or remove it", o.Title())
 		}
 
-		tree, err := filetree.Read(r.root.FS(), at)
+		tree, err := filetree.Read(r.root.FS(), treePath)
 		if err != nil {
-			return r.errorf(at, "%s", err)
+			return r.errorf(treePath, "%s", err)
 		}
 
 		for _, content := range tree.Contents {
@@ -58,7 +58,7 @@ func (r *reader) trees(o *Object, dir string) error {
 
 		r.entries += len(tree.Entries)
 		if r.entries > maxEntries || r.bytes > maxBytes {
-			return r.errorf(at, "the directory holds more than %d files or %d bytes", maxEntries, maxBytes)
+			return r.errorf(treePath, "the directory holds more than %d files or %d bytes", maxEntries, maxBytes)
 		}
 
 		o.trees[names[i]] = tree
@@ -115,7 +115,8 @@ func diffTree(name string, server, local *filetree.Tree) (out []Field) {
 		server = &filetree.Tree{}
 	}
 
-	pairs := map[string][2]model.TreeEntry{} // by path
+	// pairs maps each path to the server's entry and the local one. A missing entry is the zero value.
+	pairs := map[string][2]model.TreeEntry{}
 	for _, e := range server.Entries {
 		pairs[e.Path] = [2]model.TreeEntry{e}
 	}
@@ -124,18 +125,18 @@ func diffTree(name string, server, local *filetree.Tree) (out []Field) {
 		pairs[e.Path] = [2]model.TreeEntry{pairs[e.Path][0], e}
 	}
 
-	for _, at := range slices.Sorted(maps.Keys(pairs)) {
-		a := pairs[at][0]
-		b := pairs[at][1]
-		f := Field{Name: path.Join(archive.TreesDir, name, at), list: treePart, item: name}
-		old := describeEntry(a)
-		is := describeEntry(b)
-		if old != is {
-			out = append(out, newField(f, old, is))
+	for _, entryPath := range slices.Sorted(maps.Keys(pairs)) {
+		serverEntry := pairs[entryPath][0]
+		localEntry := pairs[entryPath][1]
+		f := Field{Name: path.Join(archive.TreesDir, name, entryPath), list: treePart, item: name}
+		before := describeEntry(serverEntry)
+		after := describeEntry(localEntry)
+		if before != after {
+			out = append(out, newField(f, before, after))
 		}
 
-		if a.Digest != "" && b.Digest != "" && a.Digest != b.Digest {
-			out = append(out, contentField(f, server.Contents[a.Digest], local.Contents[b.Digest]))
+		if serverEntry.Digest != "" && localEntry.Digest != "" && serverEntry.Digest != localEntry.Digest {
+			out = append(out, contentField(f, server.Contents[serverEntry.Digest], local.Contents[localEntry.Digest]))
 		}
 	}
 

@@ -30,8 +30,12 @@ func Try(
 	t := &trial{report: report, names: map[string]bool{}, changed: map[string]*Difference{}}
 	for i := range all {
 		d := &all[i]
+
+		// Some mistakes only show in an application as a whole, so check that locally.
 		err := d.validate(prune)
 		t.started = false
+
+		// The server cannot try a request for an object whose owner does not exist yet.
 		if err == nil && !t.hasNewOwner(d) {
 			err = (&applier{c: c.DryRun(), org: org, how: ApplyOptions{Prune: prune}, d: d, trial: t}).apply(ctx)
 		}
@@ -49,7 +53,7 @@ func Try(
 // trial tracks what the earlier steps of Try would have changed if they had been real.
 type trial struct {
 	report  func(d *Difference, p *client.PlanError)
-	names   map[string]bool        // of objects and keys that later steps may need
+	names   map[string]bool        // names of changed objects and keys, which later steps may need
 	changed map[string]*Difference // by path
 	started bool                   // the current difference has had a write
 }
@@ -116,12 +120,15 @@ func (t *trial) filterError(d *Difference, err error) error {
 // dependsOnEarlier reports whether an earlier step may affect whether the server accepts d. Objects only refer to each
 // other by name, so it searches the values that d sends for the names that earlier steps changed. It errs on the side
 // of true.
+//
+// Try calls it when the server rejects a dry run, which does not see the effects of the earlier steps.
 func (t *trial) dependsOnEarlier(d *Difference) bool {
 	if d.Action == Delete {
 		return t.releases(d)
 	}
 
-	if t.started && d.local.Type.Files { // its parts refer to one another
+	// An earlier request for the same object may have added a file or parameter that this one refers to.
+	if t.started && d.local.Type.Files {
 		return true
 	}
 

@@ -148,6 +148,7 @@ func writeDir(
 		return fmt.Errorf("create the directory: %w", err)
 	}
 
+	// Writing through a root keeps names from the server from escaping the directory.
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return fmt.Errorf("open the directory: %w", err)

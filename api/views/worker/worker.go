@@ -97,6 +97,8 @@ func compute(input *gob.Decoder) (result spec.ViewResult, err error) {
 
 // query returns up to job.Limit of the emitted rows in the job's key range, in order. If the view has a reduce
 // function, each group of rows with the same group key is reduced to one row.
+//
+// The rows are the ones that the view's map function has emitted for all documents.
 func (e *engine) query(job views.Job) ([]spec.ViewRow, error) {
 	out := []spec.ViewRow{}
 	order := newKeyOrder()
@@ -133,6 +135,8 @@ func newEngine(job views.Job) (*engine, error) {
 	e := &engine{vm: goja.New()}
 	e.vm.SetParserOptions(parser.WithDisableSourceMaps) // a comment could otherwise make the parser read a file
 	e.vm.SetMaxCallStackSize(maxCallDepth)
+
+	// The prelude defines the helpers that views may call.
 	_, err := e.vm.RunScript("couch.js", prelude)
 
 	// After the first error, compile does nothing, so err only needs to be checked at the end.
@@ -191,7 +195,7 @@ func (e *engine) compile(file, source string) (goja.Callable, error) {
 // limits on output or call depth is an error.
 func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
 	failed := 0
-	first := ""
+	firstFailure := ""
 	for {
 		var doc views.Document
 		if err := input.Decode(&doc); errors.Is(err, io.EOF) {
@@ -200,24 +204,24 @@ func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
 			return nil, fmt.Errorf("read a document: %w", err)
 		}
 
-		before := len(e.rows)
+		rowCount := len(e.rows)
 		switch err := e.mapOne(doc); {
 		case e.isOverLimit():
 			return nil, errOutputLimit
 		case errors.As(err, new(*goja.StackOverflowError)):
 			return nil, fmt.Errorf("the map function nests more than %d calls", maxCallDepth)
 		case err != nil:
-			e.rows = e.rows[:before]
+			e.rows = e.rows[:rowCount]
 			failed++
 			if failed == 1 {
-				first = fmt.Sprintf("%s: %.300s", doc.ID, err)
+				firstFailure = fmt.Sprintf("%s: %.300s", doc.ID, err)
 			}
 		}
 	}
 
 	if failed > 0 {
 		warnings = append(warnings,
-			fmt.Sprintf("%d host(s) are left out because the map function failed, first for %s", failed, first))
+			fmt.Sprintf("%d host(s) are left out because the map function failed, first for %s", failed, firstFailure))
 	}
 
 	return warnings, nil
