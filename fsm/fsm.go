@@ -56,8 +56,10 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	for i, l := range logs {
 		switch l.Type {
 		case raft.LogConfiguration:
+			// Membership changes don't affect the rows, but the store's index must still advance.
 			b.Skip(l.Index)
 		case raft.LogCommand:
+			// broken means that the entry may be partly applied, so the batch must be discarded.
 			res, broken, err := apply(b, l)
 			if err != nil {
 				f.stop(b, broken, fmt.Errorf("log entry %d of term %d: %w", l.Index, l.Term, err))

@@ -37,7 +37,7 @@ type HostAction struct {
 	HostCommand
 }
 
-// Subjects of writes to a host that need no further name.
+// The results of HostAction.Subjects that stand for a single part of a host, and so have no name appended.
 const (
 	SubjectEnvironment = "environment"
 	SubjectPause       = "pause"

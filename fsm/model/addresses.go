@@ -57,7 +57,8 @@ func (a *Application) validateReactions(c *checker) {
 	}
 }
 
-// validateCommandsCanRun reports each command resource that has neither a check nor a handler that runs it.
+// validateCommandsCanRun reports to c each command resource that would never run. A command runs if its "check"
+// attribute says that it is needed, or if a handler (a reaction to changes) executes it.
 func (a *Application) validateCommandsCanRun(c *checker) {
 	if slices.ContainsFunc(a.Handlers, hasTemplatedTargets) {
 		return // the template could name any command

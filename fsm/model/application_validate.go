@@ -14,8 +14,8 @@ import (
 // Validate checks the whole application. It returns a TooLarge error if the application exceeds MaxFiles or MaxEntries,
 // and otherwise an Invalid error with one message per problem.
 //
-// For a format 2 application that has not been expanded, it checks only what doesn't depend on a host. Expand validates
-// each host's result again.
+// In a format 2 application, every string is a template. Until such an application has been expanded for a host,
+// Validate checks only what doesn't depend on a host. Expand validates each host's result again.
 func (a *Application) Validate() error {
 	files := len(a.Files)
 	for _, t := range a.Trees {
@@ -41,6 +41,8 @@ func (a *Application) Validate() error {
 	}
 
 	a.validateFormat(&c)
+
+	// Handling holds the options that the application and each of its resources can set, such as the drift rule.
 	c.handling("application", a.Name, a.Handling)
 	declared := *a
 	declared.Trees = nil // trees are validated below, because their files have different naming rules
@@ -54,6 +56,7 @@ func (a *Application) Validate() error {
 		c.handling("tree", a.Trees[i].Name, a.Trees[i].Handling)
 	}
 
+	// Entries are the resources in the generic "resources" list.
 	a.validateEntries(&c)
 	a.validateParameters(&c)
 	for i := range a.Handlers {
@@ -175,7 +178,7 @@ func (r *Repository) validate(c *checker) {
 	}
 }
 
-// maxID is the highest id of a user or group on Linux; the next one means "none".
+// maxID is the highest ID of a user or group on Linux. The next higher number is reserved to mean "none".
 const maxID = 1<<32 - 2
 
 // number checks the id of a user or group; -1 means unset.
@@ -204,7 +207,7 @@ func (c *checker) systemName(kind, name, punctuation, last string) {
 	}
 }
 
-// Validate returns Invalid for a file that cannot be written.
+// Validate returns an Invalid error for a file that cannot be written.
 func (f *File) Validate() error {
 	if strings.HasSuffix(f.Path, "/") {
 		return Errorf(Invalid, "file %q: path is %q, which is a directory: name the file in it", f.Name, f.Path)
@@ -215,16 +218,16 @@ func (f *File) Validate() error {
 
 // checkFileFields validates the name, path, mode, owner and group of a file, directory or tree, and returns an Invalid
 // error for the first problem. kind names the type of resource in messages. Mode, owner and group may be empty.
-func checkFileFields(kind, name, where, mode, owner, group string) error {
+func checkFileFields(kind, name, filePath, mode, owner, group string) error {
 	if err := CheckName(kind, name); err != nil {
 		return err
 	}
 
-	if err := checkPath(kind, name, "path", where); err != nil {
+	if err := checkPath(kind, name, "path", filePath); err != nil {
 		return err
 	}
 
-	if where == "/" {
+	if filePath == "/" {
 		return Errorf(Invalid, "%s %q: path is /, which is the machine itself: name something below it", kind, name)
 	}
 
@@ -289,7 +292,7 @@ func (a *Application) validateParameters(c *checker) {
 	}
 }
 
-// Validate returns Invalid for a parameter without name or key, or with an invalid schema.
+// Validate returns an Invalid error for a parameter without name or key, or with an invalid schema.
 func (p *Parameter) Validate() error {
 	if err := CheckName("parameter", p.Name); err != nil {
 		return err
@@ -327,8 +330,9 @@ func (a *Application) validateHandler(c *checker, i int) {
 	}
 }
 
-// validateAction checks one action of a handler. The action must be known, must suit the kind of its target, and the
-// application must declare that target. label identifies the handler in messages.
+// validateAction checks one action of a handler (a reaction to changes, such as restarting a service), and reports
+// problems to c. The action must be known, must suit the kind of its target, and the application must declare that
+// target. label identifies the handler in messages.
 func (a *Application) validateAction(c *checker, label string, do Action) {
 	kind, name, ok := do.Target()
 	if !ok {
@@ -345,6 +349,7 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 		"reload":  "service",
 	}
 
+	// A tree is a whole directory of files. A file in it is named TREE/PATH.
 	tree, inTree := TreeOf(name)
 	targets, known := allowed[do.Action]
 	executesCommand := do.Action == "execute" && strings.HasPrefix(do.Resource, "resource://commands/")

@@ -86,22 +86,22 @@ type AuditField struct {
 
 // Encode returns the record as JSON of at most the given number of bytes. If the record is too large, Encode drops
 // fields of the changed objects and then whole objects, and notes that in AuditChange.Cut and More.
-func (a AuditRecord) Encode(most int) []byte {
-	if all := ToJSON(a); len(all) <= most {
+func (a AuditRecord) Encode(maxBytes int) []byte {
+	if all := ToJSON(a); len(all) <= maxBytes {
 		return all
 	}
 
 	// Start without any changes, and shorten the long strings if even that doesn't fit.
 	changes := a.Changes
 	a.Changes = nil
-	if len(ToJSON(a)) > most {
-		a.Object = cutText(a.Object, most/8)
-		a.Message = cutText(a.Message, most/8)
-		a.Fullname = cutText(a.Fullname, most/8)
+	if len(ToJSON(a)) > maxBytes {
+		a.Object = cutText(a.Object, maxBytes/8)
+		a.Message = cutText(a.Message, maxBytes/8)
+		a.Fullname = cutText(a.Fullname, maxBytes/8)
 	}
 
 	// Add the changes back while they fit, reserving space for the JSON keys that they need.
-	room := most - len(ToJSON(a)) - len(`"changes":[],"more":1000000,`)
+	room := maxBytes - len(ToJSON(a)) - len(`"changes":[],"more":1000000,`)
 	for i, c := range changes {
 		size := len(ToJSON(c)) + len(",")
 		for size > room && len(c.Fields) > 0 {

@@ -2,7 +2,7 @@ package model
 
 import "time"
 
-// BrokerFault says in which way a broker does not work.
+// BrokerFault classifies why a message broker does not work.
 type BrokerFault string
 
 // The faults of a broker.

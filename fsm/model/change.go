@@ -57,7 +57,7 @@ type Task struct {
 	Fail   string `json:"fail,omitempty"`
 	Secret bool   `json:"secret,omitempty"` // Fail, Want or the content depends on secrets
 	Place  Place  `json:"place,omitempty"`  // place of the entry that the task applies
-	Placed Place  `json:"placed,omitempty"` // as the file or directory that it applies states it
+	Placed Place  `json:"placed,omitempty"` // the place that its file or directory declares
 }
 
 // Origin says which part of which application a task comes from (contract section 4.4).
@@ -91,7 +91,7 @@ func (t *Task) Attempted() bool {
 // identical tasks share one copy.
 type Catalog struct {
 	Digest string `json:"digest"`
-	Tasks  int    `json:"tasks"` // their number
+	Tasks  int    `json:"tasks"` // number of tasks
 }
 
 // TaskResult holds the error and output shared by one or more consecutive tasks. Their statuses are in Change.Outcomes.

@@ -46,7 +46,7 @@ func BindingOf(r Resource) Binding {
 	return Binding{}
 }
 
-// maxInstanceKey is how many bytes of a key the name of an instance has.
+// maxInstanceKey is the maximum number of bytes of an item's key that go into the name of an instance.
 const maxInstanceKey = 64
 
 // InstanceName returns the name of a resource that is declared with each: NAME[KEY]. A key that cannot be part of a
@@ -77,7 +77,7 @@ func InstanceOf(name string) string {
 	return name
 }
 
-// maxPlainKey is how many bytes of a key the id of an instance has.
+// maxPlainKey is the maximum number of bytes of an item's key that go into the ID of an instance.
 const maxPlainKey = 24
 
 // plainName returns NAME-KEY for the name of an instance. Ids of entries become names of files and units, which allow

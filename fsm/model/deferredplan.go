@@ -114,7 +114,7 @@ type DeferredProgress struct {
 // Table names the table of progress.
 func (*DeferredProgress) Table() string { return "deferredprogress" }
 
-// Key returns the deferred plan's.
+// Key returns the key of the deferred plan.
 func (p *DeferredProgress) Key() string { return p.Plan }
 
 // Ranges returns none.

@@ -273,7 +273,7 @@ func orElse(value, other string) string {
 	return value
 }
 
-// list replaces nil by an empty list, which is written as [].
+// list replaces nil with an empty list, so that it is encoded as [] instead of null.
 func list[T any](l []T) []T {
 	if l == nil {
 		return []T{}

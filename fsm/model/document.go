@@ -70,7 +70,8 @@ func (c *preserved) drop(names ...string) {
 
 // readStruct is the hook that the JSON package calls for every value that it decodes. If v points to a struct,
 // readStruct decodes it with readFields. It returns errors.ErrUnsupported, which makes the JSON package use its default
-// decoding, for other types and for structs that have their own UnmarshalJSON and don't embed preserved.
+// decoding, for other types and for structs that have their own UnmarshalJSON and don't embed the type preserved, which
+// keeps unknown fields so that they can be encoded again.
 func readStruct(dec *jsontext.Decoder, v any) error {
 	s := reflect.ValueOf(v).Elem()
 	if s.Kind() != reflect.Struct {
@@ -87,10 +88,12 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 	}
 
 	if dec.PeekKind() == '{' {
+		// Once all fields are decoded, fill in the names of the parameters.
 		if a, ok := v.(*Application); ok {
 			defer a.nameParameters()
 		}
 
+		// In the resources and handlers of an application, any field may hold a template.
 		return readFields(dec, fieldsOf(nil, s), document.preservedFields(), isPart(v))
 	}
 
@@ -117,6 +120,7 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 // true, a field that holds a template instead of a value of its type, such as "${uid}" for a number, also goes to extra
 // instead of causing an error.
 func readFields(dec *jsontext.Decoder, fields []field, extra *preserved, templates bool) error {
+	// Consume the opening brace. The last ReadToken below consumes the closing one.
 	if _, err := dec.ReadToken(); err != nil {
 		return err
 	}
@@ -168,8 +172,8 @@ func readFields(dec *jsontext.Decoder, fields []field, extra *preserved, templat
 	return err
 }
 
-// mayBeUntyped reports whether a kind of JSON for a field may be, or contain, a template in place of a value of another
-// type.
+// mayBeUntyped reports whether a JSON value of the given kind could be, or contain, a template where the field's type
+// expects something else, such as "${uid}" for a number.
 func mayBeUntyped(t reflect.Type, kind jsontext.Kind) bool {
 	if t == reflect.TypeFor[*Risky]() {
 		return kind != 'n'
@@ -243,7 +247,8 @@ func preservedMap(v preserver, always map[string]any) map[string]any {
 	return out
 }
 
-// jsonValue returns what to marshal for a field: maps for the parts of a document that preserve fields, too.
+// jsonValue returns the value to marshal for a field. Nested structs that preserve fields are converted to maps, so
+// that their preserved fields are encoded too.
 func jsonValue(v reflect.Value) any {
 	part, ok := v.Addr().Interface().(preserver)
 	switch {
@@ -289,7 +294,8 @@ func fieldsOf(list []field, s reflect.Value) []field {
 	return list
 }
 
-// fieldNamed returns a field, or no Value. It refuses a name that differs from a field's only in case.
+// fieldNamed returns the field with the given JSON name, or the zero Value if there is none. It rejects a name that
+// differs from a field's only in case.
 func fieldNamed(fields []field, name string, dec *jsontext.Decoder) (reflect.Value, error) {
 	for _, f := range fields {
 		if f.name == name {
@@ -314,7 +320,7 @@ func Sends(body []byte, name string) bool {
 	return jsonv2.Unmarshal(body, &fields) == nil && fields[name] != nil
 }
 
-// ToJSON encodes a value that cannot fail, such as a map or list.
+// ToJSON encodes a value whose encoding cannot fail, such as a map or list.
 func ToJSON(v any) json.RawMessage {
 	b, err := json.Marshal(v)
 	if err != nil {

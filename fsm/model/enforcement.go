@@ -12,12 +12,12 @@ type EffectiveDrift struct {
 	From string `json:"from" enum:"resource,application,host,environment,organization,default"`
 }
 
-// DefaultDrift returns the rule that applies if no level states one.
+// DefaultDrift returns the rule that applies if no level sets one.
 func DefaultDrift() EffectiveDrift {
 	return EffectiveDrift{DriftRule{DriftReport, DefaultDriftAttempts, DefaultDriftWait}, "default"}
 }
 
-// With returns the rule of a more specific level that states r.
+// With returns the effective rule of a more specific level whose own rule is r.
 func (e EffectiveDrift) With(level string, r DriftRule) EffectiveDrift {
 	if r.Drift != "" && e.Drift != DriftReportOnly {
 		e.Drift = r.Drift

@@ -284,22 +284,22 @@ func (e *Entry) checkFields() error {
 	return nil
 }
 
-// checkAttributes returns the first problem with the entry's attributes. For a plugin it checks only the general
-// limits, because the server doesn't know a plugin's attributes. For a built-in type it also checks them against the
-// type's definition.
+// checkAttributes returns the first problem with the attributes of an entry in an application's generic "resources"
+// list. For a plugin it checks only the general limits, because the server doesn't know a plugin's attributes. For a
+// built-in type it also checks them against the type's definition.
 func (e *Entry) checkAttributes() error {
 	if len(e.Attributes) > MaxAttributeBytes {
 		return fmt.Errorf("the attributes have %d bytes, but the maximum is %d: use a file",
 			len(e.Attributes), MaxAttributeBytes)
 	}
 
-	given, err := collection.ParseObject(e.Attributes)
-	d, builtIn := collection.Get(e.Collection)
+	attributes, err := collection.ParseObject(e.Attributes)
+	definition, builtIn := collection.Get(e.Collection)
 	id := e.Ref().Key
 	switch {
 	case err != nil:
 		return err
-	case given[collection.SecretsMember] != nil:
+	case attributes[collection.SecretsMember] != nil:
 		return errors.New("the attribute " + collection.SecretsMember + " is reserved: choose another name")
 	case len(id) > maxEntryID:
 		return fmt.Errorf("the attributes that identify it have %d bytes, but the maximum is %d", len(id), maxEntryID)
@@ -313,7 +313,7 @@ func (e *Entry) checkAttributes() error {
 		templated = append(templated, t.Attribute)
 	}
 
-	return d.Check(id, given, slices.Compact(templated))
+	return definition.Check(id, attributes, slices.Compact(templated))
 }
 
 // validateEntries checks each entry's place, and that no entry would undo another resource. Call it after the other

@@ -27,7 +27,7 @@ const (
 	maxCommandTime = 7 * 24 * time.Hour
 )
 
-// Validate returns Invalid if the command cannot run on any host.
+// Validate returns an Invalid error if the command cannot run on any host.
 func (c *HostCommand) Validate() error {
 	switch {
 	case c.Script == "" && (len(c.Argv) == 0 || c.Argv[0] == ""):

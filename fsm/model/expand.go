@@ -39,9 +39,9 @@ func (e *ExpansionError) Error() string { return strings.TrimPrefix(e.Part+": "+
 // Unwrap returns the cause.
 func (e *ExpansionError) Unwrap() error { return e.Err }
 
-// Expand turns a format 2 application into the ordinary application for one host. It evaluates "when", "each" and the
-// templates in fields by calling evaluate, which supplies the host's settings and facts and must mask secrets. File
-// contents, and attributes that don't identify a resource, remain templates.
+// Expand turns a format 2 application, in which every string is a template, into the ordinary application for one host.
+// It evaluates "when", "each" and the templates in fields by calling evaluate, which supplies the host's settings and
+// facts and must mask secrets. File contents, and attributes that don't identify a resource, remain templates.
 //
 // The result depends only on the row and on what evaluate returns. It has been validated, and it shares memory with the
 // row. Errors have the type *ExpansionError.
@@ -54,7 +54,8 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 		seen:      map[string]bool{},
 	}
 
-	// Handlers come last in parts, so the instances that they refer to exist by then.
+	// The parts are the declared resources, trees and handlers. Handlers come last, so the expanded resources that they
+	// refer to exist by then.
 	doc := &x.to.Document
 	for _, p := range a.Document.parts() {
 		if err := x.part(p); err != nil {
@@ -63,7 +64,8 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 	}
 
 	if len(TemplatesIn(ToJSON(a.Document.Risky))) > 0 {
-		// The application's own risky field is not in any part. Wrap it in a dummy service to get it as decoded JSON.
+		// The application's own risky field, which asks the agent to undo a change that breaks the machine, is not in any
+		// part. Wrap it in a dummy service to get it as decoded JSON.
 		fields := part{value: &Service{Handling: a.Document.Handling}}.fields()
 		value, err := x.field(fields["risky"], reflect.TypeFor[Risky](), nil, false)
 		doc.Risky = new(Risky)
@@ -112,8 +114,9 @@ func (a *ApplicationRow) EncodeExpansion() []byte {
 	return ToJSON(doc)
 }
 
-// DecodeExpansion restores an earlier expansion of the application from the output of EncodeExpansion. The result takes
-// its name, parameters, drift rule and tree contents from the current application a.
+// DecodeExpansion restores an earlier expansion of the application (the result of evaluating its templates for one
+// host) from the output of EncodeExpansion. It is the fallback for a host on which the application can no longer be
+// expanded. The result takes its name, parameters, drift rule and tree contents from the current application a.
 //
 // The result identifies the host's resources, but lacks the data to render them. The "update" actions are therefore
 // removed from its handlers.
@@ -129,7 +132,8 @@ func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 	doc.DriftRule = a.Document.DriftRule
 	doc.expanded = true
 
-	// Bindings aren't encoded. Restore as much of them as Entry.Ref and Entry.IsData need. Any non-empty Each will do.
+	// A binding ties a resource to the "each" item that produced it. Bindings aren't encoded. Restore as much of them as
+	// Entry.Ref and Entry.IsData need. Any non-empty Each will do.
 	for i := range doc.Entries {
 		e := &doc.Entries[i]
 		e.binding.Expanded = doc.Format == Format2
@@ -159,9 +163,9 @@ type expander struct {
 	items, bytes int
 }
 
-// part expands one declared resource, tree or handler and adds the results to the output application. A part with an
-// "each" field yields one instance per item, and any other part yields one. Instances whose "when" condition is false
-// are skipped.
+// part evaluates the templates of one declared resource, tree or handler (a part) for a host, and adds the results to
+// the output application. A part with an "each" field yields one instance per item, and any other part yields one.
+// Instances whose "when" condition is false are skipped.
 func (x *expander) part(p part) error {
 	declaration := p.declaration()
 
@@ -195,6 +199,7 @@ func (x *expander) part(p part) error {
 
 		indexOfKey[item.Key] = i
 
+		// The binding ties the instance to its item, for templates that are rendered later.
 		binding := Binding{Expanded: true, Each: string(declaration.Each), Index: i, Count: len(items)}
 		if err := x.instance(p, maps.Clone(fields), item, binding); err != nil {
 			return itemError(item, err)
@@ -255,7 +260,7 @@ func (x *expander) when(condition, item json.RawMessage) (bool, error) {
 	return string(value) == "true", nil
 }
 
-// errSecret refuses a value that was made from a mask.
+// errSecret is the error for a value that was computed from a masked secret.
 var errSecret = errors.New(
 	"it reads a secret, which is allowed only in file contents, passwords, repository locations, " +
 		"and attributes that don't identify the resource")
@@ -290,12 +295,15 @@ func (x *expander) withoutSecrets(item json.RawMessage, allowSecrets bool) colle
 
 var errExpansionTooLarge = fmt.Errorf("the expanded application would have more than %d bytes", maxExpandedBytes)
 
-// instance builds the instance of the declared part p for one item, and adds it to the output application. fields is p
-// as decoded JSON, and is modified: its templates are replaced with their values. The binding is attached to the new
-// resource, so that templates that need secrets can be rendered for the same item later.
+// instance builds the instance of p (a declared resource, tree or handler) for one item of its "each" list, and adds it
+// to the output application. fields is p as decoded JSON, and is modified: its templates are replaced with their
+// values. The binding is attached to the new resource, so that templates that need secrets can be rendered for the same
+// item later.
 func (x *expander) instance(p part, fields map[string]any, item Item, binding Binding) (err error) {
 	delete(fields, "when")
 	delete(fields, "each")
+
+	// Replace references to resources with templated names before the handler's own templates are evaluated.
 	if p.list == "handlers" {
 		x.nameInstances(fields)
 	}
@@ -304,6 +312,7 @@ func (x *expander) instance(p part, fields map[string]any, item Item, binding Bi
 		return err
 	}
 
+	// Include the item's key in the name, so that the instances can be told apart.
 	if binding.Each != "" && hasInstances(p) {
 		fields["name"] = InstanceName(p.name(), item.Key)
 	}
@@ -377,9 +386,9 @@ func (x *expander) ids(e *Entry, item json.RawMessage) (given map[string]any, er
 	return given, nil
 }
 
-// add appends v, an expanded instance of the declared part p, to the matching list in the output application. It first
-// attaches what the instance needs: a file's stored content, a tree's entries, or a handler's resolved actions. It also
-// records the instance's address for later handlers.
+// add appends v, which is the declared resource, tree or handler p with its templates evaluated, to the matching list
+// in the output application. It first attaches what the instance needs: a file's stored content, a tree's entries, or a
+// handler's resolved actions. It also records the instance's address for later handlers.
 func (x *expander) add(p part, v preserver) error {
 	switch v := v.(type) {
 	case *File:
@@ -399,6 +408,8 @@ func (x *expander) add(p part, v preserver) error {
 
 	address := p.address(p.name())
 	x.instances[address] = append(x.instances[address], p.address(part{value: v}.name()))
+
+	// p.list is the JSON name of the application's list, such as "files".
 	for _, f := range fieldsOf(nil, reflect.ValueOf(&x.to.Document).Elem()) {
 		if f.name == p.list {
 			f.value.Set(reflect.Append(f.value, reflect.ValueOf(v).Elem()))
@@ -450,20 +461,20 @@ func (x *expander) nameInstances(handler map[string]any) {
 	}
 }
 
-// resolveActions replaces each action of a handler with one action per instance of the action's target. If "when"
-// removed the target, the action is dropped.
+// resolveActions replaces each action of a handler with one action per instance of the action's target, because a
+// resource with "each" expands to several instances. If the target's "when" condition is false, the action is dropped.
 func (x *expander) resolveActions(h *Handler) error {
 	var actions []Action
 	for _, do := range h.Do {
-		addresses, declared := x.instances[do.Resource]
+		addresses, useAddresses := x.instances[do.Resource]
 
 		// Files in trees have no instances. Keep the action if the tree is in the output, and drop it otherwise.
 		kind, name, _ := do.Target()
 		if tree, inTree := TreeOf(name); kind == "file" && inTree && x.from.Document.Tree(tree) != nil {
-			declared = x.to.Document.Tree(tree) == nil
+			useAddresses = x.to.Document.Tree(tree) == nil
 		}
 
-		if !declared { // Validate reports it unless it is a rendered name
+		if !useAddresses { // Validate reports it unless it is a rendered name
 			addresses = []string{do.Resource}
 		}
 
@@ -487,8 +498,9 @@ type Item struct {
 	Value json.RawMessage // the variable item
 }
 
-// Items evaluates an "each" field and returns its items. A list yields its elements in order. An object yields one
-// {"key": ..., "value": ...} item per member, sorted by key. Null yields no items, and any other value is an error.
+// Items evaluates the "each" field of a resource, which repeats the resource for every item, and returns its items. A
+// list yields its elements in order. An object yields one {"key": ..., "value": ...} item per member, sorted by key.
+// Null yields no items, and any other value is an error.
 func Items(each json.RawMessage, evaluate collection.Evaluator) ([]Item, error) {
 	value, err := EvaluateJSON(each, evaluate)
 	if err != nil {
@@ -500,6 +512,7 @@ func Items(each json.RawMessage, evaluate collection.Evaluator) ([]Item, error) 
 	var items []Item
 	switch kind := jsontext.Value(value).Kind(); {
 	case kind == 'n':
+	// The whole value is a secret, which the evaluator has masked.
 	case string(value) == mask:
 		return nil, errors.New(`it reads a secret: mark only the secret parts of the list in the schema, not the whole list`)
 	case kind == '[' && json.Unmarshal(value, &list) == nil:

@@ -25,10 +25,10 @@ const (
 // IsZero reports whether there is no gate.
 func (g Gates) IsZero() bool { return g.ApprovalAbove == nil && !g.Paces() }
 
-// Paces reports whether hosts may have to wait for a window or for other hosts.
+// Paces reports whether the gates can make hosts wait for a maintenance window or for other hosts.
 func (g Gates) Paces() bool { return g.MaxHosts != "" || len(g.Windows) > 0 }
 
-// Validate returns Invalid if a gate is impossible.
+// Validate returns an Invalid error if a gate has an invalid value.
 func (g Gates) Validate() error {
 	if n := g.ApprovalAbove; n != nil && (*n < 0 || *n > maxApprovalAbove) {
 		return Errorf(Invalid, "gates: approvalAbove is %d: specify a number of hosts from 0 to %d", *n, maxApprovalAbove)
@@ -118,7 +118,7 @@ type window struct {
 
 const minutesInDay = 24 * 60
 
-// parseWindow parses "[DAYS] HH:MM-HH:MM [ZONE]". Error: Invalid.
+// parseWindow parses "[DAYS] HH:MM-HH:MM [ZONE]". It can return an Invalid error.
 func parseWindow(text string) (window, error) {
 	w, clock, ok := parseWeekly(text, time.UTC)
 	from, to, _ := strings.Cut(clock, "-")
@@ -262,10 +262,10 @@ func (w window) firstInstant(year int, month time.Month, day, minute int) time.T
 //
 // The result is in UTC. It returns an Invalid error unless the time is after now and within RequestLife.
 func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error) {
-	at, err := ParseTime("at", text)
+	runAt, err := ParseTime("at", text)
 	if err != nil {
-		if at, err = time.Parse("2006-01-02 15:04", text); err == nil {
-			at = window{zone: zone}.firstInstant(at.Year(), at.Month(), at.Day(), at.Hour()*60+at.Minute())
+		if runAt, err = time.Parse("2006-01-02 15:04", text); err == nil {
+			runAt = window{zone: zone}.firstInstant(runAt.Year(), runAt.Month(), runAt.Day(), runAt.Hour()*60+runAt.Minute())
 		}
 	}
 
@@ -274,19 +274,19 @@ func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error)
 		// daylight saving time skips an hour.
 		w.from = parseClock(clock)
 		w.to = w.from + 2*60
-		at = w.nextStart(now)
+		runAt = w.nextStart(now)
 		err = nil
 	}
 
 	switch {
-	case err != nil || at.IsZero():
-		return at, Errorf(Invalid,
+	case err != nil || runAt.IsZero():
+		return runAt, Errorf(Invalid,
 			"at is %.100q: specify a time like \"sat 02:00\", \"sat 02:00 Europe/Brussels\" or 2026-01-31T02:00:00Z", text)
-	case !at.After(now) || at.Sub(now) > RequestLife+time.Hour: // daylight saving time can add an hour
-		return at, Errorf(Invalid, "at is %s: specify a time within the next 7 days", FormatTime(at))
+	case !runAt.After(now) || runAt.Sub(now) > RequestLife+time.Hour: // daylight saving time can add an hour
+		return runAt, Errorf(Invalid, "at is %s: specify a time within the next 7 days", FormatTime(runAt))
 	}
 
-	return at.UTC(), nil
+	return runAt.UTC(), nil
 }
 
 // Clearance records how a rollout passed the gates.
@@ -323,5 +323,5 @@ func GateUseKey(envID, person string) string { return envID + "/" + person }
 // GatedIn returns the range of an organization's environments that have gates.
 func GatedIn(orgID string) string { return "gated/" + orgID }
 
-// RunningIn returns the range of the hosts of rollouts whose turn is running in an environment.
+// RunningIn returns the range of an environment's hosts that are currently running in any rollout.
 func RunningIn(envID string) string { return OpenRolloutHostsOf("running/" + envID) }

@@ -33,7 +33,7 @@ type DriftRule struct {
 	DriftWait int `json:"driftWait,omitempty"`
 }
 
-// CheckDrift returns Invalid for an unknown mode or a number that is out of range.
+// CheckDrift returns an Invalid error for an unknown mode or a number that is out of range.
 func (r DriftRule) CheckDrift() error {
 	switch {
 	case r.Drift != "" && r.Drift != DriftReport && r.Drift != DriftEnforce && r.Drift != DriftReportOnly:

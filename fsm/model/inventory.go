@@ -118,7 +118,7 @@ type DocumentVersionRow struct {
 
 	Base  string `json:"base,omitempty"`  // digest of the content that Delta applies to
 	Delta []byte `json:"delta,omitempty"` // a zstd frame with the base as dictionary
-	Sum   []byte `json:"sum,omitempty"`   // stands for Digest, which would keep the whole value from being deleted
+	Sum   []byte `json:"sum,omitempty"`   // replaces Digest, which would keep the content alive
 }
 
 // Table names the table of document versions.

@@ -177,6 +177,7 @@ func (j *Job) Validate() error {
 		c.check(CheckName("action", j.Action))
 	}
 
+	// The input is the path of the job's target.
 	var t JobTarget
 	if j.Input != "" {
 		t, err = ParseJobInput(j.Input)
@@ -217,6 +218,8 @@ func (j *Job) validateSelection(c *checker) {
 	}
 
 	c.check(j.Waves().Validate())
+
+	// j.fields holds what the decoder preserved, which includes the unknown fields.
 	known := fieldsOf(nil, reflect.ValueOf(j).Elem())
 	for _, name := range slices.Sorted(maps.Keys(j.fields)) {
 		if !slices.ContainsFunc(known, func(f field) bool { return f.name == name }) {
@@ -231,7 +234,7 @@ func (j *Job) RunsProcedure() bool {
 	return JobAction(j.Action) == JobRunOrchestration || JobAction(j.Action) == JobRunPipeline
 }
 
-// Waves returns how the job reaches its hosts. The canary is a name.
+// Waves returns the job's rollout options. The canary is specified by name, not by ID.
 func (j *Job) Waves() Waves {
 	return Waves{Batch: j.Batch, MaxFailures: j.MaxFailures, Canary: j.Canary, Check: j.Check, Soak: j.Soak}
 }

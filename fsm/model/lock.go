@@ -9,7 +9,7 @@ type Lock struct {
 	LockedAt time.Time `json:"lockedAt,omitzero"`
 }
 
-// NewLock returns a lock that a user sets, or an open one.
+// NewLock returns either a lock that is held by a user, or the unlocked state.
 func NewLock(locked bool, by string, at time.Time) Lock {
 	if !locked {
 		return Lock{}
@@ -18,7 +18,7 @@ func NewLock(locked bool, by string, at time.Time) Lock {
 	return Lock{Locked: true, LockedBy: by, LockedAt: at}
 }
 
-// CheckUnlocked returns Conflict if the object is locked. what names the object.
+// CheckUnlocked returns a Conflict error if the object is locked. what names the object.
 func (l Lock) CheckUnlocked(what string) error {
 	switch {
 	case !l.Locked:

@@ -76,8 +76,8 @@ const (
 	maxRunQuery        = 500 // bytes
 )
 
-// Validate checks the orchestration's name, host selection, waves and operations, and returns an Invalid error with one
-// message per problem. It doesn't check that the applications and host groups exist.
+// Validate checks the orchestration's name, host selection, waves (how many hosts run together) and operations, and
+// returns an Invalid error with one message per problem. It doesn't check that the applications and host groups exist.
 func (o *Orchestration) Validate() error {
 	var c checker
 	c.check(CheckName("orchestration", o.Name))
@@ -90,6 +90,8 @@ func (o *Orchestration) Validate() error {
 
 	c.orderedGroups(o.Hostgroups)
 	c.check(o.Waves.Validate())
+
+	// A canary is a host that is changed first.
 	if o.Waves.Canary != "" {
 		c.fail("waves: an orchestration has no canary: " +
 			"put that host first in its host group, or name it when you start a run")
@@ -133,9 +135,9 @@ func (o *Orchestration) OrderedOperations() []Operation {
 	})
 }
 
-// validate returns an Invalid error for the first problem with the operation. An operation must be exactly one of three
-// things: a built-in action (command, check, patch or reboot), an application's handler, or an action on an
-// application's service.
+// validate returns an Invalid error for the first problem with one operation of an orchestration. An operation must be
+// exactly one of three things: a built-in action (command, check, patch or reboot), an application's handler, or an
+// action on an application's service.
 func (op *Operation) validate() error {
 	if err := op.validateActionFields(); err != nil {
 		return err
@@ -147,12 +149,14 @@ func (op *Operation) validate() error {
 	switch {
 	case op.Action != "" && (op.Application != "" || hasHandler || hasService):
 		return Errorf(Invalid, "specify either an action, or an application with a handler or serviceAction")
+	// The action is command or check.
 	case op.Executes():
 		return op.validateCommand()
 	case !slices.Contains([]string{"", "never", "if-needed", "always"}, op.Reboot):
 		return Errorf(Invalid, "reboot is %.40q: specify never, if-needed or always", op.Reboot)
 	case op.Action != "":
 		return nil
+	// Both are set, or neither.
 	case hasHandler == hasService:
 		return Errorf(Invalid, "specify either handler or serviceAction, with an application; or an action")
 	case hasService && op.ServiceAction.Action == "":
@@ -165,7 +169,8 @@ func (op *Operation) validate() error {
 	return nil
 }
 
-// validateActionFields checks that the action is known, and that only the fields it uses are set.
+// validateActionFields returns an Invalid error unless the built-in action of an orchestration's operation is known,
+// and only the fields that it uses are set.
 func (a *OperationAction) validateActionFields() error {
 	fieldsByAction := map[string][]string{
 		"":               nil,
@@ -333,7 +338,7 @@ func (o *OrchestrationRow) Ranges() []string {
 	return r
 }
 
-// Right returns what a run needs at each host.
+// Right returns the permission that a run requires on each host.
 func (o *OrchestrationRow) Right() Right {
 	if o.Waves.Check != "" || slices.ContainsFunc(o.Operations, func(op OperationRow) bool { return op.Executes() }) {
 		return RightExecute

@@ -27,7 +27,7 @@ type RunOperation struct {
 	HostID string `json:"hostId,omitempty"` // ID of the host that Host names
 }
 
-// OtherHosts returns the ids of the hosts that run commands in the turns of others. The run may be nil.
+// OtherHosts returns the IDs of the hosts that run commands on behalf of other hosts. The run may be nil.
 func (r *OrchestrationRun) OtherHosts() (ids []string) {
 	if r == nil {
 		return nil

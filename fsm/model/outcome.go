@@ -68,6 +68,7 @@ func (c *Change) StoreResults() {
 			result.Error = ""
 		}
 
+		// Store nothing if the letter says it all.
 		if result != (TaskResult{From: i}) {
 			c.appendResult(result)
 		}

@@ -156,8 +156,10 @@ func (f *Footprint) Overlap(other *Footprint) string {
 	return f.fileOverlap(other)
 }
 
-// fileOverlap returns a message about the first file that other writes inside one of f's archives or checkouts, or "".
-// It gives up and returns "" after maxPatternMatches comparisons.
+// fileOverlap detects a conflict between two applications on a host. A footprint lists the paths that an application
+// manages, and its holders are the archives and checkouts that fill a whole directory. fileOverlap returns a message
+// about the first file that other writes inside one of f's holders, or "". It gives up and returns "" after
+// maxPatternMatches comparisons.
 func (f *Footprint) fileOverlap(other *Footprint) string {
 	if len(f.holders) == 0 {
 		return ""
@@ -165,6 +167,7 @@ func (f *Footprint) fileOverlap(other *Footprint) string {
 
 	budget := maxPatternMatches
 	for _, w := range other.writes {
+		// Follow the symbolic links that either application declares.
 		resolved := f.follow(other.follow(w.path))
 		for _, h := range f.holders {
 			budget--

@@ -56,6 +56,8 @@ func (p *Package) Apply() (string, map[string]any) {
 func (p *Package) validate(c *checker) {
 	c.packageName(p.Name)
 	c.unique("package", p.Name)
+
+	// Names maps a package manager to the package's name there.
 	for _, manager := range slices.Sorted(maps.Keys(p.Names)) {
 		if err := pkgname.CheckManager(manager); err != nil {
 			c.fail("package %q: names: %v", p.Name, err)

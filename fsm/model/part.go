@@ -75,7 +75,7 @@ func (p part) address(name string) string {
 	return strings.TrimSuffix(p.list, "s") + "://" + name
 }
 
-// declaration returns the part's when and each.
+// declaration returns the part's "when" and "each" fields.
 func (p part) declaration() Declaration {
 	switch v := p.value.(type) {
 	case *Tree:
@@ -263,17 +263,21 @@ func (a *Application) validateFormat(c *checker) {
 	}
 }
 
-// validateTemplate validates a format 2 application before expansion. It checks everything that doesn't depend on a
-// host: unknown fields, parameters, fields without templates, and the resources that handlers refer to.
+// validateTemplate validates a format 2 application, in which every string is a template, before it is expanded for a
+// host. It checks everything that doesn't depend on a host: unknown fields, parameters, fields without templates, and
+// the resources that handlers refer to.
 func (a *Application) validateTemplate(c *checker) {
 	c.unknownFields("", reflect.ValueOf(a).Elem())
+
+	// These options can be checked now only if the risky field contains no template.
 	if len(TemplatesIn(ToJSON(a.Risky))) == 0 {
 		c.handling("application", a.Name, a.Handling)
 	}
 
 	a.validateParameters(c)
 
-	// Collect the addresses that handlers may refer to. An address without a name, such as "service://", is a wildcard.
+	// The parts are the declared resources, trees and handlers. Collect the addresses that handlers may refer to. An
+	// address without a name, such as "service://", is a wildcard.
 	parts := a.parts()
 	addresses := map[string]bool{}
 	for _, p := range parts {
@@ -335,7 +339,8 @@ func (c *checker) failUnknownField(prefix, name string, known []string) {
 	}
 }
 
-// declaration validates a part's "when" and "each" fields, and checks that its name is compatible with them.
+// declaration validates the "when" and "each" fields of a declared resource, tree or handler, and checks that its name
+// is compatible with them. "when" is a condition, and "each" repeats the declaration for every item of a list.
 func (c *checker) declaration(p part) {
 	d := p.declaration()
 	isTemplate := func(value json.RawMessage) bool { return value[0] == '"' && len(TemplatesIn(value)) > 0 }
@@ -370,13 +375,14 @@ func hasInstances(p part) bool {
 	return p.list == "files" || p.list == "resources" || (p.list == "directories" && !collection.IsTemplate(p.name()))
 }
 
-// declaredPart validates a resource or tree before expansion, as far as that is possible. It works on a copy in which
-// each templated field is removed or, if the field is required, replaced with a valid placeholder. The real values are
-// validated for each host after expansion.
+// declaredPart validates a resource or tree before its templates are evaluated for a host (expansion), as far as that
+// is possible. It works on a copy in which each templated field is removed or, if the field is required, replaced with
+// a valid placeholder. The real values are validated for each host after expansion.
 func (c *checker) declaredPart(p part) {
 	fields := p.fields()
 	for field, value := range fields {
 		if p.expands(field) && len(templatesIn(value)) > 0 {
+			// The lookup yields nil for all other fields, which removes their values.
 			fields[field] = map[string]any{
 				"name":     "name",
 				"path":     "/path",
@@ -426,9 +432,10 @@ func decodePart(p part, fields map[string]any) (preserver, error) {
 	return v, nil
 }
 
-// validateDeclaredHandler validates a handler in a format 2 application before expansion. Each trigger must be a
-// parameter, _install, _uninstall or a resource that may exist, and each action must have a target that may exist.
-// addresses is the set of declared addresses that validateTemplate builds.
+// validateDeclaredHandler validates a handler (a reaction to changes) before the application's templates are evaluated
+// for a host, which is called expansion. Each trigger must be a parameter, _install, _uninstall or a resource that may
+// exist, and each action must have a target that may exist. addresses is the set of declared addresses that
+// validateTemplate builds.
 func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, addresses map[string]bool) {
 	// exists reports whether the address might name a resource on some host. The files in a tree may be uploaded later.
 	exists := func(address string) bool {
@@ -465,7 +472,8 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 	}
 }
 
-// MayHaveService reports whether the application has a service on some host: it does, or the name of one is a template.
+// MayHaveService reports whether the application could have the named service on some host, because it declares the
+// service or one whose name is a template.
 func (a *Application) MayHaveService(name string) bool {
 	return slices.ContainsFunc(a.Services, func(s Service) bool {
 		return s.Name == name || (a.IsTemplate() && collection.IsTemplate(s.Name))
@@ -480,7 +488,7 @@ func IsPlain(r Resource) bool {
 		!slices.ContainsFunc(FieldTemplatesOf(r), func(t FieldTemplate) bool { return !strings.HasSuffix(t.Place, ".when") })
 }
 
-// IsConditional reports whether a resource of format 2 has when.
+// IsConditional reports whether a resource in a format 2 application has a "when" condition.
 func IsConditional(r Resource) bool {
 	d, ok := r.(declared)
 	return ok && len(d.declaration().When) > 0

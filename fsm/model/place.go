@@ -57,7 +57,8 @@ func knownPlace(stated Place) Place {
 	return stated
 }
 
-// appendGroups appends the absent groups, or the others. A group can go only after its users.
+// appendGroups appends either the groups that must be absent or all others. They are separate because a group can be
+// removed only after its users.
 func (a *Application) appendGroups(out []Resource, absent bool) []Resource {
 	for i := range a.Groups {
 		if (a.Groups[i].Ensure == Absent) == absent {
@@ -74,14 +75,14 @@ func removal(what string) (string, map[string]any) {
 	return "Remove " + what, map[string]any{"ensure": Absent}
 }
 
-// ensure checks the field of that name.
+// ensure validates the "ensure" field of a resource.
 func (c *checker) ensure(kind, name, ensure string) {
 	if ensure != "" && ensure != "present" && ensure != Absent {
 		c.fail("%s %q: ensure is %.40q: use present or absent", kind, name, ensure)
 	}
 }
 
-// place checks the field of that name of a file or directory.
+// place validates the "place" field of a file or directory.
 func (c *checker) place(kind, name string, place Place) {
 	if place != "" && !slices.Contains(places(), place) {
 		c.fail("%s %q: place is %.40q: use %s, %s, %s or %s", kind, name, place, BeforePackages,
@@ -89,7 +90,7 @@ func (c *checker) place(kind, name string, place Place) {
 	}
 }
 
-// validator checks the field validate of a file.
+// validator validates the "validate" field of a file.
 func (c *checker) validator(f *File) {
 	c.command(Errorf(Invalid, "file %q: validate", f.Name).Error(), f.Validator)
 	if err := collection.CheckValidator(f.Validator); err != nil {
@@ -97,8 +98,9 @@ func (c *checker) validator(f *File) {
 	}
 }
 
-// format2Field returns the name of the first field of a resource or handler that uses a feature added in format 2, such
-// as "ensure" on a file, or "" if there is none. checker.refuseFormat2 detects templates separately.
+// format2Field returns the name of the first field of a resource or handler that uses a feature added in format 2 of
+// applications, such as "ensure" on a file, or "" if there is none. Validation uses it to reject such fields in the
+// older format. checker.refuseFormat2 detects templates separately.
 func format2Field(v preserver) string {
 	nameIf := func(field string, isSet bool) string {
 		if isSet {

@@ -27,7 +27,7 @@ func DefaultQuota() Quota {
 // maxQuota bounds each number of a quota.
 const maxQuota = 1 << 40
 
-// Validate returns Invalid for a number out of range.
+// Validate returns an Invalid error for a number out of range.
 func (q Quota) Validate() error {
 	for _, f := range []struct {
 		name     string

@@ -51,7 +51,7 @@ func RequestsOf(hour int64) string { return "hour/" + strconv.FormatInt(hour, 10
 // LongAnswersTo returns the range of the requests of a sender whose stored responses are long.
 func LongAnswersTo(sender string) string { return "sender/" + sender }
 
-// RequestMark records up to which hour requests were deleted. There is one row.
+// RequestMark records the hour up to which old requests have been deleted. There is one row.
 type RequestMark struct {
 	Hour int64 `json:"hour"` // first hour that may have requests
 }

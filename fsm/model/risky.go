@@ -30,7 +30,7 @@ type Risky struct {
 // riskyFields is Risky without its methods.
 type riskyFields Risky
 
-// MarshalJSON writes a mark without fields as a boolean.
+// MarshalJSON encodes a Risky without options as a boolean.
 func (r Risky) MarshalJSON() ([]byte, error) {
 	if r.Timeout == 0 && len(r.Check)+len(r.Undo) == 0 {
 		return json.Marshal(!r.Off)
@@ -52,7 +52,7 @@ func (r *Risky) UnmarshalJSON(data []byte) error {
 			`{"timeout": 60, "check": ["sshd", "-t"]}`)
 }
 
-// risky checks a mark, which may be nil.
+// risky validates a "risky" field, which may be nil.
 func (c *checker) risky(label string, r *Risky) {
 	if r == nil {
 		return

@@ -26,8 +26,8 @@ type Role struct {
 	Settings []Setting `json:"settings" createonly:"muster setting"`
 }
 
-// Validate returns Invalid for a bad name, label or list of applications, and for a query that is empty or too long. It
-// does not parse the query.
+// Validate returns an Invalid error for a bad name, label or list of applications, and for a query that is empty or too
+// long. It does not parse the query.
 func (s *Role) Validate() error {
 	if err := CheckName("role", s.Name); err != nil {
 		return err

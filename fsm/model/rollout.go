@@ -75,7 +75,7 @@ type RolloutRow struct {
 	Carries    []string `json:"carries,omitempty"` // ids of other rollouts whose edits it takes to hosts
 
 	Active   bool         `json:"active,omitempty"`   // the leader has work to do for it
-	Halt     RolloutState `json:"halt,omitempty"`     // paused, stopped, or canceled until the remaining hosts are
+	Halt     RolloutState `json:"halt,omitempty"`     // paused, stopped, or canceled while hosts remain
 	Reason   string       `json:"reason,omitempty"`   // why it stopped
 	Outcome  RolloutState `json:"outcome,omitempty"`  // canceled, reverted or replaced; otherwise its hosts decide
 	Wave     int          `json:"wave,omitempty"`     // number of the current wave, from 1
@@ -87,7 +87,7 @@ type RolloutRow struct {
 	Killed  time.Time `json:"killed,omitzero"`  // executions up to this time are killed
 }
 
-// InWaves reports whether hosts wait for their turn.
+// InWaves reports whether the rollout changes its hosts in waves instead of all together.
 func (r *RolloutRow) InWaves() bool { return r.Waves != Waves{} }
 
 // WavesIn returns the waves for the hosts of an environment.
@@ -128,7 +128,8 @@ func (r *RolloutRow) Position() string {
 	return fmt.Sprintf("%016x%s", ^uint64(r.Created.UnixNano()), r.ID)
 }
 
-// RolloutsByPosition returns what precedes the position in the name of a rollout's own range.
+// RolloutsByPosition returns the prefix of the ranges that sort an organization's rollouts. Each rollout is in one such
+// range, whose name ends with its Position.
 func RolloutsByPosition(orgID string) string { return "position/" + orgID + "/" }
 
 // Parent returns the organization.

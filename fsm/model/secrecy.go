@@ -144,7 +144,7 @@ func (s *Secrecy) Or(o *Secrecy) *Secrecy {
 	return out
 }
 
-// field returns what is secret of a field of an object.
+// field returns the secrecy of one field of an object.
 func (s *Secrecy) field(name string) *Secrecy {
 	if s == nil || s.all {
 		return s
@@ -157,7 +157,7 @@ func (s *Secrecy) field(name string) *Secrecy {
 	return s.rest
 }
 
-// item returns what is secret of an element of a list.
+// item returns the secrecy of the elements of a list.
 func (s *Secrecy) item() *Secrecy {
 	if s == nil || s.all {
 		return s
@@ -289,7 +289,8 @@ func (s *Secrecy) unmaskList(
 	return ToJSON(list), true, nil
 }
 
-// matchElements returns, for each element of list, the element of oldList that supplies its secrets, or nil if there is
+// matchElements helps to restore the secrets in a list that a client read with masked secrets and sent back. It
+// returns, for each element of list, the element of the stored oldList that supplies its secrets, or nil if there is
 // none. The client may have reordered, inserted or edited elements, so positions alone are not enough.
 func (s *Secrecy) matchElements(list, oldList []json.RawMessage) []json.RawMessage {
 	previous := make([]json.RawMessage, len(list))
@@ -323,7 +324,8 @@ func (s *Secrecy) matchElements(list, oldList []json.RawMessage) []json.RawMessa
 }
 
 // Texts returns the plain text of every secret string and number in value, so that callers can mask them in other
-// output. It skips booleans, null and empty strings.
+// output. s describes which parts of value are secret, and a nil s means none. Texts skips booleans, null and empty
+// strings.
 func (s *Secrecy) Texts(value json.RawMessage) []string {
 	var out []string
 	if fields, ok := objectIn(value); ok && s != nil {
@@ -346,6 +348,7 @@ func (s *Secrecy) Texts(value json.RawMessage) []string {
 	switch {
 	case s == nil, len(value) == 0, string(value) == "null", string(value) == "true", string(value) == "false":
 		return nil
+	// The value is not a string, so use the number as it is written.
 	case json.Unmarshal(value, &text) != nil:
 		text = string(value)
 	}

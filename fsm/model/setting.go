@@ -58,7 +58,7 @@ func kindOf(link, property string) SettingKind {
 	return SettingSimple
 }
 
-// Validate returns Invalid for a setting that could never be resolved.
+// Validate returns an Invalid error for a setting that could never be resolved.
 func (s *Setting) Validate() error {
 	if err := checkKey("setting", s.Key); err != nil {
 		return err
@@ -106,9 +106,10 @@ const (
 	LinkDistribution = "distribution"
 )
 
-// ParseLink parses the path of a setting that a link refers to, such as organizations/o/environments/e/settings/k
-// (contract section 3.2). The path names the setting's owner from the organization downward, and ends with
-// settings/KEY. It returns an Invalid error for any other path, and doesn't check that the objects exist.
+// ParseLink parses the target of a link, which is a setting that takes its value from another one. The target is a path
+// such as organizations/o/environments/e/settings/k (contract section 3.2). The path names the setting's owner from the
+// organization downward, and ends with settings/KEY. It returns an Invalid error for any other path, and doesn't check
+// that the objects exist.
 func ParseLink(link string) (LinkTarget, error) {
 	bad := Errorf(Invalid, "link %q is not the path of a setting: "+
 		"write organizations/ORG[/environments/ENV[/hosts/HOST[/applications/APP]]]/settings/KEY, "+
@@ -192,7 +193,7 @@ type Schema struct {
 	Pattern   string            `json:"pattern"`
 }
 
-// ParseSchema parses a schema; an empty one is the zero Schema. Errors are Invalid.
+// ParseSchema parses a schema; an empty one is the zero Schema. It can return an Invalid error.
 func ParseSchema(raw json.RawMessage) (Schema, error) {
 	if len(raw) == 0 || string(raw) == "null" {
 		return Schema{}, nil

@@ -48,8 +48,8 @@ func SecretSchema(schema json.RawMessage) json.RawMessage {
 	return ToJSON(fields)
 }
 
-// SettingSchema returns the schema for the settings of a parameter. With generate they are secret, also those that
-// people write.
+// SettingSchema returns the schema for the settings of a parameter. If the parameter has "generate", its settings are
+// secret, including those that users set themselves.
 func (p *Parameter) SettingSchema() json.RawMessage {
 	if p.Generate == 0 {
 		return p.Schema
@@ -67,7 +67,7 @@ func checkGenerate(kind, name string, n int) error {
 	return nil
 }
 
-// validateGenerate checks the field generate of a parameter.
+// validateGenerate validates the "generate" field of a parameter.
 func (p *Parameter) validateGenerate() error {
 	if p.Generate != 0 && len(p.Value) > 0 && string(p.Value) != "null" {
 		return Errorf(Invalid, "parameter %q has generate and a value: keep one", p.Name)
@@ -80,7 +80,7 @@ func (p *Parameter) validateGenerate() error {
 // or generated length is well formed.
 func (s *Setting) validateSource() error {
 	// A value conflicts only with generate. With the other sources, it is a default or the current result.
-	var given []string
+	var sources []string
 	for _, source := range []struct {
 		name string
 		set  bool
@@ -90,14 +90,14 @@ func (s *Setting) validateSource() error {
 		{"value", s.Generate != 0 && len(s.Value) > 0},
 	} {
 		if source.set {
-			given = append(given, source.name)
+			sources = append(sources, source.name)
 		}
 	}
 
-	// If the list starts with link, it can only be link and property. The contract allows that and ignores both.
+	// If the list starts with link, it can only be link and property. ComodIT's API allows that and ignores both.
 	switch {
-	case len(given) > 1 && given[0] != "link":
-		return Errorf(Invalid, "setting %q has %s: keep one", s.Key, strings.Join(given, " and "))
+	case len(sources) > 1 && sources[0] != "link":
+		return Errorf(Invalid, "setting %q has %s: keep one", s.Key, strings.Join(sources, " and "))
 	case s.Sealed != "" && !looksSealed(s.Sealed):
 		return Errorf(Invalid, "setting %q: this is not a sealed value: use the output of muster setting seal", s.Key)
 	case len(s.Hosts) > maxRoleSelector || (s.Hosts != "" && strings.TrimSpace(s.Hosts) == ""):
@@ -114,17 +114,17 @@ func looksSealed(text string) bool {
 	return number != "" && strings.Trim(number, "0123456789") == "" && len(file) >= 200
 }
 
-// ListedHost is an item of the value of a setting with hosts.
+// ListedHost is one element in the value of a setting that lists the hosts matching a selector.
 type ListedHost struct {
 	Name        string `json:"name"`
 	Environment string `json:"environment"`
 	Address     string `json:"address"` // an IP address
 }
 
-// AllHostLists is the range of the settings with hosts of all organizations.
+// AllHostLists is the range of all settings that list hosts, in all organizations.
 const AllHostLists = "hostlists"
 
-// HostListsOf returns the range of an organization's settings with hosts, at all levels.
+// HostListsOf returns the range of an organization's settings that list hosts, at all levels.
 func HostListsOf(orgID string) string { return AllHostLists + "/" + orgID }
 
 // SealingKey is the public key to which the secret settings of an organization are sealed.

@@ -14,7 +14,7 @@ type Suspension struct {
 	Since  time.Time `json:"since" readonly:"true"` // when it was suspended
 }
 
-// Validate returns Invalid unless the reason is one line of printable text.
+// Validate returns an Invalid error unless the reason is one line of printable text.
 func (s Suspension) Validate() error {
 	switch {
 	case strings.TrimSpace(s.Reason) == "":

@@ -88,7 +88,7 @@ func (a *AppliedRow) Ranges() []string {
 // Parent returns the host.
 func (a *AppliedRow) Parent() (table, key string) { return "host", a.HostID }
 
-// NotAppliedRow exists while the description of a host is ahead of its machine.
+// NotAppliedRow exists while part of a host's desired state has not been applied to its machine.
 type NotAppliedRow struct {
 	OrgID   string `json:"orgId"`
 	HostID  string `json:"hostId"`

@@ -8,7 +8,7 @@ import (
 // maxPlainText is the maximum length of PlainText's result in bytes.
 const maxPlainText = 1024
 
-// PlainText replaces control characters in a string from outside by spaces, and cuts it to 1 KiB.
+// PlainText replaces the control characters in an untrusted string with spaces, and truncates it to 1 KiB.
 func PlainText(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {

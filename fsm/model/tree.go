@@ -46,9 +46,10 @@ type TreeEntry struct {
 // IsDir reports whether the entry is a directory.
 func (e TreeEntry) IsDir() bool { return e.Digest == "" }
 
-// ExpandTree turns the uploaded entries of the application's tree t into ordinary File and Directory resources, and
-// stores them in t. They inherit the tree's owner, group and handling, and its modes if it sets any. It also records
-// each file's content digest in a.Files. entries must be sorted by path, because files are looked up by binary search.
+// ExpandTree turns the uploaded entries of the application's tree t (a directory that is managed with everything in it)
+// into ordinary File and Directory resources, and stores them in t. They inherit the tree's owner, group and options
+// such as the drift rule, and its modes if it sets any. It also records each file's content digest in a.Files. entries
+// must be sorted by path, because files are looked up by binary search.
 func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 	if a.Files == nil {
 		a.Files = make(map[string]FileState, len(entries))
@@ -68,11 +69,11 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 	t.files = make([]File, 0, len(entries))
 	for _, e := range entries {
 		name := t.Name + "/" + e.Path
-		where := top + "/" + e.Path
+		fullPath := top + "/" + e.Path
 		if e.IsDir() {
 			t.directories = append(t.directories, Directory{
 				Name:     name,
-				Path:     where,
+				Path:     fullPath,
 				Owner:    t.Owner,
 				Group:    t.Group,
 				Mode:     cmp.Or(t.DirectoryMode, octal(e.Mode)),
@@ -85,7 +86,7 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 		a.Files[name] = FileState{Content: e.Digest}
 		t.files = append(t.files, File{
 			Name:      name,
-			Path:      where,
+			Path:      fullPath,
 			Owner:     t.Owner,
 			Group:     t.Group,
 			Mode:      t.fileMode(e.Mode),
@@ -102,7 +103,8 @@ func TreeOf(name string) (string, bool) {
 	return tree, ok
 }
 
-// DeclaredName returns the name of the tree for the valid name of an entry, and any other name as it is.
+// DeclaredName returns the tree's name if name is a valid name of the form TREE/PATH. It returns any other name
+// unchanged.
 func DeclaredName(name string) string {
 	if tree, entry, _ := strings.Cut(name, "/"); tree != "" && ValidTreePath(entry) {
 		return tree
@@ -150,8 +152,8 @@ func (t *Tree) isTemplate(file string) bool {
 	})
 }
 
-// validate reports problems with the tree's fields and template patterns to c. If the tree has been expanded, it also
-// checks the path of each entry.
+// validate reports problems with the fields and template patterns of a tree (a directory that is managed with
+// everything in it) to c. If ExpandTree has added the uploaded entries, it also checks the path of each entry.
 func (t *Tree) validate(c *checker) {
 	if err := checkFileFields("tree", t.Name, t.Path, t.Mode, t.Owner, t.Group); err != nil {
 		c.check(err)
@@ -172,6 +174,7 @@ func (t *Tree) validate(c *checker) {
 		}
 	}
 
+	// The top directory has the tree's own name, and was checked above. A resource's Key is its path.
 	for _, r := range t.Resources() {
 		if ref := r.Ref(); ref.Name != t.Name {
 			c.check(checkPath("file", ref.Name, "path", ref.Key))

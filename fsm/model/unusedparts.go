@@ -71,8 +71,8 @@ func (w *unusedFinder) value(t reflect.Type) error {
 	return w.dec.SkipValue()
 }
 
-// object reads the JSON object that is next in the stream and checks it against the struct type t. Problems go to
-// w.report. The error is only for invalid JSON.
+// object reads the JSON object that is next in the stream and checks it against the struct type t, to warn about input
+// that would have no effect. Problems go to w.report. The error is only for invalid JSON.
 func (w *unusedFinder) object(t reflect.Type) error {
 	if w.fields[t] == nil {
 		w.fields[t] = fieldsOf(nil, reflect.New(t).Elem())
@@ -163,8 +163,8 @@ func unknownField(name string, known []field) string {
 	return fmt.Sprintf("there is no field %.40q: remove it, or use one of %s", name, strings.Join(names, ", "))
 }
 
-// triggers reads a handler's "on" list and reports keys that can never match a setting: wildcards, which are not
-// expanded, and unknown names with the reserved underscore prefix.
+// triggers reads a handler's "on" list, which names the settings whose changes trigger it, and reports keys that can
+// never match a setting: wildcards, which are not expanded, and unknown names with the reserved underscore prefix.
 func (w *unusedFinder) triggers() error {
 	if w.dec.PeekKind() != '[' {
 		return w.dec.SkipValue()
@@ -178,6 +178,7 @@ func (w *unusedFinder) triggers() error {
 		}
 
 		switch key := token.String(); {
+		// There are enough warnings already.
 		case len(w.found) == maxUnused:
 		case strings.ContainsAny(key, "*?"):
 			w.report(w.dec.StackPointer(),
@@ -189,6 +190,7 @@ func (w *unusedFinder) triggers() error {
 		}
 	}
 
+	// Consume the closing bracket.
 	if err == nil {
 		_, err = w.dec.ReadToken()
 	}

@@ -100,7 +100,7 @@ func (w Waves) batch() (n int, percent bool) {
 	return n, percent
 }
 
-// Size returns how many of all hosts are in one wave. A share is rounded down, to at least one host.
+// Size returns the number of hosts in one wave, given the total. A percentage is rounded down, to at least one host.
 func (w Waves) Size(hosts int) int {
 	n, percent := w.batch()
 	switch {

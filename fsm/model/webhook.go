@@ -129,7 +129,7 @@ func (*WebhookHealth) Ranges() []string { return nil }
 // Parent returns none: the row may outlive the webhook.
 func (*WebhookHealth) Parent() (table, key string) { return "", "" }
 
-// EventMark records up to which event webhooks and logs were processed. There is one row.
+// EventMark records the last event that was processed for webhooks and logs. There is one row.
 type EventMark struct {
 	Epoch uint64 `json:"epoch"`
 	Index uint64 `json:"index"`

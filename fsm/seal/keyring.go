@@ -15,7 +15,7 @@ import (
 // Keyring contains the cluster keys of a node. It is safe for concurrent use.
 type Keyring struct {
 	mu   sync.RWMutex
-	keys []*Key // in the order of their addition
+	keys []*Key // in the order in which they were added
 }
 
 // Add adds keys and reports whether one of them was new.
@@ -121,9 +121,9 @@ func ParseKeyring(text []byte) (*Keyring, error) {
 
 // Wrapped is a data key encrypted with a cluster key.
 type Wrapped struct {
-	ID  string `json:"id"`  // of the data key: 16 hex digits, random
+	ID  string `json:"id"`  // ID of the data key: 16 random hex digits
 	By  string `json:"by"`  // id of the cluster key
-	Key []byte `json:"key"` // opens only for its domain and id
+	Key []byte `json:"key"` // ciphertext, bound to the key's domain and ID
 }
 
 // DataKey seals the values of one domain. It is safe for concurrent use. Printed or logged, it shows only its id.

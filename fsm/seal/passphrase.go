@@ -24,8 +24,8 @@ const (
 // ErrPassphrase is wrapped by errors about an invalid or wrong passphrase. They do not contain it.
 var ErrPassphrase = errors.New("the passphrase")
 
-// Encrypt returns the key file encrypted with a passphrase, in age's ASCII armor, so `age -d` can decrypt it too. If
-// the passphrase is too short or unusable, the error wraps ErrPassphrase.
+// Encrypt returns the keyring in its file format, encrypted with a passphrase, in age's ASCII armor, so `age -d` can
+// decrypt it too. If the passphrase is too short or unusable, the error wraps ErrPassphrase.
 func (r *Keyring) Encrypt(passphrase string) ([]byte, error) {
 	if len(passphrase) < MinPassphrase {
 		return nil, fmt.Errorf("%w is too short: at least %d characters", ErrPassphrase, MinPassphrase)
@@ -77,18 +77,18 @@ func DecryptKeyring(text []byte, passphrase string) (*Keyring, error) {
 	}
 
 	r, err := age.Decrypt(in, id)
-	var other *age.NoIdentityMatchError
+	var noMatch *age.NoIdentityMatchError
 	switch {
-	case errors.As(err, &other):
+	case errors.As(err, &noMatch):
 		return nil, fmt.Errorf("%w is wrong, or the file was changed", ErrPassphrase)
 	case err != nil: // the error may quote the file, never the passphrase
 		return nil, fmt.Errorf("%w: it is not an age file with a passphrase: %w", ErrForm, err)
 	}
 
-	clear, err := io.ReadAll(io.LimitReader(r, maxDecrypted))
+	plaintext, err := io.ReadAll(io.LimitReader(r, maxDecrypted))
 	if err != nil {
 		return nil, fmt.Errorf("%w: the file is truncated or was changed", ErrForm)
 	}
 
-	return ParseKeyring(clear)
+	return ParseKeyring(plaintext)
 }

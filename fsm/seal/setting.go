@@ -16,13 +16,13 @@ import (
 	"filippo.io/age"
 )
 
-// A sealed setting is GENERATION.BASE64. The base64 is a file of age with the path of the setting, a zero byte, and the
-// value.
+// A sealed setting has the form GENERATION.BASE64. The base64 part is an age file that contains the path of the
+// setting, a zero byte, and the value.
 
 // MaxSetting is the size of the largest value that can be sealed, in bytes.
 const MaxSetting = 64 << 10
 
-// Errors of OpenSetting. They contain nothing of the value.
+// The errors that OpenSetting returns. They reveal nothing about the value.
 var (
 	ErrNotSealed  = errors.New("this is not a sealed value, or it is incomplete")
 	ErrOtherKey   = errors.New("it was sealed for another organization, or it was changed")
@@ -83,6 +83,7 @@ func SealSetting(recipient string, generation uint64, path, value string) (strin
 // the organization's secrets, and ignores white space in text. It returns ErrNotSealed for malformed text, ErrOtherKey
 // if no key matches, and ErrOtherPlace if the value was sealed for a different path.
 func OpenSetting(secrets [][]byte, path, text string) (string, error) {
+	// text has the form GENERATION.BASE64. The generation selects the derived key, and the rest is an age file.
 	number, encoded, _ := strings.Cut(strings.Join(strings.Fields(text), ""), ".")
 	generation, errNumber := strconv.ParseUint(number, 10, 64)
 	file, err := base64.RawURLEncoding.DecodeString(encoded)
@@ -113,6 +114,7 @@ func OpenSetting(secrets [][]byte, path, text string) (string, error) {
 		return "", ErrNotSealed
 	}
 
+	// The plaintext starts with the setting's path, so that a sealed value cannot be copied to another setting.
 	value, ok := strings.CutPrefix(string(plain), path+"\x00")
 	if !ok {
 		return "", ErrOtherPlace

@@ -22,8 +22,8 @@ const headSize = 2 + idSize
 
 // Head is the plaintext header of a sealed value.
 type Head struct {
-	KeyID  string // of the data key
-	Domain string // whose key it is
+	KeyID  string // ID of the data key
+	Domain string // the domain that owns the key
 	size   int
 	id     [idSize]byte
 }
@@ -96,8 +96,8 @@ func (d *DataKey) Seal(clear []byte, at Place) []byte {
 	return d.aead.Seal(b, nil, clear, bind("muster value 1", d.domain, at.Table, at.Key, string(d.id[:])))
 }
 
-// Name returns an HMAC-SHA-256 of text in hex: a name that reveals nothing of the text without the key. Use a key that
-// seals nothing.
+// Name returns an HMAC-SHA-256 of text in hex: a name that reveals nothing of the text without the key. Don't use the
+// same key for sealing.
 func (d *DataKey) Name(text string) string {
 	m := hmac.New(sha256.New, d.raw[:])
 	_, _ = m.Write(bind("muster name 1", text)) // a hash never returns an error

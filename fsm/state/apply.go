@@ -61,11 +61,11 @@ func (b *Batch) SetEpoch(value uint64) Result {
 // After an error the node must stop: the batch is half applied, the disk has failed, or the commit raises the schema to
 // a version that this node does not know.
 func (b *Batch) Commit(c *Commit) (Result, error) {
-	h := b.st.history
+	history := b.st.history
 
 	// A proposer that lost its leader sends the same commit again. Report the first application instead of a conflict with
 	// the commit's own writes.
-	if first, ok := h.appliedAt(c.ID, c.Base); ok {
+	if first, ok := history.appliedAt(c.ID, c.Base); ok {
 		return Result{Outcome: Applied, Index: first.Index, Pos: first.Pos}, nil
 	}
 
@@ -82,11 +82,13 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 			return Result{}, fmt.Errorf("apply commit %s at index %d: %w", c.ID, b.next.index, err)
 		}
 
+		// Nothing has changed since the base, so a proposer that is wrong about whether the row exists has a bug.
 		if (old[i] == nil) != c.Writes[i].Create {
 			return malformed, nil
 		}
 	}
 
+	// The schema is the version of the storage format. Most commits leave it alone.
 	if ok, err := b.raiseSchema(c); !ok || err != nil {
 		return malformed, err
 	}
@@ -103,7 +105,8 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 		}
 	}
 
-	h.newest().applied[c.ID] = Version{Index: res.Index, Pos: res.Pos}
+	// Remember the commit's ID for the check at the top.
+	history.newest().applied[c.ID] = Version{Index: res.Index, Pos: res.Pos}
 	return res, nil
 }
 
@@ -125,7 +128,7 @@ func (b *Batch) refusal(c *Commit) (Result, bool) {
 	return Result{}, false
 }
 
-// row returns a row with the changes of this batch.
+// row returns a row as this batch has left it so far, or nil if there is none.
 func (b *Batch) row(table, key string) (*record, error) {
 	var buf [128]byte
 	rec, ok := b.trees.rows.Get(treeKey(buf[:0], table, key))
@@ -217,36 +220,37 @@ func isAscending(list []string) bool {
 	return true
 }
 
-// conflict returns the first row or range that the commit read or writes and that has changed since the commit's base
-// index, formatted by conflictKey. It returns false if there is none. The kind of a read determines which changes
-// count: a transaction that only listed the keys of a range, for example, is not affected by edits to the rows in it.
+// conflict returns the first row or range (a named set of rows) that the commit read or writes and that has changed
+// since the commit's base index, formatted by conflictKey. It returns false if there is none. The kind of a read
+// determines which changes count: a transaction that only listed the keys of a range, for example, is not affected by
+// edits to the rows in it.
 func (b *Batch) conflict(c *Commit) (string, bool) {
 	h := b.st.history
-	after := func(kind byte, table, name string) bool {
+	changed := func(kind byte, table, name string) bool {
 		return h.changedAfter(changeKeyOf(kind, table, name), c.Base)
 	}
 	for i := range c.Reads {
 		r := &c.Reads[i]
-		var hit bool
+		var conflicts bool
 		switch r.Kind {
 		case ReadRow:
-			hit = after(changeRow, r.Table, r.Name) || after(changeExists, r.Table, r.Name)
+			conflicts = changed(changeRow, r.Table, r.Name) || changed(changeExists, r.Table, r.Name)
 		case ReadExists:
-			hit = after(changeExists, r.Table, r.Name)
+			conflicts = changed(changeExists, r.Table, r.Name)
 		case ReadMembers:
-			hit = after(changeMembers, r.Table, r.Name)
+			conflicts = changed(changeMembers, r.Table, r.Name)
 		case ReadContent:
-			hit = after(changeMembers, r.Table, r.Name) || after(changeContent, r.Table, r.Name)
+			conflicts = changed(changeMembers, r.Table, r.Name) || changed(changeContent, r.Table, r.Name)
 		}
 
-		if hit {
+		if conflicts {
 			return conflictKey(r.Table, r.Name), true
 		}
 	}
 
 	for i := range c.Writes {
 		w := &c.Writes[i]
-		if after(changeRow, w.Table, w.Key) || after(changeExists, w.Table, w.Key) {
+		if changed(changeRow, w.Table, w.Key) || changed(changeExists, w.Table, w.Key) {
 			return conflictKey(w.Table, w.Key), true
 		}
 	}
@@ -286,8 +290,8 @@ func (b *Batch) write(w *Write, old *record) {
 }
 
 // replace replaces the row old with rec. A nil old creates the row, and a nil rec deletes it. Besides updating the
-// trees, replace adjusts the organization's stored bytes and records the changes to the row and to each of its ranges,
-// which later commits are verified against and which wake watchers.
+// trees, replace adjusts the organization's stored bytes and records the changes to the row and to each of its ranges
+// (the named sets of rows that it is in), which later commits are verified against and which wake watchers.
 func (b *Batch) replace(old, rec *record) {
 	row := cmp.Or(rec, old)
 	if old == nil || rec == nil {
@@ -319,6 +323,7 @@ func (b *Batch) replace(old, rec *record) {
 		b.addUsage(rec, 1)
 	}
 
+	// buffered counts the bytes that are waiting to be flushed to disk.
 	b.next.buffered += b.trees.replace(old, rec)
 }
 
@@ -329,8 +334,8 @@ func (b *Batch) addUsage(rec *record, sign int64) {
 	}
 }
 
-// Publish ends the batch. It shows the new state to readers and wakes those that watch what changed. It
-// waits if rows arrive faster than the disk takes them.
+// Publish ends the batch. It makes the new state visible to readers and wakes the watchers of what has changed. It
+// blocks if rows arrive faster than they can be flushed to disk.
 func (b *Batch) Publish() {
 	b.endEntry()
 	b.st.usage.add(b.growth)

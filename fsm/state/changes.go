@@ -115,10 +115,12 @@ func (d *Difference) collect(h *history) {
 // changesRead is the name under which OnRead counts entries of the change history.
 const changesRead = "_changes"
 
-// Affects reports whether one of deps may have changed, so that a value computed from them must be recomputed. It can
-// return a false positive, for example if the change history no longer reaches back far enough, but never misses a
-// change.
+// Affects reports whether one of deps (rows and ranges) may have changed between the two states, so that a value
+// computed from them must be recomputed. It can return a false positive, for example if the change history no longer
+// reaches back far enough, but never misses a change.
 func (d *Difference) Affects(deps Dependencies) (affected bool) {
+	// Look up single dependencies while that is cheap. Once the allowance of lookups is used up, collect all changes into
+	// d.keys.
 	if d.keys == nil && !d.unknown {
 		d.withHistory(func(h *history) {
 			d.lookups -= len(deps)
@@ -137,6 +139,7 @@ func (d *Difference) Affects(deps Dependencies) (affected bool) {
 	}
 
 	for _, key := range deps {
+		// The filter is indexed by the low bits of the key, and saves most map lookups.
 		if !d.filter[key%changeKey(len(d.filter))] {
 			continue
 		}
@@ -149,17 +152,18 @@ func (d *Difference) Affects(deps Dependencies) (affected bool) {
 	return false
 }
 
-// RangeChanged reports whether List may return other rows for a range.
+// RangeChanged reports whether the result of List for a range may differ between the two states of d.
 func RangeChanged[T any, P rowPtr[T]](d *Difference, rng string) bool {
 	table := P(nil).Table()
 	return d.Affects(Dependencies{changeKeyOf(changeMembers, table, rng), changeKeyOf(changeContent, table, rng)})
 }
 
-// EventCursor lets a duty follow the events from one view to the next. The zero value is before all states.
+// EventCursor lets a background task follow the events from one view to the next. The zero value is before all states.
 type EventCursor struct{ at Position }
 
-// Advance moves the cursor to a view, and calls f with the events on the way. It returns false if they are not known,
-// as in the first call and after a restore: then anything may have changed.
+// Advance moves the cursor to a view, and calls f with each event since the cursor's previous position. It returns
+// false if those events are not known, as in the first call and after a restore. The caller must then assume that
+// anything has changed.
 func (c *EventCursor) Advance(v *View, f func(*Event)) bool {
 	from := c.at
 	c.at = v.Position()
@@ -175,8 +179,8 @@ func (c *EventCursor) Advance(v *View, f func(*Event)) bool {
 	return err == nil
 }
 
-// Committed returns the view that a reader is based on: without the writes of a transaction, and without causing
-// conflicts. It returns nil for a Static.
+// Committed returns the view that a reader is based on. The view does not include a transaction's writes, and reading
+// it causes no conflicts. It returns nil for a Static.
 func Committed(r Reader) *View {
 	switch r := r.(type) {
 	case *View:

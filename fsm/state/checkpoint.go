@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// A checkpoint is a directory with the files of the database, if there is one, and memoryFile. That is a snapshot of
-// the trees alone, with another magic string and more kinds of records.
+// A checkpoint is a directory with the files of the database, if there is one, and memoryFile. That file is a snapshot
+// of only the in-memory trees, with its own magic string and additional kinds of records.
 const (
 	memoryFile      = "rows"
 	checkpointMagic = "musterC1"
@@ -32,8 +32,8 @@ const (
 	tagLeftRange  byte = 12 // key of a tombstone in the tree of members
 )
 
-// Checkpoint is the state at one raft index, to be saved on this node. Saving it takes time for the rows in memory
-// only.
+// Checkpoint is the state at one raft index, to be saved on this node. The time to save it depends only on the rows in
+// memory, because the files on disk are hard-linked.
 type Checkpoint struct {
 	sn      *Snapshot
 	stored  map[string]int64
@@ -62,9 +62,9 @@ func (c *Checkpoint) Release() {
 	c.stored = nil
 }
 
-// Save creates a directory with the checkpoint, syncs it, and releases the checkpoint. The directory needs nothing
-// else, and its files never change. It shares files with the store if both are on one file system. After an error there
-// is no new directory.
+// Save creates a directory with the checkpoint, syncs it, and releases the checkpoint. The directory is self-contained,
+// and its files never change. It shares files with the store if both are on one file system. After an error there is no
+// new directory.
 func (c *Checkpoint) Save(dir string) error {
 	defer c.Release()
 
@@ -83,11 +83,11 @@ func (c *Checkpoint) Save(dir string) error {
 	return nil
 }
 
-// save writes the checkpoint into the new directory dir and syncs it. It first links the database's files, and then
-// writes memoryFile, which contains the rows in memory and a description of the linked files. The caller deletes the
-// directory after an error.
+// save writes the checkpoint (this node's durable copy of the state) into the new directory dir and syncs it. It first
+// links the database's files, and then writes memoryFile, which contains the rows in memory and a description of the
+// linked files. The caller deletes the directory after an error.
 func (c *Checkpoint) save(dir string) error {
-	all := c.sn.st.databases
+	databases := c.sn.st.databases
 	err := c.linkFiles(dir)
 	c.release() // Later flushes cannot affect the linked files, so they may start now.
 	if err != nil {
@@ -95,14 +95,14 @@ func (c *Checkpoint) save(dir string) error {
 	}
 
 	// If the linked files lack a flush, the live database is damaged too, so the node must stop.
-	var writes uint64
+	var flushes uint64
 	if v := c.sn.pub.disk; v != nil {
-		if writes, err = all.verifyWrites(dir, v.writes); err != nil {
-			return all.fail(err)
+		if flushes, err = databases.verifyWrites(dir, v.writes); err != nil {
+			return databases.fail(err)
 		}
 	}
 
-	files, err := describeFiles(all.engine, dir)
+	files, err := describeFiles(databases.engine, dir)
 	if err != nil {
 		return err
 	}
@@ -113,12 +113,12 @@ func (c *Checkpoint) save(dir string) error {
 	}
 
 	w := bufio.NewWriterSize(&syncingWriter{f: f}, 64<<10)
-	err = writeRecords(w, checkpointMagic, func(out *recordWriter) error { return c.write(out, files, writes) })
+	err = writeRecords(w, checkpointMagic, func(out *recordWriter) error { return c.write(out, files, flushes) })
 	if err == nil {
 		err = errors.Join(w.Flush(), f.Sync())
 	}
 
-	return errors.Join(err, f.Close(), atomicfile.SyncDir(dir), all.failed())
+	return errors.Join(err, f.Close(), atomicfile.SyncDir(dir), databases.failed())
 }
 
 // linkFiles creates the directory with the files of the database. They may contain a flush that was running when the
@@ -134,9 +134,9 @@ func (c *Checkpoint) linkFiles(dir string) error {
 }
 
 // write writes the records of memoryFile. It has the same structure as a snapshot, but contains only the rows in
-// memory, plus what Load needs to combine them with the database: the layout, the list of files, the stored bytes of
-// each organization, and the tombstones that hide deleted entries on disk. writes is the number of flushes that the
-// linked database contains.
+// memory, plus what Load needs to combine them with the database: the layout (which tables are on disk), the list of
+// files, the stored bytes of each organization, and the tombstones that hide deleted entries on disk. writes is the
+// number of flushes that the linked database contains.
 func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uint64) error {
 	p := c.sn.pub
 	c.sn.writeMeta(out)
@@ -150,6 +150,8 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 	}
 
 	out.record(tagBuffer, binary.AppendUvarint(binary.AppendVarint(nil, p.buffered), writes))
+
+	// An empty value in the tree of members is a tombstone: the row has left that range (a named set of rows).
 	for _, table := range p.layout.tables() {
 		for e := range entries(p.members, []byte(table+sep)) {
 			if e.value == "" {
@@ -160,6 +162,7 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 
 	return c.sn.writeRest(out, func(row func(*record) error) error {
 		for e := range entries(p.rows, nil) {
+			// A nil row is a tombstone too.
 			if e.value == nil {
 				out.record(tagDeletedRow, e.key)
 			} else if err := row(e.value); err != nil {
@@ -171,12 +174,12 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 	})
 }
 
-// errOtherLayout ends the reading of a checkpoint whose rows are not where this store keeps them.
+// errOtherLayout means that a checkpoint divides its rows between memory and disk differently from this store.
 var errOtherLayout = errors.New("the checkpoint has another layout")
 
-// Load is Restore from a directory that Checkpoint.Save created. It reads only the rows that belong in memory, unless
-// another version of Muster kept other rows there. It never changes the directory. A store with Options.Dir does not
-// need it afterwards; any other store reads it until Close.
+// Load is like Restore, but reads a directory that Checkpoint.Save created. It reads only the rows that belong in
+// memory, unless another version of Muster kept other rows there. It never changes the directory. A store with
+// Options.Dir does not need it afterwards; any other store reads it until Close.
 //
 // Load verifies the sizes of all files, but the bytes of rows on disk only when they are read.
 func (s *Store) Load(dir string) error {
@@ -197,12 +200,12 @@ func (s *Store) Load(dir string) error {
 	return nil
 }
 
-// load replaces the state with the checkpoint in dir. It rebuilds the trees from memoryFile, including tombstones, and
-// opens the checkpoint's database below them. It returns errOtherLayout if the checkpoint divides rows between memory
-// and disk differently from this store. After an error the state is unchanged.
+// load replaces the state with the checkpoint (this node's durable copy of the state) in dir. It rebuilds the in-memory
+// trees from memoryFile, and opens the checkpoint's database for the rows on disk. It returns errOtherLayout if the
+// checkpoint divides rows between memory and disk differently from this store. After an error the state is unchanged.
 func (s *Store) load(dir string) error {
 	b := s.newBuilder()
-	writes := uint64(0)
+	flushes := uint64(0)
 	l := &loader{
 		maxSchema: s.maxSchema,
 		row: func(rec *record) error {
@@ -229,7 +232,8 @@ func (s *Store) load(dir string) error {
 		case tagBuffer:
 			d.s = string(payload)
 			b.next.buffered = d.varint()
-			writes = d.uvarint()
+			flushes = d.uvarint()
+		// These two are tombstones, which hide a row or a range entry that is still on disk.
 		case tagDeletedRow:
 			b.rows.Insert(bytes.Clone(payload), nil)
 		case tagLeftRange:
@@ -245,9 +249,10 @@ func (s *Store) load(dir string) error {
 	}
 
 	if b.next.disk != nil {
-		b.next.disk.writes = writes
+		b.next.disk.writes = flushes
 	}
 
+	// end publishes the new state, or cleans up if err is not nil.
 	return b.end(l, err)
 }
 
@@ -304,18 +309,21 @@ type exporter struct {
 	buf  []byte
 }
 
-// run converts the checkpoint into the records of a snapshot. It drops the records that only checkpoints have, merges
-// the rows in memoryFile with the rows in the database in key order, and copies all other records unchanged.
+// run converts a checkpoint (a node's local copy of the state) into the records of a snapshot, which is a single stream
+// for other nodes and backups. It drops the records that only checkpoints have, merges the rows in memoryFile with the
+// rows in the database in key order, and copies all other records unchanged.
 func (x *exporter) run() error {
 	l := &loader{maxSchema: Schema, row: func(rec *record) error { return x.merge(treeKey(nil, rec.table, rec.key), rec) }}
 	_, err := readCheckpoint(l, x.dir, func(tag byte, payload []byte, files []checkpointFile) (err error) {
 		switch tag {
 		case tagLayout, tagUsage, tagLeftRange:
 			return nil
+		// This record precedes the rows, so now is the time to open the database.
 		case tagBuffer:
 			return x.open(files)
 		case tagDeletedRow:
 			return x.merge(payload, nil)
+		// The loader decodes the row and passes it to x.merge, which writes it.
 		case tagRow:
 			return l.record(tag, payload)
 		case tagMeta:

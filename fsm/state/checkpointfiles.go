@@ -112,15 +112,15 @@ func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, e
 	}
 
 	for _, want := range files {
-		result, err := describeFile(dir, want.name, want.data)
+		actual, err := describeFile(dir, want.name, want.data)
 		if err != nil {
 			return nil, damagedFile(err)
 		}
 
-		if result != want {
+		if actual != want {
 			return nil, fmt.Errorf(
 				"%w a checkpoint: its file %s is damaged: size or checksum have changed (%d bytes were written, it has %d)",
-				ErrDecode, want.name, want.size, result.size)
+				ErrDecode, want.name, want.size, actual.size)
 		}
 	}
 
@@ -128,10 +128,10 @@ func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, e
 		return ds.openCheckpoint(dir)
 	}
 
-	return ds.create(func(own string) error {
+	return ds.create(func(ownDir string) error {
 		for _, f := range files {
 			from := filepath.Join(dir, f.name)
-			to := filepath.Join(own, f.name)
+			to := filepath.Join(ownDir, f.name)
 
 			// Data files never change, so they can be shared. Linking fails across file systems.
 			if f.data && os.Link(from, to) == nil {

@@ -46,7 +46,7 @@ func (c *Commit) EncodedSize() int {
 
 // Encode appends the encoded commit to buf: format byte, ID, then Base, Epoch, Term and Schema as uvarints, the actor,
 // reads (kind, table, name), writes (flags, table, key, ranges, value), events (index of the write, organization,
-// object, note) and log records (log, data). The length of each list and string precedes it as a uvarint.
+// object, note, kind, path) and log records (log, data). The length of each list and string precedes it as a uvarint.
 func (c *Commit) Encode(buf []byte) []byte {
 	buf = append(buf, commitFormat)
 	buf = append(buf, c.ID[:]...)
@@ -166,7 +166,7 @@ func DecodeCommit(data []byte) (*Commit, error) {
 	return c, d.end()
 }
 
-// decodeList decodes a list that its length precedes. Each item takes at least size bytes.
+// decodeList decodes a length-prefixed list. Each item takes at least size bytes.
 func decodeList[T any](d *decoder, size int, item func() T) []T {
 	n := d.count(size)
 	if n == 0 {

@@ -35,7 +35,8 @@ const (
 
 const digestLen = 64
 
-// Limits for one commit of the collection: deleted rows (content of MaxContent bytes takes 513), and marks.
+// The numbers of rows that one commit of the garbage collector may delete, and of marks that it may write. Content of
+// MaxContent bytes has 513 rows.
 const (
 	collectRows  = 600
 	collectMarks = 200
@@ -69,8 +70,8 @@ func PutNextCollection(tx *Tx, due time.Time) error {
 }
 
 // CollectContents marks the contents that no row of the view references, and deletes those that have been marked for
-// longer than age. Its memory and its commits are of limited size, and it pauses while other commits arrive. After an
-// error, the next call continues.
+// longer than age. It uses bounded memory and small commits, and pauses while other commits arrive. After an error, the
+// next call picks up the remaining work.
 func CollectContents(ctx context.Context, u Updater, v *View, age time.Duration) (Collected, error) {
 	return collectContents(ctx, u, v, age, sweepContents)
 }
@@ -111,24 +112,26 @@ type collection struct {
 
 	mark, unmark []string
 	remove       []garbage
-	rows         int // that the deletion of remove writes
+	rows         int // number of rows that deleting remove will write
 }
 
 // garbage is stored content or an incomplete upload that nothing references.
 type garbage struct {
 	key    string
-	nonce  string // of a content
+	nonce  string // identifies the upload; set only for complete content
 	chunks []string
 }
 
 // isContent reports whether key names complete content, as opposed to the chunks of an upload.
 func isContent(key string) bool { return !strings.Contains(key, "/") }
 
-// collectHeads processes the contents that the sweep s covers, after s has found their references. It marks
-// unreferenced contents, or deletes them if their mark is old enough, and then removes the marks that no longer apply.
-// Changes are queued in c and committed whenever a commit is full, so the caller must flush the remainder.
+// collectHeads garbage-collects the contents (stored file data) that the sweep s covers, after s has found their
+// references. Each content has one head row and some chunk rows. collectHeads marks unreferenced contents, or deletes
+// them if their mark is old enough, and then removes the marks that no longer apply. Changes are queued in c and
+// committed whenever a commit is full, so the caller must flush the remainder.
 func (c *collection) collectHeads(ctx context.Context, s *sweep) error {
 	err := c.scan.eachHead(ctx, func(key string, head contentHead) error {
+		// A sweep covers only as many contents as fit in memory. The others are left to another sweep.
 		if referenced, covered := s.referenced(key, head); referenced || !covered {
 			return nil
 		}
@@ -195,12 +198,13 @@ func (c *collection) head(key string) (head contentHead, exists bool, err error)
 	return head, true, err
 }
 
-// collectUploads marks the chunks of abandoned uploads as garbage, or deletes them if their mark is old enough. A
-// chunk's key has the form "content/nonce/number", so the chunks of one upload are adjacent in the scan. They are in
-// use if the content's head row has the same nonce.
+// collectUploads marks the chunks of abandoned uploads of file data as garbage, or deletes them if their mark is old
+// enough. A chunk's key has the form "content/nonce/number", so the chunks of one upload are adjacent in the scan. They
+// are in use if the content's head row has the same nonce.
 func (c *collection) collectUploads(ctx context.Context) error {
+	// g collects the chunks of one upload. finishUpload queues them unless they are in use.
 	var g garbage
-	end := func() error {
+	finishUpload := func() error {
 		content, nonce, _ := strings.Cut(g.key, "/")
 		if head, _, err := c.head(content); err != nil || len(g.chunks) == 0 || head.nonce == nonce {
 			return err
@@ -211,7 +215,7 @@ func (c *collection) collectUploads(ctx context.Context) error {
 
 	err := c.scan.rows(ctx, tableChunks+sep, func(rec *record) error {
 		if upload := rec.key[:max(strings.LastIndexByte(rec.key, '/'), 0)]; upload != g.key {
-			if err := end(); err != nil {
+			if err := finishUpload(); err != nil {
 				return err
 			}
 
@@ -225,7 +229,7 @@ func (c *collection) collectUploads(ctx context.Context) error {
 		return err
 	}
 
-	return end()
+	return finishUpload()
 }
 
 // add marks garbage, or deletes it if its mark is old enough.
@@ -248,12 +252,14 @@ func (c *collection) add(ctx context.Context, g garbage) error {
 	return nil
 }
 
-// flush commits the queued changes and empties the queues. Marks and deletions go into separate commits, because the
-// size limit of each kind assumes that it has a commit to itself.
+// flush commits the garbage collector's queued changes and empties the queues. Unreferenced file data is first marked,
+// and deleted by a later collection. Marks and deletions go into separate commits, because the size limit of each kind
+// assumes that it has a commit to itself.
 func (c *collection) flush(ctx context.Context) error {
 	if len(c.mark)+len(c.unmark) > 0 {
 		err := c.u.Update(ctx, func(tx *Tx) error {
 			for _, key := range c.unmark {
+				// keepContent deletes the mark.
 				keepContent(tx, key)
 			}
 

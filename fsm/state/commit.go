@@ -43,7 +43,7 @@ type Write struct {
 	Key    string
 	Delete bool
 	Create bool     // the row does not exist yet
-	Ranges []string // of the new row
+	Ranges []string // the ranges that the new row is in
 	Value  []byte
 }
 
@@ -52,7 +52,7 @@ type Commit struct {
 	ID      ID
 	Base    uint64 // raft index of the view that the transaction read
 	Epoch   uint64 // epoch of that view; the commit is refused in any other
-	Term    uint64 // for duties of the leader: refused once a later term is open; otherwise 0
+	Term    uint64 // if not 0, the commit is refused once a later Raft term is open
 	Schema  uint32
 	Actor   string // who made the change, for events
 	Reads   []Read
@@ -61,7 +61,8 @@ type Commit struct {
 	Appends []LogAppend
 }
 
-// WriteEvent asks for an event about a write. It holds what the write itself does not say.
+// WriteEvent makes the state machine emit an event about a write. It holds the fields of the event that cannot be
+// derived from the write.
 type WriteEvent struct {
 	Write  int    // index in the commit's Writes; ascending
 	Org    string // the organization's id, or ""

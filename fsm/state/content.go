@@ -37,7 +37,7 @@ type contentHead struct {
 	chunks uint64
 	nonce  string // part of the chunks' keys, as two nodes may upload the same content at once and compress it differently
 	digest string
-	list   uint64 // 1: the content names others by their digests, which are kept as long as it is
+	list   uint64 // 1 if the content holds digests of other contents, which it keeps alive
 }
 
 func (h contentHead) encode() []byte {
@@ -122,8 +122,10 @@ func PutList(tx *Tx, domain string, content []byte) (digest string, err error) {
 	return putContent(tx, domain, content, 1)
 }
 
-// putContent implements PutContent and PutList; list is 1 for PutList and 0 otherwise. New content is compressed and
-// written. Existing content is only protected from garbage collection, which collect.go describes.
+// putContent stores content (the bytes of a file) for a domain, which is the organization whose key encrypts it, and
+// returns its digest. It implements PutContent and PutList; list is 1 for PutList, whose content references other
+// contents, and 0 otherwise. New content is compressed and written. Existing content is only protected from garbage
+// collection, which collect.go describes.
 func putContent(tx *Tx, domain string, content []byte, list uint64) (digest string, err error) {
 	digest = Digest(content)
 	key, err := tx.newContentKey(domain, digest)
@@ -135,6 +137,8 @@ func putContent(tx *Tx, domain string, content []byte, list uint64) (digest stri
 	// by the garbage collector instead, so the lookups below can be untracked.
 	tx.row(tableCollected, lastCollection)
 	if rec := tx.peek(tableContents, key); rec != nil {
+		// The garbage collector has marked this content for deletion, so remove the mark. Listing the content in tx.contents
+		// lets that happen in a separate commit if this one becomes too large.
 		if tx.peek(tableUnreferenced, key) != nil {
 			tx.contents = append(tx.contents, newContent{domain: domain, key: key, head: contentHead{digest: digest}})
 			keepContent(tx, key)
@@ -158,7 +162,8 @@ func putContent(tx *Tx, domain string, content []byte, list uint64) (digest stri
 	return digest, putPacked(tx, c)
 }
 
-// markAsList makes an existing content a list. Somebody may have uploaded the same bytes as a file before.
+// markAsList flags existing content as a list of digests. That is needed because somebody may have uploaded the same
+// bytes as a file before.
 func markAsList(tx *Tx, domain string, rec *record) error {
 	head, err := headOf(tx, rec)
 	if err != nil || head.list != 0 {
@@ -261,9 +266,9 @@ type Updater interface {
 }
 
 // StageContent uploads up to MaxContent bytes in several commits, before any row references them, and returns their
-// digest. The content becomes visible all at once. A row must reference it within the age that is passed to
-// CollectContents, or it is deleted again. Existing content is not uploaded a second time, and new content is refused
-// while a disk is nearly full.
+// digest. domain is the organization whose key encrypts them. The content becomes visible all at once. A row must
+// reference it within the age that is passed to CollectContents, or it is deleted again. Existing content is not
+// uploaded a second time, and new content is refused while a disk is nearly full.
 func StageContent(ctx context.Context, u Updater, domain string, content []byte) (digest string, err error) {
 	digest = Digest(content)
 	var packed []byte
@@ -276,6 +281,7 @@ func StageContent(ctx context.Context, u Updater, domain string, content []byte)
 
 		stored = tx.exists(tableContents, key)
 		if stored {
+			// Remove the garbage collector's mark, if there is one.
 			keepContent(tx, key)
 			return nil
 		}
@@ -294,13 +300,14 @@ func StageContent(ctx context.Context, u Updater, domain string, content []byte)
 	return digest, upload(ctx, u, newContent{domain, key, newHead(content, digest), packed})
 }
 
-// upload stores content that is too large for one commit. It commits each chunk separately and the head row last.
-// Readers find content through its head, so they never see a partial upload, and the garbage collector deletes the
-// chunks of an upload that never completes.
+// upload stores content (the bytes of a file) that is too large for one commit. It commits each chunk separately and
+// the head row last. Readers find content through its head, so they never see a partial upload, and the garbage
+// collector deletes the chunks of an upload that never completes.
 func upload(ctx context.Context, u Updater, c newContent) error {
 	head := c.head
 
-	// The chunks' keys are derived from the domain's keys, so those must be committed first.
+	// The chunks' keys are derived from the encryption keys of the domain (the organization), so those must be committed
+	// first.
 	err := u.Update(ctx, func(tx *Tx) (err error) {
 		c.key, err = tx.newContentKey(c.domain, head.digest)
 		return err
@@ -323,8 +330,9 @@ func upload(ctx context.Context, u Updater, c newContent) error {
 			return nil
 		}
 
+		// The garbage collector may have marked the chunks as an abandoned upload. Remove that mark.
 		keepContent(tx, c.key+"/"+head.nonce)
-		for n := range head.chunks { // the collection may have deleted chunks of a slow upload
+		for n := range head.chunks { // the garbage collector may have deleted chunks of a slow upload
 			if !tx.exists(tableChunks, head.chunkKey(c.key, n)) {
 				return model.Errorf(model.Conflict,
 					"the upload took too long, and parts of it were deleted: send the content again")
@@ -364,18 +372,18 @@ func Content(r Reader, domain, digest string) ([]byte, bool) {
 // HasContent reports whether the domain stores content with the given digest.
 func HasContent(r Reader, domain, digest string) bool { return findContent(r, domain, digest) != nil }
 
-// DecodedContent returns the domain's content with the given digest, decoded from JSON. The result is cached for as
-// long as any caller holds the pointer, and is shared between callers, so it must not be modified. The error wraps
-// ErrDecode if the content is missing or is not valid JSON for T.
+// DecodedContent returns the stored content with the given digest, decoded from JSON. domain is the organization that
+// owns it. The result is cached for as long as any caller holds the pointer, and is shared between callers, so it must
+// not be modified. The error wraps ErrDecode if the content is missing or is not valid JSON for T.
 func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	rec := findContent(r, domain, digest)
 	if rec == nil {
 		return nil, fmt.Errorf("%w: the content is missing", ErrDecode)
 	}
 
-	all := r.store().decoded
+	cache := r.store().decoded
 	key := decodedKey[T](rec.key)
-	if ref, ok := all.Load(key); ok {
+	if ref, ok := cache.Load(key); ok {
 		if t := ref.(weak.Pointer[T]).Value(); t != nil {
 			return t, nil
 		}
@@ -392,8 +400,10 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	}
 
 	ref := weak.Make(t) // weak, so that the memory does not grow with the number of contents
-	all.Store(key, ref)
-	runtime.AddCleanup(t, func(ref weak.Pointer[T]) { all.CompareAndDelete(key, ref) }, ref)
+	cache.Store(key, ref)
+
+	// Remove the entry once t is collected, unless a newer one has replaced it.
+	runtime.AddCleanup(t, func(ref weak.Pointer[T]) { cache.CompareAndDelete(key, ref) }, ref)
 	return t, nil
 }
 
@@ -513,7 +523,7 @@ func unpack(s *Store, packed []byte, size uint64) ([]byte, error) {
 // putRaw puts a row whose value is not JSON.
 func putRaw(tx *Tx, table, key string, value []byte) error { return putFor(tx, "", table, key, value) }
 
-// putFor is putRaw for a row that is encrypted with the key of a domain, or "" for none.
+// putFor is like putRaw, but encrypts the row with the key of a domain, unless the domain is "".
 func putFor(tx *Tx, domain, table, key string, value []byte) error {
 	if err := tx.put(&record{table: table, key: key, value: value}, "", "", nil); err != nil {
 		return err

@@ -74,7 +74,7 @@ func (ds *databases) create(fill func(dir string) error) (*diskView, error) {
 	})
 }
 
-// openCheckpoint opens a checkpoint where it is, for reading.
+// openCheckpoint opens a checkpoint's database in place, read-only.
 func (ds *databases) openCheckpoint(dir string) (*diskView, error) {
 	return ds.add(func() (*database, error) {
 		if ds.engine == nil {
@@ -138,7 +138,7 @@ type database struct {
 	db Database     // nil after close
 
 	snapshotsMu sync.Mutex
-	snapshots   map[uint64]DatabaseSnapshot // of the views, by their number
+	snapshots   map[uint64]DatabaseSnapshot // each view's snapshot, by view number
 	views       uint64
 }
 

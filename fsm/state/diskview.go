@@ -52,10 +52,10 @@ func (v *diskView) row(table, key string) (*record, error) {
 	var rec *record
 	err := v.read(func() (err error) {
 		diskKey := treeKey([]byte{diskRow}, table, key)
-		if failed := v.snapshot.Get(diskKey, func(value []byte) {
+		if getErr := v.snapshot.Get(diskKey, func(value []byte) {
 			rec, err = decodeDiskRow(diskKey[1:], value)
-		}); failed != nil {
-			return failed
+		}); getErr != nil {
+			return getErr
 		}
 
 		return err
@@ -92,7 +92,7 @@ type entry[T comparable] struct {
 	value T
 }
 
-// Limits of a page of a cursor. The first is small, as many readers want only a few keys.
+// Page sizes for a cursor. The first page is small, because many readers want only a few keys.
 const (
 	firstPage = 32
 	maxPage   = 1024
@@ -105,7 +105,7 @@ type cursor[T comparable] struct {
 	lower, upper []byte    // the keys on disk that have not been read
 	decode       func(key, value []byte) (T, error)
 	page         []entry[T]
-	size         int // of the next page
+	size         int // number of entries in the next page
 }
 
 // newCursor returns a cursor for the keys of a tree that begin with prefix. v may be nil.
@@ -134,8 +134,10 @@ func (c *cursor[T]) fill() error {
 	size := 0
 	more := false
 	err := v.read(func() (err error) {
-		failed := v.snapshot.Scan(c.lower, c.upper, func(key, value []byte) bool {
+		scanErr := v.snapshot.Scan(c.lower, c.upper, func(key, value []byte) bool {
 			last = bytes.Clone(key)
+
+			// The first byte of a database key only says whether the entry is a row or a range member.
 			e := entry[T]{key: last[1:]}
 			e.value, err = c.decode(e.key, value)
 			c.page = append(c.page, e)
@@ -144,8 +146,8 @@ func (c *cursor[T]) fill() error {
 			return err == nil && !more
 		})
 
-		if failed != nil {
-			return failed
+		if scanErr != nil {
+			return scanErr
 		}
 
 		return err
@@ -165,9 +167,9 @@ func (c *cursor[T]) fill() error {
 }
 
 // merge is one step of merging the sorted entries in memory with the sorted entries on disk. It calls f with the disk
-// entries that sort before the memory entry e, and then with e itself unless e is a tombstone. A disk entry with the
-// same key as e is outdated and is skipped. If e.key is nil, merge passes all remaining disk entries to f. It returns
-// false as soon as f does.
+// entries that sort before the memory entry e, and then with e itself unless e is a tombstone (the marker of a
+// deletion, which has the zero value). A disk entry with the same key as e is outdated and is skipped. If e.key is nil,
+// merge passes all remaining disk entries to f. It returns false as soon as f does.
 func (c *cursor[T]) merge(e entry[T], f func(T) bool) (bool, error) {
 	for {
 		if err := c.fill(); err != nil {
@@ -202,7 +204,7 @@ func (c *cursor[T]) merge(e entry[T], f func(T) bool) (bool, error) {
 	return e.value == tombstone || f(e.value), nil
 }
 
-// rowCacheBytes is the approximate memory of a rowCache.
+// rowCacheBytes is the approximate amount of memory that a rowCache may use.
 const rowCacheBytes = 24 << 20
 
 // rowCache holds the rows that were last read from disk, with their decoded objects.

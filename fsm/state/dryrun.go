@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// DryRun starts a transaction on a view that cannot be committed.
+// DryRun starts a transaction that reads the view v and can never be committed.
 func DryRun(v *View, actor string) *Tx {
 	tx := newTx(v, TxOptions{Actor: actor})
 	tx.dryRun = true
@@ -45,7 +45,7 @@ func (tx *Tx) Before() *View { return tx.base }
 
 // KindCount is the number of events of one kind.
 type KindCount struct {
-	Kind  string // as of an event: "host.created", "setting.updated"
+	Kind  string // kind of event, such as "host.created" or "setting.updated"
 	Count int
 }
 

@@ -112,7 +112,7 @@ func clusterKeys(rec *record) ClusterKeys {
 	return *sharedPlain[ClusterKeys](rec)
 }
 
-// sharedPlain is shared for rows that are never sealed.
+// sharedPlain is like the function shared, for rows that are never encrypted.
 func sharedPlain[T any](rec *record) *T { return shared[T](nil, rec) }
 
 // PutClusterKeys stores which cluster keys are in use.
@@ -198,7 +198,7 @@ func openValue(r Reader, rec *record) ([]byte, error) {
 	return value, nil
 }
 
-// mustOpenValue is openValue for readers, which panic if a row cannot be read.
+// mustOpenValue is like openValue, but panics if the row cannot be read, as all readers do.
 func mustOpenValue(r Reader, rec *record) []byte {
 	value, err := openValue(r, rec)
 	if err != nil {
@@ -218,12 +218,12 @@ var (
 	}
 )
 
-// unseal decrypts the value of a record. The ciphertext's header names the domain and the data key. If that key is not
-// cached yet, unseal reads it through r and unwraps it with a cluster key. The error wraps errKeyGone if the data key
-// was deleted. The ciphertext is bound to its table and key, so a value that was copied to another row does not
-// decrypt.
+// unseal decrypts the value of a record. The ciphertext's header names the domain (usually an organization) and which
+// of its data keys was used. If that key is not cached yet, unseal reads it through r and unwraps it with a cluster
+// key. The error wraps errKeyGone if the data key was deleted. The ciphertext is bound to its table and key, so a value
+// that was copied to another row does not decrypt.
 func unseal(r Reader, rec *record) ([]byte, error) {
-	h, err := seal.ParseHead(rec.value)
+	head, err := seal.ParseHead(rec.value)
 	if err != nil {
 		return nil, err
 	}
@@ -232,26 +232,26 @@ func unseal(r Reader, rec *record) ([]byte, error) {
 		return nil, errNoKeys
 	}
 
-	v := &r.store().keys
-	k, ok := v.unwrapped.Load(h.KeyID)
+	cache := &r.store().keys
+	dataKey, ok := cache.unwrapped.Load(head.KeyID)
 	if !ok {
-		row := r.peek(tableDataKeys, h.Domain)
+		row := r.peek(tableDataKeys, head.Domain)
 		if row == nil {
-			return nil, fmt.Errorf("%w: %s of %q", errKeyGone, h.KeyID, h.Domain)
+			return nil, fmt.Errorf("%w: %s of %q", errKeyGone, head.KeyID, head.Domain)
 		}
 
 		versions := sharedPlain[DataKeys](row).Versions
-		i := slices.IndexFunc(versions, func(n DataKeyVersion) bool { return n.ID == h.KeyID })
+		i := slices.IndexFunc(versions, func(n DataKeyVersion) bool { return n.ID == head.KeyID })
 		if i < 0 {
-			return nil, fmt.Errorf("%w: %s of %q", errKeyGone, h.KeyID, h.Domain)
+			return nil, fmt.Errorf("%w: %s of %q", errKeyGone, head.KeyID, head.Domain)
 		}
 
-		if k, err = v.dataKey(versions[i], h.Domain); err != nil {
+		if dataKey, err = cache.dataKey(versions[i], head.Domain); err != nil {
 			return nil, err
 		}
 	}
 
-	return k.(*seal.DataKey).Open(rec.value, seal.Place{Table: rec.table, Key: rec.key})
+	return dataKey.(*seal.DataKey).Open(rec.value, seal.Place{Table: rec.table, Key: rec.key})
 }
 
 // unreadable returns the error for a stored row that cannot be read: model.Unavailable while this node lacks a key
@@ -295,8 +295,8 @@ func Unreadable(p any) (error, bool) {
 	return unreadable(bad.err), true
 }
 
-// sealingKeys returns the key of each domain that the transaction writes rows of. It also reads the row of these keys,
-// so the commit conflicts with a rotation of the key.
+// sealingKeys returns the encryption key of each domain in which the transaction writes rows. It also reads the row of
+// these keys, so the commit conflicts with a rotation of the key.
 func (tx *Tx) sealingKeys() (map[string]*seal.DataKey, error) {
 	out := map[string]*seal.DataKey{}
 	for _, p := range tx.sorted(func(p *pending) bool { return p.domain != "" && p.rec != nil }) {
@@ -352,7 +352,7 @@ func (tx *Tx) newDataKey(domain string) (DataKeyVersion, error) {
 	return DataKeyVersion{Wrapped: w, Created: tx.Now()}, nil
 }
 
-// addDataKey adds a version to the key of a domain, which encrypts from now on.
+// addDataKey adds a new version of a domain's key. New writes are encrypted with that version.
 func (tx *Tx) addDataKey(d *DataKeys) (*DataKeys, error) {
 	k, err := tx.newDataKey(d.Domain)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 // ErrStorage is wrapped by errors of this node's disk. Unlike ErrDecode, it says nothing about the input.
 var ErrStorage = errors.New("this node cannot read or write the rows on its disk")
 
-// Engine opens databases of sorted keys. The package disk implements it, so that programs that only plan need not
-// contain one.
+// Engine opens databases of sorted keys. The package disk implements it, so that programs without a store on disk don't
+// have to link a database.
 type Engine interface {
 	// Open opens the database in a directory, which is a checkpoint or empty.
 	Open(dir string, o DatabaseOptions) (Database, error)

@@ -60,21 +60,23 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		next.time = max(pub.time, o.Time.UnixNano())
 	}
 
+	// The snapshot will replace the state of a running cluster, so its index, time and epoch must not fall behind that
+	// cluster's.
 	if o.Current != nil {
-		now := o.Current.pub
-		own := o.IsClusterRow
-		if pub.schema > now.schema {
+		current := o.Current.pub
+		isClusterRow := o.IsClusterRow
+		if pub.schema > current.schema {
 			return nil, model.Errorf(model.Conflict, "the restored state has schema %d, but the cluster has schema %d: "+
 				"update all members, wait until `muster cluster status` shows the new schema, then restore again",
-				pub.schema, now.schema)
+				pub.schema, current.schema)
 		}
 
 		// The schema is never lowered.
-		o.IsClusterRow = func(table, key string) bool { return table == tableSchema || own(table, key) }
-		next.index = max(next.index, now.index)
-		next.time = max(next.time, now.time)
-		next.schema = now.schema
-		epoch = max(epoch, now.epoch)
+		o.IsClusterRow = func(table, key string) bool { return table == tableSchema || isClusterRow(table, key) }
+		next.index = max(next.index, current.index)
+		next.time = max(next.time, current.time)
+		next.schema = current.schema
+		epoch = max(epoch, current.epoch)
 		window = o.Current.st.window()
 	}
 
@@ -83,8 +85,12 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 	}
 
 	next.epoch = max(o.Epoch, epoch+1)
+
+	// Start an empty list of events.
 	next.ring = ring{limit: pub.ring.limit, floor: Version{Index: next.index, Pos: math.MaxUint32}}
 	t := pub.change()
+
+	// Rows that describe the cluster itself come from the running cluster, not from the restored state.
 	if err := t.replaceClusterRows(pub, o); err != nil {
 		return nil, err
 	}
@@ -104,8 +110,9 @@ func (s *Store) window() int {
 	return s.history.window
 }
 
-// replaceClusterRows deletes the rows in pub that describe the cluster itself, and copies the corresponding rows from
-// o.Current if it is set. It also rewraps the remaining data keys with o.Rewrap.
+// replaceClusterRows lets a restore keep the identity of the running cluster. It deletes the rows of the restored state
+// pub that describe the cluster itself, and copies the corresponding rows from o.Current if it is set. If o.Rewrap is
+// set, it also re-encrypts the remaining data keys with it, so that the running cluster can read them.
 func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 	for rec := range pub.memoryTables() {
 		if o.IsClusterRow(rec.table, rec.key) {

@@ -12,7 +12,7 @@ import (
 
 // Event reports that a row was written. It names the object but does not contain it.
 type Event struct {
-	Version Version   // of the write; increases with each event and serves as the cursor
+	Version Version   // version of the write; it increases and serves as the cursor
 	Time    time.Time // the leader's time of the log entry
 	Org     string    // the organization's id, or ""
 	Kind    string    // table and change: "host.created", "host.updated", "host.deleted"
@@ -42,6 +42,8 @@ func (tx *Tx) setEvent(def *TableDef, key string, row any) {
 
 	p := tx.pending(def.name, key)
 	p.event = nil
+
+	// A table with a fixed kind of event reports only puts. A nil p.rec is a deletion.
 	if def.kind != "" && p.rec == nil {
 		return
 	}
@@ -113,8 +115,9 @@ func (v Version) compare(w Version) int {
 }
 
 // Events returns up to max events after a version, oldest first, for which match returns true. A nil match accepts all.
-// Continue after next, which also skips the events that did not match. Events fails with model.Gone if events after the
-// version have been deleted. It cannot detect a version of another epoch; the caller must.
+// To continue, pass the result next as the version, which also skips the events that did not match. Events fails with
+// model.Gone if events after the version have been deleted. It cannot detect a version of another epoch; the caller
+// must.
 func Events(v *View, after Version, max int, match func(*Event) bool) (evs []Event, next Version, err error) {
 	r := &v.pub.ring
 	if after.compare(r.floor) < 0 {
@@ -139,10 +142,10 @@ func Events(v *View, after Version, max int, match func(*Event) bool) (evs []Eve
 	return evs, after, nil
 }
 
-// EventsStart returns the version after which the kept events begin.
+// EventsStart returns the version to pass to Events to get all events that are still stored.
 func EventsStart(v *View) Version { return v.pub.ring.floor }
 
-// EventsEnd returns the version after which events newer than the view begin.
+// EventsEnd returns the version to pass to Events to get only the events that are newer than the view.
 func EventsEnd(v *View) Version { return Version{Index: v.pub.index, Pos: math.MaxUint32} }
 
 // addEvents appends the events of an applied commit to the list of recent events. pos is the position of the commit's
@@ -162,6 +165,7 @@ func (b *Batch) addEvents(c *Commit, pos uint32) {
 			Path:    strings.Clone(n.Path),
 		}
 
+		// The commit omits the object if it is the row's key.
 		if n.Object == "" {
 			e.Object = strings.Clone(w.Key)
 		}
@@ -175,7 +179,7 @@ func (b *Batch) addEvents(c *Commit, pos uint32) {
 	}
 }
 
-// verb returns the last part of the kind of an event about the write.
+// verb returns the suffix of the event kind for this write, such as ".created".
 func (w *Write) verb() string {
 	switch {
 	case w.Create:

@@ -92,9 +92,9 @@ func (s *Store) waitForFlush() {
 	}
 }
 
-// flush moves the write buffer of the state p to disk. It runs in the background while new batches are applied, so
-// afterward it evicts only the entries that have not changed in the meantime. A restore waits for the flush, so the
-// current state always descends from p.
+// flush moves the write buffer of the state p (the rows that belong on disk but are still in memory) to disk. It runs
+// in the background while new batches are applied, so afterward it evicts only the entries that have not changed in the
+// meantime. A restore waits for the flush, so the current state always descends from p.
 //
 // If the write fails, the rows stay in memory and the flush is retried once the buffer has grown further. The node
 // stops if the buffer has reached bufferFail times its limit.
@@ -111,12 +111,14 @@ func (s *Store) flush(p *published) {
 	} else {
 		retryAt = p.buffered + s.flusher.limit/4
 		if p.buffered >= bufferFail*s.flusher.limit {
+			// fail stops the node, so its result is not needed.
 			_ = s.databases.fail(err)
 		} else {
 			s.databases.log.Warn("rows could not be written to disk and stay in memory", "bytes", p.buffered, "error", err)
 		}
 	}
 
+	// Wake everyone who waits for this flush, and allow the next one.
 	s.historyMu.Lock()
 	defer s.historyMu.Unlock()
 
@@ -136,7 +138,8 @@ func (s *Store) amend(change func(next *published)) {
 	s.pub.Store(&next)
 }
 
-// evictStep is the number of entries that are removed from a tree while batches wait: about a millisecond of work.
+// evictStep is the number of entries that evict removes from a tree in one step. Batches have to wait meanwhile, which
+// takes about a millisecond.
 const evictStep = 512
 
 // evict switches the current state to the new disk view, and then removes the flushed entries from the trees. It works
@@ -197,36 +200,36 @@ func (w *writes) sortMembers() {
 	slices.SortFunc(w.members, func(a, b entry[string]) int { return bytes.Compare(a.key, b.key) })
 }
 
-// write stores the entries in the database of the view to, and returns a view that includes them. If to is nil, it
-// creates the database, and deletes it again if the write fails.
-func (w *writes) write(all *databases, to *diskView) (next *diskView, err error) {
-	created := to == nil
+// write stores the entries in the database that the view target belongs to, and returns a view that includes them. If
+// target is nil, it creates the database, and deletes it again if the write fails.
+func (w *writes) write(all *databases, target *diskView) (next *diskView, err error) {
+	created := target == nil
 	if created {
-		if to, err = all.create(nil); err != nil {
+		if target, err = all.create(nil); err != nil {
 			return nil, err
 		}
 	}
 
-	defer runtime.KeepAlive(to) // without a view, the database closes itself
+	defer runtime.KeepAlive(target) // without a view, the database closes itself
 
 	// Each write stores its own sequence number, so that verifyWrites can detect a database that lost a write.
 	entries := func(yield func(key, value []byte) bool) {
-		if yield([]byte{diskMember}, binary.AppendUvarint(nil, to.writes+1)) {
+		if yield([]byte{diskMember}, binary.AppendUvarint(nil, target.writes+1)) {
 			w.onDisk(yield)
 		}
 	}
 
-	err = to.d.use(func() error {
-		if err := to.d.db.Write(entries); err != nil {
+	err = target.d.use(func() error {
+		if err := target.d.db.Write(entries); err != nil {
 			return fmt.Errorf("%w: %w", ErrStorage, err)
 		}
 
-		next = to.d.view()
-		next.writes = to.writes + 1
+		next = target.d.view()
+		next.writes = target.writes + 1
 		return nil
 	})
 	if err != nil && created {
-		err = errors.Join(err, to.d.close())
+		err = errors.Join(err, target.d.close())
 	}
 
 	return next, err
@@ -258,9 +261,11 @@ func (w *writes) reclaim(disk *diskView, buffered int64) error {
 	return disk.d.use(func() error { return disk.d.db.Compact(first, last, reclaimRatio*buffered) })
 }
 
-// onDisk yields the entries as database keys and values, in ascending key order. A nil value deletes its key, so a live
-// range member gets an empty value that is not nil. The slices are reused and are valid only until yield returns.
+// onDisk yields the entries as database keys and values, in ascending key order. A nil value deletes its key, so an
+// entry that says that a row is in a range (a named set of rows) gets an empty value that is not nil. The slices are
+// reused and are valid only until yield returns.
 func (w *writes) onDisk(yield func(key, value []byte) bool) {
+	// The first byte of a key separates range entries from rows. In memory, "" and nil mark deletions.
 	key := []byte{}
 	buf := []byte{}
 	for _, e := range w.members {

@@ -12,7 +12,7 @@ import (
 type SnapshotContents struct {
 	SnapshotInfo
 	Bytes   uint64               // compressed size
-	SHA256  string               // of the whole file, in hex
+	SHA256  string               // checksum of the whole file, in hex
 	Tables  map[string]TableSize // by name
 	Events  int
 	Changes int // changes in the change history
@@ -22,7 +22,7 @@ type SnapshotContents struct {
 // TableSize is the size of one table in a snapshot.
 type TableSize struct {
 	Rows  uint64 `json:"rows"`
-	Bytes uint64 `json:"bytes"` // of the values, before compression
+	Bytes uint64 `json:"bytes"` // size of the values before compression
 }
 
 // RawRow is a row as it is stored.
@@ -33,9 +33,9 @@ type RawRow struct {
 	Value      []byte // JSON, possibly encrypted, except in the store's own tables, whose names begin with an underscore
 }
 
-// Inspect reads and verifies a snapshot. If each is not nil, Inspect calls it with every row and returns its error
-// unchanged. For a damaged snapshot, Inspect describes what precedes the damage, and returns an error that wraps
-// ErrDecode and says where the damage is.
+// Inspect reads and verifies a snapshot, and returns statistics about it. If each is not nil, Inspect calls it with
+// every row and returns its error unchanged. For a damaged snapshot, Inspect describes what precedes the damage, and
+// returns an error that wraps ErrDecode and says where the damage is.
 func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 	c := &SnapshotContents{Tables: map[string]TableSize{}}
 	sum := sha256.New()
@@ -57,11 +57,11 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 	}
 
 	err := l.read(whole, snapMagic, l.record)
-	at := *size
+	bytesRead := *size
 
 	// Read the rest even after damage, so that the size and the checksum describe the whole file.
-	if _, rest := io.Copy(io.Discard, whole); err == nil {
-		err = rest
+	if _, restErr := io.Copy(io.Discard, whole); err == nil {
+		err = restErr
 	}
 
 	c.SnapshotInfo = l.info
@@ -82,7 +82,7 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 	where := "at its beginning"
 	if l.last != nil {
 		where = fmt.Sprintf("after %d whole records (%d rows, the last %s %q), before byte %d of %d",
-			l.records, l.info.Rows, l.last.table, l.last.key, at, c.Bytes)
+			l.records, l.info.Rows, l.last.table, l.last.key, bytesRead, c.Bytes)
 	}
 
 	return c, fmt.Errorf("the snapshot is damaged %s: %w", where, err)

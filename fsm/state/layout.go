@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// layout says which rows go to disk. It has the names of the tables on disk, each with the prefixes of its open ranges:
-// see TableOptions.Open. It belongs to one node and has no effect on what readers see.
+// layout says which rows go to disk. It maps the name of each table on disk to the prefixes of the ranges whose rows
+// stay in memory anyway; see TableOptions.Open. It belongs to one node and has no effect on what readers see.
 type layout map[string][]string
 
 // layout returns the layout of a store with a directory.

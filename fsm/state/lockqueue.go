@@ -68,7 +68,7 @@ func (l *lockQueues) release(key string, q *lockQueue) {
 }
 
 // contended returns a key that the commit touches and for which other transactions queue, or "". It ignores reads of a
-// row's existence: those who queue for the row rarely create or delete it.
+// row's existence: the queued transactions rarely create or delete it.
 func (l *lockQueues) contended(c *Commit) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,9 +10,9 @@ import (
 )
 
 // A log is an append-only list of records under a name, such as the audit log of an organization. The state machine
-// appends the records in the order of the raft log, so writers of one log never conflict. The records are stored in
-// rows of the store's own: one open row that grows, and full chunks. A duty compresses chunks and deletes old ones
-// (LogCompactor).
+// appends the records in the order of the raft log, so writers of one log never conflict. The records are stored in an
+// internal table, in one open row that grows and in full chunks. A background task of the leader compresses chunks and
+// deletes old ones (LogCompactor).
 const (
 	tableLog = "_log"
 	// logChunk is the size of a full chunk. It must never change, because all nodes must cut chunks alike.
@@ -68,8 +68,9 @@ func chunkKey(log string, first uint64) string {
 // openHead is the size of the header of an open row.
 const openHead = 9
 
-// appendLog adds a record to the open row of its log, stamped with the index and time of the current log entry. If the
-// record would make the row exceed logChunk, the existing records first move into a new chunk.
+// appendLog adds a record to an application-level log, such as an audit log. A log consists of full chunks and one open
+// row, which receives the record, stamped with the index and time of the current Raft entry. If the record would make
+// the row exceed logChunk, the existing records first move into a new chunk.
 //
 // The row's value grows in place to avoid copying it for each record. That is safe because older views see the same
 // array only up to their own length, and only the goroutine that applies the log appends to it.
@@ -82,6 +83,7 @@ func (b *Batch) appendLog(n *LogAppend) error {
 		return err
 	}
 
+	// The header of an open row holds the number of its first record, which is 0 in a new log.
 	rec := &record{
 		table:   tableLog,
 		ranges:  []string{openRange},
@@ -106,6 +108,7 @@ func (b *Batch) appendLog(n *LogAppend) error {
 		rec.value = binary.BigEndian.AppendUint64([]byte{logOpen}, next)
 	}
 
+	// At least double the capacity, so that appending takes amortized constant time.
 	if need := binary.MaxVarintLen32 + size; cap(rec.value)-len(rec.value) < need {
 		rec.value = slices.Grow(rec.value, max(need, len(rec.value)))
 	}

@@ -20,7 +20,7 @@ type LogRetention struct {
 // CompactedLogs is the result of LogCompactor.Compact.
 type CompactedLogs struct {
 	CompressedChunks int
-	DeletedChunks    int // or rewritten with fewer records
+	DeletedChunks    int // includes chunks that were rewritten with fewer records
 	DeletedLogs      int
 }
 
@@ -51,7 +51,8 @@ func CompressLogs(ctx context.Context, u Updater, v *View) (compressed int, err 
 }
 
 // LogCompactor compresses logs and applies their retention. It reads the chunks of a log again only when the log may
-// have reached a limit. The zero value is ready. It is for one term of leadership, and not safe for concurrent use.
+// have reached a limit. The zero value is ready to use. Use a new one for each term of leadership. It is not safe for
+// concurrent use.
 type LogCompactor struct {
 	at    Position
 	sizes map[string]logSize
@@ -68,9 +69,9 @@ func (s logSize) isWithin(k LogRetention, now time.Time) bool {
 	return !k.Delete && (k.Bytes == 0 || s.bytes <= k.Bytes) && (k.Age == 0 || s.chunks == 0 || now.Sub(s.oldest) <= k.Age)
 }
 
-// Compact compresses the uncompressed chunks of all logs, and deletes the records that exceed the retention that keep
-// returns for each log. It works in commits of limited size, and after an error the next call continues where this one
-// stopped.
+// Compact compresses the uncompressed chunks of all stored logs, such as audit logs, and deletes the records that
+// exceed the retention that keep returns for each log. It works in commits of limited size, and after an error the next
+// call continues where this one stopped.
 //
 // Measuring a log reads all its chunks, possibly from disk. Compact therefore remembers an upper bound for the size of
 // each log, and measures the log again only when that bound is unknown or exceeds the retention.
@@ -88,24 +89,26 @@ func (c *LogCompactor) Compact(
 	known := c.sizes
 	c.at = v.Position()
 	c.sizes = map[string]logSize{}
+
+	// Every log has exactly one open row, whose key is the log's name.
 	for _, log := range v.keys(tableLog, openRange) {
-		k := keep(log)
-		size, ok := known[log]
-		if ok && changed.Affects(Dependencies{changeKeyOf(changeMembers, tableLog, chunkRange+log)}) {
+		retention := keep(log)
+		size, hasBound := known[log]
+		if hasBound && changed.Affects(Dependencies{changeKeyOf(changeMembers, tableLog, chunkRange+log)}) {
 			// Count each new chunk with the largest possible size instead of reading it.
 			added := len(v.keys(tableLog, chunkRange+log)) - size.chunks
-			ok = size.chunks > 0 && added >= 0
+			hasBound = size.chunks > 0 && added >= 0
 			size.chunks += added
 			size.bytes += added * 2 * logChunk
 		}
 
-		if !k.Delete && (!ok || !size.isWithin(k, v.Now())) {
+		if !retention.Delete && (!hasBound || !size.isWithin(retention, v.Now())) {
 			size = measureLog(v, log)
 		}
 
-		if size.isWithin(k, v.Now()) {
+		if size.isWithin(retention, v.Now()) {
 			c.sizes[log] = size
-		} else if err := applyRetention(ctx, u, v, log, k, &out); err != nil {
+		} else if err := applyRetention(ctx, u, v, log, retention, &out); err != nil {
 			return out, err
 		}
 	}
@@ -136,9 +139,10 @@ func mustChunkHead(rec *record) *chunk {
 	return c
 }
 
-// applyRetention deletes the parts of a log that exceed the retention k, and adds the counts to out. It first deletes
-// whole expired chunks. If k divides the size limit between authors, it then trims individual records. If k.Delete is
-// set, it finally deletes the open row, which removes the log.
+// applyRetention deletes the parts of a stored log, such as an audit log, that exceed the retention k, and adds the
+// counts to out. It first deletes whole expired chunks. If k divides the size limit between authors, it then trims
+// individual records. If k.Delete is set, it finally deletes the open row (the one that receives new records), which
+// removes the log.
 func applyRetention(ctx context.Context, u Updater, v *View, log string, k LogRetention, out *CompactedLogs) error {
 	drop := expiredChunks(v, log, k)
 	for keys := range slices.Chunk(drop, 4*maxChunks) {
@@ -171,11 +175,11 @@ func applyRetention(ctx context.Context, u Updater, v *View, log string, k LogRe
 // compressChunks compresses the log chunks with the given keys, in order, until the commit is full. It always handles
 // at least one key. It returns how many keys it has handled and how many chunks it compressed. The numbers differ if a
 // chunk was deleted in the meantime.
-func compressChunks(tx *Tx, keys []string) (done, n int, err error) {
+func compressChunks(tx *Tx, keys []string) (handled, compressed int, err error) {
 	size := 0
 	for i, key := range keys {
 		if i == maxChunks || size > MaxCommit/2 {
-			return i, n, nil
+			return i, compressed, nil
 		}
 
 		rec := tx.row(tableLog, key)
@@ -192,11 +196,11 @@ func compressChunks(tx *Tx, keys []string) (done, n int, err error) {
 			return 0, 0, err
 		}
 
-		n++
+		compressed++
 		size += len(tx.row(tableLog, key).value)
 	}
 
-	return len(keys), n, nil
+	return len(keys), compressed, nil
 }
 
 // putCompressed replaces the row of a chunk.

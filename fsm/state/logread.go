@@ -13,7 +13,7 @@ import (
 // LogRecord is one record of a log.
 type LogRecord struct {
 	Seq   uint64    // number of the record in the log, from 0; it never changes
-	Index uint64    // of the log entry that appended it
+	Index uint64    // index of the Raft entry that appended it
 	Time  time.Time // the leader's time of that entry; decreases only where the cluster's time was reset
 	Data  []byte    // shared: do not change it
 }
@@ -63,7 +63,7 @@ func ReadLog(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 	}
 }
 
-// ReadLogBack is ReadLog with the newest record first.
+// ReadLogBack is like ReadLog, but starts with the newest record.
 func ReadLogBack(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 	keys := append(chunksIn(r, log, g), log)
 	for _, key := range slices.Backward(keys) {
@@ -86,7 +86,7 @@ func ReadLogBack(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 	}
 }
 
-// chunksIn returns the keys of the chunks that may have records with the numbers of a range.
+// chunksIn returns the keys of the chunks that may contain records whose numbers a LogRange selects.
 func chunksIn(r Reader, log string, g LogRange) []string {
 	keys := r.keys(tableLog, chunkRange+log)
 	end, _ := slices.BinarySearch(keys, chunkKey(log, g.before()))
@@ -98,7 +98,7 @@ func chunksIn(r Reader, log string, g LogRange) []string {
 	return keys[first:end]
 }
 
-// readChunk calls each with the selected records of one row. It returns false if each did.
+// readChunk calls each with the selected records of one row. It returns false if each returned false.
 func readChunk(r Reader, rec *record, g LogRange, each func(LogRecord) bool) bool {
 	head, err := decodeChunkHead(rec.value)
 	if err == nil && !head.open && !g.overlaps(head.first, head.first+head.n, head.from, head.to) {
@@ -137,13 +137,15 @@ type chunk struct {
 	body     []byte    // records: length, index, time, data
 	open     bool
 	packed   bool   // the body is a zstd frame
-	size     uint64 // of the uncompressed body
+	size     uint64 // size of the uncompressed body
 }
 
-// decodeChunkHead decodes the header of a log's row, and leaves the records undecoded in the chunk's body. The header
-// of an open row contains only the number of the first record. The header of a full chunk also has the record count and
-// the time span, which lets readers skip the chunk without decompressing it. Errors wrap ErrDecode.
+// decodeChunkHead decodes the header of a row of a stored log, such as an audit log, and leaves the records undecoded
+// in the chunk's body. The header of an open row (the one that receives new records) contains only the number of the
+// first record. The header of a full chunk also has the record count and the time span, which lets readers skip the
+// chunk without decompressing it. Errors wrap ErrDecode.
 func decodeChunkHead(value []byte) (*chunk, error) {
+	// Convert only the start of the value, which is enough for any header, to avoid copying the body.
 	d := decoder{s: string(value[:min(len(value), 64)])}
 	c := &chunk{}
 	switch d.byte() {
@@ -181,9 +183,9 @@ func decodeChunkHead(value []byte) (*chunk, error) {
 	return c, nil
 }
 
-// decodeChunk decodes a log's row, decompresses it if necessary, and checks that all its records are intact. For an
-// open row, whose header has no record count or time span, it computes them from the records. dec may be nil if the row
-// is not compressed. Errors wrap ErrDecode.
+// decodeChunk decodes a row of a stored log, such as an audit log, decompresses it if necessary, and checks that all
+// its records are intact. For an open row (the one that receives new records), whose header has no record count or time
+// span, it computes them from the records. dec may be nil if the row is not compressed. Errors wrap ErrDecode.
 func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 	c, err := decodeChunkHead(value)
 	if err != nil {

@@ -8,13 +8,14 @@ import (
 	"slices"
 )
 
-// Author is who caused a record of a log.
+// Author identifies who caused a log record.
 type Author struct {
 	Kind string // authors of one kind share a part of the log, however many they are
 	Name string
 }
 
-// trimmedPercent is how full a log is after it was trimmed. Trimming reads all of it, so it leaves room.
+// trimmedPercent is the size of a log after trimming, in percent of its limit. Trimming reads the whole log, so it
+// leaves room to grow before the next time.
 const trimmedPercent = 90
 
 // deletedRecord takes the place of a record within a chunk, so that the others keep their numbers. Its index and time
@@ -42,10 +43,13 @@ func trimLog(ctx context.Context, u Updater, v *View, keys []string, k LogRetent
 		eachStored(v, key, func(l LogRecord, bytes float64) { used[k.Author(l.Data)] += bytes })
 	}
 
+	// Trim to somewhat below the limit, so that the next records don't cause another trim.
 	excess := excessOf(used, float64(k.Bytes)*trimmedPercent/100)
-	for some := range slices.Chunk(keys, MaxCommit/2/logChunk) {
+
+	// Rewrite only as many chunks at a time as fit into a commit.
+	for batch := range slices.Chunk(keys, MaxCommit/2/logChunk) {
 		drop := map[string][]uint64{} // numbers of records, by chunk
-		for _, key := range some {
+		for _, key := range batch {
 			eachStored(v, key, func(l LogRecord, bytes float64) {
 				if author := k.Author(l.Data); excess[author] > 0 {
 					excess[author] -= bytes
@@ -68,7 +72,7 @@ func trimLog(ctx context.Context, u Updater, v *View, keys []string, k LogRetent
 	return trimmed, nil
 }
 
-// eachStored calls f with each record of a chunk, and its part of the chunk's stored size.
+// eachStored calls f with each record of a chunk, and the record's share of the chunk's stored size.
 func eachStored(v *View, key string, f func(l LogRecord, bytes float64)) {
 	rec := v.row(tableLog, key)
 	size := 0

@@ -26,6 +26,7 @@ func (s *Store) Restore(r io.Reader) error {
 				b.stored[org] += rec.size()
 			}
 
+			// This row belongs in memory.
 			if !b.next.layout.hasRow(rec) {
 				b.insert(rec)
 				return nil
@@ -104,6 +105,7 @@ func (b *builder) end(l *loader, err error) error {
 		return err
 	}
 
+	// These tombstones hide entries on disk for rows that have left a range.
 	for _, key := range b.left {
 		members.Insert(key, "")
 	}

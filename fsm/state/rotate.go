@@ -11,8 +11,8 @@ import (
 )
 
 // RotateDataKey gives a domain a new key. New writes are encrypted with it, and a duty encrypts the existing rows
-// again. Errors: model.NotFound (the domain has no key), model.Conflict (a rotation is in progress), model.Unavailable
-// (no cluster key).
+// again. It returns a NotFound error if the domain has no key, a Conflict error if a rotation is in progress, and an
+// Unavailable error if there is no cluster key.
 func RotateDataKey(tx *Tx, domain string) error {
 	d, ok := DataKeysOf(tx, domain)
 	switch {
@@ -33,8 +33,9 @@ type RowName struct{ Table, Key string }
 const resealBatch = 1024
 
 // FindRowsToReseal finds the rows that must be re-encrypted after a key rotation, because they are encrypted with an
-// old key of their domain. It calls f with batches of their names, and stops if f returns an error. It scans all rows
-// of the view, except the contents of domains that have only one key, and pauses while other commits arrive.
+// old key of their domain (usually an organization). It calls f with batches of their names, and stops if f returns an
+// error. It scans all rows of the view, except the file contents of domains that have only one key, and pauses while
+// other commits arrive.
 func FindRowsToReseal(ctx context.Context, v *View, f func([]RowName) error) error {
 	s := newScan(v)
 	finder := &resealFinder{newestKey: map[string]string{}, report: f}
@@ -53,10 +54,12 @@ func FindRowsToReseal(ctx context.Context, v *View, f func([]RowName) error) err
 		}
 	}
 
+	// This scans the encrypted rows of all other tables.
 	if err := s.eachSealed(ctx, finder.check); err != nil {
 		return err
 	}
 
+	// Report the last, incomplete batch.
 	if len(finder.found) == 0 {
 		return nil
 	}
@@ -94,9 +97,9 @@ func (f *resealFinder) check(rec *record) error {
 // maxReseal is the maximum size of the values in one commit of Reseal, in bytes.
 const maxReseal = 64 << 10
 
-// Reseal re-encrypts rows with the newest keys of their domains, as part of a key rotation. It handles as many of the
-// rows as fit into a small commit, but at least one, and returns how many it has handled. Rows that were deleted or are
-// not encrypted are skipped. Reseal causes no events.
+// Reseal re-encrypts rows with the newest keys of their domains (usually organizations), as part of a key rotation. It
+// handles as many of the rows as fit into a small commit, but at least one, and returns how many it has handled. Rows
+// that were deleted or are not encrypted are skipped. Reseal causes no events.
 func Reseal(tx *Tx, rows []RowName) (int, error) {
 	size := 0
 	for i, name := range rows {
@@ -150,9 +153,9 @@ func DeleteOldDataKeys(tx *Tx, v *View, domain string) error {
 		&DataKeys{Domain: domain, Versions: d.Versions[len(d.Versions)-1:], Names: d.Names}, []string{allDataKeys})
 }
 
-// RewrapDataKeys re-encrypts a domain's data keys with the active cluster key, as part of rotating the cluster key. The
-// data keys themselves stay the same, so the domain's rows are unaffected. It reports whether any key was still wrapped
-// with another cluster key.
+// RewrapDataKeys re-encrypts the data keys of a domain (usually an organization) with the active cluster key, as part
+// of rotating the cluster key. The data keys themselves stay the same, so the domain's rows are unaffected. It reports
+// whether any key was still wrapped with another cluster key.
 func RewrapDataKeys(tx *Tx, domain string) (changed bool, err error) {
 	d, ok := DataKeysOf(tx, domain)
 	active := ClusterKeysOf(tx).Active

@@ -73,7 +73,7 @@ func Get[T any, P rowPtr[T]](r Reader, key string) (*T, bool) {
 	return shared[T](r, rec), true
 }
 
-// GetRow is Get for a table that is known only by name.
+// GetRow is like Get, for a table that is known only by name.
 func GetRow(r Reader, table, key string) (Row, bool) {
 	if s, ok := r.(*Static); ok {
 		return s.get(table, key)
@@ -88,10 +88,10 @@ func GetRow(r Reader, table, key string) (Row, bool) {
 	return def.read(r, rec), true
 }
 
-// RowKeys is Keys for a table that is known only by name.
+// RowKeys is like Keys, for a table that is known only by name.
 func RowKeys(r Reader, table, rng string) []string { return r.keys(table, rng) }
 
-// DeleteRow is Delete for a table that is known only by name.
+// DeleteRow is like Delete, for a table that is known only by name.
 func DeleteRow(tx *Tx, table, key string) {
 	rec := tx.row(table, key)
 	def := tx.base.st.tables.defs[table]
@@ -119,8 +119,8 @@ func Edit[T any, P rowPtr[T]](tx *Tx, key string) (*T, bool) {
 	return decode[T](tx, rec, slices.Clone(mustOpenValue(tx, rec))), true
 }
 
-// Find returns the row in a range that has at most one; if there are more, the first by key. Do not change the result.
-// If there is none, the transaction conflicts with one that adds a row to the range.
+// Find returns the row in a range that should have at most one member. If it has more, Find returns the first by key.
+// Do not change the result. If there is none, the transaction conflicts with one that adds a row to the range.
 func Find[T any, P rowPtr[T]](r Reader, rng string) (*T, bool) {
 	rec := r.unique(P(nil).Table(), rng)
 	if rec == nil {
@@ -194,12 +194,13 @@ func Put[T any, P rowPtr[T]](tx *Tx, row *T) error {
 		return fmt.Errorf("write row %s %s as JSON: %w", table, key, err)
 	}
 
-	pt, pk := p.Parent()
+	parentTable, parentKey := p.Parent()
 	rec := &record{table: table, key: key, ranges: cleanRanges(p.Ranges()), value: value}
-	if err := tx.put(rec, pt, pk, def.fields); err != nil {
+	if err := tx.put(rec, parentTable, parentKey, def.fields); err != nil {
 		return err
 	}
 
+	// The domain decides which key encrypts the row when the transaction commits.
 	if def.domain != nil {
 		tx.pending(table, key).domain = def.domain(tx.Untracked(), row)
 	}
@@ -257,7 +258,7 @@ func decode[T any](by Reader, r *record, value []byte) *T {
 	return t
 }
 
-// shared returns the object of a record that all its readers share. The first reader decrypts and decodes it.
+// shared returns a record's decoded object, which all readers share. The first reader decrypts and decodes it.
 func shared[T any](by Reader, r *record) *T {
 	if c := r.cache.Load(); c != nil {
 		if t, ok := (*c).(*T); ok {

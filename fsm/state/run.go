@@ -56,8 +56,8 @@ func Run(ctx context.Context, s *Store, p Proposer, o TxOptions, fn func(*Tx) er
 	return err
 }
 
-// RunIndex is Run, but also returns the raft index at which the transaction was applied, or the index of the view if it
-// wrote nothing.
+// RunIndex is like Run, but also returns the raft index at which the transaction was applied, or the index of the view
+// if it wrote nothing.
 func RunIndex(ctx context.Context, s *Store, p Proposer, o TxOptions, fn func(*Tx) error) (uint64, error) {
 	r := run{s: s, p: p, o: o, fn: fn}
 	r.o.Now = p.Now()
@@ -97,6 +97,7 @@ func (r *run) loop(ctx context.Context) (uint64, error) {
 
 		var tooMany *contentsError
 		switch {
+		// New file contents make the commit too large. Store them separately, and run fn again.
 		case errors.As(err, &tooMany):
 			err = r.storeContents(ctx, tooMany.contents)
 		case errors.Is(err, errNoClusterKey):
@@ -109,6 +110,7 @@ func (r *run) loop(ctx context.Context) (uint64, error) {
 
 			err = r.awaitCurrent(ctx)
 		default:
+			// After a conflict, err is nil and the loop runs fn again on a newer view.
 			var res Result
 			res, err = r.propose(ctx, c)
 			if res.Outcome == Applied {
@@ -160,8 +162,8 @@ func (r *run) propose(ctx context.Context, c *Commit) (Result, error) {
 	}
 }
 
-// maxStored is how often a run may store contents first. They are the same in each attempt unless others write
-// meanwhile.
+// maxStored limits how often a run may store contents in separate commits and try again. Once is normally enough,
+// because each attempt adds the same contents unless concurrent writes change its input.
 const maxStored = 10
 
 // storeContents stores contents that do not fit into one commit with the transaction.
@@ -183,7 +185,7 @@ func (r *run) storeContents(ctx context.Context, contents []newContent) error {
 	return r.catchUp(ctx)
 }
 
-// contentRun makes the commits of contents for a run.
+// contentRun is the Updater through which a run stores contents in separate commits.
 type contentRun run
 
 // Update implements Updater.
@@ -267,5 +269,5 @@ func tooBusy(err error) error {
 	}
 }
 
-// ErrFenced is returned if a duty of the leader proposes a commit after a later term was opened.
+// ErrFenced is returned if a background task of a former leader proposes a commit after a later term was opened.
 var ErrFenced = errors.New("a later term is open: this node no longer leads")

@@ -24,7 +24,7 @@ type SchemaError struct {
 	What      string // "commit 01ab..."
 	Schema    uint32 // the unknown schema
 	MaxSchema uint32 // the latest schema that this node knows
-	Version   string // of Muster that raised it, or "" if unknown
+	Version   string // version of Muster that raised the schema, or "" if unknown
 }
 
 // Error says which version the node needs.
@@ -68,9 +68,9 @@ func schemaRow(r Reader) (schema uint32, version string) {
 	return schema, version
 }
 
-// RaiseSchema raises the cluster's schema within the transaction, unless it is as high already. The caller must have
-// read in the same transaction that every member knows the schema. RaiseSchema fails with model.Invalid if this node
-// does not.
+// RaiseSchema raises the cluster's schema within the transaction, unless it is already that high. The caller must have
+// read in the same transaction that every member knows the schema. RaiseSchema returns an Invalid error if this node
+// does not know it.
 func RaiseSchema(tx *Tx, to uint32) error {
 	st := tx.base.st
 	if to > st.maxSchema {

@@ -33,7 +33,7 @@ const (
 	tagGeneration byte = 4 // of the change history; its changes and commits follow
 	tagChanges    byte = 5
 	tagCommits    byte = 6
-	tagEnd        byte = 255 // those in between occur in checkpoints
+	tagEnd        byte = 255 // the tags that are skipped here occur only in checkpoints
 
 	snapBatch  = 64 << 10 // approximate size of a record of events, changes or commits
 	snapRecord = 8 << 20  // maximum size of a record
@@ -132,9 +132,9 @@ func (sn *Snapshot) writeMeta(out *recordWriter) {
 	out.record(tagMeta, b)
 }
 
-// writeRest writes everything that follows the header records: the events, the rows, the change history and the end
-// record. each supplies the rows, which lets checkpoints write only the rows in memory. While writing rows, it pauses
-// whenever the node is applying log entries.
+// writeRest writes everything that follows the header records of a snapshot: the events, the rows, the change history
+// (from which conflicts are detected) and the end record. The function each supplies the rows, which lets checkpoints
+// write only the rows in memory. While writing rows, it pauses whenever the node is applying log entries.
 func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) error) error {
 	for i := range sn.pub.ring.list {
 		out.append(tagEvents, sn.pub.ring.list[i].encode)
@@ -181,7 +181,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type recordWriter struct {
 	w     io.Writer
 	buf   []byte
-	tag   byte // of batch
+	tag   byte // tag of the record that batch will become
 	batch []byte
 	err   error
 }
@@ -273,7 +273,7 @@ func (l *loader) read(r io.Reader, magic string, record func(tag byte, payload [
 	sum := crc32.New(castagnoli)
 	sumMatches := false
 	_, _ = io.WriteString(sum, magic) // a hash never fails
-	z := s2.NewReader(io.TeeReader(r, sum), s2.ReaderMaxBlockSize(snapBlock),
+	decompressed := s2.NewReader(io.TeeReader(r, sum), s2.ReaderMaxBlockSize(snapBlock),
 		s2.ReaderSkippableCB(sumChunk, func(r io.Reader) error {
 			computed := sum.Sum(nil)
 			stored, err := io.ReadAll(r)
@@ -281,7 +281,7 @@ func (l *loader) read(r io.Reader, magic string, record func(tag byte, payload [
 			return err
 		}))
 
-	in := bufio.NewReaderSize(z, 64<<10)
+	in := bufio.NewReaderSize(decompressed, 64<<10)
 	if err := l.readRecords(in, record); err != nil {
 		return err
 	}
@@ -337,14 +337,14 @@ func (l *loader) readRecords(in *bufio.Reader, record func(tag byte, payload []b
 // readRecord reads one record of a snapshot: a tag byte, a length and the payload. To avoid an allocation for each row,
 // the payload usually points into the reader's buffer, so it is valid only until the next call. Errors wrap ErrDecode.
 func readRecord(in *bufio.Reader) (tag byte, payload []byte, err error) {
-	cut := func(err error) error { return fmt.Errorf("%w a snapshot: cut or damaged: %w", ErrDecode, err) }
+	damaged := func(err error) error { return fmt.Errorf("%w a snapshot: cut or damaged: %w", ErrDecode, err) }
 	if tag, err = in.ReadByte(); err != nil {
-		return 0, nil, cut(err)
+		return 0, nil, damaged(err)
 	}
 
 	n, err := binary.ReadUvarint(in)
 	if err != nil {
-		return 0, nil, cut(err)
+		return 0, nil, damaged(err)
 	}
 
 	if n > snapRecord {
@@ -353,7 +353,7 @@ func readRecord(in *bufio.Reader) (tag byte, payload []byte, err error) {
 
 	if int(n) <= in.Size() {
 		if payload, err = in.Peek(int(n)); err != nil {
-			return 0, nil, cut(err)
+			return 0, nil, damaged(err)
 		}
 
 		_, _ = in.Discard(int(n)) // cannot fail after Peek
@@ -362,7 +362,7 @@ func readRecord(in *bufio.Reader) (tag byte, payload []byte, err error) {
 
 	payload = make([]byte, n)
 	if _, err := io.ReadFull(in, payload); err != nil {
-		return 0, nil, cut(err)
+		return 0, nil, damaged(err)
 	}
 
 	return tag, payload, nil
@@ -385,6 +385,8 @@ func (l *loader) record(tag byte, payload []byte) error {
 		return l.meta(&d)
 	case tagEvents:
 		return l.events(&d)
+	// The change history is divided into generations. The next two kinds of records belong to the generation that began
+	// last.
 	case tagGeneration:
 		l.history.begin(d.uvarint())
 	case tagChanges:
@@ -436,9 +438,10 @@ func (l *loader) rowRecord(payload []byte) error {
 	return l.row(rec)
 }
 
-// meta decodes the first record of a snapshot, which holds the schema, the position in the raft log, and the size
-// limits of the change history and the event list. It returns a *SchemaError if this node does not know the schema. The
-// start of the record must never change, so that an older node can still report which version it needs.
+// meta decodes the first record of a snapshot, which holds the schema (the version of the storage format), the position
+// in the raft log, and the size limits of the change history and the event list. It returns a *SchemaError if this node
+// does not know the schema. The start of the record must never change, so that an older node can still report which
+// version it needs.
 func (l *loader) meta(d *decoder) error {
 	schema, version, err := d.schema()
 	if err != nil {
@@ -458,19 +461,19 @@ func (l *loader) meta(d *decoder) error {
 		SchemaVersion: version,
 	}
 
-	window := d.uvarint()
+	historyWindow := d.uvarint()
 	limit := d.uvarint()
-	if window == 0 || window > 1<<40 || limit == 0 || limit > 1<<40 {
+	if historyWindow == 0 || historyWindow > 1<<40 || limit == 0 || limit > 1<<40 {
 		d.fail("impossible sizes")
 	}
 
-	l.history = &history{window: int(window)}
+	l.history = &history{window: int(historyWindow)}
 	l.ring = ring{limit: int(limit), floor: Version{Index: d.uvarint(), Pos: d.uint32()}}
 	return d.end()
 }
 
-// events decodes a record of events and appends them to l.ring. Their versions must increase strictly, because Events
-// finds its starting point by binary search.
+// events decodes a snapshot's record of events and appends them to l.ring, the list of recent events. Their versions
+// must increase strictly, because Events finds its starting point by binary search.
 func (l *loader) events(d *decoder) error {
 	for last := l.ring.floor; d.left() > 0; {
 		e := Event{

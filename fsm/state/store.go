@@ -60,7 +60,7 @@ type Store struct {
 	onRead   atomic.Pointer[func(table string, n int)]
 	watchers watchers
 	locks    lockQueues
-	enc      *zstd.Encoder // of contents; safe for concurrent EncodeAll
+	enc      *zstd.Encoder // compresses contents; safe for concurrent EncodeAll
 	dec      *zstd.Decoder
 
 	usage      storageUsage

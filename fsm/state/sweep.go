@@ -45,7 +45,7 @@ func newSweep(scan *scan, most int) *sweep {
 // last reports whether no hashes are left for another sweep.
 func (s *sweep) last() bool { return s.to == math.MaxUint64 }
 
-// next makes the sweep cover the hashes after the present ones.
+// next advances the sweep to the following interval of hashes.
 func (s *sweep) next() {
 	s.from = s.to + 1
 	s.to = math.MaxUint64
@@ -63,9 +63,10 @@ func (s *sweep) referenced(key string, head contentHead) (referenced, covered bo
 	return !ok || s.found[i]&isReferenced != 0, s.from <= hash && hash <= s.to
 }
 
-// findReferences determines which of the covered contents are referenced. It collects their hashes, searches all
-// encrypted rows for digests, and then follows references from lists to other contents. It fails if a row cannot be
-// decrypted although its key exists, because content that only this row references would otherwise be deleted.
+// findReferences is the marking phase of garbage collection. It determines which of the stored contents (file data)
+// that this sweep covers are referenced. It collects their hashes, searches all encrypted rows for digests, and then
+// follows references from contents that list other contents. It fails if a row cannot be decrypted although its key
+// exists, because content that only this row references would otherwise be deleted.
 func (s *sweep) findReferences(ctx context.Context) error {
 	err := s.readHeads(ctx)
 	if err != nil || len(s.hashes) == 0 {
@@ -82,6 +83,8 @@ func (s *sweep) findReferences(ctx context.Context) error {
 			return unreadable(err)
 		}
 
+		// A row can only reference content of its own domain (organization). Its header is valid, because it was just
+		// decrypted.
 		domain, _ := seal.DomainOf(rec.value)
 		s.addReferences(value, string(domain))
 		return nil
@@ -93,16 +96,17 @@ func (s *sweep) findReferences(ctx context.Context) error {
 	return s.followLists(ctx)
 }
 
-// readHeads fills s.hashes with the hashes of the contents from s.from upward. Whenever there are more than s.most, it
-// drops the highest quarter and lowers s.to, which leaves those contents to the next sweep. Lists are always included,
-// because a list outside the interval can reference content inside it.
+// readHeads selects the contents (stored file data) that this pass of the garbage collector covers. It fills s.hashes
+// with the hashes of the contents from s.from upward. Whenever there are more than s.maxContents, it drops the highest
+// quarter and lowers s.to, which leaves those contents to the next sweep. Lists (contents that reference other
+// contents) are always included, because a list outside the interval can reference content inside it.
 func (s *sweep) readHeads(ctx context.Context) error {
-	var ofLists []uint64
+	var listHashes []uint64
 	s.hashes = s.hashes[:0]
 	err := s.scan.eachHead(ctx, func(key string, head contentHead) error {
 		switch hash := s.hashOf(key, head); {
 		case head.list != 0:
-			ofLists = append(ofLists, hash)
+			listHashes = append(listHashes, hash)
 		case s.from <= hash && hash <= s.to:
 			s.hashes = append(s.hashes, hash)
 			if len(s.hashes) > s.maxContents {
@@ -115,10 +119,12 @@ func (s *sweep) readHeads(ctx context.Context) error {
 		return nil
 	})
 
-	s.hashes = append(s.hashes, ofLists...)
+	s.hashes = append(s.hashes, listHashes...)
 	slices.Sort(s.hashes)
+
+	// s.found runs parallel to s.hashes. Flag the lists, whose references have yet to be read.
 	s.found = make([]finding, len(s.hashes))
-	for _, hash := range ofLists {
+	for _, hash := range listHashes {
 		at, _ := slices.BinarySearch(s.hashes, hash)
 		s.found[at] = isUnread
 	}

@@ -16,7 +16,7 @@ type published struct {
 	index    uint64
 	term     uint64
 	epoch    uint64
-	time     int64  // the leader's, in Unix nanoseconds
+	time     int64  // the leader's time, in Unix nanoseconds
 	restores uint64 // how often this node has restored a snapshot since it started
 	// schema is the cluster's schema, ring holds the latest events.
 	schema  uint32
@@ -77,7 +77,7 @@ func (p *published) keys(table, rng string, max int) []string {
 	return out
 }
 
-// mergedKeys is keys for a range that may have tombstones and members on disk.
+// mergedKeys is like keys, for a range that may have tombstones and members on disk.
 func (p *published) mergedKeys(table, rng string, max int) (out []string) {
 	prefix := treeKey(nil, table, rng, "")
 	disk := newCursor(p.disk, diskMember, prefix, func(key, _ []byte) (string, error) {
@@ -162,7 +162,7 @@ func without[T comparable](tree *iradix.Tree[T], some []entry[T]) *iradix.Tree[T
 	return txn.CommitOnly()
 }
 
-// trees changes rows, and the ranges that they are in, on a copy of a published state.
+// trees is a mutable copy of a published state's two trees, which hold the rows and the members of each range.
 type trees struct {
 	rows    *iradix.Txn[*record]
 	members *iradix.Txn[string]
@@ -171,17 +171,19 @@ type trees struct {
 
 func (p *published) change() trees { return trees{p.rows.Txn(), p.members.Txn(), p.layout} }
 
-// replace replaces the row old with rec in both trees. A nil old creates the row, and a nil rec deletes it. An entry
-// that may be on disk, or on its way there, is replaced with a tombstone instead of being removed, because the copy on
-// disk would otherwise reappear.
+// replace replaces the row old with rec in both trees: the one of rows, and the one that lists the members of each
+// range (a named set of rows). A nil old creates the row, and a nil rec deletes it. An entry that may be on disk, or on
+// its way there, is replaced with a tombstone instead of being removed, because the copy on disk would otherwise
+// reappear.
 //
-// replace returns the number of bytes by which the write buffer grows. A deletion counts as much as the deleted row, so
-// that deleting large rows soon triggers a flush that frees the disk.
+// replace returns the number of bytes by which the write buffer (what is waiting to be flushed to disk) grows. A
+// deletion counts as much as the deleted row, so that deleting large rows soon triggers a flush that frees the disk.
 func (t trees) replace(old, rec *record) (buffered int64) {
 	if old != nil {
 		for _, rng := range old.ranges {
 			switch {
 			case rec.in(rng):
+			// The range is kept on disk, so leave a tombstone, which is the empty string.
 			case t.layout.hasRange(old.table, rng):
 				t.members.Insert(treeKey(nil, old.table, rng, old.key), "")
 				buffered += entryCost

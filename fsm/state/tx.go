@@ -32,8 +32,8 @@ type Tx struct {
 	cached   map[any]any // results of Cached
 	notes    []any
 	dryRun   bool
-	limit    int          // of the commit in bytes; 0 for MaxCommit
-	contents []newContent // that PutContent added or keeps
+	limit    int          // maximum size of the commit in bytes; 0 means MaxCommit
+	contents []newContent // contents that PutContent added or protects
 }
 
 // pending is a row that the transaction changes.
@@ -42,7 +42,7 @@ type pending struct {
 	old    *record     // before the transaction; nil if absent
 	rec    *record     // after it; nil if deleted
 	event  *WriteEvent // nil for none
-	domain string      // whose key encrypts the row, or ""
+	domain string      // the domain whose key encrypts the row, or ""
 }
 
 // Begin starts a transaction on the current view of the store.
@@ -54,8 +54,8 @@ func newTx(v *View, o TxOptions) *Tx {
 	return tx
 }
 
-// Cached returns make(), which it calls only once for each key in a transaction. The result must depend on the key
-// alone, as it is shared. With readers that belong to no transaction, Cached calls make every time.
+// Cached returns the result of calling make, which it calls only once for each key in a transaction. The result must
+// depend on the key alone, as it is shared. With readers that belong to no transaction, Cached calls make every time.
 func Cached[K comparable, T any](r Reader, key K, make func() T) T {
 	tx, ok := r.(*Tx)
 	if of, derived := r.(*txReader); derived {
@@ -117,6 +117,7 @@ func (tx *Tx) put(rec *record, parentTable, parentKey string, known map[string]b
 			parentTable, parentKey, rec.table, rec.key)
 	}
 
+	// p.old is the stored row. p.rec is its current value in this transaction, which may have written it already.
 	p := tx.pending(rec.table, rec.key)
 	previous := p.rec
 	if previous != nil && known != nil {
@@ -133,6 +134,7 @@ func (tx *Tx) put(rec *record, parentTable, parentKey string, known map[string]b
 		rec.value = value
 	}
 
+	// The row keeps its stored version until the commit is applied.
 	if p.old != nil {
 		rec.version = p.old.version
 	}
@@ -156,7 +158,7 @@ func (tx *Tx) pending(table, key string) *pending {
 	return p
 }
 
-// set sets what the transaction makes of a row.
+// set records the new value of a pending row.
 func (tx *Tx) set(p *pending, rec *record) {
 	if rec != nil {
 		for _, rng := range rec.ranges {
@@ -199,8 +201,8 @@ func (tx *Tx) Commit() (*Commit, error) {
 }
 
 // assemble builds the commit from the transaction's writes, log appends and reads. It returns nil if there is nothing
-// to write. If the commit is too large only because of new contents, it returns a *contentsError, so that Run stores
-// them separately and tries again. If it is too large even without them, it returns model.TooLarge.
+// to write. If the commit is too large only because of new contents (file data), it returns a *contentsError, so that
+// Run stores them separately and tries again. If it is too large even without them, it returns model.TooLarge.
 func (tx *Tx) assemble() (*Commit, error) {
 	c := &Commit{
 		Base:   tx.base.Index(),
@@ -210,7 +212,7 @@ func (tx *Tx) assemble() (*Commit, error) {
 		Actor:  tx.opts.Actor,
 	}
 
-	// This can create a domain's keys, which is another write, so it comes first.
+	// This can create an organization's encryption keys, which is another write, so it comes first.
 	keys, err := tx.sealingKeys()
 	if err != nil {
 		return nil, err
@@ -221,6 +223,7 @@ func (tx *Tx) assemble() (*Commit, error) {
 		return nil, nil
 	}
 
+	// 64 bytes allow for the commit's fixed fields.
 	size := 64 + len(c.Actor) + writesSize
 	c.Appends = tx.appends
 	for i := range tx.appends {
@@ -239,6 +242,7 @@ func (tx *Tx) assemble() (*Commit, error) {
 		return nil, &contentsError{tx.contents}
 	}
 
+	// The paths in events are optional, and get only the space that is left.
 	fitPaths(c.Events, limit-size)
 	if _, err := rand.Read(c.ID[:]); err != nil {
 		return nil, fmt.Errorf("create the ID of a commit: %w", err)

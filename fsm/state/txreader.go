@@ -84,7 +84,7 @@ func (r *txReader) keys(table, rng string) []string {
 	return withWrites(r.tx.base.keys(table, rng), r.writtenIn(table, rng), rng)
 }
 
-// FirstKeys is RowKeys for the first n keys. It does not read the others.
+// FirstKeys is like RowKeys, but returns only the first n keys. It does not read the others.
 func FirstKeys(tx *Tx, table, rng string, n int) []string {
 	tx.track(ReadMembers, table, rng)
 	written := tx.writtenIn(table, rng)

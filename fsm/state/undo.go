@@ -80,6 +80,7 @@ func (tx *Tx) Atomic(fn func() error) error {
 		if old, ok := saved[name]; ok {
 			*p = old
 		} else {
+			// A write is also verified as a read of its row. Keep that read when the write is discarded.
 			tx.track(ReadRow, name.table, name.key)
 			delete(tx.writes, name)
 		}

@@ -78,6 +78,7 @@ func keepUnknownFields(old, value []byte, known map[string]bool) ([]byte, error)
 		unknown = unknown[1:] // The first field of an object has no comma before it.
 	}
 
+	// Replace the closing brace. Limiting the capacity makes append copy value instead of modifying it.
 	end := len(value) - 1
 	return append(append(value[:end:end], unknown...), '}'), nil
 }

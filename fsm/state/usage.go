@@ -20,7 +20,8 @@ type storageUsage struct {
 	byOrg map[string]int64
 }
 
-// StoredBytes returns the bytes that an organization stores in the latest state of this node, whatever state r reads.
+// StoredBytes returns the bytes that an organization stores in the latest state of this node, regardless of which state
+// r reads.
 func StoredBytes(r Reader, org string) int64 {
 	s := &r.store().usage
 	s.mu.RLock()
@@ -99,7 +100,7 @@ func StorageGrowth(tx *Tx) map[string]int64 {
 // isOrganization reports whether a domain is an organization.
 func isOrganization(domain string) bool { return domain != "" && domain[0] != '_' }
 
-// size returns the bytes that a row counts for.
+// size returns the number of bytes that a row adds to its organization's storage.
 func (r *record) size() int64 { return int64(len(r.key) + len(r.value)) }
 
 // ownerOf returns the organization that a stored row belongs to, or "".

@@ -13,7 +13,7 @@ type View struct {
 	now time.Time
 	ws  *WatchSet
 
-	admission Admission // nil: everything may be computed at once
+	admission Admission // nil means that Admit never waits
 }
 
 // Index returns the raft index of the view.

@@ -103,7 +103,7 @@ func (ws *WatchSet) Wait(ctx context.Context) error {
 }
 
 // changed reports whether one of keys has changed since its index, or may have changed because the history no longer
-// says.
+// reaches back that far.
 func (s *Store) changed(restores uint64, keys map[changeKey]uint64) bool {
 	s.historyMu.RLock()
 	defer s.historyMu.RUnlock()

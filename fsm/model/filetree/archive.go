@@ -66,6 +66,7 @@ func (b *builder) addTar(archive []byte) error {
 	rest := bytes.NewBuffer(archive)
 	r := tar.NewReader(rest)
 	for {
+		// Remember the unread bytes, because Next consumes the end marker.
 		left := rest.Bytes()
 		h, err := r.Next()
 		switch {
@@ -120,6 +121,7 @@ func (b *builder) addZip(archive []byte) error {
 	}
 
 	for _, f := range r.File {
+		// The high byte of CreatorVersion identifies the system that wrote the entry.
 		const unix, macOS = 3, 19
 		name := f.Name
 		mode := f.Mode()

@@ -25,10 +25,11 @@ const (
 	maxPath    = 1024
 )
 
-// gitDir is left out of trees, so that a checkout does not bring its history and credentials to machines.
+// gitDir is the name of a directory that trees omit, so that a checkout does not bring its history and credentials to
+// machines.
 const gitDir = ".git"
 
-// Tree is the content of a tree.
+// Tree holds the entries of a file tree and the contents of its files.
 type Tree struct {
 	Entries  []model.TreeEntry // sorted by path, so each directory comes before what it contains
 	Contents map[string][]byte // by digest
@@ -79,7 +80,8 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 	b.given[name] = true
 
 	// Drop write access for group and others, which only reflects the author's umask. Also drop set-user-ID and similar
-	// bits, which must be requested with an explicit mode.
+	// bits, which must be requested with an explicit mode. The owner always has full access to a directory, and can read a
+	// file.
 	e := model.TreeEntry{Path: name, Mode: mode&0o755 | 0o700}
 	if !mode.IsDir() {
 		digest, err := b.read(name, open)

@@ -20,14 +20,14 @@ import (
 const maxDepth = 100
 
 // Object is a JSON object that keeps the order of its keys. Values are nil, bool, string, json.Number, []any and
-// *Object, or what was set. It has the methods by which ojg's JSONPath reads objects. Not safe for concurrent use while
-// written.
+// *Object, or what was set. It has the methods by which ojg's JSONPath reads objects. It must not be read and modified
+// concurrently.
 type Object struct {
 	keys   []string
 	values map[string]any
 }
 
-// New makes an empty object.
+// New returns an empty object.
 func New() *Object { return &Object{values: map[string]any{}} }
 
 // ValueForKey returns a value, and whether there is one.
@@ -36,10 +36,10 @@ func (o *Object) ValueForKey(key string) (any, bool) {
 	return v, ok
 }
 
-// Get returns a value, nil where there is none.
+// Get returns the value for a key, or nil if there is none.
 func (o *Object) Get(key string) any { return o.values[key] }
 
-// Has says whether there is a value.
+// Has reports whether the object has a key.
 func (o *Object) Has(key string) bool {
 	_, ok := o.values[key]
 	return ok
@@ -69,7 +69,7 @@ func (o *Object) Map() map[string]any { return maps.Clone(o.values) }
 // Clone copies the object; the values in it are shared.
 func (o *Object) Clone() *Object { return &Object{slices.Clone(o.keys), maps.Clone(o.values)} }
 
-// MarshalJSON keeps the order.
+// MarshalJSON encodes the object with its keys in order.
 func (o *Object) MarshalJSON() ([]byte, error) {
 	out := []byte{'{'}
 	for i, key := range o.keys {

@@ -77,12 +77,12 @@ func jsonNumber() *regexp.Regexp {
 	return regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?$`)
 }
 
-// fromYAML converts a YAML node to one of the value types listed at Object, expanding aliases. left is the number of
-// nodes that may still be visited, and depth is the node's nesting level. Both are limited, because aliases can make a
-// short document expand exponentially or endlessly.
-func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
-	*left--
-	if *left < 0 || depth > 100 {
+// fromYAML converts a YAML node to one of the value types listed at Object, expanding aliases. nodesLeft is the number
+// of nodes that may still be visited, and depth is the node's nesting level. Both are limited, because aliases can make
+// a short document expand exponentially or endlessly.
+func fromYAML(n *yaml.Node, nodesLeft *int, depth int) (any, error) {
+	*nodesLeft--
+	if *nodesLeft < 0 || depth > 100 {
 		return nil, fmt.Errorf("line %d: the document is too large, or too deep", n.Line)
 	}
 
@@ -93,13 +93,13 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 
 	switch n.Kind {
 	case yaml.DocumentNode:
-		return fromYAML(n.Content[0], left, depth)
+		return fromYAML(n.Content[0], nodesLeft, depth)
 	case yaml.AliasNode:
-		return fromYAML(n.Alias, left, depth+1)
+		return fromYAML(n.Alias, nodesLeft, depth+1)
 	case yaml.SequenceNode:
 		list := []any{}
 		for _, c := range n.Content {
-			v, err := fromYAML(c, left, depth+1)
+			v, err := fromYAML(c, nodesLeft, depth+1)
 			if err != nil {
 				return nil, err
 			}
@@ -109,7 +109,7 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 
 		return list, nil
 	case yaml.MappingNode:
-		return objectFromYAML(n, left, depth)
+		return objectFromYAML(n, nodesLeft, depth)
 	}
 
 	v, err := ScalarFromYAML(n)
@@ -131,8 +131,8 @@ func UnknownTag(n *yaml.Node) string {
 }
 
 // objectFromYAML converts a YAML mapping to an *Object, keeping the order of its keys. It returns an error for a
-// duplicate key and for a key that is not a scalar. left and depth are the limits described at fromYAML.
-func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
+// duplicate key and for a key that is not a scalar. nodesLeft and depth are the limits described at fromYAML.
+func objectFromYAML(n *yaml.Node, nodesLeft *int, depth int) (any, error) {
 	object := New()
 	var merged []*yaml.Node
 
@@ -151,7 +151,7 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 		case object.Has(key.Value):
 			return nil, fmt.Errorf("line %d: the key %q is a duplicate", key.Line, key.Value)
 		default:
-			v, err := fromYAML(value, left, depth+1)
+			v, err := fromYAML(value, nodesLeft, depth+1)
 			if err != nil {
 				return nil, err
 			}
@@ -162,7 +162,7 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 
 	// Apply merge keys ("<<") last, because the mapping's own keys take precedence wherever they appear.
 	for _, source := range merged {
-		if err := mergeFromYAML(object, source, left, depth+1); err != nil {
+		if err := mergeFromYAML(object, source, nodesLeft, depth+1); err != nil {
 			return nil, err
 		}
 	}

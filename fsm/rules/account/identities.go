@@ -22,8 +22,9 @@ func UserOfIdentity(r state.Reader, issuer, subject string) (*model.UserRow, boo
 }
 
 // LinkIdentity links an OpenID provider's subject to a user, so that the user can log in through that provider. Linking
-// the same identity again changes nothing. It returns NotFound if the user does not exist, Invalid if the issuer or
-// subject is empty or too long, and Conflict if the identity belongs to another user or the user has too many.
+// the same identity again changes nothing. It returns a NotFound error if the user does not exist, an Invalid error if
+// the issuer or subject is empty or too long, and a Conflict error if the identity belongs to another user or the user
+// has too many.
 func LinkIdentity(tx *state.Tx, userID, issuer, subject string) (model.Identity, error) {
 	if _, err := UserByID(tx, userID); err != nil {
 		return model.Identity{}, err
@@ -55,7 +56,7 @@ func LinkIdentity(tx *state.Tx, userID, issuer, subject string) (model.Identity,
 
 // RegisterIdentity creates a user without a password and links an OpenID provider's subject to it. It never links to an
 // existing account with the same name, because the provider's claim to a name does not prove ownership of that account.
-// It returns Invalid for invalid fields, and Conflict if the name is taken.
+// It returns an Invalid error for invalid fields, and a Conflict error if the name is taken.
 func RegisterIdentity(tx *state.Tx, issuer, subject string, doc model.User) (*model.UserRow, error) {
 	doc.Admin = false
 	if _, err := UserByName(tx, doc.Username); err == nil {
@@ -86,8 +87,8 @@ func Identities(r state.Reader, userID string) []model.Identity {
 }
 
 // DeleteIdentity unlinks an OpenID identity from a user. It also ends all the user's sessions, because any of them may
-// have been started with that identity. It returns NotFound if the user has no such identity, and Conflict if it is the
-// user's only way to log in.
+// have been started with that identity. It returns a NotFound error if the user has no such identity, and a Conflict
+// error if it is the user's only way to log in.
 func DeleteIdentity(tx *state.Tx, userID, id string) error {
 	u, err := UserByID(tx, userID)
 	if err != nil {

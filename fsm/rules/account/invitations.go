@@ -38,6 +38,7 @@ func InvitationDoc(r state.Reader, i *model.InvitationRow) model.Invitation {
 		Created:      model.FormatTime(i.Created),
 	}
 
+	// The owner of the group is an organization, an environment or a host. For a host, look up its environment.
 	envID := i.Owner.ID
 	if i.Owner.Level == model.LevelHost {
 		if h, err := lookup.ByID[model.HostRow](r, i.Owner.OrgID, i.Owner.ID); err == nil {
@@ -80,8 +81,8 @@ func invitation(r state.Reader, orgID, id string) (*model.InvitationRow, error) 
 }
 
 // ConfirmInvitation adds the user who accepted an invitation to all groups in the organization that the user is invited
-// to. Cluster administrators pass anyUser, which also adds an existing user who has not accepted. It returns NotFound
-// if there is no such invitation, and Conflict if nobody has accepted it.
+// to. Cluster administrators pass anyUser, which also adds an existing user who has not accepted. It returns a NotFound
+// error if there is no such invitation, and a Conflict error if nobody has accepted it.
 func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Group, error) {
 	i, err := invitation(tx, orgID, id)
 	if err != nil {
@@ -125,7 +126,7 @@ func InvitationsOfUser(r state.Reader, u *model.UserRow) []model.Invitation {
 // AcceptInvitations accepts all of a user's invitations to an organization, and adds the user to the groups. If the
 // account is newer than one of the invitations, that invitation may have been meant for someone else. The user is then
 // not added yet, and the result lists the invitations that an administrator of the organization must confirm. It
-// returns NotFound if the user has no invitation.
+// returns a NotFound error if the user has no invitation.
 func AcceptInvitations(tx *state.Tx, orgID string, u *model.UserRow) ([]model.Invitation, error) {
 	rows, err := invitationsTo(tx, orgID, u)
 	if err != nil {
@@ -151,7 +152,8 @@ func AcceptInvitations(tx *state.Tx, orgID string, u *model.UserRow) ([]model.In
 	return unconfirmed, nil
 }
 
-// DeclineInvitations deletes all invitations of a user to an organization. Error: NotFound (no invitation).
+// DeclineInvitations deletes all invitations of a user to an organization. It returns a NotFound error if there are
+// none.
 func DeclineInvitations(tx *state.Tx, orgID string, u *model.UserRow) error {
 	rows, err := invitationsTo(tx, orgID, u)
 	for _, i := range rows {
@@ -161,7 +163,7 @@ func DeclineInvitations(tx *state.Tx, orgID string, u *model.UserRow) error {
 	return err
 }
 
-// invitationsTo returns a user's invitations to one organization, or NotFound if there are none.
+// invitationsTo returns a user's invitations to one organization, or a NotFound error if there are none.
 func invitationsTo(r state.Reader, orgID string, u *model.UserRow) ([]*model.InvitationRow, error) {
 	rows := slices.Clone(state.List[model.InvitationRow](r, model.InvitationsFor(u.Username)))
 	rows = slices.DeleteFunc(rows, func(i *model.InvitationRow) bool { return i.Owner.OrgID != orgID })
@@ -176,7 +178,8 @@ func noInvitation() error {
 	return model.Errorf(model.NotFound, "you have no invitation to such an organization")
 }
 
-// InvitingOrganization returns the organization with this name if the user is invited to it. Error: NotFound.
+// InvitingOrganization returns the organization with this name if the user is invited to it, and a NotFound error
+// otherwise.
 func InvitingOrganization(r state.Reader, name string, u *model.UserRow) (orgID string, err error) {
 	for _, i := range state.List[model.InvitationRow](r, model.InvitationsFor(u.Username)) {
 		if lookup.IsOrganizationReady(r, i.Owner.OrgID) && lookup.OrganizationName(r, i.Owner.OrgID) == name {
@@ -216,7 +219,7 @@ func joinInvitedGroups(tx *state.Tx, orgID string, u *model.UserRow) error {
 	return nil
 }
 
-// DeleteInvitation revokes an invitation. It returns NotFound if the organization has no such invitation.
+// DeleteInvitation revokes an invitation. It returns a NotFound error if the organization has no such invitation.
 func DeleteInvitation(tx *state.Tx, orgID, id string) error {
 	i, err := invitation(tx, orgID, id)
 	if err != nil {
@@ -227,10 +230,10 @@ func DeleteInvitation(tx *state.Tx, orgID, id string) error {
 	return nil
 }
 
-// invite makes names the complete list of users who are invited to a group. It deletes the group's other invitations,
-// keeps existing ones unchanged, and creates the missing ones. An invitation grants no permissions, and invite does not
-// check whether the users exist. It returns Invalid for an invalid user name, and Conflict if the organization has too
-// many invitations.
+// invite makes names the complete list of users who are invited to a group of o, which is an organization, environment
+// or host. It deletes the group's other invitations, keeps existing ones unchanged, and creates the missing ones. An
+// invitation grants no permissions, and invite does not check whether the users exist. It returns an Invalid error for
+// an invalid user name, and a Conflict error if the organization has too many invitations.
 func invite(tx *state.Tx, o model.Owner, group string, names []string) error {
 	invited := map[string]bool{}
 	for _, i := range state.List[model.InvitationRow](tx, model.InvitationsTo(o.ID, group)) {
@@ -248,6 +251,8 @@ func invite(tx *state.Tx, o model.Owner, group string, names []string) error {
 		}
 
 		invited[name] = true
+
+		// This validates only the form of the name.
 		if err := CheckAccount(model.User{Username: name}); err != nil {
 			return err
 		}

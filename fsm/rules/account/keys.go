@@ -37,7 +37,7 @@ func ApplicationKeys(r state.Reader, orgID string) []model.ApplicationKey {
 	return out
 }
 
-// GetApplicationKey returns an API key without its secret, or NotFound.
+// GetApplicationKey returns an API key without its secret, or a NotFound error.
 func GetApplicationKey(r state.Reader, orgID, name string) (model.ApplicationKey, error) {
 	k, err := lookup.ByName[model.ApplicationKeyRow](r, orgID, name)
 	if err != nil {
@@ -49,8 +49,8 @@ func GetApplicationKey(r state.Reader, orgID, name string) (model.ApplicationKey
 
 // CreateApplicationKey creates an API key, which authenticates a program as a member of one of the organization's
 // groups. The method defaults to a token. Only a hash of the secret is stored, so the returned document is the only
-// place where the secret appears. It returns NotFound if the organization does not exist, Invalid for an invalid
-// method, group or expiration date, and Conflict if the name is taken.
+// place where the secret appears. It returns a NotFound error if the organization does not exist, an Invalid error for
+// an invalid method, group or expiration date, and a Conflict error if the name is taken.
 func CreateApplicationKey(
 	tx *state.Tx, orgID string, doc model.ApplicationKey, creator string,
 ) (model.ApplicationKey, error) {
@@ -91,11 +91,12 @@ func CreateApplicationKey(
 		Expires:     expires,
 	}
 
+	// newKeySecret generates the secret and stores the row.
 	return newKeySecret(tx, k)
 }
 
-// expiryOf parses the expiration date of an API key. The zero time means that the key never expires. It returns Invalid
-// if the date is malformed or not in the future.
+// expiryOf parses the expiration date of an API key. The zero time means that the key never expires. It returns an
+// Invalid error if the date is malformed or not in the future.
 func expiryOf(tx *state.Tx, text string) (time.Time, error) {
 	at, err := model.ParseTime("expirationDate", text)
 	if err == nil && !at.IsZero() && !at.After(tx.Now()) {
@@ -132,16 +133,17 @@ func newKeySecret(tx *state.Tx, k *model.ApplicationKeyRow) (model.ApplicationKe
 }
 
 // UpdateApplicationKey applies a JSON patch to the name, description and expiration date of an API key. The secret
-// stays the same. It returns NotFound if there is no such key, Invalid if the patch changes the method or the group or
-// sets a date in the past, and Conflict if the new name is taken.
+// stays the same. It returns a NotFound error if there is no such key, an Invalid error if the patch changes the method
+// or the group or sets a date in the past, and a Conflict error if the new name is taken.
 func UpdateApplicationKey(tx *state.Tx, orgID, name string, patch []byte) (model.ApplicationKey, error) {
 	none := model.ApplicationKey{}
-	found, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, name)
+	stored, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, name)
 	if err != nil {
 		return none, err
 	}
 
-	k, _ := state.Edit[model.ApplicationKeyRow](tx, found.ID)
+	// Edit returns a copy that may be modified. The row was just found, so it exists.
+	k, _ := state.Edit[model.ApplicationKeyRow](tx, stored.ID)
 	doc, err := model.Merge(keyDoc(tx, k), patch)
 	if err != nil {
 		return none, err
@@ -170,7 +172,7 @@ func UpdateApplicationKey(tx *state.Tx, orgID, name string, patch []byte) (model
 }
 
 // ResetApplicationKey replaces the secret of an API key and returns the new one in the key's document. The old secret
-// stops working immediately. It returns NotFound if there is no such key.
+// stops working immediately. It returns a NotFound error if there is no such key.
 func ResetApplicationKey(tx *state.Tx, orgID, name string) (model.ApplicationKey, error) {
 	found, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, name)
 	if err != nil {
@@ -182,7 +184,7 @@ func ResetApplicationKey(tx *state.Tx, orgID, name string) (model.ApplicationKey
 	return newKeySecret(tx, k)
 }
 
-// DeleteApplicationKey deletes an API key. It returns NotFound if there is no such key.
+// DeleteApplicationKey deletes an API key. It returns a NotFound error if there is no such key.
 func DeleteApplicationKey(tx *state.Tx, orgID, name string) error {
 	k, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, name)
 	if err != nil {

@@ -16,7 +16,7 @@ const (
 	maxRegistrationsPerNetwork = 20 // registrations from one address, or IPv6 /64 network
 )
 
-// CheckAccount validates the user name, full name and email address of a new account. Errors are Invalid.
+// CheckAccount validates the user name, full name and email address of a new account. It can return an Invalid error.
 func CheckAccount(doc model.User) error {
 	if err := model.CheckName("user", doc.Username); err != nil {
 		return err
@@ -30,7 +30,7 @@ func CheckAccount(doc model.User) error {
 	return checkPerson(doc)
 }
 
-// checkPerson validates the full name and email address of an account. Errors are Invalid.
+// checkPerson validates the full name and email address of an account. It can return an Invalid error.
 func checkPerson(doc model.User) error {
 	if len(doc.Fullname) > 200 || len(doc.Email) > 254 {
 		return model.Errorf(model.Invalid, "fullname has at most 200 bytes, email at most 254")
@@ -50,7 +50,7 @@ func checkPerson(doc model.User) error {
 // learn which names are taken.
 //
 // network identifies where the request came from, and limits how many registrations one source can have pending.
-// Register returns Invalid for invalid fields, and Unavailable if too many registrations are pending.
+// Register returns an Invalid error for invalid fields, and an Unavailable error if too many registrations are pending.
 func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token string, err error) {
 	if err := CheckAccount(doc); err != nil {
 		return "", err
@@ -89,8 +89,8 @@ func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token
 	})
 }
 
-// ConfirmRegistration creates the account that was requested with Register. It returns NotFound if the token is unknown
-// or has expired, and Conflict if the user name is taken.
+// ConfirmRegistration creates the account that was requested with Register. It returns a NotFound error if the token is
+// unknown or has expired, and a Conflict error if the user name is taken.
 func ConfirmRegistration(tx *state.Tx, token string) (*model.UserRow, error) {
 	w, ok := state.Find[model.RegistrationRow](tx, model.RegistrationOfToken(model.HashSecret(token)))
 	if !ok || !tx.Now().Before(w.Expires) {

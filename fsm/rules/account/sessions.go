@@ -24,7 +24,8 @@ func passwordMark(u *model.UserRow) string { return model.HashSecret("session\x0
 
 // CreateSession creates a login session that lasts for the duration life, and returns it together with the login key
 // that the caller must sign its token with. It also deletes the user's expired sessions, and the session that expires
-// first if the user has too many. It returns NotFound if the user does not exist, and Invalid if life is out of range.
+// first if the user has too many. It returns a NotFound error if the user does not exist, and an Invalid error if life
+// is out of range.
 func CreateSession(
 	tx *state.Tx, userID, kind, description, address string, life time.Duration,
 ) (*model.SessionRow, model.LoginKey, error) {
@@ -52,7 +53,8 @@ func CreateSession(
 		Address:     address,
 		Created:     tx.Now(),
 		Expires:     tx.Now().Add(life),
-		Password:    passwordMark(u),
+		// With this digest of the password hash, the session becomes invalid when the password changes.
+		Password: passwordMark(u),
 	}
 
 	return s, key, state.Put(tx, s)
@@ -141,8 +143,8 @@ func LoginKey(r state.Reader, id string) (model.LoginKey, bool) {
 	return row.Keys[i], true
 }
 
-// OpenSession returns a session and its user. It returns Unauthenticated if the session was revoked or has expired, or
-// if the user's password has changed since it started.
+// OpenSession returns a session and its user. It returns an Unauthenticated error if the session was revoked or has
+// expired, or if the user's password has changed since it started.
 func OpenSession(r state.Reader, id string) (*model.SessionRow, *model.UserRow, error) {
 	s, ok := state.Get[model.SessionRow](r, id)
 	if !ok || !r.Now().Before(validUntil(s)) {
@@ -186,7 +188,7 @@ func SessionDoc(r state.Reader, s *model.SessionRow) model.Session {
 	}
 }
 
-// DeleteSession ends a session of a user. Error: NotFound.
+// DeleteSession ends a session of a user. It returns a NotFound error if the user has no such session.
 func DeleteSession(tx *state.Tx, userID, id string) error {
 	s, ok := state.Get[model.SessionRow](tx, id)
 	if !ok || s.UserID != userID {

@@ -15,8 +15,8 @@ const SignInCodeLife = time.Minute
 // code. Because codes are stored as sessions, everything that ends a user's sessions also invalidates the codes.
 const codeSession = "code"
 
-// CreateSignInCode returns a code that opens one browser session of a user. That session ends at the given time. Error:
-// NotFound.
+// CreateSignInCode returns a code that opens one browser session of a user. That session ends at the given time. It can
+// return a NotFound error.
 func CreateSignInCode(tx *state.Tx, userID string, sessionEnds time.Time) (string, error) {
 	user, err := UserByID(tx, userID)
 	if err != nil {
@@ -40,10 +40,11 @@ func CreateSignInCode(tx *state.Tx, userID string, sessionEnds time.Time) (strin
 	})
 }
 
-// codeID depends on the login key, so that rotating the keys ends all codes.
+// codeID returns the ID of a sign-in code's row. The ID depends on the login key, so that rotating the keys ends all
+// codes.
 func codeID(key model.LoginKey, code string) string { return model.HashSecret(key.ID + code) }
 
-// OpenSignInCode returns the row of a valid code and its user. Error: Unauthenticated.
+// OpenSignInCode returns the row of a valid code and its user. It returns an Unauthenticated error for any other code.
 func OpenSignInCode(r state.Reader, code string) (*model.SessionRow, *model.UserRow, error) {
 	key, _ := CurrentLoginKey(r)
 	row, user, err := OpenSession(r, codeID(key, code))
@@ -55,8 +56,8 @@ func OpenSignInCode(r state.Reader, code string) (*model.SessionRow, *model.User
 	return row, user, nil
 }
 
-// RedeemSignInCode deletes a code, and returns its user and the life of the session that it opens. Error:
-// Unauthenticated.
+// RedeemSignInCode deletes a code, and returns its user and the duration of the session that it opens. It returns an
+// Unauthenticated error if the code is not valid.
 func RedeemSignInCode(tx *state.Tx, code string) (*model.UserRow, time.Duration, error) {
 	row, user, err := OpenSignInCode(tx, code)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 const totpSecretBytes = 20
 
 // BeginTOTP creates and returns a new secret for a user's one-time codes. Logins don't require a code until ConfirmTOTP
-// has succeeded. It returns NotFound if the user does not exist, and Conflict if codes are already enabled.
+// has succeeded. It returns a NotFound error if the user does not exist, and a Conflict error if codes are already
+// enabled.
 func BeginTOTP(tx *state.Tx, userID string) ([]byte, error) {
 	if _, err := UserByID(tx, userID); err != nil {
 		return nil, err
@@ -39,7 +40,7 @@ func TOTP(r state.Reader, userID string) (*model.TOTPRow, bool) {
 type CodeStep func(secret []byte, code string) (step int64, ok bool)
 
 // ConfirmTOTP enables one-time codes after the user has proved with a valid code that their device has the secret. It
-// returns Conflict if no secret is waiting for confirmation, and Invalid if the code is wrong.
+// returns a Conflict error if no secret is waiting for confirmation, and an Invalid error if the code is wrong.
 func ConfirmTOTP(tx *state.Tx, userID, code string, step CodeStep) error {
 	t, ok := state.Edit[model.TOTPRow](tx, userID)
 	if !ok || t.Confirmed {
@@ -58,7 +59,7 @@ func ConfirmTOTP(tx *state.Tx, userID, code string, step CodeStep) error {
 }
 
 // UseCode verifies a user's one-time code and records its time step, so that neither it nor an earlier code can be used
-// again. It returns Unauthenticated if the code is not accepted.
+// again. It returns an Unauthenticated error if the code is not accepted.
 func UseCode(tx *state.Tx, userID, code string, step CodeStep) error {
 	t, ok := state.Edit[model.TOTPRow](tx, userID)
 	if ok && t.Confirmed {
@@ -72,7 +73,7 @@ func UseCode(tx *state.Tx, userID, code string, step CodeStep) error {
 		"the one-time code is not right, or was used already: wait for the next one")
 }
 
-// EndTOTP turns one-time codes off. Error: NotFound (there are none).
+// EndTOTP turns one-time codes off. It returns a NotFound error if there are none.
 func EndTOTP(tx *state.Tx, userID string) error {
 	if _, ok := state.Get[model.TOTPRow](tx, userID); !ok {
 		return model.Errorf(model.NotFound, "there are no one-time codes")

@@ -28,8 +28,8 @@ func MemberDoc(u *model.UserRow) model.User {
 	return doc
 }
 
-// CreateUser creates an account. passwordHash is opaque; "" lets nobody log in with a password.
-// Errors: Invalid, Conflict (the name is taken).
+// CreateUser creates an account. passwordHash is stored as it is, and an empty one disables password logins. It can
+// return an Invalid error, or a Conflict error if the name is taken.
 func CreateUser(tx *state.Tx, doc model.User, passwordHash string) (*model.UserRow, error) {
 	if err := CheckAccount(doc); err != nil {
 		return nil, err
@@ -53,9 +53,9 @@ func CreateUser(tx *state.Tx, doc model.User, passwordHash string) (*model.UserR
 	return u, state.Put(tx, u)
 }
 
-// UpdateUser applies a JSON patch to a user's full name, email address and administrator flag. It returns NotFound if
-// the user does not exist, Invalid if a field is invalid or the patch changes the user name, and Conflict if the patch
-// would demote the cluster's last administrator.
+// UpdateUser applies a JSON patch to a user's full name, email address and administrator flag. It returns a NotFound
+// error if the user does not exist, an Invalid error if a field is invalid or the patch changes the user name, and a
+// Conflict error if the patch would demote the cluster's last administrator.
 func UpdateUser(tx *state.Tx, userID string, patch []byte) (*model.UserRow, error) {
 	u, ok := state.Edit[model.UserRow](tx, userID)
 	if !ok {
@@ -100,7 +100,8 @@ func checkOtherAdminExists(r state.Reader, u *model.UserRow) error {
 	return model.Errorf(model.Conflict, "%q is the only administrator: make another user one first", u.Username)
 }
 
-// SetPassword replaces the hash of a user's password, which ends the user's sessions. Error: NotFound.
+// SetPassword replaces the hash of a user's password, which ends the user's sessions. It returns a NotFound error if
+// the user does not exist.
 func SetPassword(tx *state.Tx, userID, passwordHash string) error {
 	u, ok := state.Edit[model.UserRow](tx, userID)
 	if !ok {
@@ -114,8 +115,8 @@ func SetPassword(tx *state.Tx, userID, passwordHash string) error {
 }
 
 // DeleteUser deletes a user together with their group memberships, sessions, one-time code secret and OpenID
-// identities. It returns NotFound if the user does not exist, and Conflict if the user is the cluster's last
-// administrator.
+// identities. It returns a NotFound error if the user does not exist, and a Conflict error if the user is the cluster's
+// last administrator.
 func DeleteUser(tx *state.Tx, userID string) error {
 	u, err := UserByID(tx, userID)
 	if err != nil {
@@ -128,8 +129,8 @@ func DeleteUser(tx *state.Tx, userID string) error {
 		}
 	}
 
-	for _, k := range state.Keys[model.GroupRow](tx, model.GroupsOfUser(userID)) {
-		g, ok := state.Edit[model.GroupRow](tx, k)
+	for _, groupKey := range state.Keys[model.GroupRow](tx, model.GroupsOfUser(userID)) {
+		g, ok := state.Edit[model.GroupRow](tx, groupKey)
 		if !ok {
 			continue
 		}
@@ -147,7 +148,7 @@ func DeleteUser(tx *state.Tx, userID string) error {
 }
 
 // FirstStart creates the first administrator of a new cluster and returns true. If any user exists, it does nothing and
-// returns false. It returns Invalid for an invalid name.
+// returns false. It returns an Invalid error for an invalid name.
 func FirstStart(tx *state.Tx, username, passwordHash string) (bool, error) {
 	if len(state.Keys[model.UserRow](tx, model.AllUsers)) > 0 {
 		return false, nil
@@ -208,9 +209,10 @@ func Groups(r state.Reader, o model.Owner) []model.Group {
 	return out
 }
 
-// groupDoc returns the API document of one of an owner's fixed groups. A group whose members were never set has no row,
-// and is shown with version 1. Invited users are listed by name only, after the members. An organization's groups also
-// list the API keys that belong to them.
+// groupDoc returns the API document of the named user group of o, which is an organization, environment or host. Every
+// such owner has the same fixed set of groups. A group whose members were never set has no row, and is shown with
+// version 1. Invited users are listed by name only, after the members. An organization's groups also list the API keys
+// that belong to them.
 func groupDoc(r state.Reader, o model.Owner, name string) model.Group {
 	doc := model.Group{
 		UUID:            model.GroupUUID(o.ID, name),
@@ -245,7 +247,8 @@ func groupDoc(r state.Reader, o model.Owner, name string) model.Group {
 	return doc
 }
 
-// GetGroup returns one of an owner's fixed groups. It returns NotFound if the owner or the group does not exist.
+// GetGroup returns one of an owner's fixed groups. It returns a NotFound error if the owner or the group does not
+// exist.
 func GetGroup(r state.Reader, o model.Owner, name string) (model.Group, error) {
 	if err := checkGroupExists(r, o, name); err != nil {
 		return model.Group{}, err
@@ -254,7 +257,7 @@ func GetGroup(r state.Reader, o model.Owner, name string) (model.Group, error) {
 	return groupDoc(r, o, name), nil
 }
 
-// checkGroupExists returns NotFound unless the owner exists and has a group with the given name.
+// checkGroupExists returns a NotFound error unless the owner exists and has a group with the given name.
 func checkGroupExists(r state.Reader, o model.Owner, name string) error {
 	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return err
@@ -268,13 +271,13 @@ func checkGroupExists(r state.Reader, o model.Owner, name string) error {
 	return nil
 }
 
-// UpdateGroup replaces the members of a group with the users that a JSON patch lists by name. Users who are already in
-// the organization are added directly. Any other name becomes an invitation, whether or not the user exists, so the
-// response doesn't reveal which accounts exist. Cluster administrators pass anyUser, which also adds existing users
-// from outside the organization.
+// UpdateGroup replaces the members of the named group of o (an organization, environment or host) with the users that a
+// JSON patch lists by name. Users who are already in the organization are added directly. Any other name becomes an
+// invitation, whether or not the user exists, so the response doesn't reveal which accounts exist. Cluster
+// administrators pass anyUser, which also adds existing users from outside the organization.
 //
-// It returns NotFound if the group does not exist, Invalid if the patch renames the group or has an invalid user name,
-// and Conflict if the organization's admin group would become empty.
+// It returns a NotFound error if the group does not exist, an Invalid error if the patch renames the group or has an
+// invalid user name, and a Conflict error if the organization's admin group would become empty.
 func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser bool) (model.Group, error) {
 	if err := checkGroupExists(tx, o, name); err != nil {
 		return model.Group{}, err
@@ -292,10 +295,12 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 		return model.Group{}, model.Errorf(model.Invalid, "the name of group %q cannot change: the groups are fixed", name)
 	}
 
+	// The patch has no "users" field. An empty list, in contrast, removes all members.
 	if doc.Users == nil {
 		return groupDoc(tx, o, name), nil
 	}
 
+	// Groups are fixed, and get a row only when their members are first set.
 	g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(o.ID, name))
 	if !ok {
 		g = &model.GroupRow{Owner: o, Name: name, Version: 1}
@@ -328,13 +333,13 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 
 // resolveMembers decides who in list becomes a member of a group immediately, and replaces the group's invitations with
 // the remaining names. It returns the IDs of the members, and the users among them who are new to the organization,
-// which only happens with anyUser.
+// which only happens with anyUser. That flag lets a cluster administrator add any existing user without an invitation.
 func resolveMembers(
 	tx *state.Tx, o model.Owner, group string, list []model.User, anyUser bool,
 ) (ids []string, joined []*model.UserRow, err error) {
-	waiting := map[string]bool{}
+	alreadyInvited := map[string]bool{}
 	for _, i := range state.List[model.InvitationRow](tx, model.InvitationsTo(o.ID, group)) {
-		waiting[i.Username] = true
+		alreadyInvited[i.Username] = true
 	}
 
 	ids = []string{}
@@ -349,7 +354,7 @@ func resolveMembers(
 		case ok && slices.Contains(ids, u.ID): // listed twice
 		case ok && isMember(tx, o.OrgID, u.ID):
 			ids = append(ids, u.ID)
-		case ok && anyUser && !waiting[u.Username]: // Sending the same list back must not accept its invitations.
+		case ok && anyUser && !alreadyInvited[u.Username]: // Sending the same list back must not accept its invitations.
 			ids = append(ids, u.ID)
 			joined = append(joined, u)
 		default:
@@ -365,9 +370,9 @@ func isMember(r state.Reader, orgID, userID string) bool {
 	return slices.ContainsFunc(Memberships(r, userID), func(m Membership) bool { return m.Owner.OrgID == orgID })
 }
 
-// GroupTree returns an owner's groups that are not empty. For an organization, it also returns the non-empty groups of
-// each environment and each host. See section 3.1 of docs/reference/api-contract.md for the format. It returns NotFound
-// if the owner does not exist.
+// GroupTree returns the non-empty user groups of o, which is an organization, environment or host. For an organization,
+// it also returns the non-empty groups of each environment and each host. See section 3.1 of
+// docs/reference/api-contract.md for the format. It returns a NotFound error if the owner does not exist.
 func GroupTree(r state.Reader, o model.Owner) (model.GroupTree, error) {
 	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return model.GroupTree{}, err
@@ -408,15 +413,15 @@ func nonEmptyGroups(r state.Reader, o model.Owner) []model.Group {
 	return slices.DeleteFunc(Groups(r, o), func(g model.Group) bool { return len(g.Users)+len(g.ApplicationKeys) == 0 })
 }
 
-// KeyByToken returns the API key that a token belongs to. It returns Unauthenticated if the token is unknown or the key
-// has expired.
+// KeyByToken returns the API key that a token belongs to. It returns an Unauthenticated error if the token is unknown
+// or the key has expired.
 func KeyByToken(r state.Reader, token string) (*model.ApplicationKeyRow, error) {
 	k, ok := state.Find[model.ApplicationKeyRow](r, model.ApplicationKeyOfToken(model.HashSecret(token)))
 	return validKey(r, k, ok && token != "")
 }
 
-// KeyByAccess returns the API key with the given access key and secret. It returns Unauthenticated if either is wrong
-// or the key has expired.
+// KeyByAccess returns the API key with the given access key and secret. It returns an Unauthenticated error if either
+// is wrong or the key has expired.
 func KeyByAccess(r state.Reader, accessKey, secret string) (*model.ApplicationKeyRow, error) {
 	k, ok := state.Find[model.ApplicationKeyRow](r, model.ApplicationKeyOfAccess(accessKey))
 	ok = ok && accessKey != "" && subtle.ConstantTimeCompare([]byte(k.SecretHash), []byte(model.HashSecret(secret))) == 1
@@ -437,7 +442,7 @@ func validKey(r state.Reader, k *model.ApplicationKeyRow, ok bool) (*model.Appli
 	return k, nil
 }
 
-// UserByName finds a user. Error: NotFound.
+// UserByName returns the user with the given name, or a NotFound error.
 func UserByName(r state.Reader, username string) (*model.UserRow, error) {
 	u, ok := state.Find[model.UserRow](r, model.UserNamed(username))
 	if !ok {
@@ -447,7 +452,7 @@ func UserByName(r state.Reader, username string) (*model.UserRow, error) {
 	return u, nil
 }
 
-// UserByID finds a user. Error: NotFound.
+// UserByID returns the user with the given ID, or a NotFound error.
 func UserByID(r state.Reader, userID string) (*model.UserRow, error) {
 	u, ok := state.Get[model.UserRow](r, userID)
 	if !ok {

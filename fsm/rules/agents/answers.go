@@ -17,7 +17,7 @@ import (
 // closedQuestionAge is how long a closed question is kept.
 const closedQuestionAge = 7 * 24 * time.Hour
 
-// Suspension is a resource that its agent must not enforce.
+// Suspension identifies a resource whose drift the agent must not correct for now.
 type Suspension struct {
 	Collection, ID string
 	Until          time.Time // zero unless it is waived
@@ -66,7 +66,7 @@ func ResourceOf(r state.Reader, c *model.ComplianceRow) model.HostResource {
 	}
 }
 
-// OriginOf returns the name of a resource, with the present name of its application.
+// OriginOf returns the name of a resource, with the current name of its application.
 func OriginOf(r state.Reader, res *model.HostResource) model.Origin {
 	return model.Origin{Application: lookup.ApplicationName(r, res.AppID), Type: res.Type, Name: res.Name}
 }
@@ -214,7 +214,7 @@ func CloseQuestion(tx *state.Tx, q model.QuestionRow, answer string) error {
 		OriginOf(tx, &q.HostResource).ID()+": "+q.String())
 }
 
-// DeleteAnswers deletes the waivers and questions of the resources of a host that match.
+// DeleteAnswers deletes the waivers and questions about the host's matching resources.
 func DeleteAnswers(tx *state.Tx, hostID string, match func(*model.HostResource) bool) {
 	for _, w := range state.List[model.WaiverRow](tx, model.ObjectsOf(hostID)) {
 		if match(&w.HostResource) {

@@ -11,7 +11,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// spareCatalogs is how many catalogs a record may have beyond two for each application, before they are merged.
+// spareCatalogs is how many catalogs an AppliedRow may have, in addition to two for each application, before they are
+// merged.
 const spareCatalogs = 8
 
 // editApplied calls edit with a copy of the host's AppliedRow, which records what was applied to its machine, and
@@ -37,7 +38,7 @@ func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) err
 	return state.Put(tx, &a)
 }
 
-// DeleteApplied deletes all that is known about the configuration of a host's machine.
+// DeleteApplied deletes the records of what was applied to a host's machine.
 func DeleteApplied(tx *state.Tx, hostID string) {
 	state.Delete[model.AppliedRow](tx, hostID)
 	state.Delete[model.NotAppliedRow](tx, hostID)
@@ -47,60 +48,70 @@ func DeleteApplied(tx *state.Tx, hostID string) {
 	}
 }
 
-// recordApplied adds what a finished change did to the host's AppliedRow. late means that the results arrived after the
-// change had expired.
+// recordApplied adds what a finished change (a list of tasks for one host) did to the host's AppliedRow, which records
+// the tasks that have reached the machine. late means that the results arrived after the change had expired.
 //
 // Comparing the machine with its desired state renders every file of the host, so it is only requested if there is a
 // reason to expect a difference, such as a failure.
 func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
-	return editApplied(tx, c.HostID, func(a *model.AppliedRow) error {
+	return editApplied(tx, c.HostID, func(applied *model.AppliedRow) error {
+		// A catalog is a stored list of one application's tasks. c.Tasks is the concatenation of the change's catalogs, and
+		// catalog.Tasks is a count.
 		tasks := c.Tasks
 		for _, catalog := range c.Catalogs {
-			if err := addCatalog(tx, a, catalog, tasks[:catalog.Tasks]); err != nil {
+			if err := addCatalog(tx, applied, catalog, tasks[:catalog.Tasks]); err != nil {
 				return err
 			}
 
 			tasks = tasks[catalog.Tasks:]
 		}
 
-		// Each change appends catalogs. Once there are too many, keep only the last task of each resource.
-		if n := len(a.Catalogs) - spareCatalogs; n > 0 &&
+		// Each change appends catalogs. Once there are more than two for each application on the host, plus some spare ones,
+		// keep only the last task of each resource.
+		if n := len(applied.Catalogs) - spareCatalogs; n > 0 &&
 			n > 2*len(state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOf(c.HostID))) {
 			var err error
-			if a.Catalogs, err = putCatalogs(tx, a.OrgID, plan.AppliedTasks(tx, a)); err != nil {
+			if applied.Catalogs, err = putCatalogs(tx, applied.OrgID, plan.AppliedTasks(tx, applied)); err != nil {
 				return err
 			}
 		}
 
-		if err := endRepairedDrift(tx, a, c); err != nil {
+		if err := endRepairedDrift(tx, applied, c); err != nil {
 			return err
 		}
 
+		// A NotAppliedRow means that the last comparison found a difference, which this change may have fixed.
 		_, behind := state.Get[model.NotAppliedRow](tx, c.HostID)
-		a.Compare = a.Compare || behind || late || c.Failed() || c.Retries != "" || len(c.Warnings) > 0
-		return compareIfIdle(tx, a)
+		applied.Compare = applied.Compare || behind || late || c.Failed() || c.Retries != "" || len(c.Warnings) > 0
+		return compareIfIdle(tx, applied)
 	})
 }
 
-// addCatalog records in a which tasks of a catalog (a stored list of one application's tasks) reached the machine. A
-// catalog that succeeded completely is referenced as it is. Otherwise a new catalog is stored with the tasks that
-// succeeded, and the attempted applies marked as failed. Actions such as restarts are not recorded.
-func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks []model.Task) error {
-	resources := false
+// addCatalog records in applied which tasks of a catalog (a stored list of one application's tasks) reached the
+// machine. A catalog that succeeded completely is referenced as it is. Otherwise a new catalog is stored with the tasks
+// that succeeded, and with the tasks that failed while applying a resource, marked as failed. Actions such as restarts
+// are not recorded.
+func addCatalog(tx *state.Tx, applied *model.AppliedRow, catalog model.Catalog, tasks []model.Task) error {
+	hasResources := false
 	succeeded := true
+
+	// Monitor is nil for an action. It is true if the task applies a resource, and false if it releases one.
 	for i := range tasks {
 		t := &tasks[i]
-		resources = resources || t.Monitor != nil
+		hasResources = hasResources || t.Monitor != nil
 		succeeded = succeeded && t.Status == model.TaskOK
 	}
 
-	if resources && succeeded {
-		a.Catalogs = append(slices.DeleteFunc(a.Catalogs, func(c model.Catalog) bool { return c == catalog }), catalog)
+	// Later catalogs take precedence, so move a catalog that is already listed to the end.
+	if hasResources && succeeded {
+		applied.Catalogs = append(slices.DeleteFunc(applied.Catalogs, func(c model.Catalog) bool { return c == catalog }),
+			catalog)
 		return nil
 	}
 
 	var reached []model.Task
 	for _, t := range tasks {
+		// Restart refers to other tasks by position, which would be wrong in the shorter list.
 		t.Restart = nil
 		switch {
 		case t.Monitor == nil:
@@ -112,8 +123,8 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 		}
 	}
 
-	partial, err := putCatalogs(tx, a.OrgID, reached)
-	a.Catalogs = append(a.Catalogs, partial...)
+	partial, err := putCatalogs(tx, applied.OrgID, reached)
+	applied.Catalogs = append(applied.Catalogs, partial...)
 	return err
 }
 
@@ -141,33 +152,36 @@ func CompareApplied(tx *state.Tx, hostID string) error {
 	})
 }
 
-// compareIfIdle runs the comparison that a.Compare requests, and stores its summary as the host's NotAppliedRow, or
-// deletes that row if nothing differs. It does nothing while the host has open changes, because they would make the
-// result stale. The caller stores a.
-func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
-	if !a.Compare || tx.IsDryRun() || len(state.Keys[model.Change](tx, model.OpenChangesOf(a.HostID))) > 0 {
+// compareIfIdle compares the tasks that have reached a host's machine with the host's desired state, if applied.Compare
+// requests it. It stores a summary of the differences as the host's NotAppliedRow, or deletes that row if nothing
+// differs. It does nothing in a dry run, or while the host has open changes, because they would make the result stale.
+// The caller stores applied.
+func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
+	if !applied.Compare || tx.IsDryRun() || len(state.Keys[model.Change](tx, model.OpenChangesOf(applied.HostID))) > 0 {
 		return nil
 	}
 
-	a.Compare = false
-	found := plan.NotApplied(tx, a)
+	applied.Compare = false
+	differences := plan.NotApplied(tx, applied)
 
-	// Forget the withdrawn edits of applications that no longer differ.
-	a.Withdrawn = slices.DeleteFunc(a.Withdrawn, func(w model.Withdrawn) bool {
+	// A withdrawn edit is in the desired state, but its change was canceled. Forget it once its application no longer
+	// differs. An empty AppID means that the application is unknown, so any difference keeps the entry.
+	applied.Withdrawn = slices.DeleteFunc(applied.Withdrawn, func(w model.Withdrawn) bool {
 		name := lookup.ApplicationName(tx, w.AppID)
-		return !slices.ContainsFunc(found, func(u plan.Unapplied) bool {
+		return !slices.ContainsFunc(differences, func(u plan.Unapplied) bool {
 			return w.AppID == "" || u.Origin.Application == name
 		})
 	})
 
-	if len(found) == 0 {
-		a.Expansions = nil
-		state.Delete[model.NotAppliedRow](tx, a.HostID)
+	if len(differences) == 0 {
+		// These are the last good results of applications whose templates fail to expand. If nothing differs, none is needed.
+		applied.Expansions = nil
+		state.Delete[model.NotAppliedRow](tx, applied.HostID)
 		return nil
 	}
 
-	row := model.NotAppliedRow{OrgID: a.OrgID, HostID: a.HostID, Message: plan.Summarize(found)}
-	if old, ok := state.Get[model.NotAppliedRow](tx, a.HostID); ok && *old == row {
+	row := model.NotAppliedRow{OrgID: applied.OrgID, HostID: applied.HostID, Message: plan.Summarize(differences)}
+	if old, ok := state.Get[model.NotAppliedRow](tx, applied.HostID); ok && *old == row {
 		return nil
 	}
 
@@ -175,8 +189,9 @@ func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 }
 
 // recordWithdrawn records that a change was canceled before it was sent. The edit behind it is still in the desired
-// state, so a later change could deliver it. The edited keys and the rollout's waves are therefore remembered until the
-// application is fully applied, so that the later rollout can inherit those limits.
+// state, so a later change could deliver it. The edited setting keys and the rollout's waves (its limits on how many
+// hosts change together) are therefore remembered until the application is fully applied, so that the later rollout can
+// inherit those limits.
 func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 	return editApplied(tx, c.HostID, func(a *model.AppliedRow) error {
 		a.Compare = true
@@ -185,6 +200,7 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 			return nil
 		}
 
+		// If the host still exists, use the limits that apply in its environment.
 		w := model.Withdrawn{Rollout: ro.ID, Keys: c.Keys, Waves: ro.Waves}
 		if h, ok := state.Get[model.HostRow](tx.Untracked(), c.HostID); ok {
 			w.Waves = ro.WavesIn(h.EnvID())
@@ -198,6 +214,7 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 			w.AppID = app.ID
 		}
 
+		// Replace an equivalent earlier entry, so that repeated cancellations don't grow the list.
 		a.Withdrawn = append(slices.DeleteFunc(a.Withdrawn, func(old model.Withdrawn) bool {
 			return old.AppID == w.AppID && old.Waves == w.Waves && slices.Equal(old.Keys, w.Keys)
 		}), w)
@@ -220,8 +237,8 @@ func markAppliedUnknown(tx *state.Tx, hostID string) error {
 	})
 }
 
-// RecordSecrets remembers the secret values of a host that is about to get some, so that they stay masked after they
-// change.
+// RecordSecrets remembers the secret values that a host is about to receive, so that they are still masked in its
+// output after they change.
 func RecordSecrets(tx *state.Tx, h *model.HostRow) error {
 	return editApplied(tx, h.ID, func(a *model.AppliedRow) (err error) {
 		a.Secrets, err = state.PutContent(tx, h.OrgID, plan.SecretHistory(tx.Untracked(), h))

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// maxCause is the length of a likely cause in bytes.
+// maxCause is the maximum length, in bytes, of an agent's guess at what caused drift.
 const maxCause = 400
 
 // cleanCause returns an agent's text as one short line without control characters, since it appears in logs, mails and

@@ -19,11 +19,13 @@ func EditChange(tx *state.Tx, id string) (*model.Change, bool) {
 	return lookup.WithTasks(tx, c), true
 }
 
-// PutChange stores a change with the results of its tasks. Outputs and errors are truncated so that the change fits in
-// a commit. When the change ends, or late results alter the outcome of a finished change, PutChange also updates the
-// host's rollout and its record of applied resources.
+// PutChange stores a change (a list of tasks for one host) with the results of its tasks. Outputs and errors are
+// truncated so that the change fits in a commit. When the change ends, or late results alter the outcome of a finished
+// change, PutChange also updates the host's rollout and its record of applied resources.
 func PutChange(tx *state.Tx, c *model.Change) error {
 	c.StoreResults()
+
+	// All results share one budget. Errors come first, and each keeps at least minError bytes.
 	room := maxTexts
 	for i := range c.Results {
 		r := &c.Results[i]
@@ -53,6 +55,7 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 		return err
 	}
 
+	// If the change was already done, these results are late.
 	return recordApplied(tx, c, old.Done)
 }
 
@@ -65,8 +68,9 @@ func CreateChange(tx *state.Tx, c *model.Change) (err error) {
 	return PutChange(tx, c)
 }
 
-// putCatalogs splits tasks into consecutive runs of one application, and stores each run as a catalog. Catalogs are
-// stored by digest and without results, so hosts with the same tasks share one copy.
+// putCatalogs splits tasks into consecutive runs of one application, and stores each run as a catalog (a list of tasks
+// in the content store). It returns references to the catalogs, in order. Catalogs are stored by digest and without
+// results, so hosts with the same tasks share one copy.
 func putCatalogs(tx *state.Tx, orgID string, all []model.Task) ([]model.Catalog, error) {
 	var out []model.Catalog
 	for from := 0; from < len(all); {

@@ -52,14 +52,15 @@ func PutCompliance(tx *state.Tx, hostID string, o model.Origin, expected, observ
 // ComplianceLimits bound the compliance errors of a host, since an agent may invent them.
 type ComplianceLimits struct {
 	Errors int
-	Bytes  int // of the expected and observed states in all of them
+	Bytes  int // total size of their expected and observed states
 }
 
 // putCompliance creates or updates the compliance error (the record of drift) for the resource in o, and sends
-// notifications about new drift. by identifies the alert that reported it.
+// notifications about new drift. The parameter by identifies the alert that reported it.
 //
 // It does nothing if the host or its machine is gone, or if the resource belongs to none of the host's applications. If
-// the host already has limits.Errors errors, a new one is only added to the host's set of unlisted drift.
+// the host already has limits.Errors errors, a new one is only noted in the host's set of unlisted drift, without
+// details.
 func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMark, limits ComplianceLimits) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
@@ -76,6 +77,9 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	}
 
 	fillComplianceRow(tx, row, o, by)
+
+	// The resource may have moved to another application. Its waiver (a user's acceptance of the drift) or open question
+	// must follow it.
 	if err := moveAnswers(tx, row); err != nil {
 		return err
 	}
@@ -90,6 +94,8 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 			return nil
 		}
 
+		// This updates known drift, so keep when it began. An adoption (copying the machine's values into the desired state)
+		// stays valid only while those values are the same.
 		row.Since = old.Since
 		row.Adopted = old.Adopted && bytes.Equal(old.Observed, row.Observed)
 		keepCause(row, old)
@@ -105,6 +111,7 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 		}
 	}
 
+	// Add the agent's failed attempts to correct the drift itself.
 	if err := addCorrection(tx, o, row, old); err != nil {
 		return err
 	}
@@ -262,17 +269,18 @@ func clearCompliance(tx *state.Tx, hostID string, o Observation, by *model.Alert
 	return reportCompliant(tx, hostID, o)
 }
 
-// ComplianceErrors lists the compliance errors of a host by application, type and name. The digests of files that may
-// contain secrets that see hides are masked. Error: NotFound.
+// ComplianceErrors lists the compliance errors of a host by application, type and name. A file's digest is masked if
+// the file may contain secrets that the caller may not see, according to the parameter see. It returns a NotFound error
+// if the host does not exist.
 func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]model.ComplianceError, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
 	}
 
 	out := []model.ComplianceError{}
-	clear := see.Secrets(plan.HostSecrets(r, hostID))
+	showSecrets := see.Secrets(plan.HostSecrets(r, hostID))
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
-		out = append(out, complianceDoc(r, c, clear))
+		out = append(out, complianceDoc(r, c, showSecrets))
 	}
 
 	slices.SortFunc(out, func(a, b model.ComplianceError) int {
@@ -281,11 +289,11 @@ func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]mod
 	return out, nil
 }
 
-// complianceDoc converts a compliance error to its API document. clear means that the caller may see all secrets of the
-// host. Otherwise the output of programs stays hidden and content digests are masked, because a short secret can be
-// guessed from its digest.
-func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.ComplianceError {
-	if clear {
+// complianceDoc converts a compliance error (the record of one drifted resource) to its API document. showSecrets means
+// that the caller may see all secrets of the host. Otherwise the output of programs stays hidden and content digests
+// are masked, because a short secret can be guessed from its digest.
+func complianceDoc(r state.Reader, c *model.ComplianceRow, showSecrets bool) model.ComplianceError {
+	if showSecrets {
 		c = WithOutput(c)
 	}
 
@@ -302,16 +310,19 @@ func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.Com
 	}
 
 	doc.ExpectedState, doc.CurrentState = plan.ComplianceStates(r, c)
-	if !clear {
+	if !showSecrets {
 		doc.ExpectedState = maskDigest(doc.ExpectedState)
 		doc.CurrentState = maskDigest(doc.CurrentState)
 	}
 
+	// Prefer the application's current name to the one that was stored with the report.
 	if c.AppID != "" {
 		doc.Application = cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application)
 	}
 
 	doc.Resource = model.Origin{Application: doc.Application, Type: c.Type, Name: c.Name}.ID()
+
+	// Add the waiver or open question, if a user has responded to the drift.
 	addAnswers(r, c, &doc)
 	return doc
 }
@@ -327,13 +338,14 @@ func maskDigest(raw json.RawMessage) json.RawMessage {
 	return model.ToJSON(fields)
 }
 
-// complianceAt finds a compliance error by the parts of its API identifier, applications/appName/typ/name. It returns a
-// NotFound error if the host or the compliance error does not exist.
+// complianceAt finds a compliance error (the record of one drifted resource) by the parts of its API identifier,
+// applications/appName/typ/name. It returns a NotFound error if the host or the compliance error does not exist.
 func complianceAt(r state.Reader, orgID, hostID, appName, typ, name string) (*model.ComplianceRow, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
 	}
 
+	// This row only serves to compute the key. The key uses the application's ID if the application still exists.
 	row := &model.ComplianceRow{HostID: hostID, Application: appName, Type: typ, Name: name}
 	if a, err := lookup.ByName[model.ApplicationRow](r, orgID, appName); err == nil {
 		row.AppID = a.ID
@@ -344,7 +356,8 @@ func complianceAt(r state.Reader, orgID, hostID, appName, typ, name string) (*mo
 		return found, nil
 	}
 
-	if typ == model.TypeFiles { // other collections are shown as files
+	// The API presents resource types that ComodIT lacks as files, so a "file" may be stored under another type.
+	if typ == model.TypeFiles {
 		for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
 			row.Type = c.Type
 			if c.Key() == row.Key() && model.ResourceType(c.Type) == model.ResourceType(typ) {
@@ -356,8 +369,8 @@ func complianceAt(r state.Reader, orgID, hostID, appName, typ, name string) (*mo
 	return nil, model.Errorf(model.NotFound, "there is no compliance error applications/%s/%s/%s", appName, typ, name)
 }
 
-// GetComplianceError returns one compliance error like ComplianceErrors; typ is the collection, such as services.
-// Error: NotFound.
+// GetComplianceError returns one compliance error like ComplianceErrors; typ is the collection, such as services. It
+// returns a NotFound error if the host or the compliance error does not exist.
 func GetComplianceError(
 	r state.Reader, orgID, hostID, appName, typ, name string, see plan.See,
 ) (model.ComplianceError, error) {
@@ -369,8 +382,8 @@ func GetComplianceError(
 	return complianceDoc(r, c, see.Secrets(plan.HostSecrets(r, hostID))), nil
 }
 
-// DeleteComplianceError deletes one compliance error. The agent reports it again when the drift changes. Errors:
-// NotFound, Conflict.
+// DeleteComplianceError deletes one compliance error. The agent reports it again when the drift changes. It can return
+// a NotFound error or a Conflict error.
 func DeleteComplianceError(tx *state.Tx, orgID, hostID, appName, typ, name string) error {
 	c, err := complianceAt(tx, orgID, hostID, appName, typ, name)
 	if err != nil {
@@ -386,7 +399,7 @@ func DeleteComplianceError(tx *state.Tx, orgID, hostID, appName, typ, name strin
 }
 
 // DeleteComplianceErrors deletes the compliance errors of a host, except those that are waived or have an open
-// question. Error: NotFound.
+// question. It returns a NotFound error if the host does not exist.
 func DeleteComplianceErrors(tx *state.Tx, orgID, hostID string) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err

@@ -69,9 +69,11 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 	return out
 }
 
-// enforcedResources returns the drift rule of each resource of a host. A resource whose rule is to enforce gets a note
-// if something keeps the agent from doing so: a failed correction, a suspension, or another application that declares
-// the same resource without enforcing it. The result is not nil.
+// enforcedResources returns the drift rule of each resource of a host, which says whether the agent only reports drift
+// or enforces the desired state by correcting it. hostRule is the host's rule, which applications and resources can
+// override. A resource whose rule is to enforce gets a note if something keeps the agent from doing so: a failed
+// correction, a suspension, or another application that declares the same resource without enforcing it. The result is
+// not nil.
 func enforcedResources(r state.Reader, h *model.HostRow, hostRule model.EffectiveDrift) []model.EnforcedResource {
 	notes := map[string]string{} // by resourceID
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {

@@ -17,8 +17,8 @@ import (
 
 // Limits of stored output, in bytes.
 const (
-	maxHostOutput    = 64<<10 + 64 // with the note on what the agent has left out
-	maxRolloutOutput = 32 << 20    // of different outputs; beyond it, hosts get minHostOutput
+	maxHostOutput    = 64<<10 + 64 // per host, including the agent's note about omitted output
+	maxRolloutOutput = 32 << 20    // all distinct outputs; beyond it, each host gets minHostOutput
 	minHostOutput    = 1 << 10
 )
 
@@ -56,7 +56,7 @@ func StartExecution(tx *state.Tx, row *model.RolloutHostRow, e model.ExecutionSp
 	})
 }
 
-// ExecutionOf returns the execution with a name in a host's turn.
+// ExecutionOf returns the named execution of a host in a rollout.
 func ExecutionOf(r state.Reader, row *model.RolloutHostRow, name string) (*model.ExecutionRow, bool) {
 	if name == "" {
 		return nil, false
@@ -178,9 +178,9 @@ type ExecutionOutcome struct {
 	ExitStatus      *int
 }
 
-// RecordOutcomes ends executions with the results that one organization's agents reported. Results of unknown or
-// finished executions are ignored. room is the number of bytes that the organization may still store. Output that
-// exceeds it, or the limit of its rollout, is shortened.
+// RecordOutcomes ends executions (single runs of a command on a host) with the results that one organization's agents
+// reported. Results of unknown or finished executions are ignored. room is the number of bytes that the organization
+// may still store. Output that exceeds it, or the limit of its rollout, is shortened.
 func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err error) {
 	budget := outputBudget{room: room, stored: map[string]int{}}
 	for _, o := range outcomes {
@@ -189,11 +189,13 @@ func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err 
 			continue
 		}
 
+		// Believe that the command was canceled only if the server had asked for that.
 		e.Canceled = o.Killed && IsKilled(tx, e)
 		e.Failure = o.Failure
 		e.ExitStatus = o.ExitStatus
 
-		// After a restore, the claim may be missing only because it was granted after the snapshot.
+		// An agent must claim an execution before it starts, which sets Token. After a restore (a new epoch), the claim may
+		// be missing only because it was granted after the snapshot.
 		if e.Token == "" && e.Epoch == tx.Epoch() && e.Failure == "" {
 			e.Failure = "the agent reported a result without the permission to begin"
 		}

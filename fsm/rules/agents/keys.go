@@ -38,7 +38,7 @@ type Keys struct {
 	row *model.OrgKey
 }
 
-// KeysOf returns the keys of an organization. Error: NotFound.
+// KeysOf returns the signing keys of an organization, or a NotFound error if it has none.
 func KeysOf(r state.Reader, orgID string) (Keys, error) {
 	row, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok {
@@ -100,14 +100,15 @@ func signingKey(secret []byte, generation uint64) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(mac.Sum(nil))
 }
 
-// CreateKeys stores the keys of a new organization. Error: Unavailable (the cluster has no key yet).
+// CreateKeys stores the keys of a new organization. It returns an Unavailable error if the cluster has no key yet.
 func CreateKeys(tx *state.Tx, orgID string) error {
 	row := &model.OrgKey{OrgID: orgID, Seed: make([]byte, ed25519.SeedSize)}
 	_, _ = rand.Read(row.Seed) // never fails
 	return putGeneration(tx, row, 0)
 }
 
-// RotateKeys gives an organization a new signing key and a new sealing key. Errors: NotFound, Unavailable.
+// RotateKeys gives an organization a new signing key and a new sealing key. It can return a NotFound error or an
+// Unavailable error.
 func RotateKeys(tx *state.Tx, orgID string) error {
 	row, ok := state.Edit[model.OrgKey](tx, orgID)
 	if !ok {
@@ -139,7 +140,7 @@ func putGeneration(tx *state.Tx, row *model.OrgKey, generation uint64) error {
 	return state.Put(tx, row)
 }
 
-// withFirst returns a list that begins with key and has it once.
+// withFirst returns a list that begins with key and contains no other copy of it.
 func withFirst(keys [][]byte, key []byte) [][]byte {
 	return append([][]byte{key}, slices.DeleteFunc(slices.Clone(keys), func(k []byte) bool {
 		return bytes.Equal(k, key)
@@ -165,7 +166,7 @@ func OvertakeKeys(tx *state.Tx, orgID string, trusted model.OrgPublicKeys) error
 	return putGeneration(tx, row, trusted.Generation+1)
 }
 
-// organizationsPerCommit bounds a commit of RememberSecrets.
+// organizationsPerCommit is the number of organizations that RememberSecrets handles in one commit.
 const organizationsPerCommit = 50
 
 // RememberSecrets lets every organization in view recognize signing keys that were derived from the keys in ring, which
@@ -232,7 +233,8 @@ func RecordKeys(tx *state.Tx, agentID string, trusted model.OrgPublicKeys, seali
 // AgentKeyLife is how long an agent uses a signing key.
 const AgentKeyLife = 365 * 24 * time.Hour
 
-// RotateAgentKeys asks each agent of an organization to replace its own keys, at its next heartbeat. Error: NotFound.
+// RotateAgentKeys asks each agent of an organization to replace its own keys, at its next heartbeat. It can return a
+// NotFound error.
 func RotateAgentKeys(tx *state.Tx, orgID string) error {
 	row, ok := state.Edit[model.OrgKey](tx, orgID)
 	if !ok {

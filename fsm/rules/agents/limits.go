@@ -14,12 +14,12 @@ import (
 // (state.MaxCommit, 256 KiB). Limits in bytes of JSON.
 const (
 	maxTexts     = 64 << 10 // all outputs and errors of a change
-	maxOutput    = 16 << 10 // of one task
-	MaxError     = 4 << 10  // of one task
+	maxOutput    = 16 << 10 // output of one task
+	MaxError     = 4 << 10  // error of one task
 	minError     = 60       // an error that exceeds maxTexts keeps this much
-	maxAlertName = 4096     // of a path or name in an alert
-	maxObserved  = 8 << 10  // of one side of a compliance error
-	maxAttribute = 1 << 10  // of one of its attributes
+	maxAlertName = 4096     // a path or name in an alert
+	maxObserved  = 8 << 10  // the expected or the observed state in a compliance error
+	maxAttribute = 1 << 10  // one attribute of such a state
 )
 
 // jsonLen returns the length of a string as JSON, without quotes.
@@ -62,9 +62,9 @@ func Truncate(s string, limit int) string {
 
 const leftOut = "... left out ..."
 
-// shortenState limits the size of a JSON object from an alert. It truncates each attribute to maxAttribute bytes, and
-// drops the remaining attributes, in the order of their names, once the total exceeds maxObserved. It returns nil for a
-// long value that is not an object.
+// shortenState limits the size of a JSON object with a resource's attributes, from an agent's report of drift. It
+// truncates each attribute to maxAttribute bytes, and drops the remaining attributes, in the order of their names, once
+// the total exceeds maxObserved. It returns nil for a long value that is not an object.
 func shortenState(raw json.RawMessage) json.RawMessage {
 	if len(raw) <= maxAttribute {
 		return raw
@@ -80,6 +80,7 @@ func shortenState(raw json.RawMessage) json.RawMessage {
 	for _, key := range slices.Sorted(maps.Keys(attrs)) {
 		value := attrs[key]
 		if len(value) > maxAttribute {
+			// Truncate a string's content, and any other value as its JSON text. Either way the result is a string.
 			var text string
 			if json.Unmarshal(value, &text) != nil {
 				text = string(value)
@@ -88,6 +89,7 @@ func shortenState(raw json.RawMessage) json.RawMessage {
 			value = model.ToJSON(Truncate(text, maxAttribute))
 		}
 
+		// The 4 bytes are two quotes, a colon and a comma.
 		size += jsonLen(key) + len(value) + 4
 		if size > maxObserved {
 			break

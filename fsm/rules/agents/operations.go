@@ -8,14 +8,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// endOperation records the result of the operation that a host started last in a run of an orchestration. It returns
-// the resulting state and reason for the host as a whole. The state is RolloutRunning if the operation succeeded and
-// more follow.
+// endOperation records the result of the operation that a host started last in a run of an orchestration (a sequence of
+// operations that each host performs in turn). It updates row, which the caller stores. It returns the resulting state
+// and reason for the host as a whole. The state is RolloutRunning if the operation succeeded and more follow.
 //
 // If no operation is awaiting a result, result and reason are returned unchanged.
 func endOperation(
 	tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string,
 ) (model.RolloutState, string) {
+	// row.Turn tracks the host's progress through the operations.
 	last := row.Turn.Last()
 	if last == nil {
 		return result, reason
@@ -28,7 +29,8 @@ func endOperation(
 	}
 
 	if result == model.RolloutCanceled || result == model.RolloutSkipped {
-		// The host is in the middle of its operations, so the next one must not begin.
+		// The rollout has no outcome yet, so only this host's work was canceled. Count that as a failure, because the host is
+		// in the middle of its operations and the next one must not begin.
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Outcome == "" {
 			result = model.RolloutFailed
 			reason = cmp.Or(reason, "its change was canceled")

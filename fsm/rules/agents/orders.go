@@ -19,9 +19,9 @@ import (
 // order, term is the leader's Raft term, and ttl is how long the agent has to start.
 //
 // It returns false if an order is already open, if the host has no agent, if the agent has not reported its state after
-// a restore, or if the first open change is withheld or there is none.
+// a restore, or if the first open change is withheld (for example because the host is paused) or there is none.
 func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
-	if _, out := state.Find[model.Order](tx, model.OpenOrderOf(hostID)); out {
+	if _, hasOpenOrder := state.Find[model.Order](tx, model.OpenOrderOf(hostID)); hasOpenOrder {
 		return nil, false, nil
 	}
 
@@ -35,22 +35,25 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, nil
 	}
 
-	sync, ok := state.Edit[model.AgentSync](tx, agent.ID)
+	syncRow, ok := state.Edit[model.AgentSync](tx, agent.ID)
 	if !ok {
 		return nil, false, model.Errorf(model.Internal, "agent %s has no sync state", agent.ID)
 	}
 
-	if !InSync(tx, agent, sync) {
+	if !InSync(tx, agent, syncRow) {
 		return nil, false, nil
 	}
 
-	sync.LastSequence++
-	if err := state.Put(tx, sync); err != nil {
+	// Orders to an agent are numbered. With the epoch and term, the number lets the agent drop outdated orders.
+	syncRow.LastSequence++
+	if err := state.Put(tx, syncRow); err != nil {
 		return nil, false, err
 	}
 
 	change, _ := state.Edit[model.Change](tx, first.ID)
-	if change.Started.IsZero() { // after a restore, a change may get a second order
+
+	// Count each change once in the usage statistics, although it may get a second order after a restore.
+	if change.Started.IsZero() {
 		if err := usage.CountChange(tx, agent.OrgID); err != nil {
 			return nil, false, err
 		}
@@ -70,7 +73,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		ChangeID: change.ID,
 		Epoch:    tx.Epoch(),
 		Term:     term,
-		Sequence: sync.LastSequence,
+		Sequence: syncRow.LastSequence,
 		Issued:   tx.Now(),
 		Expires:  tx.Now().Add(ttl),
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Messages in place of what a caller may not see.
+// Placeholders for text that the caller may not see.
 const (
 	HiddenError  = "failed; the output is hidden because it may contain secrets"
 	HiddenOutput = "the output is hidden because it may contain secrets"
@@ -29,22 +29,23 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	}
 
 	out := slices.Clone(c.Tasks)
-	failed := slices.ContainsFunc(out, func(t model.Task) bool { return t.Secret && t.Fail != "" })
+	secretFailed := slices.ContainsFunc(out, func(t model.Task) bool { return t.Secret && t.Fail != "" })
 	for i := range out {
 		t := &out[i]
 		t.Changed = false
-		t.Undone = t.Undone && !failed
+		t.Undone = t.Undone && !secretFailed
 		switch {
-		case failed && !c.Done:
+		case secretFailed && !c.Done:
 			t.Status = model.TaskPending
 			t.Error = ""
 			t.Output = ""
 			t.Interrupted = false
-		case failed:
+		case secretFailed:
 			t.Status = model.TaskError
 			t.Error = HiddenError
 			t.Output = ""
 			t.Interrupted = false
+		// The task has no text from the machine, so there is nothing to hide.
 		case !t.Reported:
 		case t.Undone:
 			t.Error = "undone by the agent; " + HiddenOutput

@@ -14,11 +14,11 @@ type Transition struct {
 	Up      bool
 	Version string
 	Journal string           // id of its journal; "": unknown
-	Problem string           // why it cannot work; known if Version is
+	Problem string           // why it cannot work; valid if Version is set
 	Copied  bool             // two machines run it with the same identity
 	Single  bool             // one machine runs it; if both are false, that is not known
-	Pause   model.AgentPause // known if Version is
-	Started time.Time        // of its process; known if Version is
+	Pause   model.AgentPause // valid if Version is set
+	Started time.Time        // when its process started; valid if Version is set
 }
 
 // IsNew reports whether the transition differs from the stored presence.
@@ -87,8 +87,8 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 	return recordJournals(tx, ts)
 }
 
-// recordTransition applies a transition to an agent's presence and stores it. Changes that matter to users, such as a
-// lost connection, are logged for the host.
+// recordTransition updates an agent's stored presence (whether it is connected, and what it last said about itself)
+// from the observation t. Changes that matter to users, such as a lost connection, are logged for the host.
 func recordTransition(tx *state.Tx, p *model.Presence, t Transition) error {
 	if p.Up != t.Up {
 		p.Since = tx.Now()
@@ -97,6 +97,7 @@ func recordTransition(tx *state.Tx, p *model.Presence, t Transition) error {
 		}
 	}
 
+	// Each of these updates one part of p, and logs it if it has changed.
 	if err := recordCopied(tx, p, t); err != nil {
 		return err
 	}
@@ -112,6 +113,8 @@ func recordTransition(tx *state.Tx, p *model.Presence, t Transition) error {
 	p.Up = t.Up
 	if t.Version != "" { // without a version, the start time is unknown too
 		p.Version = t.Version
+
+		// Started comes from the machine's clock. Restarted records the same event in the cluster's time.
 		if !p.Started.Equal(t.Started) {
 			p.Started = t.Started
 			p.Restarted = tx.Now()
@@ -187,7 +190,7 @@ func JournalChanged(r state.Reader, agentID, journal string) bool {
 	return ok && InSync(r, a, sync)
 }
 
-// ReportExcess reports on the hosts of agents that they send too many messages. Unknown agents are skipped.
+// ReportExcess reports, for the host of each agent, that the agent sends too many messages. Unknown agents are skipped.
 func ReportExcess(tx *state.Tx, agentIDs []string) error {
 	for _, id := range agentIDs {
 		if err := reportAgent(tx, id, "the agent sends more messages than it may; what exceeds the limit is dropped: "+

@@ -26,9 +26,9 @@ type StepOutcome struct {
 	Ended       int64
 }
 
-// RecordResult records the step results that an agent reported for an order. The change and the order are done when
-// every task has a result. Repeated results are ignored, and so are results for an unknown order or another agent's
-// order.
+// RecordResult records the step results that an agent reported for an order (the message that told it to run a change,
+// which is a list of tasks). The change and the order are done when every task has a result, and notifications are then
+// sent. Repeated results are ignored, and so are results for an unknown order or another agent's order.
 func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) error {
 	o, ok := state.Edit[model.Order](tx, orderID)
 	if !ok || o.AgentID != agentID {
@@ -87,7 +87,7 @@ func recordSteps(tx *state.Tx, c *model.Change, outs []StepOutcome) (updated boo
 	return updated
 }
 
-// maxTimes is for how many tasks of a change times are kept.
+// maxTimes is the number of a change's tasks for which times are stored.
 const maxTimes = 64
 
 // ExpiredPrefix begins the error of a task whose order expired.
@@ -124,6 +124,8 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	t.Output = out.Output
 	t.Interrupted = out.Interrupted
 	t.Error = out.Error
+
+	// Reported means that the text comes from the machine, so it may contain secrets.
 	t.Reported = !out.Skipped && out.Output+out.Error != ""
 	if out.OK {
 		t.Status = model.TaskOK
@@ -139,6 +141,7 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 		t.Error = model.UndoneText
 	case out.Interrupted:
 		t.Error = model.InterruptedText
+	// Blame the cancellation only if no earlier failure explains why the task was skipped.
 	case out.Skipped && c.Canceled && !endsInFailure(c.Tasks[:t.OrderNum]):
 		t.Error = CanceledPrefix + "it had not started"
 	case out.Skipped:
@@ -205,7 +208,7 @@ type Observation struct {
 	Compliant  bool
 	Expected   json.RawMessage
 	Observed   json.RawMessage
-	Cause      string // the likely one, or ""
+	Cause      string // the likely cause of the drift, or ""
 	At         time.Time
 	Correction model.Correction
 }
@@ -220,7 +223,7 @@ func (o Observation) mark(agentID string) *model.AlertMark {
 	}
 }
 
-// resourceID identifies a resource of a machine by a short text.
+// resourceID returns a short string that identifies a resource on a machine.
 func resourceID(collection, resource string) string {
 	return state.Digest([]byte(collection + "\x00" + resource))[:32]
 }
@@ -260,12 +263,17 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 		return nil
 	}
 
+	// The mark remembers this alert's sequence number, so that an older alert that arrives later is ignored.
 	mark := o.mark(agentID)
-	deleteOldMarks(tx, mark, limits.Errors) // so that one commit can delete them all when the agent is revoked
+
+	// Limit the number of marks, so that one commit can delete them all when the agent is revoked.
+	deleteOldMarks(tx, mark, limits.Errors)
 	if err := state.Put(tx, mark); err != nil {
 		return err
 	}
 
+	// Drift beyond the host's limit is kept in a set without details. Remove the resource from that set; putCompliance
+	// adds it again if necessary.
 	if err := setUnlisted(tx, a.HostID, mark.Resource, false); err != nil {
 		return err
 	}
@@ -276,6 +284,8 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 
 	o.Expected = shortenState(o.Expected)
 	o.Observed = maskCheckError(tx, a.HostID, shortenState(o.Observed))
+
+	// The agent masks only the resource's own secrets, but free text may contain others.
 	if model.HasFreeText(o.Origin.Type) {
 		o.Observed = plan.MaskState(tx.Untracked(), a.HostID, o.Observed)
 	}

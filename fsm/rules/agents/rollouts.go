@@ -23,7 +23,7 @@ func WithheldReason(r state.Reader, c *model.Change) string {
 	return HeldBackReason(r, c)
 }
 
-// HeldBackReason returns why its rollout does not let a change go yet, or "".
+// HeldBackReason returns why a change's rollout has not released it yet, or "".
 func HeldBackReason(r state.Reader, c *model.Change) string {
 	if c.Rollout == "" {
 		return ""
@@ -62,8 +62,8 @@ func IsOffline(r state.Reader, a *model.Agent) bool {
 	return known && !p.Up
 }
 
-// DeleteUnsent deletes an open change that was not sent. If the host has no other unfinished change in the rollout, its
-// turn ends with result and reason.
+// DeleteUnsent deletes an open change that was not sent. If the host has no other unfinished change in the rollout, the
+// host finishes there with result and reason.
 func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reason string) error {
 	if result == model.RolloutCanceled {
 		if err := recordWithdrawn(tx, c); err != nil {
@@ -126,11 +126,13 @@ func settleRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rol
 	return EndRolloutHost(tx, row, result, reason)
 }
 
-// EndRolloutHost records that a host has finished its work in a rollout with the specified result, and stores row.
+// EndRolloutHost records that a host has finished its work in a rollout (an edit or action that is carried out on many
+// hosts) with the specified result, and stores row.
 //
 // The host stays in the running state if more operations of an orchestration follow, or if it succeeded and the
 // rollout's health check has yet to pass. Every kind of work ends here, so no host can bypass the check.
 func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
+	// Only runs of an orchestration have a Turn, which tracks the host's progress through the operations.
 	if row.Turn != nil {
 		result, reason = endOperation(tx, row, result, reason)
 		if result == model.RolloutRunning {
@@ -142,6 +144,8 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 		row.Check != model.CheckPassed && row.Check != model.CheckSkipped {
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
 			row.Check = model.CheckDue
+
+			// The soak period, a wait that belongs to the check, has not started yet.
 			row.SoakEnds = time.Time{}
 			return state.Put(tx, row)
 		}
@@ -160,6 +164,8 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	row.State = result
 	row.Reason = Truncate(reason, maxReason)
 	row.Ended = tx.Now()
+
+	// A retry raises the rollout's Attempt, and runs the hosts that failed with a lower one.
 	if result == model.RolloutFailed {
 		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok {
 			row.Attempt = ro.Attempt

@@ -15,12 +15,12 @@ import (
 // SyncState is an agent's verified report after a restore. It says what the agent had done when the new epoch began,
 // and lists the orders that it accepted above the requested sequence number.
 type SyncState struct {
-	Epoch       uint64 // of the request
-	Above       uint64 // of the request
+	Epoch       uint64 // epoch of the request
+	Above       uint64 // the request asked for the orders above this sequence
 	Journal     string // id of its journal
 	Floor       uint64 // finished orders up to this sequence may be missing
 	Highest     uint64 // sequence of the highest accepted order
-	Digest      string // of all finished orders
+	Digest      string // digest of all finished orders
 	Complete    bool   // Orders contains all orders that the digest covers
 	Orders      []HeldOrder
 	AlertsReset uint64 // the agent reports drift from alerts up to this sequence again; 0: it cannot
@@ -52,7 +52,7 @@ func InSync(r state.Reader, a *model.Agent, l *model.AgentSync) bool {
 	return a.Enrolled.UnixMilli() >= 0 && uint64(a.Enrolled.UnixMilli()) >= r.Epoch()
 }
 
-// AgentInSync is InSync for an agent's id. An unknown agent is in sync.
+// AgentInSync is like InSync, but takes the agent's ID. An unknown agent is in sync.
 func AgentInSync(r state.Reader, agentID string) bool {
 	a, ok := state.Get[model.Agent](r, agentID)
 	if !ok {
@@ -107,12 +107,14 @@ func BlockedReason(r state.Reader, hostID string) string {
 	return since + ": it is disconnected; start it, or forget the instance if the machine is lost"
 }
 
-// RecordSyncState reconciles a restored cluster with an agent's report of what it did after the snapshot. Each call
-// updates at most one change, to keep commits small, so call it again in a new transaction while more is true.
+// RecordSyncState reconciles a cluster that was restored from a snapshot with an agent's report of what it did after
+// the snapshot. Each call updates at most one change, to keep commits small, so call it again in a new transaction
+// while more is true.
 //
-// Results of orders are recorded, and orders in progress are restored. Changes whose orders the agent never accepted
-// will be sent again. If the agent's journal does not reach back to the snapshot, open changes end as interrupted,
-// because they may have run. The last call marks the agent as in sync, so that it receives orders again.
+// Results of orders (the messages that tell an agent to run a change) are recorded, and orders in progress are
+// restored. Changes whose orders the agent never accepted will be sent again. If the agent's journal does not reach
+// back to the snapshot, open changes end as interrupted, because they may have run. The last call marks the agent as in
+// sync, so that it receives orders again.
 //
 // A report is ignored if it responds to an outdated request, or if the agent is already in sync.
 func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err error) {
@@ -121,35 +123,38 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 		return false, nil
 	}
 
-	sync, ok := state.Edit[model.AgentSync](tx, agentID)
-	if !ok || InSync(tx, a, sync) || s.Epoch != tx.Epoch() || s.Above > KnownUpTo(tx, a) {
+	syncRow, ok := state.Edit[model.AgentSync](tx, agentID)
+
+	// The epoch counts restores. s.Above is the sequence number above which the request asked for orders.
+	if !ok || InSync(tx, a, syncRow) || s.Epoch != tx.Epoch() || s.Above > KnownUpTo(tx, a) {
 		return false, nil
 	}
 
 	// Only a complete report proves that an order which it does not list never ran.
-	complete := s.Complete && s.Floor <= s.Above && hasRecordedJournal(tx, a, sync, s)
-	if did, err := discardUnreceivedOrder(tx, a, s, complete); did || err != nil {
-		return did, err
+	complete := s.Complete && s.Floor <= s.Above && hasRecordedJournal(tx, a, syncRow, s)
+	if wrote, err := discardUnreceivedOrder(tx, a, s, complete); wrote || err != nil {
+		return wrote, err
 	}
 
-	for _, h := range s.Orders {
-		if did, err := recordHeldOrder(tx, a, sync, h); did || err != nil {
-			return did, err
+	for _, held := range s.Orders {
+		if wrote, err := recordHeldOrder(tx, a, syncRow, held); wrote || err != nil {
+			return wrote, err
 		}
 	}
 
 	if !complete {
-		if did, err := interruptLostChange(tx, a); did || err != nil {
-			return did, err
+		if wrote, err := interruptLostChange(tx, a); wrote || err != nil {
+			return wrote, err
 		}
 	}
 
+	// Drift in the snapshot may have been fixed since. The agent reports again what still exists.
 	deleteStaleErrors(tx, a.HostID, s.AlertsReset)
-	sync.LastSequence = max(sync.LastSequence, s.Highest)
-	sync.Epoch = tx.Epoch()
-	sync.Journal = s.Journal
-	sync.Digest = s.Digest
-	return false, state.Put(tx, sync)
+	syncRow.LastSequence = max(syncRow.LastSequence, s.Highest)
+	syncRow.Epoch = tx.Epoch()
+	syncRow.Journal = s.Journal
+	syncRow.Digest = s.Digest
+	return false, state.Put(tx, syncRow)
 }
 
 // deleteStaleErrors deletes the compliance errors from alerts up to the sequence number alertsReset, which may have
@@ -219,12 +224,13 @@ func discardUnreceivedOrder(tx *state.Tx, a *model.Agent, s SyncState, complete 
 	return false, nil
 }
 
-// recordHeldOrder records one order that an agent reports after a restore, and reports whether it stored anything. If
-// the snapshot has the order, only the results are added. Otherwise the order is recreated, and so is its change if the
-// snapshot lacks that too. Reports that concern another agent or host are ignored.
-func recordHeldOrder(tx *state.Tx, a *model.Agent, l *model.AgentSync, h HeldOrder) (did bool, err error) {
-	if o, known := state.Edit[model.Order](tx, h.ID); known {
-		if o.AgentID != a.ID {
+// recordHeldOrder records one order (a message that told the agent to run a change) that an agent reports after the
+// cluster was restored from a snapshot, and reports whether it stored anything. If the snapshot has the order, only the
+// results are added. Otherwise the order is recreated, and so is its change if the snapshot lacks that too. Reports
+// that concern another agent or host are ignored.
+func recordHeldOrder(tx *state.Tx, agent *model.Agent, syncRow *model.AgentSync, held HeldOrder) (did bool, err error) {
+	if o, known := state.Edit[model.Order](tx, held.ID); known {
+		if o.AgentID != agent.ID {
 			return false, nil
 		}
 
@@ -233,61 +239,65 @@ func recordHeldOrder(tx *state.Tx, a *model.Agent, l *model.AgentSync, h HeldOrd
 			return false, nil
 		}
 
-		return applySteps(tx, o, c, h, false)
+		return applySteps(tx, o, c, held, false)
 	}
 
-	if !changeIDs().MatchString(h.ChangeID) {
+	// The ID comes from the agent and may become the key of a row, so check its form.
+	if !changeIDs().MatchString(held.ChangeID) {
 		return false, nil
 	}
 
-	c, known := EditChange(tx, h.ChangeID)
+	c, known := EditChange(tx, held.ChangeID)
 	switch {
-	case known && (c.HostID != a.HostID || c.Done || c.Order != ""):
+	case known && (c.HostID != agent.HostID || c.Done || c.Order != ""):
 		return false, nil
-	case !known && h.Sequence <= l.LastSequence: // the change was done and deleted
+	case !known && held.Sequence <= syncRow.LastSequence: // the change was done and deleted
 		return false, nil
 	case !known:
-		if c, err = restoredChange(tx, a, h); err != nil {
+		if c, err = restoredChange(tx, agent, held); err != nil {
 			return false, err
 		}
 	}
 
-	c.Order = h.ID
+	c.Order = held.ID
 	return applySteps(tx, &model.Order{
-		ID:       h.ID,
-		AgentID:  a.ID,
-		HostID:   a.HostID,
-		OrgID:    a.OrgID,
+		ID:       held.ID,
+		AgentID:  agent.ID,
+		HostID:   agent.HostID,
+		OrgID:    agent.OrgID,
 		ChangeID: c.ID,
-		Epoch:    h.Epoch,
-		Term:     h.Term,
-		Sequence: h.Sequence,
-		Issued:   h.Issued,
-		Expires:  h.Expires,
+		Epoch:    held.Epoch,
+		Term:     held.Term,
+		Sequence: held.Sequence,
+		Issued:   held.Issued,
+		Expires:  held.Expires,
 		Answered: true,
-	}, c, h, true)
+	}, c, held, true)
 }
 
 // changeIDs matches valid ids of changes from agents.
 func changeIDs() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9-]{1,64}$`) }
 
-// applySteps copies the step results of a reported order into its change c. It stores the change and the order o if
-// either was updated, or if updated says that the caller has already modified them, and reports whether it did. If the
-// agent has finished the order but reports no result for some tasks, those end as interrupted.
-func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, updated bool) (bool, error) {
-	for _, out := range maskOutcomes(tx, c.HostID, h.Steps) {
+// applySteps copies the step results of an order that an agent reports after a restore into the order's change c. It
+// stores the change and the order o if either was updated, or if updated says that the caller has already modified
+// them, and reports whether it did. If the agent has finished the order but reports no result for some tasks, those end
+// as interrupted.
+func applySteps(tx *state.Tx, o *model.Order, c *model.Change, held HeldOrder, updated bool) (bool, error) {
+	for _, out := range maskOutcomes(tx, c.HostID, held.Steps) {
 		if out.Step < len(c.Tasks) && recordTask(c, &c.Tasks[out.Step], out) {
 			updated = true
 		}
 	}
 
 	open := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
-	if open && h.Done {
+	if open && held.Done {
 		EndPending(c, unknownOutcome, true)
 		open = false
 		updated = true
 	}
 
+	// The stored order is out of date if Done disagrees with the tasks, or if it does not show that the agent has received
+	// it.
 	if o.Done == open || !o.Answered {
 		updated = true
 	}
@@ -313,21 +323,23 @@ const maxRestoredTasks = 100_000
 // of them.
 const maxSkippedNumbers = 100
 
-// restoredChange creates a placeholder for a change that an agent ran but the restored snapshot lacks. The agent
-// reports only the number of steps, so the tasks have no content, and all resources of the host are marked as possibly
-// different from their desired state. The change keeps its original number unless that is in use or implausibly high.
-func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, error) {
+// restoredChange creates a placeholder for a change (a numbered list of tasks for one host) that an agent ran but the
+// restored snapshot lacks. The agent reports only the number of steps, so the tasks have no content, and all resources
+// of the host are marked as possibly different from their desired state. The change keeps its original number unless
+// that is in use or implausibly high.
+func restoredChange(tx *state.Tx, a *model.Agent, held HeldOrder) (*model.Change, error) {
 	counter, ok := state.Edit[model.ChangeCounter](tx, a.HostID)
 	if !ok {
 		counter = &model.ChangeCounter{HostID: a.HostID}
 	}
 
-	num := h.ChangeNum
+	num := held.ChangeNum
 	if _, taken := state.Find[model.Change](tx, model.ChangeNumbered(a.HostID, num)); taken ||
 		num > counter.Next+maxSkippedNumbers {
 		num = counter.Next
 	}
 
+	// Widen the host's range of change numbers to include num.
 	if num >= counter.Next || num < counter.Oldest {
 		counter.Next = max(counter.Next, num+1)
 		counter.Oldest = min(counter.Oldest, num)
@@ -335,18 +347,18 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 	}
 
 	c := &model.Change{
-		ID:          h.ChangeID,
+		ID:          held.ChangeID,
 		OrgID:       a.OrgID,
 		HostID:      a.HostID,
 		OrderNum:    num,
-		Created:     cmp.Or(h.Issued, tx.Now()),
+		Created:     cmp.Or(held.Issued, tx.Now()),
 		Epoch:       tx.Epoch(),
 		Actor:       "system",
 		Description: "Change from before the restore, as the agent reports it",
-		Secrets:     []model.Owner{lookup.OwnerOfOrganizationID(a.OrgID)}, // which ones its files read was lost
+		Secrets:     []model.Owner{lookup.OwnerOfOrganizationID(a.OrgID)}, // unknown, so assume any secret was read
 	}
 
-	for i := range min(h.Total, maxRestoredTasks) {
+	for i := range min(held.Total, maxRestoredTasks) {
 		c.Tasks = append(c.Tasks, model.Task{
 			OrderNum:    i,
 			Description: fmt.Sprintf("Step %d", i),

@@ -18,7 +18,7 @@ const (
 	hashLen       = 4
 )
 
-// slot is the place of a resource in the set.
+// slot is the position of a resource in the set of unlisted drift.
 type slot struct {
 	part int
 	hash string
@@ -56,7 +56,7 @@ func filterHashes(u *model.UnlistedDrift, keep func(slot) bool) (hashes []byte) 
 	return hashes
 }
 
-// putHashes writes a part if it has grown or shrunk.
+// putHashes stores one part of the set if it has grown or shrunk.
 func putHashes(tx *state.Tx, old *model.UnlistedDrift, hashes []byte) error {
 	switch len(hashes) {
 	case len(old.Hashes):

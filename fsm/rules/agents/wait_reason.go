@@ -20,7 +20,7 @@ func HostWaitReason(r state.Reader, hostID string) string {
 		return "no agent has enrolled for this host yet"
 	}
 
-	if why := busWaitReason(r); why != "" { // while the bus is down, the presence of agents is unknown
+	if why := busWaitReason(r); why != "" { // without the message bus, nobody knows which agents are connected
 		return why
 	}
 
@@ -58,6 +58,8 @@ func ChangeWaitReason(r state.Reader, first, c *model.Change) string {
 		return fmt.Sprintf("behind change %d: %s", first.OrderNum, ChangeWaitReason(r, nil, first))
 	}
 
+	// An order is the message that tells the agent to run the change. A change can be withheld, for example by its
+	// rollout, only until its order is sent.
 	o, sent := state.Get[model.Order](r, c.Order)
 	if why := WithheldReason(r, c); why != "" && !sent {
 		if also := BlockedReason(r, c.HostID); also != "" {
@@ -84,8 +86,9 @@ func ChangeWaitReason(r state.Reader, first, c *model.Change) string {
 
 const canceledUnknownText = "canceled, but the agent does not know yet; "
 
-// orderWaitReason explains why change c has not finished although its order o was sent. The message says whether the
-// agent is reachable and has started, and warns if the agent may still undo the change because it is risky.
+// orderWaitReason explains why change c has not finished although its order o (the message that tells the agent to run
+// it) was sent. The message says whether the agent is reachable and has started, and warns if the agent may still undo
+// the change because it is risky.
 func orderWaitReason(r state.Reader, c *model.Change, o *model.Order) string {
 	riskNote := ""
 	if !c.Canceled {
@@ -96,6 +99,7 @@ func orderWaitReason(r state.Reader, c *model.Change, o *model.Order) string {
 	}
 
 	if why := HostWaitReason(r, c.HostID); why != "" {
+		// The deadline is zero unless the agent is offline because the change reboots the machine.
 		deadline, _ := rebootDeadline(r, o)
 		switch {
 		case !deadline.IsZero():

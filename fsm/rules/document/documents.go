@@ -100,6 +100,7 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 		doc.Environment = e.Name
 	}
 
+	// An error means that the host has no platform or distribution, so the field stays nil.
 	if _, p, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
 		doc.Platform = &p.Name
 	}
@@ -108,6 +109,7 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 		doc.Distribution = &d.Name
 	}
 
+	// A context is one application on this host.
 	for _, c := range lookup.Contexts(r, h.OrgID, h.ID) {
 		doc.Applications = append(doc.Applications, lookup.ApplicationName(r, c.AppID))
 	}
@@ -172,10 +174,13 @@ func Distribution(r state.Reader, d *model.DistributionRow, show lookup.Show) mo
 	return doc
 }
 
-// Hostgroup returns the API document of a host group. It lists only the hosts for which may returns true, so that
-// callers can hide the hosts that a user cannot see; a nil may allows all. Hosts whose environment is being deleted are
-// omitted too. Each listed host keeps its position in the complete group.
-func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func(*model.HostRow) bool) model.Hostgroup {
+// Hostgroup returns the API document of a host group. It lists only the hosts for which isVisible returns true, so that
+// callers can hide the hosts that a user cannot see; a nil isVisible allows all. show decides how secret settings
+// appear. Hosts whose environment is being deleted are omitted too. Each listed host keeps its position in the complete
+// group.
+func Hostgroup(
+	r state.Reader, g *model.HostgroupRow, show lookup.Show, isVisible func(*model.HostRow) bool,
+) model.Hostgroup {
 	doc := model.Hostgroup{
 		UUID:         g.ID,
 		Version:      g.Version,
@@ -188,7 +193,7 @@ func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func
 
 	for i, id := range g.Hosts {
 		h, ok := state.Get[model.HostRow](r, id)
-		if !ok || (may != nil && !may(h)) || isBeingDeleted(r, h) {
+		if !ok || (isVisible != nil && !isVisible(h)) || isBeingDeleted(r, h) {
 			continue
 		}
 
@@ -227,9 +232,10 @@ func OrchestrationsOfHost(r state.Reader, orgID, hostID string) []*model.Orchest
 }
 
 // Orchestration returns the API document of an orchestration, which is a sequence of operations to run on groups of
-// hosts. The complete documents of its host groups are embedded, and show and may filter them as in Hostgroup.
+// hosts. The complete documents of its host groups are embedded, in which show decides how secret settings appear, and
+// isVisible, if not nil, which hosts are listed.
 func Orchestration(
-	r state.Reader, o *model.OrchestrationRow, show lookup.Show, may func(*model.HostRow) bool,
+	r state.Reader, o *model.OrchestrationRow, show lookup.Show, isVisible func(*model.HostRow) bool,
 ) model.Orchestration {
 	doc := model.Orchestration{
 		UUID:         o.ID,
@@ -249,14 +255,17 @@ func Orchestration(
 
 	for i, id := range o.Hostgroups {
 		if g, ok := state.Get[model.HostgroupRow](r, id); ok {
-			doc.Hostgroups = append(doc.Hostgroups, model.OrderedHostgroup{Position: i, Hostgroup: Hostgroup(r, g, show, may)})
+			doc.Hostgroups = append(doc.Hostgroups, model.OrderedHostgroup{
+				Position:  i,
+				Hostgroup: Hostgroup(r, g, show, isVisible),
+			})
 		}
 	}
 
 	return doc
 }
 
-// OrchestrationHandlerIndex returns the index of the named handler in o.Handlers, or NotFound.
+// OrchestrationHandlerIndex returns the index of the named handler in o.Handlers, or a NotFound error.
 func OrchestrationHandlerIndex(o *model.OrchestrationRow, name string) (int, error) {
 	i := slices.IndexFunc(o.Handlers, func(h model.OrchestrationHandler) bool { return h.Name == name })
 	if i < 0 {
@@ -266,7 +275,7 @@ func OrchestrationHandlerIndex(o *model.OrchestrationRow, name string) (int, err
 	return i, nil
 }
 
-// OrchestrationHandler returns the named handler of an orchestration, or NotFound.
+// OrchestrationHandler returns the named handler of an orchestration, or a NotFound error.
 func OrchestrationHandler(o *model.OrchestrationRow, name string) (model.OrchestrationHandler, error) {
 	i, err := OrchestrationHandlerIndex(o, name)
 	if err != nil {

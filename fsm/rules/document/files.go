@@ -25,8 +25,8 @@ func DescribeFile(k model.TemplatedRow, f *model.File) model.File {
 	return doc
 }
 
-// Files returns the files of the application, platform or distribution with the ID ofID, in order. It returns NotFound
-// if there is no such object.
+// Files returns the files of the application, platform or distribution with the ID ofID, in order. It returns a
+// NotFound error if there is no such object.
 func Files(r state.Reader, orgID, ofID string) ([]model.File, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -41,7 +41,7 @@ func Files(r state.Reader, orgID, ofID string) ([]model.File, error) {
 	return out, nil
 }
 
-// File returns one file of the application, platform or distribution with the ID ofID, or NotFound.
+// File returns one file of the application, platform or distribution with the ID ofID, or a NotFound error.
 func File(r state.Reader, orgID, ofID, name string) (model.File, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -72,7 +72,7 @@ func parameterDoc(k model.TemplatedRow, p *model.Parameter, show lookup.Show) mo
 	return doc
 }
 
-// FindParameter returns a parameter of a templated object by its name. The error is NotFound.
+// FindParameter returns a parameter of a templated object by its name. It can return a NotFound error.
 func FindParameter(k model.TemplatedRow, name string) (*model.Parameter, error) {
 	list := *k.ParameterList()
 	for i := range list {
@@ -85,7 +85,7 @@ func FindParameter(k model.TemplatedRow, name string) (*model.Parameter, error) 
 }
 
 // Parameters returns the parameters of the application, platform or distribution with the ID ofID, in order. show
-// decides whether secret defaults are masked. It returns NotFound if there is no such object.
+// decides whether secret defaults are masked. It returns a NotFound error if there is no such object.
 func Parameters(r state.Reader, orgID, ofID string, show lookup.Show) ([]model.Parameter, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -133,7 +133,8 @@ func filesAndParameters(k model.TemplatedRow, show lookup.Show) (files []model.F
 // maxInlineBytes limits the content that AddContents adds, so that a client can send the document back in a request.
 const maxInlineBytes = 512 << 10
 
-// AddContents adds the contents to the files of an application of format 2, as far as they are text and fit.
+// AddContents inlines the contents of a format 2 application's files in its document. It skips content that is not text
+// or that would exceed maxInlineBytes.
 func AddContents(r state.Reader, a *model.ApplicationRow, doc *model.Application) {
 	room := maxInlineBytes
 	doc.Files = slices.Clone(doc.Files) // The slice is shared with the stored row.

@@ -59,19 +59,23 @@ func (a Awaited) AddTo(doc *model.Host) {
 }
 
 // SetOwnState sets the State, Sync, Reason and Failed fields of a host's document from the host's own rows. It ignores
-// deferred plans, which Awaited.AddTo adds. It reports whether the host is idle, which means that it has a working
-// machine with an agent and no open change.
+// deferred plans (edits whose changes have yet to be computed for the host), which Awaited.AddTo adds. It reports
+// whether the host is idle, which means that it has a working machine with an agent and no open change.
 //
 // The checks go from the most fundamental condition to the least, and the first one that applies decides the state.
 func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
+	// The instance is the host's machine. Without one, the host is only defined.
 	instance, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok {
 		doc.State = model.HostDefined
 		return false
 	}
 
+	// drift is empty if nothing has drifted. Otherwise it takes precedence over the other values of Sync.
 	drift, driftReasons := driftOf(r, hostID)
 	doc.Sync = cmp.Or(drift, model.SyncPending)
+
+	// setMachineState returns true if the condition of the machine alone decides the state.
 	if setMachineState(r, doc, instance) {
 		return false
 	}
@@ -135,6 +139,8 @@ func setIdleState(
 	driftReasons []string,
 ) {
 	hostID := instance.HostID
+
+	// missesActions means that a failed change still has actions to run, such as a restart.
 	failed, missesActions := failedChanges(r, instance)
 	doc.Failed = failed
 
@@ -151,6 +157,8 @@ func setIdleState(
 	}
 
 	reasons = append(reasons, driftReasons...)
+
+	// This row exists if part of the desired state has not reached the machine.
 	notApplied, isBehind := state.Get[model.NotAppliedRow](r, hostID)
 	if isBehind {
 		reasons = append(reasons, notApplied.Message)
@@ -170,6 +178,7 @@ func setIdleState(
 		doc.Sync = drift
 	case isBehind || missesActions || len(roleProblems) > 0:
 		doc.Sync = model.SyncNotApplied
+	// No difference is known, but an agent that cannot be reached could not report one.
 	case waitReason != "":
 		doc.Sync = model.SyncUnknown
 	default:

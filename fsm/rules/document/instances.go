@@ -54,7 +54,8 @@ func UpcomingChanges(r state.Reader, orgID, hostID string) []model.UpcomingChang
 	return out
 }
 
-// PendingRollouts lists the writes whose changes are still being planned, the oldest first. Error: NotFound.
+// PendingRollouts lists the writes whose changes are still being planned, the oldest first. It can return a NotFound
+// error.
 func PendingRollouts(r state.Reader, orgID string) ([]model.PendingRollout, error) {
 	if _, err := lookup.OrganizationByID(r, orgID); err != nil {
 		return nil, err
@@ -110,39 +111,39 @@ func isBeingDeleted(r state.Reader, h *model.HostRow) bool {
 
 // Instance returns the API document of a host's machine, which the API calls an instance. It combines the stored record
 // with the agent's presence and the progress of any provisioning or power action. SynapseState is ComodIT's name for
-// whether the agent is connected. Instance returns NotFound if the host does not exist or has no machine.
+// whether the agent is connected. Instance returns a NotFound error if the host does not exist or has no machine.
 func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
 		return model.Instance{}, err
 	}
 
-	i, ok := state.Get[model.InstanceRow](r, hostID)
+	instance, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok {
 		return model.Instance{}, NoInstance(model.NotFound, h)
 	}
 
 	doc := model.Instance{
-		UUID:         i.ID,
-		Version:      i.Version,
+		UUID:         instance.ID,
+		Version:      instance.Version,
 		Organization: lookup.OrganizationName(r, orgID),
 		Host:         h.Name,
-		State:        i.State,
+		State:        instance.State,
 		SynapseState: model.SynapseDown,
 		Hostname:     h.Name,
-		Locked:       i.Locked,
-		Properties:   slices.Clone(i.Properties),
+		Locked:       instance.Locked,
+		Properties:   slices.Clone(instance.Properties),
 	}
 
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		doc.Environment = e.Name
 	}
 
-	if name, ok := i.Property("hostname"); ok {
+	if name, ok := instance.Property("hostname"); ok {
 		doc.Hostname = name
 	}
 
-	if i.Agentless {
+	if instance.Agentless {
 		doc.SynapseState = model.SynapseNone
 	}
 
@@ -156,16 +157,18 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	}
 
 	doc.Waiting = agents.BlockedReason(r, hostID)
-	doc.Error = i.Error
-	doc.Reason = i.Reason
+	doc.Error = instance.Error
+	doc.Reason = instance.Reason
 	if doc.Waiting == "" {
-		doc.Waiting = machineWaitReason(r, i)
+		doc.Waiting = machineWaitReason(r, instance)
 	}
 
-	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && w.Blocks() {
+	// MachineWork is an operation that a driver is performing at the provider, such as creating the machine.
+	if w, ok := state.Get[model.MachineWork](r, instance.ID); ok && w.Blocks() {
 		doc.Step = w.Stage
 	}
 
+	// Encode an empty list as [], not null.
 	if doc.Properties == nil {
 		doc.Properties = []model.Property{}
 	}
@@ -173,7 +176,7 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	return doc, nil
 }
 
-// NoInstance returns the error for a host without an instance.
+// NoInstance returns the error for a host that has no machine.
 func NoInstance(code model.Code, h *model.HostRow) error {
 	return model.Errorf(code, "host %q has no instance", h.Name)
 }

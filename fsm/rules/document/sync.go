@@ -24,10 +24,10 @@ func UnwaivedDrift(r state.Reader, hostID string) []*model.ComplianceRow {
 	return slices.DeleteFunc(all, func(c *model.ComplianceRow) bool { return c.Sync == model.SyncWaived })
 }
 
-// driftOf summarizes the drift that a host's agent has reported. sync is SyncDrifted if any resource has drifted,
-// otherwise SyncUnchecked if one cannot be checked, and otherwise "". Drift whose individual reports are not stored
-// counts last, as SyncDrifted. reasons has a phrase for each kind of report, including waived drift, which does not
-// affect sync.
+// driftOf summarizes the drift (deviations from the desired state) that a host's agent has reported. sync is
+// SyncDrifted if any resource has drifted, otherwise SyncUnchecked if one cannot be checked, and otherwise "". Drift
+// whose individual reports are not stored counts last, as SyncDrifted. reasons has a phrase for each kind of report,
+// including drift that a user has waived (accepted), which does not affect sync.
 func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) {
 	count := map[model.Sync]int{}
 	givenUp := 0
@@ -61,6 +61,7 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 		sync = model.SyncUnchecked
 	}
 
+	// The host has more drift than the limit allows to be stored in detail.
 	if hasUnlistedDrift(r, hostID) {
 		return cmp.Or(sync, model.SyncDrifted), append(reasons, unlistedText)
 	}
@@ -100,8 +101,9 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 // reapplyCommand returns the command that applies a host's whole desired state again.
 func reapplyCommand(host *model.Host) string { return "muster host reapply --wait " + host.Arguments() }
 
-// driftedResources lists the resources that a host's agent has reported as drifted, waived or impossible to check. host
-// supplies the names for the suggested commands.
+// driftedResources lists the resources that a host's agent has reported as drifted, waived (accepted by a user) or
+// impossible to check. host supplies the names for the suggested commands, and see says which secrets the caller may
+// see.
 func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see plan.See) []model.SyncResource {
 	var resources []model.SyncResource
 	enforced := enforcedResources(r, h)
@@ -124,6 +126,7 @@ func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see pl
 		resources = append(resources, res)
 	}
 
+	// Drift beyond the host's limit is stored without details, so it gets one entry.
 	if hasUnlistedDrift(r, h.ID) {
 		resources = append(resources, model.SyncResource{
 			Sync:    model.SyncDrifted,
@@ -136,12 +139,13 @@ func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see pl
 }
 
 // unappliedResources lists the parts of a host's desired state that have not reached its machine, and the actions of
-// failed changes that have yet to run, such as restarts. If any of them depends on a secret that see hides, all are
-// replaced with one generic entry, because the list itself could reveal something about the secret. Conflicts in the
-// desired state are always listed.
+// failed changes that have yet to run, such as restarts. If any of them depends on a secret that the caller may not
+// see, according to the parameter see, all are replaced with one generic entry, because the list itself could reveal
+// something about the secret. Conflicts in the desired state are always listed.
 func unappliedResources(
 	r state.Reader, h *model.HostRow, host *model.Host, instance *model.InstanceRow, see plan.See,
 ) []model.SyncResource {
+	// The AppliedRow records which tasks have reached the machine. Without one, none has.
 	applied, ok := state.Get[model.AppliedRow](r, h.ID)
 	if !ok {
 		applied = &model.AppliedRow{OrgID: h.OrgID, HostID: h.ID}

@@ -60,23 +60,27 @@ func observedValues(c *model.ComplianceRow) map[string]json.RawMessage {
 	return observed
 }
 
-// NeedsContent reports whether the adoption of a compliance error needs the file of the machine.
+// NeedsContent reports whether adopting a compliance error requires fetching the file from the machine.
 func NeedsContent(c *model.ComplianceRow) bool {
 	return c.Type == model.TypeFiles && observedValues(c)["content"] != nil
 }
 
 // Propose computes the edit that makes the desired state of a drifted resource match the machine, without applying it.
-// The edit changes the application, which affects all its hosts, or only the settings and services of this host.
+// This is called adopting the drift. The edit changes the application, which affects all its hosts, or only the
+// settings and services of this host.
 //
-// It returns Conflict if the drift cannot be adopted, and Forbidden if the resource's template reads settings that the
-// caller may not see.
+// It returns a Conflict error if the drift cannot be adopted, and a Forbidden error if the resource's template reads
+// settings that the caller may not see.
 func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
-	ctx, app, err := lookup.ContextByName(tx, req.Host.OrgID, req.Host.ID, lookup.ApplicationName(tx, req.Drift.AppID))
+	appContext, app, err := lookup.ContextByName(tx, req.Host.OrgID, req.Host.ID,
+		lookup.ApplicationName(tx, req.Drift.AppID))
 	if err != nil {
 		return nil, err
 	}
 
-	p := &Proposal{AdoptRequest: req, tx: tx, ctx: ctx, observed: observedValues(req.Drift)}
+	p := &Proposal{AdoptRequest: req, tx: tx, ctx: appContext, observed: observedValues(req.Drift)}
+
+	// Edit returns a copy, which p.edit modifies but does not store. The application was just found, so it exists.
 	p.app, _ = state.Edit[model.ApplicationRow](tx, app.ID)
 	p.Resource = model.Origin{Application: app.Name, Type: req.Drift.Type, Name: req.Drift.Name}.ID()
 	if err := p.edit(); err != nil {
@@ -95,8 +99,9 @@ func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 		hosts = state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOfApplication(app.ID))
 	}
 
-	// The id covers everything that a reviewer relies on, so an approved id no longer matches if any of it changes.
-	reviewed := []any{p.Adoption, p.observed, app.Version, ctx.ID, ctx.Version, hosts}
+	// The proposal's ID is a digest of everything that a reviewer relies on, so an approved ID no longer matches if any of
+	// it changes.
+	reviewed := []any{p.Adoption, p.observed, app.Version, appContext.ID, appContext.Version, hosts}
 	p.Proposal = state.Digest(model.ToJSON(reviewed))[:32]
 	return p, nil
 }
@@ -111,11 +116,14 @@ func (p *Proposal) EditsApplication() bool { return p.editsApp }
 // EditsHost reports whether the proposal changes settings or services of the host.
 func (p *Proposal) EditsHost() bool { return p.service != "" || len(p.settings) > 0 }
 
-// edit applies the observed values to p's copy of the application, or records them as overrides for the host, and adds
-// descriptions and diffs for the reviewer. An error explains why the drift cannot be adopted, which includes the case
-// that nothing would change.
+// edit works out how to adopt the drift, which means to make the desired state match the machine. It applies the
+// observed values to p's copy of the application, or records them as overrides for the host, and adds descriptions and
+// diffs for the reviewer. An error explains why the drift cannot be adopted, which includes the case that nothing would
+// change.
 func (p *Proposal) edit() error {
 	res := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
+
+	// Check this before res == nil, because a template may declare the resource under a computed name.
 	if err := p.checkPlain(res); err != nil {
 		return err
 	}
@@ -134,6 +142,8 @@ func (p *Proposal) edit() error {
 	}
 
 	edited := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
+
+	// Every string of such an application is a template, so a value from the machine must not look like template code.
 	if p.app.Document.IsTemplate() && edited != nil && !model.IsPlain(edited) {
 		return errors.New("a value of the machine would be read as template code: edit the application")
 	}
@@ -162,6 +172,7 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 		return nil
 	}
 
+	// The expansion is the application with its templates evaluated for this host.
 	app, err := plan.Expansion(p.tx, p.ctx)
 	if err != nil {
 		return errors.New("the application cannot be expanded on this host: correct that first")
@@ -176,6 +187,7 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 			"edit the application or its settings, reapply or waive")
 	}
 
+	// If the declaration applies only to some hosts, another one with the same or a computed name may be the real source.
 	if model.IsConditional(res) && slices.ContainsFunc(p.app.Document.Resources(), func(other model.Resource) bool {
 		return other != res && other.Ref().Type == p.Drift.Type &&
 			(other.Ref().Name == p.Drift.Name || collection.IsTemplate(other.Ref().Name))
@@ -199,6 +211,7 @@ func (p *Proposal) checkObserved() error {
 		return errors.New("the agent is offline, so the state of the machine is not known: try again when it is connected")
 	case p.observed["error"] != nil || len(p.observed) == 0:
 		return errors.New("the agent has not reported its values: see muster drift list")
+	// The agent reports only that the resource differs, without the values.
 	case p.observed[collection.Differs] != nil:
 		return errors.New(
 			"the machine reports no values that a description could state: edit the application, reapply or waive")
@@ -214,10 +227,12 @@ func (p *Proposal) checkObserved() error {
 		text := string(p.observed[name])
 		switch {
 		case name == "content" && p.Drift.Type == model.TypeFiles:
+		// This is the marker of a truncated value.
 		case strings.Contains(text, " bytes left out"):
 			return fmt.Errorf("the value of %.40q is too long for a report: edit the application", name)
 		case strings.ContainsRune(text, unicode.ReplacementChar) || strings.Contains(text, `\ufffd`):
 			return fmt.Errorf("the value of %.40q is not UTF-8 text: reapply or waive", name)
+		// Masking changes the text only if it contains one of the host's secrets.
 		case secretPattern.MatchString(text) || plan.MaskTexts(p.tx, p.Host.ID, text)[0] != text:
 			return fmt.Errorf("the value of %.40q is or contains a secret: set it by hand, or reapply", name)
 		}
@@ -269,8 +284,8 @@ func escapeInvisible(text string) string {
 	return b.String()
 }
 
-// Apply writes the proposal, and queues the changes that follow from it. Error: Conflict (something is locked, or the
-// result is invalid).
+// Apply writes the proposal, and queues the changes that follow from it. It returns a Conflict error if something is
+// locked, or the result is invalid.
 func (p *Proposal) Apply() error {
 	if err := agents.RecordAnswer(p.tx, p.Drift, model.AnswerAdopt); err != nil {
 		return err

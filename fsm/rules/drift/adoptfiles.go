@@ -38,9 +38,9 @@ func (p *Proposal) editFile(f *model.File) error {
 	return err
 }
 
-// editContent adopts the content of the file f, if the content has drifted. digest points to the digest of the stored
-// content or template. editContent stores a new version that renders to the machine's file, and updates *digest. If
-// changing settings is enough, the stored content stays as it is.
+// editContent makes the desired content of the file f match the machine, if the content has drifted. digest points to
+// the digest of the stored content or template. editContent stores a new version that renders to the machine's file,
+// and updates *digest. If changing settings is enough, the stored content stays as it is.
 func (p *Proposal) editContent(f *model.File, digest *string) error {
 	if !NeedsContent(p.Drift) {
 		return nil
@@ -118,10 +118,11 @@ func (p *Proposal) templateOf(text string, o freemarker.Options, see plan.See) u
 	return unrender.Template{Text: text, Options: o, Settings: trial.Public, Render: trial.Render}
 }
 
-// carry returns the text of t, edited so that it renders to found. Where a difference comes from a setting, it adds an
-// override for this host to the proposal instead of editing the template.
-func (p *Proposal) carry(t unrender.Template, found string) (string, error) {
-	text, changed, err := t.Carry(found)
+// carry returns the source of the template t, edited so that it renders to observed, which is the text on the machine.
+// Where a difference comes from a setting, it adds an override for this host to the proposal instead of editing the
+// template. It returns an error if the difference cannot be traced back to the template.
+func (p *Proposal) carry(t unrender.Template, observed string) (string, error) {
+	text, changed, err := t.Carry(observed)
 	if err != nil {
 		return "", fmt.Errorf("%w: edit the template or its settings by hand, reapply or waive", err)
 	}
@@ -136,6 +137,7 @@ func (p *Proposal) carry(t unrender.Template, found string) (string, error) {
 			continue
 		}
 
+		// Keep the schema of an existing override.
 		if old, ok := state.Get[model.SettingRow](p.tx, model.SettingKey(p.ctx.ID, key)); ok {
 			setting.Schema = old.Schema
 		}
@@ -160,9 +162,9 @@ func (p *Proposal) treeOf(res model.Resource) *model.Tree {
 	return nil
 }
 
-// editTree adopts the drift of res, a file or directory inside the directory tree t. A missing entry is removed with
-// everything below it. Otherwise its content and mode are updated. Attributes that the tree sets for all its entries,
-// such as the owner, cannot be adopted from a single entry and return an error.
+// editTree makes the desired state of res, a drifted file or directory inside the directory tree t, match the machine.
+// A missing entry is removed with everything below it. Otherwise its content and mode are updated. Attributes that the
+// tree sets for all its entries, such as the owner, cannot be adopted from a single entry and return an error.
 func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 	if p.tree, err = orchestrate.TreeContent(p.tx, p.app.OrgID, p.app.ID, t.Name); err != nil {
 		return err
@@ -171,6 +173,8 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 	// Edit a copy of the entries. The files' contents are already stored, so PutTree does not need them again.
 	p.tree.Entries = slices.Clone(p.tree.Entries)
 	p.tree.Contents = nil
+
+	// The resource is named TREE/PATH.
 	_, path, _ := strings.Cut(p.Drift.Name, "/")
 	i := slices.IndexFunc(p.tree.Entries, func(e model.TreeEntry) bool { return e.Path == path })
 	if i < 0 {
@@ -187,6 +191,9 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 	}
 
 	entry := &p.tree.Entries[i]
+
+	// fields lists the attributes that may differ, and where copyValues stores them. The content is handled below. An
+	// entry has its own mode only if the tree sets none.
 	mode := ""
 	fields := map[string]any{"content": nil}
 	if (entry.IsDir() && t.DirectoryMode == "") || (!entry.IsDir() && t.Mode == "") {

@@ -45,9 +45,9 @@ func (p *Proposal) isMissing() bool {
 	return string(p.observed["present"]) == "false" || string(p.observed["installed"]) == "false"
 }
 
-// editResource edits the declaration res to match the observed values, in the way that suits its type. A resource that
-// is missing on the machine is generally removed from the application. It returns an error if a value cannot be
-// expressed in the declaration.
+// editResource edits the declaration res in the application to match the values that the agent observed on the machine,
+// in the way that suits its type. A resource that is missing on the machine is generally removed from the application.
+// It returns an error if a value cannot be expressed in the declaration.
 func (p *Proposal) editResource(res model.Resource) error {
 	if e, ok := res.(*model.Entry); ok {
 		return p.editEntry(e)
@@ -81,6 +81,7 @@ func (p *Proposal) editResource(res model.Resource) error {
 			"gecos":  &r.FullName,
 		})
 	case *model.Package:
+		// The package is installed although it should be absent. An empty Ensure means present.
 		if r.Absent() {
 			r.Ensure = ""
 			p.describe("make %s in application %s present instead of absent", p.noun(), p.app.Name)
@@ -94,7 +95,7 @@ func (p *Proposal) editResource(res model.Resource) error {
 
 		return p.copyValues(map[string]any{"version": &r.Version, "hold": &r.Hold})
 	case *model.Repository:
-		r.Components = nil // the observed location has them
+		r.Components = nil // The observed location includes the components.
 		return p.copyValues(map[string]any{"location": &r.Location})
 	}
 
@@ -130,7 +131,7 @@ func errCannotDeclare(name string) error {
 		name)
 }
 
-// noun names the resource: "file motd".
+// noun names the resource for messages, such as "file motd".
 func (p *Proposal) noun() string { return collection.Noun(p.Drift.Type) + " " + p.Drift.Name }
 
 // remove deletes a resource from the application.
@@ -155,9 +156,10 @@ func without[T any, P interface {
 	return slices.DeleteFunc(list, func(res T) bool { return P(&res).Ref() == ref })
 }
 
-// switchService adopts the drift of a service by enabling or disabling it on this host only. The override sets both
-// whether the service runs and whether it starts at boot. It follows the observed running state, so that adopting never
-// starts or stops a service. If only the boot setting has drifted, it returns an error.
+// switchService makes the desired state of a drifted service match the machine, by enabling or disabling it on this
+// host only. The override sets both whether the service runs and whether it starts at boot. It follows the observed
+// running state, so that the edit never starts or stops a service. If only the boot setting has drifted, it returns an
+// error.
 func (p *Proposal) switchService(s *model.Service) error {
 	if plan.ServiceOn(p.ctx, s).Running != nil {
 		return errors.New("the service states running apart from enabled, which one host cannot override: " +
@@ -165,6 +167,8 @@ func (p *Proposal) switchService(s *model.Service) error {
 	}
 
 	var running bool
+
+	// The agent reports only the attributes that differ, so "running" is missing if only the boot setting has drifted.
 	if json.Unmarshal(p.observed["running"], &running) != nil {
 		return errors.New("a service is described as running and enabled, or as neither, so adopting would start or stop " +
 			"it: reapply or waive")
@@ -188,10 +192,11 @@ func (p *Proposal) switchService(s *model.Service) error {
 	return nil
 }
 
-// editEntry adopts the drift of e, an entry in the application's generic "resources" list, by copying the observed
-// values into its attributes. A missing resource becomes "ensure: absent", or is removed if its type has no such
-// attribute.
+// editEntry makes e, a drifted entry in the application's generic "resources" list, match the machine by copying the
+// observed values into its attributes. A missing resource becomes "ensure: absent", or is removed if its type has no
+// such attribute. It returns an error if a value cannot be declared safely.
 func (p *Proposal) editEntry(e *model.Entry) error {
+	// Apply has no effect on the machine here. It returns the attributes that a task for the entry would apply.
 	_, attributes := e.Apply()
 	old := *e
 	if p.isMissing() && !canDeclare(e, attributes, "ensure") {

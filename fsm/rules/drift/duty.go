@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Limits of the duty.
+// Limits for the background task that Run implements.
 const (
 	commitBytes = 64 << 10               // no more rows are added to a commit of this size
 	stepDelay   = 500 * time.Millisecond // between two steps
@@ -45,9 +45,10 @@ func Run(ctx context.Context, store Store) error {
 	}
 }
 
-// Step handles the waivers that have expired and the questions that are due for a reminder or for deletion. It makes
-// one commit per organization, and leaves whatever does not fit for the next step. It returns the time until the next
-// deadline, at most maxIdle, and adds the waivers and questions to ws so that the caller can wake up earlier.
+// Step handles the waivers (temporary acceptances of drift) that have expired, and the questions to users about drift
+// that are due for a reminder or for deletion. It makes one commit per organization, and leaves whatever does not fit
+// for the next step. It returns the time until the next deadline, at most maxIdle, and adds the waivers and questions
+// to ws so that the caller can wake up earlier.
 func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, error) {
 	view, err := store.View(ctx)
 	if err != nil {
@@ -74,8 +75,10 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 
 	for _, keys := range due {
 		err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error {
+			// No user causes these changes.
 			tx.SetActor("")
 			for _, key := range keys {
+				// If the commit is full, err is nil, and what was done so far is committed.
 				if err := handleDeadline(tx, key, view.Now()); err != nil || tx.Size() > commitBytes {
 					return err
 				}

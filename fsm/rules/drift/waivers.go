@@ -15,7 +15,7 @@ import (
 
 // Limits of waivers and questions.
 const (
-	maxPerHost   = 100 // of each
+	maxPerHost   = 100 // waivers per host, and questions per host
 	maxText      = 300 // bytes of a reason or a message
 	maxAddressee = 100 // bytes
 	day          = 24 * time.Hour
@@ -25,7 +25,7 @@ const (
 )
 
 // Find returns the compliance error of a host's resource, which is named by its id, COLLECTION/NAME, its name or its
-// path. Errors: NotFound, Invalid (several match).
+// path. It can return a NotFound error, or an Invalid error if several resources match.
 func Find(r state.Reader, h *model.HostRow, name string) (*model.ComplianceRow, error) {
 	all := state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID))
 	c, err := find(r, all, name, func(c *model.ComplianceRow) model.HostResource { return agents.ResourceOf(r, c) })
@@ -36,14 +36,15 @@ func Find(r state.Reader, h *model.HostRow, name string) (*model.ComplianceRow, 
 	return c, err
 }
 
-// find returns the row whose resource matches name, in any of the forms that Find accepts, or nil if none does. It
-// returns Invalid if name is empty or matches several rows.
+// find returns the row whose resource matches name, or nil if none does. name can be the resource's full API
+// identifier, TYPE/NAME, its name, or its ID on the machine. It returns an Invalid error if name is empty or matches
+// several rows.
 func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) model.HostResource) (found *T, err error) {
 	if name == "" {
 		return nil, model.Errorf(model.Invalid, "resource is missing: name it as applications/APPLICATION/COLLECTION/NAME")
 	}
 
-	first := ""
+	firstID := ""
 	for _, row := range rows {
 		res := resourceOf(row)
 		id := agents.OriginOf(r, &res).ID()
@@ -55,21 +56,21 @@ func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) mod
 		}
 
 		if found != nil {
-			return nil, model.Errorf(model.Invalid, "%.200q names several resources: write %s or %s", name, first, id)
+			return nil, model.Errorf(model.Invalid, "%.200q names several resources: write %s or %s", name, firstID, id)
 		}
 
 		found = row
-		first = id
+		firstID = id
 	}
 
 	return found, nil
 }
 
-// Waive accepts the drift of the resource a.Resource on host h until a deadline, and logs the decision. The waiver
-// replaces an earlier one and closes an open question about the resource.
+// Waive accepts the drift (deviation from the desired state) of the resource a.Resource on host h until a deadline, and
+// logs the decision. The waiver replaces an earlier one and closes an open question about the resource.
 //
-// It returns Invalid if the deadline or reason is missing or invalid, NotFound if the resource has no drift, and
-// Conflict if the host has too many waivers.
+// It returns an Invalid error if the deadline or reason is missing or invalid, a NotFound error if the resource has no
+// drift, and a Conflict error if the host has too many waivers.
 func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow, error) {
 	until, err := endOfWaiver(tx.Now(), a)
 	if err != nil {
@@ -85,31 +86,33 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 		return nil, model.Errorf(model.Invalid, "reason is missing: say why this drift is acceptable")
 	}
 
-	found, err := Find(tx, h, a.Resource)
+	drifted, err := Find(tx, h, a.Resource)
 	if err != nil {
 		return nil, err
 	}
 
-	w := &model.WaiverRow{
-		HostResource: agents.ResourceOf(tx, found),
-		Covers:       agents.Deviations(found),
+	waiver := &model.WaiverRow{
+		HostResource: agents.ResourceOf(tx, drifted),
+		Covers:       agents.Deviations(drifted),
 		Waiver:       model.Waiver{Until: until.UTC(), Reason: reason, Any: a.Any, By: tx.Actor(), Since: tx.Now().UTC()},
 	}
 
-	if !agents.HasWaiver(tx, found) {
+	// Replacing a waiver does not count toward the limit. RecordAnswer closes the open question.
+	if !agents.HasWaiver(tx, drifted) {
 		if len(state.Keys[model.WaiverRow](tx, model.ObjectsOf(h.ID))) >= maxPerHost {
 			return nil, model.Errorf(model.Conflict,
 				"host %q has %d waivers, which is the limit: revoke some, or change its description", h.Name, maxPerHost)
 		}
 
-		if err := agents.RecordAnswer(tx, found, model.AnswerWaive); err != nil {
+		if err := agents.RecordAnswer(tx, drifted, model.AnswerWaive); err != nil {
 			return nil, err
 		}
 	}
 
-	waived := *found
+	// Rows that were read must not be modified, so mark a copy of the drift as waived.
+	waived := *drifted
 	waived.Sync = model.SyncWaived
-	if err := state.Put(tx, w); err != nil {
+	if err := state.Put(tx, waiver); err != nil {
 		return nil, err
 	}
 
@@ -117,13 +120,14 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 		return nil, err
 	}
 
-	return w, notify.Host(tx, model.NotificationLogOf, "", h.ID,
-		agents.OriginOf(tx, &w.HostResource).ID()+" is "+w.String())
+	// The empty action means that this is only logged, and not sent to notification channels.
+	return waiver, notify.Host(tx, model.NotificationLogOf, "", h.ID,
+		agents.OriginOf(tx, &waiver.HostResource).ID()+" is "+waiver.String())
 }
 
-// endOfWaiver returns when a waiver expires. Exactly one of a.For, a duration, and a.Until, a date or time, must be
-// set. A date means the end of that day in UTC. It returns Invalid unless the result is in the future and within
-// maxWaiver.
+// endOfWaiver returns when a waiver (a temporary acceptance of drift) expires. Exactly one of a.For, a duration, and
+// a.Until, a date or time, must be set. A date means the end of that day in UTC. It returns an Invalid error unless the
+// result is in the future and within maxWaiver.
 func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 	if (a.Until == "") == (a.For == "") {
 		return now, model.Errorf(model.Invalid,
@@ -141,7 +145,7 @@ func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 	}
 
 	until, err := model.ParseTime("until", a.Until)
-	if date, notDate := time.Parse(time.DateOnly, a.Until); notDate == nil {
+	if date, dateErr := time.Parse(time.DateOnly, a.Until); dateErr == nil {
 		until = date.Add(day - time.Second)
 		err = nil
 	}
@@ -164,7 +168,7 @@ func checkLength(field, text string, limit int) error {
 	return nil
 }
 
-// Revoke ends the waiver of a resource, which is named as for Find. Errors: NotFound, Invalid.
+// Revoke ends the waiver of a resource, which is named as for Find. It can return a NotFound error or an Invalid error.
 func Revoke(tx *state.Tx, h *model.HostRow, name string) (*model.WaiverRow, error) {
 	all := state.List[model.WaiverRow](tx, model.ObjectsOf(h.ID))
 	w, err := find(tx, all, name, func(w *model.WaiverRow) model.HostResource { return w.HostResource })
@@ -194,8 +198,8 @@ func endWaiver(tx *state.Tx, w *model.WaiverRow, why string) error {
 // Reminders follow, daily by default, until the question is answered. It replaces an earlier question or waiver for the
 // resource.
 //
-// It returns Invalid for a bad interval or overlong text, NotFound if the resource has no drift, and Conflict if the
-// host has too many open questions.
+// It returns an Invalid error for a bad interval or overlong text, a NotFound error if the resource has no drift, and a
+// Conflict error if the host has too many open questions.
 func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow, error) {
 	remind := model.ParseDuration(cmp.Or(a.Remind, "1d"))
 	if remind < minRemind || remind > maxRemind {
@@ -211,13 +215,13 @@ func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow
 		return nil, err
 	}
 
-	c, err := Find(tx, h, a.Resource)
+	drifted, err := Find(tx, h, a.Resource)
 	if err != nil {
 		return nil, err
 	}
 
-	q := &model.QuestionRow{
-		HostResource: agents.ResourceOf(tx, c),
+	question := &model.QuestionRow{
+		HostResource: agents.ResourceOf(tx, drifted),
 		Remind:       int(remind.Seconds()),
 		Question: model.Question{
 			To:      model.PlainText(a.To),
@@ -227,17 +231,19 @@ func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow
 		},
 	}
 
-	if err := makeRoom(tx, q); err != nil {
+	if err := makeRoom(tx, question); err != nil {
 		return nil, err
 	}
 
-	if agents.HasWaiver(tx, c) {
-		if err := agents.RecordAnswer(tx, c, "ask"); err != nil {
+	// Recording an answer deletes the waiver.
+	if agents.HasWaiver(tx, drifted) {
+		if err := agents.RecordAnswer(tx, drifted, "ask"); err != nil {
 			return nil, err
 		}
 	}
 
-	return q, send(tx, q, c)
+	// send also stores the question.
+	return question, send(tx, question, drifted)
 }
 
 // makeRoom deletes a closed question if the host has no room for a new one.

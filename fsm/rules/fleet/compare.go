@@ -16,9 +16,9 @@ import (
 // test reports whether a value of a host satisfies a term.
 type test func(h *Host, value string) bool
 
-// compareKey compiles a term that compares a key with a list of values, such as env:prod,test. A host matches if any of
-// its values for the key matches any value in the list. It returns an error for an unknown key, an invalid value, or an
-// operator that the key does not support.
+// compareKey compiles a term of a selector (a string that selects hosts) that compares a key with a list of values,
+// such as env:prod,test. A host matches if any of its values for the key matches any value in the list. It returns an
+// error for an unknown key, an invalid value, or an operator that the key does not support.
 //
 // Lists can be long, so plain values go into sets and take one lookup per host value. Only patterns, networks and
 // ordered comparisons are tested one by one.
@@ -28,6 +28,7 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 		return nil, err
 	}
 
+	// Keys with a fixed list of values, such as state, support only equality.
 	var choices []string
 	if f.choices != nil {
 		if operator != selector.Equal {
@@ -44,6 +45,7 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 		}
 	}
 
+	// If a value does not compile, the predicate is returned along with the error and must not be used.
 	tests, err := compileEach(q, set.others, func(v selector.Value) (test, error) { return q.test(f, operator, v) })
 	return q.anyValue(f, func(h *Host, value string) bool {
 		return set.contains(value) || slices.ContainsFunc(tests, func(t test) bool { return t(h, value) })
@@ -62,8 +64,9 @@ func (s *valueSet) contains(value string) bool {
 	return s.exact[value] || (len(s.folded) > 0 && s.folded[strings.ToLower(value)])
 }
 
-// addValue validates and normalizes a term's value for the field f, and adds it to set. choices is the result of
-// f.choices, if the field has a fixed list of values.
+// addValue validates and normalizes one value of a selector term, such as prod in env:prod,test, and adds it to set. f
+// describes the term's key, and choices lists the key's possible values if it has a fixed list. It returns an error if
+// the value is invalid for the key.
 func (q *query) addValue(
 	set *valueSet, f *field, operator selector.Operator, v selector.Value, choices []string,
 ) error {
@@ -76,10 +79,12 @@ func (q *query) addValue(
 
 	isNetwork := f.key == keyAddress && strings.Contains(v.Text, "/")
 	switch {
+	// A map lookup cannot match these values, so the caller tests them one by one.
 	case v.Pattern || operator != selector.Equal || f.compare != nil || isNetwork:
 		set.others = append(set.others, v)
 	case f.exact:
 		set.exact[v.Text] = true
+	// Free text is compared without regard to case.
 	case f.choices == nil:
 		set.folded[strings.ToLower(v.Text)] = true
 	default:
@@ -168,12 +173,14 @@ func (q *query) test(f *field, operator selector.Operator, v selector.Value) (te
 // A value that starts with a digit never matches one that doesn't.
 //
 // Decimals are ambiguous: 3.10 is less than 3.9 as a number, but greater as a version. If the field doesn't say which
-// is meant and the results differ, holds compares numbers and records a doubt.
+// is meant and the results differ, holds compares numbers and records a doubt, which is a warning that makes an action
+// on the selected hosts ask for confirmation.
 func (q *query) holds(f *field, h *Host, value string, operator selector.Operator, other string) bool {
 	if f.compare != nil {
 		return operator.Holds(f.compare(h, value, other))
 	}
 
+	// A leading "v", as in v3.10, marks a value as a version.
 	versions := f.versions || hasVersionPrefix(value) || hasVersionPrefix(other)
 	if versions {
 		value = strings.TrimPrefix(value, "v")

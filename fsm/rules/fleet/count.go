@@ -117,8 +117,8 @@ func urgency(status model.HostStatus) int { return slices.Index(model.HostStatus
 
 // GroupBy counts the selected hosts for each value of a selector key, such as os or label.tier. A host with several
 // values counts in each of their groups, and hosts without a value form the group "". Each group includes the selector
-// term that selects its hosts. States are sorted by urgency, and other groups by size. GroupBy returns Invalid for an
-// unknown key, for too many groups, or if the work budget is exceeded.
+// term that selects its hosts. States are sorted by urgency, and other groups by size. GroupBy returns an Invalid error
+// for an unknown key, for too many groups, or if the query has exceeded its limit on computation.
 func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	f, err := s.query.field(key)
 	if err != nil {
@@ -126,6 +126,8 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	}
 
 	groups := map[model.Facet]*model.HostCount{}
+
+	// count adds h to the group for value. An empty query stands for the usual term, key:value.
 	count := func(value, query string, h *Host) {
 		id := model.Facet{Value: value, Query: query}
 		g := groups[id]
@@ -142,11 +144,13 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	}
 
 	var values []string
-	without := "-" + f.key + ":*"
+
+	// This selector term means "has no value for the key".
+	withoutValue := "-" + f.key + ":*"
 	for _, h := range s.Hosts {
 		values = s.query.distinctOf(f.values, h, values)
 		if len(values) == 0 {
-			count("", without, h)
+			count("", withoutValue, h)
 		}
 
 		for _, value := range values {

@@ -76,16 +76,19 @@ func (q *query) checkExcludesAny(matches predicate, text string) {
 // maxChecked is how many values of a term are checked, except for names and ids. Longer lists are not typed by hand.
 const maxChecked = 20
 
-// checkedTerm compiles a term and checks it for likely typos. A mistyped value matches no host. In a single positive
-// term the user notices that, because the result is empty. In an exclusion or among alternatives it would go unnoticed,
-// so there checkedTerm records a warning or a doubt for each value that matches no host. A doubt makes actions ask for
-// confirmation.
+// checkedTerm compiles a term of a host selector, such as label.tier:web, and checks it for likely typos. A mistyped
+// value matches no host. In a single positive term the user notices that, because the result is empty. In an exclusion
+// (a negated term) or among alternatives it would go unnoticed, so there checkedTerm records a warning or a doubt for
+// each value that matches no host. A doubt makes actions ask for confirmation.
 func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 	matches, err := q.term(t)
+
+	// Skip the check if it is already running for this term, or if there are no hosts to check against.
 	if err != nil || q.rechecking || q.hosts == nil {
 		return matches, err
 	}
 
+	// In the key label.tier, the family is label and the name is tier.
 	family, name, dotted := strings.Cut(t.Key, ".")
 	family = canonicalKey(family)
 	q.excludesLabel = q.excludesLabel || (q.excluding && family == keyLabel)
@@ -102,6 +105,7 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 			text = t.Key + string(t.Operator) + value
 		}
 
+		// An exclusion that misses is the dangerous case, because it selects hosts that the user meant to spare.
 		switch freeText := slices.Contains([]string{"", keyName, keyID, keyAddress}, family); {
 		case !q.excluding && freeText:
 			q.doubt(unusual, fmt.Sprintf("%.80s matches no host", text))
@@ -114,6 +118,7 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 		}
 	}
 
+	// A host can also escape an exclusion because it has not reported the data yet. Record that when it happens.
 	return q.trackMissingData(matches), nil
 }
 
@@ -134,9 +139,10 @@ func (q *query) mayBeTypingError(t selector.Term, family, name string) bool {
 // maxUnmatched is how many values of a term are reported.
 const maxUnmatched = 10
 
-// unmatched returns up to maxUnmatched values of the term t that match no readable host. whole is the predicate of the
-// complete term. It skips plain values from a fixed list, such as states and environments, because a typo in those is
-// already a compile error.
+// unmatched returns up to maxUnmatched values of the selector term t that match none of the hosts that the caller may
+// read, so that checkedTerm can warn about likely typos. family is the part of t's key before the dot. whole is the
+// predicate of the complete term. It skips plain values from a fixed list, such as states and environments, because a
+// typo in those is already a compile error.
 func (q *query) unmatched(t selector.Term, family string, whole predicate) (texts []string) {
 	// Compiling single values again must not count toward the limit of terms, or trigger checks of its own.
 	terms := q.terms
@@ -149,6 +155,7 @@ func (q *query) unmatched(t selector.Term, family string, whole predicate) (text
 	hasFixedValues := family == keyState || canonicalKey(t.Key) == keyAgent || q.objectField(family) != nil
 	known := q.identifiersFor(t, family)
 	for i, v := range t.Values {
+		// Values that no case below checks get the benefit of the doubt.
 		found := true
 		switch {
 		case len(texts) == maxUnmatched:
@@ -158,6 +165,7 @@ func (q *query) unmatched(t selector.Term, family string, whole predicate) (text
 			found = slices.ContainsFunc(q.hosts, whole)
 		case known != nil && !v.Pattern:
 			found = known[v.Text] || (family == keyID && known[strings.ToUpper(v.Text)])
+		// This case scans all hosts for each value, so it is limited to the first values.
 		case i < maxChecked:
 			matches, err := q.term(selector.Term{Key: t.Key, Operator: t.Operator, Values: []selector.Value{v}})
 			found = err != nil || slices.ContainsFunc(q.hosts, matches)

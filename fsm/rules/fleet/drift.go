@@ -35,7 +35,7 @@ type finding struct {
 	resource string // its id
 }
 
-// resourceIDs returns a function that gives the id of the resource of a compliance error.
+// resourceIDs returns a function that returns the API identifier of a compliance error's resource.
 func (q *query) resourceIDs() func(c *model.ComplianceRow) string {
 	id := memoize(func(o model.Origin) string {
 		o.Application = cmp.Or(lookup.ApplicationName(q.shared, o.Application), o.Application)
@@ -47,12 +47,13 @@ func (q *query) resourceIDs() func(c *model.ComplianceRow) string {
 	}
 }
 
-// Drift returns one page of the drift on the selected hosts. Each drifted resource on a host is a compliance error, and
-// by says how to group them: by "resource" (the default), "host", "environment" or "none". By default, the groups with
-// the most hosts come first. If resource is not empty, only errors with that resource ID, name or path are included.
+// Drift returns one page of the drift (deviations from the desired state) on the selected hosts. Each drifted resource
+// on a host is a compliance error, and the parameter by says how to group them: by "resource" (the default), "host",
+// "environment" or "none". By default, the groups with the most hosts come first. If resource is not empty, only errors
+// with that resource ID, name or path are included.
 //
 // The result's Cursor is the position of the next page. If there is no drift, LastDrift says when there last was some.
-// Drift returns Invalid for an unknown grouping or sort order, or if the work budget is exceeded.
+// Drift returns an Invalid error for an unknown grouping or sort order, or if the work budget is exceeded.
 func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList, error) {
 	list := model.DriftList{All: len(s.Hosts), Items: []model.DriftGroup{}, Warnings: s.Warnings}
 	by = cmp.Or(by, byResource)
@@ -66,16 +67,17 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 		return list, model.Errorf(model.Invalid, "sort: %v", unknown("order", order, known))
 	}
 
-	id := s.query.resourceIDs()
+	resourceID := s.query.resourceIDs()
 	groups := map[string][]finding{}
 	wanted := func(c *model.ComplianceRow) bool {
-		return resource == "" || resource == c.Name || resource == c.Path || resource == id(c)
+		return resource == "" || resource == c.Name || resource == c.Path || resource == resourceID(c)
 	}
 	drifted := s.narrowed(func(h *Host) bool { return slices.ContainsFunc(h.drift, wanted) })
 	drifted.SortByName() // extent needs the findings of each host to be adjacent.
 	for _, h := range drifted.Hosts {
 		for _, c := range h.drift {
-			if f := (finding{c, h, id(c)}); wanted(c) && s.query.spend(len(f.resource)) {
+			// Once the query has used up its budget, spend returns false, and checkWork reports that below.
+			if f := (finding{c, h, resourceID(c)}); wanted(c) && s.query.spend(len(f.resource)) {
 				group := f.group(by)
 				groups[group] = append(groups[group], f)
 				list.Errors++
@@ -83,12 +85,15 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 		}
 	}
 
+	// Each group's key serves as both its name, which breaks ties, and its ID for the page cursor.
 	all := make([]placed[[]finding], 0, len(groups))
 	for group, findings := range groups {
 		all = append(all, placed[[]finding]{driftSortValue(order, group, findings), group, group, findings})
 	}
 
 	shown, next, exact := page(all, req)
+
+	// Too many groups changed their position since the previous page. That cannot happen when sorting by name.
 	if !exact && order != "name" {
 		list.Warnings = append(list.Warnings, movedWarning)
 	}
@@ -166,9 +171,10 @@ func extent(findings []finding) (hosts int, since time.Time) {
 	return hosts, since
 }
 
-// describeDrift summarizes one group of compliance errors for the API. findings must not be empty and must be sorted by
-// host. The grouping by decides which details all findings share and can therefore be shown, how the message is worded,
-// and which selector leads to the affected hosts.
+// describeDrift summarizes one group of compliance errors (drifted resources) for the API. Each finding is one resource
+// on one host. findings must not be empty and must be sorted by host. The parameter by names the grouping, which
+// decides which details all findings share and can therefore be shown, how the message is worded, and which selector
+// leads to the affected hosts.
 func (s *Selection) describeDrift(by string, findings []finding) model.DriftGroup {
 	first := findings[0]
 	host := &findings[0].host.Summary
@@ -185,10 +191,13 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 		g.Environments = insertSorted(g.Environments, f.host.Summary.Environment)
 	}
 
+	// With byNothing, each group is a single finding, so it has both one resource and one host.
 	if by == byResource || by == byNothing {
 		g.Path = first.Path
 		g.Name = first.Name
 		g.Type = first.Type
+
+		// Prefer the application's current name to the one that was stored with the report.
 		g.Application = cmp.Or(lookup.ApplicationName(s.query.shared, first.AppID), first.Application)
 	}
 

@@ -16,11 +16,11 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// Limits of regular expressions, as pattern.Cost counts.
+// Limits for regular expressions, in the units of pattern.Cost.
 const (
 	maxRegexp  = 1200
-	maxRegexps = 20_000  // of one query, or of all rules of an organization
-	regexpWork = 1 << 12 // of compiling one unit, as query.spend counts
+	maxRegexps = 20_000  // total for one query, or for all rules of an organization
+	regexpWork = 1 << 12 // work that query.spend charges for compiling one unit
 )
 
 var errRegexps = errors.New("the regular expressions are too large together: use fewer, or patterns like name:web*")
@@ -48,9 +48,9 @@ func (e expression) from(node ast.Node) string {
 	return string(e.source[min(node.Location().From, len(e.source)):])
 }
 
-// condition compiles a boolean node of an expression to a predicate. It supports negation, and, or, comparisons and
-// string searches, and returns an error for any other node. Negations and alternatives are tracked in the query, so
-// that the checks for typos work as they do for plain terms.
+// condition compiles a boolean node of an expression in a host selector, such as {fact.cpus > 4}, to a predicate on
+// hosts. It supports negation, and, or, comparisons and string searches, and returns an error for any other node.
+// Negations and alternatives are tracked in the query, so that the checks for typos work as they do for plain terms.
 func (e expression) condition(node ast.Node) (predicate, error) {
 	switch n := node.(type) {
 	case *ast.UnaryNode:
@@ -64,6 +64,7 @@ func (e expression) condition(node ast.Node) (predicate, error) {
 			parts, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.condition)
 			return selector.AllOf(parts...), err
 		case "or", "||":
+			// Mark both operands as alternatives while they compile. The deferred call restores the previous setting.
 			defer e.amongAlternatives()()
 			parts, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.condition)
 			return selector.AnyOf(parts...), err
@@ -84,9 +85,10 @@ func (e expression) condition(node ast.Node) (predicate, error) {
 		e.from(node))
 }
 
-// comparison compiles "left operator right". A comparison of a key with literals is compiled like the equivalent
-// selector term, and KEY == nil matches hosts that have no value for the key. In any other comparison both sides are
-// evaluated for each host, which matches if any pair of their values satisfies the operator.
+// comparison compiles "left operator right" in a selector expression to a predicate on hosts. A comparison of a key
+// with literals is compiled like the equivalent selector term, and KEY == nil matches hosts that have no value for the
+// key. In any other comparison both sides are evaluated for each host, which matches if any pair of their values
+// satisfies the operator.
 func (e expression) comparison(left ast.Node, operator selector.Operator, right ast.Node) (predicate, error) {
 	// Move the key to the left: 4 < fact.cpus becomes fact.cpus > 4.
 	if keyOf(left) == "" && keyOf(right) != "" {
@@ -110,16 +112,17 @@ func (e expression) comparison(left ast.Node, operator selector.Operator, right 
 		return nil, err
 	}
 
-	var others []string
+	// The buffer is reused for all hosts. Each comparison is charged to the query's work budget by spend.
+	var rightValues []string
 	return e.checked(left, e.anyValue(sides[0], func(h *Host, value string) bool {
-		others = sides[1].values(h, others[:0])
-		return slices.ContainsFunc(others, func(other string) bool {
+		rightValues = sides[1].values(h, rightValues[:0])
+		return slices.ContainsFunc(rightValues, func(other string) bool {
 			return e.spend(len(value)+len(other)) && e.holds(sides[0], h, value, operator, other)
 		})
 	})), nil
 }
 
-// checked does for a condition that begins at node what checkedTerm does for a term.
+// checked is like checkedTerm, for the condition that begins at node.
 func (e expression) checked(node ast.Node, matches predicate) predicate {
 	if e.excluding && e.hosts != nil {
 		e.excludesLabel = e.excludesLabel || strings.HasPrefix(keyOf(node), keyLabel)
@@ -129,8 +132,9 @@ func (e expression) checked(node ast.Node, matches predicate) predicate {
 	return e.trackMissingData(matches)
 }
 
-// search compiles the operators matches, contains, startsWith and endsWith. Their right side must be a string literal.
-// All four become regular expressions, so that the same limits on size and work apply to them.
+// search compiles the operators matches, contains, startsWith and endsWith of a selector expression to a predicate on
+// hosts. Their right side must be a string literal. All four become regular expressions, so that the same limits on
+// size and work apply to them.
 func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 	text, ok := n.Right.(*ast.StringNode)
 	if !ok {
@@ -153,6 +157,8 @@ func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 		return nil, err
 	}
 
+	// checked adds the warnings about likely typos. spend charges each match to the query's work budget, in proportion to
+	// the length of the value and the cost of the regular expression.
 	return e.checked(n.Left, e.anyValue(f, func(_ *Host, value string) bool {
 		return e.spend(len(value)*(cost+2)) && re.MatchString(value)
 	})), nil
@@ -175,9 +181,9 @@ func (q *query) compileRegexp(text string) (*regexp.Regexp, int, error) {
 	return re, cost, err
 }
 
-// operand compiles one side of a comparison to a field that yields its values for a host. An operand is a key, a
-// literal or a list of literals, len(KEY), or arithmetic. len counts a key's distinct values. Arithmetic yields no
-// value unless both sides are single numbers and the result is finite.
+// operand compiles one side of a comparison in a selector expression to a field that yields its values for a host. An
+// operand is a key, a literal or a list of literals, len(KEY), or arithmetic. len counts a key's distinct values.
+// Arithmetic yields no value unless both sides are single numbers and the result is finite.
 func (e expression) operand(node ast.Node) (*field, error) {
 	if key := keyOf(node); key != "" {
 		return e.field(key)
@@ -206,6 +212,8 @@ func (e expression) operand(node ast.Node) (*field, error) {
 				numbers: true,
 				values: single(func(h *Host) string {
 					result := calculate(e.numberOf(sides[0], h), e.numberOf(sides[1], h))
+
+					// numberOf returns NaN for anything but a single number. The empty string means "no value".
 					if math.IsNaN(result) || math.IsInf(result, 0) {
 						return ""
 					}

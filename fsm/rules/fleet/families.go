@@ -12,14 +12,16 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// namedField returns the field for a key that consists of a family and a name, such as label.tier or fact.cpus. It
-// returns an error if the name looks like a typo or belongs to a secret setting. When a host has not reported the data,
-// the field calls noteMissing, so that callers can tell missing data from a mismatch.
+// namedField returns the field (how to read and compare a host's values) for a selector key that consists of a family
+// and a name, such as label.tier or fact.cpus. It returns an error if the name looks like a typo or belongs to a secret
+// setting. When a host has not reported the data, the field calls noteMissing, so that callers can tell missing data
+// from a mismatch.
 func (q *query) namedField(family, name string) (f *field, err error) {
 	f = &field{key: family + "." + model.QuoteWord(name), versions: strings.Contains(strings.ToLower(name), "version")}
 	switch family {
 	case keyLabel:
 		f.values = func(h *Host, list []string) []string {
+			// A role can set the label by a rule. If the rule needs data that the host has not reported, the label is uncertain.
 			q.noteMissing(slices.Contains(h.unsureLabels, name), "what the rule of the label reads")
 			if value, ok := h.Summary.Labels[name]; ok {
 				return append(list, value)
@@ -30,6 +32,7 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 
 		err = q.checkSpelling(family, name)
 	case keyFact:
+		// Facts are what an agent reports about its machine. Some have aliases.
 		canonical, known := inventory.FactName(name)
 		f.values = single(func(h *Host) string {
 			value := h.fact(canonical, q.own.Now())
@@ -49,6 +52,8 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 			}
 		}
 
+		// An unknown fact that no host has is probably a typo. Only the caller's own selector is rejected for that, not the
+		// stored selector of a role.
 		if !known && q.isFromCaller() && !q.someHostHas(family, name) {
 			err = unknown(family, name, q.knownNames(family))
 		}
@@ -64,9 +69,9 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 	return f, err
 }
 
-// packageField sets up f for the key package.NAME. Its values are the installed versions of the package, which are
-// compared by the rules of each host's OS family. It warns if no host has the package, or if hosts have not reported
-// their packages yet.
+// packageField sets up f for the selector key package.NAME. Its values are the installed versions of the package, which
+// are compared by the rules of each host's OS family. It warns if no host has the package, or if hosts have not
+// reported their packages yet.
 func (q *query) packageField(f *field, name string) {
 	versions := func(h *Host) []string { return inventory.PackagesIn(q.own, h.packages).Versions(name) }
 	installed := func(h *Host) bool { return versions(h) != nil }
@@ -77,6 +82,8 @@ func (q *query) packageField(f *field, name string) {
 	f.versions = true
 	f.values = func(h *Host, list []string) []string {
 		q.noteMissing(h.packages == nil, "their packages")
+
+		// A host without a machine (instance) has nothing to report, so it causes no warning.
 		if h.instance != nil && h.packages == nil {
 			q.warn("some hosts have not reported their packages yet: -document:packages selects them")
 		}
@@ -186,7 +193,8 @@ func (q *query) knownNames(family string) []string {
 	return q.distinct(q.namesIn(family))
 }
 
-// someHostHas reports whether a readable host has a name in a family, or one with which a path begins.
+// someHostHas reports whether a readable host has the name in a family, such as a label with that key. A dotted path
+// also matches the name that it begins with.
 func (q *query) someHostHas(family, path string) bool {
 	return slices.ContainsFunc(q.hosts, q.anyValue(&field{values: q.namesIn(family)}, func(_ *Host, name string) bool {
 		rest, ok := cutName(path, name)

@@ -39,7 +39,7 @@ const (
 	keyDocument     = "document"
 )
 
-// plainKeys returns the keys that take no name.
+// plainKeys returns the selector keys that are not followed by a dot and a name.
 func plainKeys() []string {
 	return []string{
 		keyState, keyEnvironment, keyApplication, keyName, keyID, keyAddress, keyOS,
@@ -135,7 +135,8 @@ func (q *query) field(key string) (*field, error) {
 	return q.namedField(family, name)
 }
 
-// unknownKey proposes a label, setting or fact with the name, or else a similar key.
+// unknownKey returns the error for an unknown selector key. It suggests a label, setting or fact with that name, or
+// else a similar key.
 func (q *query) unknownKey(key string) error {
 	for _, family := range []string{keyLabel, keySetting, keyFact} {
 		if slices.Contains(q.knownNames(family), key) {
@@ -155,8 +156,9 @@ func (q *query) unknownKey(key string) error {
 	return unknown("key", key, known)
 }
 
-// hostField returns the field for a key that describes the host itself, such as its name, state or agent. The key must
-// be canonical. It returns nil for any other key.
+// hostField returns the field (how to read and compare a host's values) for a selector key that describes the host
+// itself, such as its name, state or agent. The key must come from canonicalKey. A field's synonyms are additional
+// values that match, but are not counted in groups. It returns nil for any other key.
 func (q *query) hostField(key string) *field {
 	f := &field{key: key}
 	switch key {
@@ -166,7 +168,7 @@ func (q *query) hostField(key string) *field {
 	case keyID:
 		f.values = single(func(h *Host) string { return h.Summary.UUID })
 		f.exact = true
-		f.normalize = func(id string) (string, error) { return strings.ToUpper(id), nil }
+		f.normalize = func(resourceID string) (string, error) { return strings.ToUpper(resourceID), nil }
 	case keyAddress:
 		f.values = func(h *Host, list []string) []string {
 			q.noteMissing(h.instance != nil && len(h.addresses) == 0, "their addresses")
@@ -192,6 +194,7 @@ func (q *query) hostField(key string) *field {
 		f.synonyms = single(func(h *Host) string { return lower(string(h.Summary.State)) })
 		f.normalize = func(word string) (string, error) { return strings.NewReplacer("_", "-", " ", "-").Replace(word), nil }
 	case keyAgent:
+		// The value is the agent's connection state. Its version matches too, as a synonym.
 		f.values = single(func(h *Host) string { return h.Summary.Agent })
 		f.normalize = q.agentWord
 		f.versions = true
@@ -204,10 +207,10 @@ func (q *query) hostField(key string) *field {
 		f.values = single(func(h *Host) string { return h.Summary.AgentVersion })
 		f.versions = true
 	case keyDrift:
-		id := q.resourceIDs()
+		resourceID := q.resourceIDs()
 		f.values = func(h *Host, list []string) []string {
 			for _, c := range h.drift {
-				list = append(list, id(c))
+				list = append(list, resourceID(c))
 			}
 
 			return list
@@ -232,16 +235,17 @@ func (q *query) hostField(key string) *field {
 	return f
 }
 
-// objectField returns the field for a key that names an object that hosts refer to: an environment, application,
-// platform, distribution or host group. It returns nil for any other key. The field's choices are limited to the names
-// that the caller can see, so that error messages and suggestions don't reveal others. Host groups belong to the
-// organization, so they match only for callers who can read it.
+// objectField returns the field (how to read and compare a host's values) for a selector key that names an object that
+// hosts refer to: an environment, application, platform, distribution or host group. It returns nil for any other key.
+// The field's choices are limited to the names that the caller can see, so that error messages and suggestions don't
+// reveal others. Host groups belong to the organization, so they match only for callers who can read it.
 func (q *query) objectField(key string) *field {
 	f := &field{key: key}
 	switch key {
 	case keyEnvironment:
 		f.values = single(func(h *Host) string { return h.Summary.Environment })
 		f.choices = func() (names []string) {
+			// A caller who may read a host but not its environment still knows the environment's name from the host.
 			if !q.access.Complete {
 				names = q.distinct(f.values)
 			}
@@ -264,6 +268,7 @@ func (q *query) objectField(key string) *field {
 		f.values = single(func(h *Host) string { return h.Summary.Distribution })
 		f.choices = func() []string { return objectNames[model.DistributionRow](q, f.values) }
 	case keyHostgroup:
+		// Two empty IDs ask about the organization itself.
 		visible := q.access.Read("", "")
 		f.values = func(h *Host, list []string) []string {
 			if visible {
@@ -314,7 +319,7 @@ func stateWords() []string {
 	return words
 }
 
-// agentWord accepts the words for the connection of an agent, and versions.
+// agentWord validates a value of the selector key agent, which is a connection state or a version.
 func (q *query) agentWord(word string) (string, error) {
 	switch strings.ToLower(word) {
 	case agentOnline, "up", "connected":

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// The history of the numbers of hosts.
+// Parameters of the history of host counts.
 const (
 	sampleInterval   = 15 * time.Minute
 	historyRetention = 7 * 24 * time.Hour
@@ -80,9 +80,11 @@ func (f *Fleet) History(since time.Time, access Access) []model.HostCounts {
 	return append(points, model.HostCounts{Time: model.FormatTime(now), States: visible(f.counts())})
 }
 
-// visibleCounts returns a function that reduces a sample to the counts that the caller may see. Samples don't identify
-// hosts, so an environment with a hidden host is omitted entirely.
+// visibleCounts returns a function that reduces a sample (the number of hosts in each status at one time in the past)
+// to the counts that the caller may see. Samples don't identify hosts, so an environment with a hidden host is omitted
+// entirely.
 func (f *Fleet) visibleCounts(access Access) func(*model.HostCountsRow) model.StatusCounts {
+	// No host is hidden from the caller, so the stored total can be used.
 	if access.Complete {
 		return func(sample *model.HostCountsRow) model.StatusCounts {
 			sum := model.StatusCounts{}

@@ -31,15 +31,15 @@ type cache struct {
 // snapshot holds the hosts of an organization in one state. It never changes.
 type snapshot struct {
 	at       state.Position
-	ids      []string // of all hosts, sorted
+	ids      []string // IDs of all hosts, sorted
 	hosts    []*Host  // sorted by id; without those that are being deleted
 	warnings []string // about label rules
 
-	members state.Dependencies // of ids
-	shared  state.Dependencies // of what hosts have in common: names, rules, inherited settings
+	members state.Dependencies // what ids was read from
+	shared  state.Dependencies // what hosts have in common: names, rules, inherited settings
 }
 
-// Fleet is the hosts of an organization in one view.
+// Fleet holds the hosts of an organization as of one view of the state.
 type Fleet struct {
 	snapshot
 	view  *state.View
@@ -80,8 +80,9 @@ const (
 	warmInterval = 5 * time.Second
 )
 
-// KeepWarm refreshes the large organizations until ctx ends, so that no request finds an empty or very old cache. It
-// also deletes the caches of deleted organizations. local returns the state of this node.
+// KeepWarm periodically refreshes the cached host summaries of large organizations until ctx ends, so that no request
+// has to wait for an empty or very old cache to be filled. It also deletes the caches of deleted organizations. local
+// returns the current state of this node.
 func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 	var events state.EventCursor
 	large := map[string]bool{}
@@ -103,6 +104,7 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 		}
 
 		for orgID := range large {
+			// Get refreshes the cache as a side effect. The dry run only provides Try, and errors are ignored as above.
 			_ = state.DryRun(view, "").Try(func(tx *state.Tx) error {
 				if ctx.Err() == nil {
 					x.Get(tx, orgID)
@@ -176,8 +178,9 @@ func (s *snapshot) isOutdated(changed *state.Difference, halt func(string) model
 	})
 }
 
-// refresh updates f's snapshot, which may be from an earlier or a later state, to match f.view. known caches the names
-// for each profile.
+// refresh updates f's cached host summaries, which may be from an earlier or a later state, to match f.view. known
+// caches the names for each profile (a combination of environment, applications, roles and so on that many hosts
+// share).
 //
 // Reads are recorded in two watch sets, which yield the dependencies of each host's own record and of the data that
 // hosts share. A host is reread only if one of its own dependencies has changed. If only shared data has changed, its
@@ -188,8 +191,8 @@ func (f *Fleet) refresh(known map[profile]*names) {
 	own := state.NewWatchSet()
 	shared := state.NewWatchSet()
 
-	// The caller holds the cache's lock. Waiting for admission here could deadlock with an admitted request that needs the
-	// lock.
+	// The caller holds the cache's lock. Waiting for admission (the limit on concurrent expensive work) here could
+	// deadlock with an admitted request that needs the lock.
 	view := f.view.WithAdmission(nil)
 	ownView := view.Watched(own)
 	if changed.Affects(f.members) {
@@ -198,12 +201,14 @@ func (f *Fleet) refresh(known map[profile]*names) {
 	}
 
 	sharedChanged := changed.Affects(f.shared)
+
+	// Every host will get a new summary, which records the shared dependencies again.
 	if sharedChanged {
 		f.shared = nil
 	}
 
 	s := newSummarizer(view, view.Watched(shared), f.orgID, known)
-	halt := haltsIn(view)
+	haltOf := haltsIn(view)
 	f.hosts = make([]*Host, 0, len(f.ids))
 	for _, id := range f.ids {
 		// Both lists are sorted by ID, so advance through the old hosts in step.
@@ -213,11 +218,14 @@ func (f *Fleet) refresh(known map[profile]*names) {
 
 		var h *Host
 		switch {
-		case len(old) == 0 || old[0].Summary.UUID != id || old[0].isOutdated(changed, halt):
+		case len(old) == 0 || old[0].Summary.UUID != id || old[0].isOutdated(changed, haltOf):
 			rec := readRecord(ownView, id)
+
+			// A rollout's row changes with every wave. Depend only on whether the rollout is halted, so that a wave does not
+			// invalidate all of its hosts.
 			own.IgnoreEdits((*model.RolloutRow)(nil).Table(), rec.rollout)
 			rec.dependencies = own.Take()
-			rec.halt = halt(rec.rollout)
+			rec.halt = haltOf(rec.rollout)
 			h = s.summarize(rec, nil)
 		case sharedChanged:
 			h = s.summarize(old[0].record, old[0])
@@ -225,6 +233,7 @@ func (f *Fleet) refresh(known map[profile]*names) {
 			h = old[0]
 		}
 
+		// h is nil if the host's environment is being deleted.
 		if h != nil {
 			f.hosts = append(f.hosts, h)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// Limits of a list of hosts, which has to fit a commit.
+// Limits for a list of hosts, which has to fit into a commit.
 const (
 	maxListHosts = 1000
 	maxListBytes = 128 << 10
@@ -29,16 +29,18 @@ type HostList struct {
 	apps    bool // the selector reads the applications of hosts
 }
 
-// NewHostList compiles the selector of a host list setting. The list ends up in the files of other hosts, so it may
-// depend only on what people control: environments, the hosts' own labels, roles and applications. NewHostList returns
-// an error if the selector is invalid, or if a machine or an outage could change which hosts match, whether directly or
-// through a role.
+// NewHostList compiles the selector of a host list, which is a setting whose value is the hosts that match the
+// selector. The list ends up in the files of other hosts, so it may depend only on what people control: environments,
+// the hosts' own labels, roles and applications. NewHostList returns an error if the selector is invalid, or if a
+// machine or an outage could change which hosts match, whether directly or through a role.
 func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	tree, err := selector.Parse(text)
 	if err != nil {
 		return nil, err
 	}
 
+	// Compiling collects the keys that the selector reads. With bySelector, a role: term is replaced with the role's own
+	// selector, so its keys are collected too.
 	var keys []string
 	l := &HostList{
 		tree:  tree,
@@ -49,12 +51,12 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 		return nil, err
 	}
 
-	given := labelsSetByRoles(r, orgID)
+	roleOfLabel := labelsSetByRoles(r, orgID)
 	for _, key := range keys {
 		switch {
-		case given[key] != "":
+		case roleOfLabel[key] != "":
 			return nil, fmt.Errorf("a list of hosts cannot select by %s, which the role %q sets: repeat the terms of that role",
-				key, given[key])
+				key, roleOfLabel[key])
 		case key == keyApplication:
 			l.apps = true
 		case key != keyRole && !isTrusted(key):
@@ -85,9 +87,9 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 // MayRead reports whether installing or removing the named application could change which hosts are in the list.
 func (l *HostList) MayRead(app string) bool { return l.apps && l.mayName(l.tree, app) }
 
-// mayName reports whether the part of the selector at node could depend on the named application. For an app: term, it
-// tests whether a host with that application and a host without it get different results. For anything else that reads
-// applications, and in case of errors, it conservatively returns true.
+// mayName reports whether the part of the selector at node could depend on whether a host has the application named
+// app. For an app: term, it tests whether a host with that application and a host without it get different results. For
+// anything else that reads applications, and in case of errors, it conservatively returns true.
 func (l *HostList) mayName(node selector.Node, app string) bool {
 	inner := func(n selector.Node) bool { return l.mayName(n, app) }
 	switch node := node.(type) {
@@ -118,14 +120,20 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 	with := &Host{record: &record{}}
 	without := &Host{record: &record{}}
 	with.Summary.Applications = []string{app}
+
+	// A negative q.work means that the work budget ran out, so the two results cannot be trusted.
 	return matches(with) != matches(without) || q.work < 0
 }
 
-// Hosts returns the matching hosts, sorted by name and environment. Hosts without an IP address are omitted. It returns
-// an error if the list exceeds maxListHosts or maxListBytes, or if evaluating the selector takes too much work.
+// Hosts returns the hosts that match the list's selector, sorted by name and environment. Hosts without an IP address
+// are omitted. It returns an error if the list exceeds maxListHosts or maxListBytes, or if evaluating the selector
+// takes too much work.
 func (l *HostList) Hosts() ([]model.ListedHost, error) {
 	r := l.query.own
 	all := []model.ListedHost{}
+
+	// Scanning all hosts is expensive, so wait until the organization may start such work. Then give the selector a fresh
+	// work budget, which is negative afterwards if it ran out.
 	state.Admit(r, l.query.orgID)
 	l.query.work = maxWork
 	appName := memoize(func(id string) string { return lookup.ApplicationName(r, id) })
@@ -165,9 +173,11 @@ func (l *HostList) entryFor(
 	}}
 
 	h.Summary = h.base
+
+	// Read the host's applications only if the selector uses them. A context row is one application on one host.
 	if l.apps {
-		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
-			h.Summary.Applications = append(h.Summary.Applications, appName(ctx.AppID))
+		for _, appContext := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
+			h.Summary.Applications = append(h.Summary.Applications, appName(appContext.AppID))
 		}
 	}
 
@@ -175,6 +185,7 @@ func (l *HostList) entryFor(
 		return model.ListedHost{}, false
 	}
 
+	// readMachine derives h.addresses from the facts, with the preferred address first.
 	h.facts = inventory.FactsOf(r, row.ID)
 	h.readMachine(r)
 	i := slices.IndexFunc(h.addresses, isIP)
@@ -208,6 +219,7 @@ func ListedEnvironments(r state.Reader, orgID, text string) (all []*model.Enviro
 			continue
 		}
 
+		// Test the term against a dummy host in each environment, so that names match exactly as they do in selectors.
 		matches, err := (&query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork}).compile(term)
 		for _, env := range lookup.All[model.EnvironmentRow](r, orgID) {
 			if err == nil && matches(&Host{record: &record{}, Summary: model.HostSummary{Environment: env.Name}}) {

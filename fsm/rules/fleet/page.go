@@ -47,12 +47,14 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 		return strings.Compare(a.name, b.name)
 	}
 
-	returned, rest := decodeSketch(req.After)
+	// A cursor consists of the sketch (a small summary of a set), the last sort value, a NUL, and the last name. It is
+	// empty for the first page.
+	returnedSet, rest := decodeSketch(req.After)
 	value, name, continued := strings.Cut(rest, "\x00")
 	last := placed[T]{value: value, name: name}
 	exact = true
 	if continued {
-		all, returned, exact = remaining(all, returned, func(p placed[T]) bool { return compare(p, last) <= 0 })
+		all, returnedSet, exact = remaining(all, returnedSet, func(p placed[T]) bool { return compare(p, last) <= 0 })
 	}
 
 	offset := min(req.Offset, len(all))
@@ -65,11 +67,12 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 			last = end
 		}
 
+		// Add this page's items to the sketch.
 		for _, p := range all {
-			returned.toggle(tagOf(p.id))
+			returnedSet.toggle(tagOf(p.id))
 		}
 
-		next = returned.encode() + last.value + "\x00" + last.name
+		next = returnedSet.encode() + last.value + "\x00" + last.name
 	}
 
 	items = make([]T, len(all)-offset)
@@ -134,7 +137,7 @@ func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
 }
 
 // Page returns a page of the hosts, by default the most urgent first. Hosts with equal values are sorted by name and
-// environment. It may add to s.Warnings. Error: Invalid.
+// environment. It may add to s.Warnings. It returns an Invalid error for an unknown sort key or too much work.
 func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error) {
 	value, err := s.sortValue(cmp.Or(strings.TrimPrefix(req.Sort, "-"), keyState))
 	if err != nil {
@@ -160,8 +163,8 @@ func (s *Selection) SortByName() {
 }
 
 // sortValue returns a function that maps a host to a string whose byte order is the sort order for key. Sort values are
-// strings so that a cursor can hold them. Besides since and last-change, any selector key is allowed, and a host with
-// several values is sorted by the first. It returns an error for an unknown key.
+// strings so that a cursor can hold them. Besides the keys "since" and "last-change", any selector key is allowed, and
+// a host with several values is sorted by the first. It returns an error for an unknown key.
 func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
 	switch canonicalKey(key) {
 	case keyName:
@@ -173,6 +176,7 @@ func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
 		count := memoize(sortableNumber)
 		return func(h *Host) string { return count(float64(h.Summary.Drift)) }, nil
 	case keyAddress:
+		// Sort the numbers in an address by value, not digit by digit.
 		return func(h *Host) string { return sortableText(h.Summary.Address) }, nil
 	case "since":
 		return func(h *Host) string { return h.Summary.Since }, nil
@@ -186,6 +190,7 @@ func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
 		}, nil
 	}
 
+	// If the key is unknown, the function is returned along with the error and must not be called.
 	f, err := s.query.field(key)
 	var values []string
 	return func(h *Host) string {

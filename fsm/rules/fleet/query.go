@@ -28,16 +28,16 @@ type predicate = selector.Predicate[*Host]
 
 // query compiles selectors for one caller, and counts their work.
 type query struct {
-	own, shared state.Reader // for the rows of hosts, and for all others
+	own, shared state.Reader // own reads the rows of hosts, and shared all other rows
 	orgID       string
 	access      Access
-	hosts       []*Host // that the caller may read
+	hosts       []*Host // the hosts that the caller may read
 
 	within     []*model.RoleRow // the roles that are being compiled, outermost first
 	keys       *[]string        // collects the keys that are read; nil if nobody asks
-	bySelector bool             // role: stands for the selector of the role, also if its hosts are stored
+	bySelector bool             // a role: term uses the role's selector, not its stored members
 	terms      int
-	work       int // that is left
+	work       int // remaining work budget; negative once it is exceeded
 	regexps    int // cost of the regular expressions that were compiled
 	doubts     doubt
 	warnings   []string

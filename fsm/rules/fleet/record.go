@@ -36,11 +36,11 @@ type record struct {
 	base         model.HostSummary // without the names of shared objects
 	dependencies state.Dependencies
 	rollout      string             // key of the first open change's rollout, or ""
-	halt         model.RolloutState // of this rollout
+	halt         model.RolloutState // the rollout's halted state, or ""
 
 	instance  *model.InstanceRow // nil without a machine
 	contexts  []*model.ContextRow
-	settings  []*model.SettingRow // of the host and its applications
+	settings  []*model.SettingRow // settings of the host and its applications
 	drift     []*model.ComplianceRow
 	documents []*model.DocumentRow
 	facts     inventory.Facts
@@ -50,7 +50,7 @@ type record struct {
 	addresses []string // the main one first
 	profile   profile
 	idle      bool   // see document.SetOwnState
-	planned   uint64 // sequence of the last deferred plan whose changes it has
+	planned   uint64 // sequence number of the last deferred plan processed for the host
 }
 
 // A profile holds the IDs of the shared objects that a host refers to. Many hosts have the same profile, so results
@@ -63,6 +63,7 @@ type profile struct {
 // readRecord reads everything that selectors and summaries need from the rows of one host, which must exist. It stores
 // only the IDs of shared objects such as environments and applications, and the summarizer adds their names later.
 func readRecord(r state.Reader, id string) *record {
+	// The caller took id from the same state, so the row exists.
 	row, _ := state.Get[model.HostRow](r, id)
 	rec := &record{
 		Row: row,
@@ -84,12 +85,14 @@ func readRecord(r state.Reader, id string) *record {
 		rec.packages = d
 	}
 
+	// A context is one application on this host, with settings of its own.
 	var applications []string
 	for _, c := range rec.contexts {
 		applications = append(applications, c.AppID)
 		rec.settings = append(rec.settings, state.List[model.SettingRow](r, model.SettingsOf(c.ID))...)
 	}
 
+	// The profile is a map key for results that many hosts share, so its lists are joined into strings.
 	slices.Sort(applications)
 	rec.profile = profile{
 		environment:  row.EnvID(),
@@ -112,8 +115,8 @@ func readRecord(r state.Reader, id string) *record {
 	return rec
 }
 
-// readMachine fills in the addresses, operating system, power state and pending updates of the host's machine.
-// rec.facts must already be set. It does nothing if the host has no machine.
+// readMachine fills in the addresses, operating system, power state, need for a reboot and pending updates of the
+// host's machine. rec.facts must already be set. It does nothing if the host has no machine.
 func (rec *record) readMachine(r state.Reader) {
 	var ok bool
 	if rec.instance, ok = state.Get[model.InstanceRow](r, rec.Row.ID); !ok {
@@ -144,6 +147,8 @@ func (rec *record) readMachine(r state.Reader) {
 
 	rec.base.Address = shorten(cmp.Or(candidates...))
 	rec.base.OS = shorten(strings.TrimSpace(fact("os") + " " + fact("osVersion")))
+
+	// Thousands of cached hosts have the same family, so share one copy of the string.
 	rec.osFamily = unique.Make(fact("osFamily")).Value()
 	rec.base.Power = rec.instance.State
 	rec.base.Locked = rec.instance.Locked
@@ -159,7 +164,7 @@ func (rec *record) readMachine(r state.Reader) {
 	}
 }
 
-// fact returns a fact of the host, else the property of its machine with that name, else "".
+// fact returns the named fact of the host. It falls back to the machine's property with that name, and then to "".
 func (rec *record) fact(name string, now time.Time) string {
 	value, ok := rec.facts.Get(name, now)
 	if !ok && rec.instance != nil {
@@ -169,8 +174,10 @@ func (rec *record) fact(name string, now time.Time) string {
 	return value
 }
 
-// readLastChange fills in the summary of the host's most recent change, and the last deferred plan that was processed
-// for the host. The newest changes may have been deleted, so it tries a few earlier numbers before it gives up.
+// readLastChange fills in the summary of the host's most recent change (a numbered list of tasks for its agent). It
+// also notes the last deferred plan (an edit whose changes are computed host by host in the background) that was
+// processed for the host. The newest changes may have been deleted, so it tries a few earlier numbers before it gives
+// up.
 func (rec *record) readLastChange(r state.Reader) {
 	counter, ok := state.Get[model.ChangeCounter](r, rec.Row.ID)
 	if !ok {
@@ -199,6 +206,7 @@ func (rec *record) readLastChange(r state.Reader) {
 		last.Result = "failed"
 	case c.Done:
 		last.Result = "succeeded"
+	// The change has been sent to the agent.
 	case c.Order != "":
 		last.Result = "running"
 	default:
@@ -208,7 +216,7 @@ func (rec *record) readLastChange(r state.Reader) {
 	rec.base.LastChange = last
 }
 
-// readAgent reads whether the agent is connected, and returns since when that is so.
+// readAgent reads whether the agent is connected, and returns the time at which that last changed.
 func (rec *record) readAgent(r state.Reader) (since time.Time) {
 	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(rec.Row.ID))
 	if !ok {
@@ -236,60 +244,65 @@ func (rec *record) readAgent(r state.Reader) (since time.Time) {
 // cases sets their precedence: for example, a failed change hides drift, and drift hides an offline agent. readMachine
 // must have been called first.
 func (rec *record) readStatus(r state.Reader) {
-	s := &rec.base
+	summary := &rec.base
 	host := model.Host{}
-	rec.idle = document.SetOwnState(r, &host, s.UUID)
-	s.State = host.State
-	s.Sync = host.Sync
-	s.Reason = host.Reason
-	s.Drift = len(rec.drift)
+	rec.idle = document.SetOwnState(r, &host, summary.UUID)
+	summary.State = host.State
+	summary.Sync = host.Sync
+	summary.Reason = host.Reason
+	summary.Drift = len(rec.drift)
 	agentSince := rec.readAgent(r)
 	var since time.Time
 	switch {
+	// The host has no machine. All later cases can rely on rec.instance.
 	case host.State == model.HostDefined:
-		s.Status = model.StatusNotProvisioned
+		summary.Status = model.StatusNotProvisioned
 	case host.State == model.HostUpdating || host.State == model.HostProvisioning:
-		s.Status = model.StatusUpdating
-		if c := agents.FirstOpen(r, s.UUID); c != nil {
-			s.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaitReason(r, nil, c))
+		summary.Status = model.StatusUpdating
+		if c := agents.FirstOpen(r, summary.UUID); c != nil {
+			summary.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaitReason(r, nil, c))
 			since = c.Created
 			rec.rollout = c.Rollout
+
+			// The change will not run until a user resumes its rollout, so "updating" would be misleading.
 			if host.State == model.HostUpdating && isHalted(r, c) {
-				s.Status = model.StatusNotApplied
+				summary.Status = model.StatusNotApplied
 			}
 		}
+	// host.Failed holds the numbers of the failed changes. Report the latest.
 	case len(host.Failed) > 0:
-		s.Status = model.StatusFailed
-		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(s.UUID, slices.Max(host.Failed))); ok {
-			s.Reason = failedStep(r, c) + " failed"
+		summary.Status = model.StatusFailed
+		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(summary.UUID, slices.Max(host.Failed))); ok {
+			summary.Reason = failedStep(r, c) + " failed"
 			since = c.Created
 		}
+	// The error concerns the machine or its agent. On an idle host, the same state stands for drift, which follows below.
 	case host.State == model.HostError && !rec.idle:
-		s.Status = model.StatusFailed
+		summary.Status = model.StatusFailed
 	case rec.instance.Agentless:
-		s.Status = model.StatusNoAgent
+		summary.Status = model.StatusNoAgent
 	case len(rec.drift) > 0:
-		s.Status = model.StatusDrifted
-		s.Reason, since = driftReason(rec.drift)
+		summary.Status = model.StatusDrifted
+		summary.Reason, since = driftReason(rec.drift)
 	case host.Sync == model.SyncDrifted: // The individual reports were deleted or were too many to store.
-		s.Status = model.StatusDrifted
-	case s.Agent == agentOffline:
-		s.Status = model.StatusOffline
-		s.Reason = "agent offline"
+		summary.Status = model.StatusDrifted
+	case summary.Agent == agentOffline:
+		summary.Status = model.StatusOffline
+		summary.Reason = "agent offline"
 		since = agentSince
-		if s.Power == model.InstanceStopped || s.Power == model.InstancePaused {
-			s.Reason += ", as its machine is " + string(s.Power)
+		if summary.Power == model.InstanceStopped || summary.Power == model.InstancePaused {
+			summary.Reason += ", as its machine is " + string(summary.Power)
 		}
-	case s.Agent == agentNone || host.Sync == model.SyncUnknown:
-		s.Status = model.StatusOffline
+	case summary.Agent == agentNone || host.Sync == model.SyncUnknown:
+		summary.Status = model.StatusOffline
 	case host.Sync == model.SyncNotApplied:
-		s.Status = model.StatusNotApplied
+		summary.Status = model.StatusNotApplied
 	default:
-		s.Status = model.StatusInSync
+		summary.Status = model.StatusInSync
 	}
 
-	s.Reason = shorten(s.Reason)
-	s.Since = model.FormatTime(since)
+	summary.Reason = shorten(summary.Reason)
+	summary.Since = model.FormatTime(since)
 }
 
 // isHalted reports whether a change waits for a user to resume its rollout.
@@ -302,7 +315,7 @@ func isHalted(r state.Reader, c *model.Change) bool {
 	return ro.HaltIn(r.Epoch()) != ""
 }
 
-// currentStep describes the step at which an open change is, or returns "" if the change waits.
+// currentStep describes the step that an open change is running, or returns "" if the change waits.
 func currentStep(r state.Reader, c *model.Change) string {
 	if c.Order == "" || c.Canceled || agents.HostWaitReason(r, c.HostID) != "" {
 		return ""

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// The pace of a Reporter.
+// Timing and size limits of a Reporter.
 const (
 	// gatherDelay is the delay before each step, so that one step covers a burst of commits.
 	gatherDelay = 30 * time.Millisecond
@@ -42,22 +42,22 @@ type Reporter struct {
 	index   *Index
 	events  state.EventCursor
 	swept   time.Time            // when the last sweep was
-	sweptAt state.Position       // of its view
+	sweptAt state.Position       // position of the last sweep's view
 	orgs    map[string]*progress // by id
 	active  map[string]*progress // those that are pending or running
 	slots   chan struct{}
 	running sync.WaitGroup
 }
 
-// progress is how far an organization is reported.
+// progress tracks which of an organization's host summaries have been reported.
 type progress struct {
 	pending     bool // it must be checked
 	sampleDue   bool
 	sampled     bool         // the last sample has the numbers of the last report
-	last        snapshot     // of the last report
-	pausedUntil time.Time    // it is not checked before
-	hosts       []*Host      // sorted by id: those that need no report while the index returns them
-	result      chan outcome // of the running report; nil without one
+	last        snapshot     // the snapshot that the last report used
+	pausedUntil time.Time    // it is not checked again before this time
+	hosts       []*Host      // already reported, sorted by ID; see unreported
+	result      chan outcome // receives the running report's outcome; nil if none runs
 }
 
 // outcome is the result of one report of an organization.
@@ -81,9 +81,10 @@ func NewReporter(store Store, index *Index) *Reporter {
 	}
 }
 
-// Run reports changes until ctx is done or the store fails. Each round collects the reports that have finished and
-// starts new ones. When nothing is left to do, it sleeps until the next event or the next sweep. It waits for running
-// reports before it returns.
+// Run emits an event whenever the summary of a host changes, until ctx is done or the store fails. The work for one
+// organization is called a report. Each round collects the reports that have finished and starts new ones. When nothing
+// is left to do, Run sleeps until the next event or the next sweep, which is a periodic check for changes that caused
+// no event. It waits for running reports before it returns.
 func (r *Reporter) Run(ctx context.Context) error {
 	defer r.running.Wait()
 
@@ -108,6 +109,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 			cancel()
 		}
 
+		// Let changes accumulate, so that one report covers many of them.
 		select {
 		case <-ctx.Done():
 			return nil
@@ -125,25 +127,30 @@ func (r *Reporter) Step(ctx context.Context, view *state.View) (more bool, err e
 	return len(r.active) > 0, err
 }
 
-// start launches a goroutine to report each pending organization, unless one is already running for it or its pause
-// lasts beyond now. It forgets organizations that no longer exist. Each goroutine sends its outcome to a buffered
-// channel that collect reads, so only the caller's goroutine touches the Reporter's maps.
+// start launches a goroutine for each pending organization that emits the events for its changed hosts, unless one is
+// already running for it or its pause lasts beyond now. It forgets organizations that no longer exist. Each goroutine
+// sends its outcome to a buffered channel that collect reads, so only the caller's goroutine touches the Reporter's
+// maps.
 func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 	r.findPending(view)
-	for orgID, p := range r.active {
+	for orgID, progress := range r.active {
 		switch {
-		case p.result != nil || p.pausedUntil.After(now):
+		case progress.result != nil || progress.pausedUntil.After(now):
 		case !lookup.IsOrganizationReady(view, orgID):
 			delete(r.active, orgID)
 			delete(r.orgs, orgID)
 		default:
 			result := make(chan outcome, 1)
-			hosts := p.hosts
-			sampleDue := p.sampleDue
-			p.result = result
-			p.pending = false
-			p.sampleDue = false
+
+			// Copy what the goroutine needs, because it must not touch progress. Changes that arrive from now on set the flags
+			// again.
+			hosts := progress.hosts
+			sampleDue := progress.sampleDue
+			progress.result = result
+			progress.pending = false
+			progress.sampleDue = false
 			r.running.Go(func() {
+				// The slots limit how many reports run concurrently.
 				r.slots <- struct{}{}
 				defer func() { <-r.slots }()
 
@@ -190,7 +197,8 @@ func (r *Reporter) collect() error {
 
 // report emits the events for one organization's hosts whose summaries have changed, up to the size of one commit.
 // reported lists the hosts that are known to be reported already. If sampleDue is set, it also stores a sample of the
-// host counts. The outcome says whether another report is needed, and how long the organization must pause first.
+// number of hosts in each status, for the history. The outcome says whether another report is needed, and how long the
+// organization must pause first.
 func (r *Reporter) report(
 	ctx context.Context, view *state.View, orgID string, reported []*Host, sampleDue bool,
 ) (o outcome, err error) {
@@ -199,15 +207,17 @@ func (r *Reporter) report(
 	}
 
 	start := time.Now()
-	f := r.index.Get(view, orgID)
-	rows, done, left := unreported(f, reported)
+	fleet := r.index.Get(view, orgID)
+	rows, done, postponed := unreported(fleet, reported)
 
 	// The progress of deferred plans changes summaries without events.
+	// A deferred plan is an edit whose changes are computed host by host in the background.
 	planning := len(state.Keys[model.DeferredPlan](view, model.DeferredPlansOf(orgID))) > 0
 	o = outcome{
-		last:        f.snapshot,
-		hosts:       done,
-		more:        left || planning,
+		last:  fleet.snapshot,
+		hosts: done,
+		more:  postponed || planning,
+		// Pause in proportion to the time spent, so that a large organization cannot keep the leader busy.
 		pausedUntil: time.Now().Add(min(pauseFactor*time.Since(start), maxPause)),
 	}
 
@@ -216,7 +226,7 @@ func (r *Reporter) report(
 	}
 
 	if sampleDue && err == nil {
-		sample := f.counts()
+		sample := fleet.counts()
 		sample.Time = view.Now().Truncate(sampleInterval)
 		err = r.store.Update(ctx, func(tx *state.Tx) (err error) {
 			o.sampled, err = putSample(tx, sample)
@@ -240,13 +250,14 @@ func (r *Reporter) markPending(orgID string, sampleDue bool) {
 	r.active[orgID] = p
 }
 
-// findPending marks the organizations that need a report. Normally those are the ones with new events, other than the
-// Reporter's own. If events were lost, it marks all. A periodic sweep also marks the organizations whose summaries
-// depend on rows that changed without an event, and those that need a new sample. Idle organizations cause no reads.
+// findPending marks the organizations in which host summaries may have changed, so that the Reporter checks them.
+// Normally those are the ones with new events, other than the Reporter's own. If events were lost, it marks all. A
+// periodic sweep also marks the organizations whose summaries depend on rows that changed without an event, and those
+// that need a new sample of their host counts. Idle organizations cause no reads.
 func (r *Reporter) findPending(view *state.View) {
 	sampleDue := view.Now().Truncate(sampleInterval).After(r.swept)
 	sweep := sampleDue || view.Now().Sub(r.swept) >= sweepInterval
-	known := r.events.Advance(view, func(e *state.Event) {
+	eventsComplete := r.events.Advance(view, func(e *state.Event) {
 		if e.Org == "" { // such as the loss of the message bus
 			sweep = true
 		} else if e.Kind != model.EventHostState {
@@ -254,21 +265,23 @@ func (r *Reporter) findPending(view *state.View) {
 		}
 	})
 
-	if !known {
+	if !eventsComplete {
 		for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 			r.markPending(orgID, false)
 		}
 	}
 
-	if !sweep && known {
+	if !sweep && eventsComplete {
 		return
 	}
 
+	// The sweep compares each organization's last snapshot with what has changed since the previous sweep.
 	changed := view.DifferenceFrom(r.sweptAt)
 	halt := haltsIn(view)
-	for orgID, p := range r.orgs {
-		needsSample := sampleDue && !p.sampled
-		if r.active[orgID] != nil || needsSample || (view.Position() != r.sweptAt && p.last.isOutdated(changed, halt)) {
+	for orgID, progress := range r.orgs {
+		needsSample := sampleDue && !progress.sampled
+		if r.active[orgID] != nil || needsSample ||
+			(view.Position() != r.sweptAt && progress.last.isOutdated(changed, halt)) {
 			r.markPending(orgID, sampleDue)
 		}
 	}
@@ -277,14 +290,17 @@ func (r *Reporter) findPending(view *state.View) {
 	r.sweptAt = view.Position()
 }
 
-// unreported returns the rows that report changed summaries, as many as fit into one commit. done lists the hosts that
-// are up to date after that commit, and left says whether any had to be postponed. reported is the previous result for
-// done. The Index reuses a *Host while it is unchanged, so comparing pointers skips those hosts without computing their
-// digests. Both lists are sorted by ID.
-func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []*Host, left bool) {
+// unreported returns the rows that record the changed host summaries in f, as many as fit into one commit. done lists
+// the hosts that are up to date after that commit, and postponed says whether any did not fit. reported is the done
+// list of the previous call.
+//
+// The Index reuses a *Host while it is unchanged, so comparing pointers skips those hosts without computing their
+// digests.
+func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []*Host, postponed bool) {
 	size := 0
 	done = make([]*Host, 0, len(f.hosts))
 	for _, h := range f.hosts {
+		// Both lists are sorted by ID. Skip the entries of hosts that have since been deleted or have changed.
 		for len(reported) > 0 && reported[0] != h && reported[0].Summary.UUID <= h.Summary.UUID {
 			reported = reported[1:]
 		}
@@ -293,7 +309,7 @@ func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []
 		case len(reported) > 0 && reported[0] == h:
 			reported = reported[1:]
 		case size > reportBytes:
-			left = true
+			postponed = true
 			continue
 		default:
 			if row := report(f.view, h); row != nil {
@@ -305,7 +321,7 @@ func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []
 		done = append(done, h)
 	}
 
-	return rows, done, left
+	return rows, done, postponed
 }
 
 // report returns the row that records a host's current summary, or nil if the stored row already has the same digest.
@@ -331,6 +347,7 @@ func report(r state.Reader, h *Host) *model.HostStateRow {
 		return nil
 	}
 
+	// LastDrift is the last time that the host was seen with drift, which includes the moment that the drift ends.
 	if row.Drifted || old.Drifted {
 		row.LastDrift = r.Now()
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxRoleWork is the work of one role for one host, in the units of query.spend. A host that needs more does not match.
+// maxRoleWork is the work budget for matching one role against one host, in the units of query.spend. A host that needs
+// more does not match.
 const maxRoleWork = 1 << 16
 
 // keyWord stands for a bare word among the keys that a selector reads.
@@ -44,9 +45,10 @@ type AssignedRole struct {
 	matches   predicate
 }
 
-// NewRoleMatcher compiles the selectors of an organization's roles that assign applications or settings. It never fails
-// as a whole: a role whose selector is invalid or reads a forbidden key gets an Err instead. It also notes which roles
-// read values that a machine can choose itself, such as facts.
+// NewRoleMatcher returns a matcher that decides which roles a host has. A role assigns applications or settings to all
+// hosts that match its selector, and NewRoleMatcher compiles those selectors. It never fails as a whole: a role whose
+// selector is invalid or reads a forbidden key gets an Err instead. It also notes which roles read values that a
+// machine can choose itself, such as facts.
 func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 	m := &RoleMatcher{query: &query{own: r, shared: r, orgID: orgID, access: FullAccess()}}
 	roles := lookup.AssignedRoles(r, orgID)
@@ -54,18 +56,20 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 		return m
 	}
 
-	given := labelsSetByRoles(r, orgID)
+	roleOfLabel := labelsSetByRoles(r, orgID)
 	for _, row := range roles {
 		role := AssignedRole{RoleRow: row}
 		var keys []string
 		role.matches, keys, role.Err = m.query.compileWithKeys(row)
 		for _, key := range keys {
 			if role.Err == nil {
-				role.Err = checkAssignable(key, given)
+				role.Err = checkAssignable(key, roleOfLabel)
 			}
 
 			if !isTrusted(key) {
 				role.Untrusted = key
+
+				// The name and ID are in the host's row. Any other such key makes Match load the machine's facts.
 				m.machine = m.machine || (key != keyName && key != keyID)
 			}
 		}
@@ -79,15 +83,18 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 // ReadsMachines reports whether what a machine reports can change its roles.
 func (m *RoleMatcher) ReadsMachines() bool { return m.machine }
 
-// Match evaluates all roles for one host, and returns the results by role ID. The row does not have to be stored yet.
-// Roles that don't match are absent from the map, which reads as NoMatch. A role that exceeds its work budget does not
-// match. The result is Unsure if the role's selector is invalid or needs data that the host has not reported.
+// Match evaluates the selectors of all roles for one host, and returns the results by role ID. The row does not have to
+// be stored yet. Roles that don't match are absent from the map, which reads as NoMatch. A role that exceeds its work
+// budget does not match. The result is Unsure if the role's selector is invalid or needs data that the host has not
+// reported.
 func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match {
 	if len(m.Roles) == 0 {
 		return nil
 	}
 
 	rec := &record{Row: row, base: model.HostSummary{UUID: row.ID, Name: row.Name, Labels: row.Labels}}
+
+	// Load the facts only if some selector needs them.
 	if m.machine {
 		rec.facts = inventory.FactsOf(r, row.ID)
 		rec.readMachine(r)
@@ -105,6 +112,7 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 			continue
 		}
 
+		// Each role gets a fresh budget. Evaluation sets missing if it needs data that the host has not reported.
 		m.query.work = maxRoleWork
 		m.query.missing = ""
 		switch matches := role.matches(h); {
@@ -132,7 +140,7 @@ func (q *query) compileWithKeys(row *model.RoleRow) (matches predicate, keys []s
 	return matches, keys, err
 }
 
-// noteKey records that the selector reads a key, if the keys are asked for.
+// noteKey records that the selector reads a key, if q.keys is not nil.
 func (q *query) noteKey(key string) {
 	if q.keys == nil {
 		return

@@ -16,10 +16,10 @@ import (
 const (
 	maxSearchWords  = 10
 	maxSuggestions  = 50
-	hostsForSuggest = 200 // whose packages are read for their names
+	hostsForSuggest = 200 // number of hosts whose packages are read for suggestions
 )
 
-// search collects the objects that contain all of some words.
+// search collects the objects that contain all the search words.
 type search struct {
 	*query
 	words []string
@@ -27,10 +27,10 @@ type search struct {
 }
 
 // Search finds the organization's hosts, other objects, settings, files and parameters that contain all words of text,
-// and returns one page of the results and their total number. It looks at names, IDs, file paths, and the Description
-// and Address fields of hosts, but never at values or file contents. Only objects that the caller may read are
-// searched. Exact name matches come first, followed by names that start with text. Search returns Invalid for too many
-// words or too much work.
+// and returns one page of the results with their total number and the cursor of the next page. It looks at names, IDs,
+// file paths, and the Description and Address fields of hosts, but never at values or file contents. Only objects that
+// the caller may read are searched. Exact name matches come first, followed by names that start with text. Search
+// returns an Invalid error for too many words or too much work.
 func (f *Fleet) Search(
 	text string, access Access, req PageRequest,
 ) (results []*model.SearchResult, total int, next string, err error) {
@@ -49,7 +49,8 @@ func (f *Fleet) Search(
 	}
 
 	for _, t := range model.TypesOf(string(model.LevelOrganization)) {
-		if t.Local { // credentials
+		// Local types hold credentials, which are never searched.
+		if t.Local {
 			continue
 		}
 
@@ -59,6 +60,7 @@ func (f *Fleet) Search(
 		}
 	}
 
+	// Two empty IDs ask about the organization itself.
 	if access.Read("", "") {
 		s.addSettings(lookup.SettingRows(f.view, f.orgID), lookup.OrganizationName(f.view, f.orgID))
 	}
@@ -102,6 +104,8 @@ func (s *search) add(r model.SearchResult) {
 // files and parameters if it has any. It skips objects that the caller cannot read.
 func (s *search) addObject(row state.Row) {
 	named, ok := row.(interface{ Base() *model.Object })
+
+	// Environments have permissions of their own. For other objects, the empty ID asks about the organization.
 	envID := ""
 	if env, isEnv := row.(*model.EnvironmentRow); isEnv {
 		envID = env.ID
@@ -118,6 +122,9 @@ func (s *search) addObject(row state.Row) {
 	}
 
 	s.addSettings(lookup.SettingRows(s.shared, object.ID), object.Name)
+
+	// Only applications, platforms and distributions have files and parameters. Those have no ID to match, hence the empty
+	// first argument of matches.
 	templated, ok := row.(model.TemplatedRow)
 	if !ok {
 		return
@@ -164,11 +171,13 @@ func (s *search) addSettings(rows []*model.SettingRow, owner string) {
 }
 
 // Suggest returns completions for the last term of a selector that the user is typing. After "key:" it suggests values,
-// after "family." it suggests names, and otherwise it suggests keys. Each suggestion replaces the whole last term.
-// Values and names are sorted by the number of readable hosts that have them.
+// after a prefix such as "label." it suggests names, and otherwise it suggests keys. Each suggestion replaces the whole
+// last term. Values and names are sorted by the number of readable hosts that have them.
 func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 	q := f.newQuery(access)
 	term := text[strings.LastIndexByte(text, ' ')+1:]
+
+	// Skip leading negations and parentheses. typed ends up as the unfinished word that is being completed.
 	typed := strings.TrimLeft(term, "-!(")
 	var counts map[string]int
 	var suffix string

@@ -18,13 +18,13 @@ type Access struct {
 	Complete bool // nothing in the organization is hidden, except perhaps secrets
 }
 
-// FullAccess returns the access of the server itself.
+// FullAccess returns an Access that hides nothing, for the server's own use.
 func FullAccess() Access {
 	all := func(string, string) bool { return true }
 	return Access{Read: all, Secrets: all, Settings: plan.SeeAll, Complete: true}
 }
 
-// Selection is the hosts that a selector matches. It is not safe for concurrent use.
+// Selection holds the hosts that a selector matches. It is not safe for concurrent use.
 type Selection struct {
 	Hosts []*Host
 	All   int // number of hosts that the caller may read
@@ -59,15 +59,15 @@ func (f *Fleet) newQuery(access Access) *query {
 }
 
 // Select returns the readable hosts that a selector matches, in the order of their ids. An empty selector matches all.
-// Error: Invalid.
+// It returns an Invalid error for an invalid selector or too much work.
 func (f *Fleet) Select(text string, access Access) (*Selection, error) {
 	return f.selectWith(f.newQuery(access), text)
 }
 
 // selectWith compiles the selector text with q and evaluates it for each host that q may read. Along the way it
-// determines whether an exclusion might have missed a host, because the host has not reported the necessary data or a
-// label rule could not be evaluated. The result's NeedsConfirmation, Unsafe and Warnings report such doubts. It returns
-// Invalid for an invalid selector or if the work budget is exceeded.
+// determines whether an exclusion (a negated term) might have missed a host, because the host has not reported the
+// necessary data or a label rule could not be evaluated. The result's NeedsConfirmation, Unsafe and Warnings report
+// such doubts. It returns an Invalid error for an invalid selector or if the work budget is exceeded.
 func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 	conditions, err := q.conditions(text)
 	if err != nil {
@@ -76,6 +76,7 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 
 	s := &Selection{All: len(q.hosts), query: q, nearMisses: map[string][]*Host{}}
 	for _, h := range q.hosts {
+		// Evaluating the conditions sets this field if an exclusion needs data that the host has not reported.
 		q.missingForExclusion = ""
 		if selected := s.add(h, conditions); selected && q.missingForExclusion != "" {
 			level := unsafe
@@ -88,7 +89,8 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 					q.missingForExclusion))
 		}
 
-		if q.excludesLabel && (h.rulesSkipped || len(f.warnings) > 0) { // a rule may have failed to set it
+		// A label rule that failed might have set the label that the selector excludes.
+		if q.excludesLabel && (h.rulesSkipped || len(f.warnings) > 0) {
 			q.doubts = unsafe
 		}
 
@@ -100,6 +102,8 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 	s.NeedsConfirmation = q.doubts >= unusual
 	s.Unsafe = q.doubts == unsafe
 	s.Warnings = q.warnings
+
+	// The fleet's warnings name roles, so only a caller who sees the whole organization gets them.
 	if q.access.Complete {
 		s.Warnings = append(s.Warnings, f.warnings...)
 	}
@@ -132,8 +136,8 @@ func (s *Selection) add(h *Host, conditions []condition) bool {
 }
 
 // conditions parses a selector and compiles each of its top-level parts separately. A host must match all of them.
-// Keeping them apart lets Facets count the hosts that fail only the terms for one key. It warns about terms like "env:a
-// env:b", whose author probably meant either value.
+// Keeping them apart lets Facets, which computes the counts next to the filters of a host list, count the hosts that
+// fail only the terms for one key. It warns about terms like "env:a env:b", whose author probably meant either value.
 func (q *query) conditions(text string) ([]condition, error) {
 	tree, err := selector.Parse(text)
 	if err != nil {
@@ -152,6 +156,8 @@ func (q *query) conditions(text string) ([]condition, error) {
 			return nil, err
 		}
 
+		// For a node that is not a plain term, the key is empty and is skipped. Applications are skipped because a host has
+		// several, so "app:a app:b" makes sense.
 		term, _ := node.(selector.Term)
 		key := canonicalKey(term.Key)
 		if key == keyApplication || !slices.Contains(facetKeys(), key) {

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxKeyDots is how many dots of a name are tried as the end of a setting's key.
+// maxKeyDots limits how many of a name's dots resolversFor tries as the boundary between a setting's key and a path.
 const maxKeyDots = 8
 
 // settingValues returns a function that lists the effective values of a setting for each application on a host. name is
@@ -25,8 +25,8 @@ func (q *query) settingValues(name string) (valuesFunc, error) {
 		return nil, err
 	}
 
-	// Hosts with the same profile and no settings of their own have the same values, unless a value comes from a property
-	// of the machine.
+	// Hosts with the same profile (environment, applications, roles and so on, identified by h.names) and no settings of
+	// their own have the same values, unless a value comes from a property of the machine.
 	inherited := map[*names][]string{}
 	return func(h *Host, list []string) []string {
 		if values, ok := inherited[h.names]; ok && len(h.settings) == 0 {
@@ -104,15 +104,15 @@ type placement struct {
 	appID string
 }
 
-// usage is a setting as it applies to an application. Without a row it is the default.
+// usage is a setting as it applies to an application. A nil row stands for the parameter's default.
 type usage struct {
 	row   *model.SettingRow
 	appID string
 }
 
-// newResolver returns a resolver for the values at path within the setting key. An empty path means the whole value.
-// Every step is memoized, so each shared row is read once and each distinct value is decoded once, however many hosts
-// use it.
+// newResolver returns a resolver for the values at path within the setting named key. Selectors use it to find a
+// setting's effective value on each host. An empty path means the whole value. Every step is memoized, so each shared
+// row is read once and each distinct value is decoded once, however many hosts use it.
 func (q *query) newResolver(key, path string) *resolver {
 	r := &resolver{q: q, key: key}
 	application := memoize(func(id string) model.TemplatedRow {
@@ -120,6 +120,7 @@ func (q *query) newResolver(key, path string) *resolver {
 		return app
 	})
 
+	// scalars extracts the strings at path from a JSON value. It returns nothing once the work budget is used up.
 	scalars := memoize(func(value string) []string {
 		if !q.spend(len(value)) {
 			return nil
@@ -133,24 +134,31 @@ func (q *query) newResolver(key, path string) *resolver {
 	})
 
 	r.secret = memoize(func(schema string) bool { return model.ParseSecrecy([]byte(schema)) != nil })
+
+	// A placement is an application on hosts that inherit from the same owners (host groups, roles, environment and
+	// organization).
 	r.inherited = memoize(func(p placement) *model.SettingRow {
 		return plan.ActiveSetting(q.shared, plan.Chain{Owners: p.names.owners, Templated: application(p.appID)}, key)
 	})
+
+	// A usage is a setting as it applies to one application. A final setting cannot be overridden by a more specific one.
 	r.final = memoize(func(u usage) bool { return plan.IsFinal(u.row, application(u.appID)) })
 	r.values = memoize(func(u usage) []string { return scalars(string(r.value(u.row, application(u.appID)))) })
 	return r
 }
 
-// appendValues appends the values of the setting that is in effect for one application on a host. The most specific
-// setting takes precedence, unless a less specific one is marked as final.
-func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRow) []string {
+// appendValues appends the values of the setting that is in effect for one application on a host, which appContext
+// identifies. The most specific setting takes precedence, unless a less specific one is marked as final.
+func (r *resolver) appendValues(list []string, h *Host, appContext *model.ContextRow) []string {
+	// Give up if the query has exceeded its work budget. The query reports that as an error later.
 	if !r.q.spend(len(h.settings)) {
 		return list
 	}
 
-	active := usage{r.inherited(placement{h.names, context.AppID}), context.AppID}
+	// Start with what the host inherits. A nil row stands for the parameter's default.
+	active := usage{r.inherited(placement{h.names, appContext.AppID}), appContext.AppID}
 	for _, row := range h.settings { // The host's settings come before its applications' settings.
-		applies := row.Name == r.key && (row.Owner.Level == model.LevelHost || row.Owner.ID == context.ID)
+		applies := row.Name == r.key && (row.Owner.Level == model.LevelHost || row.Owner.ID == appContext.ID)
 		if applies && (active.row == nil || !r.final(active)) {
 			active.row = row
 		}
@@ -160,6 +168,7 @@ func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRo
 		return append(list, r.values(active)...)
 	}
 
+	// The setting refers to a property of the host's machine, so the result must not be cached for similar hosts.
 	r.usesMachine = true
 	if h.instance != nil && r.isVisible(active.row) {
 		if value, ok := h.instance.Property(active.row.Property); ok {
@@ -215,7 +224,7 @@ func (r *resolver) warnHidden() {
 
 // settingKeys returns a function that lists the keys of the settings and parameters that apply to a host. It omits
 // settings whose own schema marks them as secret, and inherited settings that the caller cannot see. The inherited keys
-// are computed once for each profile.
+// are computed once for all hosts with the same profile (environment, applications, roles and so on).
 func (q *query) settingKeys() valuesFunc {
 	appendKeys := func(keys []string, rows []*model.SettingRow) []string {
 		for _, row := range rows {

@@ -8,7 +8,7 @@ import (
 // Sizes of a sketch. They let it list about 40 tags.
 const (
 	sketchRows  = 4
-	sketchCells = 16 // of a row
+	sketchCells = 16 // cells in each row
 	sketchBytes = sketchRows * sketchCells * 8
 )
 
@@ -41,7 +41,7 @@ func (s *sketch) toggle(tag uint64) {
 	}
 }
 
-// tags lists the set. It returns false if that has too many tags.
+// tags lists the set. It returns false if the set has too many tags to decode.
 func (s *sketch) tags() (map[uint64]bool, bool) {
 	found := map[uint64]bool{}
 	rest := *s

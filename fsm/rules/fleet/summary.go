@@ -26,7 +26,7 @@ type Host struct {
 
 	names        *names
 	awaited      document.Awaited
-	unsureLabels []string // keys of labels whose rules lack data of the host
+	unsureLabels []string // keys of labels whose rules need unreported data
 	rulesSkipped bool     // the rules took too much work
 }
 
@@ -45,7 +45,7 @@ type names struct {
 	environment, platform, distribution string
 	applications, hostgroups            []string // sorted
 	hostsPath                           string
-	owners                              []model.Owner // of the settings that hosts inherit, nearest first
+	owners                              []model.Owner // the objects that hosts inherit settings from, nearest first
 }
 
 // summarizer completes records with what hosts have in common.
@@ -55,8 +55,8 @@ type summarizer struct {
 	deferred []deferred
 }
 
-// newSummarizer returns a summarizer that reads the rows of hosts from own, and all others from shared. It keeps the
-// names in known while they are right, so that hosts with equal names have the same pointer.
+// newSummarizer returns a summarizer that reads the rows of hosts from own, and all others from shared. It reuses the
+// names in known as long as they are up to date, so that hosts with equal names have the same pointer.
 func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*names) *summarizer {
 	return &summarizer{
 		names: memoize(func(p profile) *names {
@@ -71,37 +71,42 @@ func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*na
 	}
 }
 
-// summarize builds a Host from its record by adding the names of shared objects, the labels from rules, and the effect
-// of deferred plans. It returns nil if the host's environment is being deleted. old is an earlier result for the same
-// record, or nil. If nothing differs, summarize returns old itself, because the Reporter recognizes unchanged hosts by
-// their pointer.
+// summarize builds a Host from its record (the cached data of its own rows) by adding the names of shared objects, the
+// labels that roles add, and the effect of deferred plans (edits whose changes have yet to be computed for the host).
+// It returns nil if the host's environment is being deleted. old is an earlier result for the same record, or nil. If
+// nothing differs, summarize returns old itself, because the Reporter recognizes unchanged hosts by their pointer.
 func (s *summarizer) summarize(rec *record, old *Host) *Host {
-	n := s.names(rec.profile)
-	if n == nil {
+	sharedNames := s.names(rec.profile)
+	if sharedNames == nil {
 		return nil
 	}
 
 	awaits := awaited(rec, s.deferred)
-	same := old != nil && old.awaited == awaits && old.names == n
+	same := old != nil && old.awaited == awaits && old.names == sharedNames
+
+	// Without label rules, nothing else can differ.
 	if same && len(s.rules.list) == 0 && !old.isAffectedByRules() {
 		return old
 	}
 
-	h := &Host{record: rec, Summary: rec.base, names: n, awaited: awaits}
+	h := &Host{record: rec, Summary: rec.base, names: sharedNames, awaited: awaits}
 	h.addAwaited()
-	h.Summary.Environment = n.environment
-	h.Summary.Applications = n.applications
-	h.Summary.Platform = n.platform
-	h.Summary.Distribution = n.distribution
+	h.Summary.Environment = sharedNames.environment
+	h.Summary.Applications = sharedNames.applications
+	h.Summary.Platform = sharedNames.platform
+	h.Summary.Distribution = sharedNames.distribution
 	h.RuleLabels, h.unsureLabels, h.rulesSkipped = s.rules.labels(h)
 	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && slices.Equal(old.unsureLabels, h.unsureLabels) &&
 		old.rulesSkipped == h.rulesSkipped {
 		return old
 	}
 
-	h.class = unique.Make(class{n, h.Summary.Status, h.Summary.OS, h.Summary.Agent, h.updatesWord(), h.reboot})
-	h.sortName = h.Summary.Name + "\x00" + n.environment
-	h.Summary.Path = n.hostsPath + url.PathEscape(h.Summary.Name)
+	// Hosts with equal values share one class, so that lists can count them together.
+	h.class = unique.Make(class{sharedNames, h.Summary.Status, h.Summary.OS, h.Summary.Agent, h.updatesWord(), h.reboot})
+	h.sortName = h.Summary.Name + "\x00" + sharedNames.environment
+	h.Summary.Path = sharedNames.hostsPath + url.PathEscape(h.Summary.Name)
+
+	// The host's own labels take precedence over the labels from rules.
 	if h.RuleLabels != nil {
 		h.Summary.Labels = maps.Clone(h.RuleLabels)
 		maps.Copy(h.Summary.Labels, rec.base.Labels)
@@ -115,9 +120,9 @@ func (h *Host) isAffectedByRules() bool {
 	return h.RuleLabels != nil || len(h.unsureLabels) > 0 || h.rulesSkipped
 }
 
-// readNames looks up the names of the objects in a profile. It also lists the owners that such hosts inherit settings
-// from, in order of precedence: host groups, roles, the environment, and the organization. It returns nil if the
-// environment is being deleted.
+// readNames looks up the names of the objects in a profile, which holds the IDs of the shared objects that a host
+// refers to. It also lists the owners that such hosts inherit settings from, in order of precedence: host groups,
+// roles, the environment, and the organization. It returns nil if the environment is being deleted.
 func readNames(r state.Reader, orgID string, p profile) *names {
 	env, err := lookup.EnvironmentByID(r, orgID, p.environment)
 	if err != nil {

@@ -18,8 +18,10 @@ func (rec *record) updatesWord() string {
 	return string(rec.base.Updates.State)
 }
 
-// updatesField returns the field for the selector key updates. Updates that an outdated package index lists are still
-// pending, so a host can match both unknown and any. A host with security updates also matches any.
+// updatesField returns the field (how to read and compare a host's values) for the selector key "updates", which
+// selects hosts by their pending package updates. A host has one main value, and synonyms that match too. A host with
+// security updates also matches updates:any. So does a host whose state is "unknown" because its package index is
+// outdated, if that index lists updates.
 func (q *query) updatesField() *field {
 	return &field{
 		key: keyUpdates,

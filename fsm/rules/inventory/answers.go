@@ -30,9 +30,9 @@ type Answer struct {
 	Refused    bool // the command did not run, so its document is not touched
 }
 
-// Validated returns a copy of a that is safe to store, because agents are not trusted. It recomputes the digest,
-// truncates strings and removes their control characters. An invalid command name or value is dropped, and reported in
-// the copy's Error.
+// Validated returns a copy of an agent's response to an inventory command that is safe to store, because agents are not
+// trusted. It recomputes the digest, truncates strings and removes their control characters. An invalid command name or
+// value is dropped, and reported in the copy's Error.
 func (a Answer) Validated() Answer {
 	if CheckName("command", a.Command) != nil {
 		a.Command = ""
@@ -45,6 +45,7 @@ func (a Answer) Validated() Answer {
 		a.Value = nil
 	}
 
+	// An agent sends only the digest if the server already has the value.
 	if a.Value != nil {
 		a.Digest = state.Digest(a.Value)
 		if err := validateValue(a.Command, a.Value); err != nil {
@@ -76,24 +77,25 @@ func printable(text string, n int) string {
 	}, fmt.Sprintf("%.*s", n, text))
 }
 
-// Record stores responses from the hosts of one organization in their documents and runs. The responses must come from
-// Answer.Validated. room is the number of bytes left in the organization's quota.
+// Record stores the responses of one organization's hosts to inventory commands. Each response updates the host's
+// document (the versioned result of that command) and its run (one request to several hosts). The responses must come
+// from Answer.Validated. room is the number of bytes left in the organization's quota.
 //
 // A response counts only if its run still waits for that host, so a repeated response has no effect. A response without
-// a run is accepted only for a native command.
+// a run is accepted only for a native command, which is one that is built into the agent.
 func Record(tx *state.Tx, orgID string, answers []Answer, keep Retention, room int64) error {
 	rec := recording{tx: tx, orgID: orgID, keep: keep, room: room}
 	byRun := map[string][]Answer{}
-	var order []string
+	var runIDs []string
 	for _, a := range answers {
 		if byRun[a.RunID] == nil {
-			order = append(order, a.RunID)
+			runIDs = append(runIDs, a.RunID)
 		}
 
 		byRun[a.RunID] = append(byRun[a.RunID], a)
 	}
 
-	for _, id := range order {
+	for _, id := range runIDs {
 		if err := rec.run(id, byRun[id]); err != nil {
 			return err
 		}
@@ -112,7 +114,7 @@ func Record(tx *state.Tx, orgID string, answers []Answer, keep Retention, room i
 	return nil
 }
 
-// recording is one call of Record.
+// recording holds the state of one call to Record.
 type recording struct {
 	tx    *state.Tx
 	orgID string
@@ -120,8 +122,8 @@ type recording struct {
 	room  int64
 }
 
-// run records the responses to the run id as one new batch, and marks the run as done once all its hosts have
-// responded. It does nothing if the organization has no such run.
+// run records the responses to the inventory run (one request to several hosts) with the given ID as one new batch, and
+// marks the run as done once all its hosts have responded. It does nothing if the organization has no such run.
 func (rec *recording) run(id string, answers []Answer) error {
 	if id == "" {
 		return nil
@@ -144,6 +146,7 @@ func (rec *recording) run(id string, answers []Answer) error {
 			return err
 		}
 
+		// The outcome is nil for a response that is ignored, such as a repeated one.
 		if outcome != nil {
 			batch.Answers = append(batch.Answers, *outcome)
 		}
@@ -190,8 +193,9 @@ func (rec *recording) recordForRun(run Run, a Answer) (*model.HostAnswer, error)
 	return outcome, nil
 }
 
-// document stores a response in the host's document, adding a version if the value has changed, and returns the outcome
-// to show in the run. An exceeded limit is reported in the outcome's Error.
+// document stores an agent's response to an inventory command in the host's document (the versioned result of that
+// command), adding a version if the value has changed, and returns the outcome to show in the run that asked for it. An
+// exceeded limit is reported in the outcome's Error.
 //
 // The outcome is nil if the response must be ignored: its agent no longer belongs to the host, or it omits a value that
 // the server does not have. The run then keeps waiting, and the host is asked again.
@@ -225,7 +229,8 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	case a.Digest == "": // the command returned no value, so the latest version stays
 	case a.Digest == d.Latest.Digest:
 		out.Version = d.Latest.Version
-	case a.Value == nil: // the document has changed since the request
+	// The agent omitted the value because it matched the digest in the request, but the document has changed since.
+	case a.Value == nil:
 		return nil, nil
 	case int64(len(a.Value)) > rec.room:
 		out.Error = "the response was not stored: the organization's quota for bytes is used up; " +

@@ -18,11 +18,12 @@ const (
 	versionsPerCommit  = 256
 )
 
-// CleanRuns ends the open runs that have expired, and deletes all but the newest keptRuns ended runs of each
-// organization. since is the position of the view in the last successful call. Organizations whose runs have not
-// changed since then have nothing new to delete, and are skipped.
+// CleanRuns ends the open inventory runs (requests to hosts to report something) that have expired, and deletes all but
+// the newest keptRuns ended runs of each organization. since is the position of the view in the last successful call.
+// Organizations whose runs have not changed since then have nothing new to delete, and are skipped.
 func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since state.Position) error {
 	for _, run := range state.List[model.RunRow](view, model.OpenRuns) {
+		// Runs do not expire while their organization is suspended.
 		if !lookup.LimitPassed(view, run.OrgID, run.Created, run.Expires.Sub(run.Created), view.Now()) {
 			continue
 		}
@@ -34,12 +35,12 @@ func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since sta
 
 	changed := view.DifferenceFrom(since)
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
-		all := model.ObjectsOf(orgID)
-		if !state.RangeChanged[model.RunRow](changed, all) || !state.Exceeds[model.RunRow](view, all, keptRuns) {
+		orgRuns := model.ObjectsOf(orgID)
+		if !state.RangeChanged[model.RunRow](changed, orgRuns) || !state.Exceeds[model.RunRow](view, orgRuns, keptRuns) {
 			continue
 		}
 
-		ended := slices.DeleteFunc(state.List[model.RunRow](view, all), func(run *model.RunRow) bool {
+		ended := slices.DeleteFunc(state.List[model.RunRow](view, orgRuns), func(run *model.RunRow) bool {
 			return run.State == model.RunOpen
 		})
 		slices.SortFunc(ended, NewestFirst)
@@ -129,8 +130,8 @@ func cleanHistories(tx *state.Tx, ids []string, keep Retention, now time.Time) (
 	return len(ids), nil
 }
 
-// Delete deletes a host's document. Its versions can no longer be read, and CleanVersions deletes them. Error:
-// NotFound.
+// Delete deletes a host's document. Its versions can no longer be read, and CleanVersions deletes them. It can return a
+// NotFound error.
 func Delete(tx *state.Tx, h *model.HostRow, command string) error {
 	key := model.DocumentKey(h.ID, command)
 	if _, ok := state.Get[model.DocumentRow](tx, key); !ok {

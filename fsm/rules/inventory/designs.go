@@ -10,14 +10,15 @@ import (
 
 // Limits of design documents.
 const (
-	maxDesigns    = 100 // of an organization
-	maxViews      = 50  // of a design document
+	maxDesigns    = 100 // design documents per organization
+	maxViews      = 50  // views per design document
 	maxDesignSize = 64 << 10
 )
 
-// PutDesign creates or replaces a design document: a named set of views, each with a JavaScript map function and an
-// optional reduce function. It does not compile the functions, and writes nothing if the views are unchanged. It
-// returns Invalid for a bad name, a missing map function or an exceeded limit.
+// PutDesign creates or replaces a design document: a named set of CouchDB-style views for querying the hosts'
+// inventory, each with a JavaScript map function and an optional reduce function. It does not compile the functions,
+// and writes nothing if the views are unchanged. It returns an Invalid error for a bad name, a missing map function or
+// an exceeded limit.
 func PutDesign(tx *state.Tx, orgID, name string, views map[string]model.View) error {
 	if err := CheckName("design document", name); err != nil {
 		return err
@@ -55,7 +56,7 @@ func PutDesign(tx *state.Tx, orgID, name string, views map[string]model.View) er
 	return state.Put(tx, row)
 }
 
-// GetDesign returns a design document. Error: NotFound.
+// GetDesign returns a design document, or a NotFound error.
 func GetDesign(r state.Reader, orgID, name string) (*model.DesignRow, error) {
 	row, ok := state.Find[model.DesignRow](r, model.ObjectNamed(orgID, name))
 	if !ok {

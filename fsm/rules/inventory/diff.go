@@ -124,7 +124,7 @@ func (d *differ) compareLists(path string, from, to []any) {
 	}
 }
 
-// subtract returns the elements that a has more often than b.
+// subtract returns the elements of a that remain after removing one occurrence for each element of b.
 func subtract(a, b []any) (rest []any) {
 	encode := func(element any) string {
 		text, _ := json.Marshal(element) // it was decoded from JSON

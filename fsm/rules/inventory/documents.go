@@ -35,13 +35,14 @@ func Has(r state.Reader, hostID, command string) bool {
 	return ok
 }
 
-// FindVersion returns a version of the document that command produced on host h. when is a version number, an RFC 3339
-// time that selects the version that was current then, or "" for the latest version. It returns Invalid if when is none
-// of these, and NotFound if the document or the version does not exist or is no longer kept.
+// FindVersion returns a version of the document that the inventory command produced on host h. The parameter when is a
+// version number, an RFC 3339 time that selects the version that was current then, or "" for the latest version. It
+// returns an Invalid error if when is none of these, and a NotFound error if the document or the version does not exist
+// or is no longer kept.
 func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.DocumentVersion, error) {
 	var none model.DocumentVersion
 	matches := func(model.DocumentVersion) bool { return true }
-	number, notNumber := strconv.Atoi(when)
+	number, numberErr := strconv.Atoi(when)
 	if t, err := time.Parse(time.RFC3339, when); err == nil {
 		// Times are displayed without fractions. A time copied from a listing must include its whole second.
 		if t.Nanosecond() == 0 {
@@ -49,7 +50,7 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 		}
 
 		matches = func(v model.DocumentVersion) bool { return !v.At.After(t) }
-	} else if when != "" && notNumber != nil {
+	} else if when != "" && numberErr != nil {
 		return none, model.Errorf(model.Invalid,
 			"%.40q is neither the number of a version nor a time like 2026-03-01T12:00:00Z", when)
 	}
@@ -60,11 +61,12 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 			h.Name, command)
 	}
 
-	if notNumber == nil {
+	if numberErr == nil {
 		if v, ok := versionOf(r, d, number); ok {
 			return v, nil
 		}
 	} else {
+		// Versions yields the newest first.
 		for v := range Versions(r, h.ID, command) {
 			if matches(v) {
 				return v, nil
@@ -173,9 +175,9 @@ const (
 	cachedBytes    = 1 << 10
 )
 
-// Values returns the scalars at and below a path in a host's latest document, as strings in no particular order. Small
-// results are cached in the document's row, to avoid decoding the document for every query. Callers must not modify the
-// result.
+// Values returns the scalars at and below a path in the latest result of an inventory command on a host, as strings in
+// no particular order. Small results are cached in the document's row, to avoid decoding the document for every query.
+// Callers must not modify the result.
 func Values(r state.Reader, hostID, command, path string) []string {
 	d, ok := Get(r, hostID, command)
 	if !ok {
@@ -191,12 +193,15 @@ func Values(r state.Reader, hostID, command, path string) []string {
 
 	content, _ := state.Content(r, d.OrgID, d.Latest.Digest)
 	values := Scalars(Decode(content), path)
+
+	// Estimate the memory of the result. A string header takes 16 bytes.
 	size := len(path)
 	for _, v := range values {
 		size += len(v) + 16
 	}
 
 	if size <= cachedBytes {
+		// Readers share the row, so replace the list atomically. The newest search comes first, and the oldest is dropped.
 		d.Searched.Store(append([]search{{path, values}}, cached[:min(len(cached), cachedSearches-1)]...))
 	}
 

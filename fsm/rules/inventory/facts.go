@@ -25,9 +25,9 @@ func FactNames() []string {
 	}
 }
 
-// FactName returns the canonical name of a fact, and whether the fact is known. It accepts the names that ComodIT's
-// agent and Facter use as aliases. Names with a known prefix, such as "ip." or "plugin.", count as known whatever
-// follows. An unknown name is returned unchanged.
+// FactName returns the canonical name of a fact (a value that an agent reports about its machine), and whether the fact
+// is known. It accepts the names that ComodIT's agent and Facter use as aliases. Names with a known prefix, such as
+// "ip." or "plugin.", count as known whatever follows. An unknown name is returned unchanged.
 func FactName(name string) (canonical string, known bool) {
 	switch name {
 	case "platform", "operatingsystem":

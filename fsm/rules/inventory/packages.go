@@ -35,6 +35,7 @@ func (p *Packages) UnmarshalJSON(data []byte) error {
 	switch {
 	case err != nil:
 		return err
+	// The JSON value is null.
 	case begin.Kind() == 'n':
 		*p = nil
 		return nil
@@ -53,6 +54,8 @@ func (p *Packages) UnmarshalJSON(data []byte) error {
 	}
 
 	slices.SortFunc(all, func(a, b installed) int { return strings.Compare(a.name, b.name) })
+
+	// Most hosts have the same packages, so intern the entries to save memory.
 	*p = make(Packages, len(all))
 	for i, pkg := range all {
 		(*p)[i] = unique.Make(pkg)
@@ -180,7 +183,7 @@ func putPackageDates(tx *state.Tx, d *model.DocumentRow, value []byte) (string, 
 	}
 
 	before := PackagesOf(tx, d.HostID)
-	first, known := DatesOfPackages(tx, d.HostID)
+	firstReport, known := DatesOfPackages(tx, d.HostID)
 	next := map[string]PackageDates{}
 	for _, entry := range after { // not All, which repeats a package for each of its versions
 		name := entry.Value().name
@@ -188,8 +191,9 @@ func putPackageDates(tx *state.Tx, d *model.DocumentRow, value []byte) (string, 
 		switch old := before.Versions(name); {
 		case old == nil:
 			next[name] = PackageDates{Installed: tx.Now(), Changed: tx.Now()}
+		// A package without an entry has been there since the first report.
 		case !slices.Equal(old, after.Versions(name)):
-			next[name] = PackageDates{Installed: cmp.Or(dates.Installed, first), Changed: tx.Now()}
+			next[name] = PackageDates{Installed: cmp.Or(dates.Installed, firstReport), Changed: tx.Now()}
 		case dated:
 			next[name] = dates
 		}

@@ -16,9 +16,9 @@ import (
 const (
 	runExpiry     = 7 * 24 * time.Hour // how long a run waits for a host
 	maxOpenRuns   = 100
-	keptRuns      = 100  // that have ended
+	keptRuns      = 100  // ended runs that are kept
 	maxRuns       = 1000 // including the runs that CleanRuns has yet to delete
-	maxSuperseded = 10   // by one run, so that it fits a commit
+	maxSuperseded = 10   // runs that one new run may end, so that it fits into a commit
 	maxSelector   = 500  // characters that are kept for display
 )
 
@@ -28,7 +28,7 @@ type Run struct {
 	hosts *[]string // the pointer keeps the shared list decoded
 }
 
-// LoadRun adds its hosts to the row of a run.
+// LoadRun reads the list of a run's hosts, and returns it together with the run's row.
 func LoadRun(r state.Reader, row *model.RunRow) (Run, error) {
 	hosts, err := state.DecodedContent[[]string](r, row.OrgID, row.Hosts)
 	if err != nil {
@@ -58,7 +58,7 @@ func (r Run) Waiting() (hostIDs []string) {
 	return hostIDs
 }
 
-// Answers returns the responses in the order of their arrival, from a batch on.
+// Answers returns the responses in the order of their arrival, starting with the given batch.
 func (r Run) Answers(from state.Reader, batch int) (all []model.HostAnswer) {
 	for key := (model.RunAnswers{RunID: r.ID, Batch: batch}); key.Batch < r.Batches; key.Batch++ {
 		if row, ok := state.Get[model.RunAnswers](from, key.Key()); ok {
@@ -107,18 +107,20 @@ func Online(r state.Reader, hostID string) bool {
 	return ok && p.Up
 }
 
-// CreateRun opens a run that asks hosts of an organization to execute a command. hostIDs must not be empty, and
-// selector is stored only for display. It only records the run; the leader sends the requests. Older runs that the new
-// one makes redundant are ended (see supersede).
+// CreateRun opens a run, which asks hosts of an organization to execute an inventory command and report the result.
+// hostIDs must not be empty, and selector is stored only for display. It only records the run; the leader sends the
+// requests. Older runs that the new one makes redundant are ended (see supersede).
 //
-// It returns Invalid for a bad command name, and Conflict if the organization has too many runs.
+// It returns an Invalid error for a bad command name, and a Conflict error if the organization has too many runs.
 func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) (Run, error) {
 	if err := CheckName("command", command); err != nil {
 		return Run{}, err
 	}
 
 	hosts := slices.Compact(slices.Sorted(slices.Values(hostIDs)))
-	bits := (len(hosts) + 7) / 8
+
+	// Answered and Failed have one bit for each host, in the order of this sorted list.
+	bitmapBytes := (len(hosts) + 7) / 8
 	run := Run{
 		hosts: &hosts,
 		RunRow: &model.RunRow{
@@ -130,8 +132,8 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 			Created:  tx.Now(),
 			Expires:  tx.Now().Add(runExpiry),
 			State:    model.RunOpen,
-			Answered: make([]byte, bits),
-			Failed:   make([]byte, bits),
+			Answered: make([]byte, bitmapBytes),
+			Failed:   make([]byte, bitmapBytes),
 		},
 	}
 
@@ -149,6 +151,7 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 			"%d runs still wait for hosts: see muster inventory runs list, and cancel some", open)
 	}
 
+	// The list can be long and never changes, so it is stored as content, and the row keeps only its digest.
 	list, err := json.Marshal(hosts)
 	if err != nil {
 		return Run{}, err
@@ -161,10 +164,11 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 	return run, state.Put(tx, run.RunRow)
 }
 
-// supersede ends up to maxSuperseded open runs that next makes redundant: runs of the same command whose remaining
-// hosts are all offline and part of next. Otherwise, periodic runs would pile up behind one dead machine. It returns
-// the number of the organization's runs that stay open.
+// supersede ends up to maxSuperseded open inventory runs (requests to hosts to execute a command) that the new run next
+// makes redundant: runs of the same command whose remaining hosts are all offline and part of next. Otherwise, periodic
+// runs would pile up behind one dead machine. It returns the number of the organization's runs that stay open.
 func supersede(tx *state.Tx, next Run) (open int, err error) {
+	// Read without tracking, so that responses arriving for the other runs don't make this transaction conflict.
 	r := tx.Untracked()
 	ended := 0
 	needed := func(hostID string) bool {

@@ -17,26 +17,26 @@ import (
 
 // Limits of documents.
 const (
-	maxDocuments    = 64 // of a host; the native ones always have room
+	maxDocuments    = 64 // documents per host; built-in commands are exempt
 	maxDepth        = 64
 	maxValue        = 4 << 20
 	maxPackagesSize = 1 << 20
-	maxNativeSize   = 128 << 10 // of facts and commands
-	maxHistorySize  = 16 << 20  // of the earlier versions of one document, before compression
+	maxNativeSize   = 128 << 10 // bytes in the facts and commands documents
+	maxHistorySize  = 16 << 20  // bytes in one document's earlier versions, before compression
 	maxShortText    = 1 << 10
 )
 
 // Retention says which earlier versions of a document are kept. The latest one is always kept.
 type Retention struct {
-	Versions int           // of one document, including the latest
-	Age      time.Duration // since the version was replaced
+	Versions int           // versions per document, including the latest
+	Age      time.Duration // time since the version was replaced
 }
 
-// DefaultRetention returns the retention of a server without settings for it.
+// DefaultRetention returns the retention that applies unless the server is configured otherwise.
 func DefaultRetention() Retention { return Retention{Versions: 100, Age: 90 * 24 * time.Hour} }
 
-// CheckName returns Invalid unless name is a valid name for a command, design document or view. what is the kind of
-// object, for the error message.
+// CheckName returns an Invalid error unless name is a valid name for a command, design document or view. what is the
+// kind of object, for the error message.
 func CheckName(what, name string) error {
 	const alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 	if name == "" || len(name) > 64 || !strings.Contains(alphanumeric, name[:1]) ||
@@ -52,9 +52,9 @@ func isShortText(s string) bool {
 	return len(s) <= maxShortText && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
-// validateValue returns an error unless value is a single JSON value within the limits for size and nesting. For the
-// native facts, packages and updates documents it also checks the structure, so that readers can decode stored values
-// without handling errors.
+// validateValue returns an error unless value, the result of an inventory command, is a single JSON value within the
+// limits for size and nesting. For the built-in facts, packages and updates documents it also checks the structure, so
+// that readers can decode stored values without handling errors.
 func validateValue(command string, value []byte) error {
 	limit := maxValue
 	if command == model.DocumentPackages || command == model.DocumentUpdates {
@@ -67,6 +67,7 @@ func validateValue(command string, value []byte) error {
 		return fmt.Errorf("it has %d bytes, and the limit is %d", len(value), limit)
 	}
 
+	// Read tokens until the first top-level value is complete.
 	d := jsontext.NewDecoder(bytes.NewBuffer(value))
 	for more := true; more; more = d.StackDepth() > 0 {
 		if _, err := d.ReadToken(); err != nil {
@@ -94,7 +95,7 @@ func validateValue(command string, value []byte) error {
 	return nil
 }
 
-// Put stores a JSON value as a host's document, as if its agent had sent it. Error: Invalid.
+// Put stores a JSON value as a host's document, as if its agent had sent it. It can return an Invalid error.
 func Put(tx *state.Tx, h *model.HostRow, command string, value []byte) error {
 	if err := errors.Join(CheckName("command", command), validateValue(command, value)); err != nil {
 		return model.Errorf(model.Invalid, "document %.64q: %v", command, err)
@@ -126,9 +127,9 @@ func editDocument(tx *state.Tx, orgID, hostID, command string) (d *model.Documen
 	return d, exists
 }
 
-// addVersion makes value, which must be valid, the latest version of the document d. It moves the previous version to
-// the document's history, and deletes old versions that exceed keep. It also updates the data derived from facts and
-// packages. The caller writes d.
+// addVersion makes value, which must be valid, the latest version of the document d, which is the result of one
+// inventory command on one host. It moves the previous version to the document's history, and deletes old versions that
+// exceed the retention limits in keep. It also updates the data derived from facts and packages. The caller writes d.
 func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte, keep Retention) error {
 	digest, err := state.PutContent(tx, d.OrgID, value)
 	if err != nil {
@@ -145,6 +146,7 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 	}
 
 	if d.Command == model.DocumentFacts {
+		// Applications whose templates read facts must be planned again.
 		if err := markFactsPending(tx, d, previous.Digest); err != nil {
 			return err
 		}
@@ -159,9 +161,9 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 	}
 
 	// A document gets its history with its second version.
-	h, ok := state.Edit[model.DocumentHistory](tx, d.History)
+	history, ok := state.Edit[model.DocumentHistory](tx, d.History)
 	if !ok {
-		h = &model.DocumentHistory{
+		history = &model.DocumentHistory{
 			ID:       model.NewID(),
 			OrgID:    d.OrgID,
 			Document: d.Key(),
@@ -170,22 +172,22 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 			Latest:   previous.Version,
 		}
 
-		d.History = h.ID
-		if err := state.Put(tx, h); err != nil {
+		d.History = history.ID
+		if err := state.Put(tx, history); err != nil {
 			return err
 		}
 	}
 
-	if err := archive(tx, h, previous); err != nil {
+	if err := archive(tx, history, previous); err != nil {
 		return fmt.Errorf("keep version %d of document %s: %w", previous.Version, d.Key(), err)
 	}
 
-	trim(tx, h, versionsPerCommit, func() bool { return keep.exceeded(h, tx.Now()) })
+	trim(tx, history, versionsPerCommit, func() bool { return keep.exceeded(history, tx.Now()) })
 	if d.Command == model.DocumentPackages {
-		if h.Dates, err = putPackageDates(tx, d, value); err != nil {
+		if history.Dates, err = putPackageDates(tx, d, value); err != nil {
 			return fmt.Errorf("date the packages of host %s: %w", d.HostID, err)
 		}
 	}
 
-	return state.Put(tx, h)
+	return state.Put(tx, history)
 }

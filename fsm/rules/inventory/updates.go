@@ -72,6 +72,8 @@ func CountUpdates(r state.Reader, hostID string) (counts model.HostUpdates, repo
 // was too old, or the last check had failed.
 func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 	oldest := 0
+
+	// Versions yields the newest first, so the first one that is not after the time at is the right one.
 	for v := range Versions(r, hostID, model.DocumentUpdates) {
 		oldest = v.Version
 		if v.At.After(at) {
@@ -79,9 +81,9 @@ func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 		}
 
 		d, _ := Get(r, hostID, model.DocumentUpdates) // it has versions
-		content, unread := Content(r, hostID, model.DocumentUpdates, v.Version)
+		content, readErr := Content(r, hostID, model.DocumentUpdates, v.Version)
 		u, err := patch.ParseUpdates(content)
-		err = cmp.Or(unread, err)
+		err = cmp.Or(readErr, err)
 		switch {
 		case err != nil:
 			return patch.Updates{Error: "its document cannot be read: " + err.Error()}
@@ -95,6 +97,7 @@ func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 		return u
 	}
 
+	// Every stored version is too new, but earlier ones once existed.
 	if oldest > 1 {
 		return patch.Updates{Error: "the version of its document from the time of the plan is no longer kept"}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// A version is stored as a difference if that has at most smallDelta bytes, or at most an eighth of the value and
-// maxDelta.
+// A version is stored as a delta if the delta has at most smallDelta bytes, or if it exceeds neither an eighth of the
+// value nor maxDelta.
 const (
 	smallDelta = 512
 	maxDelta   = 8 << 10
@@ -67,9 +67,9 @@ func oldestVersion(r state.Reader, d *model.DocumentRow) model.DocumentVersion {
 	return d.Latest
 }
 
-// Content returns the JSON of one version of a host's document, or nil if that version does not exist or is no longer
-// kept. An older version may be stored as a delta against a full one. Content then reconstructs it, and returns an
-// error if the result does not match its digest.
+// Content returns the JSON of one version of a host's document (the result of an inventory command), or nil if that
+// version does not exist or is no longer kept. An older version may be stored as a delta against a full one. Content
+// then reconstructs it, and returns an error if the result does not match its digest.
 func Content(r state.Reader, hostID, command string, number int) ([]byte, error) {
 	d, ok := Get(r, hostID, command)
 	if !ok {
@@ -83,6 +83,7 @@ func Content(r state.Reader, hostID, command string, number int) ([]byte, error)
 		}
 	}
 
+	// The version is stored whole.
 	if row.Base == "" {
 		content, _ := state.Content(r, d.OrgID, row.Digest)
 		return content, nil
@@ -101,9 +102,9 @@ func Content(r state.Reader, hostID, command string, number int) ([]byte, error)
 	return content, nil
 }
 
-// archive adds v, the version that is being replaced, to the history h. It stores v as a delta against the history's
-// base version if that delta is small. Otherwise v stays whole and becomes the new base, so reading a version never
-// needs more than one delta. The caller writes h.
+// archive adds v, the version of an inventory document that is being replaced, to the history h. It stores v as a delta
+// against the history's base version if that delta is small. Otherwise v stays whole and becomes the new base, so
+// reading a version never needs more than one delta. The caller writes h.
 func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) error {
 	row := &model.DocumentVersionRow{DocumentVersion: v, OrgID: h.OrgID, History: h.ID, Replaced: tx.Now()}
 	if h.Base != "" && h.Base != v.Digest {
@@ -115,6 +116,7 @@ func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) er
 		}
 
 		if found && len(delta) <= min(max(len(value)/8, smallDelta), maxDelta) {
+			// Keep the checksum in binary form. A digest in the row would keep the full content from being garbage collected.
 			row.Sum, _ = hex.DecodeString(v.Digest) // a stored digest is valid hex
 			row.Digest = ""
 			row.Base = h.Base
@@ -126,6 +128,7 @@ func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) er
 		h.Base = v.Digest
 	}
 
+	// The history was empty, so v is now its oldest version.
 	if h.Oldest == h.Latest {
 		h.Replaced = row.Replaced
 	}

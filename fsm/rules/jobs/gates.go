@@ -20,28 +20,32 @@ var errHeld = errors.New("a gate holds the run")
 // the job. If an identical request from an earlier run is still open, no second one is stored.
 func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) {
 	req := gate.Request{OrgID: j.OrgID, Actor: j.Actor}
-	tried := *j
+	jobCopy := *j
+
+	// This is the API request that will be replayed if the run has to wait.
 	write := model.StoredWrite{
 		Method: http.MethodPut,
 		Path:   []string{"organizations", lookup.OrganizationName(tx, j.OrgID), "jobs", j.Name, "_run"},
 	}
 
 	// Gates judge a change by its effects, so run a copy of the job first. Returning errHeld rolls the effects back.
-	var v gate.Verdict
+	var verdict gate.Verdict
 	err = tx.Atomic(func() (err error) {
-		if _, _, err = w.run(tx, &tried, j.Actor, model.Waves{}); err != nil {
+		if _, _, err = w.run(tx, &jobCopy, j.Actor, model.Waves{}); err != nil {
 			return err
 		}
 
-		if v, err = gate.Examine(tx, req); err != nil {
+		if verdict, err = gate.Examine(tx, req); err != nil {
 			return err
 		}
 
-		if !v.Holds() {
-			*j = tried
-			return gate.Clear(tx, req, v, "job "+j.Name)
+		// No gate holds the run back. Keep its effects, and record that it has passed.
+		if !verdict.Holds() {
+			*j = jobCopy
+			return gate.Clear(tx, req, verdict, "job "+j.Name)
 		}
 
+		// The binding is a digest of what the run does. An approval is valid only for the same digest.
 		if write.Binding, err = gate.Binding(tx); err != nil {
 			return err
 		}
@@ -53,14 +57,14 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 	}
 
 	for _, row := range gate.List(tx, j.OrgID) {
-		if now, _ := gate.StateOf(tx, row); now.Open() && slices.Equal(row.Write.Path, write.Path) &&
+		if requestState, _ := gate.StateOf(tx, row); requestState.Open() && slices.Equal(row.Write.Path, write.Path) &&
 			row.Write.Binding == write.Binding {
 			return "request " + row.ID + " of an earlier run still waits: see muster rollout requests", nil
 		}
 	}
 
 	row, err := gate.Store(tx,
-		model.StoredRequestRow{OrgID: j.OrgID, Actor: j.Actor, Description: "Run job " + j.Name, Write: write}, nil, v)
+		model.StoredRequestRow{OrgID: j.OrgID, Actor: j.Actor, Description: "Run job " + j.Name, Write: write}, nil, verdict)
 	if err != nil {
 		return "", err
 	}

@@ -31,7 +31,8 @@ func Target(r state.Reader, j *model.JobRow) *model.HostRow {
 	return h
 }
 
-// comoditAction returns the action and the verb that ComodIT's name stands for. Error: Conflict.
+// comoditAction returns the action and the verb for one of ComodIT's action names, or a Conflict error if the name is
+// unknown.
 func comoditAction(name string) (action rollout.Action, verb string, err error) {
 	var known []string
 	for _, a := range rollout.Actions() {
@@ -50,22 +51,23 @@ func comoditAction(name string) (action rollout.Action, verb string, err error) 
 		name, strings.Join(known, ", "))
 }
 
-// runOnInput runs a ComodIT-style job, whose input names a single host. It performs the action immediately and returns
-// the rollout of the resulting changes, or nil if there are none.
+// runOnInput runs a ComodIT-style job, whose input field is the path of a single host. It performs the action
+// immediately and returns the rollout that tracks the resulting changes on the host, or nil if there are none.
 //
-// It returns Conflict for an unknown action, a missing handler or an input in another organization. It returns NotFound
-// both if the host does not exist and if actor may not change it, so that the error does not reveal which hosts exist.
+// It returns a Conflict error for an unknown action, a missing handler or an input in another organization. It returns
+// NotFound both if the host does not exist and if actor may not change it, so that the error does not reveal which
+// hosts exist.
 func (w World) runOnInput(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
 ) (*model.RolloutRow, error) {
-	t, err := model.ParseJobInput(j.Document.Input)
+	input, err := model.ParseJobInput(j.Document.Input)
 	if err != nil {
 		return nil, err
 	}
 
-	if own := lookup.OrganizationName(tx, j.OrgID); t.Organization != own {
+	if own := lookup.OrganizationName(tx, j.OrgID); input.Organization != own {
 		return nil, model.Errorf(model.Conflict, "input names organization %q: a job acts within its own, %q",
-			t.Organization, own)
+			input.Organization, own)
 	}
 
 	action, verb, err := comoditAction(j.Document.Action)
@@ -76,14 +78,15 @@ func (w World) runOnInput(
 	h := Target(tx, j)
 	if h == nil || !w.May(tx, actor, h, action.Right) {
 		return nil, model.Errorf(model.NotFound, "there is no host %s/%s that %s may change",
-			t.Environment, t.Host, actor.Name)
+			input.Environment, input.Host, actor.Name)
 	}
 
 	switch model.JobAction(j.Document.Action) {
 	case model.JobRunHandler:
-		if t.Handler == "" {
+		if input.Handler == "" {
 			err = model.Errorf(model.Conflict, "input names no handler: let it end in /applications/APP/handlers/NAME")
 		}
+	// Deleting a host also destroys its machine, if it has one.
 	case model.JobDeleteHost:
 		if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
 			err = machines.Destroy(tx, j.OrgID, h.ID)
@@ -97,8 +100,8 @@ func (w World) runOnInput(
 	if _, err := w.Actions.Do(tx, h, model.HostAction{
 		Action:      action.Name,
 		Verb:        verb,
-		Application: t.Application,
-		Handler:     t.Handler,
+		Application: input.Application,
+		Handler:     input.Handler,
 	}); err != nil {
 		return nil, err
 	}

@@ -18,7 +18,7 @@ func List(r state.Reader, orgID string) []*model.JobRow {
 	return lookup.All[model.JobRow](r, orgID)
 }
 
-// ByName returns the job with a name. Error: NotFound.
+// ByName returns the job with the given name, or a NotFound error.
 func ByName(r state.Reader, orgID, name string) (*model.JobRow, error) {
 	return lookup.ByName[model.JobRow](r, orgID, name)
 }
@@ -39,6 +39,7 @@ func Doc(r state.Reader, j *model.JobRow) model.Job {
 		doc.LastResult = model.RolloutFailed
 	case j.Skipped:
 		doc.LastResult = model.RolloutSkipped
+	// state.Committed makes these reads cause no conflicts if r is a transaction.
 	case j.PipelineRun != "":
 		doc.LastResult, _ = rollout.PipelineStateOf(state.Committed(r), j.OrgID, j.PipelineRun)
 		if doc.LastResult == model.RolloutFailed {
@@ -60,8 +61,8 @@ func newJob(orgID string, doc model.Job) *model.JobRow {
 	return &model.JobRow{Object: model.NewObject(orgID, orgID, doc.Name), Document: doc}
 }
 
-// Create creates a job. Call Check afterwards. Errors: NotFound (the organization), Invalid, Conflict (the name is
-// taken).
+// Create creates a job. Call Check afterwards. It can return a NotFound error if the organization does not exist, an
+// Invalid error, or a Conflict error if the name is taken.
 func Create(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) (*model.JobRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -78,8 +79,8 @@ func Create(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) (*m
 // dateTolerance is how far in the past the date of a job may be, so that a client can ask for the current time.
 const dateTolerance = time.Minute
 
-// checkNotPast returns Invalid if a job without a cron expression got a date in the past. wasDue is its next run before
-// the write.
+// checkNotPast returns an Invalid error if a job without a cron expression got a date in the past. wasDue is its next
+// run before the write.
 func checkNotPast(tx *state.Tx, j *model.JobRow, wasDue time.Time) error {
 	if j.Document.Cron != "" || j.Next.IsZero() || j.Next.Equal(wasDue) || j.Next.After(tx.Now().Add(-dateTolerance)) {
 		return nil
@@ -104,9 +105,9 @@ func Import(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) err
 	return state.Put(tx, j)
 }
 
-// putJob validates j, sets its actor and next run, and writes it. oldName is the job's name before this change, or ""
-// for a new job. It returns Invalid for a bad job or an input in another organization, and Conflict if the name is
-// taken.
+// putJob validates j, sets its actor (whose permissions it runs with) and next run, and writes it. oldName is the job's
+// name before this change, or "" for a new job. It returns an Invalid error for a bad job or an input (the path of the
+// job's target) in another organization, and a Conflict error if the name is taken.
 func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string) error {
 	if err := j.Document.Validate(); err != nil {
 		return err
@@ -117,13 +118,14 @@ func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string)
 	}
 
 	// During an import, inputs use the name that the organization will have when the import ends.
-	own := lookup.OrganizationName(tx, j.OrgID)
+	orgName := lookup.OrganizationName(tx, j.OrgID)
 	if o, ok := state.Get[model.OrganizationRow](tx, j.OrgID); ok && o.Importing != nil {
-		own = o.Importing.Name
+		orgName = o.Importing.Name
 	}
 
-	if t, err := model.ParseJobInput(j.Document.Input); err == nil && t.Organization != own {
-		return model.Errorf(model.Invalid, "input is %q: a job acts within its own organization, %q", j.Document.Input, own)
+	if t, err := model.ParseJobInput(j.Document.Input); err == nil && t.Organization != orgName {
+		return model.Errorf(model.Invalid, "input is %q: a job acts within its own organization, %q",
+			j.Document.Input, orgName)
 	}
 
 	if j.Document.Name != oldName {
@@ -154,15 +156,15 @@ func validateAction(doc *model.Job) error {
 }
 
 // Update merges the JSON patch into a job on behalf of actor, and recomputes its next run. The caller must then call
-// Check, which decides whose permissions the job runs with. It returns NotFound if the job does not exist, and
+// Check, which decides whose permissions the job runs with. It returns a NotFound error if the job does not exist, and
 // otherwise the same errors as Create.
 func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor) (*model.JobRow, error) {
-	found, err := ByName(tx, orgID, name)
+	stored, err := ByName(tx, orgID, name)
 	if err != nil {
 		return nil, err
 	}
 
-	j, _ := state.Edit[model.JobRow](tx, found.ID)
+	j, _ := state.Edit[model.JobRow](tx, stored.ID)
 	doc, err := model.Merge(j.Document, patch)
 	if err != nil {
 		return nil, err
@@ -173,17 +175,19 @@ func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor
 		j.LastRun = time.Time{} // the job runs again at the new date
 	}
 
-	due := j.Next
+	previousNext := j.Next
 	j.Document = doc
 	j.Version++
+
+	// j.Name is still the old name here. putJob updates it from the document.
 	if err := putJob(tx, j, actor, j.Name); err != nil {
 		return nil, err
 	}
 
-	return j, checkNotPast(tx, j, due)
+	return j, checkNotPast(tx, j, previousNext)
 }
 
-// Delete deletes a job. Error: NotFound.
+// Delete deletes a job. It returns a NotFound error if there is no such job.
 func Delete(tx *state.Tx, orgID, id string) error {
 	j, err := lookup.ByID[model.JobRow](tx, orgID, id)
 	if err != nil {

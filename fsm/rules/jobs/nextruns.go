@@ -19,6 +19,7 @@ func NextRuns(cron, date string, now time.Time, limit int) ([]time.Time, error) 
 		}
 	}
 
+	// Step a throwaway job through its runs, so that the preview uses the scheduler's own logic.
 	job := model.JobRow{Document: model.Job{Enabled: []byte("true"), Cron: cron, Date: date}}
 	job.LastRun = now
 

@@ -7,11 +7,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// runProcedure starts the orchestration or pipeline that the job's input names. For an orchestration it returns the
-// rollout. For a pipeline it returns no rollout, and stores the id of the pipeline's run in j.
+// runProcedure starts the orchestration (a sequence of operations on hosts) or pipeline (a sequence of orchestrations
+// and webhooks) that the job's input names. For an orchestration it returns the rollout. For a pipeline it returns no
+// rollout, and stores the ID of the pipeline's run in j. waves limits how many hosts change together, and must be zero
+// for a pipeline.
 //
-// It returns Conflict while the job's previous run is still open, so that a new run cannot bypass whatever stopped that
-// one.
+// It returns a Conflict error while the job's previous run is still open, so that a new run cannot bypass whatever
+// stopped that one.
 func (w World) runProcedure(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
 ) (*model.RolloutRow, model.Plan, error) {
@@ -19,30 +21,31 @@ func (w World) runProcedure(
 		return nil, model.Plan{}, err
 	}
 
-	if now, open := rollout.PipelineStateOf(tx.Before(), j.OrgID, j.PipelineRun); open {
+	if runState, open := rollout.PipelineStateOf(tx.Before(), j.OrgID, j.PipelineRun); open {
 		return nil, model.Plan{}, model.Errorf(model.Conflict,
-			"the last run of its pipeline, %s, is %s: let it end, or cancel it", j.PipelineRun, now)
+			"the last run of its pipeline, %s, is %s: let it end, or cancel it", j.PipelineRun, runState)
 	}
 
-	o, p, err := procedureOf(tx, j)
+	orchestration, pipeline, err := procedureOf(tx, j)
 	switch {
 	case err != nil:
 		return nil, model.Plan{}, err
-	case o != nil:
-		return w.Actions.StartRun(tx, rollout.RunRequest{Orchestration: o, Author: actor, Waves: waves})
+	case orchestration != nil:
+		return w.Actions.StartRun(tx, rollout.RunRequest{Orchestration: orchestration, Author: actor, Waves: waves})
 	case waves != model.Waves{}:
 		return nil, model.Plan{}, rollout.ErrPipelineWaves()
 	}
 
-	run, found, err := w.Actions.StartPipeline(tx, p, actor)
+	run, planned, err := w.Actions.StartPipeline(tx, pipeline, actor)
 	if err == nil {
 		j.PipelineRun = run.ID
 	}
 
-	return nil, found, err
+	return nil, planned, err
 }
 
-// procedureOf returns the orchestration or else the pipeline in a job's input. Errors: Conflict, NotFound.
+// procedureOf returns either the orchestration or the pipeline that a job's input names. It can return a Conflict error
+// or a NotFound error.
 func procedureOf(r state.Reader, j *model.JobRow) (o *model.OrchestrationRow, p *model.PipelineRow, err error) {
 	t, err := model.ParseJobInput(j.Document.Input)
 	switch own := lookup.OrganizationName(r, j.OrgID); {
@@ -58,8 +61,8 @@ func procedureOf(r state.Reader, j *model.JobRow) (o *model.OrchestrationRow, p 
 	return o, p, err
 }
 
-// checkProcedure returns Invalid if the orchestration or pipeline of a job does not exist, and Forbidden if its actor
-// may not run it. Its hosts may come later, so other errors are left to each run.
+// checkProcedure returns an Invalid error if the orchestration or pipeline of a job does not exist, and a Forbidden
+// error if its actor may not run it. Matching hosts may not exist yet, so other errors are left to each run.
 func (w World) checkProcedure(tx *state.Tx, j *model.JobRow) error {
 	o, p, err := procedureOf(tx, j)
 	if err != nil {

@@ -20,8 +20,8 @@ type World struct {
 	Actions rollout.World
 	// May reports whether an actor has a permission on a host.
 	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
-	// Select returns the selected hosts that the actor may read. Errors: Invalid, Forbidden (the actor may not do the
-	// action on one).
+	// Select returns the selected hosts that the actor may read. It can return an Invalid error, or a Forbidden error if
+	// the actor may not perform the action on one of them.
 	Select func(tx *state.Tx, req Request) (Selection, error)
 	// Compare compares the permissions of the user who edits a job with the permissions of the job's actor.
 	Compare func(r state.Reader, orgID string, editor, actor model.JobActor) Comparison
@@ -35,7 +35,8 @@ type Comparison struct {
 	Covers bool
 }
 
-// Due returns the ids of the jobs that are due, and the time of the first later run, or zero.
+// Due returns the IDs of the jobs that are due, and the time of the earliest run that is not due yet, or the zero time
+// if there is none.
 func Due(r state.Reader, now time.Time) (due []string, next time.Time) {
 	for _, j := range state.List[model.JobRow](r, model.ScheduledJobs) {
 		switch {
@@ -63,7 +64,7 @@ func Postponed(r state.Reader, now time.Time) (ids []string) {
 	return ids
 }
 
-// ScheduleEarlier moves the next run of a job that Postponed has returned.
+// ScheduleEarlier corrects the next run of a job that Postponed has returned.
 func ScheduleEarlier(tx *state.Tx, id string) error {
 	j, ok := state.Edit[model.JobRow](tx, id)
 	if !ok {
@@ -125,9 +126,9 @@ func reschedule(tx *state.Tx, j *model.JobRow, failure string) error {
 	return state.Put(tx, j)
 }
 
-// Run runs a job immediately with the permissions of actor, regardless of its schedule. Fields that are set in waves
-// override the job's own. It returns the rollout, or nil if there is none, and in a dry run the plan from
-// rollout.World.Start.
+// Run runs a job immediately with the permissions of actor, regardless of its schedule. Fields that are set in waves,
+// which limits how many hosts change together, override the job's own. It returns the rollout, or nil if there is none,
+// and in a dry run the plan of what the job would do.
 //
 // It returns NotFound only if the job itself does not exist. Other errors are Forbidden, Conflict and Invalid.
 func Run(
@@ -138,13 +139,15 @@ func Run(
 		return nil, model.Plan{}, model.Errorf(model.NotFound, "there is no such job")
 	}
 
-	ro, found, err := w.run(tx, j, actor, waves)
-	if model.CodeOf(err) == model.NotFound { // the published client would report that the job does not exist
+	ro, planned, err := w.run(tx, j, actor, waves)
+
+	// Something that the job refers to is missing. ComodIT's client would read NotFound as a missing job.
+	if model.CodeOf(err) == model.NotFound {
 		err = model.Errorf(model.Conflict, "job %q: %s", j.Name, err)
 	}
 
 	if err != nil {
-		return nil, found, err
+		return nil, planned, err
 	}
 
 	// This run counts as the single run of a job that is already due, or the scheduler would repeat it.
@@ -152,11 +155,12 @@ func Run(
 		j.Next = time.Time{}
 	}
 
+	// The empty string means that the run did not fail.
 	if err := record(tx, j, ""); err != nil {
-		return ro, found, err
+		return ro, planned, err
 	}
 
-	return ro, found, state.Put(tx, j)
+	return ro, planned, state.Put(tx, j)
 }
 
 // isDue reports whether the time of a job's next run has come.
@@ -165,22 +169,25 @@ func isDue(j *model.JobRow, now time.Time) bool {
 }
 
 // run performs a job's action on its target: the hosts of its selector, an orchestration or pipeline, or a single host.
-// It first tells the gates what the job does and who last edited it. It records the resulting rollout in j, which the
+// It records the resulting rollout in j, which the
 // caller writes. A job whose selector matches no host is marked as skipped.
 func (w World) run(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
-) (ro *model.RolloutRow, found model.Plan, err error) {
+) (ro *model.RolloutRow, planned model.Plan, err error) {
+	// Gates can make a run wait for approval. Tell them what the job does, so that an approval covers only that work, and
+	// who last edited the job, because that person must not approve it.
 	gate.Declare(tx, nil, workOf(&j.Document))
 	gate.WrittenBy(tx, j.Editor)
 	switch {
 	case j.Document.Query != "":
-		ro, found, err = w.runOnSelection(tx, j, actor, waves)
+		ro, planned, err = w.runOnSelection(tx, j, actor, waves)
 	case j.Document.RunsProcedure():
-		ro, found, err = w.runProcedure(tx, j, actor, waves)
+		ro, planned, err = w.runProcedure(tx, j, actor, waves)
 	default:
 		ro, err = w.runOnInput(tx, j, actor, waves)
 	}
 
+	// Replace what the previous run left in j.
 	j.Rollout = ""
 	j.Skipped = ro == nil && j.Document.Query != ""
 	if ro != nil {
@@ -191,7 +198,7 @@ func (w World) run(
 		j.PipelineRun = ""
 	}
 
-	return ro, found, err
+	return ro, planned, err
 }
 
 // record notes a run in j and in the logs. A failure is also sent to the notification channels.

@@ -25,7 +25,7 @@ type Selection struct {
 	CanaryID string
 }
 
-// selectHosts returns the action of a job and its hosts. Errors: Invalid, Forbidden.
+// selectHosts returns the action of a job and its hosts. It can return an Invalid error or a Forbidden error.
 func (w World) selectHosts(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor,
 ) (req Request, selected Selection, err error) {
@@ -69,6 +69,7 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 		return err
 	}
 
+	// The canary is the host that is changed first.
 	if selected.CanaryID != "" && !slices.ContainsFunc(selected.Hosts, func(h *model.HostRow) bool {
 		return h.ID == selected.CanaryID
 	}) {
@@ -78,6 +79,8 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	// No host matches yet, but one may later. Validate the arguments against all hosts instead.
 	if len(selected.Hosts) == 0 {
 		req.Q = "*"
+
+		// The actor need not have access to all hosts. Without it, validate what is possible without hosts.
 		if selected, err = w.Select(tx, req); model.CodeOf(err) == model.Forbidden {
 			selected.Hosts = nil
 		} else if err != nil {
@@ -122,7 +125,7 @@ func onlyDisables(old, updated model.Job) bool {
 	return !on && bytes.Equal(model.ToJSON(old), model.ToJSON(updated))
 }
 
-// sameWork reports whether two jobs do the same on the same hosts.
+// sameWork reports whether two jobs perform the same action on the same hosts.
 func sameWork(a, b *model.Job) bool {
 	return bytes.Equal(workOf(a), workOf(b))
 }
@@ -131,10 +134,11 @@ func workOf(j *model.Job) []byte {
 	return model.ToJSON([]any{j.Action, j.Arguments, j.Input, j.Query, j.Canary, j.Check})
 }
 
-// checkNoSecrets returns Invalid if the action a would set a secret setting. The value would be stored in the job,
-// which everyone who can read the organization can see. A setting is secret if a parameter in the organization, the
-// action's own schema, or the existing setting on one of hosts says so.
+// checkNoSecrets returns an Invalid error if the action a would set a secret setting. The value would be stored in the
+// job, which everyone who can read the organization can see. A setting is secret if a parameter in the organization,
+// the action's own schema, or the existing setting on one of hosts says so.
 func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*model.HostRow) error {
+	// An action has a list of settings, or a single key and value. Clip keeps append from modifying the caller's list.
 	settings := a.Settings
 	if len(a.Value) > 0 {
 		settings = append(slices.Clip(settings), model.Setting{Key: a.Key})
@@ -146,17 +150,18 @@ func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*m
 
 	declared := lookup.SecretParameters(r, orgID)
 	for _, s := range settings {
-		marked := func(h *model.HostRow) bool {
+		isSecretOn := func(h *model.HostRow) bool {
+			// The setting belongs to the application on the host if the action names one, and otherwise to the host.
 			owner := h.ID
-			if ctx, _, err := lookup.ContextByName(r, orgID, h.ID, a.Application); err == nil {
-				owner = lookup.OwnerOf(ctx).ID
+			if appContext, _, err := lookup.ContextByName(r, orgID, h.ID, a.Application); err == nil {
+				owner = lookup.OwnerOf(appContext).ID
 			}
 
 			row, ok := state.Get[model.SettingRow](r, model.SettingKey(owner, s.Key))
 			return ok && model.ParseSecrecy(row.Schema) != nil
 		}
 
-		if declared[s.Key] != nil || model.ParseSecrecy(s.Schema) != nil || slices.ContainsFunc(hosts, marked) {
+		if declared[s.Key] != nil || model.ParseSecrecy(s.Schema) != nil || slices.ContainsFunc(hosts, isSecretOn) {
 			return model.Errorf(model.Invalid,
 				"setting %.80q is secret, and all readers of the organization see jobs: set it with muster setting set", s.Key)
 		}
@@ -166,12 +171,14 @@ func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*m
 }
 
 // runOnSelection starts a rollout of the job's action on the hosts that match its selector, with the permissions of
-// actor. Fields that are set in waves override the job's own. It returns a nil rollout if no host matches, and Conflict
-// while the job's previous rollout is still open.
+// actor. Fields that are set in waves, which controls how many hosts change together and how they are checked, override
+// the job's own. It returns a nil rollout if no host matches, and a Conflict error while the job's previous rollout is
+// still open.
 func (w World) runOnSelection(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
 ) (*model.RolloutRow, model.Plan, error) {
-	// A new rollout would bypass the failed canary or the failure limit that stopped the previous one.
+	// A new rollout would bypass the failed canary (the host that is changed first) or the failure limit that stopped the
+	// previous one.
 	if err := checkEnded(tx.Before(), j); err != nil {
 		return nil, model.Plan{}, err
 	}
@@ -190,13 +197,15 @@ func (w World) runOnSelection(
 		Author:      actor,
 	}
 
-	ro, found, err := w.Actions.Start(tx, j.OrgID,
+	ro, planned, err := w.Actions.Start(tx, j.OrgID,
 		model.ActionRequest{HostAction: req.Action, Q: req.Q}, selected.Hosts, waves)
-	found.Waves.Canary = req.Canary
-	return ro, found, err
+
+	// Show the canary in the plan as the job names it, not by its ID.
+	planned.Waves.Canary = req.Canary
+	return ro, planned, err
 }
 
-// checkEnded returns Conflict if the job's last rollout, or a rollout that replaced it, is still open.
+// checkEnded returns a Conflict error if the job's last rollout, or a rollout that replaced it, is still open.
 func checkEnded(r state.Reader, j *model.JobRow) error {
 	for id := j.Rollout; id != ""; {
 		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(j.OrgID, id))

@@ -19,7 +19,7 @@ type object[T any] interface {
 }
 
 // ByName finds an object by its owner's id and its name. If the owner is not an organization, the caller must check
-// which organization the result belongs to. Error: NotFound.
+// which organization the result belongs to. It can return a NotFound error.
 func ByName[T any, P object[T]](r state.Reader, ownerID, name string) (*T, error) {
 	row, ok := state.Find[T, P](r, model.ObjectNamed(ownerID, name))
 	if !ok {
@@ -29,7 +29,7 @@ func ByName[T any, P object[T]](r state.Reader, ownerID, name string) (*T, error
 	return row, nil
 }
 
-// ByID finds an object of an organization. Error: NotFound.
+// ByID finds an object of an organization. It can return a NotFound error.
 func ByID[T any, P object[T]](r state.Reader, orgID, id string) (*T, error) {
 	row, ok := state.Get[T, P](r, id)
 	if !ok || P(row).Base().OrgID != orgID {
@@ -57,7 +57,8 @@ func SortedByName[T any](rows []*T, name func(*T) string) []*T {
 	return rows
 }
 
-// OrganizationByName finds an organization by name. Error: NotFound, also while it is being imported.
+// OrganizationByName finds an organization by name. It returns a NotFound error if there is none or it is still being
+// imported.
 func OrganizationByName(r state.Reader, name string) (*model.OrganizationRow, error) {
 	o, ok := state.Find[model.OrganizationRow](r, model.OrganizationNamed(name))
 	if !ok || o.Importing != nil {
@@ -67,7 +68,7 @@ func OrganizationByName(r state.Reader, name string) (*model.OrganizationRow, er
 	return o, nil
 }
 
-// OrganizationByID finds an organization by id. Error: NotFound, also while it is being deleted.
+// OrganizationByID finds an organization by ID. It returns a NotFound error if there is none or it is being deleted.
 func OrganizationByID(r state.Reader, orgID string) (*model.OrganizationRow, error) {
 	o, ok := state.Get[model.OrganizationRow](r, orgID)
 	if !ok || o.Deleting != nil {
@@ -89,7 +90,7 @@ func IsOrganizationReady(r state.Reader, orgID string) bool {
 	return ok && o.Importing == nil && o.Deleting == nil
 }
 
-// OrganizationByAccessKey finds the organization that an access key identifies. Error: NotFound.
+// OrganizationByAccessKey finds the organization that an access key identifies. It can return a NotFound error.
 func OrganizationByAccessKey(r state.Reader, accessKey string) (*model.OrganizationRow, error) {
 	o, ok := state.Find[model.OrganizationRow](r, model.OrganizationOfAccess(accessKey))
 	if !ok || accessKey == "" {
@@ -127,7 +128,8 @@ func ResizedOrganizations(v *state.View, events *state.EventCursor) (ids []strin
 	return slices.Compact(ids), true
 }
 
-// EnvironmentByID finds an environment by id. Error: NotFound, also while it or its organization is being deleted.
+// EnvironmentByID finds an environment by ID. It returns a NotFound error if there is none, or if it or its
+// organization is being deleted.
 func EnvironmentByID(r state.Reader, orgID, envID string) (*model.EnvironmentRow, error) {
 	e, ok := state.Get[model.EnvironmentRow](r, envID)
 	if !ok || e.OrgID != orgID || e.Deleting != nil {
@@ -141,7 +143,7 @@ func EnvironmentByID(r state.Reader, orgID, envID string) (*model.EnvironmentRow
 	return e, nil
 }
 
-// HostByName finds a host of an environment. Error: NotFound.
+// HostByName finds a host of an environment. It can return a NotFound error.
 func HostByName(r state.Reader, orgID, envID, name string) (*model.HostRow, error) {
 	h, err := ByName[model.HostRow](r, envID, name)
 	if err == nil && h.OrgID != orgID {
@@ -156,7 +158,8 @@ func Hosts(r state.Reader, orgID, envID string) []*model.HostRow {
 	return slices.DeleteFunc(All[model.HostRow](r, envID), func(h *model.HostRow) bool { return h.OrgID != orgID })
 }
 
-// ContextByName finds an application by name, and the context that installs it on a host. Error: NotFound.
+// ContextByName finds an application by name, and the context that installs it on a host. It can return a NotFound
+// error.
 func ContextByName(r state.Reader, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
 	if _, err := ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, nil, err
@@ -191,8 +194,8 @@ func ApplicationName(r state.Reader, appID string) string {
 	return ""
 }
 
-// PlatformOf returns a host's platform and the context that attaches it. Error: NotFound (the host, or it has no
-// platform).
+// PlatformOf returns a host's platform and the context that attaches it. It returns a NotFound error if the host does
+// not exist or has no platform.
 func PlatformOf(r state.Reader, orgID, hostID string) (*model.PlatformContextRow, *model.PlatformRow, error) {
 	if _, err := ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, nil, err
@@ -208,8 +211,8 @@ func PlatformOf(r state.Reader, orgID, hostID string) (*model.PlatformContextRow
 	return nil, nil, model.Errorf(model.NotFound, "this host has no platform")
 }
 
-// DistributionOf returns a host's distribution and the context that attaches it. Error: NotFound (the host, or it has
-// no distribution).
+// DistributionOf returns a host's distribution and the context that attaches it. It returns a NotFound error if the
+// host does not exist or has no distribution.
 func DistributionOf(
 	r state.Reader, orgID, hostID string,
 ) (*model.DistributionContextRow, *model.DistributionRow, error) {
@@ -227,7 +230,7 @@ func DistributionOf(
 	return nil, nil, model.Errorf(model.NotFound, "this host has no distribution")
 }
 
-// FindFile returns a file of a templated object by its name. The error is NotFound.
+// FindFile returns a file of a templated object by its name. It can return a NotFound error.
 func FindFile(k model.TemplatedRow, name string) (*model.File, error) {
 	f := model.FileNamed(k, name)
 	if f == nil {
@@ -237,7 +240,8 @@ func FindFile(k model.TemplatedRow, name string) (*model.File, error) {
 	return f, nil
 }
 
-// FindAnyFile is FindFile, but also finds the files in the trees of an application, which cannot be changed one by one.
+// FindAnyFile is like FindFile, but also finds the files in the trees of an application, which cannot be changed one by
+// one.
 func FindAnyFile(k model.TemplatedRow, name string) (*model.File, error) {
 	if a, ok := k.(*model.ApplicationRow); ok {
 		if f := a.Document.File(name); f != nil {
@@ -263,7 +267,7 @@ func OrganizationName(r state.Reader, orgID string) string {
 	return ""
 }
 
-// TemplatedByID finds an application, a platform or a distribution of an organization. Error: NotFound.
+// TemplatedByID finds an application, a platform or a distribution of an organization. It can return a NotFound error.
 func TemplatedByID(r state.Reader, orgID, id string) (model.TemplatedRow, error) {
 	var k model.TemplatedRow
 	if a, ok := state.Get[model.ApplicationRow](r, id); ok {

@@ -31,8 +31,10 @@ func AttachedHost(r state.Reader, o model.Owner) (string, bool) {
 	return "", false
 }
 
-// TemplatedOfOwner returns the one application, platform or distribution that an owner's settings configure. It returns
-// nil for owners such as hosts and environments, whose settings apply to all of them, and if the object does not exist.
+// TemplatedOfOwner returns the one application, platform or distribution that the settings of o configure. An owner is
+// any object that has settings. A context is an application, platform or distribution as it is used on one host. It
+// returns nil for owners such as hosts and environments, whose settings apply to all of them, and if the object does
+// not exist.
 func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {
 	id := ""
 	switch o.Level {
@@ -56,12 +58,12 @@ func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {
 		return nil
 	}
 
-	k, err := TemplatedByID(r, o.OrgID, id)
+	templated, err := TemplatedByID(r, o.OrgID, id)
 	if err != nil {
 		return nil
 	}
 
-	return k
+	return templated
 }
 
 // hasOwnParameters reports whether an owner's settings configure only one application, platform or distribution.
@@ -75,8 +77,8 @@ func hasOwnParameters(o model.Owner) bool {
 	return false
 }
 
-// CheckOwnerExists returns NotFound unless an owner of settings exists in the organization o.OrgID. An organization or
-// environment that is being deleted does not count.
+// CheckOwnerExists returns a NotFound error unless o, which identifies an object that can have settings, exists in the
+// organization o.OrgID. An organization or environment that is being deleted does not count.
 func CheckOwnerExists(r state.Reader, o model.Owner) error {
 	var err error
 	switch o.Level {
@@ -90,6 +92,7 @@ func CheckOwnerExists(r state.Reader, o model.Owner) error {
 		_, err = EnvironmentByID(r, o.OrgID, o.ID)
 	case model.LevelHost:
 		_, err = ByID[model.HostRow](r, o.OrgID, o.ID)
+	// A context is an application, platform or distribution as it is used on one host.
 	case model.LevelContext:
 		if c, ok := state.Get[model.ContextRow](r, o.ID); !ok || c.OrgID != o.OrgID {
 			err = model.Errorf(model.NotFound, "application context not found")

@@ -65,8 +65,9 @@ func rowAt(table, key string, readers []state.Reader) (state.Row, bool) {
 	return nil, false
 }
 
-// lastPart returns what a row adds to its parent's path, such as "hosts/web1". The collection is usually the table's
-// name with an s appended. readers are used to look up the application name of a context.
+// lastPart returns what a row adds to its parent's path in the API and the audit log, such as "hosts/web1". The
+// collection is usually the table's name with an s appended. readers are used to look up the name of the application in
+// a ContextRow, which is one application on one host.
 func lastPart(row state.Row, readers []state.Reader) string {
 	collection := row.Table() + "s/"
 	switch row := row.(type) {
@@ -82,6 +83,7 @@ func lastPart(row state.Row, readers []state.Reader) string {
 		return collection + row.Name
 	case *model.InvitationRow:
 		return collection + row.Username
+	// The API serves rollouts under "plans".
 	case *model.RolloutRow:
 		return "plans/" + row.ID
 	case *model.RunRow:

@@ -5,7 +5,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Membership returns the membership of a host, which is empty if it has no role. Do not change its lists.
+// Membership returns the roles that a host has and the applications that they assign. It is empty if the host has no
+// role. Do not change its lists.
 func Membership(r state.Reader, hostID string) model.MembershipRow {
 	if m, ok := state.Get[model.MembershipRow](r, hostID); ok {
 		return *m
@@ -14,7 +15,7 @@ func Membership(r state.Reader, hostID string) model.MembershipRow {
 	return model.MembershipRow{}
 }
 
-// Roles returns the roles with some ids, by name. It includes those that are being deleted.
+// Roles returns the roles with the given IDs, sorted by name. It includes those that are being deleted.
 func Roles(r state.Reader, ids []string) []*model.RoleRow {
 	var roles []*model.RoleRow
 	for _, id := range ids {

@@ -158,7 +158,7 @@ func ParameterSchemas(r state.Reader, o model.Owner) map[string]Declared {
 	return out
 }
 
-// ParameterSchema is ParameterSchemas for one key.
+// ParameterSchema is like ParameterSchemas, for one key.
 func ParameterSchema(r state.Reader, o model.Owner, key string) (d Declared) {
 	if slices.Contains(DriverSecrets(), key) {
 		return driverSecret()
@@ -223,7 +223,7 @@ func TemplatedFor(r state.Reader, o model.Owner) []model.TemplatedRow {
 	return templated
 }
 
-// GetSetting returns one of an owner's settings, masked according to show. Error: NotFound.
+// GetSetting returns one of an owner's settings, masked according to show. It can return a NotFound error.
 func GetSetting(r state.Reader, o model.Owner, key string, show Show) (model.Setting, error) {
 	row, ok := state.Get[model.SettingRow](r, model.SettingKey(o.ID, key))
 	if ok && row.Owner.OrgID == o.OrgID {
@@ -237,7 +237,8 @@ func GetSetting(r state.Reader, o model.Owner, key string, show Show) (model.Set
 
 // Tree returns the settings of an organization and of its distributions, platforms, environments and hosts (contract
 // section 3.2). It includes only the environments and hosts for which mayRead returns true. mayRead is called with an
-// empty hostID for an environment itself. Error: NotFound.
+// empty hostID for an environment itself. show decides how secret settings appear. Tree returns a NotFound error if the
+// organization does not exist.
 func Tree(r state.Reader, orgID string, show Show, mayRead func(envID, hostID string) bool) (model.SettingTree, error) {
 	org, err := OrganizationByID(r, orgID)
 	if err != nil {

@@ -24,17 +24,18 @@ const (
 // changed, with their secrets masked. It also stores the request as the cause of the host changes and rollouts that the
 // transaction created. The reads that describe the objects are untracked, so they cause no conflicts.
 func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
-	newEnv, newHost := addChanges(tx, &rec)
+	createdEnv, createdHost := addChanges(tx, &rec)
 
 	// Users who can see a newly created environment or host can also see the record of its creation.
 	switch {
-	case newEnv != nil && rec.EnvID == "":
-		rec.EnvID = newEnv.EnvID
-	case newEnv == nil && newHost != nil && rec.HostID == "":
-		rec.EnvID = newHost.EnvID
-		rec.HostID = newHost.HostID
+	case createdEnv != nil && rec.EnvID == "":
+		rec.EnvID = createdEnv.EnvID
+	case createdEnv == nil && createdHost != nil && rec.HostID == "":
+		rec.EnvID = createdHost.EnvID
+		rec.HostID = createdHost.HostID
 	}
 
+	// The path of a request for several settings does not say which ones it changed, so name them.
 	if strings.HasSuffix(rec.Object, "/settings") {
 		rec.Message += settingKeys(&rec)
 	}
@@ -54,10 +55,11 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	return appendAudit(tx, orgID, rec)
 }
 
-// addChanges adds the rows that the transaction changed to rec. It describes up to auditObjects of them and only counts
-// the rest. Changes that are queued for hosts are counted separately. It returns the last environment and the last host
-// that it described as created, or nil.
+// addChanges adds the rows that the transaction changed to the audit record rec. It describes up to auditObjects of
+// them and only counts the rest. Rows of model.Change, which are work queued for hosts, are counted separately. It
+// returns the last environment and the last host that it described as created, or nil.
 func addChanges(tx *state.Tx, rec *model.AuditRecord) (newEnv, newHost *model.AuditChange) {
+	// Untracked reads cause no conflicts, so auditing cannot make the transaction fail.
 	a := auditor{before: tx.Before(), after: tx.Untracked()}
 	for _, c := range tx.Changes() {
 		switch {
@@ -115,8 +117,9 @@ func settingKeys(rec *model.AuditRecord) string {
 	return text
 }
 
-// recordCause stores the request that caused them in the host changes, rollouts and deferred plans that the transaction
-// created. A deferred plan stands for changes that the leader will create later, host by host.
+// recordCause stores cause, which identifies the current API request, in the host changes, rollouts and deferred plans
+// that the transaction created, so that users can see where they came from. A deferred plan stands for changes that the
+// leader will create later, host by host.
 func recordCause(tx *state.Tx, cause model.Cause) error {
 	for _, c := range state.Created[model.Change](tx) {
 		// A change that already has a cause stems from an earlier request.
@@ -129,6 +132,7 @@ func recordCause(tx *state.Tx, cause model.Cause) error {
 	}
 
 	for _, r := range state.Created[model.RolloutRow](tx) {
+		// Rows that were read must not be modified, so store a copy.
 		edit := *r
 		edit.Cause = cause
 		if err := state.Put(tx, &edit); err != nil {
@@ -154,7 +158,7 @@ func AuditRead(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	return appendAudit(tx, orgID, rec)
 }
 
-// ReadsPerCommit returns for how many organizations AuditRead can append a record in one commit.
+// ReadsPerCommit returns the number of organizations for which AuditRead can append a record in one commit.
 func ReadsPerCommit(rec model.AuditRecord) int {
 	const overhead = 128 // the name of the log, and the mark of a read
 	return state.MaxCommit / (len(rec.Encode(auditBytes)) + overhead)
@@ -174,8 +178,8 @@ type auditor struct {
 	before, after state.Reader
 	// Cache for the owner of the last setting, since a bulk write changes many of one owner.
 	owner   model.Owner
-	place   lookup.Place               // of the owner
-	schemas map[string]lookup.Declared // of the parameters by key; loaded for the second setting
+	place   lookup.Place               // location of the settings' owner
+	schemas map[string]lookup.Declared // parameter schemas by key; loaded for the second setting
 }
 
 // change describes a changed row for an audit record: the action, the object's path, and, if its table allows, the
@@ -185,24 +189,27 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	out = model.AuditChange{Kind: c.Table, Action: "updated"}
 	before := c.Old
 	after := c.New
+
+	// A large application keeps its files outside the row. Include them, so that the record can name changed files.
 	if _, ok := c.Row.(*model.ApplicationRow); ok {
 		before, after = a.withPagedFiles(c)
 	}
 
 	// Large objects are first only marked as deleted. For the user, that request is the deletion.
-	deletes, _ := c.Row.(interface{ BeingDeleted() bool })
+	deletable, _ := c.Row.(interface{ BeingDeleted() bool })
 	switch {
 	case before == nil:
 		out.Action = "created"
 	case after == nil:
 		out.Action = "deleted"
-	case deletes != nil && deletes.BeingDeleted():
+	case deletable != nil && deletable.BeingDeleted():
 		out.Action = "deleted"
 		after = nil
 	}
 
 	masked := c.Masked
 	if s, isSetting := c.Row.(*model.SettingRow); isSetting {
+		// isSecret also sets a.place to the location of the setting's owner.
 		if a.isSecret(s) {
 			masked = []string{"value"}
 		}
@@ -211,12 +218,14 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 		out.EnvID = a.place.EnvID
 		out.HostID = a.place.HostID
 	} else {
-		at, _ := lookup.PlaceOf(c.Row, a.after, a.before)
-		out.Object = at.Path
-		out.EnvID = at.EnvID
-		out.HostID = at.HostID
+		// Look in both states, so that deleted parents are found too. A partial path is better than none.
+		place, _ := lookup.PlaceOf(c.Row, a.after, a.before)
+		out.Object = place.Path
+		out.EnvID = place.EnvID
+		out.HostID = place.HostID
 	}
 
+	// This table allows only the object's name in the audit log, not its fields.
 	if c.Audit == state.AuditName {
 		return out, true
 	}

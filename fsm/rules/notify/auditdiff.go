@@ -30,15 +30,17 @@ type differ struct {
 	cut    bool
 }
 
-// diff records the differences between two JSON values at path. A nil value is absent. It descends into objects and
-// into lists of named objects, up to maxAuditDepth, and records any other difference as one field. A secret value is
-// recorded as a whole and masked, so that its structure is not revealed either.
+// diff records the differences between two JSON values at path, for an audit record. A nil value is absent. It descends
+// into objects and into lists of named objects, up to maxAuditDepth, and records any other difference as one field. A
+// secret value is recorded as a whole and masked, so that its structure is not revealed either.
 func (d *differ) diff(path string, before, after json.RawMessage, secret bool) {
 	if bytes.Equal(before, after) {
 		return
 	}
 
 	depth := strings.Count(path, ".") + strings.Count(path, "[")
+
+	// objects and lists return false if the values are not of their kind.
 	if !secret && depth < maxAuditDepth {
 		if d.objects(path, before, after) {
 			return

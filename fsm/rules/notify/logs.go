@@ -14,10 +14,10 @@ import (
 // LogLimits limits the audit logs.
 type LogLimits struct {
 	AuditBytes int           // per organization, compressed
-	AuditAge   time.Duration // of records
+	AuditAge   time.Duration // maximum age of a record
 }
 
-// Limits of each other log.
+// Limits for each log other than the audit log.
 const (
 	linesBytes      = 512 << 10
 	linesAge        = 30 * 24 * time.Hour
@@ -31,15 +31,18 @@ const (
 func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetention {
 	return func(log string) state.LogRetention {
 		kind, orgID, hookID := model.LogOwner(log)
+
+		// AuditSite is the cluster's own audit log, which has no organization.
 		deleted := false
 		if _, ok := state.Get[model.OrganizationRow](r, orgID); !ok && log != model.AuditSite {
 			deleted = true
 		}
 
+		// The ID belongs to either a webhook or a notification channel.
 		if hookID != "" {
-			_, ok := state.Get[model.WebhookRow](r, hookID)
-			_, channel := state.Get[model.NotificationRow](r, hookID)
-			deleted = deleted || (!ok && !channel)
+			_, isWebhook := state.Get[model.WebhookRow](r, hookID)
+			_, isChannel := state.Get[model.NotificationRow](r, hookID)
+			deleted = deleted || (!isWebhook && !isChannel)
 		}
 
 		switch kind {

@@ -26,22 +26,22 @@ func MachineNote(tx *state.Tx, i *model.InstanceRow, step, text string) error {
 // last note is merged into it; see mergeEntry. The oldest entries are dropped if the timeline exceeds its limits. If
 // neither the host nor its timeline exists, MachineEntry does nothing.
 func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
-	t, ok := state.Edit[model.MachineTimeline](tx, hostID)
+	timeline, hasTimeline := state.Edit[model.MachineTimeline](tx, hostID)
 	if h, exists := state.Get[model.HostRow](tx, hostID); exists {
-		if !ok {
-			t = &model.MachineTimeline{HostID: hostID, OrgID: h.OrgID}
+		if !hasTimeline {
+			timeline = &model.MachineTimeline{HostID: hostID, OrgID: h.OrgID}
 		}
 
-		t.EnvID = h.EnvID()
-		t.Host = h.Name
-	} else if !ok {
+		timeline.EnvID = h.EnvID()
+		timeline.Host = h.Name
+	} else if !hasTimeline {
 		return nil
 	}
 
 	// The timeline outlives the machine, and counts as ended while the host has none.
-	t.Ended = time.Time{}
+	timeline.Ended = time.Time{}
 	if _, has := state.Get[model.InstanceRow](tx, hostID); !has {
-		t.Ended = tx.Now()
+		timeline.Ended = tx.Now()
 	}
 
 	if e.Start.IsZero() {
@@ -49,22 +49,22 @@ func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 	}
 
 	e.Text = model.CutText(e.Text, maxEntryText)
-	if !mergeEntry(t.Entries, e) {
+	if !mergeEntry(timeline.Entries, e) {
 		e.Number = 1
 		e.Attempt = max(e.Attempt, 1)
-		if n := len(t.Entries); n > 0 {
-			e.Number = t.Entries[n-1].Number + 1
+		if n := len(timeline.Entries); n > 0 {
+			e.Number = timeline.Entries[n-1].Number + 1
 		}
 
-		t.Entries = append(t.Entries, e)
+		timeline.Entries = append(timeline.Entries, e)
 	}
 
-	t.Entries = latestEntries(t.Entries)
-	return state.Put(tx, t)
+	timeline.Entries = latestEntries(timeline.Entries)
+	return state.Put(tx, timeline)
 }
 
-// mergeEntry updates the existing entries of a timeline with e, and reports whether e is thereby covered. If it returns
-// false, the caller must append e.
+// mergeEntry updates the existing entries of a machine's timeline (its provisioning steps and notes) with e, and
+// reports whether they now include everything that e says. If it returns false, the caller must append e.
 //
 // A note or warning that repeats the last entry only increments that entry's attempts. Any other entry concerns the
 // machine's running step. If e starts a different step, the running step is marked as done and e is appended. Otherwise
@@ -84,14 +84,14 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 		return repeated
 	}
 
-	at := slices.IndexFunc(entries, func(o model.MachineEntry) bool {
+	running := slices.IndexFunc(entries, func(o model.MachineEntry) bool {
 		return o.Instance == e.Instance && o.Result == model.StepRunning
 	})
-	if at < 0 {
+	if running < 0 {
 		return e.Step == "" // There is no step to end, and an entry without a step is not worth adding.
 	}
 
-	current := &entries[at]
+	current := &entries[running]
 	elapsed := max(e.Start.Sub(current.Start).Milliseconds(), 0)
 	if e.Result == model.StepRunning && e.Step != current.Step {
 		current.Result = model.StepDone

@@ -16,7 +16,7 @@ import (
 // maxConsentRequests is how many addresses an organization may ask for their consent in a day.
 const maxConsentRequests = 1000
 
-// Mailing says who gets mail for a message to a channel.
+// Mailing lists the recipients of a message to a mail channel.
 type Mailing struct {
 	Agreed []string  // addresses that get the notices
 	Ask    []Consent // addresses that have not agreed, and were not asked today
@@ -52,10 +52,12 @@ func consentCode(secret, address string) string {
 }
 
 // BeginMailing determines the recipients of a message to a mail channel, and charges them to the organization's daily
-// quota before anything is sent. An address receives the notices only if the channel has its consent code. Any other
-// address is asked for consent instead, at most once a day. It returns Conflict if the quota would be exceeded, and
-// NotFound if the organization does not exist.
+// quota before anything is sent. An address receives the notices only if the channel has its consent code, which is
+// mailed to the address and proves that its owner agrees. Any other address is asked for consent instead, at most once
+// a day. It returns a Conflict error if the quota would be exceeded, and a NotFound error if the organization does not
+// exist.
 func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing, err error) {
+	// The row counts today's mail, and lists the codes that were already sent today.
 	row := mailOfToday(tx, orgID)
 	for _, address := range to.Mail {
 		code := consentCode(row.Secret, address)
@@ -83,7 +85,7 @@ func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing
 }
 
 // CancelMailing undoes BeginMailing for the recipients whose mail did not reach the mail server. They no longer count
-// toward the quota, and can be asked for consent again. It returns NotFound if the organization does not exist.
+// toward the quota, and can be asked for consent again. It returns a NotFound error if the organization does not exist.
 func CancelMailing(tx *state.Tx, orgID string, unsent Mailing) error {
 	row := mailOfToday(tx, orgID)
 	row.Sent = max(row.Sent-unsent.Count(), 0)

@@ -51,7 +51,8 @@ type Message struct {
 // OrgID returns the id of the organization that the message belongs to.
 func (m *Message) OrgID() string { return m.Deliveries[0].OrgID }
 
-// DueMessages returns the messages that should be sent now, most urgent first. A webhook gets at most MaxPerWebhook
+// DueMessages returns the messages that should be sent to webhooks and notification channels now, most urgent first. A
+// message carries deliveries, each of which is one queued event or notice. A webhook gets at most MaxPerWebhook
 // messages with one event each, and a channel gets one message with a batch of notices. Deliveries of suspended
 // organizations are held back.
 //
@@ -136,6 +137,7 @@ func byUrgency(a, b *model.Delivery) int {
 // ID. It returns nil if nothing can be sent there: the target was deleted or disabled, the webhook subscribes to no
 // events, or the channel's address is invalid.
 func target(r state.Reader, hookID string) *Message {
+	// A target has a health row only while its deliveries fail.
 	h, failing := state.Get[model.WebhookHealth](r, hookID)
 	if failing && h.Disabled {
 		return nil
@@ -188,14 +190,14 @@ func DeleteDeliveries(tx *state.Tx, ids []string) {
 	}
 }
 
-// RecordAttempt stores the outcome of an attempt to send m. The caller sets the URL, status, error and duration in rec;
-// an empty error means success. The message's deliveries are deleted if the attempt succeeded or was the last one, and
-// rescheduled otherwise. jitter, from 0 to 1, lengthens the retry delay by up to a quarter. RecordAttempt also updates
-// the target's health and appends rec to its delivery log. It does nothing if all deliveries were deleted in the
-// meantime.
+// RecordAttempt stores the outcome of an attempt to send m to a webhook or notification channel. Each of m's deliveries
+// is one queued event or notice. The caller sets the URL, status, error and duration in rec; an empty error means
+// success. The message's deliveries are deleted if the attempt succeeded or was the last one, and rescheduled
+// otherwise. jitter, from 0 to 1, lengthens the retry delay by up to a quarter. RecordAttempt also updates the target's
+// health and appends rec to its delivery log. It does nothing if all deliveries were deleted in the meantime.
 func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter float64) error {
-	var d *model.Delivery // the last one that still exists, which represents the message in the log
-	pauses := retryDelays()
+	var last *model.Delivery // the last one that still exists, which represents the message in the log
+	delays := retryDelays()
 	for i := range m.Deliveries {
 		row, ok := state.Edit[model.Delivery](tx, m.Deliveries[i].ID)
 		if !ok { // deleted in the meantime
@@ -203,39 +205,40 @@ func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter fl
 		}
 
 		row.Attempts++
-		d = row
-		if rec.Error == "" || row.Attempts > len(pauses) {
+		last = row
+		if rec.Error == "" || row.Attempts > len(delays) {
 			state.Delete[model.Delivery](tx, row.ID)
 			continue
 		}
 
-		pause := pauses[row.Attempts-1]
-		row.Next = tx.Now().Add(pause + time.Duration(jitter*float64(pause)/4))
+		delay := delays[row.Attempts-1]
+		row.Next = tx.Now().Add(delay + time.Duration(jitter*float64(delay)/4))
 		rec.Next = model.FormatTime(row.Next)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
 	}
 
-	if d == nil {
+	if last == nil {
 		return nil
 	}
 
 	rec.ID = m.ID
-	rec.Kind = d.Kind
-	rec.Object = d.Object
-	rec.Attempt = d.Attempts
+	rec.Kind = last.Kind
+	rec.Object = last.Object
+	rec.Attempt = last.Attempts
 	if m.Channel != nil {
 		rec.Object = fmt.Sprintf("%d notice(s)", len(m.Deliveries))
 	}
 
+	// The health row exists only while the target is failing.
 	if rec.Error == "" {
-		state.Delete[model.WebhookHealth](tx, d.HookID)
-	} else if err := recordFailure(tx, d, &rec); err != nil {
+		state.Delete[model.WebhookHealth](tx, last.HookID)
+	} else if err := recordFailure(tx, last, &rec); err != nil {
 		return err
 	}
 
-	return logAttempt(tx, d.OrgID, d.HookID, rec)
+	return logAttempt(tx, last.OrgID, last.HookID, rec)
 }
 
 func logAttempt(tx *state.Tx, orgID, hookID string, rec model.DeliveryRecord) error {
@@ -294,7 +297,7 @@ type Health struct {
 	Failing *model.WebhookHealth // nil: the last attempt succeeded
 }
 
-// WebhookHealth returns the state of a webhook. Error: NotFound.
+// WebhookHealth returns the delivery state of a webhook, or a NotFound error if there is no such webhook.
 func WebhookHealth(r state.Reader, orgID, name string) (Health, error) {
 	w, err := webhookNamed(r, orgID, name)
 	if err != nil {
@@ -304,8 +307,8 @@ func WebhookHealth(r state.Reader, orgID, name string) (Health, error) {
 	return healthOf(r, w.ID), nil
 }
 
-// ChannelHealth returns the state of a notification channel, which is failing if its target is invalid. Error:
-// NotFound.
+// ChannelHealth returns the state of a notification channel, which is failing if its target is invalid. It can return a
+// NotFound error.
 func ChannelHealth(r state.Reader, orgID, name string) (Health, error) {
 	n, err := channelNamed(r, orgID, name)
 	if err != nil {

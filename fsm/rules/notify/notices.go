@@ -34,9 +34,10 @@ func Organization(tx *state.Tx, action, orgID, object, text string) error {
 // limit, the notice is replaced with a warning that notices are being dropped, which is also logged. Later notices are
 // dropped silently until the queue has room again.
 func putNotice(tx *state.Tx, n *model.NotificationRow, action, object, text string, hold time.Duration) error {
+	// These reads are untracked, so that concurrent notices don't conflict. The organization's channels share one limit.
 	waiting := len(state.Keys[model.Delivery](tx.Untracked(), model.DeliveriesOf(n.ID)))
-	most := queueLimit(len(state.Keys[model.NotificationRow](tx.Untracked(), model.ObjectsOf(n.OrgID))))
-	if waiting > most {
+	limit := queueLimit(len(state.Keys[model.NotificationRow](tx.Untracked(), model.ObjectsOf(n.OrgID))))
+	if waiting > limit {
 		return nil
 	}
 
@@ -51,7 +52,8 @@ func putNotice(tx *state.Tx, n *model.NotificationRow, action, object, text stri
 		Next:   tx.Now().Add(hold),
 	}
 
-	if waiting == most {
+	if waiting == limit {
+		// The last free place in the queue goes to the warning.
 		d.Text = fmt.Sprintf("%d notices are waiting, and further ones are dropped: see {O}/notification/", waiting)
 		if err := Log(tx, model.NotificationLogOf(n.OrgID), "", "",
 			fmt.Sprintf("channel %s: %d notices are waiting, and further ones are dropped", n.Name, waiting)); err != nil {
@@ -68,8 +70,8 @@ func PrepareChannel(tx *state.Tx, n *model.NotificationRow) error {
 	return nil
 }
 
-// TestChannel sends a test notice to a channel, which also enables a disabled one. Errors: NotFound, Conflict (it has
-// no valid target).
+// TestChannel sends a test notice to a channel, which also enables a disabled one. It can return a NotFound error, or a
+// Conflict error if it has no valid target.
 func TestChannel(tx *state.Tx, orgID, name string) error {
 	n, err := channelNamed(tx, orgID, name)
 	if err != nil {
@@ -84,7 +86,7 @@ func TestChannel(tx *state.Tx, orgID, name string) error {
 	return putNotice(tx, n, model.NoticeTest, "channel "+n.Name, "this is a test of the notification channel "+n.Name, 0)
 }
 
-// channelNamed returns a notification channel of an organization. Error: NotFound.
+// channelNamed returns an organization's notification channel by name, or a NotFound error.
 func channelNamed(r state.Reader, orgID, name string) (*model.NotificationRow, error) {
 	n, ok := state.Find[model.NotificationRow](r, model.ObjectNamed(orgID, name))
 	if !ok {

@@ -16,13 +16,13 @@ import (
 const (
 	maxEventsPerCommit = 2000     // events per commit
 	maxEnqueued        = 64 << 10 // bytes of deliveries after which a commit takes no further event
-	markInterval       = 50       // after how many indexes without a delivery the mark is written
+	markInterval       = 50       // Raft entries after which the mark moves even without a delivery
 )
 
 // PrepareWebhook updates a webhook's row before it is created or updated. It clears the recorded failures, which
 // enables a disabled webhook again. If the webhook subscribes to events, it gets a signing secret, and w.Since is set
-// so that events from before the subscription are not delivered. It returns Conflict if too many of the organization's
-// webhooks already receive events.
+// so that events from before the subscription are not delivered. It returns a Conflict error if too many of the
+// organization's webhooks already receive events.
 func PrepareWebhook(tx *state.Tx, w *model.WebhookRow) error {
 	state.Delete[model.WebhookHealth](tx, w.ID)
 	if len(w.Document.Events) == 0 {
@@ -30,6 +30,7 @@ func PrepareWebhook(tx *state.Tx, w *model.WebhookRow) error {
 		return nil
 	}
 
+	// Since is the Raft index at which the subscription began, so 0 means that it begins now.
 	if w.Since == 0 {
 		n := 0
 		for _, other := range state.List[model.WebhookRow](tx.Untracked(), model.ObjectsOf(w.OrgID)) {
@@ -65,7 +66,7 @@ func ensureSecret(w *model.WebhookRow) error {
 	return nil
 }
 
-// webhookNamed returns a webhook of an organization. Error: NotFound.
+// webhookNamed returns an organization's webhook by name, or a NotFound error.
 func webhookNamed(r state.Reader, orgID, name string) (*model.WebhookRow, error) {
 	w, ok := state.Find[model.WebhookRow](r, model.ObjectNamed(orgID, name))
 	if !ok {
@@ -76,8 +77,8 @@ func webhookNamed(r state.Reader, orgID, name string) (*model.WebhookRow, error)
 }
 
 // StartRun prepares a manual run of a webhook. It returns the webhook's row and a new message ID for the webhook-id
-// header. If the webhook has no signing secret yet, StartRun creates one. It returns NotFound if there is no such
-// webhook.
+// header. If the webhook has no signing secret yet, StartRun creates one. It returns a NotFound error if there is no
+// such webhook.
 func StartRun(tx *state.Tx, orgID, name string) (row *model.WebhookRow, id string, err error) {
 	found, err := webhookNamed(tx, orgID, name)
 	if err != nil {
@@ -120,9 +121,10 @@ func RecordRun(tx *state.Tx, row *model.WebhookRow, records []model.DeliveryReco
 }
 
 // EnqueueEvents turns the next events in v into deliveries for the webhooks that subscribe to them. It continues from
-// the stored EventMark and advances the mark in the same transaction, so no event is queued twice. more reports that
-// events remain, so the caller should call it again. lost reports that events were dropped before they could be queued,
-// because of a restore or a long backlog. Each organization with webhooks then gets a line in its notification log.
+// the stored EventMark (the position of the last processed event) and advances the mark in the same transaction, so no
+// event is queued twice. more reports that events remain, so the caller should call it again. lost reports that events
+// were dropped before they could be queued, because of a restore or a long backlog. Each organization with webhooks
+// then gets a line in its notification log.
 func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 	mark, ok := state.Edit[model.EventMark](tx, model.EventMarkKey)
 	if !ok {
@@ -135,7 +137,7 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 	}
 
 	queues := queues{hooks: hooks, wanting: map[[2]string][]*model.WebhookRow{}, waiting: map[string]int{}}
-	found, next, lost, err := queues.eventsAfter(v, mark)
+	events, next, lost, err := queues.eventsAfter(v, mark)
 	if err != nil {
 		return false, lost, err
 	}
@@ -147,15 +149,15 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 	}
 
 	enqueued := 0
-	more = len(found) == maxEventsPerCommit
-	for i := range found {
+	more = len(events) == maxEventsPerCommit
+	for i := range events {
 		if i > 0 && tx.Size() > maxEnqueued { // Leave the rest for the next commit.
-			next = found[i-1].Version
+			next = events[i-1].Version
 			more = true
 			break
 		}
 
-		n, err := queues.add(tx, v.Epoch(), &found[i])
+		n, err := queues.add(tx, v.Epoch(), &events[i])
 		if err != nil {
 			return false, lost, err
 		}
@@ -242,7 +244,7 @@ func logLostEvents(tx *state.Tx, hooks map[string][]*model.WebhookRow) error {
 	return nil
 }
 
-// queues adds events to the deliveries of webhooks. It is valid in one transaction.
+// queues turns events into deliveries for webhooks. It is valid only within one transaction.
 type queues struct {
 	hooks   map[string][]*model.WebhookRow    // by organization
 	wanting map[[2]string][]*model.WebhookRow // by organization and kind of event
@@ -266,29 +268,32 @@ func (q *queues) wantedBy(e *state.Event) []*model.WebhookRow {
 	return out
 }
 
-// add creates a delivery of the event e for each webhook that subscribed to it before it happened, and returns the
-// number of those webhooks. If a webhook's queue is full, its delivery is dropped but still counted. The delivery that
-// fills a queue also logs a warning.
+// add creates a delivery (a queued message) of the event e for each webhook that subscribed to it before it happened,
+// and returns the number of those webhooks. If a webhook's queue is full, its delivery is dropped but still counted.
+// The delivery that fills a queue also logs a warning.
 func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err error) {
 	for _, w := range q.wantedBy(e) {
+		// Since is the Raft index at which the webhook subscribed.
 		if e.Version.Index <= w.Since {
 			continue
 		}
 
 		n++
+
+		// Count each queue once per transaction. The read is untracked, so that concurrent sends cause no conflict.
 		waiting, counted := q.waiting[w.ID]
 		if !counted {
 			waiting = len(state.Keys[model.Delivery](tx.Untracked(), model.DeliveriesOf(w.ID)))
 			q.waiting[w.ID] = waiting
 		}
 
-		most := queueLimit(len(q.hooks[e.Org]))
-		if waiting > most {
+		limit := queueLimit(len(q.hooks[e.Org]))
+		if waiting > limit {
 			continue
 		}
 
 		q.waiting[w.ID]++
-		if waiting == most { // Queue this one too, so that later ones are dropped without another warning.
+		if waiting == limit { // Queue this one too, so that later ones are dropped without another warning.
 			line := fmt.Sprintf("webhook %s: %d events are waiting, and further ones are dropped: read the objects again",
 				w.Name, waiting)
 			if err := Log(tx, model.NotificationLogOf(w.OrgID), "", "", line); err != nil {
@@ -296,7 +301,8 @@ func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err err
 			}
 		}
 
-		// The ID is derived from the webhook and the event, so the same event always gets the same ID.
+		// The ID is derived from the webhook and the event, so the same event always gets the same ID. It includes the epoch,
+		// which counts restores, because indexes can repeat after a restore.
 		cursor := fmt.Sprintf("%d-%d", epoch, e.Version.Index)
 		sum := sha256.Sum256([]byte(fmt.Sprintf("%s\x00%s-%d", w.ID, cursor, e.Version.Pos)))
 		d := model.Delivery{

@@ -88,7 +88,7 @@ func (w *World) Draft(hostID string, n int) *model.Change {
 	return c
 }
 
-// Order creates the next order of a host; nil if there is none.
+// Order creates the next order of a host. It returns nil if there is none.
 func (w *World) Order(hostID, id string) *model.Order {
 	w.T.Helper()
 	var o *model.Order

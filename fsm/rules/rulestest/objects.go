@@ -61,7 +61,8 @@ const OSDistribution = `{"name":"os","url":"http://x","locked":true,"canPull":tr
  "settings":[{"key":"mirror","value":"m"}],
  "parameters":[{"name":"Kickstart","key":"kickstartName","value":"ks"}],"files":[{"name":"ks"}]}`
 
-// PlatformAndDistribution creates both and returns their ids.
+// PlatformAndDistribution creates a platform from the fixture CloudPlatform and a distribution from the fixture
+// OSDistribution in the test's organization, and returns their IDs. It fails the test if either cannot be created.
 func (w *World) PlatformAndDistribution() (platID, distID string) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {

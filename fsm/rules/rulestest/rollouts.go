@@ -10,7 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Write is what a request does in its transaction.
+// Write is a function that performs one request in a transaction. Helpers return a Write so that tests can run, refuse
+// or dry-run it.
 type Write = func(tx *state.Tx) error
 
 // InWaves returns a write that also begins a rollout for its changes, as the API does. It stores the id of the rollout
@@ -39,12 +40,12 @@ func (s *Site) Begin(waves model.Waves, write Write) (id string) {
 	return id
 }
 
-// SetPort returns the write of the setting port of the environment.
+// SetPort returns a Write that sets the environment's setting "port".
 func (s *Site) SetPort(port string) Write {
 	return s.PutSetting(s.Owner(model.LevelEnvironment, s.Env), "port", strconv.Quote(port))
 }
 
-// SetTemplate returns the write of the template of site.conf.
+// SetTemplate returns a Write that replaces the template of site.conf.
 func (s *Site) SetTemplate(template string) Write {
 	return func(tx *state.Tx) error {
 		return orchestrate.PutFileContent(tx, s.Org, s.AppID, "site.conf", []byte(template))

@@ -32,8 +32,8 @@ const NginxApp = `{"name": "web", "description": "a web server",
 type Site struct {
 	*World
 	AppID   string
-	Names   []string          // of the hosts, and of their agents
-	IDs     map[string]string // of the hosts, by name
+	Names   []string          // names of the hosts, which their agents share
+	IDs     map[string]string // host IDs by name
 	Failing []string          // hosts on which the last task of each change fails, as it does after a file with "broken"
 
 	files  map[string][]string // the contents that each host was sent

@@ -286,10 +286,10 @@ func (w *World) DryRun(write Write) model.Plan {
 	return p
 }
 
-// Actor is the user in whose name As writes.
+// Actor is the user that As runs a Write as.
 const Actor = "admin"
 
-// As returns the write in the name of Actor.
+// As wraps a Write so that it runs as Actor.
 func As(write Write) Write {
 	return func(tx *state.Tx) error {
 		tx.SetActor(Actor)

@@ -11,11 +11,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Limits of the duty.
+// Limits for the background task that Run implements.
 const (
 	hostsInterval = 2 * time.Second // minimum time between two counts of hosts
 	bytesInterval = 5 * time.Minute // time between two samples of stored bytes
-	perCommit     = 50              // organizations
+	perCommit     = 50              // organizations in one commit
 )
 
 // Store reads and writes the state as the leader.
@@ -39,6 +39,7 @@ func Run(ctx context.Context, store Store) error {
 			return err
 		}
 
+		// Pause before watching again, so that frequent events cause at most one step per interval.
 		select {
 		case <-time.After(hostsInterval):
 		case <-ctx.Done():
@@ -76,6 +77,9 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 
 	// A row is from a future day if the cluster's time was set back. Recording it again rewinds it.
 	isFuture := func(row *model.UsageRow) bool { return row.Hour.Sub(view.Now().Truncate(Day)) >= Day }
+
+	// Start with the organizations that had relevant events, or all if events were lost. Then drop those whose row is
+	// already up to date.
 	due, _ := lookup.ResizedOrganizations(view, &u.events)
 	due = slices.DeleteFunc(due, func(id string) bool {
 		if !lookup.IsOrganizationReady(view, id) {

@@ -51,7 +51,7 @@ func countHosts(r state.Reader, orgID string) int {
 	return len(state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)))
 }
 
-// update brings the latest row of an organization to the present hour, edits it, and stores it.
+// update advances the latest row of an organization to the current hour, edits it, and stores it.
 func update(tx *state.Tx, orgID string, edit func(*model.UsageRow)) error {
 	hour := tx.Now().UTC().Truncate(time.Hour)
 	row := model.UsageRow{OrgID: orgID, Hour: hour}
@@ -147,6 +147,7 @@ func OfOrganization(r state.Reader, orgID string, p Period) (days []model.Usage)
 		end = latest.Hour
 	}
 
+	// Earlier days have one row each. The current row is stored apart from them, under the organization's ID.
 	rows := append(state.List[model.UsageRow](r, model.ObjectsOf(orgID)), latest)
 	for day := p.From; !day.After(p.To) && !day.After(end); day = day.Add(Day) {
 		lastHour := slices.MinFunc([]time.Time{day.Add(Day - time.Hour), end}, time.Time.Compare)
@@ -160,6 +161,7 @@ func OfOrganization(r state.Reader, orgID string, p Period) (days []model.Usage)
 			continue
 		}
 
+		// Carry the row forward to the end of the day, assuming that nothing changed in between.
 		row := advance(*rows[0], lastHour)
 		days = append(days, model.Usage{
 			Day:          day.Format(time.DateOnly),
@@ -177,7 +179,7 @@ func OfOrganization(r state.Reader, orgID string, p Period) (days []model.Usage)
 }
 
 // All returns the usage of all organizations, including deleted ones, sorted by day and name. If name is not empty, it
-// includes only organizations with that name. Error: NotFound (there is none).
+// includes only organizations with that name. It returns a NotFound error if there is none.
 func All(r state.Reader, name string, p Period) (days []model.Usage, err error) {
 	if name != "" {
 		_, err = lookup.OrganizationByName(r, name)

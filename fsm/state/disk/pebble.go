@@ -183,13 +183,14 @@ type writer struct {
 	d     *database
 	paths []string
 	file  *sstable.Writer
-	first byte // of the keys in the file
+	first byte // first byte of all keys in the file
 	size  int
 }
 
-// add writes an entry, or a deletion if value is nil. Keys must be added in ascending order. It starts a new file when
-// the current one is full or the first byte of the key changes. That byte separates rows from range members, so the row
-// files of a restore, whose rows arrive sorted, don't overlap and need no compaction.
+// add writes an entry to the sorted files that will be ingested into the database, or a deletion if value is nil. Keys
+// must be added in ascending order. It starts a new file when the current one is full or the first byte of the key
+// changes. That byte separates rows from range members, so the row files of a restore, whose rows arrive sorted, don't
+// overlap and need no compaction.
 func (w *writer) add(key, value []byte) error {
 	if w.file == nil || key[0] != w.first || w.size >= fileSize {
 		if err := w.endFile(); err != nil {

@@ -2,10 +2,10 @@ package statetest
 
 import "sync"
 
-// Cost is what some work has read and written.
+// Cost counts the reads and writes of a piece of work.
 type Cost struct {
 	Reads   map[string]int // rows by table, and keys by table and state.KeysSuffix
-	Total   int            // of Reads
+	Total   int            // sum of Reads
 	Commits int
 }
 

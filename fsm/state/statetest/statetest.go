@@ -42,9 +42,9 @@ func Tables(t testing.TB, defs ...state.TableDef) *state.Tables {
 	return tables
 }
 
-// NewOptions is like New, but takes the store's options. Like a new cluster, it starts epoch 1 and term 1, and
-// activates a cluster key so that encrypted tables work. It uses the first key in o.Keys, or generates one if o.Keys is
-// nil. The store is closed when the test ends.
+// NewOptions returns a database for a test, with a store that has the given options and no Raft. Like a new cluster, it
+// starts epoch 1 (epochs count restores) and term 1, and activates a cluster key so that encrypted tables work. It uses
+// the first key in o.Keys, or generates one if o.Keys is nil. The store is closed when the test ends.
 func NewOptions(t testing.TB, o state.Options) *DB {
 	t.Helper()
 	if o.Keys == nil {
@@ -103,8 +103,8 @@ func (db *DB) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
 	return err
 }
 
-// UpdateIndex is Update, but also returns the raft index at which fn took effect, or the index of the view if it wrote
-// nothing.
+// UpdateIndex is like Update, but also returns the raft index at which fn took effect, or the index of the view if it
+// wrote nothing.
 func (db *DB) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) error) (uint64, error) {
 	return state.RunIndex(ctx, db.st, db, state.TxOptions{}, fn)
 }
@@ -220,9 +220,9 @@ func Digest(t testing.TB, st *state.Store) string {
 	return state.Digest(Snapshot(t, st))
 }
 
-// Restore replaces the state with a snapshot and starts a new epoch, as a cluster does when it restores a backup. It
-// loads the snapshot into a temporary store, which writes a second snapshot with the new epoch, and restores that one.
-// Any error fails the test.
+// Restore replaces the state with a snapshot and starts a new epoch (epochs count restores), as a cluster does when it
+// restores a backup. It loads the snapshot into a temporary store, which writes a second snapshot with the new epoch,
+// and restores that one. Any error fails the test.
 func (db *DB) Restore(t testing.TB, snapshot []byte) {
 	t.Helper()
 	backup, err := state.NewStore(state.Options{})
