@@ -85,6 +85,8 @@ func (n *Node) addAuthority(a *pki.Authority) error {
 // followAuthorities performs this node's part of a CA rotation. It is a callback for watch that runs on every node.
 // When the authorityRow reaches a new step, it fetches the new CA if necessary and switches to the CAs that the row
 // names. A failure is reported in Warnings and retried after the returned delay.
+//
+// A delay of 0 means that watch calls it again only when the row changes.
 func (n *Node) followAuthorities(ctx context.Context, v *state.View) (time.Duration, error) {
 	row := authorityOf(v)
 	all, step := n.authorities.get()
@@ -119,36 +121,38 @@ func (n *Node) followAuthorities(ctx context.Context, v *state.View) (time.Durat
 }
 
 // useAuthorities makes this node trust exactly the CAs that row names, and reissues its certificate if the active CA
-// has changed. It closes connections that rely on any other CA. It fails if the node lacks one of the CAs, and is safe
-// to repeat after a crash at any point.
+// has changed. It is this node's part of one step of a CA rotation, and closes connections that rely on any other CA.
+// It fails if the node lacks one of the CAs, and is safe to repeat after a crash at any point.
 func (n *Node) useAuthorities(row authorityRow) error {
-	s := &n.authorities
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	store := &n.authorities
+	store.mu.Lock()
+	defer store.mu.Unlock()
 
-	var all pki.Authorities
+	var trusted pki.Authorities
+
+	// row.Other is empty outside a rotation.
 	for _, fingerprint := range []string{row.Active, row.Other} {
-		if a := s.all.Get(fingerprint); a != nil {
-			all = append(all, a)
+		if a := store.all.Get(fingerprint); a != nil {
+			trusted = append(trusted, a)
 		} else if fingerprint != "" {
 			return fmt.Errorf("it lacks the CA %.12s", fingerprint)
 		}
 	}
 
-	// Replace the certificate before dropping CAs: a node can't start without its certificate's issuer. all[0] is the
+	// Replace the certificate before dropping CAs: a node can't start without its certificate's issuer. trusted[0] is the
 	// active CA.
 	if id := n.id.Identity(); id.Fingerprint() != row.Active {
-		if err := n.issueCertificate(all[0], id.Expires()); err != nil {
+		if err := n.issueCertificate(trusted[0], id.Expires()); err != nil {
 			return err
 		}
 	}
 
-	if err := all.Save(n.pkiDir()); err != nil {
+	if err := trusted.Save(n.pkiDir()); err != nil {
 		return err
 	}
 
-	s.all = all
-	n.id.Trust(all)
+	store.all = trusted
+	n.id.Trust(trusted)
 	n.mux.Reauthorize()
 
 	// Record the step last, so that it is repeated after a crash.
@@ -156,8 +160,8 @@ func (n *Node) useAuthorities(row authorityRow) error {
 		return err
 	}
 
-	s.step = row.Step
-	s.superseded.Store(false)
+	store.step = row.Step
+	store.superseded.Store(false)
 	return nil
 }
 
@@ -222,25 +226,27 @@ func (n *Node) RotateCA(ctx context.Context) error {
 		return err
 	}
 
-	from := authorityOf(v)
-	if from.Active == "" {
+	before := authorityOf(v)
+	if before.Active == "" {
 		return model.Errorf(model.Conflict, "the CA cannot be rotated yet: the cluster is still starting")
 	}
 
-	if from.Phase == "" {
-		if err := n.proposeAuthority(ctx, n.Update, from); err != nil {
+	// Start a rotation unless one is in progress. The leader's rotateAuthorities task carries it out.
+	if before.Phase == "" {
+		if err := n.proposeAuthority(ctx, n.Update, before); err != nil {
 			return err
 		}
 	}
 
 	// Stop waiting a little early, to leave time for finding out which members are behind.
-	wait := ctx
+	waitCtx := ctx
 	if end, _ := ctx.Deadline(); time.Until(end) > 4*n.cfg.Timing.Attempt {
-		wait, cancel = context.WithDeadline(ctx, end.Add(-2*n.cfg.Timing.Attempt))
+		waitCtx, cancel = context.WithDeadline(ctx, end.Add(-2*n.cfg.Timing.Attempt))
 		defer cancel()
 	}
 
-	if n.waitFor(wait, "", func(v *state.View) bool { return rotatedSince(v, from.Step) }) == nil {
+	// waitFor's message is empty, because a more helpful error is built below.
+	if n.waitFor(waitCtx, "", func(v *state.View) bool { return rotatedSince(v, before.Step) }) == nil {
 		return nil
 	}
 
@@ -314,18 +320,21 @@ func (n *Node) membersBehind(ctx context.Context, members []Member, row authorit
 	return names, lost
 }
 
-// rotateAuthorities is the duty that drives a CA rotation. It polls the members, and advances to the next phase once
-// all of them have confirmed the current step. A majority isn't enough, because a member that missed the rotation could
-// no longer be authenticated. Members do their part in followAuthorities.
+// rotateAuthorities is the duty (a background task on the leader) that drives the rotation of the nodes' CA. It polls
+// the members, and advances to the next phase once all of them have confirmed the current step. A majority isn't
+// enough, because a member that missed the rotation could no longer be authenticated. Members do their part in
+// followAuthorities.
 func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 	return n.watch(ctx, func(v *state.View) (time.Duration, error) {
 		row := authorityOf(v)
 
-		// Restoring a snapshot from before a rotation brings back the old bus CA. Derive the current one again.
+		// The bus CA, which agents pin, is derived from the cluster key row.BusKey. Restoring a snapshot from before a
+		// rotation brings back the old bus CA. Derive the current one again.
 		if row.BusKey != "" && siteOf(v).From != row.BusKey {
 			return 0, lead.Update(ctx, func(tx *state.Tx) error { return n.deriveBusAuthority(tx, authorityOf(tx).BusKey) })
 		}
 
+		// No rotation is in progress. A delay of 0 waits until the rows change.
 		if row.Phase == "" {
 			return 0, nil
 		}
@@ -341,13 +350,13 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 		}
 
 		return pause, lead.Update(ctx, func(tx *state.Tx) error {
-			same := slices.EqualFunc(state.List[Member](tx, allMembers), members, func(a *Member, b Member) bool {
+			sameMembers := slices.EqualFunc(state.List[Member](tx, allMembers), members, func(a *Member, b Member) bool {
 				return a.Instance == b.Instance
 			})
 
 			// The confirmations are valid only for the members and the step that we asked about. A node that has just joined
 			// must confirm too.
-			if !same || authorityOf(tx).Step != row.Step {
+			if !sameMembers || authorityOf(tx).Step != row.Step {
 				return nil
 			}
 
@@ -358,6 +367,9 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 
 // nextPhase advances a CA rotation whose current phase all members have completed, and makes the changes that start the
 // next phase. It does nothing while a key rotation that it depends on is unfinished; the caller tries again later.
+//
+// A rotation of the nodes' CA also replaces the other secrets that a stolen disk would reveal. Rows are encrypted with
+// data keys, and the cluster key encrypts those.
 func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 	keys := state.ClusterKeysOf(tx)
 	switch row.Phase {
@@ -380,9 +392,12 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 
 		row.Phase = phaseKeys
 		row.OldKey = keys.Active
+
+		// The rotateKeys duty sees this request and creates the key.
 		keys.Asked = true
 		err = state.PutClusterKeys(tx, keys)
 	case phaseKeys:
+		// Wait until the new cluster key is active, and any earlier rotation of the two data keys below has finished.
 		if keys.Active == row.OldKey || isSiteResealing(tx) {
 			return nil
 		}
@@ -401,6 +416,7 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 		return err
 	}
 
+	// A new step makes every member act on the row; see followAuthorities.
 	row.Step++
 	return state.Put(tx, &row)
 }

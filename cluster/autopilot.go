@@ -122,18 +122,18 @@ func (h *health) KnownServers() map[raft.ServerID]*autopilot.Server {
 func (h *health) FetchServerStats(
 	ctx context.Context, servers map[raft.ServerID]*autopilot.Server,
 ) map[raft.ServerID]*autopilot.ServerStats {
-	out := map[raft.ServerID]*autopilot.ServerStats{}
+	stats := map[raft.ServerID]*autopilot.ServerStats{}
 	for id := range servers {
-		out[id] = &autopilot.ServerStats{LastContact: -1}
+		stats[id] = &autopilot.ServerStats{LastContact: -1}
 	}
 
-	h.n.fetchInfos(ctx, h.n.Members(), func(m *Member, in info, err error) {
-		if err == nil && out[m.serverID()] != nil {
+	h.n.fetchInfos(ctx, h.n.Members(), func(m *Member, report info, err error) {
+		if err == nil && stats[m.serverID()] != nil {
 			h.markSeen(m.serverID())
-			out[m.serverID()] = &autopilot.ServerStats{
-				LastContact: time.Duration(in.ContactMs) * time.Millisecond,
-				LastTerm:    in.LastTerm,
-				LastIndex:   in.LastIndex,
+			stats[m.serverID()] = &autopilot.ServerStats{
+				LastContact: time.Duration(report.ContactMs) * time.Millisecond,
+				LastTerm:    report.LastTerm,
+				LastIndex:   report.LastIndex,
 			}
 		}
 	})
@@ -146,7 +146,7 @@ func (h *health) FetchServerStats(
 		}
 	}
 
-	return out
+	return stats
 }
 
 func (h *health) markSeen(id raft.ServerID) {

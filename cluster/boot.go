@@ -175,16 +175,17 @@ func loadOrCreateIdentity(ctx context.Context, cfg Config, self peerAddr) (*iden
 				cfg.DataDir)
 		}
 
-		b, err := newIdentity(ctx, cfg, self, pkiDir)
+		ident, err := newIdentity(ctx, cfg, self, pkiDir)
 		if err != nil {
 			return nil, err
 		}
 
-		if err := b.write(cfg.DataDir); err != nil {
+		// Write node.json last, because its presence marks a complete identity. If that fails, delete the certificates again.
+		if err := ident.write(cfg.DataDir); err != nil {
 			return nil, errors.Join(err, forget(cfg.DataDir))
 		}
 
-		return b, nil
+		return ident, nil
 	}
 
 	if err != nil {
@@ -196,49 +197,51 @@ func loadOrCreateIdentity(ctx context.Context, cfg Config, self peerAddr) (*iden
 		return nil, err
 	}
 
-	b := &identity{}
-	if b.record, err = decodeRecord(text); err != nil {
+	ident := &identity{}
+	if ident.record, err = decodeRecord(text); err != nil {
 		return nil, fmt.Errorf("%s is damaged: %s: %w", path, storage.RepairAdvice, err)
 	}
 
-	if b.Node != cfg.Name {
+	if ident.Node != cfg.Name {
 		return nil, fmt.Errorf(
 			"the data directory %s belongs to the node %q: start it under that name, or give %q a directory of its own",
-			cfg.DataDir, b.Node, cfg.Name)
+			cfg.DataDir, ident.Node, cfg.Name)
 	}
 
-	if b.id, err = pki.Load(pkiDir); err == nil {
-		b.cas, err = pki.LoadAuthorities(pkiDir, b.id)
+	if ident.id, err = pki.Load(pkiDir); err == nil {
+		ident.cas, err = pki.LoadAuthorities(pkiDir, ident.id)
 	}
 
 	if err != nil {
 		return nil, fmt.Errorf("the node's certificates in %s: %w", pkiDir, err)
 	}
 
-	if b.gossipKey, err = os.ReadFile(filepath.Join(pkiDir, gossipKeyFile)); err != nil {
+	if ident.gossipKey, err = os.ReadFile(filepath.Join(pkiDir, gossipKeyFile)); err != nil {
 		return nil, fmt.Errorf("reading the gossip key: %w", err)
 	}
 
-	b.keys, err = loadKeys(cfg.DataDir)
-	return b, err
+	ident.keys, err = loadKeys(cfg.DataDir)
+	return ident, err
 }
 
 const gossipKeyFile = "gossip-key"
 
 // newIdentity joins or creates a cluster, as cfg.Bootstrap specifies, issues this node's certificate, and saves the
 // certificates and keys. The caller writes node.json afterwards.
-func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) (b *identity, err error) {
+func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) (ident *identity, err error) {
+	// The instance identifies this data directory, and tells the node apart from earlier nodes with the same name.
 	instance := rand.Text()
 	switch boot := cfg.Bootstrap; {
 	case boot.Token != "":
-		b, err = join(ctx, cfg, self, instance)
+		ident, err = join(ctx, cfg, self, instance)
+	// Several identically configured nodes form a cluster together.
 	case boot.Expect > 1:
-		if b, err = joinOrCreate(ctx, cfg, self, instance); err == nil {
-			b.Expect = boot.Expect
-			b.Seeds = boot.Join
+		if ident, err = joinOrCreate(ctx, cfg, self, instance); err == nil {
+			ident.Expect = boot.Expect
+			ident.Seeds = boot.Join
 		}
 	default:
-		b, err = newClusterIdentity(cfg.Name)
+		ident, err = newClusterIdentity(cfg.Name)
 	}
 
 	if err != nil {
@@ -246,31 +249,34 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 	}
 
 	// The certificate must be valid by both our clock and the accepting member's, so count its life from the later one.
-	if now := cfg.Now(); now.After(b.clock) {
-		b.clock = now
+	if now := cfg.Now(); now.After(ident.clock) {
+		ident.clock = now
 	}
 
 	// Every member holds the CA's key, so a node signs its own certificate.
-	if b.id, err = b.cas[0].Issue(pki.Subject{Name: cfg.Name, Instance: instance}, b.clock.Add(cfg.CertLife)); err != nil {
+	ident.id, err = ident.cas[0].Issue(pki.Subject{Name: cfg.Name, Instance: instance}, ident.clock.Add(cfg.CertLife))
+	if err != nil {
 		return nil, err
 	}
 
-	b.ClusterID = b.id.ClusterID
-	b.Instance = instance
-	b.fresh = true
-	if err := errors.Join(b.cas.Save(pkiDir), b.id.Save(pkiDir)); err != nil {
+	ident.ClusterID = ident.id.ClusterID
+	ident.Instance = instance
+	ident.fresh = true
+	if err := errors.Join(ident.cas.Save(pkiDir), ident.id.Save(pkiDir)); err != nil {
 		return nil, err
 	}
 
-	if b.keys, err = loadKeys(cfg.DataDir); err == nil && b.receivedKeys != nil {
-		err = b.keys.add(b.receivedKeys.Keys()...)
+	// A joining node has received the keys that encrypt the state. A new cluster has none until its first leader creates
+	// one.
+	if ident.keys, err = loadKeys(cfg.DataDir); err == nil && ident.receivedKeys != nil {
+		err = ident.keys.add(ident.receivedKeys.Keys()...)
 	}
 
 	if err != nil {
 		return nil, err
 	}
 
-	return b, storage.WriteFile(filepath.Join(pkiDir, gossipKeyFile), b.gossipKey)
+	return ident, storage.WriteFile(filepath.Join(pkiDir, gossipKeyFile), ident.gossipKey)
 }
 
 // newClusterIdentity returns the identity of the first node of a new cluster, whose id and keys are random.
@@ -319,19 +325,20 @@ func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 		}
 	}
 
+	// A sole voter has no other leader to wait for.
 	if servers := n.servers(); len(servers) == 1 && servers[0].ID == n.serverID() {
 		n.electImmediately()
 	}
 
-	noteLog := func() error { return n.updateRecord(func(r *record) { r.HasLog = true }) }
+	recordHasLog := func() error { return n.updateRecord(func(r *record) { r.HasLog = true }) }
 	if n.raft.LastIndex() > 0 {
-		return noteLog()
+		return recordHasLog()
 	}
 
 	// A joining node has no entries until the leader sends some.
 	n.spawn(func() {
 		if n.store.WaitIndex(ctx, 1) == nil {
-			if err := noteLog(); err != nil {
+			if err := recordHasLog(); err != nil {
 				n.log.Error("node.json could not be updated", "error", err)
 			}
 		}

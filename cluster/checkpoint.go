@@ -62,6 +62,7 @@ func OpenSnapshotDir(dir string) (io.ReadCloser, error) {
 			return err
 		}
 
+		// The checksums are in the snapshot's metadata. A mismatch reaches the reader as an error in place of io.EOF.
 		return storage.VerifySnapshot(dir)
 	}), nil
 }
@@ -112,6 +113,8 @@ const catchUpTime = 10 * time.Second
 // streamCheckpoint returns the checkpoint in dir as a stream for a follower, and the stream's size. Raft needs the size
 // up front, so the checkpoint is read twice, which avoids a temporary copy. A damaged checkpoint stops the node. The
 // caller must close the stream.
+//
+// A checkpoint is a directory of database files, which is the form in which a node stores its own snapshots.
 func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 	write := func(w io.Writer) error {
 		err := state.WriteCheckpoint(checkedStream{check: n.checkRunning, w: w}, disk.Pebble{}, dir)
@@ -126,6 +129,8 @@ func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 	t := &n.transfers
 	t.running.Add(1)
 	start := time.Now()
+
+	// The follower still needs the log after loading the stream, so the transfer keeps counting for a while.
 	ended := func() { time.AfterFunc(max(catchUpTime, time.Since(start)), func() { t.running.Add(-1) }) }
 	t.mu.Lock()
 	defer t.mu.Unlock()

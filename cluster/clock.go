@@ -51,6 +51,7 @@ func (c *clock) estimate() time.Time {
 // now returns the cluster's time in UTC. The result is never earlier than applied, the time of the last applied entry.
 // If leads is true, it is also never earlier than a previous result on the leader.
 func (c *clock) now(leads bool, applied time.Time) time.Time {
+	// Start from the last time that the leader reported. The leader itself follows its wall clock where it can.
 	t := c.estimate()
 	if leads {
 		t = c.slewed(t)
@@ -139,6 +140,7 @@ func (s *Status) checkClocks(infos map[string]info) {
 		}
 	}
 
+	// The cluster's time never goes back, so it stays ahead after a leader's wrong clock has been corrected.
 	if leader, ok := infos[s.Leader]; ok && leader.Time.Sub(median) > clockTolerance {
 		s.TimeAhead = leader.Time.Sub(median)
 		s.addProblem(fmt.Sprintf(
@@ -163,19 +165,19 @@ func describeOffset(d time.Duration) string {
 }
 
 // ResetTime sets the cluster's time back to this node's clock, to recover from a leader whose clock was far ahead. Time
-// never goes back within an epoch, so ResetTime restores the current state into a new epoch. This node must be a voter,
-// and becomes the leader.
+// never goes back within an epoch (the history between two restores), so ResetTime restores the current state into a
+// new epoch. This node must be a voter, and becomes the leader.
 //
-// It returns Conflict if the cluster's time isn't ahead, or if a majority of the voters doesn't agree with this node's
-// clock. See RestoreSealed for the other errors.
+// It returns a Conflict error if the cluster's time isn't ahead, or if a majority of the voters doesn't agree with this
+// node's clock. See RestoreSealed for the other errors.
 func (n *Node) ResetTime(ctx context.Context) error {
-	size := n.disk.Snapshots.NewestBytes()
+	stateSize := n.disk.Snapshots.NewestBytes()
 
 	// The restore rewrites every row, so allow an extra second per MiB.
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline+time.Duration(size>>20)*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline+time.Duration(stateSize>>20)*time.Second)
 	defer cancel()
 
-	now, err := n.catchUp(ctx, 0)
+	clusterTime, err := n.catchUp(ctx, 0)
 	if err != nil {
 		return err
 	}
@@ -187,8 +189,8 @@ func (n *Node) ResetTime(ctx context.Context) error {
 		voters = append(voters, memberOf(s))
 	}
 
-	n.fetchInfos(ctx, voters, func(_ *Member, in info, err error) {
-		if err == nil && in.Clock.Sub(n.cfg.Now()).Abs() <= clockTolerance {
+	n.fetchInfos(ctx, voters, func(_ *Member, report info, err error) {
+		if err == nil && report.Clock.Sub(n.cfg.Now()).Abs() <= clockTolerance {
 			agree++
 		}
 	})
@@ -199,12 +201,13 @@ func (n *Node) ResetTime(ctx context.Context) error {
 			agree, len(voters)+1, n.cfg.Name)
 	}
 
-	if now.Sub(n.cfg.Now()) <= clockTolerance {
+	if clusterTime.Sub(n.cfg.Now()) <= clockTolerance {
 		return model.Errorf(model.Conflict, "the cluster's time, %s, is not ahead of the nodes' clocks: "+
-			"if it is wrong, correct the clocks first; nothing was changed", now.Format(time.RFC3339))
+			"if it is wrong, correct the clocks first; nothing was changed", clusterTime.Format(time.RFC3339))
 	}
 
-	if err := n.checkRoomForRestore(ctx, size, 0); err != nil {
+	// The source of this restore is the state in use, so no space is freed before the new state is loaded.
+	if err := n.checkRoomForRestore(ctx, stateSize, 0); err != nil {
 		return err
 	}
 

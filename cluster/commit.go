@@ -55,19 +55,20 @@ func (p *proposer) Propose(ctx context.Context, c *state.Commit) (state.Result, 
 // proposeWithRetry calls propose until the outcome of the commit is known or ctx ends. Retrying is safe because every
 // attempt sends the same bytes, and the state machine recognizes a commit that it has already applied by its ID.
 //
-// over is nil for ordinary callers, who receive refusals such as a full queue as errors. Duties pass a function that
-// reports whether their term has ended. They keep retrying until then, and finally get state.ErrFenced.
+// isTermOver is nil for ordinary callers, who receive refusals such as a full queue as errors. The leader's background
+// tasks pass a function that reports whether their term has ended. They keep retrying until then, and finally get
+// state.ErrFenced.
 func (n *Node) proposeWithRetry(
 	ctx context.Context,
 	c *state.Commit,
 	propose func(context.Context, []byte) (state.Result, error),
-	over func() bool,
+	isTermOver func() bool,
 ) (state.Result, error) {
 	data := c.Encode(make([]byte, 0, c.EncodedSize()))
 
 	// Once an attempt may have reached the log, we can never again report that nothing was written.
 	unknown := false
-	for over == nil || !over() {
+	for isTermOver == nil || !isTermOver() {
 		res, err := propose(ctx, data)
 		if err == nil {
 			// The state machine's history no longer reaches back far enough to tell whether an earlier attempt was applied.
@@ -79,9 +80,9 @@ func (n *Node) proposeWithRetry(
 		}
 
 		unknown = unknown || errors.Is(err, errUnknown)
-		var me *model.Error
-		if over == nil && !unknown && errors.As(err, &me) {
-			return res, me
+		var refusal *model.Error
+		if isTermOver == nil && !unknown && errors.As(err, &refusal) {
+			return res, refusal
 		}
 
 		if e := n.backOff(ctx, err); e != nil {

@@ -83,6 +83,7 @@ func (n *Node) compact(ctx context.Context) {
 			continue
 		}
 
+		// Subtract only what was measured above, so that entries written in the meantime count toward the next snapshot.
 		n.disk.Compacted(bytes, entries)
 		n.log.Info("took a snapshot", "log_bytes", bytes, "log_entries", entries, "took", time.Since(start))
 	}

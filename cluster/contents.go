@@ -15,12 +15,14 @@ const (
 	gcExpensive     = time.Second // the duration from which the schedule is stored for the next leader
 )
 
-// collectContents is the duty that garbage-collects contents, the blobs that rows refer to by digest. It periodically
-// deletes those that no row refers to and that are older than Timing.ContentAge.
+// collectContents is the leader's background task that garbage-collects contents, the blobs that rows refer to by
+// digest. It periodically deletes those that no row refers to and that are older than Timing.ContentAge.
 func (n *Node) collectContents(ctx context.Context, lead *Lead) error {
 	local := n.Local()
 	interval := n.cfg.Timing.Collect
 	maxDelay := gcMaxIntervals * interval
+
+	// Continue with the schedule that an earlier leader has stored, if any, but don't scan right after an election.
 	delay := max(state.NextCollection(local).Sub(local.Now()), min(gcFirstDelay, interval))
 	for pause(ctx, min(delay, maxDelay)) {
 		view, err := lead.View(ctx)

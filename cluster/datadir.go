@@ -84,10 +84,11 @@ type WriteLine struct {
 	Bytes  int    `json:"bytes"`
 }
 
-// Log calls each for every log entry from index from to index to, inclusive, and stops at the first error from each. An
-// index of 0 means the start or the end of the log. Damaged entries are reported and don't end the iteration. A run of
-// entries that a snapshot has replaced, for example in a restore, is reported as a single line.
-func (f *DataDir) Log(from, to uint64, each func(LogLine) error) error {
+// Log lets an operator inspect the raft log of a stopped node. It calls visit for every entry whose index is in the
+// range [from, to], and stops at the first error from visit. An index of 0 means the start or the end of the log.
+// Damaged entries are reported and don't end the iteration. A run of entries that a snapshot has replaced, for example
+// in a restore, is reported as a single line.
+func (f *DataDir) Log(from, to uint64, visit func(LogLine) error) error {
 	first, err := f.logs.FirstIndex()
 	if err != nil {
 		return fmt.Errorf("reading the raft log: %w", err)
@@ -102,32 +103,35 @@ func (f *DataDir) Log(from, to uint64, each func(LogLine) error) error {
 		to = last
 	}
 
-	replaced := uint64(0) // the index of the newest snapshot
+	snapshotIndex := uint64(0)
+
+	// List returns the readable snapshots even with an error, newest first.
 	if metas, _ := f.snapshots.List(); len(metas) > 0 {
-		replaced = metas[0].Index
+		snapshotIndex = metas[0].Index
 	}
 
 	for i := max(from, first); i <= to && i > 0; i++ {
 		// Find the end of the gap that starts at i, if any. Only indexes that the snapshot covers may be absent; a later
 		// missing entry is damage.
 		end := i
-		for end <= min(to, replaced) && f.isAbsent(end) {
+		for end <= min(to, snapshotIndex) && f.isAbsent(end) {
 			end++
 		}
 
 		line := LogLine{
 			Index:  i,
 			Kind:   "absent",
-			Detail: fmt.Sprintf("up to %d: the snapshot of entry %d replaced them", end-1, replaced),
+			Detail: fmt.Sprintf("up to %d: the snapshot of entry %d replaced them", end-1, snapshotIndex),
 		}
 
+		// Without a gap, report the entry itself. Otherwise report the gap and skip over it.
 		if end == i {
 			line = f.line(i)
 		} else {
 			i = end - 1
 		}
 
-		if err := each(line); err != nil {
+		if err := visit(line); err != nil {
 			return err
 		}
 	}
@@ -149,58 +153,59 @@ func (f *DataDir) entry(i uint64) (*raft.Log, error) {
 
 // line reads and summarizes the log entry at index i. A failure to read or decode it is reported in the Damage field.
 func (f *DataDir) line(i uint64) LogLine {
-	e, err := f.entry(i)
+	raftEntry, err := f.entry(i)
 	if err != nil {
 		return LogLine{Index: i, Kind: "damaged", Damage: err.Error()}
 	}
 
-	l := LogLine{Index: i, Term: e.Term, Bytes: len(e.Data)}
-	switch e.Type {
+	summary := LogLine{Index: i, Term: raftEntry.Term, Bytes: len(raftEntry.Data)}
+	switch raftEntry.Type {
 	case raft.LogConfiguration:
-		l.Kind = "configuration"
-		for n, s := range raft.DecodeConfiguration(e.Data).Servers {
+		summary.Kind = "configuration"
+		for n, s := range raft.DecodeConfiguration(raftEntry.Data).Servers {
 			if n > 0 {
-				l.Detail += ", "
+				summary.Detail += ", "
 			}
 
-			l.Detail += fmt.Sprintf("%s %s at %s", s.Suffrage, nameOf(s.ID), s.Address)
+			summary.Detail += fmt.Sprintf("%s %s at %s", s.Suffrage, nameOf(s.ID), s.Address)
 		}
 
-		return l
+		return summary
 	case raft.LogCommand:
+	// Raft's own no-op and barrier entries carry no data.
 	default:
-		l.Kind = "empty"
-		return l
+		summary.Kind = "empty"
+		return summary
 	}
 
 	// Only commands are left. They carry an entry for the state machine.
-	entry, err := fsm.DecodeEntry(e.Data)
+	entry, err := fsm.DecodeEntry(raftEntry.Data)
 	if err != nil {
-		l.Kind = "unknown"
-		l.Damage = err.Error()
-		return l
+		summary.Kind = "unknown"
+		summary.Damage = err.Error()
+		return summary
 	}
 
-	l.Time = &entry.Time
+	summary.Time = &entry.Time
 	switch entry.Kind {
 	case fsm.KindOpenTerm:
-		l.Kind = "open term"
-		l.Detail = fmt.Sprintf("%s leads term %d", entry.Node, entry.Term)
+		summary.Kind = "open term"
+		summary.Detail = fmt.Sprintf("%s leads term %d", entry.Node, entry.Term)
 	case fsm.KindEpoch:
-		l.Kind = "epoch"
-		l.Detail = fmt.Sprint(entry.Epoch)
+		summary.Kind = "epoch"
+		summary.Detail = fmt.Sprint(entry.Epoch)
 	default:
-		l.Kind = "commits"
+		summary.Kind = "commits"
 		c, err := state.DecodeCommit(entry.Commit)
 		if err != nil {
-			l.Damage = err.Error()
+			summary.Damage = err.Error()
 			break
 		}
 
-		l.Commits = []CommitLine{commitLine(c)}
+		summary.Commits = []CommitLine{commitLine(c)}
 	}
 
-	return l
+	return summary
 }
 
 func commitLine(c *state.Commit) CommitLine {
@@ -232,13 +237,17 @@ func commitLine(c *state.Commit) CommitLine {
 // may include uncommitted writes.
 func (f *DataDir) State() (view *state.View, notes []string, err error) {
 	// This needs no lock: a store without a directory does no background work.
-	var stopped error
+	var fatalErr error
+
+	// The state machine reports an entry that it can't apply through this callback. fatalErr needs no lock, because a
+	// store without a directory does no background work.
 	machine, store, err := newMachine(f.tableDefs, state.Options{},
-		slog.New(slog.DiscardHandler), func(err error) { stopped = err })
+		slog.New(slog.DiscardHandler), func(err error) { fatalErr = err })
 	if err != nil {
 		return nil, nil, err
 	}
 
+	// The view reads from the store, so it stays open until Close.
 	f.stores = append(f.stores, store)
 	metas, err := f.snapshots.List()
 	if err != nil {
@@ -246,7 +255,7 @@ func (f *DataDir) State() (view *state.View, notes []string, err error) {
 	}
 
 	// Load the newest snapshot that is readable. Without one, replay the log from its start.
-	next := uint64(1)
+	nextIndex := uint64(1)
 	for _, m := range metas {
 		_, r, err := f.snapshots.Open(m.ID)
 		if err == nil {
@@ -254,7 +263,7 @@ func (f *DataDir) State() (view *state.View, notes []string, err error) {
 		}
 
 		if err == nil {
-			next = m.Index + 1
+			nextIndex = m.Index + 1
 			break
 		}
 
@@ -263,10 +272,10 @@ func (f *DataDir) State() (view *state.View, notes []string, err error) {
 
 	apply := func(e *raft.Log) error {
 		machine.Apply(e)
-		return stopped
+		return fatalErr
 	}
 
-	if note := f.replay(apply, next); note != "" {
+	if note := f.replay(apply, nextIndex); note != "" {
 		notes = append(notes, note)
 	}
 

@@ -15,24 +15,24 @@ import (
 // node leads and its disk is slow or nearly full, the task also transfers the leadership, because every write waits for
 // the leader's disk.
 func (n *Node) diskChecker() func(context.Context) {
-	w := n.disk.Disk
-	logged := ""
+	monitor := n.disk.Disk
+	lastLogged := ""
 	return func(ctx context.Context) {
 		n.checkSpace()
 		n.store.RefuseGrowth(n.checkClusterSpace())
-		problem := w.Problem()
+		problem := monitor.Problem()
 		if problem == "" {
-			logged = ""
+			lastLogged = ""
 			return
 		}
 
 		// A leader whose disk is stuck can't transfer its leadership. isStalled covers that case.
-		if !n.IsLeader() || len(n.otherVoters()) == 0 || w.Stuck() > 0 {
+		if !n.IsLeader() || len(n.otherVoters()) == 0 || monitor.Stuck() > 0 {
 			return
 		}
 
-		if err := n.handOverToBetterDisk(ctx, problem); err != nil && logged != err.Error() {
-			logged = err.Error()
+		if err := n.handOverToBetterDisk(ctx, problem); err != nil && lastLogged != err.Error() {
+			lastLogged = err.Error()
 			n.log.Warn("leadership could not be transferred, although "+problem, "error", err)
 		}
 	}

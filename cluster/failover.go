@@ -84,6 +84,8 @@ func (n *Node) electEarly(ctx context.Context, gone string) {
 	defer cancel()
 
 	n.goneLeader.Store(&gone)
+
+	// The other voters see goneLeader when they poll this node, and count it as agreement until we return.
 	defer n.goneLeader.Store(nil)
 	for term := n.raft.CurrentTerm(); ; {
 		agreed := n.shouldStartElection(ctx, gone)
@@ -116,23 +118,26 @@ func (n *Node) shouldStartElection(ctx context.Context, gone string) bool {
 
 	self := n.info()
 	agree := 1
-	best := true
+	hasBestLog := true
+
+	// Voters that don't respond simply don't count as agreeing.
 	others, _ := n.askVoters(ctx, func(name string) bool { return name != gone })
-	for _, o := range others {
-		if o.Term > self.Term { // it has begun an election
+	for _, other := range others {
+		if other.Term > self.Term { // it has begun an election
 			return false
 		}
 
-		if o.GoneLeader == gone {
+		if other.GoneLeader == gone {
 			agree++
 
 			// Compare logs as raft does. The name breaks ties, so that only one voter starts.
-			best = best && cmp.Or(cmp.Compare(self.LastTerm, o.LastTerm), cmp.Compare(self.LastIndex, o.LastIndex),
-				cmp.Compare(self.Name, o.Name)) > 0
+			hasBestLog = hasBestLog &&
+				cmp.Or(cmp.Compare(self.LastTerm, other.LastTerm), cmp.Compare(self.LastIndex, other.LastIndex),
+					cmp.Compare(self.Name, other.Name)) > 0
 		}
 	}
 
-	return best && agree > voters/2
+	return hasBestLog && agree > voters/2
 }
 
 // electImmediately makes a newly started sole voter elect itself without waiting for the election timeout. Raft checks

@@ -114,23 +114,26 @@ func (n *Node) rotateGossipKeys(ctx context.Context, lead *Lead) error {
 
 // stepGossipKeys advances a gossip key rotation by one step, or starts one. It does nothing if the row has moved on
 // since from was read.
+//
+// Each call must wait until the members use the keys of the previous step, so that no node sends a packet that another
+// can't decrypt. rotateGossipKeys ensures that.
 func stepGossipKeys(tx *state.Tx, from *gossipRing) error {
-	now, ok := state.Get[gossipRing](tx, gossipRingKey)
-	if !ok || now.Round != from.Round || len(now.Keys) != len(from.Keys) || !bytes.Equal(now.Next, from.Next) {
+	current, ok := state.Get[gossipRing](tx, gossipRingKey)
+	if !ok || current.Round != from.Round || len(current.Keys) != len(from.Keys) || !bytes.Equal(current.Next, from.Next) {
 		return nil
 	}
 
-	next := *now
+	next := *current
 	switch {
-	case now.Next != nil:
+	case current.Next != nil:
 		// Step 2: everyone knows the next key, so encrypt with it.
-		next.Keys = [][]byte{now.Next, now.Keys[0]}
+		next.Keys = [][]byte{current.Next, current.Keys[0]}
 		next.Next = nil
 		next.Since = tx.Now()
-	case len(now.Keys) > 1:
+	case len(current.Keys) > 1:
 		// Step 3: nobody encrypts with the old key anymore, so drop it.
-		next.Keys = now.Keys[:1]
-		next.Round = now.Round + 1
+		next.Keys = current.Keys[:1]
+		next.Round = current.Round + 1
 	default:
 		// Step 1: create the next key.
 		next.Next = make([]byte, 32)
@@ -163,6 +166,7 @@ func (n *Node) RotateGossipKey(ctx context.Context) error {
 			return model.Errorf(model.Conflict, "the gossip key cannot be rotated yet: the cluster is still starting")
 		}
 
+		// Round counts the completed rotations, so the wait below ends when it has grown.
 		round = r.Round
 		return requestGossipRotation(tx)
 	})

@@ -134,6 +134,7 @@ func serveJoin(ln net.Listener, cfg Config, secret *joinSecret, handle joinHandl
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
+	// Anybody can connect without a certificate, so bound the work that strangers can cause.
 	slots := make(chan struct{}, maxConcurrentJoins)
 	for {
 		conn, err := ln.Accept()
@@ -163,6 +164,9 @@ func serveJoin(ln net.Listener, cfg Config, secret *joinSecret, handle joinHandl
 // a valid proof of the join secret, the request is marked as proven and the response carries this node's proof.
 func serveJoinConn(conn net.Conn, cfg Config, secret *joinSecret, handle joinHandler) {
 	remote := conn.RemoteAddr().String()
+
+	// The request must arrive quickly, while handling it may take longer. Setting a deadline fails only on a closed
+	// connection, which the read reports.
 	_ = conn.SetDeadline(time.Now().Add(cfg.Timing.Deadline))
 	_ = conn.SetReadDeadline(time.Now().Add(joinTimeout))
 
@@ -194,18 +198,19 @@ func serveJoinConn(conn net.Conn, cfg Config, secret *joinSecret, handle joinHan
 // admitNodes handles join requests until the cluster port is closed, and logs each refusal.
 func (n *Node) admitNodes(ctx context.Context) {
 	serveJoin(n.mux.Listener(transport.Join), n.cfg, n.secret, func(req joinRequest, remote string) *joinResponse {
+		// Leave a quarter of the connection's deadline for sending the response.
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline*3/4)
 		defer cancel()
 
 		// A request without a proof uses a token, which acceptNode checks. A wrong proof is refused here.
-		var ans *joinResponse
+		var resp *joinResponse
 		err := errOtherSecret
 		if req.proven || len(req.Proof) == 0 {
-			ans, err = n.acceptNode(ctx, req)
+			resp, err = n.acceptNode(ctx, req)
 		}
 
 		if err == nil {
-			return ans
+			return resp
 		}
 
 		level := slog.LevelWarn
@@ -248,16 +253,18 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinResponse, 
 		return nil, err
 	}
 
-	// Read the keys only after the commit. From then on, rotations take the new member into account.
+	// Read the CAs and the cluster keys only after the commit. From then on, rotations take the new member into account.
 	if resp.CAs, resp.CAStep, err = n.authoritiesForJoin(); err != nil {
 		return nil, err
 	}
 
+	// The new node issues its own certificate, which must also be valid by this node's clock.
 	resp.Clock = n.cfg.Now()
 	if len(n.keys.ring.IDs()) > 0 {
 		resp.Keys = n.keys.ring.Text()
 	}
 
+	// If this node leads, it adds the new member to raft right away.
 	n.wakeReconcile()
 	return resp, nil
 }
@@ -288,6 +295,7 @@ func addJoiningMember(tx *state.Tx, req joinRequest) (*joinResponse, error) {
 		return nil, err
 	}
 
+	// The node's software must be able to read the cluster's data format.
 	if err := checkSchema(tx, &member); err != nil {
 		return nil, err
 	}
@@ -307,7 +315,8 @@ func addJoiningMember(tx *state.Tx, req joinRequest) (*joinResponse, error) {
 		resp.Peers = append(resp.Peers, peerAddr{Name: peer.Name, Cluster: peer.ClusterAddr, Gossip: peer.GossipAddr})
 	}
 
-	// The same instance is a node that repeats its request, for example because the response was lost.
+	// Instance identifies a data directory. The same instance is a node that repeats its request, for example because the
+	// response was lost.
 	if old, ok := state.Get[Member](tx, member.Name); ok && old.Instance != member.Instance {
 		return nil, &nameTakenError{old.serverID()}
 	}
@@ -366,33 +375,35 @@ func joiningMember(cfg Config, self peerAddr, instance string) Member {
 	}
 }
 
-// join joins a cluster with the token in cfg.Bootstrap, and returns the identity that a member has sent. It writes
-// nothing to disk. It keeps trying the configured addresses, or else the token's, for twice Timing.Deadline.
+// join joins a cluster with the token in cfg.Bootstrap, and returns the identity that a member has sent. instance is
+// the random ID of this node's new data directory. join writes nothing to disk. It keeps trying the configured
+// addresses, or else the token's, for twice Timing.Deadline.
 func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*identity, error) {
-	t, err := decodeToken(cfg.Bootstrap.Token)
+	decoded, err := decodeToken(cfg.Bootstrap.Token)
 	if err != nil {
 		return nil, err
 	}
 
 	addrs := cfg.Bootstrap.Join
 	if len(addrs) == 0 {
-		addrs = t.Addrs
+		addrs = decoded.Addrs
 	}
 
-	body := joinRequest{Token: t.ID, Secret: t.Secret, Member: joiningMember(cfg, self, instance)}
+	req := joinRequest{Token: decoded.ID, Secret: decoded.Secret, Member: joiningMember(cfg, self, instance)}
 	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Deadline)
 	defer cancel()
 	for {
 		var errs []error
 		for _, addr := range addrs {
-			ans, err := joinAt(ctx, cfg, addr, t.CA, body)
+			// The token carries the fingerprint of the cluster's CA, which authenticates the member at addr.
+			resp, err := joinAt(ctx, cfg, addr, decoded.CA, req)
 			if err == nil {
-				return ans.identity(cfg.Name)
+				return resp.identity(cfg.Name)
 			}
 
 			// A definite refusal or the wrong cluster won't go away with another attempt. Network errors and Unavailable may.
-			var me *model.Error
-			if (errors.As(err, &me) && me.Code != model.Unavailable) || errors.Is(err, pki.ErrOtherCluster) {
+			var refusal *model.Error
+			if (errors.As(err, &refusal) && refusal.Code != model.Unavailable) || errors.Is(err, pki.ErrOtherCluster) {
 				return nil, fmt.Errorf("joining the cluster at %s: %w", addr, err)
 			}
 
@@ -407,6 +418,8 @@ func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*ide
 	}
 }
 
+// joinAt sends a join request to the member at addr, whose CA must have the given fingerprint. A refusal is returned as
+// an error.
 func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinRequest) (*joinResponse, error) {
 	c, err := transport.DialJoin(ctx, addr, fingerprint, cfg.Transport)
 	if err != nil {
@@ -414,12 +427,12 @@ func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinR
 	}
 	defer func() { _ = c.Close() }()
 
-	ans, err := exchangeJoin(ctx, cfg, c, req)
+	resp, err := exchangeJoin(ctx, cfg, c, req)
 	if err != nil {
 		return nil, err
 	}
 
-	return ans, ans.err()
+	return resp, resp.err()
 }
 
 // exchangeJoin sends a request and reads its response.
@@ -434,12 +447,12 @@ func exchangeJoin(ctx context.Context, cfg Config, c net.Conn, req joinRequest) 
 		return nil, fmt.Errorf("sending a join message: %w", err)
 	}
 
-	var ans joinResponse
-	if err := readJoin(c, &ans); err != nil {
+	var resp joinResponse
+	if err := readJoin(c, &resp); err != nil {
 		return nil, err
 	}
 
-	return &ans, nil
+	return &resp, nil
 }
 
 func (a *joinResponse) identity(name string) (*identity, error) {

@@ -27,40 +27,46 @@ func (n *Node) rotateKeys(ctx context.Context, lead *Lead) error {
 // stepKeys performs the next step of a cluster key rotation, judging by the state in v. The steps are: create a key and
 // register it as Next, wait until the members have fetched it, make it Active, and rewrap all data keys with it. A new
 // cluster gets its first key the same way. done is true if no key is pending.
+//
+// The cluster key encrypts ("wraps") the data keys, which encrypt the rows. It is kept in a file on each member, and
+// the state holds only its ID.
 func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bool, err error) {
-	k := state.ClusterKeysOf(v)
+	keys := state.ClusterKeysOf(v)
 	switch {
-	case k.Next != "" && n.keys.ring.Has(k.Next):
-		if !n.allHaveKey(ctx, k.Next) {
+	case keys.Next != "" && n.keys.ring.Has(keys.Next):
+		if !n.allHaveKey(ctx, keys.Next) {
 			return false, nil
 		}
 
-		n.log.Info("all members have the new cluster key; it is now active", "key", k.Next, "was", k.Active)
+		n.log.Info("all members have the new cluster key; it is now active", "key", keys.Next, "was", keys.Active)
 		return false, lead.Update(ctx, func(tx *state.Tx) error {
-			now := state.ClusterKeysOf(tx)
-			if now.Next != k.Next {
+			current := state.ClusterKeysOf(tx)
+
+			// Another key was registered after v was read, and the members haven't confirmed that one.
+			if current.Next != keys.Next {
 				return nil
 			}
 
-			if now.Active != "" {
-				now.Round++
+			// Round counts rotations, and a new cluster's first key isn't one.
+			if current.Active != "" {
+				current.Round++
 			}
 
-			now.Active = k.Next
-			now.Next = ""
-			now.Since = tx.Now()
-			return state.PutClusterKeys(tx, now)
+			current.Active = keys.Next
+			current.Next = ""
+			current.Since = tx.Now()
+			return state.PutClusterKeys(tx, current)
 		})
 	// An earlier leader created the next key, and we have just fetched it from another member.
-	case k.Next != "" && n.fetchKeys(ctx, []string{k.Next}) == nil && n.keys.ring.Has(k.Next):
+	case keys.Next != "" && n.fetchKeys(ctx, []string{keys.Next}) == nil && n.keys.ring.Has(keys.Next):
 		return false, nil
-	case k.Next != "" || k.Active == "" || k.Asked:
+	case keys.Next != "" || keys.Active == "" || keys.Asked:
 		// A key is needed, or the next key was lost with its creator. Replacing that key is safe, because nothing is wrapped
 		// with it yet.
-		return false, n.nextKey(ctx, lead, k)
+		return false, n.nextKey(ctx, lead, keys)
 	}
 
-	return true, n.rewrap(ctx, lead, v, k.Active)
+	return true, n.rewrap(ctx, lead, v, keys.Active)
 }
 
 // nextKey creates a key and registers it as the next one.
@@ -72,14 +78,14 @@ func (n *Node) nextKey(ctx context.Context, lead *Lead, old state.ClusterKeys) e
 
 	n.log.Info("created a cluster key; distributing it to the members", "key", key)
 	return lead.Update(ctx, func(tx *state.Tx) error {
-		now := state.ClusterKeysOf(tx)
-		if now != old {
+		current := state.ClusterKeysOf(tx)
+		if current != old {
 			return nil
 		}
 
-		now.Next = key.ID()
-		now.Asked = false
-		return state.PutClusterKeys(tx, now)
+		current.Next = key.ID()
+		current.Asked = false
+		return state.PutClusterKeys(tx, current)
 	})
 }
 
@@ -111,6 +117,7 @@ func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active str
 	for batch := range slices.Chunk(domains, rewrapBatch) {
 		err := lead.Update(ctx, func(tx *state.Tx) error {
 			for _, domain := range batch {
+				// This reads the domain's keys and the active key again, so v may be out of date.
 				if _, err := state.RewrapDataKeys(tx, domain); err != nil {
 					return err
 				}
@@ -187,11 +194,13 @@ func (n *Node) RotateClusterKey(ctx context.Context) error {
 			return model.Errorf(model.Conflict, "the cluster has no key yet: it is still starting")
 		}
 
+		// Round counts the rotations, so the wait below ends when it has grown.
 		round = k.Round
 		if k.Asked || k.Next != "" {
 			return nil // wait for the rotation that is in progress
 		}
 
+		// The leader's rotateKeys task sees this flag and does the work.
 		k.Asked = true
 		return state.PutClusterKeys(tx, k)
 	})
@@ -222,19 +231,22 @@ func (n *Node) sealRows(ctx context.Context, lead *Lead) error {
 
 // sealOnce makes one pass of a data key rotation: it re-encrypts every row that still uses an old data key. The old
 // keys are deleted only by a pass that finds no such row.
+//
+// "Sealed" means encrypted. Each organization has its own data key, and during a rotation it has several versions of
+// it.
 func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 	v, err := lead.View(ctx)
 	if err != nil {
 		return err
 	}
 
-	sealed := 0
+	resealed := 0
 	err = state.FindRowsToReseal(ctx, v, func(rows []state.RowName) error {
-		if sealed == 0 {
+		if resealed == 0 {
 			n.log.Info("encrypting rows with a new data key")
 		}
 
-		sealed += len(rows)
+		resealed += len(rows)
 
 		// Reseal may handle only some of the rows in one commit.
 		for done := 0; len(rows) > 0; rows = rows[done:] {
@@ -252,13 +264,15 @@ func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 		return fmt.Errorf("encrypting rows with a new data key: %w", err)
 	}
 
-	if sealed > 0 {
+	// The caller runs another pass, which deletes the old keys if it finds nothing left.
+	if resealed > 0 {
 		return nil
 	}
 
 	return n.dropOldKeys(ctx, lead, v)
 }
 
+// dropOldKeys deletes the earlier versions of each data key. No row in v may still be encrypted with one of them.
 func (n *Node) dropOldKeys(ctx context.Context, lead *Lead, v *state.View) error {
 	for _, d := range state.AllDataKeys(v) {
 		if len(d.Versions) == 1 {

@@ -86,7 +86,7 @@ func (n *Node) checkExport(s *KeyStatus, infos map[string]info) {
 	}
 }
 
-// loadKeys reads the file. A new node has none.
+// loadKeys reads the cluster keys from a data directory. A new node has no key file, and gets an empty store.
 func loadKeys(dataDir string) (*keyStore, error) {
 	k := &keyStore{ring: &seal.Keyring{}, path: ClusterKeyPath(dataDir)}
 	text, err := os.ReadFile(k.path)
@@ -137,6 +137,8 @@ func ImportKeys(dataDir string, keys *seal.Keyring) (added []string, err error) 
 	defer func() { err = errors.Join(err, lock.Close()) }()
 
 	k, err := loadKeys(dataDir)
+
+	// The file can't be parsed. Keep it for inspection, and start with an empty one.
 	if errors.Is(err, seal.ErrForm) {
 		path := ClusterKeyPath(dataDir)
 		if err = os.Rename(path, path+".damaged"); err == nil {
@@ -190,6 +192,7 @@ func (n *Node) fetchMissingKeys(ctx context.Context, v *state.View) (time.Durati
 
 	old := n.keys.missingIDs.Swap(&missing)
 	if len(missing) == 0 {
+		// A delay of 0 waits until the rows change.
 		return 0, nil
 	}
 

@@ -154,6 +154,8 @@ const (
 
 // openTermWithRetry calls open until it succeeds, with exponential backoff, and returns the new leadership. It returns
 // nil if this node loses raft's leadership or stops first.
+//
+// Opening a term commits its first entry, after which the leader may serve requests; see openTerm.
 func (n *Node) openTermWithRetry(ctx context.Context, open func(context.Context) (*Lead, error)) *Lead {
 	pause := openPause
 	for try := 1; ; try++ {
@@ -194,7 +196,8 @@ func (n *Node) openTerm(ctx context.Context) (*Lead, error) {
 		return nil, fmt.Errorf("opening term %d: %w", term, err)
 	}
 
-	// The first leader of a new cluster also starts the first epoch.
+	// An epoch is the history between two restores, and is numbered by its start time. The first leader of a new cluster
+	// starts the first one.
 	if n.store.Epoch() == 0 {
 		if err := n.command(fsm.Entry{Kind: fsm.KindEpoch, Epoch: uint64(n.cfg.Now().UnixMilli())}); err != nil {
 			return nil, fmt.Errorf("starting the first epoch: %w", err)
@@ -208,6 +211,7 @@ func (n *Node) openTerm(ctx context.Context) (*Lead, error) {
 		return nil, fmt.Errorf("term %d is over", term)
 	}
 
+	// This is what makes the node serve requests as the leader.
 	n.leading.Store(lead)
 	if ctx.Err() != nil { // the term may have ended since the last check
 		n.leading.Store(nil)
@@ -330,25 +334,26 @@ func (n *Node) tryHandOver(ctx context.Context, reason string) {
 // for only one, in which a busy machine may not even have stored its vote.
 const handOverElections = 15
 
-// handOver transfers this node's leadership to the voter named to, or to the best candidate if to is "". It retries for
-// handOverElections election timeouts and then returns Conflict. If this node has already lost its leadership and a
-// specific successor was requested, it returns errNotLeading, so that the caller asks the new leader.
-func (n *Node) handOver(ctx context.Context, to string) error {
-	if to != "" && !n.isVoter(to) {
-		return model.Errorf(model.NotFound, "%s is not a voter of this cluster", to)
+// handOver transfers this node's leadership to the voter named successor, or to the best candidate if successor is "".
+// It returns a NotFound error if there is no such voter. It retries for handOverElections election timeouts and then
+// returns a Conflict error. If this node has already lost its leadership and a specific successor was requested, it
+// returns errNotLeading, so that the caller asks the new leader.
+func (n *Node) handOver(ctx context.Context, successor string) error {
+	if successor != "" && !n.isVoter(successor) {
+		return model.Errorf(model.NotFound, "%s is not a voter of this cluster", successor)
 	}
 
-	if to == n.cfg.Name {
+	if successor == n.cfg.Name {
 		return nil
 	}
 
 	deadline := time.Now().Add(handOverElections * n.cfg.Timing.Heartbeat)
 	for {
-		err := n.handOverOnce(ctx, to)
+		err := n.handOverOnce(ctx, successor)
 		alreadyLost := errors.Is(err, raft.ErrNotLeader)
 		_, isFinal := errors.AsType[*model.Error](err)
 		switch {
-		case alreadyLost && to == "":
+		case alreadyLost && successor == "":
 			return nil // any successor will do
 		case alreadyLost:
 			return errNotLeading
@@ -371,17 +376,18 @@ func (n *Node) handOver(ctx context.Context, to string) error {
 	}
 }
 
-// handOverOnce makes one attempt to transfer the leadership to the voter named to, or to the best candidate if to is
-// "". It returns nil once this node has stepped down, and raft.ErrNotLeader if it wasn't the leader to begin with.
+// handOverOnce makes one attempt to transfer the leadership to the voter named successor, or to the best candidate if
+// successor is "". It returns nil once this node has stepped down, and raft.ErrNotLeader if it wasn't the leader to
+// begin with.
 //
 // It doesn't use raft's LeadershipTransfer, because after an abandoned transfer to a dead or slow node, the next
 // transfer can hang and block all writes.
-func (n *Node) handOverOnce(ctx context.Context, to string) error {
+func (n *Node) handOverOnce(ctx context.Context, successor string) error {
 	if n.raft.State() != raft.Leader {
 		return raft.ErrNotLeader
 	}
 
-	candidates, problems := n.askVoters(ctx, func(voter string) bool { return to == "" || voter == to })
+	candidates, problems := n.askVoters(ctx, func(voter string) bool { return successor == "" || voter == successor })
 	if len(candidates) == 0 {
 		return errors.New(cmp.Or(strings.Join(problems, ", "), "there is no other voter"))
 	}
@@ -422,6 +428,7 @@ func (n *Node) yieldTo(ctx context.Context, successor info) (requested bool, err
 				response <- n.transport.StartElection(successor.serverID(), raft.ServerAddress(successor.ClusterAddr))
 			}()
 		default:
+			// The successor is still behind, so poll its log position.
 			if successor, err = n.fetchInfo(ctx, successor.ClusterAddr); err != nil {
 				return false, err
 			}

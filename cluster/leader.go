@@ -34,31 +34,31 @@ type knownLeader struct {
 // fails if no leader is known or this node leads. Each call also updates n.leader and the election count, which is why
 // watchLeader calls it regularly.
 func (n *Node) currentLeader() (string, context.Context, error) {
-	l := &n.leader
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	known := &n.leader
+	known.mu.Lock()
+	defer known.mu.Unlock()
 
 	addr, id := n.raft.LeaderWithID()
 	if addr != "" {
-		l.seen = time.Now()
-		n.elections.observe(n.raft.CurrentTerm(), l.seen)
+		known.seen = time.Now()
+		n.elections.observe(n.raft.CurrentTerm(), known.seen)
 	}
 
 	// Abort the requests that are still waiting for the previous leader.
-	if addr != "" && string(addr) != l.addr {
-		if l.cancel != nil {
-			l.cancel()
+	if addr != "" && string(addr) != known.addr {
+		if known.cancel != nil {
+			known.cancel()
 		}
 
-		l.addr = string(addr)
-		l.leads, l.cancel = context.WithCancel(context.Background())
+		known.addr = string(addr)
+		known.leads, known.cancel = context.WithCancel(context.Background())
 	}
 
 	if addr == "" || id == n.serverID() {
 		return "", nil, fmt.Errorf("%w: no leader is known", errNotDone)
 	}
 
-	return l.addr, l.leads, nil
+	return known.addr, known.leads, nil
 }
 
 // watchLeader tracks the leader until ctx ends.
@@ -75,6 +75,7 @@ func (n *Node) watchLeader(ctx context.Context) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
+		// Only the side effects matter: it cancels requests to an old leader, and counts elections.
 		_, _, _ = n.currentLeader()
 		select {
 		case <-ctx.Done():
@@ -116,9 +117,9 @@ func (n *Node) callLeader(ctx context.Context, op byte, body []byte) ([]byte, er
 	return n.rpc.call(ctx, addr, op, body)
 }
 
-// handleRequest authorizes peer and dispatches its request; the op constants describe the requests and responses.
-// Requests that only the leader can handle fail with errNotLeading on other nodes, which tells the sender to retry with
-// the current leader.
+// handleRequest serves a request from another node of the cluster. It authorizes peer and dispatches on op; the op
+// constants describe the requests and responses. Requests that only the leader can handle fail with errNotLeading on
+// other nodes, which tells the sender to retry with the current leader.
 func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, body []byte) ([]byte, error) {
 	if err := n.authorize(peer); err != nil {
 		return nil, err
@@ -145,6 +146,7 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 	case opAuthority:
 		return n.sendAuthority(string(body))
 	case opPeers:
+		// Nodes exchange addresses while there is no leader. The sender may have moved, so have its member row checked too.
 		n.addPeers(body, peer.Name)
 		n.wakeReconcile()
 		return json.Marshal(n.peers.list())
@@ -164,9 +166,10 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 			return nil, err
 		}
 
-		cur, err := n.handleReadIndex(ctx, peer.ServerID(), term)
-		return cur.encode(), err
+		index, err := n.handleReadIndex(ctx, peer.ServerID(), term)
+		return index.encode(), err
 	case opQuery:
+		// Without a handler, this ends in the error for an unknown request below.
 		if n.cfg.HandleQuery != nil {
 			return n.cfg.HandleQuery(ctx, body)
 		}
@@ -222,6 +225,7 @@ func (n *Node) callLeaderWithRetry(ctx context.Context, op byte, body []byte) ([
 			return nil, refusal
 		}
 
+		// The leader may have carried out the request, so repeating it isn't safe.
 		if errors.Is(err, errUnknown) {
 			return nil, n.timeoutError(err, true)
 		}

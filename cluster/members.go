@@ -154,11 +154,13 @@ func (n *Node) removeReplacedMember(ctx context.Context, id raft.ServerID) error
 	defer n.votersMu.Unlock()
 
 	m, ok := state.Get[Member](n.Local(), nameOf(id))
+
+	// The member is gone, or its name already belongs to another data directory.
 	if !ok || m.serverID() != id {
 		return nil
 	}
 
-	if in, err := n.fetchInfo(ctx, m.ClusterAddr); err == nil && in.isMember(m) {
+	if report, err := n.fetchInfo(ctx, m.ClusterAddr); err == nil && report.isMember(m) {
 		return model.Errorf(model.Conflict, "a member called %s is running: choose another name, or stop that one first",
 			m.Name)
 	}
@@ -177,16 +179,19 @@ func (n *Node) removeReplacedMember(ctx context.Context, id raft.ServerID) error
 	return err
 }
 
-// removeLocked implements removeMember. The caller holds votersMu.
+// removeLocked removes the named member from raft's configuration and deletes its row. It runs on the leader, and the
+// caller holds votersMu.
 //
-// It returns Conflict if the remaining voters couldn't form a majority, unless force is set. A leader doesn't remove
-// itself: it transfers its leadership and returns errHandingOver, so that the request is repeated on the new leader.
+// It returns a Conflict error if the remaining voters couldn't form a majority, unless force is set. A leader doesn't
+// remove itself: it transfers its leadership and returns errHandingOver, so that the request is repeated on the new
+// leader.
 func (n *Node) removeLocked(ctx context.Context, name string, force bool) error {
 	lead := n.leading.Load()
 	if lead == nil {
 		return errNotLeading
 	}
 
+	// server is nil for a node that has a row but hasn't been added to raft yet.
 	server := n.server(name)
 	if err := n.checkRemovable(name, server); err != nil {
 		return err
@@ -218,6 +223,7 @@ func (n *Node) removeLocked(ctx context.Context, name string, force bool) error 
 	}
 
 	if err := lead.Update(ctx, func(tx *state.Tx) error { return n.deleteMember(tx, name) }); err != nil {
+		// The member may already have left raft's configuration, so we can't report that nothing was done.
 		return fmt.Errorf("%w: %w", errUnknown, err)
 	}
 
@@ -261,8 +267,9 @@ func (n *Node) checkMajorityWithout(ctx context.Context, name string) error {
 		name, live, voters, strings.Join(problems, ", "))
 }
 
-// askVoters fetches the reports of the other voters whose names match. able holds the voters that responded and are
-// caught up, with the best candidate for leader first. problems has one message for each of the others.
+// askVoters finds out which of the other voters could take over or keep a majority. It fetches the status reports of
+// those whose names satisfy match. able holds the voters that responded and are caught up, with the best candidate for
+// leader first. problems has one message for each of the others.
 func (n *Node) askVoters(ctx context.Context, match func(name string) bool) (able []info, problems []string) {
 	var voters []Member
 	for _, s := range n.otherVoters() {
@@ -272,20 +279,21 @@ func (n *Node) askVoters(ctx context.Context, match func(name string) bool) (abl
 	}
 
 	last := n.raft.LastIndex()
-	n.fetchInfos(ctx, voters, func(m *Member, in info, err error) {
+	n.fetchInfos(ctx, voters, func(m *Member, report info, err error) {
 		switch {
 		case err != nil:
 			problems = append(problems, m.Name+" does not answer")
-		case in.LastIndex+maxTrailing < last:
-			problems = append(problems, fmt.Sprintf("%s is %d entries behind", m.Name, last-in.LastIndex))
+		case report.LastIndex+maxTrailing < last:
+			problems = append(problems, fmt.Sprintf("%s is %d entries behind", m.Name, last-report.LastIndex))
 		default:
-			able = append(able, in)
+			able = append(able, report)
 		}
 	})
 
 	slices.Sort(problems)
 
-	// Prefer a healthy disk, then a ready node, then the longest log. An empty reason sorts first.
+	// Prefer a healthy disk, then a ready node, then the longest log. Disk and NotReadyReason describe problems, so they
+	// are empty for a healthy node, which sorts first.
 	slices.SortFunc(able, func(a, b info) int {
 		return cmp.Or(cmp.Compare(a.Disk, b.Disk), cmp.Compare(a.NotReadyReason, b.NotReadyReason),
 			cmp.Compare(b.LastIndex, a.LastIndex))

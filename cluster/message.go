@@ -70,23 +70,25 @@ func readFrame(r io.Reader) (frame, error) {
 		return frame{}, err
 	}
 
-	n := int(binary.BigEndian.Uint32(head[:]))
-	if n > maxBody {
-		return frame{}, fmt.Errorf("%w: a body of %d bytes", errFrame, n)
+	bodyLen := int(binary.BigEndian.Uint32(head[:]))
+	if bodyLen > maxBody {
+		return frame{}, fmt.Errorf("%w: a body of %d bytes", errFrame, bodyLen)
 	}
 
-	b := make([]byte, frameHead+n+frameSum)
+	b := make([]byte, frameHead+bodyLen+frameSum)
 	copy(b, head[:])
 	if _, err := io.ReadFull(r, b[frameHead:]); err != nil {
+		// Don't pass on io.EOF, which would look like an orderly end.
 		return frame{}, fmt.Errorf("%w: %w", errFrame, io.ErrUnexpectedEOF)
 	}
 
-	end := frameHead + n
+	end := frameHead + bodyLen
 	if checksum(b[:end]) != binary.BigEndian.Uint32(b[end:]) {
 		return frame{}, fmt.Errorf("%w: its checksum does not match", errFrame)
 	}
 
 	return frame{
+		// The header holds the body's length (4 bytes), the ID (8), the timeout in milliseconds (4) and the op (1).
 		id:      binary.BigEndian.Uint64(b[4:]),
 		timeout: time.Duration(binary.BigEndian.Uint32(b[12:])) * time.Millisecond,
 		op:      b[16],

@@ -115,6 +115,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 
 	if err := n.open(ctx); err != nil {
+		// Nobody else can be reading the state yet, so there are no readers to stop.
 		return nil, errors.Join(err, n.release(func() {}))
 	}
 
@@ -139,38 +140,42 @@ func (n *Node) open(ctx context.Context) (err error) {
 	// A node that is still looking for its cluster already responds to other nodes on this listener.
 	n.cfg.Listener = ln
 	n.secret = &joinSecret{read: n.cfg.Bootstrap.Secret}
-	boot, err := loadOrCreateIdentity(ctx, n.cfg, n.self)
+	ident, err := loadOrCreateIdentity(ctx, n.cfg, n.self)
 	if err != nil {
 		_ = ln.Close()
 		return err
 	}
 	defer func() {
 		// Delete an identity that this start created, so that the next start may join another cluster.
-		if err != nil && boot.fresh {
+		if err != nil && ident.fresh {
 			err = errors.Join(err, forget(n.cfg.DataDir))
 		}
 	}()
 
-	n.record.record = boot.record
-	n.id = pki.NewHolder(boot.id, n.cfg.Now)
-	n.instance = boot.Instance
-	n.keys = boot.keys
-	n.authorities.all = boot.cas
-	n.authorities.step = boot.AuthorityStep
-	n.id.Trust(boot.cas)
+	n.record.record = ident.record
+	n.id = pki.NewHolder(ident.id, n.cfg.Now)
+	n.instance = ident.Instance
+	n.keys = ident.keys
+	n.authorities.all = ident.cas
+	n.authorities.step = ident.AuthorityStep
+	n.id.Trust(ident.cas)
+
+	// Connections can arrive before the member rows are loaded, so start with an empty set.
 	n.membership.Store(&membership{})
 
-	// The node that creates a cluster for several founders isn't ready until all of them have a vote.
-	n.forming.Store(boot.Mode == modeAlone && boot.Expect > 1)
+	// The node that creates a cluster for several nodes (--bootstrap-expect) isn't ready until all of them have a vote.
+	n.forming.Store(ident.Mode == modeAlone && ident.Expect > 1)
 	n.cfg.Transport.AuthorizeInbound = n.authorizeInbound
 	n.cfg.Transport.AuthorizeOutbound = n.authorizeOutbound
 	n.cfg.Transport.Disconnected = n.peerDisconnected
 	n.cfg.Transport.Announced = n.peers.announced
 	n.mux = transport.New(ln, n.id, n.cfg.Transport)
-	n.peers.add(boot.Peers...)
-	n.seeds = slices.Concat(n.cfg.Bootstrap.Join, boot.Seeds)
+	n.peers.add(ident.Peers...)
+	n.seeds = slices.Concat(n.cfg.Bootstrap.Join, ident.Seeds)
+
+	// Other nodes use the start time to tell this node's newest address from older ones.
 	n.self.Since = n.cfg.Now().UnixNano()
-	if err := n.startGossip(boot); err != nil {
+	if err := n.startGossip(ident); err != nil {
 		return err
 	}
 
@@ -192,7 +197,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	bg, cancel := context.WithCancel(context.Background())
 	n.stop = cancel
 	n.startBackground(bg)
-	return n.startCluster(bg, boot)
+	return n.startCluster(bg, ident)
 }
 
 // startBackground starts the goroutines that run on every node, leader or not, until bg is canceled.
@@ -212,6 +217,8 @@ func (n *Node) startBackground(bg context.Context) {
 		n.spawn(func() { _ = n.watch(bg, follow) })
 	}
 
+	// These do too, and also need a context because they call other nodes. None of the functions returns an error, so
+	// watch ends only with bg.
 	for _, fetch := range []func(context.Context, *state.View) (time.Duration, error){
 		n.fetchMissingKeys,
 		n.followAuthorities,
@@ -289,6 +296,8 @@ func (n *Node) waitFor(ctx context.Context, late string, done func(*state.View) 
 
 // startGossip opens the gossip port, unless gossip is disabled, and records the advertised address in n.self. Its
 // errors name the flag that the operator should check.
+//
+// Gossip only detects which nodes are alive. A change prompts the leader to check its members.
 func (n *Node) startGossip(boot *identity) error {
 	if n.cfg.GossipAddr == "" {
 		return nil
@@ -360,7 +369,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 		return fmt.Errorf("deleting the files of an interrupted restore: %w", err)
 	}
 
-	o := state.Options{
+	options := state.Options{
 		Version:     n.cfg.Version,
 		MaxSchema:   uint32(n.cfg.Schema),
 		Keys:        n.keys.ring,
@@ -368,20 +377,22 @@ func (n *Node) startRaft(ctx context.Context) error {
 		BufferBytes: n.cfg.Timing.BufferBytes,
 	}
 
-	inner, store, err := newMachine(n.cfg.Tables, o, n.log, n.stateFailed)
+	inner, store, err := newMachine(n.cfg.Tables, options, n.log, n.stateFailed)
 	if err != nil {
 		return err
 	}
 
 	n.store = store
 	machine := &machine{FSM: inner, interrupted: ctx.Err}
-	verify := filepath.Join(n.cfg.DataDir, verifyFile)
-	if _, err := os.Stat(verify); err == nil {
+	verifyMarker := filepath.Join(n.cfg.DataDir, verifyFile)
+	if _, err := os.Stat(verifyMarker); err == nil {
 		n.log.Warn("verifying all rows, since this node has stopped because of them")
 		machine.verify = true
 	}
 
 	hlog := raftLogger(n.log)
+
+	// Guard turns a panic into an error. The log stores and raft panic on damaged files.
 	err = storage.Guard(n.cfg.DataDir, func() error {
 		n.disk, err = openStorage(n.cfg, hlog, n.diskFailed)
 		return err
@@ -390,9 +401,9 @@ func (n *Node) startRaft(ctx context.Context) error {
 		return err
 	}
 
-	rc := n.cfg.Timing.RaftConfig(n.serverID())
-	rc.Logger = hlog
-	rc.NotifyCh = n.leaderCh
+	raftConfig := n.cfg.Timing.RaftConfig(n.serverID())
+	raftConfig.Logger = hlog
+	raftConfig.NotifyCh = n.leaderCh
 	n.transport = transport.NewRaft(n.mux, transport.RaftOptions{
 		Advertise:        n.self.Cluster,
 		Done:             n.done,
@@ -404,7 +415,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 	})
 
 	err = storage.Guard(n.cfg.DataDir, func() error {
-		if n.raft, err = raft.NewRaft(rc, machine, n.disk.Cached, n.disk, n.disk.Snapshots, n.transport); err != nil {
+		if n.raft, err = raft.NewRaft(raftConfig, machine, n.disk.Cached, n.disk, n.disk.Snapshots, n.transport); err != nil {
 			return fmt.Errorf("the log or the snapshots in %s cannot be read (%s): %w",
 				n.cfg.DataDir, storage.RepairAdvice, errors.Join(err, machine.loadErr))
 		}
@@ -415,8 +426,8 @@ func (n *Node) startRaft(ctx context.Context) error {
 		_ = n.transport.Close()
 
 		// Raft's error suggests damage. Prefer the disk error that stopped the node, or the cancellation.
-		if why := n.Err(); why != nil {
-			err = why
+		if stopErr := n.Err(); stopErr != nil {
+			err = stopErr
 		} else if ctx.Err() != nil { // nothing is damaged
 			err = context.Cause(ctx)
 		}
@@ -425,12 +436,14 @@ func (n *Node) startRaft(ctx context.Context) error {
 	}
 
 	if machine.verify && machine.loadErr == nil {
-		_ = os.Remove(verify) // otherwise the next start verifies again
+		_ = os.Remove(verifyMarker) // otherwise the next start verifies again
 	}
 
 	// From here on, storage errors stop the node instead of failing the start.
 	n.disk.Started()
 	machine.running.Store(true)
+
+	// Raft needs its transport to be created, so the transport can only be given access to raft now.
 	n.transport.SetIsLeader(func(term uint64) bool {
 		return n.raft.State() == raft.Leader && n.raft.CurrentTerm() == term
 	})
@@ -511,8 +524,9 @@ func (n *Node) release(stopReaders func()) (err error) {
 	return err
 }
 
-// stopAll stops everything that open has started, which may be only some of the parts. It calls stopReaders after the
-// node's own goroutines have ended and before the files are closed. It continues after errors and returns all of them.
+// stopAll stops everything that open has started, which may be only some of the parts. stopReaders must stop the
+// caller's own use of the state. It is called after the node's goroutines have ended and before the files are closed.
+// It continues after errors and returns all of them.
 func (n *Node) stopAll(stopReaders func()) error {
 	var errs []error
 	if n.stop != nil {
@@ -536,6 +550,7 @@ func (n *Node) stopAll(stopReaders func()) error {
 
 	n.wg.Wait()
 	if n.gossip != nil {
+		// A timeout of 0 skips telling the other nodes that this one leaves. A graceful shutdown has done that already.
 		_ = n.gossip.Close(0)
 	}
 
@@ -585,11 +600,12 @@ func (n *Node) Ready() error {
 		return model.Errorf(model.Unavailable, "this node has stopped: %v", err)
 	}
 
-	if t := n.disk.Disk.Blocked(); t != "" {
-		return model.Errorf(model.Unavailable, "%s", t)
+	if reason := n.disk.Disk.Blocked(); reason != "" {
+		return model.Errorf(model.Unavailable, "%s", reason)
 	}
 
 	if n.hasLostLeader() {
+		// The other nodes have replaced their CA without this one, which explains the missing leader.
 		if n.authorities.superseded.Load() {
 			return model.Errorf(model.Unavailable, supersededAdvice)
 		}

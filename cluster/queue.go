@@ -66,16 +66,17 @@ type outcome struct {
 // submit proposes an encoded commit and waits for the state machine's result. The error wraps errNotDone if the commit
 // is certainly not in the log, and errUnknown otherwise. A commit that is still queued when ctx ends is never proposed.
 func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, error) {
-	l := &q.small
+	// Large commits have their own limit, so that they can't starve small ones.
+	limit := &q.small
 	size := int64(len(data))
 	if size > largeCommit {
-		l = &q.large
+		limit = &q.large
 	}
 
 	// Cap the weight, or the largest commits could never acquire the semaphore.
 	weight := min(size+entryOverhead, maxInFlight)
-	if !l.inFlight.TryAcquire(weight) {
-		if err := q.waitForRoom(ctx, l, size, weight); err != nil {
+	if !limit.inFlight.TryAcquire(weight) {
+		if err := q.waitForRoom(ctx, limit, size, weight); err != nil {
 			return state.Result{}, err
 		}
 	}
@@ -84,12 +85,15 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 	// with it, even if the caller gives up.
 	done := make(chan outcome, 1)
 	go func() {
-		defer l.inFlight.Release(weight)
+		defer limit.inFlight.Release(weight)
 
 		e := fsm.Entry{Kind: fsm.KindCommit, Time: q.now(), Commit: data}
 		start := time.Now()
-		f := q.raft.Apply(e.Encode(make([]byte, 0, size+32)), 0)
-		if err := f.Error(); err != nil {
+
+		// A timeout of 0 waits for as long as it takes raft to accept the entry. The 32 extra bytes are for the entry's
+		// header.
+		future := q.raft.Apply(e.Encode(make([]byte, 0, size+32)), 0)
+		if err := future.Error(); err != nil {
 			done <- outcome{err: classifyRaftError(err)}
 			return
 		}
@@ -98,7 +102,7 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 			q.observer.Committed(time.Since(start))
 		}
 
-		result, err := resultOf(f.Response())
+		result, err := resultOf(future.Response())
 		done <- outcome{result, err}
 	}()
 

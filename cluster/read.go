@@ -35,28 +35,30 @@ func (n *Node) Local() *state.View { return n.store.View() }
 // has applied both that index and the given one. It retries until ctx ends, and returns the cluster's time according to
 // the leader.
 //
-// It stops the node if the local state is in a later epoch than the leader's.
+// An epoch is the history between two restores. catchUp stops the node if the local state is in a later epoch than the
+// leader's.
 func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 	for {
 		// Read our epoch before asking. If it were committed, the leader would then know it, so a lower epoch in the response
 		// means that we hold a restore that was never committed.
-		own := n.store.Epoch()
-		cur, err := n.reads.do(ctx)
-		if err == nil && cur.epoch < own {
+		ownEpoch := n.store.Epoch()
+		leader, err := n.reads.do(ctx)
+		if err == nil && leader.epoch < ownEpoch {
 			n.diskFailed(fmt.Errorf("the leader is in epoch %d, and this node in the later one %d: %w",
-				cur.epoch, own, storage.ErrRestoreNotCommitted))
+				leader.epoch, ownEpoch, storage.ErrRestoreNotCommitted))
 			return time.Time{}, n.timeoutError(storage.ErrRestoreNotCommitted, false)
 		}
 
 		if err == nil {
-			if err := n.store.WaitIndex(ctx, max(cur.index, index)); err != nil {
+			if err := n.store.WaitIndex(ctx, max(leader.index, index)); err != nil {
 				return time.Time{}, n.timeoutError(err, false)
 			}
 
-			if c := n.clock(); c.epoch == cur.epoch {
-				c.set(cur.nanos)
-				n.freshness.record(cur.requestedAt)
-				return time.Unix(0, cur.nanos).UTC(), nil
+			// Each epoch has its own clock, so adopt the leader's time only if the epochs match.
+			if c := n.clock(); c.epoch == leader.epoch {
+				c.set(leader.nanos)
+				n.freshness.record(leader.requestedAt)
+				return time.Unix(0, leader.nanos).UTC(), nil
 			}
 
 			err = errOtherEpoch // a restore is being applied
@@ -113,7 +115,7 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 	}
 
 	// Read the epoch before the time, so that the time can't belong to an earlier epoch.
-	cur := readIndex{index: index, epoch: n.store.Epoch(), nanos: n.now().UnixNano()}
+	result := readIndex{index: index, epoch: n.store.Epoch(), nanos: n.now().UnixNano()}
 	var others []raft.Server
 	voters := 0
 	confirmed := 0
@@ -137,7 +139,7 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 		}
 	}
 
-	return cur, nil
+	return result, nil
 }
 
 // lastCommittedIndex returns the index of the last committed entry that the state machine will see. It skips the
@@ -162,6 +164,8 @@ func (n *Node) lastCommittedIndex() (uint64, error) {
 
 // confirmTerm asks voters for their terms concurrently, and returns nil as soon as need of them report a term no later
 // than term. If too few do, the error wraps errNotDone.
+//
+// The leader uses it before a linearizable read, to prove that no other leader has been elected.
 func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Server, need int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -169,10 +173,11 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Serve
 	results := make(chan error, len(voters))
 	for _, s := range voters {
 		go func() {
+			// The request names the voter, so that another node at its address refuses to respond.
 			b, err := n.rpc.call(ctx, string(s.Address), opTerm, []byte(s.ID))
 			if err == nil {
-				var t uint64
-				if t, err = decodeTerm(b); err == nil && t > term {
+				var voterTerm uint64
+				if voterTerm, err = decodeTerm(b); err == nil && voterTerm > term {
 					err = errNotLeading
 				}
 			}

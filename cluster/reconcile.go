@@ -11,13 +11,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// reconcile is the duty that keeps the member rows and raft's configuration consistent: every server has a row, and
-// every row has a server. It makes a pass whenever wakeReconcile is called and once per Timing.Reconcile, or more often
-// while work is unfinished. It logs errors and retries, until the leadership ends.
+// reconcile is the leader's background task that keeps the member rows and raft's configuration consistent: every
+// server has a row, and every row has a server. It makes a pass whenever wakeReconcile is called and once per
+// Timing.Reconcile, or more often while work is unfinished. It logs errors and retries, until the leadership ends.
 func (n *Node) reconcile(ctx context.Context, lead *Lead) error {
 	for {
 		pause := n.cfg.Timing.Reconcile
 		finished, err := n.reconcileOnce(ctx, lead)
+
+		// A later leader has taken over.
 		if errors.Is(err, state.ErrFenced) {
 			return err
 		}
@@ -59,6 +61,7 @@ func (n *Node) reconcileOnce(ctx context.Context, lead *Lead) (finished bool, er
 		hasRow[m.serverID()] = true
 	}
 
+	// A server can lack a row because it created the cluster, or because its forced removal isn't complete.
 	finished = true
 	for _, server := range n.servers() {
 		if hasRow[server.ID] {
@@ -74,6 +77,7 @@ func (n *Node) reconcileOnce(ctx context.Context, lead *Lead) (finished bool, er
 	}
 
 	for _, m := range members {
+		// A row can lack a server because the node has just joined, or have a newer address than its server.
 		ok, err := n.reconcileMember(ctx, lead, m)
 		if err != nil {
 			return false, err
@@ -148,13 +152,13 @@ func (n *Node) updateAddress(ctx context.Context, lead *Lead, m Member) (Member,
 			continue
 		}
 
-		in, err := n.fetchInfo(ctx, addr)
-		if err != nil || !in.isMember(&m) {
+		report, err := n.fetchInfo(ctx, addr)
+		if err != nil || !report.isMember(&m) {
 			continue // an old address, or one that another node uses now
 		}
 
-		next := in.member(m.Joined)
-		return *next, lead.Update(ctx, func(tx *state.Tx) error { return updateMember(tx, next) })
+		moved := report.member(m.Joined)
+		return *moved, lead.Update(ctx, func(tx *state.Tx) error { return updateMember(tx, moved) })
 	}
 
 	return m, nil
@@ -223,14 +227,14 @@ func (n *Node) storeSecrets(ctx context.Context, lead *Lead) error {
 func (n *Node) updateOwnRow(ctx context.Context) {
 	for {
 		pause := n.cfg.Timing.Reconcile
-		m, ok := state.Get[Member](n.Local(), n.cfg.Name)
+		stored, ok := state.Get[Member](n.Local(), n.cfg.Name)
 		switch {
 		case !n.HasLeader():
 			n.announceAddress(ctx) // the response may be that this node was removed
 			pause = min(pause, n.cfg.Timing.Attempt)
 		case ok:
-			if now := n.info().member(m.Joined); *now != *m {
-				err := n.Update(ctx, func(tx *state.Tx) error { return updateMember(tx, now) })
+			if wanted := n.info().member(stored.Joined); *wanted != *stored {
+				err := n.Update(ctx, func(tx *state.Tx) error { return updateMember(tx, wanted) })
 				if err != nil && ctx.Err() == nil {
 					n.log.Info("this node's row could not be updated yet", "error", err)
 				}
@@ -286,8 +290,8 @@ func (n *Node) locate(id raft.ServerID) []string {
 			continue
 		}
 
-		if now := n.peers.get(nameOf(id)).Cluster; now != "" && now != string(s.Address) {
-			return []string{now, string(s.Address)}
+		if announced := n.peers.get(nameOf(id)).Cluster; announced != "" && announced != string(s.Address) {
+			return []string{announced, string(s.Address)}
 		}
 
 		return []string{string(s.Address)}

@@ -65,7 +65,8 @@ func Recover(ctx context.Context, cfg Config) (*Recovered, error) {
 // and the whole log into a temporary state machine, and write a new snapshot whose configuration has only this node.
 // recovery.Snapshot supplies the content of that snapshot.
 func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
-	boot, err := loadOrCreateIdentity(ctx, cfg, peerAddr{Name: cfg.Name})
+	// Recover has checked that node.json exists, so this only loads.
+	ident, err := loadOrCreateIdentity(ctx, cfg, peerAddr{Name: cfg.Name})
 	if err != nil {
 		return nil, err
 	}
@@ -75,51 +76,53 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	}
 
 	quiet := hclog.NewNullLogger()
-	r := &recovery{name: cfg.Name, addr: cfg.ClusterAdvertise, now: cfg.Now(), keys: boot.keys}
-	broken := func(err error) { r.fatalErr.CompareAndSwap(nil, &err) }
-	disk, err := openStorage(cfg, quiet, broken)
+	rec := &recovery{name: cfg.Name, addr: cfg.ClusterAdvertise, now: cfg.Now(), keys: ident.keys}
+
+	// Keep the first error from the disk or the state machine. recovery.Snapshot refuses to continue after one.
+	onFatal := func(err error) { rec.fatalErr.CompareAndSwap(nil, &err) }
+	disk, err := openStorage(cfg, quiet, onFatal)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, disk.Close()) }()
 
-	o := state.Options{
+	options := state.Options{
 		Version:     cfg.Version,
 		Dir:         filepath.Join(cfg.DataDir, storeDir),
 		BufferBytes: cfg.Timing.BufferBytes,
 	}
 
-	if r.FSM, r.store, err = newMachine(cfg.Tables, o, slog.New(slog.DiscardHandler), broken); err != nil {
+	if rec.FSM, rec.store, err = newMachine(cfg.Tables, options, slog.New(slog.DiscardHandler), onFatal); err != nil {
 		return nil, err
 	}
 
-	defer func() { err = errors.Join(err, r.store.Close()) }()
+	defer func() { err = errors.Join(err, rec.store.Close()) }()
 
-	addr, err := r.address(disk, boot)
+	addr, err := rec.address(disk, ident)
 	if err != nil {
 		return nil, err
 	}
 
-	id := transport.Peer{Name: cfg.Name, Instance: boot.Instance}.ServerID()
+	id := transport.Peer{Name: cfg.Name, Instance: ident.Instance}.ServerID()
 	conf := raft.Configuration{Servers: []raft.Server{{ID: id, Address: raft.ServerAddress(addr)}}}
-	rc := cfg.Timing.RaftConfig(id)
-	rc.Logger = quiet
+	raftConfig := cfg.Timing.RaftConfig(id)
+	raftConfig.Logger = quiet
 
 	// RecoverCluster requires a transport, but contacts nobody.
 	_, trans := raft.NewInmemTransport(raft.ServerAddress(addr))
-	err = raft.RecoverCluster(rc, r, disk.Cached, disk, disk.Snapshots, trans, conf)
+	err = raft.RecoverCluster(raftConfig, rec, disk.Cached, disk, disk.Snapshots, trans, conf)
 
 	// Report a problem with the keys as it is. The advice below, to empty the directory, doesn't apply.
-	if r.keyErr != nil {
-		return nil, r.keyErr
+	if rec.keyErr != nil {
+		return nil, rec.keyErr
 	}
 
 	if err != nil {
 		return nil, fmt.Errorf("recovering (%s): %w", storage.RepairAdvice, err)
 	}
 
-	slices.Sort(r.out.Dropped)
-	return &r.out, nil
+	slices.Sort(rec.out.Dropped)
+	return &rec.out, nil
 }
 
 // recovery is the state machine of a recovery. The snapshot that raft takes at the end starts a new epoch.
@@ -142,6 +145,7 @@ func (r *recovery) address(disk *storage.Storage, boot *identity) (string, error
 		return r.addr, nil
 	}
 
+	// The log has the most recent configurations. Older ones survive only in snapshots.
 	if addr, err := configuredAddress(disk.Cached, r.name); addr != "" || err != nil {
 		return addr, err
 	}
@@ -170,6 +174,8 @@ func (r *recovery) address(disk *storage.Storage, boot *identity) (string, error
 
 // configuredAddress searches the log backward for a raft configuration that includes the named node, and returns the
 // node's address in it, or "" if there is none.
+//
+// A recovery uses it so that the node keeps its last known address.
 func configuredAddress(logs raft.LogStore, name string) (string, error) {
 	first, err1 := logs.FirstIndex()
 	last, err2 := logs.LastIndex()
@@ -177,6 +183,7 @@ func configuredAddress(logs raft.LogStore, name string) (string, error) {
 		return "", fmt.Errorf("reading the raft log: %w", err)
 	}
 
+	// Both indexes are 0 if the log is empty, and there is no entry 0.
 	for i := last; i >= first && i > 0; i-- {
 		var e raft.Log
 		if err := logs.GetLog(i, &e); err != nil {
@@ -197,9 +204,12 @@ func configuredAddress(logs raft.LogStore, name string) (string, error) {
 	return "", nil
 }
 
-// Snapshot returns the recovered state: the replayed rows in a new epoch, with every other member turned into a former
-// member. It fills in r.out. It fails if the replay hit damage, the cluster was never initialized, or the node lacks a
-// key that it needs.
+// Snapshot returns the state with which a node continues alone after its cluster has lost its majority.
+// raft.RecoverCluster calls it after replaying the log.
+//
+// The state consists of the replayed rows in a new epoch (a history that can't be confused with the old one). Every
+// other member becomes a former member, so that it is refused if it comes back. Snapshot also fills in r.out. It fails
+// if the replay hit damage, the cluster was never initialized, or the node lacks a key that it needs.
 func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 	if err := r.fatalErr.Load(); err != nil {
 		return nil, *err
@@ -229,8 +239,9 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 
 	// Epochs are timestamps, but must increase even if the clock is behind.
 	epoch := max(uint64(r.now.UnixMilli()), view.Epoch()+1)
-	sn, err := r.store.NewEpoch(state.EpochOptions{
+	snapshot, err := r.store.NewEpoch(state.EpochOptions{
 		Epoch: epoch,
+		// NewEpoch deletes the rows that this function selects, which are the other members' rows.
 		IsClusterRow: func(table, key string) bool {
 			return table == (*Member)(nil).Table() && key != r.name
 		},
@@ -244,7 +255,7 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 	r.out.Index = view.Index()
 	r.out.Epoch = epoch
 	r.out.Time = view.Now()
-	return fsm.NewSnapshot(sn), nil
+	return fsm.NewSnapshot(snapshot), nil
 }
 
 // checkKeys returns an error if the node lacks a cluster key that its state is encrypted with, since it could

@@ -98,9 +98,10 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) error {
 	return n.RestoreSealed(ctx, r, nil)
 }
 
-// RestoreSealed replaces the state on all nodes with the snapshot read from r, and starts a new epoch. This node must
-// be a voter, and becomes the leader. The whole snapshot is verified before anything changes. Concurrent writes are
-// refused, rerun on the new state, or fail with Unknown.
+// RestoreSealed replaces the state on all nodes with the snapshot read from r, and starts a new epoch (a history whose
+// indexes can't be compared with earlier ones). The snapshot's secrets are sealed, which means encrypted. keys may be
+// nil if this cluster's own keys can read them. This node must be a voter, and becomes the leader. The whole snapshot
+// is verified before anything changes. Concurrent writes are refused, rerun on the new state, or fail with Unknown.
 //
 // The cluster keeps its own members, join tokens, node certificates and keys, so the snapshot may come from a cluster
 // of another size. The cluster ID and the CA that agents pin are taken from the snapshot. A snapshot from another
@@ -110,15 +111,15 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) error {
 // Unavailable if nothing was changed, and Unknown if the restore may have happened or may still happen. In the last
 // case this node may stop; see Done.
 func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyring) error {
-	all, err := tables(n.cfg.Tables)
+	allTables, err := tables(n.cfg.Tables)
 	if err != nil {
 		return err
 	}
 
-	// Load the snapshot into a temporary store, so that a bad one never touches the live state.
+	// Load the snapshot into a temporary store, so that a bad one never touches the state in use.
 	dir := filepath.Join(n.cfg.DataDir, restoreDir, rand.Text())
 	backup, err := state.NewStore(state.Options{
-		Tables:      all,
+		Tables:      allTables,
 		Dir:         dir,
 		Engine:      disk.Pebble{},
 		BufferBytes: n.cfg.Timing.BufferBytes,
@@ -133,18 +134,18 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	// The snapshot's size isn't known in advance, so check the free space after every MiB.
 	var size byteCounter
 	checked := byteCounter(0)
-	var full error
+	var diskErr error
 	check := func() error {
 		if size-checked > 1<<20 {
 			checked = size
-			full = n.checkOwnRoom()
+			diskErr = n.checkOwnRoom()
 		}
 
-		return cmp.Or(ctx.Err(), full)
+		return cmp.Or(ctx.Err(), diskErr)
 	}
 
 	if err := backup.Restore(checkedStream{check: check, r: io.TeeReader(r, &size)}); err != nil {
-		if full != nil || errors.Is(err, state.ErrStorage) {
+		if diskErr != nil || errors.Is(err, state.ErrStorage) {
 			return &model.Error{
 				Code: model.Conflict,
 				Err:  err,
@@ -153,6 +154,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 			}
 		}
 
+		// Anything but a decoding error means that the upload broke off.
 		if ctx.Err() != nil || !errors.Is(err, state.ErrDecode) {
 			return &model.Error{
 				Code:     model.Unavailable,
@@ -177,6 +179,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 		return err
 	}
 
+	// The temporary store is deleted before the new state is loaded, which frees about the snapshot's size on this node.
 	if err := n.checkRoomForRestore(ctx, int64(size), int64(size)); err != nil {
 		return err
 	}
@@ -197,11 +200,11 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 
 		// Until watchLeadership accepts the request, a timeout means that nothing was done. After that, the outcome is
 		// unknown.
-		q := request
-		q.ctx = ctx
-		q.done = make(chan error, 1)
+		attempt := request
+		attempt.ctx = ctx
+		attempt.done = make(chan error, 1)
 		select {
-		case n.restores <- &q:
+		case n.restores <- &attempt:
 		case <-ctx.Done():
 			return n.timeoutError(ctx.Err(), false)
 		case <-n.done:
@@ -209,14 +212,14 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 		}
 
 		select {
-		case err = <-q.done:
+		case err = <-attempt.done:
 		case <-ctx.Done():
 			return n.timeoutError(ctx.Err(), true)
 		case <-n.raftStopped:
 			return n.timeoutError(raft.ErrRaftShutdown, true)
 		}
 
-		var me *model.Error
+		var refusal *model.Error
 		switch {
 		case err == nil:
 			_, err := n.catchUp(ctx, 0) // waits until the term is open in the new epoch
@@ -225,12 +228,13 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 			}
 
 			return nil
-		case errors.As(err, &me):
-			return me
+		case errors.As(err, &refusal):
+			return refusal
 		case !errors.Is(err, errNotDone):
 			return n.timeoutError(err, true)
 		}
 
+		// The error wraps errNotDone, so nothing has changed and it is safe to try again.
 		if e := n.backOff(ctx, err); e != nil {
 			return n.timeoutError(e, false)
 		}
@@ -267,10 +271,11 @@ var (
 			"start it again, and check whether the restore took effect")
 )
 
-// runRestore performs a restore. watchLeadership calls it between two leaderships, while no duty runs and this node
-// serves neither reads nor writes. An error that wraps errNotDone can be retried, and a *model.Error is final. After
-// any other error, the outcome is unknown.
+// runRestore performs a restore. watchLeadership calls it between two leaderships, while none of the leader's
+// background tasks runs and this node serves neither reads nor writes. An error that wraps errNotDone can be retried,
+// and a *model.Error is final. After any other error, the outcome is unknown.
 func (n *Node) runRestore(q *restoreRequest) error {
+	// A change of the voters would add a log entry, and make restoreOnce start over.
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
 	if q.resetTime {
@@ -301,7 +306,8 @@ func (n *Node) runRestore(q *restoreRequest) error {
 }
 
 // restoreOnce makes one attempt to install a restored state. The new state combines the backup's rows with the
-// cluster's own current rows, such as members and keys, in a new epoch.
+// cluster's own current rows, such as members and keys, in a new epoch. An epoch is the history between two restores,
+// and a commit based on an earlier one is refused.
 //
 // Those current rows must not change between being read and being installed, or an acknowledged change would be lost.
 // So restoreOnce commits a barrier entry, builds the state as of that entry, and lets raft install it only if the
@@ -309,14 +315,16 @@ func (n *Node) runRestore(q *restoreRequest) error {
 func (n *Node) restoreOnce(q *restoreRequest) error {
 	backup := q.backup
 	term := n.raft.CurrentTerm()
+
+	// Opening the current term again changes nothing, which makes it a suitable barrier.
 	barrier := fsm.Entry{Kind: fsm.KindOpenTerm, Term: term, Node: n.cfg.Name, Time: n.leaderNow()}
-	f := n.raft.Apply(barrier.Encode(nil), 0)
-	if err := n.waitForRaft(f.Error); err != nil {
+	barrierFuture := n.raft.Apply(barrier.Encode(nil), 0)
+	if err := n.waitForRaft(barrierFuture.Error); err != nil {
 		return fmt.Errorf("%w: %w", errNotDone, err)
 	}
 
-	present := n.store.View()
-	if present.Index() != f.Index() || present.Term() != term {
+	current := n.store.View()
+	if current.Index() != barrierFuture.Index() || current.Term() != term {
 		return errLogGrew
 	}
 
@@ -325,15 +333,16 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 		now = n.cfg.Now()
 	}
 
-	epoch := max(uint64(now.UnixMilli()), present.Epoch()+1, backup.Epoch()+1)
-	sn, err := backup.NewEpoch(state.EpochOptions{
+	// Epochs are timestamps, but the new one must exceed both earlier ones even if the clock is behind.
+	epoch := max(uint64(now.UnixMilli()), current.Epoch()+1, backup.Epoch()+1)
+	snapshot, err := backup.NewEpoch(state.EpochOptions{
 		Epoch:        epoch,
 		Term:         term,
 		Time:         now,
 		ResetTime:    q.resetTime,
 		IsClusterRow: clusterRows(),
-		Current:      present,
-		Rewrap:       n.rewrapper(present, q.keys),
+		Current:      current,
+		Rewrap:       n.rewrapper(current, q.keys),
 	})
 	if err != nil {
 		return err
@@ -341,12 +350,12 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 
 	// Raft needs the size up front, so serialize the state once just to count its bytes.
 	var size byteCounter
-	if err := sn.Write(checkedStream{check: q.ctx.Err, w: &size}); err != nil {
+	if err := snapshot.Write(checkedStream{check: q.ctx.Err, w: &size}); err != nil {
 		return stateWriteError(err)
 	}
 
 	stream := pipe(func(w io.Writer) error {
-		err := sn.Write(w)
+		err := snapshot.Write(w)
 		if err == nil && q.releaseBackup != nil { // makes room for loading the new state
 			q.releaseBackup()
 		}
@@ -357,40 +366,48 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 
 	// Raft accepts no other entries while it reads the state. So if the log still ends where the current state
 	// was read, the new state contains every acknowledged change of the cluster's own rows.
-	var moved error
+	var grewErr error
 	var began atomic.Bool
-	first := sync.OnceFunc(func() {
+	checkLogOnce := sync.OnceFunc(func() {
 		began.Store(true)
-		if n.raft.LastIndex() != f.Index() {
-			moved = errLogGrew
+		if n.raft.LastIndex() != barrierFuture.Index() {
+			grewErr = errLogGrew
 		}
 	})
 
 	guarded := checkedStream{
 		check: func() error {
-			first()
-			return moved
+			checkLogOnce()
+			return grewErr
 		},
 		r: stream,
 	}
 
-	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: sn.Info().Index, Term: term, Size: int64(size)}
+	meta := &raft.SnapshotMeta{
+		Version: raft.SnapshotVersionMax,
+		Index:   snapshot.Info().Index,
+		Term:    term,
+		Size:    int64(size),
+	}
+
 	n.log.Warn("the cluster's state is being replaced by a snapshot", "epoch", epoch,
 		"backup_index", backup.AppliedIndex(), "backup_time", backup.Now(),
 		"reset_time", q.resetTime)
 	err = n.waitForRaft(func() error { return n.raft.Restore(meta, guarded, 0) })
-	err = cmp.Or(n.Err(), err) // see machine.Restore
+
+	// machine.Restore hides a storage error from raft and stops the node instead, so look for that error too.
+	err = cmp.Or(n.Err(), err)
 
 	// A failure is harmless as long as the new snapshot hasn't reached the disk.
 	switch stored, _ := n.disk.Snapshots.Newest(); {
 	case err == nil:
 		n.log.Warn("the cluster's state was replaced by a snapshot", "epoch", epoch)
 		return nil
-	case moved != nil:
-		return moved
+	case grewErr != nil:
+		return grewErr
 	case !began.Load():
 		return fmt.Errorf("%w: %w", errNotDone, err)
-	case stored <= f.Index():
+	case stored <= barrierFuture.Index():
 		return stateWriteError(err)
 	}
 
@@ -457,12 +474,14 @@ func (n *Node) epochChecker() func(context.Context) {
 	}
 }
 
-// checkBackupKeys checks that this node's cluster keys, together with given, can unwrap all data keys in the backup.
-// given may be nil. It returns Conflict if a key is missing, and Invalid if a wrapped key is damaged.
+// checkBackupKeys checks, before a restore changes anything, that the backup can be decrypted. Its rows are encrypted
+// with data keys, and those with cluster keys. The available cluster keys are this node's and the ones in given, which
+// may be nil. It returns a Conflict error if a key is missing, and an Invalid error if an encrypted data key is
+// damaged.
 func (n *Node) checkBackupKeys(backup *state.View, given *seal.Keyring) error {
-	all := state.AllDataKeys(backup)
-	have := n.keysWith(given)
-	missing := slices.DeleteFunc(SnapshotKeys(all), have.Has)
+	dataKeys := state.AllDataKeys(backup)
+	available := n.keysWith(given)
+	missing := slices.DeleteFunc(SnapshotKeys(dataKeys), available.Has)
 	if len(missing) > 0 {
 		hint := "pass --key-file with the file that `muster cluster key export` wrote there"
 		if given != nil {
@@ -475,7 +494,8 @@ func (n *Node) checkBackupKeys(backup *state.View, given *seal.Keyring) error {
 			strings.Join(missing, ", "), hint)
 	}
 
-	if err := TryKeys(all, have); err != nil {
+	// Having the right key IDs doesn't prove that the data keys are intact, so decrypt each one.
+	if err := TryKeys(dataKeys, available); err != nil {
 		if errors.Is(err, seal.ErrAuth) || errors.Is(err, seal.ErrForm) {
 			return model.Errorf(model.Invalid, "the snapshot is damaged, and nothing was changed: %v", err)
 		}

@@ -84,6 +84,8 @@ func (r *rpc) serve(ln net.Listener) {
 func (r *rpc) serveConn(c net.Conn) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
+
+	// Closing the connection interrupts the read below.
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	defer func() { _ = c.Close() }()
 
@@ -182,6 +184,7 @@ func (r *rpc) dial(addr string, l *link) {
 
 	defer func() { _ = c.Close() }()
 
+	// The link was closed while we were dialing.
 	if !l.open(c) {
 		return
 	}
@@ -195,14 +198,16 @@ func (r *rpc) dial(addr string, l *link) {
 		}
 
 		l.mu.Lock()
+
+		// link.call uses this to tell a slow request from a dead connection.
 		l.lastResponse = time.Now()
-		w := l.pending[f.id]
+		waiter := l.pending[f.id]
 		delete(l.pending, f.id)
 		l.mu.Unlock()
 
 		// The caller may have given up. If not, its channel is buffered, so this never blocks.
-		if w != nil {
-			w <- f
+		if waiter != nil {
+			waiter <- f
 		}
 	}
 }
@@ -360,6 +365,8 @@ func (s *sender) flush() {
 	defer s.mu.Unlock()
 	for len(s.buf) > 0 {
 		b := s.buf
+
+		// New frames collect in the spare buffer while b is being written.
 		s.buf = s.spare[:0]
 		s.spare = nil
 		s.mu.Unlock()

@@ -56,6 +56,9 @@ func (s *joinSecret) currentKey() ([]byte, error) {
 	defer s.mu.Unlock()
 	if !bytes.Equal(text, s.text) {
 		s.text = text
+
+		// 3 passes over 19 MiB in one thread yield a key of 32 bytes. The salt is fixed, because all nodes must derive the
+		// same key.
 		s.key = argon2.IDKey(text, []byte("muster-join-secret-1"), 3, 19<<10, 1, 32)
 	}
 
@@ -115,6 +118,8 @@ const (
 func joinOrCreate(ctx context.Context, cfg Config, self peerAddr, instance string) (*identity, error) {
 	boot := cfg.Bootstrap
 	s := &search{cfg: cfg, secret: &joinSecret{read: boot.Secret}, member: joiningMember(cfg, self, instance)}
+
+	// Fail right away if the secret is unusable.
 	if _, err := s.secret.currentKey(); err != nil {
 		return nil, err
 	}
@@ -130,15 +135,16 @@ func joinOrCreate(ctx context.Context, cfg Config, self peerAddr, instance strin
 		Founders: slices.Sorted(slices.Values(boot.Join[:boot.Expect])),
 	}
 
+	// The other founders poll this node too, and must learn that it is waiting.
 	stop, err := s.serveWhileWaiting()
 	if err != nil {
 		return nil, err
 	}
 	defer stop()
 	for logged := []string(nil); ; {
-		b, wait, err := s.round(ctx)
-		if b != nil || err != nil {
-			return b, err
+		ident, wait, err := s.round(ctx)
+		if ident != nil || err != nil {
+			return ident, err
 		}
 
 		// Log only when the reasons change.
@@ -170,41 +176,46 @@ func (o *waitReasons) add(addr, reason string) {
 // round asks every address in Bootstrap.Join once. It returns an identity if this node has joined or created a cluster,
 // an error if a member has refused it definitively, and otherwise the reasons to keep waiting.
 //
-// Creating a second cluster by accident would split the installation. So this node creates one only if every founder
-// responded, has the same secret and list of founders, and is waiting too.
+// The founders are the nodes that are configured to create the cluster together. Creating a second cluster by accident
+// would split the installation. So this node creates one only if every founder responded, has the same secret and list
+// of founders, and is waiting too.
 func (s *search) round(ctx context.Context) (*identity, waitReasons, error) {
 	wait := waitReasons{pause: searchPause}
 	byName := map[string]string{} // addresses of the waiting founders
-	first := ""                   // instance of the founder with the smallest address
+	creatorInstance := ""         // instance of the founder with the smallest address
 	for _, addr := range s.cfg.Bootstrap.Join {
-		founder := slices.Contains(s.self.Founders, addr)
-		ans, proven, err := s.ask(ctx, addr)
+		isFounder := slices.Contains(s.self.Founders, addr)
+
+		// proven means that the responder knows the join secret. resp.Waiting means that it has no cluster yet.
+		resp, proven, err := s.ask(ctx, addr)
 		switch {
-		case err != nil && founder: // it may already have a cluster
+		case err != nil && isFounder: // it may already have a cluster
 			wait.reasons = append(wait.reasons, fmt.Sprintf("%s does not answer: %v", addr, err))
+
+			// The keys decide whether to log again, so leave out the error, whose text varies.
 			wait.keys = append(wait.keys, addr)
-		case err != nil, ans.Waiting != nil && !founder: // only founders can hold up a new cluster this way
-		case !proven && ans.Waiting != nil:
+		case err != nil, resp.Waiting != nil && !isFounder: // only founders can hold up a new cluster this way
+		case !proven && resp.Waiting != nil:
 			wait.add(addr, "waits too, but "+errOtherSecret.Error())
 		case !proven:
 			wait.add(addr, "is a member of a cluster, but "+errOtherSecret.Error())
 			wait.pause = refusedPause
-		case ans.Code == model.Unavailable || ans.Code == model.Unknown:
-			wait.add(addr, "is a member of a cluster that cannot accept this node yet: "+ans.Error)
-		case ans.Code != "":
-			return nil, wait, fmt.Errorf("joining the cluster at %s: %w", addr, ans.err())
-		case ans.Waiting == nil: // a member has accepted this node
-			b, err := ans.identity(s.cfg.Name)
-			return b, wait, err
-		case !slices.Equal(ans.Waiting.Founders, s.self.Founders):
+		case resp.Code == model.Unavailable || resp.Code == model.Unknown:
+			wait.add(addr, "is a member of a cluster that cannot accept this node yet: "+resp.Error)
+		case resp.Code != "":
+			return nil, wait, fmt.Errorf("joining the cluster at %s: %w", addr, resp.err())
+		case resp.Waiting == nil: // a member has accepted this node
+			ident, err := resp.identity(s.cfg.Name)
+			return ident, wait, err
+		case !slices.Equal(resp.Waiting.Founders, s.self.Founders):
 			wait.add(addr, "was started with another --join or --bootstrap-expect: use the same values on all nodes")
-		case byName[ans.Waiting.Name] != "":
-			wait.add(addr, "has the same name as "+byName[ans.Waiting.Name]+
+		case byName[resp.Waiting.Name] != "":
+			wait.add(addr, "has the same name as "+byName[resp.Waiting.Name]+
 				": each address must belong to a different node with its own name")
 		default:
-			byName[ans.Waiting.Name] = addr
+			byName[resp.Waiting.Name] = addr
 			if addr == s.self.Founders[0] {
-				first = ans.Waiting.Instance
+				creatorInstance = resp.Waiting.Instance
 			}
 		}
 	}
@@ -214,19 +225,19 @@ func (s *search) round(ctx context.Context) (*identity, waitReasons, error) {
 	}
 
 	// A node doesn't know which of the addresses is its own, so it recognizes itself by its instance.
-	if first != s.self.Instance {
+	if creatorInstance != s.self.Instance {
 		wait.add(s.self.Founders[0], "is about to create the cluster")
 		return nil, wait, nil
 	}
 
 	s.cfg.Log.Info("all expected nodes wait and none is a member: creating a new cluster", "nodes", s.self.Founders)
-	b, err := newClusterIdentity(s.cfg.Name)
-	return b, wait, err
+	ident, err := newClusterIdentity(s.cfg.Name)
+	return ident, wait, err
 }
 
 // ask sends a join request to addr. proven reports whether the responder has proven the secret; if not, the response
 // must not be trusted.
-func (s *search) ask(ctx context.Context, addr string) (ans *joinResponse, proven bool, err error) {
+func (s *search) ask(ctx context.Context, addr string) (resp *joinResponse, proven bool, err error) {
 	c, err := transport.DialUnverified(ctx, addr, s.cfg.Transport)
 	if err != nil {
 		return nil, false, err
@@ -238,11 +249,11 @@ func (s *search) ask(ctx context.Context, addr string) (ans *joinResponse, prove
 		return nil, false, err
 	}
 
-	if ans, err = exchangeJoin(ctx, s.cfg, c, joinRequest{Proof: clientProof, Member: s.member}); err != nil {
+	if resp, err = exchangeJoin(ctx, s.cfg, c, joinRequest{Proof: clientProof, Member: s.member}); err != nil {
 		return nil, false, err
 	}
 
-	return ans, hmac.Equal(ans.Proof, serverProof), nil
+	return resp, hmac.Equal(resp.Proof, serverProof), nil
 }
 
 // serveWhileWaiting responds to join requests on the cluster port, telling other nodes that this one is waiting, until
@@ -264,10 +275,13 @@ func (s *search) serveWhileWaiting() (stop func(), err error) {
 		return nil, err
 	}
 
+	// Closing a borrowedListener only sets a past deadline, which ends Accept but keeps the port. stop clears that
+	// deadline.
 	mux := transport.New(borrowedListener{ln}, pki.NewHolder(id, nil), s.cfg.Transport)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		serveJoin(mux.Listener(transport.Join), s.cfg, s.secret, func(req joinRequest, _ string) *joinResponse {
+			// Don't reveal this node's name or the list of founders to a client that lacks the secret.
 			if !req.proven {
 				return &joinResponse{Waiting: &waitingNode{}}
 			}

@@ -205,8 +205,9 @@ func BusFingerprint(r state.Reader) string { return siteOf(r).Pin }
 func BusCA(r state.Reader) model.BusCA { return siteOf(r).BusCA }
 
 // BusTLS returns the TLS configuration for serving agents. The node issues its own certificate for pki.BusName on
-// demand, signed by each bus CA in the state, so agents that pin an older CA can still connect. The certificate doesn't
-// expire, so a wrong clock can't lock agents out, and its key never leaves this process.
+// demand, signed by each bus CA in the state (the CAs that agents pin), so agents that pin an older CA can still
+// connect. The certificate doesn't expire, so a wrong clock can't lock agents out, and its key never leaves this
+// process.
 func (n *Node) BusTLS() *tls.Config {
 	type issued struct {
 		epoch   uint64
@@ -218,15 +219,16 @@ func (n *Node) BusTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			v := n.Local()
+			view := n.Local()
 
 			// Reuse the chain until the CAs change. Versions can repeat after a restore, so compare the epoch too.
-			now := issued{epoch: v.Epoch(), version: siteOf(v).Version}
-			if last := current.Load(); last != nil && last.epoch == now.epoch && last.version == now.version {
+			fresh := issued{epoch: view.Epoch(), version: siteOf(view).Version}
+			if last := current.Load(); last != nil && last.epoch == fresh.epoch && last.version == fresh.version {
 				return last.chain, nil
 			}
 
-			row, err := getSealed[busAuthority](v, siteKey)
+			// The row holds the CAs' private keys, so it is encrypted.
+			row, err := getSealed[busAuthority](view, siteKey)
 			if err != nil {
 				return nil, err
 			}
@@ -236,12 +238,12 @@ func (n *Node) BusTLS() *tls.Config {
 				return nil, err
 			}
 
-			if now.chain, err = all.IssueForAll(pki.Subject{Name: n.cfg.Name, Instance: n.instance}); err != nil {
+			if fresh.chain, err = all.IssueForAll(pki.Subject{Name: n.cfg.Name, Instance: n.instance}); err != nil {
 				return nil, err
 			}
 
-			current.Store(&now)
-			return now.chain, nil
+			current.Store(&fresh)
+			return fresh.chain, nil
 		},
 	}
 }

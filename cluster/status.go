@@ -55,9 +55,10 @@ type heldKeys struct {
 	AuthorityStep int      `json:"authorityStep,omitempty"`
 }
 
-// info returns this node's report. It uses only local information, so it works without a leader.
+// info returns this node's report about its log, keys, disk and clock. Other nodes fetch it for the cluster's status,
+// for elections and for key rotations. It uses only local information, so it works without a leader.
 func (n *Node) info() info {
-	in := info{
+	report := info{
 		Member: Member{
 			Name:        n.cfg.Name,
 			Instance:    n.instance,
@@ -84,51 +85,54 @@ func (n *Node) info() info {
 	}
 
 	cas, step := n.authorities.get()
-	in.heldKeys = heldKeys{
+	report.heldKeys = heldKeys{
 		ClusterKeys:   n.keys.ring.IDs(),
 		ExportedKey:   n.exportedKey(),
 		Authorities:   cas.Fingerprints(),
 		AuthorityStep: step,
 	}
 
-	in.LastTerm = lastEntryTerm(n.raft.Stats())
+	report.LastTerm = lastEntryTerm(n.raft.Stats())
+
+	// ContactMs stays -1 if this node has never heard from a leader.
 	if n.raft.State() == raft.Leader {
-		in.ContactMs = 0
+		report.ContactMs = 0
 	} else if t := n.raft.LastContact(); !t.IsZero() {
-		in.ContactMs = time.Since(t).Milliseconds()
+		report.ContactMs = time.Since(t).Milliseconds()
 	}
 
 	if index, written := n.disk.Snapshots.Newest(); index > 0 {
-		in.SnapshotIndex = index
-		in.SnapshotAgeMs = max(0, time.Since(written).Milliseconds())
+		report.SnapshotIndex = index
+		report.SnapshotAgeMs = max(0, time.Since(written).Milliseconds())
 	}
 
 	if err := n.Ready(); err != nil {
-		in.NotReadyReason = err.Error()
+		report.NotReadyReason = err.Error()
 	}
 
 	var err error
-	if in.DiskFree, in.DiskTotal, err = n.cfg.Disk.Space(n.cfg.DataDir); err != nil {
+	if report.DiskFree, report.DiskTotal, err = n.cfg.Disk.Space(n.cfg.DataDir); err != nil {
 		n.log.Debug("the free space of the data directory is not known", "error", err)
 	}
 
+	// Voters use this to agree on an early election after the leader's process has exited.
 	if gone := n.goneLeader.Load(); gone != nil {
-		in.GoneLeader = *gone
+		report.GoneLeader = *gone
 	}
 
 	if ids := n.gossipKeys.Load(); ids != nil {
-		in.GossipKeys = *ids
+		report.GossipKeys = *ids
 	}
 
 	if n.cfg.APICertExpires != nil {
-		in.APICertExpires = n.cfg.APICertExpires()
+		report.APICertExpires = n.cfg.APICertExpires()
 	}
 
 	if n.cfg.Detail != nil {
-		in.Detail = n.cfg.Detail()
+		report.Detail = n.cfg.Detail()
 	}
 
-	return in
+	return report
 }
 
 // Warnings returns the problems on this node that need an administrator's attention.
@@ -273,7 +277,7 @@ type MemberStatus struct {
 // leader. A member that doesn't respond is listed as not alive; the only error that Status returns is ctx.Err().
 func (n *Node) Status(ctx context.Context) (*Status, error) {
 	leader := n.leaderName()
-	s := &Status{
+	status := &Status{
 		Name:      n.cfg.Name,
 		ClusterID: n.ClusterID(),
 		Leader:    leader,
@@ -287,30 +291,32 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 	servers := n.servers()
 	byName := map[string]*MemberStatus{}
 	infos := map[string]info{} // reports of the members that responded
-	n.fetchInfos(ctx, n.membersWith(servers), func(m *Member, in info, err error) {
+	n.fetchInfos(ctx, n.membersWith(servers), func(m *Member, report info, err error) {
 		if err != nil {
 			byName[m.Name] = unreachableMemberStatus(m, err)
 			return
 		}
 
-		infos[m.Name] = in
-		byName[m.Name] = liveMemberStatus(m, in)
-		s.Elections = max(s.Elections, in.Elections)
+		infos[m.Name] = report
+		byName[m.Name] = liveMemberStatus(m, report)
+		status.Elections = max(status.Elections, report.Elections)
 	})
 
-	s.countVoters(servers, byName)
-	s.addMembers(byName, infos, n.cfg.Autopilot.LastContact)
-	for _, m := range s.Members {
+	status.countVoters(servers, byName)
+	status.addMembers(byName, infos, n.cfg.Autopilot.LastContact)
+	for _, m := range status.Members {
 		if infos[m.Name].LowOnDisk {
-			s.addProblem("the disk of " + m.Name + " has no room for new data: make room there, or stop that node")
+			status.addProblem("the disk of " + m.Name + " has no room for new data: make room there, or stop that node")
 		}
 	}
 
-	s.CA = caStatusOf(n.Local(), s.Members, infos)
-	n.checkExport(&s.Key, infos)
-	s.checkVoters(infos)
-	s.checkClocks(infos)
-	return s, ctx.Err()
+	status.CA = caStatusOf(n.Local(), status.Members, infos)
+
+	// Add whether the cluster key has been exported, whether voters are missing, and whether clocks disagree.
+	n.checkExport(&status.Key, infos)
+	status.checkVoters(infos)
+	status.checkClocks(infos)
+	return status, ctx.Err()
 }
 
 // liveMemberStatus returns the status of a member that has sent the report in.

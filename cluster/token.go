@@ -41,17 +41,18 @@ func (n *Node) CreateJoinToken(ctx context.Context, ttl time.Duration) (string, 
 // tokenRetention is how long an expired or revoked token is kept, so that the error for its use can say why.
 const tokenRetention = 24 * time.Hour
 
-// NewJoinToken creates a join token, and returns its text and its public description. The text contains a secret, the
-// fingerprint of the cluster's CA, and the members' addresses. It can't be retrieved later, because the state stores
-// only a digest of the secret. NewJoinToken also deletes tokens that ended more than tokenRetention ago.
-func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinToken, error) {
-	if o.Life <= 0 {
-		return "", JoinToken{}, model.Errorf(model.Invalid, "a join token must live longer than %s", o.Life)
+// NewJoinToken creates a token with which new nodes can join the cluster, and returns its text and its public
+// description. The text contains a secret, the fingerprint of the cluster's CA, and the members' addresses. It can't be
+// retrieved later, because the state stores only a digest of the secret. NewJoinToken also deletes tokens that ended
+// more than tokenRetention ago.
+func (n *Node) NewJoinToken(ctx context.Context, opts TokenOptions) (string, JoinToken, error) {
+	if opts.Life <= 0 {
+		return "", JoinToken{}, model.Errorf(model.Invalid, "a join token must live longer than %s", opts.Life)
 	}
 
-	if o.Uses < 0 {
+	if opts.Uses < 0 {
 		return "", JoinToken{}, model.Errorf(model.Invalid,
-			"a join token cannot have %d uses: specify 1 or more, or 0 for any number", o.Uses)
+			"a join token cannot have %d uses: specify 1 or more, or 0 for any number", opts.Uses)
 	}
 
 	raw := make([]byte, 8+32)
@@ -65,6 +66,8 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 	err := n.Update(ctx, func(tx *state.Tx) error {
 		// The transaction may run more than once.
 		t.Addrs = nil
+
+		// A new cluster may not have recorded its CA yet.
 		t.CA = cmp.Or(authorityOf(tx).Active, n.Fingerprint())
 		for _, m := range state.List[Member](tx, allMembers) {
 			t.Addrs = append(t.Addrs, m.ClusterAddr)
@@ -78,7 +81,7 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 
 		row = joinToken{
 			Digest:    digest[:],
-			JoinToken: JoinToken{ID: t.ID, Created: tx.Now(), Expires: tx.Now().Add(o.Life), Uses: o.Uses},
+			JoinToken: JoinToken{ID: t.ID, Created: tx.Now(), Expires: tx.Now().Add(opts.Life), Uses: opts.Uses},
 		}
 
 		return state.Put(tx, &row)
@@ -169,18 +172,19 @@ func useToken(tx *state.Tx, req joinRequest) error {
 		return nil
 	}
 
-	const another = "make a new one with `muster cluster token create` on a member"
+	const advice = "make a new one with `muster cluster token create` on a member"
 	t, ok := state.Get[joinToken](tx, req.Token)
 	digest := sha256.Sum256(req.Secret)
 	switch {
+	// An unknown ID and a wrong secret get the same error, so that IDs can't be probed.
 	case !ok || subtle.ConstantTimeCompare(digest[:], t.Digest) != 1:
-		return model.Errorf(model.Unauthenticated, "this join token is unknown to the cluster: %s", another)
+		return model.Errorf(model.Unauthenticated, "this join token is unknown to the cluster: %s", advice)
 	case !t.Revoked.IsZero():
 		return model.Errorf(model.Unauthenticated, "the join token %s was revoked at %s: %s",
-			t.ID, t.Revoked.Format(time.RFC3339), another)
+			t.ID, t.Revoked.Format(time.RFC3339), advice)
 	case !tx.Now().Before(t.Expires):
 		return model.Errorf(model.Unauthenticated, "the join token expired at %s: %s",
-			t.Expires.Format(time.RFC3339), another)
+			t.Expires.Format(time.RFC3339), advice)
 	}
 
 	// A node that repeats its request has already been counted.
@@ -190,7 +194,7 @@ func useToken(tx *state.Tx, req joinRequest) error {
 
 	if t.Uses > 0 && t.Used >= t.Uses {
 		return model.Errorf(model.Unauthenticated, "the join token %s is used up: %d of %d nodes have joined with it: %s",
-			t.ID, t.Used, t.Uses, another)
+			t.ID, t.Used, t.Uses, advice)
 	}
 
 	next := *t

@@ -76,18 +76,19 @@ func (b *Binaries) open(architecture string) (*os.File, hashedFile, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	h, ok := b.hashed[architecture]
-	if !ok || !os.SameFile(h.FileInfo, info) || h.Size() != info.Size() || !h.ModTime().Equal(info.ModTime()) {
+	cached, ok := b.hashed[architecture]
+	if !ok || !os.SameFile(cached.FileInfo, info) || cached.Size() != info.Size() ||
+		!cached.ModTime().Equal(info.ModTime()) {
 		sum := sha256.New()
 		if _, err := io.Copy(sum, f); err != nil {
 			return nil, hashedFile{}, errors.Join(err, f.Close())
 		}
 
-		h = hashedFile{info, hex.EncodeToString(sum.Sum(nil))}
-		b.hashed[architecture] = h
+		cached = hashedFile{info, hex.EncodeToString(sum.Sum(nil))}
+		b.hashed[architecture] = cached
 	}
 
-	return f, h, nil
+	return f, cached, nil
 }
 
 // part returns the bytes of an upgrade's binary that start at offset, as many as fit into one message. It fails if this
@@ -112,28 +113,29 @@ func (b *Binaries) part(u wire.Upgrade, offset int64) (wire.Content, error) {
 	return wire.Content{Digest: u.Digest, Offset: offset, Size: h.Size(), Data: data}, err
 }
 
-// answerUpgrade handles a fetch request for the binary of an agent upgrade. It puts the next part of the binary into
-// answer, or closes the order if this node does not have that binary. It returns false, and leaves answer alone, if the
-// request is for anything else.
+// answerUpgrade handles an agent's request for the binary that upgrades it. change is the list of steps that the agent
+// is carrying out, and missing is what it asks for. answerUpgrade puts the next part of the binary into response, or
+// tells the agent there to give up if this node does not have that binary. It returns false, and leaves response alone,
+// if the request is for anything else.
 func (d *Dispatcher) answerUpgrade(
-	r state.Reader, c *model.Change, missing []wire.Missing, answer *wire.Contents,
+	r state.Reader, change *model.Change, missing []wire.Missing, response *wire.Contents,
 ) bool {
-	// An upgrade is a change with a single step, which needs a single file.
-	if len(missing) != 1 || len(c.Catalogs) != 1 || c.Catalogs[0].Tasks != 1 {
+	// An upgrade is a change with a single step, which needs a single file. A catalog is a list of steps.
+	if len(missing) != 1 || len(change.Catalogs) != 1 || change.Catalogs[0].Tasks != 1 {
 		return false
 	}
 
-	for _, t := range lookup.WithTasks(r, c).Tasks {
-		u, err := wire.ParseUpgrade(t.Args)
-		if wire.Verb(t.Verb) != wire.VerbUpgrade || err != nil || u.Digest != missing[0].Digest {
+	for _, task := range lookup.WithTasks(r, change).Tasks {
+		upgrade, err := wire.ParseUpgrade(task.Args)
+		if wire.Verb(task.Verb) != wire.VerbUpgrade || err != nil || upgrade.Digest != missing[0].Digest {
 			continue
 		}
 
-		if part, err := d.binaries.part(u, missing[0].Offset); err == nil {
-			answer.Contents = []wire.Content{part}
+		if part, err := d.binaries.part(upgrade, missing[0].Offset); err == nil {
+			response.Contents = []wire.Content{part}
 		} else {
-			d.log.Debug("the binary of an upgrade is not available", "agent", answer.Agent, "error", err)
-			answer.Closed = "the leading node does not have this binary of version " + u.Version +
+			d.log.Debug("the binary of an upgrade is not available", "agent", response.Agent, "error", err)
+			response.Closed = "the leading node does not have this binary of version " + upgrade.Version +
 				": install the same agent packages on all nodes, then order the upgrade again"
 		}
 

@@ -44,27 +44,28 @@ func (b *brokerHealth) report(hub string, fault model.BrokerFault, detail string
 	}
 }
 
-// condition returns the row that describes the current problems of the hubs, given the row that is stored now. A
-// problem is only listed after it has lasted for grace, so that restarting a node raises no warning. A hub that this
-// leader has not tried yet keeps the problem that the previous leader stored.
+// condition returns the row that describes the current problems of the hubs (the message brokers), given the row that
+// is stored now. The leader commits the result, so that every node can warn about them. A problem is only listed after
+// it has lasted for grace, so that restarting a node raises no warning. A hub that this leader has not tried yet keeps
+// the problem that the previous leader stored.
 func (b *brokerHealth) condition(hubs []Hub, old model.BusRow, grace time.Duration) model.BusRow {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	var row model.BusRow
-	for _, h := range hubs {
-		current, tried := b.known[h.Name]
+	for _, hub := range hubs {
+		current, tried := b.known[hub.Name]
 		failing := current.fault != ""
 		problem := model.BrokerProblem{
-			Name:   h.Name,
-			Broker: h.Title,
-			Remedy: h.Remedy,
+			Name:   hub.Name,
+			Broker: hub.Title,
+			Remedy: hub.Remedy,
 			Fault:  current.fault,
 			Detail: current.detail,
 			Since:  current.since.UTC(),
 		}
 
-		i := slices.IndexFunc(old.Problems, func(p model.BrokerProblem) bool { return p.Name == h.Name })
+		i := slices.IndexFunc(old.Problems, func(p model.BrokerProblem) bool { return p.Name == hub.Name })
 		if i < 0 {
 			if failing && time.Since(current.since) >= grace {
 				row.Problems = append(row.Problems, problem)
@@ -74,6 +75,7 @@ func (b *brokerHealth) condition(hubs []Hub, old model.BusRow, grace time.Durati
 		}
 
 		// The hub already has a stored problem. Another kind of failure replaces it only after the grace period.
+		// If no case matches, the hub has recovered and is left out.
 		stored := old.Problems[i]
 		switch {
 		case !tried, current.fault == stored.Fault, failing && time.Since(current.kindSince) < grace:
@@ -103,19 +105,20 @@ func (d *Dispatcher) runBrokerHealth(ctx context.Context) error {
 	}
 }
 
+// recordBrokers commits and logs the brokers' problems if they differ from the stored ones.
 func (d *Dispatcher) recordBrokers(ctx context.Context) {
 	old := agents.Bus(d.cfg.Store.Local())
-	now := d.brokers.condition(d.cfg.Hubs(), old, d.cfg.ProbeInterval)
-	if reflect.DeepEqual(now, old) {
+	current := d.brokers.condition(d.cfg.Hubs(), old, d.cfg.ProbeInterval)
+	if reflect.DeepEqual(current, old) {
 		return
 	}
 
-	if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return state.Put(tx, &now) }); err != nil {
+	if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return state.Put(tx, &current) }); err != nil {
 		d.log.Debug("the state of the brokers is not recorded yet", "error", err)
 		return
 	}
 
-	d.logBrokers(old, now)
+	d.logBrokers(old, current)
 }
 
 // logBrokers logs the differences between two rows: brokers with a new problem, and brokers that have recovered.
@@ -149,16 +152,18 @@ const probeKey = "probe"
 func (d *Dispatcher) probe(ctx context.Context, l *link) error {
 	ticker := time.NewTicker(d.cfg.ProbeInterval)
 	defer ticker.Stop()
-	var done chan error // result of the message that was published last; nil once it is known
+	var inFlight chan error // result of the message that was published last; nil once it is known
 	for {
-		if done == nil {
+		if inFlight == nil {
 			result := make(chan error, 1)
-			done = result
+			inFlight = result
 
 			// Publish can block beyond its timeout if the broker has stopped reading, so don't wait for it here.
 			go func() {
 				tctx, cancel := context.WithTimeout(ctx, publishTimeout)
 				defer cancel()
+
+				// No queue is bound to probeKey, so the broker confirms the message and drops it.
 				result <- l.session.Publish(tctx, bus.ExchangeOrders, probeKey, false, nil)
 			}()
 		}
@@ -166,13 +171,14 @@ func (d *Dispatcher) probe(ctx context.Context, l *link) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case err := <-done:
+		// Report the result, and wait for the next tick before publishing again.
+		case err := <-inFlight:
 			d.reportProbe(ctx, l, err == nil)
 			select {
 			case <-ctx.Done():
 				return ctx.Err()
 			case <-ticker.C:
-				done = nil
+				inFlight = nil
 			}
 		case <-ticker.C:
 			d.reportProbe(ctx, l, false)

@@ -56,9 +56,9 @@ func smallContents(r state.Reader, c *model.Change) ([]wire.Content, error) {
 	return out, nil
 }
 
-// onFetch responds to an agent's request for the catalogs and files that its open order needs. If the request cannot be
-// served, the response tells the agent to end the order. A lost response is harmless, because the agent repeats its
-// request.
+// onFetch responds to an agent's request for the catalogs (lists of steps) and files that its open order needs. An
+// order is the message that tells an agent to carry out one change to its host. If the request cannot be served, the
+// response tells the agent to end the order. A lost response is harmless, because the agent repeats its request.
 func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 	var fetch wire.Fetch
 	agent, err := d.openAgentMessage(data, wire.KindFetch, &fetch)
@@ -105,27 +105,32 @@ func (d *Dispatcher) serveFetch(r state.Reader, agentID string, fetch wire.Fetch
 	return d.answerUpgrade(r, change, fetch.Missing, response) || answerFetch(r, change, fetch.Missing, response)
 }
 
-// answerFetch adds the requested catalogs and files to answer, up to wire.MaxContents bytes. The last one may be cut
-// short, and the agent then requests the rest. It returns false if a request has an invalid offset or names a digest
-// that the change does not use, so an agent cannot read the files of other hosts.
-func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer *wire.Contents) bool {
+// answerFetch adds the data that an agent has requested to response, up to wire.MaxContents bytes. The agent asks by
+// digest for the catalogs (lists of steps) and files of the change that it is carrying out. The last item may be cut
+// short, and the agent then requests the rest.
+//
+// It returns false if a request has an invalid offset or names a digest that the change does not use, so an agent
+// cannot read the files of other hosts.
+func answerFetch(r state.Reader, change *model.Change, missing []wire.Missing, response *wire.Contents) bool {
 	needed := map[string]bool{}
-	for digest := range digestsOf(r, c) {
+	for digest := range digestsOf(r, change) {
 		needed[digest] = true
 	}
 
 	room := wire.MaxContents
-	for _, m := range missing {
-		if !needed[m.Digest] {
+	for _, request := range missing {
+		if !needed[request.Digest] {
 			return false
 		}
 
-		content, ok := state.Content(r, c.OrgID, m.Digest)
-		if !ok || m.Offset < 0 || m.Offset > int64(len(content)) {
+		content, ok := state.Content(r, change.OrgID, request.Digest)
+		if !ok || request.Offset < 0 || request.Offset > int64(len(content)) {
 			return false
 		}
 
-		part := content[m.Offset:]
+		part := content[request.Offset:]
+
+		// Send as much as still fits. The agent asks for the rest, starting at the new offset.
 		if len(part) > room {
 			part = part[:room]
 			if room == 0 {
@@ -134,9 +139,9 @@ func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer
 		}
 
 		room -= len(part)
-		answer.Contents = append(answer.Contents, wire.Content{
-			Digest: m.Digest,
-			Offset: m.Offset,
+		response.Contents = append(response.Contents, wire.Content{
+			Digest: request.Digest,
+			Offset: request.Offset,
 			Size:   int64(len(content)),
 			Data:   part,
 		})

@@ -26,10 +26,14 @@ type connection struct {
 const maxConnections = 8
 
 // addHeartbeat updates an agent's list of recent connections with a heartbeat that arrived at now, and returns the new
-// list. It drops connections that have gone silent, and the oldest one if the list is full. The heartbeat parameter is
-// the expected interval between heartbeats.
-func addHeartbeat(all []connection, hb wire.Presence, heartbeat time.Duration, now time.Time) []connection {
-	all = slices.DeleteFunc(all, func(c connection) bool { return now.Sub(c.last) > maxMissedHeartbeats*heartbeat })
+// list. Connections that overlap in time reveal that two machines run copies of the same agent; see isCopied.
+//
+// It drops connections that have gone silent, and the oldest one if the list is full. interval is the expected time
+// between heartbeats.
+func addHeartbeat(all []connection, hb wire.Presence, interval time.Duration, now time.Time) []connection {
+	all = slices.DeleteFunc(all, func(c connection) bool { return now.Sub(c.last) > maxMissedHeartbeats*interval })
+
+	// A connection is identified by the time at which the agent opened it.
 	if hb.Connected.IsZero() {
 		return all
 	}
@@ -44,13 +48,15 @@ func addHeartbeat(all []connection, hb wire.Presence, heartbeat time.Duration, n
 	}
 
 	c := &all[i]
+
+	// Age is how long the connection had been open when the heartbeat was sent.
 	if hb.Age <= c.age { // it was delivered twice
 		return all
 	}
 
 	// If the time between two arrivals differs from the time between sending them, these heartbeats were delayed on the
 	// way and don't prove that the connection is still in use.
-	if late := now.Sub(c.last) - (hb.Age - c.age); late.Abs() > heartbeat/2 {
+	if late := now.Sub(c.last) - (hb.Age - c.age); late.Abs() > interval/2 {
 		c.steady = now
 	}
 

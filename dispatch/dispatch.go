@@ -117,15 +117,16 @@ type Dispatcher struct {
 func New(cfg Config) *Dispatcher {
 	cfg = cfg.withDefaults()
 	return &Dispatcher{
-		cfg:            cfg,
-		log:            cfg.Log,
-		presence:       newPresence(cfg.Heartbeat, time.Now()),
-		policies:       newPolicies(cfg.Heartbeat),
-		brokers:        brokerHealth{known: map[string]brokerFault{}},
-		work:           newWorkQueues(workers, cfg.Limits.FetchedMessages),
-		messages:       limits.NewRates(cfg.Limits.MessagesPerSecond, int(burst*cfg.Limits.MessagesPerSecond)),
-		bytes:          limits.NewRates(float64(cfg.Limits.BytesPerSecond), burst*cfg.Limits.BytesPerSecond),
-		heartbeats:     limits.NewRates(cfg.Limits.HeartbeatsPerSecond, int(burst*cfg.Limits.HeartbeatsPerSecond)),
+		cfg:        cfg,
+		log:        cfg.Log,
+		presence:   newPresence(cfg.Heartbeat, time.Now()),
+		policies:   newPolicies(cfg.Heartbeat),
+		brokers:    brokerHealth{known: map[string]brokerFault{}},
+		work:       newWorkQueues(workers, cfg.Limits.FetchedMessages),
+		messages:   limits.NewRates(cfg.Limits.MessagesPerSecond, int(burst*cfg.Limits.MessagesPerSecond)),
+		bytes:      limits.NewRates(float64(cfg.Limits.BytesPerSecond), burst*cfg.Limits.BytesPerSecond),
+		heartbeats: limits.NewRates(cfg.Limits.HeartbeatsPerSecond, int(burst*cfg.Limits.HeartbeatsPerSecond)),
+		// These two rates allow one log message per sender every ten minutes and every minute, respectively.
 		excessReports:  limits.NewRates(1./600, 1),
 		invalidReports: limits.NewRates(1./60, 1),
 		links:          map[string]*link{},
@@ -152,6 +153,8 @@ const (
 func (d *Dispatcher) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
+	// Callers that still wait for an agent's response get ErrStopped, and ask the next leader.
 	defer d.queries.stop()
 
 	var wg sync.WaitGroup
@@ -185,9 +188,9 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	return nil
 }
 
-// runLinks keeps one runLink goroutine running for each broker that Config.Hubs returns. It polls the list every
-// HubsInterval, so it follows nodes that join or leave the cluster. When ctx ends, it stops all links and waits for
-// them.
+// runLinks keeps the leader connected to every message broker, by running one runLink goroutine for each broker that
+// Config.Hubs returns. It polls the list every HubsInterval, so it follows nodes that join or leave the cluster. When
+// ctx ends, it stops all links and waits for them.
 func (d *Dispatcher) runLinks(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -205,13 +208,15 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 		wanted := map[string]bool{}
 		for _, h := range d.cfg.Hubs() {
 			wanted[h.Name] = true
+
+			// runLink reconnects by itself, so each broker needs only one.
 			if stops[h.Name] != nil {
 				continue
 			}
 
-			lctx, stop := context.WithCancel(ctx)
+			linkCtx, stop := context.WithCancel(ctx)
 			stops[h.Name] = stop
-			wg.Go(func() { d.runLink(lctx, h) })
+			wg.Go(func() { d.runLink(linkCtx, h) })
 		}
 
 		for name, stop := range stops {
@@ -230,11 +235,12 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 }
 
 // runQueueCleanup watches the list of agents. When an agent disappears, it forgets the agent's presence and deletes its
-// queue on every hub, which also ends the agent's consumer. It only notices deletions during this term: after any other
-// deletion, an empty queue remains until the hub restarts.
+// queue on every hub (message broker), which also ends the agent's consumer. It only notices deletions during this
+// term: after any other deletion, an empty queue remains until the hub restarts.
 func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
-	var known map[string]bool
+	var previous map[string]bool
 	for {
+		// ws records what is read through it, so that Wait returns when the list of agents changes.
 		ws := state.NewWatchSet()
 		start := time.Now()
 		current := map[string]bool{}
@@ -243,7 +249,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		}
 
 		elapsed := time.Since(start)
-		for id := range known {
+		for id := range previous {
 			if !current[id] {
 				d.presence.forget(id)
 				d.forEachHub(ctx, "delete queue of agent", func(ctx context.Context, s *bus.Session) error {
@@ -252,7 +258,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 			}
 		}
 
-		known = current
+		previous = current
 		if ws.Wait(ctx) != nil {
 			return nil //nolint:nilerr // the dispatcher is stopping
 		}
@@ -315,13 +321,14 @@ func (d *Dispatcher) addLink(l *link) (remove func()) {
 // errNoHub is returned if no broker accepted a message. The message is sent again later.
 var errNoHub = errors.New("no broker accepted the message")
 
-// sendToAgent publishes a message for an agent on the hub where the agent was last seen. If that hub is unknown or
-// fails, it publishes on the other hubs concurrently. Retries set spread to use all hubs from the start, in case the
-// agent has moved. Agents ignore duplicates. It returns errNoHub if no broker accepted the message.
+// sendToAgent publishes a message for an agent on the hub (a node's message broker) where the agent was last seen. If
+// that hub is unknown or fails, it publishes on the other hubs concurrently. If spread is true, it uses all hubs from
+// the start. Callers set it for retries, in case the agent has moved. Agents ignore duplicates. It returns errNoHub if
+// no broker accepted the message.
 func (d *Dispatcher) sendToAgent(ctx context.Context, agentID string, body []byte, spread bool) error {
 	links := d.allLinks()
-	seen := d.presence.hubOf(agentID)
-	if i := slices.IndexFunc(links, func(l *link) bool { return l.name == seen }); i >= 0 && !spread {
+	lastHub := d.presence.hubOf(agentID)
+	if i := slices.IndexFunc(links, func(l *link) bool { return l.name == lastHub }); i >= 0 && !spread {
 		if links[i].publish(ctx, agentID, body) == nil {
 			return nil
 		}
@@ -329,6 +336,7 @@ func (d *Dispatcher) sendToAgent(ctx context.Context, agentID string, body []byt
 		links = slices.Delete(links, i, i+1)
 	}
 
+	// Each hub has its own queue for the agent, and the agent only reads from the hub that it is connected to.
 	var accepted atomic.Bool
 	var wg sync.WaitGroup
 	for _, l := range links {

@@ -29,6 +29,7 @@ func (d *Dispatcher) divert(
 		return
 	}
 
+	// TryGo fails if maxDiverted keys are diverted already.
 	started := l.diversions.TryGo(func() error {
 		defer l.diverted.Delete(m.Key)
 
@@ -43,6 +44,7 @@ func (d *Dispatcher) divert(
 		}
 
 		for m := range deliveries {
+			// The result says whether the sender is over its limit, which no longer matters here.
 			take(ctx, m)
 		}
 

@@ -55,37 +55,40 @@ func newAnswerQueues() *answerQueues {
 	}
 }
 
-// add appends a response to the organization's last batch, or starts a new batch if that one is full. It ignores a
-// response that is already queued for the same run and host.
+// add queues a host's response to an inventory command for a later commit. It appends the response to the
+// organization's last batch, or starts a new batch if that one is full. It ignores a response that is already queued
+// for the same host and run (one request to many hosts).
 //
 // If the organization has more than two batches waiting, add applies backpressure: it returns a channel that the caller
 // should wait on before it handles the next message. Otherwise it returns nil.
-func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan struct{}) {
+func (q *answerQueues) add(orgID string, response inventory.Answer) (backlog <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	key := answerKey{a.HostID, a.RunID}
-	if a.RunID != "" && q.queued[key] {
+	key := answerKey{response.HostID, response.RunID}
+
+	// A response without a run is a document that the agent sent by itself, and a later one may be newer.
+	if response.RunID != "" && q.queued[key] {
 		return nil
 	}
 
 	q.queued[key] = true
-	list := q.batches[orgID]
-	if n := len(list); n == 0 || len(list[n-1].answers) == answersPerCommit || list[n-1].bytes >= bytesPerCommit {
-		list = append(list, &answerBatch{done: make(chan struct{})})
-		q.batches[orgID] = list
+	batches := q.batches[orgID]
+	if n := len(batches); n == 0 || len(batches[n-1].answers) == answersPerCommit || batches[n-1].bytes >= bytesPerCommit {
+		batches = append(batches, &answerBatch{done: make(chan struct{})})
+		q.batches[orgID] = batches
 	}
 
-	last := list[len(list)-1]
-	last.answers = append(last.answers, a)
-	last.bytes += len(a.Value)
+	last := batches[len(batches)-1]
+	last.answers = append(last.answers, response)
+	last.bytes += len(response.Value)
 	select {
 	case q.wake <- struct{}{}:
 	default:
 	}
 
-	if len(list) > 2 {
-		return list[len(list)-2].done
+	if len(batches) > 2 {
+		return batches[len(batches)-2].done
 	}
 
 	return nil
@@ -182,29 +185,32 @@ func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []
 // the state.
 func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error {
 	var doc wire.Document
-	a, err := d.openAgentMessage(data, wire.KindDocument, &doc)
+	agent, err := d.openAgentMessage(data, wire.KindDocument, &doc)
 	if err != nil {
 		return err
 	}
 
 	switch view := d.cfg.Store.Local(); {
 	case doc.Run != "":
-		if !inventory.Awaited(view, doc.Run, a.HostID) {
+		// Ignore duplicates, and responses that the run no longer waits for.
+		if !inventory.Awaited(view, doc.Run, agent.HostID) {
 			return nil
 		}
 	case !inventory.Native(doc.Command):
-		return model.Errorf(model.Invalid, "agent %s sent the document %.64q, which nobody requested", a.ID, doc.Command)
-	case doc.Value == nil && lacksDocument(view, a, doc.Command, doc.Digest):
+		return model.Errorf(model.Invalid, "agent %s sent the document %.64q, which nobody requested", agent.ID, doc.Command)
+	case doc.Value == nil && lacksDocument(view, agent, doc.Command, doc.Digest):
 		// This is only the announcement of a change, so ask for the value.
-		d.requestNative(ctx, l, a, doc.Command, doc.Digest)
+		d.requestNative(ctx, l, agent, doc.Command, doc.Digest)
 		return nil
-	case d.isCopied(view, a.ID) || d.answers.nativeBytes.Take(a.ID, max(len(doc.Value), minNativeBytes)) > 0:
+	// Drop the document if two machines run this agent, or if the agent exceeds its byte rate. Take returns a positive
+	// wait in that case.
+	case d.isCopied(view, agent.ID) || d.answers.nativeBytes.Take(agent.ID, max(len(doc.Value), minNativeBytes)) > 0:
 		return nil // a later heartbeat announces it again
 	}
 
 	answer := inventory.Answer{
-		AgentID:    a.ID,
-		HostID:     a.HostID,
+		AgentID:    agent.ID,
+		HostID:     agent.HostID,
 		RunID:      doc.Run,
 		Command:    doc.Command,
 		Format:     doc.Format,
@@ -216,7 +222,8 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 		Refused:    doc.Refused,
 	}
 
-	if backlog := d.answers.add(a.OrgID, answer.Validated()); backlog != nil {
+	// If commits are falling behind, wait, which slows down the handling of this agent's messages.
+	if backlog := d.answers.add(agent.OrgID, answer.Validated()); backlog != nil {
 		select {
 		case <-backlog:
 		case <-ctx.Done():

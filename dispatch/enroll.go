@@ -20,9 +20,11 @@ import (
 )
 
 // onEnroll handles a machine's request to enroll. It verifies the request with the key of the enrollment token, commits
-// the new agent, and responds with a Welcome or a Refusal. Requests with a discovery token go to onDiscovery. It
-// returns an error, and sends no response, if the request is invalid or the commit failed temporarily.
+// the new agent, and responds with a Welcome or a Refusal. Requests with a discovery token, which is public and only
+// lets a machine ask to join, go to onDiscovery. It returns an error, and sends no response, if the request is invalid
+// or the commit failed temporarily.
 func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) error {
+	// The id is not verified yet. It only selects the key that verifies the request.
 	tokenID, err := wire.PeekEnrollToken(m.Body)
 	if err != nil {
 		return err
@@ -37,7 +39,7 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 		return fmt.Errorf("enrollment with unknown token %.80q", tokenID)
 	}
 
-	e, err := openEnroll(m.Body, tokenID, token.PublicKey)
+	req, err := openEnroll(m.Body, tokenID, token.PublicKey)
 	if err != nil {
 		return err
 	}
@@ -46,33 +48,36 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 	err = d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var err error
 		agent, err = enrollment.Enroll(tx, enrollment.Enrollment{
-			TokenID:    e.Token,
-			AgentID:    e.Agent,
-			PublicKey:  e.Key,
-			SealingKey: e.SealingKey,
-			Trusted:    model.OrgPublicKeys(e.Trusted),
-			Name:       e.Name,
-			Facts:      e.Facts,
-			Again:      e.Again,
-			Report:     enrollment.ReportFacts(e.Inventory),
+			TokenID:    req.Token,
+			AgentID:    req.Agent,
+			PublicKey:  req.Key,
+			SealingKey: req.SealingKey,
+			Trusted:    model.OrgPublicKeys(req.Trusted),
+			Name:       req.Name,
+			Facts:      req.Facts,
+			Again:      req.Again,
+			Report:     enrollment.ReportFacts(req.Inventory),
 		})
 
 		return err
 	})
+
+	// The organization is suspended, so tell the machine to keep asking.
 	if errors.Is(err, orchestrate.ErrSuspended) {
-		return d.answerEnroll(ctx, l, token.OrgID, e, nil, notYetError(err.Error()))
+		return d.answerEnroll(ctx, l, token.OrgID, req, nil, notYetError(err.Error()))
 	}
 
 	if err != nil && isTransient(err) {
-		return fmt.Errorf("enroll agent %s: %w", e.Agent, err)
+		return fmt.Errorf("enroll agent %s: %w", req.Agent, err)
 	}
 
 	if err != nil {
+		// The transaction may have set agent before it failed.
 		agent = nil
-		d.log.Info("enrollment refused", "agent", e.Agent, "name", e.Name, "token", e.Token)
+		d.log.Info("enrollment refused", "agent", req.Agent, "name", req.Name, "token", req.Token)
 	}
 
-	return d.answerEnroll(ctx, l, token.OrgID, e, agent, err)
+	return d.answerEnroll(ctx, l, token.OrgID, req, agent, err)
 }
 
 // openEnroll verifies an enrollment and its reply queue.
@@ -111,6 +116,7 @@ func (d *Dispatcher) answerEnroll(
 	return nil
 }
 
+// sendEnrollAnswer publishes answer to the machine's reply queue, through the default exchange.
 func (d *Dispatcher) sendEnrollAnswer(ctx context.Context, l *link, e wire.Enroll, answer []byte) {
 	if err := l.session.Publish(ctx, "", e.ReplyTo, false, answer); err != nil {
 		d.log.Debug("answer to an enrollment not published; the agent will try again", "agent", e.Agent, "error", err)
@@ -146,6 +152,7 @@ func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, r
 		OrgKeys:    model.OrgPublicKeys(e.Trusted),
 	}
 
+	// The machine is not accepted yet, and should ask again.
 	if why := notYetError(""); errors.As(refused, &why) {
 		return seal(view, receiver, wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: string(why), NotYet: true})
 	}
@@ -158,6 +165,7 @@ func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, r
 		})
 	}
 
+	// The names are informational, so a missing row only leaves its name empty.
 	w := wire.Welcome{Agent: a.ID, OrgID: a.OrgID, Epoch: view.Epoch()}
 	if o, ok := state.Get[model.OrganizationRow](view, a.OrgID); ok {
 		w.Organization = o.Name

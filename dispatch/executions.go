@@ -127,12 +127,15 @@ func (d *Dispatcher) runReports(ctx context.Context) error {
 	return nil
 }
 
-// recordReports commits a batch of reports, and then tells the agents whether their claims were granted. A grant must
-// be committed before it is sent, or the next leader could grant the same execution again.
+// recordReports commits a batch of reports about executions, which are commands that must run at most once. A report is
+// an outcome, a missed deadline, or a claim, with which an agent asks to start. recordReports then tells the agents
+// whether their claims were granted. A grant must be committed before it is sent, or the next leader could grant the
+// same execution again.
 //
 // If the commit is refused, the batch is split in half recursively, so that one bad report does not block the others.
 // Reports that are not recorded are dropped here and arrive again later.
 func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []report) {
+	// room is what is left of the organization's storage quota.
 	room := orchestrate.RemainingBytes(d.cfg.Store.Local(), orgID)
 	var outcomes []agents.ExecutionOutcome
 	for _, r := range reports {
@@ -159,6 +162,7 @@ func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []
 				d.answerClaim(ctx, sender{orgID, r.agentID}, *r.claim, granted[i])
 			}
 		}
+	// There is no leader, or the outcome is unknown, so splitting would not help.
 	case affectsAllHosts(ctx, err):
 		d.log.Debug("reports about executions not recorded yet", "error", err)
 	case len(reports) == 1:
@@ -249,7 +253,8 @@ func (d *Dispatcher) runOffers(ctx context.Context) error {
 
 // offerDue offers each open execution to its agent if the retry time has come, oldest first. An execution is a command
 // that must run at most once, and its offer is repeated until the outcome is recorded. offerDue also queues the end of
-// executions that are overdue, and discards the live output of rollouts with no open execution.
+// executions that are overdue, and discards the live output of rollouts (the work that one request caused) with no open
+// execution.
 //
 // previous is the retry state from the last call, by execution id. offerDue returns the new retry state and the time of
 // the next call. Offline agents are left out of that state, so they get their offers as soon as they return.
@@ -266,12 +271,17 @@ func (d *Dispatcher) offerDue(
 	slices.SortStableFunc(open, func(a, b *model.ExecutionRow) int { return a.Created.Compare(b.Created) })
 	for _, exec := range open {
 		rollouts[exec.Rollout] = true
+
+		// While any execution is open, check often. Deadlines pass without a change of the state.
 		next = now.Add(d.cfg.MinBackoff / 2)
+
+		// A report with neither a claim nor an outcome records a missed deadline.
 		if agents.OverdueReason(view, exec, clusterNow) != "" {
 			d.reports.add(exec.OrgID, report{agentID: exec.AgentID, id: exec.ID})
 			continue
 		}
 
+		// An execution is halted if its organization is suspended, or its rollout is paused or canceled.
 		if isOffline(view, exec.AgentID) || agents.IsHalted(view, exec) {
 			continue
 		}
@@ -280,6 +290,7 @@ func (d *Dispatcher) offerDue(
 		retry := previous[exec.ID]
 		kill := agents.IsKilled(view, exec)
 		if !now.Before(retry.next) || kill != retry.cancel {
+			// A repeated offer goes to all brokers, in case the agent has moved.
 			d.sendOffer(ctx, exec, kill, retry.wait > 0)
 			retry.wait = min(2*max(retry.wait, d.cfg.MinBackoff), d.cfg.Heartbeat)
 			retry.cancel = kill
@@ -350,9 +361,9 @@ func (d *Dispatcher) onOutput(l *link, data []byte) error {
 	return nil
 }
 
-// onExecutionResult queues the outcome of an execution for the next batch commit, unless the execution has already
-// ended. The message is acknowledged before that commit. That is safe, because the offer is repeated until the outcome
-// is in the state, and the agent responds by sending the outcome again.
+// onExecutionResult queues the outcome of an execution (a command that an agent runs at most once) for the next batch
+// commit, unless the execution has already ended. The message is acknowledged before that commit. That is safe, because
+// the offer is repeated until the outcome is in the state, and the agent responds by sending the outcome again.
 func (d *Dispatcher) onExecutionResult(l *link, data []byte) error {
 	var result wire.ExecutionResult
 	agent, err := d.openAgentMessage(data, wire.KindExecutionResult, &result)
@@ -374,8 +385,9 @@ func (d *Dispatcher) onExecutionResult(l *link, data []byte) error {
 			ID:         result.ID,
 			Killed:     result.Killed,
 			ExitStatus: result.ExitStatus,
-			Failure:    agents.CleanFailure(view, agent.HostID, result.Failure),
-			Output:     agents.CleanOutput(view, agent.HostID, result.Output),
+			// Mask known secrets before the text is stored.
+			Failure: agents.CleanFailure(view, agent.HostID, result.Failure),
+			Output:  agents.CleanOutput(view, agent.HostID, result.Output),
 		},
 	})
 

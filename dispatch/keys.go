@@ -121,32 +121,37 @@ func knownPin(ca model.BusCA, pin string) string {
 //
 // It returns a problem to show for the agent if its keys are unusable, and "" otherwise.
 func (d *Dispatcher) exchangeKeys(
-	ctx context.Context, l *link, a *model.Agent, reported reportedKeys,
+	ctx context.Context, l *link, agent *model.Agent, reported reportedKeys,
 ) (problem string) {
 	view := d.cfg.Store.Local()
+
+	// These are the organization's public keys as the agent knows them.
 	trusted := model.OrgPublicKeys(reported.Organization)
-	orgKey, ok := state.Get[model.OrgKey](view, a.OrgID)
-	if !ok || reported.isUpToDate(a, orgKey, d.busCA(view)) {
+	orgKey, ok := state.Get[model.OrgKey](view, agent.OrgID)
+	if !ok || reported.isUpToDate(agent, orgKey, d.busCA(view)) {
 		return ""
 	}
 
+	// Sealing keys are the ones that messages are encrypted with.
 	if wire.CheckSealingKey(reported.Sealing.Public) != nil || len(trusted.Sealing) != len(orgKey.Public.Sealing) {
 		return "its keys are damaged: run muster machine reenroll"
 	}
 
-	if k, err := agents.KeysOf(view, a.OrgID); err != nil || k.SigningKeyOf(view, trusted) == nil {
+	// The agent only accepts new keys that are signed with the one it trusts, so we must be able to derive that one.
+	if k, err := agents.KeysOf(view, agent.OrgID); err != nil || k.SigningKeyOf(view, trusted) == nil {
 		return foreignKeyProblem
 	}
 
 	// If two machines run this agent, each would keep replacing the other's key.
-	if d.isCopied(view, a.ID) {
+	if d.isCopied(view, agent.ID) {
 		return ""
 	}
 
-	d.work.add(ctx, sender{a.OrgID, a.ID}, a.ID, 0, func(done func()) {
+	// Size 0 takes a single place in the agent's work queue. If the queue is full, the next heartbeat tries again.
+	d.work.add(ctx, sender{agent.OrgID, agent.ID}, agent.ID, 0, func(done func()) {
 		defer done()
-		if err := d.confirmKeys(ctx, l, a, reported); err != nil {
-			d.log.Debug("keys not exchanged; the next heartbeat has them again", "agent", a.ID, "error", err)
+		if err := d.confirmKeys(ctx, l, agent, reported); err != nil {
+			d.log.Debug("keys not exchanged; the next heartbeat has them again", "agent", agent.ID, "error", err)
 		}
 	})
 
@@ -170,45 +175,49 @@ func (k reportedKeys) isUpToDate(a *model.Agent, orgKey *model.OrgKey, ca model.
 //
 // from is the agent's row as it was when the heartbeat was verified. If the signing key has been replaced in the
 // meantime, that verification no longer counts and nothing is recorded.
-func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent, has reportedKeys) error {
+func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent, reported reportedKeys) error {
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
-		if now, ok := state.Get[model.Agent](tx, from.ID); ok && !bytes.Equal(now.PublicKey, from.PublicKey) {
+		if current, ok := state.Get[model.Agent](tx, from.ID); ok && !bytes.Equal(current.PublicKey, from.PublicKey) {
 			return errors.New("the agent's signing key was replaced meanwhile")
 		}
 
 		return errors.Join(
-			agents.RecordKeys(tx, from.ID, model.OrgPublicKeys(has.Organization), has.Sealing.Public, has.Sealing.Serial),
-			agents.RecordAgentKey(tx, from.ID, from.PublicKey, has.signing),
-			agents.RecordCA(tx, from.ID, knownPin(d.busCA(tx), has.CA)))
+			agents.RecordKeys(tx, from.ID, model.OrgPublicKeys(reported.Organization),
+				reported.Sealing.Public, reported.Sealing.Serial),
+			agents.RecordAgentKey(tx, from.ID, from.PublicKey, reported.signing),
+			agents.RecordCA(tx, from.ID, knownPin(d.busCA(tx), reported.CA)))
 	})
 	if err != nil {
 		return err
 	}
 
 	view := d.cfg.Store.Local()
-	a, ok := state.Get[model.Agent](view, from.ID)
+	agent, ok := state.Get[model.Agent](view, from.ID)
+
+	// The agent was deleted in the meantime.
 	if !ok {
 		return nil
 	}
 
-	answer := wire.KeyAnswer{SealingKey: wire.SealingKey{Public: a.SealingKey, Serial: a.SealingSerial}}
-	if org, ok := state.Get[model.OrgKey](view, a.OrgID); ok && agents.KeyIsDue(org, a, time.Now()) {
-		answer.Replace = a.PublicKey
+	response := wire.KeyAnswer{SealingKey: wire.SealingKey{Public: agent.SealingKey, Serial: agent.SealingSerial}}
+	if org, ok := state.Get[model.OrgKey](view, agent.OrgID); ok && agents.KeyIsDue(org, agent, time.Now()) {
+		// Naming the key to replace makes a replay of this message harmless.
+		response.Replace = agent.PublicKey
 	}
 
-	if ca := d.busCA(view); slices.Contains(ca.Replaced, has.CA) {
-		answer.OldCA = has.CA
-		answer.NewCA = ca.Cert
+	if ca := d.busCA(view); slices.Contains(ca.Replaced, reported.CA) {
+		response.OldCA = reported.CA
+		response.NewCA = ca.Cert
 	}
 
-	receiver := *a
-	receiver.SealingKey = has.Sealing.Public // an agent whose disk was rolled back lacks the recorded key
-	body, err := seal(view, &receiver, wire.KindSealingKey, answer)
+	receiver := *agent
+	receiver.SealingKey = reported.Sealing.Public // an agent whose disk was rolled back lacks the recorded key
+	body, err := seal(view, &receiver, wire.KindSealingKey, response)
 	if err != nil {
 		return err
 	}
 
 	// The agent may have dropped an order that it could not decrypt, so send that again.
-	defer d.wakeOutbox(a.ID)
-	return l.publish(ctx, a.ID, body)
+	defer d.wakeOutbox(agent.ID)
+	return l.publish(ctx, agent.ID, body)
 }

@@ -79,9 +79,9 @@ func (l *link) withTimeout(ctx context.Context, do func(ctx context.Context) err
 	return err
 }
 
-// runLink keeps a connection to one hub open until ctx ends, and reconnects whenever it is lost. On each new connection
-// it declares the queues, makes the link available for publishing, and consumes the agents' messages. Failed attempts
-// are reported to d.brokers.
+// runLink keeps a connection to one hub (message broker) open until ctx ends, and reconnects whenever it is lost. On
+// each new connection it declares the queues, makes the link available for publishing, and consumes the agents'
+// messages. Failed attempts are reported to d.brokers.
 func (d *Dispatcher) runLink(ctx context.Context, h Hub) {
 	log := d.log.With("hub", h.Name)
 	cfg := h.Config
@@ -106,6 +106,8 @@ func (d *Dispatcher) runLink(ctx context.Context, h Hub) {
 		defer remove()
 
 		log.Info("connected to the broker")
+
+		// Orders may have been waiting for a broker. The empty id means that no particular agent has connected.
 		d.wakeOutbox("")
 		return d.consume(ctx, log, l)
 	})
@@ -131,18 +133,21 @@ func (d *Dispatcher) openLink(ctx context.Context, l *link) (remove func(), err 
 	return remove, nil
 }
 
-// consume handles the messages that agents send through one hub, until ctx ends or a consumer fails. Meanwhile it
-// probes the broker and sends markers, which measure how far behind the heartbeats are.
+// consume handles the messages that agents send through one hub (message broker), until ctx ends or a consumer fails.
+// Meanwhile it probes the broker, and sends markers: messages to itself that measure how far behind it is with the
+// heartbeats.
 //
 // Replies, heartbeats and enrollments each have their own queue and consumer, so that a flood of replies cannot make
 // other agents seem silent. No consumer waits for a single sender: slow work goes to d.work, and a sender that exceeds
-// its rate is diverted.
+// its rate is diverted to a queue of its own.
 func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) error {
 	l.diversions.SetLimit(maxDiverted)
 	defer func() { _ = l.diversions.Wait() }() // they return no errors
 
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.probe(ctx, l) })
+
+	// Until the first marker returns, count this leader as behind, so that agents are not marked as down too early.
 	d.presence.setCaughtUp(l.name, time.Time{})
 	defer d.presence.forgetHub(l.name)
 
@@ -218,10 +223,12 @@ func (d *Dispatcher) senderOf(m bus.Delivery) sender {
 // acknowledged or requeued when work returns.
 //
 // If the sender exceeds its rate or the queue is full, the message is dropped instead. That is safe, because senders
-// repeat anything that gets no receipt or response. record returns false if the sender itself is to blame for the drop.
+// repeat anything that gets no receipt or response. enqueueMessage returns false if the sender itself is to blame for
+// the drop.
 func (d *Dispatcher) enqueueMessage(
 	ctx context.Context, log *slog.Logger, m bus.Delivery, from sender, key string, work func() error,
 ) (withinLimit bool) {
+	// Take returns how long to wait, so a positive result means that the sender is over its rate.
 	if d.messages.Take(from.id, 1) > 0 || d.bytes.Take(from.id, len(m.Body)) > 0 {
 		d.dropExcess(ctx, log, m, from)
 		return false
@@ -242,6 +249,7 @@ func (d *Dispatcher) enqueueMessage(
 			"organization", from.organization)
 	}
 
+	// Acknowledge the message without handling it.
 	d.settle(ctx, log, m, nil, func() {})
 	return true
 }
@@ -266,29 +274,31 @@ func (d *Dispatcher) dropExcess(ctx context.Context, log *slog.Logger, m bus.Del
 // heartbeats, or an agent's heartbeat. It returns false if the agent exceeds its heartbeat rate. Such heartbeats are
 // dropped before the costly signature check.
 func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link, m bus.Delivery) (withinLimit bool) {
-	settled := func() {}
+	noop := func() {}
 	switch {
+	// The leader sends markers to itself through this queue. When one returns, all earlier heartbeats have been handled.
 	case m.Key == markerKey():
 		if sent, ok := l.markers.sentAt(m.Body); ok {
 			d.presence.setCaughtUp(l.name, sent)
 		}
 
-		d.settle(ctx, log, m, nil, settled)
+		d.settle(ctx, log, m, nil, noop)
 		return true
 	case m.Key == bus.KeyRepeats && l.session.IsHub():
-		d.settle(ctx, log, m, d.onRepeats(ctx, l, m.Body), settled)
+		d.settle(ctx, log, m, d.onRepeats(ctx, l, m.Body), noop)
 		return true
 	}
 
+	// Take returns how long to wait, so a positive result means that the agent is over its rate.
 	if from := d.senderOf(m); d.heartbeats.Take(from.id, 1) > 0 {
 		d.dropExcess(ctx, log, m, from)
 		return false
 	}
 
 	// A stop message is acknowledged once it is recorded. If this leader loses its term before, the next one gets it.
-	later, err := d.onPresence(ctx, l, m.Body, func() { d.settle(ctx, log, m, nil, settled) })
+	later, err := d.onPresence(ctx, l, m.Body, func() { d.settle(ctx, log, m, nil, noop) })
 	if !later {
-		d.settle(ctx, log, m, err, settled)
+		d.settle(ctx, log, m, err, noop)
 	}
 
 	return true
@@ -299,9 +309,9 @@ const requeueDelay = time.Second
 
 // settle acknowledges or requeues a message, depending on the error from handling it, and then calls done.
 //
-// At the end of the term the message is requeued immediately for the next leader, and after a temporary error it is
-// requeued after requeueDelay. An internal error gets only one such retry, because it may never go away. Every other
-// failure is logged and acknowledged, so that the message does not come back.
+// When this node stops being the leader, the message is requeued immediately for the next leader, and after a temporary
+// error it is requeued after requeueDelay. An internal error gets only one such retry, because it may never go away.
+// Every other failure is logged and acknowledged, so that the message does not come back.
 func (d *Dispatcher) settle(ctx context.Context, log *slog.Logger, m bus.Delivery, err error, done func()) {
 	switch {
 	case err == nil:
@@ -349,38 +359,40 @@ const maxPresenceText = 100
 // An agent's last heartbeat before it stops must be committed before it is acknowledged. In that case later is true,
 // and done is called after the commit.
 func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done func()) (later bool, err error) {
-	var p wire.Presence
-	a, err := agentOf(d.cfg.Store.Local(), data)
+	var beat wire.Presence
+	agent, err := agentOf(d.cfg.Store.Local(), data)
 	if err != nil {
 		return false, err
 	}
 
-	signing, err := wire.OpenFromAgent(data, wire.KindPresence, a.PublicKey, &p)
+	// The agent may have replaced its key. signing is the key that it used: the recorded one or a proven successor.
+	signing, err := wire.OpenFromAgent(data, wire.KindPresence, agent.PublicKey, &beat)
 	if err != nil {
-		return false, fmt.Errorf("heartbeat of agent %s: %w", a.ID, err)
+		return false, fmt.Errorf("heartbeat of agent %s: %w", agent.ID, err)
 	}
 
-	if p.Agent != a.ID { // an agent can name any public key as its successor
-		return false, fmt.Errorf("heartbeat of agent %s: it names another agent, %.40q", a.ID, p.Agent)
+	if beat.Agent != agent.ID { // an agent can name any public key as its successor
+		return false, fmt.Errorf("heartbeat of agent %s: it names another agent, %.40q", agent.ID, beat.Agent)
 	}
 
-	for _, text := range []string{p.Version, p.Journal, p.Policy.Digest} {
+	// These texts are stored and shown to users, and the machine is not trusted.
+	for _, text := range []string{beat.Version, beat.Journal, beat.Policy.Digest} {
 		if len(text) > maxPresenceText || strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }) {
-			return false, fmt.Errorf("heartbeat of agent %s: invalid version, journal or policy %.40q", a.ID, text)
+			return false, fmt.Errorf("heartbeat of agent %s: invalid version, journal or policy %.40q", agent.ID, text)
 		}
 	}
 
-	for _, text := range []string{p.Problem, p.Policy.LocalPause} {
+	for _, text := range []string{beat.Problem, beat.Policy.LocalPause} {
 		if len(text) > wire.MaxProblem || strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }) {
-			return false, fmt.Errorf("heartbeat of agent %s: invalid problem or pause %.40q", a.ID, text)
+			return false, fmt.Errorf("heartbeat of agent %s: invalid problem or pause %.40q", agent.ID, text)
 		}
 	}
 
-	if p.Stopping {
-		return d.presence.markStopped(a.ID, p, done), nil
+	if beat.Stopping {
+		return d.presence.markStopped(agent.ID, beat, done), nil
 	}
 
-	hb := verifiedHeartbeat{Presence: p, recorded: a.PublicKey, signing: signing}
+	hb := verifiedHeartbeat{Presence: beat, recorded: agent.PublicKey, signing: signing}
 
 	// An embedded hub reports unchanged heartbeats by digest only, so keep this one for onRepeats.
 	if l.session.IsHub() {
@@ -388,7 +400,7 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 		d.presence.keepHeartbeat(hb)
 	}
 
-	d.followHeartbeat(ctx, l, a, hb)
+	d.followHeartbeat(ctx, l, agent, hb)
 	return false, nil
 }
 
@@ -458,8 +470,9 @@ func (d *Dispatcher) noteActivity(l *link, agentID string) {
 	}
 }
 
-// onResult commits the progress or final result of an order. It confirms a final result with a signed receipt, and the
-// agent repeats the result until that receipt arrives.
+// onResult commits the progress or final result of an order, which is the message that tells an agent to carry out one
+// change to its host. It confirms a final result with a signed receipt, and the agent repeats the result until that
+// receipt arrives.
 func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 	var result wire.Result
 	agent, err := d.openAgentMessage(data, wire.KindResult, &result)
@@ -474,6 +487,8 @@ func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 		record := func(tx *state.Tx) error {
 			return agents.RecordResult(tx, agent.ID, result.Order, stepOutcomes(result))
 		}
+
+		// If the full result can never be committed, for example because it is too large, keep at least the outcomes.
 		recordWithoutDetails := func(tx *state.Tx) error {
 			result.Details = nil
 			return record(tx)

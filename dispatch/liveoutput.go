@@ -73,12 +73,14 @@ func (l *liveOutput) keep(rollouts map[string]bool) {
 	maps.DeleteFunc(l.bytes, func(_ string, size int) bool { return size == 0 })
 }
 
-// Live returns the output that a rollout's running executions have produced after cursor, up to maxLivePerResponse
-// bytes, and the cursor for the next call. Hosts are identified by id rather than by name.
+// Live lets a user follow commands while they run on hosts. It returns the output that the commands of one rollout (the
+// work that one request caused) have produced after cursor, up to maxLivePerResponse bytes, and the cursor for the next
+// call. Hosts are identified by id rather than by name.
 //
-// The output is only kept in this leader's memory, so a cursor includes the term. With an empty cursor, or a cursor
-// from another term, Live starts at the oldest output that it has.
+// The output is only kept in this leader's memory, so a cursor includes the Raft term. With an empty cursor, or a
+// cursor from another term, Live starts at the oldest output that it has.
 func (d *Dispatcher) Live(orgID, rolloutID, cursor string) model.LiveOutput {
+	// A cursor is "TERM-NUMBER", with the number of the last part that the caller has.
 	var term, after uint64
 	if _, err := fmt.Sscanf(cursor, "%d-%d", &term, &after); err != nil || term != d.cfg.Term {
 		after = 0
@@ -90,18 +92,18 @@ func (d *Dispatcher) Live(orgID, rolloutID, cursor string) model.LiveOutput {
 	out := model.LiveOutput{Lines: []model.LiveLines{}}
 	size := 0
 	key := model.RolloutKey(orgID, rolloutID)
-	for _, p := range d.live.parts[orgID] {
-		if p.rollout != key || p.number <= after {
+	for _, part := range d.live.parts[orgID] {
+		if part.rollout != key || part.number <= after {
 			continue
 		}
 
-		size += p.size()
+		size += part.size()
 		if size > maxLivePerResponse {
 			break
 		}
 
-		out.Lines = append(out.Lines, model.LiveLines{Host: p.hostID, Text: p.text})
-		after = p.number
+		out.Lines = append(out.Lines, model.LiveLines{Host: part.hostID, Text: part.text})
+		after = part.number
 	}
 
 	out.Cursor = fmt.Sprintf("%d-%d", d.cfg.Term, after)

@@ -54,7 +54,8 @@ func newOutbox(d *Dispatcher) *outbox {
 // hostsPerCommit is the number of orders that are created in one commit.
 const hostsPerCommit = 32
 
-// runOutbox turns open changes into orders and publishes them until they are answered. It returns when ctx ends.
+// runOutbox turns open changes into orders and publishes them until they are answered. A change is a list of steps for
+// one host, and an order is the message that tells the host's agent to carry it out. It returns when ctx ends.
 //
 // Each round first commits an order for every host that needs one. It then publishes the open orders whose retry time
 // has come, and waits until the state changes, the next retry is due, or wakeOutbox is called. Only committed orders
@@ -62,11 +63,15 @@ const hostsPerCommit = 32
 func (d *Dispatcher) runOutbox(ctx context.Context) error {
 	o := newOutbox(d)
 	defer o.wg.Wait()
+
+	// After a restore, agents must first report which orders they already have.
 	o.findOutOfSync()
 	for {
 		ws := state.NewWatchSet()
 		start := time.Now()
 		view := d.cfg.Store.Local().Watched(ws)
+
+		// Skip the hosts whose order recently could not be created.
 		hosts := slices.DeleteFunc(d.hostsWithoutOrder(view), func(h string) bool {
 			return time.Now().Before(o.retryHostAt[h])
 		})
@@ -148,8 +153,9 @@ func (d *Dispatcher) waitForWork(ctx context.Context, ws *state.WatchSet, next t
 	return ctx.Err()
 }
 
-// hostsWithoutOrder returns the ids of the hosts that have an open change and whose agent is ready for its next order.
-// Either list can be very long, so it scans the agents or the open changes, whichever are fewer.
+// hostsWithoutOrder returns the ids of the hosts that have an open change (steps that have not been carried out yet)
+// and whose agent is ready for its next order, the message that delivers a change. Either list can be very long, so it
+// scans the agents or the open changes, whichever are fewer.
 func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 	var hosts []string
 	if fewerAgentsThanChanges(r) {
@@ -165,6 +171,7 @@ func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 
 	seen := map[string]bool{}
 	for _, c := range state.List[model.Change](r, model.OpenChanges) {
+		// A host can have several open changes, but gets one order at a time.
 		if seen[c.HostID] {
 			continue
 		}
@@ -201,10 +208,11 @@ func (d *Dispatcher) isCopied(r state.Reader, agentID string) bool {
 	return agents.IsCopied(r, agentID) || d.presence.mayBeCopied(agentID)
 }
 
-// createOrders commits the next order for each of the hosts, in batches, and reports whether it created any. If a batch
-// fails, its hosts are tried one by one, so that one failing host does not block the others. A host that still fails is
-// skipped for MaxBackoff, and its error is joined into failed. An error that would affect every host, such as a lost
-// leadership, ends the call.
+// createOrders commits the next order for each of the hosts, in batches, and reports whether it created any. An order
+// tells a host's agent to carry out its next change, and is stored before it is sent. If a batch fails, its hosts are
+// tried one by one, so that one failing host does not block the others. A host that still fails is skipped for
+// MaxBackoff, and its error is joined into failed. An error that would affect every host, such as a lost leadership,
+// ends the call.
 func (o *outbox) createOrders(ctx context.Context, hosts []string) (wrote bool, failed error) {
 	for batch := range slices.Chunk(hosts, hostsPerCommit) {
 		created, err := o.createOrderBatch(ctx, batch)
@@ -217,6 +225,7 @@ func (o *outbox) createOrders(ctx context.Context, hosts []string) (wrote bool, 
 			return wrote, err
 		}
 
+		// The whole batch was rolled back, so give each host a commit of its own.
 		for _, host := range batch {
 			created, err := o.createOrderBatch(ctx, []string{host})
 			wrote = wrote || created > 0
@@ -269,10 +278,14 @@ func (o *outbox) createOrderBatch(ctx context.Context, hosts []string) (made int
 }
 
 // sendDue publishes the open orders and sync requests whose retry time has come, and returns the time at which it must
-// be called again. It publishes in the background, so that a hanging broker does not delay messages to the others.
+// be called again. An order tells an agent to carry out a change, and a sync request asks it which orders it already
+// has, after a restore. sendDue publishes in the background, so that a hanging broker does not delay messages to the
+// others.
 func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 	now := time.Now()
 	view = view.WithTime(now) // orders expire even if there are no commits
+
+	// These agents have just connected, and get their messages without waiting for the retry time.
 	resend := o.d.takeResend()
 	next := o.requestSyncStates(ctx, view, resend, now, now.Add(o.d.cfg.MaxBackoff))
 
@@ -283,6 +296,7 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 			continue // the agent may have finished the order before the restore
 		}
 
+		// Two machines run this agent, and the order would reach only one of them.
 		if o.d.isCopied(view, order.AgentID) {
 			continue // the other machine may have started the order
 		}
@@ -295,6 +309,7 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 		next = earliest(next, o.sendIfDue(ctx, view, order, resend[order.AgentID], now))
 	}
 
+	// Forget the retry state of orders that have ended.
 	maps.DeleteFunc(o.attempts, func(id string, _ *attempt) bool { return !open[id] })
 	return next
 }
@@ -365,10 +380,10 @@ func (d *Dispatcher) maxBackoff(agentID string) time.Duration {
 	return offlineBackoffFactor * d.cfg.MaxBackoff
 }
 
-// publish makes one attempt to send an order to its agent. It closes the order instead if it has expired without a
-// reply, or if it cannot be encoded. again is true for a retry, which goes to all hubs in case the agent has moved.
-// Failures are only logged, because the outbox tries again.
-func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Order, again bool) {
+// publish makes one attempt to send an order, which tells an agent to carry out one change to its host. It closes the
+// order instead if it has expired without a reply, or if it cannot be encoded. isRetry makes it use all brokers, in
+// case the agent has moved. Failures are only logged, because the outbox tries again.
+func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Order, isRetry bool) {
 	log := o.d.log.With("order", order.ID, "agent", order.AgentID, "change", order.ChangeID)
 	if !order.Answered && view.Now().After(agents.OrderExpiry(view, order)) {
 		err := o.d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
@@ -382,7 +397,7 @@ func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Ord
 		return
 	}
 
-	if again && !order.Cancel && o.d.work.pending(order.AgentID) > 0 {
+	if isRetry && !order.Cancel && o.d.work.pending(order.AgentID) > 0 {
 		// The result is probably waiting in our own work queue. A repeat would only make the agent send another.
 		return
 	}
@@ -394,7 +409,7 @@ func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Ord
 		return
 	}
 
-	if err := o.d.sendToAgent(ctx, order.AgentID, body, again); err != nil {
+	if err := o.d.sendToAgent(ctx, order.AgentID, body, isRetry); err != nil {
 		log.Debug("order not published yet", "error", err)
 	}
 }
@@ -410,37 +425,39 @@ func (o *outbox) failOrder(ctx context.Context, log *slog.Logger, order *model.O
 	}
 }
 
-// encodeOrder returns the signed and encrypted message for an order, including the catalogs and files if they are
-// small. The content depends only on the committed state, so every leader sends the same order.
-func encodeOrder(r state.Reader, o *model.Order) ([]byte, error) {
-	c, ok := state.Get[model.Change](r, o.ChangeID)
+// encodeOrder returns the signed and encrypted message that tells an agent to carry out a change to its host. The
+// message names the change's catalogs (lists of steps), and includes them and their files if they are small. The
+// content depends only on the committed state, so every leader sends the same order.
+func encodeOrder(r state.Reader, order *model.Order) ([]byte, error) {
+	change, ok := state.Get[model.Change](r, order.ChangeID)
 	if !ok {
-		return nil, fmt.Errorf("change %s does not exist", o.ChangeID)
+		return nil, fmt.Errorf("change %s does not exist", order.ChangeID)
 	}
 
-	w := wire.Order{
-		ID:        o.ID,
-		Agent:     o.AgentID,
-		Epoch:     o.Epoch,
-		Term:      o.Term,
-		Sequence:  o.Sequence,
-		Issued:    o.Issued,
-		Expires:   agents.OrderExpiry(r, o),
-		ChangeNum: c.OrderNum,
-		ChangeID:  c.ID,
-		Cancel:    o.Cancel,
+	message := wire.Order{
+		ID:    order.ID,
+		Agent: order.AgentID,
+		// The agent drops an order whose epoch, term and sequence are older than the highest that it has seen.
+		Epoch:     order.Epoch,
+		Term:      order.Term,
+		Sequence:  order.Sequence,
+		Issued:    order.Issued,
+		Expires:   agents.OrderExpiry(r, order),
+		ChangeNum: change.OrderNum,
+		ChangeID:  change.ID,
+		Cancel:    order.Cancel,
 	}
 
-	for _, catalog := range c.Catalogs {
-		w.Catalogs = append(w.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})
+	for _, catalog := range change.Catalogs {
+		message.Catalogs = append(message.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})
 	}
 
-	if !o.Cancel { // contents are not needed: no step will start
+	if !order.Cancel { // contents are not needed: no step will start
 		var err error
-		if w.Contents, err = smallContents(r, c); err != nil {
+		if message.Contents, err = smallContents(r, change); err != nil {
 			return nil, err
 		}
 	}
 
-	return sealFor(r, o.AgentID, wire.KindOrder, w)
+	return sealFor(r, order.AgentID, wire.KindOrder, message)
 }

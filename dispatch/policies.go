@@ -64,8 +64,8 @@ func (ps *policies) takeHeard() map[string]wire.Presence {
 	return heard
 }
 
-// listDue returns the policies that must be sent now, by agent id. heard contains the heartbeats that have arrived
-// after the previous call.
+// listDue returns the policies that must be sent now, by agent id. A policy tells an agent which drift (manual changes
+// to its machine) to correct by itself. heard contains the heartbeats that have arrived after the previous call.
 //
 // A policy is due when a commit has changed it, or when a heartbeat shows that the agent has a different one. The
 // second case repairs lost messages, leader changes and restores without any stored delivery state.
@@ -84,10 +84,12 @@ func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) ma
 			ps.known[id] = p
 		}
 
+		// Echoing the agent's connection time shows it that the policy is not an old one from a queue.
 		p.message.Connected = hb.Connected
 		_, changed := due[id]
 		agentHasIt := hb.Policy.Digest == p.message.Digest
 		switch {
+		// Repeats are rate limited, because a policy can be large. Take returns 0 if one is allowed now.
 		case changed, !agentHasIt && ps.repeats.Take(id, 1) == 0:
 			due[id] = *p
 		case agentHasIt && hb.Policy.Awaited && p.message.Digest != "":
@@ -128,8 +130,9 @@ func (ps *policies) rebuildChanged(builder policyBuilder) map[string]policy {
 	return changed
 }
 
-// runPolicies sends the drift policies that are due to online agents, every policyInterval, until ctx ends. It does not
-// retry: if a policy is lost, the agent's next heartbeat makes it due again.
+// runPolicies sends online agents the policies that are due, every policyInterval, until ctx ends. A policy tells an
+// agent which drift (manual changes to its machine) to correct by itself. It does not retry: if a policy is lost, the
+// agent's next heartbeat makes it due again.
 func (d *Dispatcher) runPolicies(ctx context.Context) error {
 	var sending errgroup.Group
 	sending.SetLimit(maxPublishing)
@@ -189,9 +192,10 @@ type applicationRules struct {
 	enforces bool
 }
 
-// build recomputes an agent's drift policy in place: the rules for the applications on its host, the suspended
-// resources, and the host's pause. It also records the rows that it has read, so that the policy is only rebuilt when
-// one of them changes. If nothing is enforced and the host is not paused, the policy is empty and its digest is "".
+// build recomputes in place an agent's policy, which says which drift (manual changes to the machine) the agent
+// corrects by itself. The policy has the rules for the applications on its host, the suspended resources, and the
+// host's pause. It also records the rows that it has read, so that the policy is only rebuilt when one of them changes.
+// If nothing is enforced and the host is not paused, the policy is empty and its digest is "".
 //
 // build returns false if the agent or its host was deleted.
 func (b policyBuilder) build(p *policy) bool {
@@ -202,84 +206,93 @@ func (b policyBuilder) build(p *policy) bool {
 		return false
 	}
 
-	h, ok := state.Get[model.HostRow](r, agent.HostID)
+	host, ok := state.Get[model.HostRow](r, agent.HostID)
 	if !ok {
 		return false
 	}
 
 	rules := &wire.Rules{}
-	inherited := agents.HostDrift(r, h)
+	inherited := agents.HostDrift(r, host)
 	enforces := false
 	var digests []string
-	for _, a := range agents.Applications(r, h.ID) {
-		found := b.application(a, inherited)
-		rules.Applications = append(rules.Applications, found.groups)
-		digests = append(digests, found.digest)
-		enforces = enforces || found.enforces
+	for _, app := range agents.Applications(r, host.ID) {
+		appRules := b.application(app, inherited)
+		rules.Applications = append(rules.Applications, appRules.groups)
+		digests = append(digests, appRules.digest)
+		enforces = enforces || appRules.enforces
 	}
 
+	// Suspended resources are exceptions from enforcement. Without enforcement, the agent needs neither them nor the
+	// rules.
 	if enforces {
-		rules.Suspended = suspensions(r, h, p.message.Rules)
+		rules.Suspended = suspensions(r, host, p.message.Rules)
 	} else {
 		rules.Applications = nil
 		digests = nil
 	}
 
-	if h.Pause != nil {
-		rules.PausedUntil = h.Pause.Until
+	if host.Pause != nil {
+		rules.PausedUntil = host.Pause.Until
 	}
 
-	p.orgID = h.OrgID
+	p.orgID = host.OrgID
 	p.message.Rules = rules
 	p.message.Digest = ""
 	p.dependsOn = ws.Take()
-	if enforces || h.Pause != nil {
+	if enforces || host.Pause != nil {
 		p.message.Digest = wire.Digest(model.ToJSON([]any{digests, rules.Suspended, rules.PausedUntil}))
 	}
 
 	return true
 }
 
-// application returns the drift rules for the resources of an application, followed by the actions of its handlers.
-// host is the drift setting that the resources inherit. To keep policies small, consecutive resources with identical
-// rules share one group. The result is cached for other hosts.
-func (b policyBuilder) application(a *model.ApplicationRow, host model.EffectiveDrift) applicationRules {
-	key := applicationKey{a, host.DriftRule}
+// application returns the rules that tell an agent how to treat drift (manual changes) in each resource of an
+// application, followed by the actions of the application's handlers, such as reloading a service. inherited is the
+// drift setting of the host, which resources may override.
+//
+// To keep policies small, consecutive resources with identical rules share one group. The result is cached for other
+// hosts.
+func (b policyBuilder) application(app *model.ApplicationRow, inherited model.EffectiveDrift) applicationRules {
+	key := applicationKey{app, inherited.DriftRule}
 	out, ok := b.applications[key]
 	if ok {
 		return out
 	}
 
 	var last *wire.RuleGroup
-	reactions := plan.ReactionsOf(&a.Document)
-	for _, res := range a.Document.Resources() {
-		g := wire.RuleGroup{
+
+	// The reactions say what must follow a correction: which services restart, and which handlers are notified.
+	reactions := plan.ReactionsOf(&app.Document)
+	for _, res := range app.Document.Resources() {
+		group := wire.RuleGroup{
 			Collection: res.Ref().Type,
 			Restarts:   reactions.Restarts(res),
 			Notifies:   reactions.Notified(res.Ref()),
 		}
 
-		if rule := agents.ResourceDrift(host, &a.Document, res); rule.Drift == model.DriftEnforce {
-			g.Rule = wire.Rule{Attempts: rule.DriftAttempts, Wait: time.Duration(rule.DriftWait) * time.Second}
+		// With a zero Rule, the agent only reports the drift.
+		if rule := agents.ResourceDrift(inherited, &app.Document, res); rule.Drift == model.DriftEnforce {
+			group.Rule = wire.Rule{Attempts: rule.DriftAttempts, Wait: time.Duration(rule.DriftWait) * time.Second}
 			out.enforces = true
 		}
 
-		g.Risky = wireRisky(plan.RiskyOf(&a.Document, res))
-		if last == nil || !canShareGroup(last, &g) {
-			out.groups = append(out.groups, g)
+		// A risky resource is rolled back if changing it fails a check or cuts the agent off.
+		group.Risky = wireRisky(plan.RiskyOf(&app.Document, res))
+		if last == nil || !canShareGroup(last, &group) {
+			out.groups = append(out.groups, group)
 			last = &out.groups[len(out.groups)-1]
 		}
 
 		last.Resources = append(last.Resources, res.Ref().Key)
 	}
 
-	for _, x := range reactions.All {
+	for _, reaction := range reactions.All {
 		out.groups = append(out.groups, wire.RuleGroup{
-			Collection: x.Collection,
-			Resources:  []string{x.Resource},
-			Action:     x.Action,
-			Handles:    x.Handles,
-			Risky:      wireRisky(x.Risky),
+			Collection: reaction.Collection,
+			Resources:  []string{reaction.Resource},
+			Action:     reaction.Action,
+			Handles:    reaction.Handles,
+			Risky:      wireRisky(reaction.Risky),
 		})
 	}
 

@@ -135,8 +135,9 @@ func (p *presence) mayBeCopied(agentID string) bool {
 	return mayBeCopied(p.connected[agentID], p.heartbeat)
 }
 
-// markSeen records that a message from an agent has arrived through hub, and queues a transition for runPresence. hb is
-// the message if it is a heartbeat, and the zero value otherwise.
+// markSeen records that a message from an agent has arrived through the broker named hub, and queues a transition (an
+// update of the agent's stored status) for runPresence. hb is the message if it is a heartbeat, and the zero value
+// otherwise.
 //
 // It returns true if the agent has just connected: it is new to this leader, was down, has restarted, or has moved to
 // another hub. The caller should then send the agent's open order again.
@@ -154,6 +155,8 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 
 	delete(p.stopped, agentID)
 	last, known := p.seen[agentID]
+
+	// Only heartbeats carry the start time of the agent's process, so keep the last known one.
 	if started.IsZero() {
 		started = last.started
 	}
@@ -164,7 +167,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 
 		// Every heartbeat has a version. runPresence discards the transitions that change nothing.
 	if connected || hb.Version != "" {
-		t := agents.Transition{
+		transition := agents.Transition{
 			AgentID: agentID,
 			Up:      true,
 			Version: hb.Version,
@@ -173,17 +176,19 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 			Started: hb.Started,
 		}
 
-		t.Pause = model.AgentPause{Until: hb.Policy.PausedUntil, Local: hb.Policy.LocalPause}
+		transition.Pause = model.AgentPause{Until: hb.Policy.PausedUntil, Local: hb.Policy.LocalPause}
+
+		// Connections that overlap in time mean that two machines run copies of this agent.
 		if !hb.Connected.IsZero() {
 			all := addHeartbeat(p.connected[agentID], hb, p.heartbeat, now)
 			p.connected[agentID] = all
-			t.Copied = isCopied(all, p.heartbeat)
+			transition.Copied = isCopied(all, p.heartbeat)
 
 			// A new leader can rule out a copy only after every copy has had time to send a heartbeat.
-			t.Single = !mayBeCopied(all, p.heartbeat) && now.Sub(p.startedAt) > maxMissedHeartbeats*p.heartbeat
+			transition.Single = !mayBeCopied(all, p.heartbeat) && now.Sub(p.startedAt) > maxMissedHeartbeats*p.heartbeat
 		}
 
-		p.addTransition(t)
+		p.addTransition(transition)
 	}
 
 	return connected

@@ -54,13 +54,16 @@ func newPendingQueries(most int) *pendingQueries {
 	return a
 }
 
-// add registers a query, so that its response can be matched to it, until the caller calls done. It returns Unavailable
-// if the agent or its organization has too many pending queries.
+// add registers a query, so that its response can be matched to it, until the caller calls done. It returns an
+// Unavailable error if the agent or its organization has too many pending queries.
 func (s *pendingQueries) add(q *pendingQuery) (done func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	agent := q.query.Agent
+
+	// places is a limit that all organizations share. Take reserves one place, or reports that this organization may have
+	// no more.
 	if s.perAgent[agent] >= maxQueriesPerAgent || !s.places.Take(1, q.orgID) {
 		return nil, &model.Error{
 			Code:       model.Unavailable,
@@ -100,7 +103,7 @@ func (s *pendingQueries) get(id string) *pendingQuery {
 func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) (wire.Answer, error) {
 	// The query's expiry must be based on the current time, not on the time of the last commit.
 	view := d.cfg.Store.Local().WithTime(time.Now())
-	a, err := d.reachableAgent(view, hostID)
+	agent, err := d.reachableAgent(view, hostID)
 	if err != nil {
 		return wire.Answer{}, err
 	}
@@ -115,13 +118,13 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 		return wire.Answer{}, fmt.Errorf("query: %w", err)
 	}
 
-	out := &pendingQuery{
-		orgID:  a.OrgID,
+	pending := &pendingQuery{
+		orgID:  agent.OrgID,
 		key:    key,
 		answer: make(chan wire.Answer, 1),
 		query: wire.Query{
 			ID:        rand.Text(),
-			Agent:     a.ID,
+			Agent:     agent.ID,
 			Epoch:     view.Epoch(),
 			Issued:    view.Now(),
 			Expires:   view.Now().Add(time.Until(deadline)),
@@ -130,18 +133,19 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 		},
 	}
 
-	done, err := d.queries.add(out)
+	done, err := d.queries.add(pending)
 	if err != nil {
 		return wire.Answer{}, err
 	}
 	defer done()
 
-	body, err := seal(view, a, wire.KindQuery, out.query)
+	// seal signs the query and encrypts it for the agent.
+	body, err := seal(view, agent, wire.KindQuery, pending.query)
 	if err != nil {
 		return wire.Answer{}, err
 	}
 
-	answer, err := d.awaitAnswer(ctx, hostID, out, body)
+	answer, err := d.awaitAnswer(ctx, hostID, pending, body)
 	if err != nil {
 		return wire.Answer{}, err
 	}
@@ -149,8 +153,9 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 	return answer, refusalError(answer)
 }
 
-// awaitAnswer publishes the encoded query, and repeats it on all hubs with a doubling delay until the agent responds.
-// It gives up when ctx or the term ends, or when the host's agent goes down or is replaced.
+// awaitAnswer publishes the encoded query, and repeats it on all brokers with a doubling delay until the agent
+// responds. It gives up when ctx ends, when this node stops being the leader, or when the host's agent goes down or is
+// replaced.
 func (d *Dispatcher) awaitAnswer(
 	ctx context.Context, hostID string, q *pendingQuery, body []byte,
 ) (wire.Answer, error) {
@@ -160,7 +165,10 @@ func (d *Dispatcher) awaitAnswer(
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for wait := d.cfg.MinBackoff; ; wait *= 2 {
+		// The first attempt only uses the broker on which the agent was last seen.
 		spread := wait > d.cfg.MinBackoff
+
+		// Publish in the background, so that a hanging broker cannot hide a response that arrives through another.
 		wg.Go(func() {
 			if err := d.sendToAgent(ctx, q.query.Agent, body, spread); err != nil && ctx.Err() == nil {
 				d.log.Debug("query not published yet", "query", q.query.ID, "agent", q.query.Agent, "error", err)
@@ -246,26 +254,28 @@ func refusalError(a wire.Answer) error {
 // onAnswer decrypts an agent's response to a query and passes it to the waiting call of Query. Responses that nobody
 // waits for are dropped. There is no receipt, because agents do not repeat responses by themselves.
 func (d *Dispatcher) onAnswer(l *link, data []byte) error {
-	var s wire.SealedAnswer
-	a, err := d.openAgentMessage(data, wire.KindAnswer, &s)
+	var sealed wire.SealedAnswer
+	agent, err := d.openAgentMessage(data, wire.KindAnswer, &sealed)
 	if err != nil {
 		return err
 	}
 
-	d.noteActivity(l, a.ID)
+	d.noteActivity(l, agent.ID)
 
-	q := d.queries.get(s.Query)
-	if q == nil || q.query.Agent != a.ID {
+	pending := d.queries.get(sealed.Query)
+	if pending == nil || pending.query.Agent != agent.ID {
 		return nil // too late, a duplicate, or for the previous leader
 	}
 
-	answer, err := wire.OpenAnswer(q.query, s, q.key)
+	// The response has a second layer of encryption, with a key that only this query has.
+	answer, err := wire.OpenAnswer(pending.query, sealed, pending.key)
 	if err != nil {
-		return fmt.Errorf("answer of agent %s: %w", a.ID, err)
+		return fmt.Errorf("answer of agent %s: %w", agent.ID, err)
 	}
 
+	// The first response wins.
 	select {
-	case q.answer <- answer:
+	case pending.answer <- answer:
 	default:
 	}
 

@@ -24,8 +24,9 @@ type verifiedHeartbeat struct {
 	recorded, signing ed25519.PublicKey // the agent's key in the state then, and the one that has signed
 }
 
-// onRepeats handles an embedded hub's list of agents whose heartbeat has not changed. For each entry it applies the
-// agent's last verified heartbeat again, which saves a message and a signature check.
+// onRepeats handles a list of agents whose heartbeat has not changed, which a hub (the broker embedded in a node) sends
+// in place of those heartbeats. For each entry it applies the agent's last verified heartbeat again, which saves a
+// message and a signature check.
 //
 // If this leader does not have that heartbeat, for example after an election, it asks the hub to deliver it in full.
 // That way neither side has to track what the other has lost.
@@ -35,23 +36,24 @@ func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error 
 		return model.Errorf(model.Invalid, "report of the hub %s: %s", l.name, err)
 	}
 
-	for _, r := range repeats {
-		a, ok := state.Get[model.Agent](d.cfg.Store.Local(), r.Agent)
+	for _, repeat := range repeats {
+		agent, ok := state.Get[model.Agent](d.cfg.Store.Local(), repeat.Agent)
 		if !ok {
 			continue
 		}
 
-		hb, ok := d.presence.lastHeartbeat(a.ID)
+		hb, ok := d.presence.lastHeartbeat(agent.ID)
 
 		// If the agent's key was replaced by an unrelated one, the heartbeat has to be verified again.
-		sameKey := bytes.Equal(a.PublicKey, hb.recorded) || bytes.Equal(a.PublicKey, hb.signing)
-		if !ok || hb.digest != r.Digest || !sameKey {
-			unknown = append(unknown, r)
+		sameKey := bytes.Equal(agent.PublicKey, hb.recorded) || bytes.Equal(agent.PublicKey, hb.signing)
+		if !ok || hb.digest != repeat.Digest || !sameKey {
+			unknown = append(unknown, repeat)
 			continue
 		}
 
-		hb.Age = r.Age
-		d.followHeartbeat(ctx, l, a, hb)
+		// The age of the connection is the only field that differs between repeats.
+		hb.Age = repeat.Age
+		d.followHeartbeat(ctx, l, agent, hb)
 	}
 
 	if len(unknown) == 0 {

@@ -70,9 +70,10 @@ func (d *Dispatcher) runInventory(ctx context.Context) error {
 	return nil
 }
 
-// findDue returns the inventory requests to send now, oldest run first, and advances their retry times. Each agent is
-// asked for at most runsPerAgent runs at a time, and each organization gets at most requestsPerRound requests per call.
-// more is true if that limit held requests back.
+// findDue returns the inventory requests to send now, oldest run first, and advances their retry times. A run asks many
+// hosts to report the result of one inventory command, and each host is asked until its response is recorded. Each
+// agent is asked for at most runsPerAgent runs at a time, and each organization gets at most requestsPerRound requests
+// per call. more is true if that limit held requests back.
 //
 // The retry state of offline agents is dropped, so they are asked as soon as they return.
 func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
@@ -80,8 +81,8 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 	slices.SortFunc(rows, inventory.NewestFirst)
 	var runs []inventory.Run
 	attempts := map[runAgent]attempt{}
-	ofAgent := map[string]int{}
-	ofOrganization := map[string]int{}
+	runsOfAgent := map[string]int{}
+	requestsOfOrg := map[string]int{}
 	now := time.Now()
 	for _, row := range slices.Backward(rows) {
 		if lookup.Suspended(view, row.OrgID) {
@@ -95,36 +96,38 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 
 		runs = append(runs, run)
 		for _, hostID := range run.Waiting() {
-			a := s.agentToAsk(view, row, hostID)
-			if a == nil || ofAgent[a.ID] == runsPerAgent {
+			agent := s.agentToAsk(view, row, hostID)
+			if agent == nil || runsOfAgent[agent.ID] == runsPerAgent {
 				continue
 			}
 
-			ofAgent[a.ID]++
-			at := s.attempts[runAgent{row.ID, a.ID}]
+			runsOfAgent[agent.ID]++
+			retry := s.attempts[runAgent{row.ID, agent.ID}]
 			switch {
-			case now.Before(at.next):
+			case now.Before(retry.next):
 				// The previous request may still be answered.
-			case ofOrganization[row.OrgID] == requestsPerRound:
+			case requestsOfOrg[row.OrgID] == requestsPerRound:
 				more = true
 			default:
-				ofOrganization[row.OrgID]++
-				due = append(due, runRequest{run: row, agent: a, again: at.wait > 0})
-				at.wait = min(2*max(at.wait, s.d.cfg.MinBackoff), s.d.cfg.MaxBackoff)
-				at.next = now.Add(at.wait)
+				requestsOfOrg[row.OrgID]++
+				due = append(due, runRequest{run: row, agent: agent, again: retry.wait > 0})
+				retry.wait = min(2*max(retry.wait, s.d.cfg.MinBackoff), s.d.cfg.MaxBackoff)
+				retry.next = now.Add(retry.wait)
 			}
 
-			attempts[runAgent{row.ID, a.ID}] = at
+			attempts[runAgent{row.ID, agent.ID}] = retry
 		}
 	}
 
+	// Nothing reads s.runs. Holding the runs keeps their decoded host lists cached until the next call.
 	s.runs = runs
 	s.attempts = attempts
 	return due, more
 }
 
-// agentToAsk returns the agent of a host if it can be asked now, and nil otherwise. If the host has no agent, or its
-// agent was copied, agentToAsk also queues a refusal as the host's response, so that the run does not wait for it.
+// agentToAsk returns the agent of a host if it can be sent the request of an inventory run now, and nil otherwise. The
+// run keeps waiting for an agent that is offline. If the host has no agent, or two machines run copies of its agent,
+// agentToAsk also queues a refusal as the host's response, so that the run does not wait for it.
 func (s *runSender) agentToAsk(view *state.View, run *model.RunRow, hostID string) *model.Agent {
 	reason := "the host no longer has an agent"
 	if a, ok := state.Find[model.Agent](view, model.AgentOfHost(hostID)); ok {
@@ -158,6 +161,7 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 	requests := make(chan runRequest)
 	for range min(maxPublishing, len(due)) {
 		group.Go(func() (failed error) {
+			// Keep going after a failure. The other requests are for other agents.
 			for r := range requests {
 				body, err := s.d.encodeCollect(view, r.agent, r.run.ID, r.run.Command)
 				if err == nil {
@@ -199,7 +203,7 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 // keys that agents no longer use. Every ten minutes it marks outdated package indexes, and every hour it deletes old
 // versions of inventory documents. Failures are logged, and the work is done in a later round.
 func (d *Dispatcher) runCleanup(ctx context.Context) error {
-	var cleaned state.Position
+	var lastCleaned state.Position
 	for minute := 0; ; minute++ {
 		sleep(ctx, time.Minute)
 		if ctx.Err() != nil {
@@ -207,10 +211,11 @@ func (d *Dispatcher) runCleanup(ctx context.Context) error {
 		}
 
 		view := d.cfg.Store.Local().WithTime(time.Now())
-		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view, cleaned),
+		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view, lastCleaned),
 			agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
 		if err == nil {
-			cleaned = view.Position()
+			// The next call skips the organizations whose runs have not changed after this point.
+			lastCleaned = view.Position()
 		}
 
 		if err == nil && minute%10 == 0 {

@@ -96,41 +96,45 @@ func (o *outbox) publishSyncRequest(ctx context.Context, view *state.View, agent
 	}
 }
 
-// onSyncState records an agent's sync state, which lists the orders that the agent received and that the cluster may
-// have lost in a restore. It returns the agent.
+// onSyncState records an agent's sync state, which lists the orders (instructions to carry out a change) that the agent
+// received and that the cluster may have lost in a restore. It returns the agent.
 //
 // Each commit records one change, and the last commit marks the agent as in sync. There is no receipt: the outbox
 // repeats its request until that mark is set.
 func (d *Dispatcher) onSyncState(ctx context.Context, data []byte) (*model.Agent, error) {
-	var s wire.SyncState
-	a, err := d.openAgentMessage(data, wire.KindSyncState, &s)
+	var received wire.SyncState
+	agent, err := d.openAgentMessage(data, wire.KindSyncState, &received)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := s.Validate(); err != nil {
+	if err := received.Validate(); err != nil {
 		return nil, err
 	}
 
-	reported := syncState(s)
+	reported := syncState(received)
+
+	// RecordSyncState reports whether another commit is needed.
 	for more := true; more; {
 		err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 			var err error
-			more, err = agents.RecordSyncState(tx, a.ID, reported)
+			more, err = agents.RecordSyncState(tx, agent.ID, reported)
 			return err
 		})
 		if err != nil {
-			return nil, fmt.Errorf("record the sync state of agent %s: %w", a.ID, err)
+			return nil, fmt.Errorf("record the sync state of agent %s: %w", agent.ID, err)
 		}
 	}
 
-	d.log.Info("agent reported its sync state", "agent", a.ID, "journal", s.Journal, "highest", s.Highest,
-		"orders", len(s.Orders), "complete", reported.Complete)
-	return a, nil
+	d.log.Info("agent reported its sync state", "agent", agent.ID,
+		"journal", received.Journal, "highest", received.Highest,
+		"orders", len(received.Orders), "complete", reported.Complete)
+	return agent, nil
 }
 
-// syncState converts an agent's sync state from its wire form to the form that package agents records. On the wire, the
-// outcome of each step is a single letter. Steps that have not ended are omitted.
+// syncState converts an agent's sync state from its wire form to the form that package agents records. The sync state
+// lists the orders that the agent has received, which the cluster may have lost in a restore. On the wire, the outcome
+// of each step is a single letter. Steps that have not ended are omitted.
 func syncState(s wire.SyncState) agents.SyncState {
 	out := agents.SyncState{
 		Epoch:       s.Epoch,
@@ -143,37 +147,38 @@ func syncState(s wire.SyncState) agents.SyncState {
 		AlertsReset: s.AlertsReset,
 	}
 
-	for _, h := range s.Orders {
-		o := agents.HeldOrder{
-			ID:        h.ID,
-			ChangeID:  h.ChangeID,
-			ChangeNum: h.ChangeNum,
-			Epoch:     h.Epoch,
-			Term:      h.Term,
-			Sequence:  h.Sequence,
-			Issued:    h.Issued,
-			Expires:   h.Expires,
-			Done:      h.Done,
-			Total:     len(h.Steps),
+	for _, held := range s.Orders {
+		order := agents.HeldOrder{
+			ID:        held.ID,
+			ChangeID:  held.ChangeID,
+			ChangeNum: held.ChangeNum,
+			Epoch:     held.Epoch,
+			Term:      held.Term,
+			Sequence:  held.Sequence,
+			Issued:    held.Issued,
+			Expires:   held.Expires,
+			Done:      held.Done,
+			Total:     len(held.Steps),
 		}
 
-		text := h.Error
-		for i, letter := range []byte(h.Steps) {
-			r, ended := wire.Outcome(letter).Result(i)
+		errorText := held.Error
+		for i, letter := range []byte(held.Steps) {
+			result, ended := wire.Outcome(letter).Result(i)
 			if !ended {
 				continue
 			}
 
-			if r.Status == wire.StatusError || r.Status == wire.StatusInterrupted || r.Status == wire.StatusUndone {
+			if result.Status == wire.StatusError || result.Status == wire.StatusInterrupted ||
+				result.Status == wire.StatusUndone {
 				// The agent sends only one error message per order, which belongs to the first failed step.
-				r.Error = text
-				text = ""
+				result.Error = errorText
+				errorText = ""
 			}
 
-			o.Steps = append(o.Steps, stepOutcome(r))
+			order.Steps = append(order.Steps, stepOutcome(result))
 		}
 
-		out.Orders = append(out.Orders, o)
+		out.Orders = append(out.Orders, order)
 	}
 
 	return out

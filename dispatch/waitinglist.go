@@ -44,41 +44,43 @@ func network(a netip.Addr) netip.Prefix {
 	return p
 }
 
-// put adds a machine to the list or renews its entry. It returns the reason if the machine cannot be listed, and ""
-// otherwise. Anybody can ask to join, so entries are limited per address, per environment and per organization.
+// put adds a machine that asks to join an environment to the list, or renews its entry, so that a user can accept it.
+// It returns the reason if the machine cannot be listed, and "" otherwise. Anybody can ask to join, so entries are
+// limited per address, per environment and per organization.
 //
-// put also sets c.Shared if another waiting machine has the same name or code, which keeps discovery rules from
-// accepting the machine.
-func (w *waitingList) put(r state.Reader, orgID string, c *enrollment.Candidate) (full string) {
+// put also sets c.Shared if another waiting machine has the same name or code (a short digest of its key), which keeps
+// discovery rules from accepting the machine.
+func (w *waitingList) put(r state.Reader, orgID string, c *enrollment.Candidate) (refusal string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	w.sweep(r, c.Seen, orgID, c.EnvID)
 
-	all := w.byOrg[orgID][c.EnvID]
+	inEnv := w.byOrg[orgID][c.EnvID]
 	neighbors := 0
-	own := network(c.Address)
-	for code, other := range all {
+	ownNetwork := network(c.Address)
+	for code, other := range inEnv {
 		if code == c.Code {
 			continue
 		}
 
 		c.Shared = c.Shared || (other.Name == c.Name && other.Pending(r))
-		if own.Contains(other.Address) {
+		if ownNetwork.Contains(other.Address) {
 			neighbors++
 		}
 	}
 
-	old, known := all[c.Code]
+	old, known := inEnv[c.Code]
 	switch {
 	case known && old.AgentID != c.AgentID:
 		c.Shared = true // so that no rule accepts it
 		return "another machine has the same code"
 	case neighbors >= maxPendingPerAddress:
 		return "too many machines with this address are pending"
+	// A renewal needs no new place, and keeps the time of the first request.
 	case known:
 		c.Since = old.Since
-	case len(all) >= maxPendingPerEnv || !w.places.Take(1, orgID):
+	case len(inEnv) >= maxPendingPerEnv || !w.places.Take(1, orgID):
 		return "the waiting list is full"
 	}
 
@@ -86,7 +88,7 @@ func (w *waitingList) put(r state.Reader, orgID string, c *enrollment.Candidate)
 		w.byOrg[orgID] = map[string]map[string]enrollment.Candidate{}
 	}
 
-	if all == nil {
+	if inEnv == nil {
 		w.byOrg[orgID][c.EnvID] = map[string]enrollment.Candidate{}
 	}
 
@@ -128,9 +130,10 @@ func (w *waitingList) drop(orgID string, gone func(enrollment.Candidate) bool) {
 	}
 }
 
-// list returns the machines that wait to join an environment and have one of the codes. If codes is nil, it returns all
-// of them without their inventories, which can be large. It first drops machines that have stopped asking or are no
-// longer pending, and sets Shared on machines that have the same name as another.
+// list returns the machines that wait to join an environment and have one of the codes (short digests of their keys).
+// If codes is nil, it returns all of them without their inventories, which can be large. It first drops machines that
+// have stopped asking or are no longer pending, and sets Shared on machines that have the same name as another, because
+// one of them may be an impostor.
 func (w *waitingList) list(
 	r state.Reader, now time.Time, orgID, envID string, codes []string,
 ) (out []enrollment.Candidate) {
@@ -147,6 +150,7 @@ func (w *waitingList) list(
 	}
 
 	for _, c := range all {
+		// c is a copy, so these changes only affect the result.
 		c.Shared = names[c.Name] > 1
 		if codes == nil {
 			c.Inventory = nil

@@ -63,6 +63,9 @@ func (w *workQueues) add(ctx context.Context, from sender, key string, size int,
 
 	queue, running := w.queues[key]
 	w.queues[key] = append(queue, run)
+
+	// A key is in the map exactly while a goroutine runs its queue. Queued work also runs after ctx has ended, so that its
+	// messages are settled.
 	if !running {
 		w.wg.Go(func() { w.runQueue(context.WithoutCancel(ctx), from.organization, key) })
 	}

@@ -43,22 +43,22 @@ func ParseLocation(text string) (Location, error) {
 		return Location{}, errors.New(form)
 	}
 
-	l := Location{scheme: u.Scheme, host: u.Host}
-	l.bucket, l.prefix, _ = strings.Cut(strings.Trim(u.Path, "/"), "/")
-	if err := s3utils.CheckValidBucketName(l.bucket); err != nil {
+	loc := Location{scheme: u.Scheme, host: u.Host}
+	loc.bucket, loc.prefix, _ = strings.Cut(strings.Trim(u.Path, "/"), "/")
+	if err := s3utils.CheckValidBucketName(loc.bucket); err != nil {
 		return Location{}, fmt.Errorf("%s: %s", strings.ToLower(err.Error()), form)
 	}
 
-	if l.prefix == "" {
-		return l, nil
+	if loc.prefix == "" {
+		return loc, nil
 	}
 
-	if !regexp.MustCompile(`^(\w[\w.=-]*/)+$`).MatchString(l.prefix + "/") {
+	if !regexp.MustCompile(`^(\w[\w.=-]*/)+$`).MatchString(loc.prefix + "/") {
 		return Location{}, errors.New("a prefix has letters, digits and _ . = - between single slashes")
 	}
 
-	l.prefix += "/"
-	return l, nil
+	loc.prefix += "/"
+	return loc, nil
 }
 
 // String returns the URL, which ends with a slash.
@@ -84,6 +84,7 @@ func ParseCredentials(text string) (Credentials, error) {
 			continue
 		}
 
+		// A repeated key means a second profile, and we can't tell which one is meant.
 		if *field != "" {
 			return Credentials{}, errors.New("it has several profiles: keep only the one for backups")
 		}

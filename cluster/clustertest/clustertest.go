@@ -105,6 +105,7 @@ func New(t testing.TB, n int, opts ...Option) *Cluster {
 	}
 
 	for range n {
+		// Every node must know all addresses before the first one starts.
 		c.founders = append(c.founders, c.freeAddr())
 	}
 
@@ -135,6 +136,7 @@ func (c *Cluster) Start() int {
 		Tables:  Tables(),
 	}}
 
+	// With Together, all nodes get the same addresses and secret. Later nodes join with that secret too.
 	if c.together {
 		m.cfg.Bootstrap = cluster.Bootstrap{
 			Expect: len(c.founders),
@@ -191,6 +193,8 @@ func (c *Cluster) start(i int) {
 	})
 
 	m.addr = ln.Addr().String()
+
+	// The test's network needs to know which node has this address, in order to cut the path to it.
 	c.net.own(m.addr, i)
 	cfg := m.cfg
 	cfg.Listener = ln
@@ -212,6 +216,7 @@ func (c *Cluster) start(i int) {
 		edit(i, &cfg)
 	}
 
+	// A node without node.json isn't a member yet.
 	if _, err := os.Stat(filepath.Join(cfg.DataDir, "node.json")); err != nil && c.together {
 		c.openInBackground(m, cfg)
 		return

@@ -83,12 +83,12 @@ func Start(cfg Config) (*Gossip, error) {
 	}
 
 	g := &Gossip{cfg: cfg, meta: meta, alive: map[string]Member{}, foreign: map[string]bool{}}
-	mc := memberlist.DefaultLANConfig()
-	if mc.BindAddr, mc.BindPort, err = split(cfg.Bind); err != nil {
+	listConfig := memberlist.DefaultLANConfig()
+	if listConfig.BindAddr, listConfig.BindPort, err = split(cfg.Bind); err != nil {
 		return nil, fmt.Errorf("gossip address %q: %w", cfg.Bind, err)
 	}
 
-	mc.AdvertisePort = mc.BindPort
+	listConfig.AdvertisePort = listConfig.BindPort
 	if cfg.Advertise != "" {
 		host, port, err := split(cfg.Advertise)
 		if err != nil {
@@ -100,25 +100,27 @@ func Start(cfg Config) (*Gossip, error) {
 			return nil, fmt.Errorf("advertised gossip address %q: %w", cfg.Advertise, err)
 		}
 
-		mc.AdvertiseAddr = ip.String()
-		mc.AdvertisePort = port
+		listConfig.AdvertiseAddr = ip.String()
+		listConfig.AdvertisePort = port
 	}
 
 	if g.keys, err = memberlist.NewKeyring(nil, cfg.Key); err != nil {
 		return nil, fmt.Errorf("the gossip key: %w", err)
 	}
 
-	mc.Name = cfg.Name
-	mc.Keyring = g.keys
+	listConfig.Name = cfg.Name
+	listConfig.Keyring = g.keys
 
 	// The label makes memberlist reject packets from other clusters.
-	mc.Label = cfg.Meta.Cluster
-	mc.Events = g
-	mc.Delegate = g
-	mc.DeadNodeReclaimTime = time.Second // otherwise a node that returns with another address is refused forever
-	mc.LogOutput = nil
-	mc.Logger = log.New(g, "", 0)
-	if g.list, err = memberlist.Create(mc); err != nil {
+	listConfig.Label = cfg.Meta.Cluster
+	listConfig.Events = g
+	listConfig.Delegate = g
+	listConfig.DeadNodeReclaimTime = time.Second // otherwise a node that returns with another address is refused forever
+
+	// Memberlist accepts only one of LogOutput and Logger. Its lines go to Gossip.Write.
+	listConfig.LogOutput = nil
+	listConfig.Logger = log.New(g, "", 0)
+	if g.list, err = memberlist.Create(listConfig); err != nil {
 		return nil, fmt.Errorf("opening the gossip port %s: %w", cfg.Bind, err)
 	}
 
@@ -189,7 +191,8 @@ func (g *Gossip) Members() []Member {
 	return out
 }
 
-// Close closes the port. With a timeout it first tells the other nodes that this one leaves.
+// Close closes the port. If leave is positive, it first spends up to that long telling the other nodes that this one is
+// leaving.
 func (g *Gossip) Close(leave time.Duration) error {
 	var err error
 	g.once.Do(func() {
@@ -263,6 +266,8 @@ const maxForeign = 8
 // Lines that arrive after Close are dropped.
 func (g *Gossip) Write(p []byte) (int, error) {
 	line := strings.TrimSpace(string(p))
+
+	// Memberlist reports a packet from another cluster only as a log line, which contains that cluster's ID as the label.
 	_, rest, foreign := strings.Cut(line, "unacceptable label ")
 	id, from, _ := strings.Cut(rest, ": ")
 	g.mu.Lock()

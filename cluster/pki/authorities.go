@@ -14,7 +14,8 @@ import (
 	"github.com/muster-hq/muster/cluster/storage"
 )
 
-// Authorities are authorities with their keys. A node has two during a rotation, and otherwise one.
+// Authorities is a list of certificate authorities with their private keys. A node has two during a rotation, and
+// otherwise one.
 type Authorities []*Authority
 
 // Get returns the authority with a fingerprint, or nil.
@@ -83,6 +84,7 @@ func ParseAuthorities(text []byte) (all Authorities, err error) {
 		keys = append(keys, key)
 	}
 
+	// Pair each private key with the certificate that has its public key.
 	for _, key := range keys {
 		i := slices.IndexFunc(certs, func(c *x509.Certificate) bool {
 			return key.Public().(ed25519.PublicKey).Equal(c.PublicKey)

@@ -84,6 +84,7 @@ func newAuthority(subject pkix.Name, seed []byte) (*Authority, error) {
 		SubjectKeyId:          sum[:20],
 	}
 
+	// Ed25519 signatures are deterministic, so no source of randomness is needed.
 	der, err := x509.CreateCertificate(nil, tmpl, tmpl, key.Public(), key)
 	if err != nil {
 		return nil, fmt.Errorf("creating the authority: %w", err)
@@ -123,6 +124,8 @@ func (a *Authority) Issue(subject Subject, until time.Time) (*Identity, error) {
 	return a.certify(ed25519.NewKeyFromSeed(randomSeed()), subject, until)
 }
 
+// certify issues a certificate for key that is valid until the given time. It works for both ends of a TLS connection,
+// and under the fixed names by which nodes and agents verify their peers.
 func (a *Authority) certify(key ed25519.PrivateKey, subject Subject, until time.Time) (*Identity, error) {
 	serial := make([]byte, 15)
 	_, _ = rand.Read(serial) // never fails

@@ -48,6 +48,7 @@ func newIdentity(key ed25519.PrivateKey, certDER []byte, ca *x509.Certificate) (
 		return nil, errors.New("the node's key does not belong to its certificate")
 	}
 
+	// The CA is self-signed, so checking its own signature detects damage to it.
 	if err := errors.Join(ca.CheckSignatureFrom(ca), cert.CheckSignatureFrom(ca)); err != nil {
 		return nil, fmt.Errorf("the node's certificate is not of this cluster's authority: %w", err)
 	}
@@ -101,6 +102,7 @@ func Load(dir string) (*Identity, error) {
 		return nil, fmt.Errorf("%s is damaged: %w", nodeFile, err)
 	}
 
+	// Skip the key. The node's certificate and the CA's certificate follow it.
 	_, text = pem.Decode(text)
 	cert, rest := pem.Decode(text)
 	ca, err := ParseCert(rest)

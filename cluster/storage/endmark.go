@@ -145,6 +145,7 @@ func (l *Log) CountGrowth(ctx context.Context) error {
 			return fmt.Errorf("reading the raft log: %w", err)
 		}
 
+		// Negative amounts add to the growth.
 		l.Compacted(-int64(len(e.Data)+entryOverhead), -1)
 	}
 

@@ -184,10 +184,13 @@ func Open(o Options) (*Storage, error) {
 	}
 
 	s := &Storage{Log: l, Snapshots: snapshots, Disk: l.disk}
+
+	// The file "last" records the index of the last stored entry, so that check can detect a truncated log.
 	if l.mark, err = openEndMark(filepath.Join(o.Dir, "last")); err == nil {
 		err = l.check()
 	}
 
+	// The snapshot store offers raft an older snapshot only if the log reaches the newest one.
 	snapshots.lastIndex = store.LastIndex
 	if err == nil {
 		err = l.deleteObsoleteLog()
@@ -319,11 +322,12 @@ func (l *Log) GetLog(index uint64, e *raft.Log) error {
 // StoreLog writes one entry.
 func (l *Log) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs adds a checksum to each entry, writes the entries, and advances the end mark. A failure is also reported to
-// Options.Failed, which stops the node. After an error, a leader steps down and a follower rejects the entries, so none
-// of them counts as stored.
+// StoreLogs adds a checksum to each entry, writes the entries, and advances the end mark, a file that records the last
+// index so that a truncated log can be detected. A failure is also reported to Options.Failed, which stops the node.
+// After an error, a leader steps down and a follower rejects the entries, so none of them counts as stored.
 //
-// It refuses entries that contradict the newest snapshot; see ErrRestoreNotCommitted.
+// It refuses entries that contradict the newest snapshot. That happens if the snapshot comes from a restore that the
+// cluster never committed; see ErrRestoreNotCommitted.
 func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
@@ -350,6 +354,7 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 		binary.BigEndian.PutUint32(copies[i].Extensions, entrySum(e))
 	}
 
+	// These counters decide when the next snapshot is due.
 	l.grownBytes.Add(int64(size + len(entries)*entryOverhead))
 	l.grownEntries.Add(int64(len(entries)))
 	last := entries[len(entries)-1].Index
@@ -364,6 +369,7 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 		})
 	})
 	if err == nil {
+		// Wake the replication goroutines that wait for new entries.
 		l.growth.advance(last)
 	}
 
@@ -444,6 +450,8 @@ func OpenCopy(dir string) (log raft.LogStore, remove func() error, err error) {
 	}
 
 	var store backend
+
+	// The stores can panic on damaged files, and Guard turns that into an error.
 	err = Guard(dir, func() error {
 		if err := copyPath(paths(dir)[kind], paths(tmp)[kind]); err != nil {
 			return fmt.Errorf("copying the raft log: %w", err)

@@ -18,6 +18,8 @@ import (
 
 // Create implements raft.SnapshotStore. It starts a new snapshot in a temporary directory, which becomes visible when
 // the returned sink is closed. The caller either writes a stream to the sink, or fills the sink's CheckpointDir.
+//
+// A stream is the whole state in one file. A checkpoint is a directory of database files, which is cheaper to write.
 func (s *Snapshots) Create(
 	version raft.SnapshotVersion,
 	index, term uint64,
@@ -30,8 +32,8 @@ func (s *Snapshots) Create(
 	}
 
 	id := s.newID(index, term)
-	k := &sink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix)}
-	k.meta.SnapshotMeta = raft.SnapshotMeta{
+	pending := &sink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix)}
+	pending.meta.SnapshotMeta = raft.SnapshotMeta{
 		Version:            version,
 		ID:                 id,
 		Index:              index,
@@ -40,17 +42,19 @@ func (s *Snapshots) Create(
 		ConfigurationIndex: confIndex,
 	}
 
-	if err := MakeDir(k.dir); err != nil {
+	if err := MakeDir(pending.dir); err != nil {
 		return nil, err
 	}
 
+	// We don't know yet which form the caller will write. For a checkpoint, this file stays empty and is deleted on Close.
 	var err error
-	if k.file, err = os.OpenFile(filepath.Join(k.dir, stateFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(k.dir))
+	pending.file, err = os.OpenFile(filepath.Join(pending.dir, stateFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(pending.dir))
 	}
 
-	k.out = bufio.NewWriterSize(k.file, 64<<10)
-	return k, nil
+	pending.out = bufio.NewWriterSize(pending.file, 64<<10)
+	return pending, nil
 }
 
 // newID returns the ID for a new snapshot: its term, index and creation time. The time is made later than any other
@@ -195,6 +199,7 @@ func (k *sink) finish() error {
 			return err
 		}
 
+		// Drop the empty stream file.
 		if err := os.Remove(k.file.Name()); err != nil {
 			return err
 		}

@@ -65,12 +65,13 @@ func OpenSnapshots(raftDir string) (*Snapshots, error) {
 		return nil, err
 	}
 
-	rest, err := filepath.Glob(filepath.Join(s.dir, "*"+tmpSuffix))
+	// A snapshot's directory has this suffix while it is being written or deleted.
+	unfinished, err := filepath.Glob(filepath.Join(s.dir, "*"+tmpSuffix))
 	if err != nil {
 		return nil, fmt.Errorf("opening the snapshots: %w", err)
 	}
 
-	for _, path := range rest {
+	for _, path := range unfinished {
 		if err := os.RemoveAll(path); err != nil {
 			return nil, fmt.Errorf("removing an unfinished snapshot: %w", err)
 		}
@@ -145,7 +146,7 @@ func (s *Snapshots) metas() ([]*snapshotMeta, error) {
 		meta, err := readMeta(filepath.Join(s.dir, d.Name()))
 
 		// A snapshot that was deleted while we were reading it isn't damaged.
-		if _, deleted := os.Stat(filepath.Join(s.dir, d.Name())); errors.Is(deleted, fs.ErrNotExist) {
+		if _, statErr := os.Stat(filepath.Join(s.dir, d.Name())); errors.Is(statErr, fs.ErrNotExist) {
 			continue
 		}
 
@@ -223,11 +224,14 @@ func (s *Snapshots) List() (out []*raft.SnapshotMeta, err error) {
 	return out, err
 }
 
-// Open implements raft.SnapshotStore. A stream is verified in full before it is returned, so that a follower never
-// receives part of a damaged one. A checkpoint can't be read as bytes: its reader has a CheckpointDir method instead,
-// and protects that directory from deletion until it is closed.
+// Open implements raft.SnapshotStore. A snapshot is either a stream (one file) or a checkpoint (a directory of database
+// files). A stream is verified in full before it is returned, so that a follower never receives part of a damaged one.
+// A checkpoint can't be read as bytes: its reader has a CheckpointDir method instead, and protects that directory from
+// deletion until it is closed.
 func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	dir := filepath.Join(s.dir, id)
+
+	// Register as a reader under the lock, so that deleteOld can't remove the checkpoint in between.
 	s.mu.Lock()
 	meta, err := readMeta(dir)
 	if err == nil && meta.Checkpoint {

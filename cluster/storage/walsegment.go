@@ -44,8 +44,10 @@ func (f *tailFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, er
 	return f.Filer.RecoverTail(info)
 }
 
-// rewrite replaces a sealed segment file with an unsealed one that has the same entries. It builds the new file in a
-// temporary directory and renames it into place, so a crash leaves one of the two intact.
+// rewrite replaces a sealed segment file of raft-wal (one that is full and accepts no more entries) with an unsealed
+// one that has the same entries. That lets the log grow again after a crash between sealing a file and creating the
+// next. It builds the new file in a temporary directory and renames it into place, so a crash leaves one of the two
+// intact.
 func (f *tailFiler) rewrite(info types.SegmentInfo) error {
 	entries, err := f.entries(info)
 	if err != nil {
@@ -65,6 +67,8 @@ func (f *tailFiler) rewrite(info types.SegmentInfo) error {
 
 	endless := info
 	endless.SizeLimit = math.MaxInt32 // otherwise the last entry would seal this file as well
+
+	// sparseFS keeps raft-wal from preallocating a file of that size.
 	w, err := segment.NewFiler(tmp, sparseFS{walfs.New()}).Create(endless)
 	if err != nil {
 		return err

@@ -13,9 +13,10 @@ import (
 const nameHeadStart = 300 * time.Millisecond
 
 // dialEither races two dials to the same node, because DNS may return an old address until its TTL expires. It dials
-// addr first. If that fails or takes longer than nameHeadStart, it also dials direct, the IP address that node has
-// announced. It returns the first connection that succeeds, or the error for addr if both fail.
-func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind) (net.Conn, error) {
+// addr first. If that fails or takes longer than nameHeadStart, it also dials direct, the IP address that the node has
+// announced, and accepts only a peer whose name is nodeName there. It returns the first connection that succeeds, or
+// the error for addr if both fail.
+func (m *Mux) dialEither(ctx context.Context, addr, nodeName, direct string, kind Kind) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.opt.HandshakeTimeout)
 	defer cancel()
 
@@ -41,7 +42,7 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 	}
 
 	go func() {
-		c, err := m.dialNode(ctx, addr, k, m.opt)
+		c, err := m.dialNode(ctx, addr, kind, m.opt)
 		if err != nil {
 			close(nameFailed)
 		}
@@ -57,7 +58,8 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 			return
 		}
 
-		c, _ := m.dialNode(ctx, direct, k, m.opt.restrictTo(node))
+		// Drop this error: the one for addr is the one that an operator can act on.
+		c, _ := m.dialNode(ctx, direct, kind, m.opt.restrictTo(nodeName))
 		report(result{conn: c})
 	}()
 

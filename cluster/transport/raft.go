@@ -131,33 +131,35 @@ func (t *RaftTransport) isLeader(term uint64) bool {
 	return leads == nil || leads(term)
 }
 
-// AppendEntries sends entries or a heartbeat.
+// AppendEntries sends entries or a heartbeat to a peer. It fails without sending while this node's log is stuck, so
+// that the others elect a new leader. After a failed append it waits until the peer is back, which keeps raft from
+// backing off for up to ten seconds.
 func (t *RaftTransport) AppendEntries(
 	id raft.ServerID,
 	target raft.ServerAddress,
 	args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) error {
-	before := t.heartbeatsOf(id)
+	heartbeatsBefore := t.heartbeatsOf(id)
 	err := errStalled
 	if !t.opt.Stalled() {
 		err = t.NetworkTransport.AppendEntries(id, target, args, resp)
 	}
 
 	// Raft's heartbeats are requests in which all of these fields are zero.
-	heartbeat := args.PrevLogEntry == 0 && args.PrevLogTerm == 0 && args.LeaderCommitIndex == 0 && len(args.Entries) == 0
+	isHeartbeat := args.PrevLogEntry == 0 && args.PrevLogTerm == 0 && args.LeaderCommitIndex == 0 && len(args.Entries) == 0
 	switch {
-	case heartbeat && err == nil:
+	case isHeartbeat && err == nil:
 		t.countHeartbeat(id)
-	case !heartbeat && err != nil:
-		t.waitForPeer(id, args.Term, before, nil)
+	case !isHeartbeat && err != nil:
+		t.waitForPeer(id, args.Term, heartbeatsBefore, nil)
 	}
 
 	return err
 }
 
-// InstallSnapshot sends a snapshot to a peer, and waits until the peer has loaded it. A checkpoint is converted to a
-// stream first.
+// InstallSnapshot sends a snapshot to a peer, and waits until the peer has loaded it. A snapshot that is stored as a
+// checkpoint (a directory of database files) is converted to a stream first.
 func (t *RaftTransport) InstallSnapshot(
 	id raft.ServerID,
 	target raft.ServerAddress,
@@ -166,12 +168,12 @@ func (t *RaftTransport) InstallSnapshot(
 	data io.Reader,
 ) error {
 	if c, ok := data.(interface{ CheckpointDir() string }); ok {
-		before := t.heartbeatsOf(id)
+		heartbeatsBefore := t.heartbeatsOf(id)
 
 		// Raft also sends snapshots to dead peers. Measuring the stream reads every row, so first make sure that the peer
 		// responds to heartbeats.
-		t.waitForPeer(id, args.Term, before, time.After(rpcTimeout))
-		if t.heartbeatsOf(id) == before {
+		t.waitForPeer(id, args.Term, heartbeatsBefore, time.After(rpcTimeout))
+		if t.heartbeatsOf(id) == heartbeatsBefore {
 			return fmt.Errorf("%s does not answer", id)
 		}
 
@@ -184,6 +186,8 @@ func (t *RaftTransport) InstallSnapshot(
 		data = stream
 	}
 
+	// The peer responds only after loading every row. Until this deadline, which grows with the size, reads on its
+	// connection don't time out; see isLoading.
 	t.setLoading(id, time.Now().Add(loadFactor*rpcTimeout*time.Duration(1+args.Size/timeoutScale)))
 	defer t.setLoading(id, time.Time{})
 	return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
@@ -310,6 +314,8 @@ func (p *pipeline) AppendEntries(
 ) (raft.AppendFuture, error) {
 	next := struct{ entry, commit uint64 }{args.PrevLogEntry + uint64(len(args.Entries)), args.LeaderCommitIndex}
 	if rest := idleInterval - time.Since(p.sent); p.resp != nil && next == p.last && rest > 0 {
+		// If entries are still uncommitted, return right away so that their commit is sent promptly. Otherwise wait for a new
+		// entry, and send the idle message only if none comes.
 		if next.commit < next.entry || p.opt.WaitForEntry(next.entry, rest) {
 			return p.resp, nil
 		}

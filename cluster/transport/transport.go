@@ -216,6 +216,7 @@ func (m *Mux) serveConn(plain net.Conn) {
 
 	// Close may have collected the open connections just before this one was added.
 	if m.ctx.Err() != nil {
+		// accept has counted the connection as pending, which limits how many unidentified clients there can be.
 		m.removePending(plain)
 		_ = conn.Close()
 		return
@@ -240,9 +241,9 @@ func (m *Mux) serveConn(plain net.Conn) {
 	}
 }
 
-// handshake completes the TLS handshake, reads the connection's kind, and authorizes the peer, all within
-// HandshakeTimeout. It records the peer and the kind in conn. Only Join connections are accepted without a client
-// certificate.
+// handshake completes the TLS handshake, reads the connection's kind (its first byte, which selects the service), and
+// authorizes the peer, all within HandshakeTimeout. It records the peer and the kind in conn. Only Join connections are
+// accepted without a client certificate, because a joining node has none yet.
 func (m *Mux) handshake(conn *acceptedConn) (Kind, error) {
 	if err := conn.SetDeadline(time.Now().Add(m.opt.HandshakeTimeout)); err != nil {
 		return 0, fmt.Errorf("setting a deadline: %w", err)
@@ -377,30 +378,33 @@ func dial(ctx context.Context, addr string, k Kind, cfg *tls.Config, opt Options
 		return nil, fmt.Errorf("connecting to %s: %w", addr, err)
 	}
 
-	tc := tls.Client(plain, cfg)
-	if err := tc.HandshakeContext(ctx); err != nil {
+	tlsConn := tls.Client(plain, cfg)
+	if err := tlsConn.HandshakeContext(ctx); err != nil {
 		_ = plain.Close()
 		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
 	}
 
+	// A joining node knows no members yet, so it has nothing to authorize the server against.
 	if k != Join && opt.AuthorizeOutbound != nil {
-		if err := opt.AuthorizeOutbound(k, peerOf(tc)); err != nil {
+		if err := opt.AuthorizeOutbound(k, peerOf(tlsConn)); err != nil {
 			_ = plain.Close()
 			return nil, fmt.Errorf("connecting to %s: %w", addr, err)
 		}
 	}
 
+	// Write takes no context, so apply its deadline to this one write. Setting a deadline fails only on a closed
+	// connection, which Write reports.
 	if d, ok := ctx.Deadline(); ok {
-		_ = tc.SetWriteDeadline(d)
+		_ = tlsConn.SetWriteDeadline(d)
 	}
 
-	if _, err := tc.Write([]byte{byte(k)}); err != nil {
+	if _, err := tlsConn.Write([]byte{byte(k)}); err != nil {
 		_ = plain.Close()
 		return nil, fmt.Errorf("writing to %s: %w", addr, err)
 	}
 
-	_ = tc.SetWriteDeadline(time.Time{})
-	return tc, nil
+	_ = tlsConn.SetWriteDeadline(time.Time{})
+	return tlsConn, nil
 }
 
 // PeerOf returns the peer of an accepted connection.

@@ -169,8 +169,8 @@ func (e *stopError) Unwrap() error { return e.err }
 // Stop wraps err so that, when a session function returns it, Run returns err instead of reconnecting.
 func Stop(err error) error { return &stopError{err} }
 
-// Run keeps a connection to the bus open. It calls session for each new connection, with a context that ends when the
-// connection does.
+// Run keeps a connection to the bus (the AMQP broker) open. It calls session for each new connection, with a context
+// that ends when the connection does.
 //
 // Run returns nil if session returns nil, err if session returns Stop(err), and ctx's error if ctx ends. After any
 // other failure it waits for a growing, random delay and connects again. That includes a refused login, because the
@@ -181,6 +181,7 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 	for {
 		s, next, err := c.dialRound(ctx, first)
 		if err == nil {
+			// next is the endpoint after the one that has just connected. If this connection fails, start with that one.
 			first = next
 			c.lastGood.Store(int64(next - 1))
 			start := time.Now()
@@ -230,6 +231,7 @@ func (c *Conn) handleFailure(ctx context.Context, cause error, pause *backoff) e
 		c.cfg.Failed(cause)
 	}
 
+	// The broker's certificate was rejected. Let the caller react, for example by trusting a new CA.
 	if c.cfg.Untrusted != nil && errors.As(cause, new(*tls.CertificateVerificationError)) {
 		if err := c.cfg.Untrusted(ctx); err != nil {
 			return err
@@ -277,6 +279,8 @@ func (c *Conn) runSession(
 	}()
 
 	err = session(ctx, s)
+
+	// Check this before we close the connection ourselves.
 	lost = s.conn.IsClosed()
 	if err != nil && errors.Is(err, context.Canceled) && s.Err() != nil {
 		err = s.Err()
@@ -333,6 +337,7 @@ func (c *Conn) dial(ctx context.Context, e endpoint) (*Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 
+	// The credentials in the URL apply only if there is no Login function.
 	user := e.user
 	password := e.password
 	if c.cfg.Login != nil {
@@ -388,7 +393,8 @@ func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Con
 
 // open runs the AMQP handshake on conn and returns the session. It closes conn if the handshake fails. If ctx ends
 // first, it also closes conn, because the AMQP library has no other way to cancel a handshake. When the broker rejects
-// the handshake, the error is a *handshakeError, which includes a hub's clock for Diagnose.
+// the handshake, the error is a *handshakeError, which includes the time that an embedded hub has announced, so that
+// Diagnose can detect a wrong clock.
 func (c *Conn) open(ctx context.Context, conn net.Conn, e endpoint, user, password string) (*Session, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := conn.SetDeadline(deadline); err != nil {
@@ -397,20 +403,22 @@ func (c *Conn) open(ctx context.Context, conn net.Conn, e endpoint, user, passwo
 		}
 	}
 
-	undo := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	stopClosing := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	props := amqp.NewConnectionProperties()
 	if c.cfg.Name != "" {
 		props.SetClientConnectionName(c.cfg.Name)
 	}
 
-	ac, err := amqp.Open(conn, amqp.Config{
+	amqpConn, err := amqp.Open(conn, amqp.Config{
 		SASL:       []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: password}},
 		Vhost:      e.vhost,
 		Heartbeat:  c.cfg.Heartbeat,
 		Properties: props,
 		Locale:     "en_US",
 	})
-	if !undo() && err == nil {
+
+	// stopClosing returns false if ctx has ended and conn is being closed, even though the handshake succeeded.
+	if !stopClosing() && err == nil {
 		err = ctx.Err()
 	}
 
@@ -420,9 +428,9 @@ func (c *Conn) open(ctx context.Context, conn net.Conn, e endpoint, user, passwo
 			return nil, fmt.Errorf("handshake: %w", ctx.Err())
 		}
 
-		now, _ := ac.Properties[PropertyTime].(string)
-		return nil, &handshakeError{fmt.Errorf("handshake as %s: %w", user, err), now}
+		brokerTime, _ := amqpConn.Properties[PropertyTime].(string)
+		return nil, &handshakeError{fmt.Errorf("handshake as %s: %w", user, err), brokerTime}
 	}
 
-	return newSession(ac, e, user, c.cfg.Timeout), nil
+	return newSession(amqpConn, e, user, c.cfg.Timeout), nil
 }

@@ -132,12 +132,12 @@ func (p *probe) resolve(ctx context.Context) Check {
 	}
 
 	host, _, _ := net.SplitHostPort(p.addr)
-	found, err := net.DefaultResolver.LookupHost(ctx, host)
+	addresses, err := net.DefaultResolver.LookupHost(ctx, host)
 	if err != nil {
 		return Failed(err, "Check the spelling of the "+p.peer+" address, and the name servers in /etc/resolv.conf.")
 	}
 
-	return Passed(fmt.Sprintf("the %s %s is at %s", p.peer, host, strings.Join(found, ", ")))
+	return Passed(fmt.Sprintf("the %s %s is at %s", p.peer, host, strings.Join(addresses, ", ")))
 }
 
 func (p *probe) connect(ctx context.Context) Check {
@@ -192,6 +192,7 @@ func (p *probe) secure(ctx context.Context) Check {
 	case errors.Is(err, errBusy):
 		return Failed(err,
 			"Try again in a minute. If it lasts, the operator finds the limit that is reached in the log of the node.")
+	// The peer sent something other than TLS, hung up, or did not respond.
 	case errors.As(err, new(tls.RecordHeaderError)), errors.As(err, new(net.Error)), errors.Is(err, io.EOF):
 		return Failed(err, "This port does not complete a TLS handshake. Use the TLS port of the bus, usually 5671.")
 	case err != nil && p.c.cfg.Login == nil:
@@ -211,6 +212,7 @@ func (p *probe) secure(ctx context.Context) Check {
 // machine's clock with the time that a hub announces in the handshake.
 func (p *probe) login(ctx context.Context) Check {
 	if p.c.cfg.Login == nil {
+		// p.Unknown is the caller's advice for credentials that are missing or unknown to the broker.
 		return Failed(errors.New("there are no credentials"), p.Unknown)
 	}
 

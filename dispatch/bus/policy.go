@@ -154,6 +154,8 @@ func (p *Policy) AuthenticateRepeated(ctx context.Context, user, password string
 // within repeatWindow. Errors wrap ErrLogin unless the key could not be looked up.
 func (p *Policy) authenticate(ctx context.Context, user, password string, repeated bool) (Identity, error) {
 	id, ok := ParseUser(user)
+
+	// The orchestrator never logs in this way: the cluster port or RabbitMQ's own password authenticates it.
 	if !ok || id.Role == RoleOrchestrator {
 		return Identity{}, fmt.Errorf("%w: invalid user name %.80q", ErrLogin, user)
 	}
@@ -172,6 +174,7 @@ func (p *Policy) authenticate(ctx context.Context, user, password string, repeat
 		return Identity{}, fmt.Errorf("%w: %s: %w", ErrLogin, user, err)
 	}
 
+	// Tokens have no counter check, because many machines may share one.
 	if id.Role == RoleAgent && !p.acceptCounter(id.ID, login, repeated) {
 		return Identity{}, fmt.Errorf("%w: %s: the login was used before (counter %d)", ErrLogin, user, login.Counter)
 	}

@@ -179,9 +179,11 @@ func dialConnect(ctx context.Context, direct dialFunc, via *url.URL, addr string
 	}
 
 	// Closing the connection interrupts tunnel, which takes no context.
-	undo := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	stopClosing := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	err = tunnel(conn, via, addr)
-	if !undo() && err == nil {
+
+	// stopClosing returns false if ctx has ended and conn is being closed, even though the tunnel was opened.
+	if !stopClosing() && err == nil {
 		err = ctx.Err()
 	}
 
@@ -215,6 +217,7 @@ func tunnel(conn net.Conn, via *url.URL, addr string) error {
 		return err
 	}
 
+	// The header ends with an empty line.
 	var head []byte
 	one := make([]byte, 1)
 	for !strings.HasSuffix(string(head[max(0, len(head)-4):]), "\r\n\r\n") {
@@ -229,8 +232,8 @@ func tunnel(conn net.Conn, via *url.URL, addr string) error {
 		head = append(head, one[0])
 	}
 
-	status, _, _ := strings.Cut(string(head), "\r\n")
-	version, rest, _ := strings.Cut(status, " ")
+	statusLine, _, _ := strings.Cut(string(head), "\r\n")
+	version, rest, _ := strings.Cut(statusLine, " ")
 	if !strings.HasPrefix(version, "HTTP/1.") {
 		return errors.New("it does not speak HTTP")
 	}

@@ -64,6 +64,7 @@ func newSession(conn *amqp.Connection, e endpoint, user string, timeout time.Dur
 	}()
 
 	go func() {
+		// The AMQP library reports an orderly close by closing the channel without an error.
 		if e := <-closed; e != nil {
 			s.err = fmt.Errorf("%w: %w", ErrClosed, e)
 		} else {
@@ -149,6 +150,7 @@ func (s *Session) call(ctx context.Context, f func(ch *amqp.Channel) error) erro
 	case err := <-result:
 		return err
 	case <-ctx.Done():
+		// Closing also waits for the broker, so do it in the background.
 		go func() { _ = s.Close() }()
 		return fmt.Errorf("no response from the broker: %w", ctx.Err())
 	}
@@ -186,6 +188,7 @@ func (s *Session) publisher(ctx context.Context) (*publisher, error) {
 		err error
 	}
 
+	// These calls take no context, so make them in a goroutine that we can abandon.
 	result := make(chan opened, 1)
 	go func() {
 		ch, err := s.conn.Channel()
@@ -268,6 +271,7 @@ func (s *Session) Publish(ctx context.Context, exchange, key string, mandatory b
 		return fmt.Errorf("publish to %q: %w", exchange, err)
 	}
 
+	// The id matches a returned message with this call.
 	id := strconv.FormatUint(p.nextID.Add(1), 36)
 	confirm, err := p.ch.PublishWithDeferredConfirmWithContext(ctx, exchange, key, mandatory, false, amqp.Publishing{
 		ContentType: "application/json",
@@ -384,27 +388,28 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 
 	result := make(chan started, 1)
 	go func() {
-		var st started
-		if st.ch, st.err = s.conn.Channel(); st.err == nil {
-			if st.err = st.ch.Qos(prefetch, 0, false); st.err == nil {
-				st.from, st.err = st.ch.Consume(queue, "", false, false, false, false, nil)
+		var sub started
+		if sub.ch, sub.err = s.conn.Channel(); sub.err == nil {
+			if sub.err = sub.ch.Qos(prefetch, 0, false); sub.err == nil {
+				// The broker generates the consumer tag, and messages must be acknowledged explicitly.
+				sub.from, sub.err = sub.ch.Consume(queue, "", false, false, false, false, nil)
 			}
 		}
 
-		result <- st
+		result <- sub
 	}()
 
 	timer := time.NewTimer(s.timeout)
 	defer timer.Stop()
 	select {
-	case st := <-result:
-		if st.err != nil {
-			return nil, fmt.Errorf("consume %s: %w", queue, st.err)
+	case sub := <-result:
+		if sub.err != nil {
+			return nil, fmt.Errorf("consume %s: %w", queue, sub.err)
 		}
 
-		to := make(chan Delivery)
-		go forward(ctx, &consumer{ch: st.ch, onHub: s.IsHub()}, st.from, to)
-		return to, nil
+		deliveries := make(chan Delivery)
+		go forward(ctx, &consumer{ch: sub.ch, onHub: s.IsHub()}, sub.from, deliveries)
+		return deliveries, nil
 	case <-ctx.Done():
 		go func() { _ = s.Close() }()
 		return nil, fmt.Errorf("consume %s: %w", queue, ctx.Err())

@@ -151,6 +151,7 @@ func Declare(ctx context.Context, s *Session) error {
 			{ExchangeOrders, amqp.ExchangeDirect}, {ExchangeBroadcast, amqp.ExchangeTopic},
 			{shared, amqp.ExchangeTopic}, {ExchangeAgents, amqp.ExchangeTopic}, {ExchangeEnroll, amqp.ExchangeDirect},
 		} {
+			// All exchanges are durable. On a hub, shared is ExchangeAgents, and declaring it twice is harmless.
 			if err := ch.ExchangeDeclare(e.name, e.kind, true, false, false, false, args[e.name]); err != nil {
 				return fmt.Errorf("exchange %s: %w", e.name, err)
 			}

@@ -121,12 +121,15 @@ func (h *Hub) register(c *conn) *amqpError {
 
 	user := c.identity.User
 	if !c.trusted {
+		// Without a lookup function, each user counts as an organization of its own.
 		organization := user
 		if h.cfg.Organization != nil {
 			organization = h.cfg.Organization(c.identity)
 		}
 
 		perUser := h.cfg.Limits.ConnectionsPerAgent
+
+		// All machines that enroll with the same token log in as one user.
 		if c.identity.Role == bus.RoleEnrolling {
 			perUser = h.cfg.Limits.ConnectionsPerToken
 		}

@@ -289,6 +289,7 @@ func (ch *channel) take(tag uint64, multiple bool) []delivery {
 	}
 
 	for _, d := range list {
+		// Lowering these counts frees prefetch capacity. The messages stay charged to the memory limits.
 		delete(ch.unacked, d.tag)
 		d.queue.unacked--
 		if d.consumer != nil {
@@ -333,20 +334,22 @@ func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	list := ch.take(tag, multiple)
-	if len(list) == 0 && (!multiple || tag > ch.nextTag) {
+	settled := ch.take(tag, multiple)
+
+	// With multiple set, finding nothing is fine unless the tag was never issued.
+	if len(settled) == 0 && (!multiple || tag > ch.nextTag) {
 		return amqpErrorf(codePreconditionFailed, "unknown delivery tag %d", tag)
 	}
 
 	if requeue {
-		h.requeueAll(list)
+		h.requeueAll(settled)
 	} else {
-		for _, d := range list {
+		for _, d := range settled {
 			d.queue.count(d.entry.msg, -1) // releases the message's memory charge
 		}
 
 		if id != basicAck {
-			h.stats.Dropped += uint64(len(list))
+			h.stats.Dropped += uint64(len(settled))
 		}
 	}
 

@@ -103,9 +103,11 @@ func (c *conn) run(ctx context.Context) {
 
 // start sets up a new connection: TLS, the protocol header, the writer goroutine, and the AMQP handshake up to
 // connection.open-ok. If the handshake fails with an AMQP error, start sends that error to the peer and waits briefly
-// for it to disconnect. It returns errHandedOver if the connection turns out to be a stream rather than AMQP.
+// for it to disconnect. It returns errHandedOver if the connection turns out not to be AMQP but a byte stream from an
+// agent, such as an SSH session, which another package now owns.
 func (c *conn) start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.HandshakeTimeout*3/2) // with the wait for a turn
+	// Logins are rate limited, and the extra half covers the time that the connection may wait for that.
+	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.HandshakeTimeout*3/2)
 	defer cancel()
 
 	err := c.nc.SetDeadline(time.Now().Add(c.hub.cfg.HandshakeTimeout))
@@ -126,12 +128,12 @@ func (c *conn) start(ctx context.Context) error {
 		}
 	}()
 
-	br := bufio.NewReader(c.nc)
-	c.reader = br
-	if err := c.handshake(ctx, br); err != nil {
-		var ae *amqpError
-		if errors.As(err, &ae) {
-			c.closeWith(ae)
+	reader := bufio.NewReader(c.nc)
+	c.reader = reader
+	if err := c.handshake(ctx, reader); err != nil {
+		var protocolErr *amqpError
+		if errors.As(err, &protocolErr) {
+			c.closeWith(protocolErr)
 			return c.drain(err)
 		}
 
@@ -146,6 +148,8 @@ func (c *conn) start(ctx context.Context) error {
 func (c *conn) readProtocolHeader(ctx context.Context) error {
 	if c.tls != nil {
 		t := tls.Server(c.nc, c.tls)
+
+		// The TLS callback in serverTLS finds this connection through the context.
 		if err := t.HandshakeContext(context.WithValue(ctx, connKey{}, c)); err != nil {
 			return fmt.Errorf("tls: %w", err)
 		}
@@ -158,6 +162,7 @@ func (c *conn) readProtocolHeader(ctx context.Context) error {
 		}
 	}
 
+	// With RabbitMQ as the broker, a node runs a hub without an authenticator, only to accept streams.
 	if !c.trusted && c.hub.cfg.Auth == nil {
 		return errors.New("this port is for streams only")
 	}
@@ -239,6 +244,7 @@ func (c *conn) setReadTimeout(d time.Duration) {
 // sides agree on limits and the heartbeat interval, and in open the peer selects the virtual host, which must be "/".
 // The caller sends any *amqpError to the peer.
 func (c *conn) handshake(ctx context.Context, br *bufio.Reader) error {
+	// Announce AMQP 0-9. The time is an extension that lets an agent explain a refused login by its wrong clock.
 	c.sendOn(0, connectionStart.begin().octet(0).octet(9).table(
 		"product", bus.HubProduct, "platform", "Go", bus.PropertyTime, time.Now().UTC().Format(time.RFC3339),
 		"capabilities", []any{"publisher_confirms", true, "basic.nack", true, "consumer_cancel_notify", true,
@@ -253,8 +259,8 @@ func (c *conn) handshake(ctx context.Context, br *bufio.Reader) error {
 		return err
 	}
 
-	hb := uint16(min(c.hub.cfg.Heartbeat/time.Second, 600))
-	c.sendOn(0, connectionTune.begin().short(c.channelMax).long(uint32(c.hub.cfg.FrameMax)).short(hb))
+	heartbeatSeconds := uint16(min(c.hub.cfg.Heartbeat/time.Second, 600))
+	c.sendOn(0, connectionTune.begin().short(c.channelMax).long(uint32(c.hub.cfg.FrameMax)).short(heartbeatSeconds))
 	if d, err = c.expect(br, connectionTuneOK); err != nil {
 		return err
 	}
@@ -293,8 +299,8 @@ func (c *conn) expect(br *bufio.Reader, want methodID) (*decoder, error) {
 		}
 
 		d := &decoder{b: f.payload}
-		result := methodID(d.long())
-		if f.kind != frameMethod || f.channel != 0 || d.err != nil || result != want {
+		got := methodID(d.long())
+		if f.kind != frameMethod || f.channel != 0 || d.err != nil || got != want {
 			return nil, amqpErrorf(codeCommandInvalid, "expected method %d.%d during the handshake", want.class(), want.method())
 		}
 
@@ -303,9 +309,9 @@ func (c *conn) expect(br *bufio.Reader, want methodID) (*decoder, error) {
 }
 
 // login handles connection.start-ok, which carries the peer's credentials. It sets c.identity and registers the
-// connection. A trusted connection is the orchestrator whatever credentials it sends, because the cluster port has
-// already authenticated it. If authentication fails, the reason goes only to the log, and the peer gets a generic
-// refusal.
+// connection. A trusted connection comes from another node, which the cluster port has already authenticated. It
+// becomes the user "orchestrator" whatever credentials it sends. If authentication fails, the reason goes only to the
+// log, and the peer gets a generic refusal.
 func (c *conn) login(ctx context.Context, d *decoder) error {
 	props := d.table()
 	mechanism := d.shortstr()
@@ -335,6 +341,8 @@ func (c *conn) login(ctx context.Context, d *decoder) error {
 	}
 
 	user := string(parts[1])
+
+	// Apply the rate limit before the costly signature check.
 	if e := c.hub.beginLogin(c, user); e != nil {
 		c.countRefusedLogin()
 		return e
@@ -407,6 +415,8 @@ func (c *conn) loop() error {
 		if err != nil {
 			if errors.Is(err, errFrame) {
 				c.closeWith(amqpErrorf(codeFrameError, "%s", err))
+
+				// Closing the socket right away could discard the reason before the peer has read it.
 				return c.drain(err)
 			}
 
@@ -419,9 +429,9 @@ func (c *conn) loop() error {
 			return nil
 		}
 
-		var ae *amqpError
-		if errors.As(err, &ae) {
-			c.closeWith(ae)
+		var protocolErr *amqpError
+		if errors.As(err, &protocolErr) {
+			c.closeWith(protocolErr)
 			return c.drain(err)
 		}
 	}

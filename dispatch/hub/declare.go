@@ -57,33 +57,35 @@ func (ch *channel) queueDeclare(d *decoder) *amqpError {
 // findOrCreateQueue returns the queue that a queue.declare names, and creates it if necessary. An empty name creates a
 // queue with a generated name. Declaring an existing queue only succeeds with the same properties. The caller holds
 // Hub.mu.
-func (ch *channel) findOrCreateQueue(a queueDeclareArgs) (*queue, *amqpError) {
-	if a.passive {
-		return ch.findQueuePassively(ch.queueName(a.name))
+func (ch *channel) findOrCreateQueue(decl queueDeclareArgs) (*queue, *amqpError) {
+	if decl.passive {
+		return ch.findQueuePassively(ch.queueName(decl.name))
 	}
 
 	h := ch.conn.hub
-	if a.name == "" {
-		a.name = h.generateName("amq.gen-")
-	} else if h.queues[a.name] == nil && isReserved(a.name) {
-		return nil, amqpErrorf(codeAccessRefused, "queue name '%.100s' contains reserved prefix 'amq.*'", a.name)
+	if decl.name == "" {
+		decl.name = h.generateName("amq.gen-")
+	} else if h.queues[decl.name] == nil && isReserved(decl.name) {
+		return nil, amqpErrorf(codeAccessRefused, "queue name '%.100s' contains reserved prefix 'amq.*'", decl.name)
 	}
 
-	if e := ch.allow(bus.Configure, bus.ResourceQueue, a.name, ""); e != nil {
+	if e := ch.allow(bus.Configure, bus.ResourceQueue, decl.name, ""); e != nil {
 		return nil, e
 	}
 
-	if h.queues[a.name] == nil {
-		return ch.createQueue(a)
+	if h.queues[decl.name] == nil {
+		return ch.createQueue(decl)
 	}
 
-	q, e := ch.lookup(a.name)
+	// lookup also refuses a queue that is exclusive to another connection.
+	q, e := ch.lookup(decl.name)
 	if e != nil {
 		return nil, e
 	}
 
-	if differs := q.difference(a); differs != "" {
-		return nil, amqpErrorf(codePreconditionFailed, "inequivalent arg '%s' for queue '%s' in vhost '/'", differs, a.name)
+	if differs := q.difference(decl); differs != "" {
+		return nil, amqpErrorf(codePreconditionFailed,
+			"inequivalent arg '%s' for queue '%s' in vhost '/'", differs, decl.name)
 	}
 
 	return q, nil
@@ -102,25 +104,27 @@ func (ch *channel) findQueuePassively(name string) (*queue, *amqpError) {
 
 // createQueue adds the declared queue to the hub, after validating its arguments. An exclusive queue belongs to this
 // connection and is deleted with it. The caller holds Hub.mu and has checked the configure permission.
-func (ch *channel) createQueue(a queueDeclareArgs) (*queue, *amqpError) {
-	// Apart from the orchestrator, only enrolling machines may declare queues.
+func (ch *channel) createQueue(decl queueDeclareArgs) (*queue, *amqpError) {
+	// Trusted connections come from the cluster's own nodes. The only other users who may declare queues are machines that
+	// are enrolling, which need one for the response.
 	if !ch.conn.trusted {
-		if e := ch.checkEnrolling(a); e != nil {
+		if e := ch.checkEnrolling(decl); e != nil {
 			return nil, e
 		}
 	}
 
 	h := ch.conn.hub
 	q := &queue{
-		name:       a.name,
-		durable:    a.durable,
-		exclusive:  a.exclusive,
-		autoDelete: a.autoDelete,
+		name:       decl.name,
+		durable:    decl.durable,
+		exclusive:  decl.exclusive,
+		autoDelete: decl.autoDelete,
 		bindings:   make(map[binding]bool),
-		payer:      payer{shares: h.toAgents, path: []string{a.name}},
+		// Messages from the orchestrator are charged to the queue's share of the hub's memory.
+		payer: payer{shares: h.toAgents, path: []string{decl.name}},
 	}
 
-	if e := q.setArgs(a.args); e != nil {
+	if e := q.setArgs(decl.args); e != nil {
 		return nil, e
 	}
 
@@ -173,43 +177,44 @@ func (ch *channel) queueUnbind(d *decoder) *amqpError {
 }
 
 // changeBinding implements both queue.bind and queue.unbind. It checks that the user may write to the queue and read
-// from the exchange, calls change with both under Hub.mu, and responds with the method ok. The default exchange and
+// from the exchange, calls change with both under Hub.mu, and responds with okMethod. The default exchange and
 // binding arguments are not supported.
-func (ch *channel) changeBinding(a bindArgs, ok methodID, change func(*exchange, *queue)) *amqpError {
+func (ch *channel) changeBinding(bind bindArgs, okMethod methodID, change func(*exchange, *queue)) *amqpError {
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	a.queue = ch.queueName(a.queue)
-	if e := ch.allow(bus.Write, bus.ResourceQueue, a.queue, ""); e != nil {
+	// In AMQP, an empty name means the last queue that was declared on this channel.
+	bind.queue = ch.queueName(bind.queue)
+	if e := ch.allow(bus.Write, bus.ResourceQueue, bind.queue, ""); e != nil {
 		return e
 	}
 
-	if e := ch.allow(bus.Read, bus.ResourceExchange, a.exchange, ""); e != nil {
+	if e := ch.allow(bus.Read, bus.ResourceExchange, bind.exchange, ""); e != nil {
 		return e
 	}
 
-	if a.exchange == "" {
+	if bind.exchange == "" {
 		return amqpErrorf(codeAccessRefused, "operation not permitted on the default exchange")
 	}
 
-	x := h.exchanges[a.exchange]
+	x := h.exchanges[bind.exchange]
 	if x == nil {
-		return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", a.exchange)
+		return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", bind.exchange)
 	}
 
-	q, e := ch.lookup(a.queue)
+	q, e := ch.lookup(bind.queue)
 	if e != nil {
 		return e
 	}
 
-	if len(a.args) > 0 {
+	if len(bind.args) > 0 {
 		return amqpErrorf(codeNotImplemented, "arguments of a binding")
 	}
 
 	change(x, q)
-	if !a.noWait {
-		ch.send(ok.begin())
+	if !bind.noWait {
+		ch.send(okMethod.begin())
 	}
 
 	return nil
@@ -219,6 +224,7 @@ func (ch *channel) changeBinding(a bindArgs, ok methodID, change func(*exchange,
 // Messages that are delivered but not yet acknowledged are not affected. As in RabbitMQ, it requires the read
 // permission.
 func (ch *channel) queuePurge(d *decoder) *amqpError {
+	// AMQP's first argument is reserved and unused.
 	d.short()
 	name := d.shortstr()
 	noWait := d.octet()&1 != 0
@@ -266,7 +272,7 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 		return e
 	}
 
-	n := 0
+	dropped := 0
 	if h.queues[name] != nil { // as in RabbitMQ, a missing queue is not an error
 		q, e := ch.lookup(name)
 		switch {
@@ -278,7 +284,7 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 			return amqpErrorf(codePreconditionFailed, "queue '%s' in vhost '/' not empty", name)
 		}
 
-		n = h.deleteQueue(q)
+		dropped = h.deleteQueue(q)
 	}
 
 	// An agent's queue is named after its user, and the orchestrator deletes it when the agent is deleted. Disconnect that
@@ -288,7 +294,7 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 	}
 
 	if !noWait {
-		ch.send(queueDeleteOK.begin().long(uint32(n)))
+		ch.send(queueDeleteOK.begin().long(uint32(dropped)))
 	}
 
 	return nil
@@ -298,7 +304,7 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 // has the same properties. A passive declaration only checks that the exchange exists, and requires the write
 // permission so that users cannot probe for names.
 func (ch *channel) exchangeDeclare(d *decoder) *amqpError {
-	a := d.exchangeDeclare()
+	decl := d.exchangeDeclare()
 	if e := syntaxError(d); e != nil {
 		return e
 	}
@@ -307,20 +313,21 @@ func (ch *channel) exchangeDeclare(d *decoder) *amqpError {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	x := h.exchanges[a.name]
-	if a.passive {
-		if e := ch.allow(bus.Write, bus.ResourceExchange, a.name, ""); e != nil {
+	existing := h.exchanges[decl.name]
+	if decl.passive {
+		if e := ch.allow(bus.Write, bus.ResourceExchange, decl.name, ""); e != nil {
 			return e
 		}
 
-		if x == nil {
-			return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", a.name)
+		if existing == nil {
+			return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", decl.name)
 		}
-	} else if e := ch.createExchange(x, a); e != nil {
+	} else if e := ch.createExchange(existing, decl); e != nil {
 		return e
 	}
 
-	if !a.noWait {
+	// With the no-wait flag, the peer expects no response.
+	if !decl.noWait {
 		ch.send(exchangeDeclareOK.begin())
 	}
 
@@ -360,6 +367,7 @@ func (ch *channel) createExchange(x *exchange, a exchangeDeclareArgs) *amqpError
 // exchangeDelete handles exchange.delete. It removes the exchange and its bindings, but not the bound queues. The
 // default exchange and the built-in "amq." exchanges cannot be deleted, and a missing exchange is not an error.
 func (ch *channel) exchangeDelete(d *decoder) *amqpError {
+	// AMQP's first argument is reserved and unused.
 	d.short()
 	name := d.shortstr()
 	bits := d.octet()

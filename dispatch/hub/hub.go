@@ -121,8 +121,8 @@ type Hub struct {
 // burst is the number of seconds for which a user may save up what it is allowed to send.
 const burst = 10
 
-// New returns a hub that has only the standard AMQP exchanges, and sets up its rate and memory limits from cfg.Limits.
-// Call Serve and ServeTrusted to accept connections.
+// New returns a hub (an in-memory AMQP broker) that has only the standard AMQP exchanges, and sets up its rate and
+// memory limits from cfg.Limits. Call Serve and ServeTrusted to accept connections.
 func New(cfg Config) *Hub {
 	cfg.defaults()
 	l := cfg.Limits
@@ -132,19 +132,22 @@ func New(cfg Config) *Hub {
 		repeating:   map[*conn]bool{},
 		userLogins:  limits.NewRates(l.LoginsPerUser, l.ConnectionsPerToken),
 		connections: limits.NewShares(l.Connections),
-		methods:     limits.NewRates(machinesPerToken*l.MessagesPerSecond, int(machinesPerToken*burst*l.MessagesPerSecond)),
-		bytes:       limits.NewRates(float64(machinesPerToken*l.BytesPerSecond), machinesPerToken*burst*l.BytesPerSecond),
-		reports:     limits.NewRates(1./60, 1),
-		fromAgents:  limits.NewShares(l.BrokerBytes),
-		toAgents:    limits.NewShares(l.BrokerBytes),
-		silent:      silentConns{by: map[string][]*conn{}},
-		exchanges:   make(map[string]*exchange),
-		queues:      make(map[string]*queue),
-		conns:       make(map[*conn]bool),
-		listeners:   make(map[net.Listener]bool),
-		users:       make(map[string]map[*conn]bool),
+		// These two rates are sized for the machines that share an enrollment token. conn.pace charges a single agent a
+		// multiple.
+		methods:    limits.NewRates(machinesPerToken*l.MessagesPerSecond, int(machinesPerToken*burst*l.MessagesPerSecond)),
+		bytes:      limits.NewRates(float64(machinesPerToken*l.BytesPerSecond), machinesPerToken*burst*l.BytesPerSecond),
+		reports:    limits.NewRates(1./60, 1),
+		fromAgents: limits.NewShares(l.BrokerBytes),
+		toAgents:   limits.NewShares(l.BrokerBytes),
+		silent:     silentConns{by: map[string][]*conn{}},
+		exchanges:  make(map[string]*exchange),
+		queues:     make(map[string]*queue),
+		conns:      make(map[*conn]bool),
+		listeners:  make(map[net.Listener]bool),
+		users:      make(map[string]map[*conn]bool),
 	}
 
+	// The exchange with the empty name is AMQP's default exchange, which routes by queue name.
 	for name, kind := range map[string]string{
 		"":           kindDirect,
 		"amq.direct": kindDirect,
@@ -201,6 +204,8 @@ func (h *Hub) serve(ctx context.Context, ln net.Listener, wrap func(net.Conn) *c
 	running.Go(func() { h.sweep(ctx) })
 	err := h.accept(ctx, ln, func(nc net.Conn) {
 		c := wrap(nc)
+
+		// admit fails if the hub is closed. Otherwise it adds the connection to h.wg, for which Close waits.
 		if !h.admit(c) {
 			_ = nc.Close()
 			return
@@ -270,21 +275,23 @@ func (h *Hub) removeConn(c *conn) {
 	delete(h.conns, c)
 	delete(h.repeating, c) // the report could arrive after a heartbeat of the agent's next connection
 	h.silent.remove(c)
-	if mine := h.users[c.identity.User]; mine[c] {
-		delete(mine, c)
+	if userConns := h.users[c.identity.User]; userConns[c] {
+		delete(userConns, c)
+
+		// Only untrusted connections have a payer. They count against their organization, the first element of its path.
 		if c.payer != nil {
 			h.connections.Add(-1, c.payer.path[0])
 		}
 
-		if len(mine) == 0 {
+		if len(userConns) == 0 {
 			delete(h.users, c.identity.User)
 		}
 	}
 
 	// Remove all consumers before any message is requeued, or it could be delivered to this connection again.
 	for _, ch := range c.channels {
-		for _, s := range ch.consumers {
-			h.removeConsumer(s)
+		for _, subscriber := range ch.consumers {
+			h.removeConsumer(subscriber)
 		}
 	}
 
@@ -300,7 +307,8 @@ func (h *Hub) removeConn(c *conn) {
 
 const sweepInterval = 2 * time.Second
 
-// sweep drops expired messages, and disconnects deleted users, from time to time.
+// sweep drops expired messages and disconnects deleted users, every sweepInterval until ctx ends. Each listener runs
+// it, so a round is skipped if another listener has just made one.
 func (h *Hub) sweep(ctx context.Context) {
 	ticker := time.NewTicker(sweepInterval)
 	defer ticker.Stop()
@@ -310,7 +318,7 @@ func (h *Hub) sweep(ctx context.Context) {
 			return
 		case now := <-ticker.C:
 			h.mu.Lock()
-			if now.Sub(h.swept) < sweepInterval*3/4 { // by another listener
+			if now.Sub(h.swept) < sweepInterval*3/4 {
 				h.mu.Unlock()
 				continue
 			}
@@ -426,15 +434,15 @@ func (l *limiter) wait(ctx context.Context, maxWait time.Duration) bool {
 		l.next = earliest
 	}
 
-	at := l.next
-	if at.Sub(now) > maxWait {
+	slot := l.next
+	if slot.Sub(now) > maxWait {
 		l.mu.Unlock()
 		return false
 	}
 
-	l.next = at.Add(l.gap)
+	l.next = slot.Add(l.gap)
 	l.mu.Unlock()
-	if d := at.Sub(now); d > 0 {
+	if d := slot.Sub(now); d > 0 {
 		t := time.NewTimer(d)
 		defer t.Stop()
 		select {

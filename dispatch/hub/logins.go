@@ -42,22 +42,24 @@ func newLoginQueue(l limits.Limits) *loginQueue {
 // exceed maxWait.
 func (q *loginQueue) wait(ctx context.Context, organization, address string, maxWait time.Duration) bool {
 	address = organization + " " + address
+
+	// places bounds the waiting connections, in total and for each organization and address.
 	if !q.places.Take(1, organization, address) {
 		return false
 	}
 
 	defer q.places.Add(-1, organization, address)
 
-	waiting, cancel := context.WithTimeout(ctx, maxWait)
+	waitCtx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 
-	release, err := q.addresses.Acquire(waiting, address)
+	release, err := q.addresses.Acquire(waitCtx, address)
 	if err != nil {
 		return false
 	}
 	defer release()
 
-	if release, err = q.organizations.Acquire(waiting, organization); err != nil {
+	if release, err = q.organizations.Acquire(waitCtx, organization); err != nil {
 		return false
 	}
 
@@ -67,31 +69,34 @@ func (q *loginQueue) wait(ctx context.Context, organization, address string, max
 	// login per pass through the scheduler, so logins slow down automatically under load.
 	runtime.Gosched()
 
-	// Use ctx rather than waiting, which has almost expired after a long queue.
+	// Use ctx rather than waitCtx, which has almost expired after a long queue.
 	return q.rate.wait(ctx, maxWait)
 }
 
-// waitForTurn blocks until the connection may start its handshake, and then restarts its deadlines so that the wait
-// does not shorten the handshake. organization is the id that the peer claims, or "". It returns errShed if the hub is
-// too busy or the organization has too many connections, and the peer should then retry later or elsewhere.
+// waitForTurn blocks until the hub's rate limit on logins lets the connection start its handshake, and then restarts
+// its deadlines so that the wait does not shorten the handshake. organization is the id that the peer claims, or "". It
+// returns errShed if the hub is too busy or the organization has too many connections, and the peer should then retry
+// later or elsewhere.
 func (c *conn) waitForTurn(ctx context.Context, organization string) error {
 	h := c.hub
+
+	// While it is the hub that makes the peer wait, the connection must not be closed for being silent.
 	h.mu.Lock()
 	h.silent.remove(c)
 	h.mu.Unlock()
-	limit := ""
+	reachedLimit := ""
 	if organization != "" && h.connections.Left(organization) <= 0 {
-		limit = "connections of an organization"
+		reachedLimit = "connections of an organization"
 	} else if !h.logins.wait(ctx, organization, c.address, h.cfg.HandshakeTimeout/2) {
-		limit = "logins at once"
+		reachedLimit = "logins at once"
 	}
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	if limit != "" {
+	if reachedLimit != "" {
 		h.stats.LoginsShed++
-		h.report(c, limit)
+		h.report(c, reachedLimit)
 		return errShed
 	}
 

@@ -270,6 +270,8 @@ func contentHeader(payload []byte) (size uint64, p properties, err error) {
 	class := d.short()
 	d.short() // weight
 	size = d.longlong()
+
+	// The rest of the payload is the flags, followed by the properties that they announce.
 	p.raw = d.b
 	flags := d.short()
 	if d.err == nil && class != classBasic {

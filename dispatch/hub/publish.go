@@ -12,34 +12,35 @@ import (
 // that the exchange exists and that the user may write to it, and for a topic exchange also that the user may use the
 // routing key. This happens before any content is buffered. The message is routed when it is complete.
 func (ch *channel) publish(d *decoder) *amqpError {
-	a := d.publish()
+	args := d.publish()
 	if e := syntaxError(d); e != nil {
 		return e
 	}
 
-	if a.immediate {
+	if args.immediate {
 		return amqpErrorf(codeNotImplemented, "immediate=true")
 	}
 
-	if e := ch.allow(bus.Write, bus.ResourceExchange, a.exchange, ""); e != nil {
+	if e := ch.allow(bus.Write, bus.ResourceExchange, args.exchange, ""); e != nil {
 		return e
 	}
 
 	h := ch.conn.hub
 	h.mu.Lock()
-	x := h.exchanges[a.exchange]
+	target := h.exchanges[args.exchange]
 	h.mu.Unlock()
-	if x == nil {
-		return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", a.exchange)
+	if target == nil {
+		return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", args.exchange)
 	}
 
-	if x.kind == kindTopic {
-		if e := ch.allow(bus.Write, bus.ResourceTopic, a.exchange, a.key); e != nil {
+	if target.kind == kindTopic {
+		if e := ch.allow(bus.Write, bus.ResourceTopic, args.exchange, args.key); e != nil {
 			return e
 		}
 	}
 
-	ch.incoming = &incoming{publishArgs: a}
+	// content adds the header and body frames to this.
+	ch.incoming = &incoming{publishArgs: args}
 	return nil
 }
 
@@ -47,6 +48,7 @@ func (ch *channel) publish(d *decoder) *amqpError {
 // header announced. The buffered body is charged to the sender's memory limit as it grows. After the last frame, the
 // message is routed.
 func (ch *channel) content(f frame) *amqpError {
+	// The hub has sent channel.close, and ignores everything until the peer confirms.
 	if ch.closing {
 		return nil
 	}
@@ -70,6 +72,7 @@ func (ch *channel) content(f frame) *amqpError {
 		in.body = append(in.body, f.payload...)
 	}
 
+	// Charge the capacity rather than the length, because that is the memory in use.
 	ch.hold(cap(in.body) - before)
 	if e := ch.checkIncoming(); e != nil {
 		return e
@@ -103,9 +106,9 @@ func (ch *channel) checkIncoming() *amqpError {
 // this point.
 func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	size, props, err := contentHeader(payload)
-	var ae *amqpError
-	if errors.As(err, &ae) {
-		return ae
+	var protocolErr *amqpError
+	if errors.As(err, &protocolErr) {
+		return protocolErr
 	}
 
 	if err != nil {
@@ -117,6 +120,8 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	}
 
 	user := ch.conn.identity.User
+
+	// Trusted connections come from the cluster's own nodes, whose login name is ignored.
 	if props.userID != "" && props.userID != user && !ch.conn.trusted {
 		return amqpErrorf(codePreconditionFailed,
 			"user_id property set to '%.80s' but authenticated user was '%s'", props.userID, user)
@@ -125,6 +130,8 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	in.hasHeader = true
 	in.size = size
 	in.props = props
+
+	// Charge the incomplete message to the sender's memory limit.
 	ch.hold(messageOverhead + len(props.raw))
 	if size == 0 {
 		ch.complete(in)
@@ -138,6 +145,7 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 // Two kinds of messages are not routed normally. An agent's unchanged heartbeat is held back for the next summary to
 // the leader (see holdRepeat), and the leader's request for such heartbeats is handled by the hub itself.
 func (ch *channel) complete(in *incoming) {
+	// Release the charge for the incomplete message. Each queue charges the complete one again.
 	ch.dropIncoming()
 	m := &message{
 		exchange: in.exchange,
@@ -150,6 +158,8 @@ func (ch *channel) complete(in *incoming) {
 	}
 
 	h := ch.conn.hub
+
+	// beat is nil unless the message is an agent's heartbeat.
 	beat := ch.conn.peekHeartbeat(m)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -162,6 +172,7 @@ func (ch *channel) complete(in *incoming) {
 		ch.route(m, in.mandatory)
 	}
 
+	// Publisher confirms number the channel's messages from 1.
 	if ch.confirming {
 		ch.published++
 		ch.send(basicAck.begin().longlong(ch.published).bit(false))
@@ -245,6 +256,8 @@ func (h *Hub) enqueueAll(m *message, queues []*queue) {
 		time.AfterFunc(delay, func() {
 			h.mu.Lock()
 			defer h.mu.Unlock()
+
+			// Route the message again, because queues may have come or gone during the delay.
 			for _, q := range h.targets(m) {
 				h.enqueue(q, m)
 			}
@@ -256,7 +269,7 @@ func (h *Hub) enqueueAll(m *message, queues []*queue) {
 // It requires the read permission. It fails if the consumer tag is already in use on the channel, if the queue has too
 // many consumers, or if an exclusive consumer would have to share the queue.
 func (ch *channel) consume(d *decoder) *amqpError {
-	a := d.consume()
+	args := d.consume()
 	if e := syntaxError(d); e != nil {
 		return e
 	}
@@ -265,37 +278,49 @@ func (ch *channel) consume(d *decoder) *amqpError {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	a.queue = ch.queueName(a.queue)
-	if e := ch.allow(bus.Read, bus.ResourceQueue, a.queue, ""); e != nil {
+	// In AMQP, an empty name means the last queue that was declared on this channel.
+	args.queue = ch.queueName(args.queue)
+	if e := ch.allow(bus.Read, bus.ResourceQueue, args.queue, ""); e != nil {
 		return e
 	}
 
-	q, e := ch.lookup(a.queue)
+	q, e := ch.lookup(args.queue)
 	if e != nil {
 		return e
 	}
 
-	if a.tag == "" {
-		a.tag = h.generateName("amq.ctag-")
+	if args.tag == "" {
+		args.tag = h.generateName("amq.ctag-")
 	}
 
 	switch {
-	case ch.consumers[a.tag] != nil:
-		return amqpErrorf(codeNotAllowed, "attempt to reuse consumer tag '%.100s'", a.tag)
+	case ch.consumers[args.tag] != nil:
+		return amqpErrorf(codeNotAllowed, "attempt to reuse consumer tag '%.100s'", args.tag)
+	// Trusted connections come from the cluster's own nodes, and are not limited.
 	case !ch.conn.trusted && len(q.consumers) >= h.cfg.Limits.ConsumersPerQueue:
 		return amqpErrorf(codePreconditionFailed, "queue '%s' has too many consumers: the limit is %d",
 			q.name, h.cfg.Limits.ConsumersPerQueue)
-	case len(q.consumers) > 0 && (a.exclusive || q.consumers[0].exclusive):
+	// An exclusive consumer is always the only one, so checking the first is enough.
+	case len(q.consumers) > 0 && (args.exclusive || q.consumers[0].exclusive):
 		return amqpErrorf(codeAccessRefused, "queue '%s' in vhost '/' in exclusive use", q.name)
 	}
 
-	c := &consumer{tag: a.tag, ch: ch, queue: q, noAck: a.noAck, exclusive: a.exclusive, prefetch: ch.consumerPrefetch}
-	ch.consumers[a.tag] = c
-	q.consumers = append(q.consumers, c)
-	if !a.noWait {
-		ch.send(basicConsumeOK.begin().shortstr(a.tag))
+	subscriber := &consumer{
+		tag:       args.tag,
+		ch:        ch,
+		queue:     q,
+		noAck:     args.noAck,
+		exclusive: args.exclusive,
+		prefetch:  ch.consumerPrefetch,
 	}
 
+	ch.consumers[args.tag] = subscriber
+	q.consumers = append(q.consumers, subscriber)
+	if !args.noWait {
+		ch.send(basicConsumeOK.begin().shortstr(args.tag))
+	}
+
+	// Deliver only after consume-ok, which tells the peer the tag that the deliveries carry.
 	h.deliver(q)
 	return nil
 }
@@ -326,6 +351,7 @@ func (ch *channel) cancel(d *decoder) *amqpError {
 // message that has not expired, or with get-empty. Unless the peer sets no-ack, the message stays unacknowledged like
 // any other delivery, and the number of such messages is limited.
 func (ch *channel) get(d *decoder) *amqpError {
+	// AMQP's first argument is reserved and unused.
 	d.short()
 	name := d.shortstr()
 	noAck := d.octet()&1 != 0
@@ -358,21 +384,22 @@ func (ch *channel) get(d *decoder) *amqpError {
 			"%d messages without an acknowledgement: that is the limit", len(ch.unacked))
 	}
 
-	en := q.pop()
+	oldest := q.pop()
 
 	// There is no real consumer. A placeholder tells track not to wait for an acknowledgement.
-	var by *consumer
+	var receiver *consumer
 	if noAck {
-		by = &consumer{noAck: true}
+		receiver = &consumer{noAck: true}
 	}
 
-	tag := ch.track(en, q, by)
+	tag := ch.track(oldest, q, receiver)
 	h.stats.Delivered++
-	left := uint32(len(q.ready))
+	remaining := uint32(len(q.ready))
 	ch.conn.out.add(func(b []byte) []byte {
-		m := basicGetOK.begin().longlong(tag).bit(en.redelivered).shortstr(en.msg.exchange).shortstr(en.msg.key).long(left)
+		m := basicGetOK.begin().longlong(tag).bit(oldest.redelivered).shortstr(oldest.msg.exchange).
+			shortstr(oldest.msg.key).long(remaining)
 		b = appendFrame(b, frameMethod, ch.id, m.b)
-		return appendContent(b, ch.id, en.msg, ch.conn.frameMax)
+		return appendContent(b, ch.id, oldest.msg, ch.conn.frameMax)
 	})
 
 	return nil

@@ -82,27 +82,27 @@ func (e *exchange) unbind(q *queue, key string) {
 // route returns the queues that receive a message with this routing key, each at most once. A direct exchange matches
 // the key exactly, a topic exchange matches it against wildcard patterns, and a fanout exchange ignores it.
 func (e *exchange) route(key string) []*queue {
-	var found map[*queue]bool
+	var matched map[*queue]bool
 	switch e.kind {
 	case kindDirect:
-		found = e.bindings[key]
+		matched = e.bindings[key]
 	case kindFanout:
-		found = make(map[*queue]bool)
-		for _, qs := range e.bindings {
-			merge(found, qs)
+		matched = make(map[*queue]bool)
+		for _, bound := range e.bindings {
+			merge(matched, bound)
 		}
 	case kindTopic:
-		found = make(map[*queue]bool)
+		matched = make(map[*queue]bool)
 		words := strings.Split(key, ".")
-		for pattern, qs := range e.bindings {
+		for pattern, bound := range e.bindings {
 			if matchTopic(e.patterns[pattern], words) {
-				merge(found, qs)
+				merge(matched, bound)
 			}
 		}
 	}
 
-	list := make([]*queue, 0, len(found))
-	for q := range found {
+	list := make([]*queue, 0, len(matched))
+	for q := range matched {
 		list = append(list, q)
 	}
 
@@ -216,6 +216,7 @@ func (q *queue) setArg(key string, value any) *amqpError {
 
 		q.maxLength = n
 	case "x-message-ttl":
+		// The value is in milliseconds. The upper bound keeps the conversion to a Duration from overflowing.
 		if !isInt || n < 0 || n > int64(1000*time.Hour/time.Millisecond) {
 			return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s'", key, q.name)
 		}
@@ -323,6 +324,7 @@ func (q *queue) pop() entry {
 // memory limit. It expires after its own TTL or the queue's, whichever is shorter. If the queue is still too long after
 // the delivery, its oldest messages are dropped. The caller holds Hub.mu.
 func (h *Hub) enqueue(q *queue, m *message) {
+	// Nothing would ever release the memory charge of a message in a deleted queue.
 	if q.deleted {
 		return
 	}
@@ -347,6 +349,8 @@ func (h *Hub) enqueue(q *queue, m *message) {
 	}
 
 	q.ready = append(q.ready, e)
+
+	// Charge the message to the memory limits until it is acknowledged or dropped.
 	q.count(m, 1)
 	h.deliver(q)
 	h.trim(q)
@@ -474,6 +478,7 @@ func (h *Hub) deleteQueue(q *queue) int {
 	}
 
 	for _, e := range q.ready {
+		// Release the message's memory charge.
 		q.count(e.msg, -1)
 	}
 

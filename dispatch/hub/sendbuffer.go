@@ -145,6 +145,7 @@ func (s *sendBuffer) write(nc net.Conn, beat func() time.Duration, timeout time.
 			return err
 		}
 
+		// Wake the connection's reader, which stops reading while this buffer is full.
 		signal(s.drained)
 		if stalled {
 			resume()

@@ -18,9 +18,10 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CheckWrite checks the platforms and settings that tx has written, before it is committed. Access to the node's own
-// hypervisor, or to a path on a hypervisor, needs a cluster administrator's approval. If admin is true, CheckWrite
-// marks such rows as approved. Otherwise it returns Forbidden for writes that need approval.
+// CheckWrite checks the platforms (the providers or hypervisors where machines are created) and settings that tx has
+// written, before it is committed. Access to the node's own hypervisor, or to a path on a hypervisor, needs a cluster
+// administrator's approval. If admin is true, CheckWrite marks such rows as approved. Otherwise it returns a Forbidden
+// error for writes that need approval.
 //
 // The refusal is only an early explanation for the user. The real protection is that drivers get this access only for
 // approved rows.
@@ -36,6 +37,7 @@ func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, 
 			}
 		}
 
+		// A warning decides nothing, so read untracked: those reads cannot make the commit conflict with others.
 		if text := d.lateEffectWarning(tx.Untracked(), change); text != "" && !slices.Contains(warnings, text) {
 			warnings = append(warnings, text)
 		}
@@ -145,30 +147,34 @@ func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error 
 // hypervisor, or a path on a hypervisor. Such a setting is marked as approved if a cluster administrator (admin) writes
 // a plain value, and keeps that mark only while it stays unchanged.
 //
-// It returns Forbidden if another user sets the node's hypervisor, or if anybody sets a path for a single host. It
-// returns Invalid for an address that the platform would ignore.
-func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.SettingRow], admin bool) error {
-	row := *e.New
+// It returns a Forbidden error if another user sets the node's hypervisor, or if anybody sets a path for a single host.
+// It returns an Invalid error for an address that the platform would ignore.
+func (d DriverQueries) checkSetting(tx *state.Tx, change state.RowChange[model.SettingRow], admin bool) error {
+	row := *change.New
 
 	// Settings at these levels are never passed to drivers.
 	if level := row.Owner.Level; level == model.LevelContext || level == model.LevelHostgroup || level == model.LevelRole {
 		return nil
 	}
 
-	local := slices.ContainsFunc(slices.Collect(maps.Values(d.Drivers.ByClass)), func(driver drivers.Driver) bool {
-		return row.Name == driver.Describe().Connection && len(row.Value) > 0 &&
-			isLocal(driver, map[string]json.RawMessage{row.Name: row.Value})
-	})
+	// The setting may reach any driver, so ask each one whether this is its address and leads to the node itself.
+	isLocalAddress := slices.ContainsFunc(slices.Collect(maps.Values(d.Drivers.ByClass)),
+		func(driver drivers.Driver) bool {
+			return row.Name == driver.Describe().Connection && len(row.Value) > 0 &&
+				isLocal(driver, map[string]json.RawMessage{row.Name: row.Value})
+		})
 
+	// A key can have several spellings, of which the first is the current one.
 	isPath := slices.Contains(model.PathKeys(), model.Spellings(row.Name)[0])
 	switch {
-	case isUnchanged(e):
+	case isUnchanged(change):
 		// Writing the same value again is always allowed.
 	case row.Owner.Level == model.LevelPlatform && d.isUnusedAddress(tx.Untracked(), &row):
 		return model.Errorf(model.Invalid,
 			"setting %q: this platform is reached through the agent in %s, whose hypervisor: in agent.yaml is the address",
 			row.Name, model.AgentHostKey)
-	case local && !admin && d.organizationCall(tx.Untracked(), row.Owner.OrgID).Reach.Local:
+	// If the organization may not reach the node anyway, the address is harmless and is simply not approved.
+	case isLocalAddress && !admin && d.organizationCall(tx.Untracked(), row.Owner.OrgID).Reach.Local:
 		return model.Errorf(model.Forbidden,
 			"setting %q names the server's own hypervisor, which equals root on that machine: "+
 				"only a cluster administrator may set that", row.Name)
@@ -178,8 +184,10 @@ func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.Settin
 				"or give a URL or the name of a volume of the pool", row.Name)
 	}
 
-	row.Approved = (local || isPath) && row.Kind() == model.SettingSimple && (admin || (isUnchanged(e) && e.Old.Approved))
-	if row.Approved == e.New.Approved {
+	// Only a plain value can be approved, because the target of a link could be changed later.
+	row.Approved = (isLocalAddress || isPath) && row.Kind() == model.SettingSimple &&
+		(admin || (isUnchanged(change) && change.Old.Approved))
+	if row.Approved == change.New.Approved {
 		return nil
 	}
 

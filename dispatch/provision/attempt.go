@@ -39,8 +39,9 @@ type attempt struct {
 	question string // the progress to show while the console ends with a question
 }
 
-// attempt makes one try at the current step of w by calling the machine's driver, and returns the result for the caller
-// to commit. Errors become part of that result, together with a retry delay.
+// attempt makes one try at the current step of w, the stored work on one machine (such as creating or stopping it). It
+// calls the machine's driver, and returns the result for the caller to commit. Errors become part of that result,
+// together with a retry delay.
 //
 // Some calls take very long, such as an image download, so there is no fixed timeout. Instead the call is canceled once
 // the driver has reported no progress for CallTimeout.
@@ -54,13 +55,14 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	limit := time.AfterFunc(j.cfg.CallTimeout, cancel)
-	defer limit.Stop()
+	idleTimer := time.AfterFunc(j.cfg.CallTimeout, cancel)
+	defer idleTimer.Stop()
 
+	// Epoch and term identify this leadership, so that a driver can reject a delayed call from an earlier leader.
 	a.call.Epoch = j.cfg.Epoch
 	a.call.Term = j.cfg.Term
 	a.call.OnProgress = func(step drivers.Step, text string) {
-		limit.Reset(j.cfg.CallTimeout)
+		idleTimer.Reset(j.cfg.CallTimeout)
 		j.progress.report(string(step), text)
 	}
 
@@ -69,6 +71,7 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 		return res
 	}
 
+	// The idle timer has fired. If the whole job was canceled instead, the caller discards this result.
 	if ctx.Err() != nil {
 		return a.failed(fmt.Errorf("the platform did not answer within %s", j.cfg.CallTimeout))
 	}
@@ -135,6 +138,8 @@ func (a *attempt) provision(ctx context.Context) (result, error) {
 
 	if a.hasWaited(limit) {
 		failure := a.timedOut(limit)
+
+		// The organization was suspended after the work began, which may be the cause.
 		if lookup.LimitStart(a.view, a.w.OrgID, a.w.Begun).After(a.w.Begun) {
 			failure.Error += ".\nThe organization was suspended meanwhile: " +
 				"if the machine has missed its installer, provision the host again"
@@ -227,33 +232,37 @@ func (a *attempt) resumeIfAsked(ctx context.Context) error {
 // machine's state. While the driver is still preparing the machine, the next step is this call again, which is safe
 // because drivers are idempotent. After an error, the result still carries any handle that the driver returned.
 func (a *attempt) create(ctx context.Context) (result, error) {
+	// A Booter installs physical machines over the network, and those cannot be deleted on a platform.
 	_, physical := a.driver.(drivers.Booter)
 	if !physical && (a.previous.Step == drivers.StepInstall || a.w.Stage == string(drivers.StepInstall)) {
 		// If somebody deleted the machine during its installation, Create would silently start over. Fail instead.
-		if m, err := a.driver.Status(ctx, a.call); err == nil && m.State == drivers.Gone {
-			return resultOf(m), nil
+		if machine, err := a.driver.Status(ctx, a.call); err == nil && machine.State == drivers.Gone {
+			return resultOf(machine), nil
 		}
 	}
 
 	var err error
-	m := drivers.Machine{State: drivers.Running} // without an Attacher, the user has said that the machine exists
+	machine := drivers.Machine{State: drivers.Running} // without an Attacher, the user has said that the machine exists
 	if a.w.Do == model.ActionCreate {
-		m, err = a.driver.Create(ctx, a.call, a.spec)
+		machine, err = a.driver.Create(ctx, a.call, a.spec)
 	} else if attacher, ok := a.driver.(drivers.Attacher); ok {
-		m, err = attacher.Attach(ctx, a.call, a.spec)
+		machine, err = attacher.Attach(ctx, a.call, a.spec)
 	}
 
 	if err != nil {
-		return result{Handle: m.Handle, MachineStatus: machines.MachineStatus{Gone: m.State == drivers.Gone}}, err
+		return result{Handle: machine.Handle, MachineStatus: machines.MachineStatus{Gone: machine.State == drivers.Gone}}, err
 	}
 
-	a.previous = m
-	res := resultOf(m)
-	res.Booted = m.Booted || a.w.Do == model.ActionAttach
-	switch m.State {
+	// The next attempt compares against this, to tell whether the driver has made progress.
+	a.previous = machine
+	res := resultOf(machine)
+	res.Booted = machine.Booted || a.w.Do == model.ActionAttach
+	switch machine.State {
 	case drivers.Preparing:
 		res.Next = model.StepCall
-		a.progress.report(string(m.Step), cmp.Or(a.question, m.Progress))
+
+		// If the installer is waiting at a question, show that instead of the driver's progress.
+		a.progress.report(string(machine.Step), cmp.Or(a.question, machine.Progress))
 	case drivers.Starting:
 		res.Next = model.StepBoot
 	default:
@@ -267,43 +276,46 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 // ends the work, so this only detects failures, such as a stopped machine, and reports hints about why the agent may be
 // late. A failed status query never fails the work, because the agent may still enroll.
 func (a *attempt) awaitAgent(ctx context.Context) result {
+	// The user has attached a machine that this driver cannot look up, so there is nothing to poll.
 	if _, attaches := a.driver.(drivers.Attacher); a.w.Do == model.ActionAttach && !attaches {
 		return result{Next: a.w.Step}
 	}
 
-	m, err := a.driver.Status(ctx, a.call)
+	machine, err := a.driver.Status(ctx, a.call)
 	if err != nil {
 		a.progress.report(a.w.Stage, "the state of the machine is unknown: "+err.Error())
 		return result{Next: a.w.Step}
 	}
 
-	res := resultOf(m)
-	text := ""
+	res := resultOf(machine)
+	hint := ""
 	res.Next = a.w.Step
-	switch m.State {
+	switch machine.State {
 	case drivers.Stopped:
-		res.Error = withReason("the machine stopped before "+a.goal(), m) + "; provision the host again to start it"
+		res.Error = withReason("the machine stopped before "+a.goal(), machine) + "; provision the host again to start it"
 		res.Final = true
 	case drivers.Paused:
-		text = withReason("the machine is paused", m) + " (muster machine resume HOST)"
+		hint = withReason("the machine is paused", machine) + " (muster machine resume HOST)"
 	case drivers.Running:
 		res.Next = model.StepEnroll
 		res.Booted = a.w.Do == model.ActionAttach
 
 		// With neither an address nor console output for a long time, show the driver's guess at the cause.
-		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" &&
+		if time.Since(a.w.Since) > silenceLimit && machine.Properties["ip.eth0"] == "" &&
 			(a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
-			text = m.Reason
+			hint = machine.Reason
 		}
 
-		if m.Properties["ip.eth0"] != "" && a.driver.Describe().Connection != "" && !a.isAgentless() {
-			text = a.cfg.loopbackWarning()
+		// The machine is on the network but has not enrolled. Warn if it was given a loopback address for the broker.
+		if machine.Properties["ip.eth0"] != "" && a.driver.Describe().Connection != "" && !a.isAgentless() {
+			hint = a.cfg.loopbackWarning()
 		}
 	}
 
-	text = cmp.Or(a.question, text)
-	if text != "" || a.w.Progress != "" {
-		a.progress.report(a.w.Stage, text)
+	// An installer's question takes precedence. An empty hint is reported only to clear an earlier one.
+	hint = cmp.Or(a.question, hint)
+	if hint != "" || a.w.Progress != "" {
+		a.progress.report(a.w.Stage, hint)
 	}
 
 	return res
@@ -401,24 +413,26 @@ func (a *attempt) createImage(ctx context.Context) (result, error) {
 // In that and every later step it checks whether the machine has reached the expected state, and returns StepBoot as
 // the next step if it has to check again. The result holds a final error if the machine takes too long.
 func (a *attempt) power(ctx context.Context) (result, error) {
-	p, ok := a.driver.(drivers.Power)
+	powerer, ok := a.driver.(drivers.Power)
 	if !ok {
 		return result{}, drivers.Final(errors.New("the driver does not support power actions"))
 	}
 
 	if a.w.Step == model.StepCall {
-		if err := p.Power(ctx, a.call, drivers.Action(a.w.Do)); err != nil {
+		if err := powerer.Power(ctx, a.call, drivers.Action(a.w.Do)); err != nil {
 			return result{}, err
 		}
 	}
 
-	m, err := a.driver.Status(ctx, a.call)
+	machine, err := a.driver.Status(ctx, a.call)
 	if err != nil && a.w.Step == model.StepCall {
 		return result{Next: model.StepBoot}, nil // only the query is repeated, not the action
 	}
 
-	res := resultOf(m)
+	res := resultOf(machine)
 	wanted := machines.StateAfter(a.w.Do)
+
+	// StopWithin is the driver's time limit, where 0 means none.
 	switch limit := a.driver.Describe().StopWithin; {
 	case err != nil, res.Final:
 		// The query failed, or the machine is gone or broken.

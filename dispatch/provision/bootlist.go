@@ -126,7 +126,8 @@ func unknownBoot(req drivers.BootRequest, now time.Time) model.UnknownBoot {
 	}
 }
 
-// bootReport returns the report of all nodes, if the organization of a call may use their network. Error: Conflict.
+// bootReport returns what all nodes know about network boots. It returns a Conflict error if the call's organization
+// may not use them.
 func (d DriverQueries) bootReport(ctx context.Context, p *model.PlatformRow, c drivers.Call) (BootReport, error) {
 	if err := c.Reach.CheckNetworkBoot(); err != nil {
 		return BootReport{}, platformError(p, err)
@@ -143,15 +144,16 @@ func (d DriverQueries) bootReport(ctx context.Context, p *model.PlatformRow, c d
 // address. Such a platform cannot be queried, so the list combines the unknown machines that recently tried to boot
 // with the machines that the platform's hosts already have.
 func (d DriverQueries) physicalMachines(
-	ctx context.Context, r state.Reader, p *model.PlatformRow, c drivers.Call,
+	ctx context.Context, r state.Reader, platform *model.PlatformRow, call drivers.Call,
 ) ([]model.PlatformObject, error) {
-	report, err := d.bootReport(ctx, p, c)
+	report, err := d.bootReport(ctx, platform, call)
 	if err != nil {
 		return nil, err
 	}
 
 	var all []model.PlatformObject
 	for _, boot := range report.Unknown {
+		// A machine may have been given to a host after it tried to boot.
 		if _, known := state.Find[model.InstanceRow](r, model.WithAddress(boot.MAC)); !known {
 			all = append(all, model.PlatformObject{
 				ID:     boot.MAC,
@@ -163,16 +165,16 @@ func (d DriverQueries) physicalMachines(
 		}
 	}
 
-	for _, i := range state.List[model.InstanceRow](r, model.InstancesOf(p.OrgID)) {
-		if i.PlatformID == p.ID && len(i.Addresses) > 0 {
+	for _, instance := range state.List[model.InstanceRow](r, model.InstancesOf(platform.OrgID)) {
+		if instance.PlatformID == platform.ID && len(instance.Addresses) > 0 {
 			all = append(all, model.PlatformObject{
-				ID:       i.Addresses[0],
+				ID:       instance.Addresses[0],
 				Kind:     string(drivers.KindMachine),
-				Name:     i.Addresses[0],
+				Name:     instance.Addresses[0],
 				Status:   model.OwnedInUse,
-				Host:     hostOf(r, p.OrgID, i.ID),
-				Instance: i.ID,
-				State:    string(i.State),
+				Host:     hostOf(r, platform.OrgID, instance.ID),
+				Instance: instance.ID,
+				State:    string(instance.State),
 			})
 		}
 	}
@@ -180,10 +182,12 @@ func (d DriverQueries) physicalMachines(
 	return all, nil
 }
 
-// DHCP returns the configuration with which the site's DHCP server sends machines to this cluster for network boots.
-// The configuration points to the first node that serves boots, and also lists all such nodes. It returns Conflict if
-// the platform does not boot from the network, the organization may not use network boots, or no node serves them.
+// DHCP returns the configuration with which the operator's own DHCP server sends machines to this cluster for network
+// boots. The configuration points to the first node that serves boots, and also lists all such nodes. It returns
+// Conflict if the platform does not boot from the network, the organization may not use network boots, or no node
+// serves them.
 func (d DriverQueries) DHCP(ctx context.Context, r state.Reader, p *model.PlatformRow) (model.DHCPConfig, error) {
+	// The empty host id means that no host's settings apply.
 	driver, call, err := d.platformCall(r, p, "")
 	if err != nil {
 		return model.DHCPConfig{}, err

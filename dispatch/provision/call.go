@@ -21,7 +21,8 @@ import (
 // timeoutSetting is the setting for how many minutes a machine may take from its start until its agent enrolls.
 const timeoutSetting = "provision.timeout"
 
-// CallFor returns the driver of a machine and the call that reaches it. Error: Conflict (it has no driver).
+// CallFor returns the driver of a machine, and the drivers.Call that identifies the machine to it. It returns a
+// Conflict error if the machine has no driver.
 func (d DriverQueries) CallFor(r state.Reader, i *model.InstanceRow) (drivers.Driver, drivers.Call, error) {
 	return d.callOf(r, &model.MachineWork{InstanceID: i.ID, OrgID: i.OrgID, HostID: i.HostID, PlatformID: i.PlatformID})
 }
@@ -34,12 +35,13 @@ func (d DriverQueries) platformCall(
 	return d.callOf(r, &model.MachineWork{OrgID: p.OrgID, PlatformID: p.ID, HostID: hostID})
 }
 
-// callOf returns the driver for the machine that w refers to, and the drivers.Call to pass to it. The call identifies
-// the machine, and holds its effective settings and the addresses that the driver may reach. Every call about a machine
-// or an existing platform is built here, so this is where the restrictions on settings are enforced.
+// callOf returns the driver (the code that manages machines at a provider) for the machine that w refers to, and the
+// drivers.Call to pass to it. The call identifies the machine, and holds its effective settings and the addresses that
+// the driver may reach. Every call about a machine or an existing platform is built here, so this is where the
+// restrictions on settings are enforced.
 //
-// It returns Conflict if there is no platform or driver, or if a setting is overridden at a level that may not set it.
-// Even after an error, the call holds what was resolved so far.
+// It returns a Conflict error if there is no platform or driver, or if a setting is overridden at a level that may not
+// set it. Even after an error, the call holds what was resolved so far.
 func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Driver, drivers.Call, error) {
 	call := d.organizationCall(r, w.OrgID)
 	platform, ok := state.Get[model.PlatformRow](r, w.PlatformID)
@@ -47,7 +49,8 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 		return nil, call, model.Errorf(model.Conflict, "the machine was not made by a platform")
 	}
 
-	// The instance has the latest handle. The work keeps a copy for destroying the machine after the instance is gone.
+	// The handle identifies the machine at its provider, and the machine's instance row has the latest one. The work keeps
+	// a copy for destroying the machine after the instance is gone.
 	call.Key = w.InstanceID
 	call.Handle = w.Handle
 	call.Properties = propertyMap(w.Properties)
@@ -63,12 +66,14 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 		return nil, call, err
 	}
 
+	// The class names the driver. Work that has stored one keeps it, whatever the platform says now.
 	class := cmp.Or(w.Class, platform.Document.Driver.ClassName)
 	driver, ok := d.choose(class, explicit)
 	if !ok {
 		return nil, call, model.Errorf(model.Conflict, "this server has no driver %s", class)
 	}
 
+	// This driver reaches its hypervisor through the agent of a managed host.
 	if model.IsAgentDriver(class) {
 		if err := checkAgentHost(r, platform, call); err != nil {
 			return nil, call, err
@@ -81,6 +86,7 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 		return nil, call, err
 	}
 
+	// A physical machine is switched on and off through its own power controller.
 	if _, physical := driver.(drivers.Booter); physical && w.HostID != "" {
 		if err := setPowerSettings(r, w, call.Settings); err != nil {
 			return nil, call, err

@@ -55,25 +55,26 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 		}
 	}
 
-	a := &drivers.Agent{Host: host.Name}
+	access := &drivers.Agent{Host: host.Name}
 	name := lookup.HostPath(r, host)
 	if row, ok := state.Get[model.HypervisorRow](r, host.ID); ok {
-		a.URI = row.URI
+		access.URI = row.URI
 	}
 
 	agent, enrolled := state.Find[model.Agent](r, model.AgentOfHost(host.ID))
 	switch {
 	case !enrolled:
-		a.Problem = fmt.Sprintf("the host %s has no agent: enroll its machine", name)
+		access.Problem = fmt.Sprintf("the host %s has no agent: enroll its machine", name)
+	// The grant is for one agent, so that a machine that enrolls under this host later does not inherit it.
 	case agent.ID != grant.AgentID:
-		a.Problem = fmt.Sprintf(
+		access.Problem = fmt.Sprintf(
 			"the agent of %s has enrolled after this was set: an administrator of the host must set it again", name)
-	case a.URI == "":
-		a.Problem = fmt.Sprintf("the agent of %s reports no hypervisor: write hypervisor: "+
+	case access.URI == "":
+		access.Problem = fmt.Sprintf("the agent of %s reports no hypervisor: write hypervisor: "+
 			"qemu:///system to its /etc/muster-agent/agent.yaml, and restart it", name)
 	}
 
-	a.Dial = func(ctx context.Context, vncPort int) (net.Conn, error) {
+	access.Dial = func(ctx context.Context, vncPort int) (net.Conn, error) {
 		conn, err := d.DialHypervisor(ctx, agent, vncPort)
 		if err != nil {
 			return nil, fmt.Errorf("the hypervisor %s cannot be reached: %w", name, err)
@@ -82,7 +83,7 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 		return conn, nil
 	}
 
-	return a
+	return access
 }
 
 // requestedAgent is like agentOf for a platform that is not stored yet. It returns nil if the platform's driver does

@@ -100,9 +100,10 @@ func awaitsPredecessor(r state.Reader, w *model.MachineWork) bool {
 		})
 }
 
-// step calls the driver once for the current step of the work, and commits the result if it changes the state. It holds
-// one of the platform's call slots only during the call. If the machine has made no progress, step waits for a platform
-// event, a state change or the poll interval before it returns, so that the caller can simply loop.
+// step calls the driver once for the current step of the work on the job's machine (such as creating or stopping it),
+// and commits the result if it changes the state. Each platform allows only a few concurrent calls, and step holds one
+// of those slots only during the call. If the machine has made no progress, step waits for a platform event, a state
+// change or the poll interval before it returns, so that the caller can simply loop.
 func (j *job) step(ctx context.Context, platformID string) {
 	release, ok := j.slots.acquire(ctx, platformID)
 	if !ok {
@@ -112,32 +113,35 @@ func (j *job) step(ctx context.Context, platformID string) {
 	// Waiting for the slot may have taken a while, so read the work again.
 	ws := state.NewWatchSet()
 	view := j.cfg.Store.Local()
-	w, ok := j.work(view.Watched(ws))
-	if !ok || w.Failed || lookup.Suspended(view, w.OrgID) {
+	work, ok := j.work(view.Watched(ws))
+	if !ok || work.Failed || lookup.Suspended(view, work.OrgID) {
 		release()
 		return
 	}
 
 	// This read only adds the instance to ws, so that an enrollment ends the wait below.
-	state.Get[model.InstanceRow](view.Watched(ws), w.HostID)
+	state.Get[model.InstanceRow](view.Watched(ws), work.HostID)
+
+	// attempt updates j.previous with the driver's latest response. Comparing the two shows whether there was progress.
 	before := j.previous
-	result := j.attempt(ctx, view, w)
+	result := j.attempt(ctx, view, work)
 	release()
 	if ctx.Err() != nil {
 		return // the work was replaced, or the next leader repeats the call
 	}
 
+	// The work has failed permanently. Store the end of the console output, which is otherwise only in memory.
 	if result.Final && j.cfg.ConsoleTail != nil {
 		result.Console = j.cfg.ConsoleTail(j.id)
 	}
 
-	if changesState(view, w, result) {
+	if changesState(view, work, result) {
 		j.commit(ctx, func(tx *state.Tx) error { return machines.RecordDriverResult(tx, j.id, j.mark, result) })
-		if result.Next == w.Step && w.Error == "" && before.Step == j.previous.Step {
+		if result.Next == work.Step && work.Error == "" && before.Step == j.previous.Step {
 			pause(ctx, j.cfg.Poll) // a platform may report new properties each time
 		}
 	} else if before.Step == j.previous.Step && before.Progress == j.previous.Progress {
-		wait(ctx, ws, j.event, time.Now().Add(j.pollInterval(w)))
+		wait(ctx, ws, j.event, time.Now().Add(j.pollInterval(work)))
 	}
 }
 

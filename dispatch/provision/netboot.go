@@ -23,15 +23,15 @@ const bootViewTimeout = 3 * time.Second
 // It works on every node, and falls back to the local state if there is no leader. Only an installation needs a leader,
 // because it is committed before the script is returned.
 func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.BootRequest) ([]byte, error) {
-	limited, cancel := context.WithTimeout(ctx, bootViewTimeout)
+	viewCtx, cancel := context.WithTimeout(ctx, bootViewTimeout)
 	defer cancel()
 
-	view, err := d.View(limited)
+	view, err := d.View(viewCtx)
 	if err != nil {
 		view = store.Local()
 	}
 
-	i, known := state.Find[model.InstanceRow](view, model.WithAddress(req.MAC))
+	instance, known := state.Find[model.InstanceRow](view, model.WithAddress(req.MAC))
 	if !known {
 		if d.Boots != nil {
 			d.Boots.Note(unknownBoot(req, time.Now()))
@@ -40,12 +40,13 @@ func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.
 		return nil, nil
 	}
 
-	w, awaited := machines.AwaitedBoot(view, i)
+	work, awaited := machines.AwaitedBoot(view, instance)
 	if !awaited {
 		return nil, nil
 	}
 
-	script, err := d.installerScript(ctx, view, w, req)
+	// Build the script first, so that an installation is recorded only if the machine can get it.
+	script, err := d.installerScript(ctx, view, work, req)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +55,7 @@ func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.
 	install := false
 	err = store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("installer")
-		install, err = machines.RecordNetworkBoot(tx, i.ID, machines.NetworkBoot{
+		install, err = machines.RecordNetworkBoot(tx, instance.ID, machines.NetworkBoot{
 			MAC:    req.MAC,
 			From:   req.From.String(),
 			ID:     req.ID,

@@ -26,13 +26,14 @@ type inventory struct {
 	objects []object
 }
 
-// discover lists the machines, disks and images on a platform, in the order in which they can be deleted, and
-// classifies each as in use, orphaned or foreign. Objects of this cluster's other organizations are hidden. It uses the
-// settings of the host with hostID, if that is not empty. The list is empty if the driver cannot list objects.
+// discover lists the machines, disks and images on a platform (a provider or hypervisor), in the order in which they
+// can be deleted, and classifies each as in use, orphaned or foreign. Objects of this cluster's other organizations are
+// hidden. It uses the settings of the host with hostID, if that is not empty. The list is empty if the driver cannot
+// list objects.
 func (d DriverQueries) discover(
-	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID string,
+	ctx context.Context, r state.Reader, platform *model.PlatformRow, hostID string,
 ) (inv inventory, err error) {
-	if inv.driver, inv.call, err = d.platformCall(r, p, hostID); err != nil {
+	if inv.driver, inv.call, err = d.platformCall(r, platform, hostID); err != nil {
 		return inv, err
 	}
 
@@ -43,7 +44,7 @@ func (d DriverQueries) discover(
 
 	all, err := discoverer.Discover(ctx, inv.call)
 	if err != nil {
-		return inv, platformError(p, err)
+		return inv, platformError(platform, err)
 	}
 
 	// Read the state after listing the platform. An instance is committed before its first object exists, so in this order
@@ -53,10 +54,11 @@ func (d DriverQueries) discover(
 		return inv, err
 	}
 
-	for _, f := range all {
-		_, neighbor := state.Get[model.OrganizationRow](view, f.Owner.Organization)
-		if f.Owner.Organization == p.OrgID || (!neighbor && f.Owner.Cluster != d.ClusterID()) {
-			inv.objects = append(inv.objects, object{f, describe(view, inv.call.Owner, f)})
+	for _, item := range all {
+		// Show the organization's own objects, and those that belong to neither this cluster nor one of its organizations.
+		_, isOurTenant := state.Get[model.OrganizationRow](view, item.Owner.Organization)
+		if item.Owner.Organization == platform.OrgID || (!isOurTenant && item.Owner.Cluster != d.ClusterID()) {
+			inv.objects = append(inv.objects, object{item, describe(view, inv.call.Owner, item)})
 		}
 	}
 
@@ -78,37 +80,37 @@ func platformError(p *model.PlatformRow, err error) error {
 	return model.Errorf(model.Conflict, "platform %q: %s", p.Name, model.PlainText(err.Error()))
 }
 
-// describe returns the API document for an object found on a platform, as the owner us sees it. The object is in use if
-// it belongs to our organization and a host or distribution needs it. It is an orphan, which users may delete, if this
-// cluster created it and nothing needs it. Everything else is foreign. Our organization's unused machines can also be
-// adopted by a host.
-func describe(r state.Reader, us drivers.Owner, f drivers.Found) model.PlatformObject {
+// describe returns the API document for an object found on a platform, as seen by self, which identifies this cluster
+// and one of its organizations. The object is in use if it belongs to our organization and a host or distribution needs
+// it. It is an orphan, which users may delete, if this cluster created it and nothing needs it. Everything else is
+// foreign. Our organization's unused machines can also be adopted by a host.
+func describe(r state.Reader, self drivers.Owner, item drivers.Found) model.PlatformObject {
 	doc := model.PlatformObject{
-		ID:       f.ID,
-		Kind:     string(f.Kind),
-		Name:     model.PlainText(f.Name),
+		ID:       item.ID,
+		Kind:     string(item.Kind),
+		Name:     model.PlainText(item.Name),
 		Status:   model.OwnedForeign,
-		State:    string(stateOf(f.State)),
-		Size:     f.Size,
-		Overlays: f.Overlays,
+		State:    string(stateOf(item.State)),
+		Size:     item.Size,
+		Overlays: item.Overlays,
 	}
 
-	if f.Owner.Organization != us.Organization {
+	if item.Owner.Organization != self.Organization {
 		return doc
 	}
 
-	doc.Instance = f.Key
-	doc.Host = hostOf(r, us.Organization, f.Key)
-	if doc.Host != "" || (f.Kind == drivers.KindImage && imageInUse(r, us.Organization, f)) {
+	doc.Instance = item.Key
+	doc.Host = hostOf(r, self.Organization, item.Key)
+	if doc.Host != "" || (item.Kind == drivers.KindImage && imageInUse(r, self.Organization, item)) {
 		doc.Status = model.OwnedInUse
 		return doc
 	}
 
-	doc.Adoptable = f.Kind == drivers.KindMachine
+	doc.Adoptable = item.Kind == drivers.KindMachine
 
 	// If only the cluster differs, the organization was restored from a backup, and the original cluster may still use the
 	// object.
-	if f.Owner == us {
+	if item.Owner == self {
 		doc.Status = model.OwnedOrphan
 	}
 
@@ -145,7 +147,8 @@ func imageInUse(r state.Reader, orgID string, f drivers.Found) bool {
 		})
 }
 
-// find returns the object with an id. Error: NotFound.
+// find returns the object with an id, or the machine with that instance id. It returns a NotFound error if there is
+// none, or a Conflict error on a platform of physical machines, which lists no objects.
 func (inv inventory) find(p *model.PlatformRow, id string) (object, error) {
 	for _, o := range inv.objects {
 		if o.doc.ID == id || (o.found.Kind == drivers.KindMachine && o.doc.Instance == id) {
@@ -183,38 +186,40 @@ func (d DriverQueries) Objects(
 // again first, to verify that the object is still an orphan. With dryRun it only runs the checks. It returns NotFound
 // for an unknown id, and Conflict if the object is not an orphan or cannot be deleted.
 func (d DriverQueries) DeleteOrphan(
-	ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool,
+	ctx context.Context, r state.Reader, platform *model.PlatformRow, id string, dryRun bool,
 ) error {
-	inv, err := d.discover(ctx, r, p, "")
+	// The empty host id means that no host's settings apply.
+	inv, err := d.discover(ctx, r, platform, "")
 	if err != nil {
 		return err
 	}
 
-	o, err := inv.find(p, id)
+	target, err := inv.find(platform, id)
 	if err != nil {
 		return err
 	}
 
 	deleter, ok := inv.driver.(drivers.Deleter)
 	switch {
-	case o.doc.Status != model.OwnedOrphan:
-		return model.Errorf(model.Conflict, "the %s %q is %s: only orphans are deleted", o.doc.Kind, o.doc.Name, o.doc.Status)
+	case target.doc.Status != model.OwnedOrphan:
+		return model.Errorf(model.Conflict, "the %s %q is %s: only orphans are deleted",
+			target.doc.Kind, target.doc.Name, target.doc.Status)
 	case !ok:
 		return model.Errorf(model.Conflict, "the driver of platform %q cannot delete orphans: use the platform's own tools",
-			p.Name)
+			platform.Name)
 	case dryRun:
 		return nil
 	}
 
-	if err := deleter.Delete(ctx, inv.call, o.found); err != nil {
-		return platformError(p, err)
+	if err := deleter.Delete(ctx, inv.call, target.found); err != nil {
+		return platformError(platform, err)
 	}
 
 	return nil
 }
 
-// Orphan returns a machine of a platform for machines.AdoptMachine. Errors: NotFound, Conflict (it cannot be
-// adopted).
+// Orphan returns the instance row with which machines.AdoptMachine gives an unused machine on a platform to a host. It
+// returns a NotFound error for an unknown id, and a Conflict error if the object cannot be adopted.
 func (d DriverQueries) Orphan(
 	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string,
 ) (model.InstanceRow, error) {

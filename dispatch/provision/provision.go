@@ -100,13 +100,15 @@ func (d *Duty) Run(ctx context.Context) error {
 	return nil
 }
 
-// assignJobs starts a job for each machine that has open or failed work and no job yet, and cancels the jobs whose work
-// was deleted or replaced. A machine never has two jobs: the job for the new work starts in a later call, after the
-// canceled job has returned and signaled d.ended.
+// assignJobs starts a job (a goroutine that calls the machine's driver) for each machine that has open or failed work
+// and no job yet, and cancels the jobs whose work was deleted or replaced. A machine never has two jobs: the job for
+// the new work starts in a later call, after the canceled job has returned and signaled d.ended.
 func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 	d.jobsMu.Lock()
 	defer d.jobsMu.Unlock()
 
+	// A mark is a random value that changes when a machine's work is replaced. Failed work needs a job too, which resumes
+	// it when its settings change.
 	marks := map[string]string{}
 	for _, w := range slices.Concat(state.List[model.MachineWork](view, model.OpenMachineWork),
 		state.List[model.MachineWork](view, model.FailedMachineWork)) {

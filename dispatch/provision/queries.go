@@ -114,7 +114,8 @@ func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Paramete
 // is true for a cluster administrator, who alone may create a platform that uses the node's own hypervisor. manages
 // decides whether the caller may use the hypervisor of a managed host.
 //
-// It returns Forbidden if the caller lacks permission, and Invalid with one message per problem that the driver finds.
+// It returns a Forbidden error if the caller lacks permission, and an Invalid error with one message per problem that
+// the driver finds.
 func (d DriverQueries) Test(
 	ctx context.Context,
 	r state.Reader,
@@ -129,7 +130,7 @@ func (d DriverQueries) Test(
 	}
 
 	call := d.organizationCall(r, orgID)
-	given := map[string]bool{}
+	explicit := map[string]bool{}
 	if call.Agent, err = d.requestedAgent(r, orgID, doc, manages); err != nil {
 		return err
 	}
@@ -142,16 +143,20 @@ func (d DriverQueries) Test(
 
 	for _, s := range doc.Settings {
 		call.Settings[s.Key] = s.Value
-		given[s.Key] = true
+		explicit[s.Key] = true
 	}
 
 	for key, value := range inherited {
 		call.Settings[key] = value
-		given[key] = true
+		explicit[key] = true
 	}
 
+	// Drop the keys that have no value, such as parameters without a default.
 	maps.DeleteFunc(call.Settings, func(_ string, value json.RawMessage) bool { return len(value) == 0 })
-	driver, ok := d.choose(doc.Driver.ClassName, given)
+	driver, ok := d.choose(doc.Driver.ClassName, explicit)
+
+	// A missing external driver program is an error. Any other class without a driver leaves driver nil, and is accepted
+	// untested.
 	if !ok && strings.HasPrefix(doc.Driver.ClassName, drivers.ProgramPrefix) {
 		return model.Errorf(model.Invalid,
 			"this server has no driver %s: the site's operator installs programs with muster server --driver-dir",
@@ -173,29 +178,36 @@ func (d DriverQueries) Test(
 }
 
 // Check asks the driver in advance whether a request to provision or destroy a host's machine can succeed, so that the
-// user gets an immediate error. tx is a dry run of that request. Check returns Conflict with one message per problem.
-// If all problems are temporary, it returns nil and leaves them to the job.
+// user gets an immediate error. tx is a dry run of that request: a transaction that has made its writes but is never
+// committed. Check returns a Conflict error with one message per problem. It returns nil if all problems are temporary.
 //
-// It calls rendered whenever it has finished rendering and is about to wait for the platform.
+// It calls rendered whenever it has finished rendering templates and is about to wait for the platform. Temporary
+// problems are left to the leader, which retries them.
 func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error {
-	i, ok := state.Get[model.InstanceRow](tx, hostID)
+	// If the host has no machine after the dry run, the request destroys it.
+	instance, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok {
 		rendered()
 		return d.checkDestruction(ctx, tx, hostID)
 	}
 
-	w, ok := state.Get[model.MachineWork](tx, i.ID)
-	if !ok || w.Step != model.StepCheck || awaitsPredecessor(tx, w) {
+	work, ok := state.Get[model.MachineWork](tx, instance.ID)
+
+	// Only new work can be checked. While the host's previous machine is being destroyed, it may still hold the name or
+	// the space, so a check would fail needlessly.
+	if !ok || work.Step != model.StepCheck || awaitsPredecessor(tx, work) {
 		return nil
 	}
 
-	driver, call, err := d.callOf(tx, w)
+	driver, call, err := d.callOf(tx, work)
+
+	// If callOf has failed, driver is nil and its error is returned here.
 	checker, ok := driver.(drivers.Checker)
 	if !ok {
 		return err
 	}
 
-	s, err := d.spec(tx, w)
+	machineSpec, err := d.spec(tx, work)
 	if err != nil {
 		return model.Errorf(model.Conflict, "%s", err)
 	}
@@ -204,9 +216,11 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 
 	// The driver renders templates during its check, which reads tx. If a stored row cannot be read, keep the first error
 	// and return it instead of the findings.
-	render := s.Render
+	render := machineSpec.Render
 	var txErr error
-	s.Render = func(ctx context.Context, of drivers.FileOf, name string, vars map[string]any) (text []byte, err error) {
+	machineSpec.Render = func(
+		ctx context.Context, of drivers.FileOf, name string, vars map[string]any,
+	) (text []byte, err error) {
 		defer rendered()
 
 		tryErr := tx.Try(func(*state.Tx) error {
@@ -225,10 +239,12 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 		return text, err
 	}
 
-	handle, findings := checker.Check(ctx, call, s)
-	_, err = claimAddresses(tx, driver, i.ID, handle)
+	handle, findings := checker.Check(ctx, call, machineSpec)
+
+	// The job would also fail if another machine has the same MAC address, or if the timeout setting is invalid.
+	_, err = claimAddresses(tx, driver, instance.ID, handle)
 	findings = append(findings, drivers.Findings(err)...)
-	if _, err := enrollLimit(tx, w, driver.Describe(), call); err != nil {
+	if _, err := enrollLimit(tx, work, driver.Describe(), call); err != nil {
 		findings = append(findings, drivers.Finding{Problem: err.Error()})
 	}
 

@@ -26,11 +26,13 @@ type prompt struct {
 // output, and sets a.question to show it as progress.
 func (a *attempt) checkQuestion() (failure result, overdue bool) {
 	if a.cfg.ConsoleTail != nil && a.w.Do == model.ActionCreate {
+		// Remember when the console first ended with this question.
 		if question := questionAtEnd(a.cfg.ConsoleTail(a.id)); question != a.prompt.question {
 			a.prompt = prompt{question, time.Now()}
 		}
 	}
 
+	// A question that the installer has reported is stored in the work, and takes precedence over the console.
 	asked := prompt{a.w.Question, a.w.Asked}
 
 	// Before the machine is started again, its console still ends with the question of the previous attempt.

@@ -9,12 +9,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Screen returns a screenshot of a machine as PNG. Error: Conflict.
+// Screen returns a screenshot of a machine as PNG. It returns a Conflict error if there is none to take.
 func (d DriverQueries) Screen(ctx context.Context, r state.Reader, i *model.InstanceRow) ([]byte, error) {
 	return askDisplay(ctx, d, r, i, "screen", drivers.Screener.Screen)
 }
 
-// Dial connects to the VNC server of a machine. Error: Conflict.
+// Dial connects to the VNC server of a machine. It returns a Conflict error if the machine has none, or it cannot be
+// reached.
 func (d DriverQueries) Dial(ctx context.Context, r state.Reader, i *model.InstanceRow) (io.ReadWriteCloser, error) {
 	return askDisplay(ctx, d, r, i, "VNC server", drivers.Dialer.Dial)
 }

@@ -18,11 +18,12 @@ import (
 )
 
 // spec collects everything that a driver needs to create the machine for w: the host's names, the enrollment token, the
-// URLs that the machine contacts, the software to install, the distribution, and a function that renders templates.
-// Errors in templates and distribution settings are marked as final, because retrying cannot fix them.
+// URLs that the machine contacts, the software to install, the distribution (operating system), and a function that
+// renders templates. Errors in templates and distribution settings are marked as final, because retrying cannot fix
+// them.
 func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec, error) {
-	i, ok := state.Get[model.InstanceRow](r, w.HostID)
-	if !ok || i.ID != w.InstanceID {
+	instance, ok := state.Get[model.InstanceRow](r, w.HostID)
+	if !ok || instance.ID != w.InstanceID {
 		return drivers.Spec{}, errors.New("the host no longer has this machine")
 	}
 
@@ -36,27 +37,30 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 		return drivers.Spec{}, err
 	}
 
+	// boot holds the token and the addresses that templates need and that are not in the state.
 	boot, err := d.Boot(r, w.OrgID, w.HostID)
 	if err != nil {
 		return drivers.Spec{}, err
 	}
 
-	s := drivers.Spec{
+	out := drivers.Spec{
 		Organization:  doc.Organization,
 		Environment:   doc.Environment,
 		Host:          doc.Host,
 		HostID:        w.HostID,
 		Token:         boot.Token,
-		Agentless:     i.Agentless,
+		Agentless:     instance.Agentless,
 		Bus:           boot.Bus,
 		URLs:          map[string]string{},
 		ReportURL:     boot.URL("report"),
 		Installer:     drivers.InstallerReport(w.Installer),
 		Retries:       w.Retries,
 		Installations: len(w.Boots),
-		Enrolled:      !i.Provisioning,
+		Enrolled:      !instance.Provisioning,
 		Render: func(_ context.Context, of drivers.FileOf, name string, vars map[string]any) ([]byte, error) {
 			render := plan.RenderPlatformFile
+
+			// Copy it, so that one call's variables do not reach another.
 			boot := boot
 			if of == drivers.OfDistribution {
 				render = plan.RenderDistributionFile
@@ -68,26 +72,26 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 		},
 	}
 
-	s.Packages, s.Services = plan.SoftwareOf(r, host)
+	out.Packages, out.Services = plan.SoftwareOf(r, host)
 	if _, p, err := lookup.PlatformOf(r, w.OrgID, w.HostID); err == nil {
 		for _, f := range *p.FileList() {
-			s.PlatformFiles = append(s.PlatformFiles, f.Name)
+			out.PlatformFiles = append(out.PlatformFiles, f.Name)
 		}
 	}
 
 	_, dist, err := lookup.DistributionOf(r, w.OrgID, w.HostID)
 	if err != nil {
-		return s, nil //nolint:nilerr // a host may have no distribution
+		return out, nil //nolint:nilerr // a host may have no distribution
 	}
 
-	s.Distribution = &drivers.Distribution{Name: dist.Name, Origins: plan.PathOrigins(r, host)}
+	out.Distribution = &drivers.Distribution{Name: dist.Name, Origins: plan.PathOrigins(r, host)}
 	for _, f := range *dist.FileList() {
-		s.Distribution.Files = append(s.Distribution.Files, f.Name)
-		s.URLs[f.Name] = boot.FileURL(f.Name)
+		out.Distribution.Files = append(out.Distribution.Files, f.Name)
+		out.URLs[f.Name] = boot.FileURL(f.Name)
 	}
 
-	s.Distribution.Settings, err = distributionSettings(r, host, boot)
-	return s, drivers.Final(err)
+	out.Distribution.Settings, err = distributionSettings(r, host, boot)
+	return out, drivers.Final(err)
 }
 
 // distributionSettings returns the rendered settings of a host's distribution. The secret boot link is only expanded in

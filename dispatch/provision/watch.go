@@ -49,12 +49,16 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
 		view := d.cfg.Store.Local()
+
+		// For each place, the host ids by instance id.
 		groups := map[placeKey]map[string]string{}
-		keys := map[string]placeKey{}
-		for _, i := range state.List[model.InstanceRow](view.Watched(ws), model.DrivenInstances) {
-			key, ok := known[i.ID]
+		nextKnown := map[string]placeKey{}
+		for _, instance := range state.List[model.InstanceRow](view.Watched(ws), model.DrivenInstances) {
+			key, ok := known[instance.ID]
+
+			// A machine keeps its place, so look it up only once.
 			if !ok {
-				key, ok = d.placeOf(view, i)
+				key, ok = d.placeOf(view, instance)
 			}
 
 			if !ok {
@@ -65,14 +69,16 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 				groups[key] = map[string]string{}
 			}
 
-			keys[i.ID] = key
-			groups[key][i.ID] = i.HostID
+			nextKnown[instance.ID] = key
+			groups[key][instance.ID] = instance.HostID
 		}
 
-		known = keys
+		known = nextKnown
 		delete(groups, placeKey{}) // machines whose driver can neither watch nor list them
 		d.regroup(ctx, places, groups)
 		wait(ctx, ws, nil, time.Time{})
+
+		// Instances can change many times a second, so limit how often they are regrouped.
 		pause(ctx, regroupInterval)
 	}
 }
@@ -175,9 +181,9 @@ func (p *place) anyCall() (drivers.Driver, drivers.Call, error) {
 	return nil, drivers.Call{}, errors.New("it has no machines")
 }
 
-// subscribe reads the platform's events for this place until the subscription ends. An event only marks its machine as
-// stale and wakes its job, so late or false events do no harm. To catch missed events, subscribe also compares all
-// machines with the platform at the start and then every listInterval.
+// subscribe reads the platform's events for this place (one hypervisor or cloud region) until the subscription ends. An
+// event only marks its machine as stale and wakes its job, so late or false events do no harm. To catch missed events,
+// subscribe also compares all machines with the platform at the start and then every listInterval.
 //
 // If the driver has no events, subscribe compares once and returns after the driver's ListEvery interval.
 func (p *place) subscribe(ctx context.Context) error {
@@ -197,9 +203,9 @@ func (p *place) subscribe(ctx context.Context) error {
 	defer cancel()
 
 	// The timeout only applies to setting up the subscription, not to its lifetime.
-	limit := time.AfterFunc(p.cfg.CallTimeout, cancel)
+	setupTimer := time.AfterFunc(p.cfg.CallTimeout, cancel)
 	events, err := watcher.Watch(ctx, call)
-	limit.Stop()
+	setupTimer.Stop()
 	if err != nil {
 		return err
 	}
@@ -244,11 +250,12 @@ func (p *place) compare(ctx context.Context) {
 	}
 }
 
-// observe refreshes the status of the machines that are marked as stale, one at a time, until ctx ends. A machine that
-// cannot be refreshed stays stale. It is tried again in the next round if a job was working on it, and after
-// maxWatchBackoff if the query failed. After errAwaitsList, it is left until the next listing marks it again.
+// observe refreshes the status of the machines that are marked as stale (their stored status may be out of date), one
+// at a time, until ctx ends. A machine that cannot be refreshed stays stale. It is tried again in the next round if a
+// job was working on it, and after maxWatchBackoff if the query failed. After errAwaitsList, it is left until the next
+// listing marks it again.
 func (p *place) observe(ctx context.Context) {
-	failed := map[string]time.Time{}
+	failedAt := map[string]time.Time{}
 	for {
 		select {
 		case <-p.changed:
@@ -261,14 +268,16 @@ func (p *place) observe(ctx context.Context) {
 		hosts := p.hosts
 		p.stale = map[string]bool{}
 		p.mu.Unlock()
-		maps.DeleteFunc(failed, func(_ string, at time.Time) bool { return time.Since(at) > maxWatchBackoff })
+		maps.DeleteFunc(failedAt, func(_ string, at time.Time) bool { return time.Since(at) > maxWatchBackoff })
 		for id := range stale {
-			if _, waits := failed[id]; waits {
+			if _, isBackingOff := failedAt[id]; isBackingOff {
 				p.markStale(id)
 			} else if err := p.refresh(ctx, id, hosts[id]); err != nil && !errors.Is(err, errAwaitsList) {
 				p.markStale(id)
+
+				// refresh returns Conflict while a job works on the machine, which needs no backoff.
 				if model.CodeOf(err) != model.Conflict {
-					failed[id] = time.Now()
+					failedAt[id] = time.Now()
 				}
 			}
 		}
@@ -282,8 +291,8 @@ func (p *place) observe(ctx context.Context) {
 // status itself, and errAwaitsList if retrying with the same settings is pointless.
 func (p *place) refresh(ctx context.Context, id, hostID string) error {
 	view := p.cfg.Store.Local()
-	i, ok := state.Get[model.InstanceRow](view, hostID)
-	if !ok || i.ID != id {
+	instance, ok := state.Get[model.InstanceRow](view, hostID)
+	if !ok || instance.ID != id {
 		return nil
 	}
 
@@ -291,7 +300,7 @@ func (p *place) refresh(ctx context.Context, id, hostID string) error {
 		return model.Errorf(model.Conflict, "a job works on the machine")
 	}
 
-	driver, call, err := p.cfg.CallFor(view, i)
+	driver, call, err := p.cfg.CallFor(view, instance)
 	if err != nil {
 		return err
 	}
@@ -299,7 +308,9 @@ func (p *place) refresh(ctx context.Context, id, hostID string) error {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
 	defer cancel()
 
-	m, err := driver.Status(ctx, call)
+	machine, err := driver.Status(ctx, call)
+
+	// Retrying with a wrong password could lock the account, so wait for the driver's next periodic listing.
 	if drivers.IsFinal(err) && driver.Describe().ListEvery > 0 {
 		return errAwaitsList
 	}
@@ -308,7 +319,8 @@ func (p *place) refresh(ctx context.Context, id, hostID string) error {
 		return err
 	}
 
+	// The status is only recorded if the instance has not changed during the query.
 	return p.update(ctx, func(tx *state.Tx) error {
-		return machines.RecordMachineStatus(tx, i, resultOf(m).MachineStatus)
+		return machines.RecordMachineStatus(tx, instance, resultOf(machine).MachineStatus)
 	})
 }

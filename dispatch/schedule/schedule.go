@@ -32,8 +32,8 @@ type Config struct {
 	Retry time.Duration    // delay after an error of the store; default 1 s
 }
 
-// Run runs jobs as they become due, until ctx ends. It returns an error if the leader's term has ended, or if it cannot
-// correct a schedule at the start.
+// Run runs jobs (actions on hosts that users have scheduled) as they become due, until ctx ends. It returns an error if
+// the leader's term has ended, or if it cannot correct a schedule at the start.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -53,6 +53,7 @@ func Run(ctx context.Context, cfg Config) error {
 	var slow limits.Background // a job with slow templates delays only its own organization
 	defer slow.Wait()
 	for {
+		// runRound adds the jobs to ws, so that wait returns when one is created or changed.
 		ws := state.NewWatchSet()
 		next, ran, err := runRound(ctx, cfg, ws, &slow)
 		if err != nil {
@@ -65,11 +66,13 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 }
 
-// runRound runs the jobs that are due, with organizations taking turns, and adds the jobs to ws. It stops after
-// maxRound, so that one organization's backlog cannot delay jobs that become due in the meantime.
+// runRound runs the scheduled jobs that are due, alternating between organizations, and adds the jobs to ws so that the
+// caller can wait for changes. It stops after maxRound, so that one organization's backlog cannot delay jobs that
+// become due in the meantime.
 //
 // It returns the time of the next round, which is zero if nothing is scheduled, and whether any job was due. The only
-// error is state.ErrFenced. Other failures are retried after cfg.Retry.
+// error is state.ErrFenced, which means that this node is no longer the leader. Other failures are retried after
+// cfg.Retry.
 func runRound(
 	ctx context.Context, cfg Config, ws *state.WatchSet, slow *limits.Background,
 ) (next time.Time, ran bool, err error) {
@@ -81,6 +84,8 @@ func runRound(
 			return cfg.Now(), true, nil
 		}
 
+		// A slow job continues in the background, and Do returns limits.ErrPending for its organization until it has
+		// finished.
 		err := slow.Do(organizationOf(view, id), func() error { return runOne(ctx, cfg, id) })
 		switch {
 		case ctx.Err() != nil:

@@ -76,6 +76,7 @@ func (r *records) open(from io.Reader) ([]byte, error) {
 		return nil, err
 	}
 
+	// The nonce is the record's number, so a removed or reordered record fails here.
 	lines, err := r.aead.Open(sealed[:0], r.nextNonce(), sealed, nil)
 	if err != nil {
 		return nil, errDamaged
@@ -164,6 +165,7 @@ func writeCast(w io.Writer, stored io.Reader, row *model.HostSessionRow) error {
 		lines = append(castHeader(row, lines), lines...)
 	}
 
+	// open returns nil at the end of the recording and after an error.
 	for ; lines != nil; lines, err = r.open(in) {
 		if _, err := w.Write(lines); err != nil {
 			return err

@@ -99,8 +99,8 @@ func (r *Relay) openRemote(
 	return conn, size, nil
 }
 
-// read reads a session's recording from node, which may be this node. It writes the decrypted asciicast to cast and the
-// encrypted bytes to stored. Callers pass io.Discard for the form that they don't need.
+// read reads the recording of an SSH session from node, which may be this node. It writes the decrypted asciicast to
+// cast and the encrypted bytes to stored. Callers pass io.Discard for the form that they don't need.
 //
 // Decrypting also verifies the recording. read fails if a record is damaged, if the transfer ends early, or if a closed
 // recording does not have the size that its row says.
@@ -118,6 +118,8 @@ func (r *Relay) read(ctx context.Context, node string, row *model.HostSessionRow
 	}
 
 	defer source.Close()
+
+	// Closing the source interrupts a blocked read.
 	defer context.AfterFunc(ctx, func() { _ = source.Close() })()
 
 	if row.Closed && size != row.Size {

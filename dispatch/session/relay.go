@@ -98,39 +98,43 @@ func (r *Relay) Open(
 	allowed func(state.Reader) error,
 ) (Conn, error) {
 	row.Node = r.cfg.Node
+
+	// This key encrypts the recording. It is only stored in the row, so deleting the row makes every copy unreadable.
 	row.Secret = make([]byte, 32)
 	_, _ = rand.Read(row.Secret) // never fails
-	s, err := newSession(r, row, allowed)
+	sess, err := newSession(r, row, allowed)
 	if err == nil {
-		err = r.add(s)
+		err = r.add(sess)
 	}
 
 	if err != nil {
 		return nil, err
 	}
 
-	if s.file, err = r.files.create(row.OrgID, row.ID); err != nil {
-		r.remove(s)
+	// Create the recording first, so that no session starts if there is no room for it.
+	if sess.file, err = r.files.create(row.OrgID, row.ID); err != nil {
+		r.remove(sess)
 		return nil, err
 	}
 
-	stream, err := r.connect(ctx, s, audit)
+	stream, err := r.connect(ctx, sess, audit)
 	if err != nil {
-		if failed := errors.Join(s.file.Close(), r.files.delete(row.OrgID, row.ID)); failed != nil {
+		if failed := errors.Join(sess.file.Close(), r.files.delete(row.OrgID, row.ID)); failed != nil {
 			r.cfg.Log.Warn("an empty recording was not deleted", "session", row.ID, "error", failed)
 		}
 
-		r.remove(s)
+		r.remove(sess)
 		return nil, err
 	}
 
-	go s.run(stream)
-	return s, nil
+	go sess.run(stream)
+	return sess, nil
 }
 
-// connect commits the session's row and its audit record, and then opens a stream to the host's agent. The transaction
-// also checks the user's permission and the host's session limit. Committing first ensures that no session can exist
-// without an audit record. If the agent cannot be reached, the row is deleted again, but the audit record stays.
+// connect commits the row of an SSH session and its audit record, and then opens a stream to the host's agent. The
+// transaction also checks the user's permission and the host's session limit. Committing first ensures that no session
+// can exist without an audit record. If the agent cannot be reached, the row is deleted again, but the audit record
+// stays.
 func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) error) (net.Conn, error) {
 	err := r.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var ok bool
@@ -143,6 +147,7 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 				"the host has %d open sessions, which is the limit: see muster host session list --open", maxPerHost)
 		}
 
+		// The transaction may run several times, so it works on a copy.
 		row := s.row
 		row.Began = tx.Now()
 		if err := s.allowed(tx); err != nil {
@@ -160,7 +165,9 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 	}
 
 	var stream net.Conn
-	if _, err = r.cfg.Store.View(ctx); err == nil { // so that the local state has the row
+
+	// View waits until this node has applied the commit. The session ends as soon as the local state lacks its row.
+	if _, err = r.cfg.Store.View(ctx); err == nil {
 		stream, err = r.cfg.DialAgent(ctx, s.agent, wire.SessionParams{
 			ID:      s.row.ID,
 			User:    s.row.User,

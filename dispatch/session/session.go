@@ -92,6 +92,8 @@ func (s *session) run(stream net.Conn) {
 	defer s.relay.remove(s)
 
 	s.caster.start = time.Now()
+
+	// The node cannot decrypt SSH, so the machine sends what is to be recorded in separate frames, which go to s.record.
 	s.machine = wire.NewSessionConn(stream, s.record)
 	var wg sync.WaitGroup
 	drained := make(chan struct{})
@@ -101,6 +103,8 @@ func (s *session) run(stream net.Conn) {
 	})
 
 	wg.Go(s.copyInput)
+
+	// watch blocks until the session has ended.
 	s.watch()
 
 	// The session has ended. Telling the machine may block or fail, which is harmless because closing the stream ends its
@@ -189,6 +193,7 @@ func (s *session) isStateOlderThan(d time.Duration) bool {
 // stream.
 func (s *session) record(kind wire.FrameKind, payload []byte) error {
 	if kind == wire.FrameEnd {
+		// An end frame without a reason is a normal logout.
 		if len(payload) == 0 {
 			s.end(errClientLeft)
 		} else {
@@ -244,7 +249,7 @@ func (s *session) check() {
 	}
 }
 
-// endReason returns the reason why the session must end, or nil if it may continue. It only reads this node's local
+// endReason returns the reason why the SSH session must end, or nil if it may continue. It only reads this node's local
 // state, so any node can end a session by writing its row, without sending a message.
 func (s *session) endReason() (err error) {
 	// Reading a row that cannot be decrypted panics. That must end only this session, not the process.
@@ -270,6 +275,7 @@ func (s *session) endReason() (err error) {
 		return errNotAllowed
 	case time.Since(s.caster.start) > maxDuration:
 		return errTooLong
+	// Without a leader, this node cannot learn that a permission was revoked.
 	case s.isStateOlderThan(giveUpAfter):
 		return errNoLeader
 	}

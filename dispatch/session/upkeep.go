@@ -81,19 +81,20 @@ func (r *Relay) closeAbandoned(ctx context.Context) {
 	}
 }
 
-// copyMissing keeps a second copy of each recording. The live nodes form a ring in the order of their names, and each
-// node copies the finished recordings of its predecessor and then notes that in their rows. failed holds the time of
-// each failed attempt by session id, so that it is not retried before retryInterval has passed.
+// copyMissing keeps a second copy of each SSH session's recording. The live nodes form a ring in the order of their
+// names, and each node copies the finished recordings of its predecessor and then notes that in their rows. failed
+// holds the time of each failed attempt by session id, so that it is not retried before retryInterval has passed.
 func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
 	members := r.cfg.Members()
 	maps.DeleteFunc(members, func(_ string, alive bool) bool { return !alive })
 	alive := slices.Sorted(maps.Keys(members))
-	at := slices.Index(alive, r.cfg.Node)
-	if at < 0 || len(alive) < 2 {
+	position := slices.Index(alive, r.cfg.Node)
+	if position < 0 || len(alive) < 2 {
 		return
 	}
 
-	source := alive[(at+len(alive)-1)%len(alive)]
+	// The predecessor of the first node is the last.
+	source := alive[(position+len(alive)-1)%len(alive)]
 	maps.DeleteFunc(failed, func(_ string, when time.Time) bool { return time.Since(when) > retryInterval })
 	for _, row := range state.List[model.HostSessionRow](r.cfg.Store.Local(), model.UncopiedHostSessions) {
 		if row.Node != source || !failed[row.ID].IsZero() || ctx.Err() != nil {
@@ -113,14 +114,14 @@ func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
 	}
 }
 
-// expire deletes this node's recordings that no longer have a row and are older than orphanAge. On the leader it also
-// calls expireRows. It needs an up-to-date view, so that a lagging node cannot delete files by mistake, and returns
-// false if none is available.
+// expire deletes this node's recordings of SSH sessions that no longer have a row and are older than orphanAge. The
+// delay matters because restoring a snapshot may bring the row back. On the leader it also calls expireRows. It needs
+// an up-to-date view, so that a lagging node cannot delete files by mistake, and returns false if none is available.
 func (r *Relay) expire(ctx context.Context, now time.Time) bool {
-	reading, cancel := context.WithTimeout(ctx, commitTimeout)
+	viewCtx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 
-	view, err := r.cfg.Store.View(reading)
+	view, err := r.cfg.Store.View(viewCtx)
 	if err != nil {
 		return false
 	}
@@ -130,6 +131,7 @@ func (r *Relay) expire(ctx context.Context, now time.Time) bool {
 	}
 
 	err = r.files.each(func(orgID string, file fs.FileInfo) {
+		// A file is named after its session's id.
 		if _, ok := state.Get[model.HostSessionRow](view, file.Name()); ok || now.Sub(file.ModTime()) < orphanAge {
 			return
 		}
@@ -145,9 +147,9 @@ func (r *Relay) expire(ctx context.Context, now time.Time) bool {
 	return true
 }
 
-// expireRows deletes the rows of sessions that ended more than retention ago. It also repairs recordings that have lost
-// one of their two nodes: the remaining node becomes the primary holder, and the cleared Copy field makes copyMissing
-// create a new copy.
+// expireRows deletes the rows of SSH sessions that ended more than retention ago. It also repairs recordings that have
+// lost one of their two nodes: the remaining node becomes the primary holder, and the cleared Copy field makes
+// copyMissing create a new copy.
 func (r *Relay) expireRows(ctx context.Context, view *state.View, now time.Time) {
 	members := r.cfg.Members()
 	removed := func(node string) bool {
@@ -164,6 +166,7 @@ func (r *Relay) expireRows(ctx context.Context, view *state.View, now time.Time)
 				state.Delete[model.HostSessionRow](tx, row.ID)
 				return nil
 			})
+		// Node and Copy name the two nodes that hold the recording, and exactly one of them has left the cluster.
 		case row.Copy != "" && removed(row.Copy) != removed(row.Node):
 			r.update(ctx, row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
 				if removed(row.Node) {

@@ -105,8 +105,8 @@ func (s *Switch) Open(ctx context.Context, agent *model.Agent, req wire.StreamRe
 	return conn, nil
 }
 
-// reserve counts a stream against the limits of the agent and its organization until release is called. It returns
-// Unavailable if a limit is reached.
+// reserve counts a stream (a direct connection from an agent, such as an SSH session) against the limits of the agent
+// and its organization until release is called. It returns Unavailable if a limit is reached.
 func (s *Switch) reserve(agent *model.Agent) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,22 +144,24 @@ func (s *Switch) await(ctx context.Context, hostID string, req wire.StreamReques
 	ctx, cancel := context.WithTimeout(ctx, wire.StreamSecretLife)
 	defer cancel()
 
-	c := &caller{secret: req.Secret, conn: make(chan *framed.Conn, 1)}
+	waiter := &caller{secret: req.Secret, conn: make(chan *framed.Conn, 1)}
 	s.mu.Lock()
-	s.waiting[req.ID] = c
+	s.waiting[req.ID] = waiter
 	s.mu.Unlock()
+
+	// The request travels through the leader, and the agent's response only says whether it has accepted the request.
 	answered := make(chan error, 1)
 	go func() { answered <- s.ask(ctx, hostID, req) }()
 	var err error
 	select {
-	case conn := <-c.conn:
+	case conn := <-waiter.conn:
 		return conn, nil
 	case err = <-answered:
 	}
 
 	if err == nil { // the agent has passed the request on, or this is the response to a repeat
 		select {
-		case conn := <-c.conn:
+		case conn := <-waiter.conn:
 			return conn, nil
 		case <-ctx.Done():
 			err = busy("the agent of the host did not open the stream in time: try again")
@@ -168,7 +170,7 @@ func (s *Switch) await(ctx context.Context, hostID string, req wire.StreamReques
 
 	// Withdraw the secret. If accept has taken it first, the connection is about to be delivered and must be used.
 	if s.take(req.StreamHello) == nil {
-		return <-c.conn, nil
+		return <-waiter.conn, nil
 	}
 
 	return nil, err
@@ -250,10 +252,10 @@ func (s *Switch) ServePeers(ctx context.Context, ln net.Listener) error {
 	}
 }
 
-// accept reads the hello on a new connection, and hands the connection to the call of Open that waits for that id and
-// secret. A load balancer may have sent the agent to any node, so a hello that names another node is relayed there.
-// mayForward is false for connections from other nodes, which prevents loops. After an error, the caller must close
-// conn.
+// accept handles a connection that an agent has opened because Open asked it to. It reads the hello (the first
+// message), and hands the connection to the call of Open that waits for that id and secret. A load balancer may have
+// sent the agent to any node, so a hello that names another node is relayed there. mayForward is false for connections
+// from other nodes, which prevents loops. After an error, the caller must close conn.
 func (s *Switch) accept(ctx context.Context, conn net.Conn, mayForward bool) error {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
@@ -275,12 +277,12 @@ func (s *Switch) accept(ctx context.Context, conn net.Conn, mayForward bool) err
 		return nil
 	}
 
-	c := s.take(hello)
-	if c == nil {
+	waiter := s.take(hello)
+	if waiter == nil {
 		return refuse(conn, wire.ErrStreamUnknown)
 	}
 
-	c.conn <- admit(conn)
+	waiter.conn <- admit(conn)
 	return nil
 }
 

@@ -38,12 +38,13 @@ func (s *Sender) Check(w *model.Webhook) error {
 	return err
 }
 
-// Run calls a webhook on demand, with the webhook's own method, body, headers and parameters, and signs the request
-// with id. If there is no response, or the status is 429, 502, 503 or 504, it retries up to twice with the same id. All
-// attempts share runTimeout, because a user is waiting.
+// Run calls a webhook on demand, with the webhook's own method, body, headers and parameters, and sends id in the
+// signed webhook-id header, by which the receiver can recognize repeats. If there is no response, or the status is 429,
+// 502, 503 or 504, it retries up to twice with the same id. All attempts share runTimeout, because a user is waiting.
 //
-// It returns the status and the configured properties of the last response, and a record of each attempt. The error is
-// Conflict if no connection was made, and Unknown if the request may have been sent. Errors contain no secrets.
+// It returns the status of the last response, the values that the webhook's JSONPaths select from its body, and a
+// record of each attempt. The error is Conflict if no connection was made, and Unknown if the request may have been
+// sent. Errors contain no secrets.
 func (s *Sender) Run(
 	ctx context.Context, w *model.Webhook, id string,
 ) (res model.WebhookResult, records []model.DeliveryRecord, err error) {
@@ -56,24 +57,26 @@ func (s *Sender) Run(
 	defer cancel()
 	pauses := runRetryDelays()
 	for attempt := 1; ; attempt++ {
-		rec, answer, failed := s.attempt(ctx, w, id)
+		rec, body, sendErr := s.attempt(ctx, w, id)
 		rec.ID = id
 		rec.Kind = model.DeliveryRun
 		rec.Attempt = attempt
-		again := attempt <= len(pauses) && ctx.Err() == nil && isRetryable(rec.Status, failed)
-		if again {
+		willRetry := attempt <= len(pauses) && ctx.Err() == nil && isRetryable(rec.Status, sendErr)
+		if willRetry {
+			// The delivery log shows when the next attempt is due.
 			rec.Next = model.FormatTime(time.Now().Add(pauses[attempt-1]))
 		}
 
 		records = append(records, rec)
-		if !again {
-			return result(paths, &rec, answer), records, failed
+		if !willRetry {
+			return result(paths, &rec, body), records, sendErr
 		}
 
 		select {
 		case <-time.After(pauses[attempt-1]):
+		// Time ran out before the retry, so the result stays empty.
 		case <-ctx.Done():
-			return res, records, failed
+			return res, records, sendErr
 		}
 	}
 }
@@ -108,13 +111,15 @@ func isRetryable(status int, failed error) bool {
 // was certainly not sent, and Unknown if it may have been. Neither contains the URL's parameters, which may be secret.
 func (s *Sender) attempt(
 	ctx context.Context, w *model.Webhook, id string,
-) (rec model.DeliveryRecord, answer []byte, err error) {
+) (rec model.DeliveryRecord, body []byte, err error) {
 	rec.URL = targetURL(w, false)
 	start := time.Now()
-	rec.Status, answer, err = s.sendSigned(ctx, w, id)
+	rec.Status, body, err = s.sendSigned(ctx, w, id)
 	rec.Took = time.Since(start).Milliseconds()
 	if err != nil {
 		rec.Error = redact(err)
+
+		// A forbidden address or a failed dial means that nothing was sent.
 		code := model.Unknown
 		var forbidden *egress.ForbiddenError
 		if errors.As(err, &forbidden) || isDialError(err) {
@@ -132,7 +137,7 @@ func (s *Sender) attempt(
 		rec.Error = fmt.Sprintf("status %d", rec.Status)
 	}
 
-	return rec, answer, nil
+	return rec, body, nil
 }
 
 // isDialError reports whether there was no connection, so that no request was sent.
@@ -209,18 +214,18 @@ func parsePath(text string) (e jp.Expr, err error) {
 		return nil, fmt.Errorf("%q is not a JSONPath (RFC 9535) like $.status", text)
 	}
 
-	multiply := 0
+	multiplying := 0
 	for _, f := range e {
 		switch f.(type) {
 		case jp.Root, jp.Bracket, jp.Child, jp.Nth, jp.Wildcard, jp.Slice:
 		case jp.Descent, jp.Union: // each may multiply the results
-			multiply++
+			multiplying++
 		default:
 			return nil, fmt.Errorf("the jsonPath %q has a filter: use only names, numbers and *", text)
 		}
 	}
 
-	if multiply > 1 {
+	if multiplying > 1 {
 		return nil, fmt.Errorf("the jsonPath %q has more than one .. or list: use one at most", text)
 	}
 
@@ -282,6 +287,7 @@ func newSignedRequest(
 		return nil, fmt.Errorf("signing secret: %w", err)
 	}
 
+	// This is the only use of the URL with its query parameters, which may be secret.
 	req, err := http.NewRequestWithContext(ctx, w.Method, targetURL(w, true), bytes.NewReader(body))
 	if err != nil {
 		return nil, errors.New("invalid address") // err would contain parameters

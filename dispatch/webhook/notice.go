@@ -55,25 +55,28 @@ If you want them, send this code to the person who manages its notification chan
 Otherwise do nothing: you will get no notices.
 `
 
-// mail sends notices to the channel's addresses that have agreed to receive them, and asks the other addresses for
-// their consent. The mails are counted against the organization's quota first, and unsent ones are refunded afterwards.
+// mail sends a batch of notices to a notification channel whose target is a list of mail addresses. Only addresses
+// whose owners have agreed get the notices, and the others are asked for their consent. The mails are counted against
+// the organization's quota first, and unsent ones are refunded afterwards.
 //
-// The outcome is written to rec. The organization can read rec, so details about the site's mail server go only to the
-// log.
-func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarget, rec *model.DeliveryRecord) {
+// The outcome is written to rec. The organization can read rec, so details about the operator's mail server go only to
+// the log.
+func (d *Duty) mail(ctx context.Context, msg *notify.Message, to model.ChannelTarget, rec *model.DeliveryRecord) {
 	if d.cfg.Mail == nil {
 		rec.Error = "this site has no mail server: ask its administrators to configure one (smtp)"
 		return
 	}
 
-	var m notify.Mailing
+	var mailing notify.Mailing
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("notifications")
-		m, err = notify.BeginMailing(tx, n.OrgID(), to)
+		mailing, err = notify.BeginMailing(tx, msg.OrgID(), to)
 		return err
 	})
 	if err != nil {
 		rec.Error = "the mail could not be counted in the quota"
+
+		// The quota is used up, which the organization may be told.
 		if model.CodeOf(err) == model.Conflict {
 			rec.Error = err.Error()
 		}
@@ -81,25 +84,26 @@ func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarg
 		return
 	}
 
-	missing := fmt.Sprintf(
+	consentHint := fmt.Sprintf(
 		`%d of %d address(es) have not agreed: add the code that each gets by mail to "codes" in the channel's value`,
-		len(to.Mail)-len(m.Agreed), len(to.Mail))
-	unsent, err := d.sendMailing(ctx, n, m)
+		len(to.Mail)-len(mailing.Agreed), len(to.Mail))
+	unsent, err := d.sendMailing(ctx, msg, mailing)
 	switch refused, ok := errors.AsType[*textproto.Error](err); {
 	case ok:
 		rec.Error = redact(fmt.Errorf("the mail server refused the message: %w", refused))
 	case err != nil:
-		d.cfg.Log.Warn("a notice was not sent to the mail server and will be repeated", "notice", n.ID, "error", err)
+		d.cfg.Log.Warn("a notice was not sent to the mail server and will be repeated", "notice", msg.ID, "error", err)
 		rec.Error = "the site's mail server is not available"
-	case len(m.Agreed) == 0:
-		rec.Error = missing
-	case len(m.Agreed) < len(to.Mail): // not an error: a retry would mail the others again
-		rec.URL = "mail; " + missing
+	case len(mailing.Agreed) == 0:
+		rec.Error = consentHint
+	case len(mailing.Agreed) < len(to.Mail): // not an error: a retry would mail the others again
+		// URL is the record's description of the target, so the hint is shown there.
+		rec.URL = "mail; " + consentHint
 	}
 
 	if unsent.Count() > 0 {
 		// If the refund fails, the mails stay counted, which errs on the safe side.
-		_ = d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return notify.CancelMailing(tx, n.OrgID(), unsent) })
+		_ = d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return notify.CancelMailing(tx, msg.OrgID(), unsent) })
 	}
 }
 
@@ -108,12 +112,13 @@ func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarg
 // Mails that the server refuses count as sent. A refused consent request is only returned as an error if there is
 // nobody to send the notices to.
 func (d *Duty) sendMailing(
-	ctx context.Context, n *notify.Message, m notify.Mailing,
+	ctx context.Context, msg *notify.Message, m notify.Mailing,
 ) (unsent notify.Mailing, err error) {
 	isRefusal := func(err error) bool { return errors.As(err, new(*textproto.Error)) }
 	for ; len(m.Ask) > 0; m.Ask = m.Ask[1:] {
+		// The id is empty because each consent request is a new mail, not a repeat of an earlier one.
 		failed := d.cfg.Mail.SendAll(ctx, "", []string{m.Ask[0].Address}, "Do you want notices from Muster?",
-			fmt.Sprintf(consentText, n.Organization, m.Ask[0].Code))
+			fmt.Sprintf(consentText, msg.Organization, m.Ask[0].Code))
 		if failed != nil && !isRefusal(failed) {
 			return m, failed
 		}
@@ -125,12 +130,12 @@ func (d *Duty) sendMailing(
 		return notify.Mailing{}, err
 	}
 
-	subject := n.Organization + ": " + n.Deliveries[0].Object + ": " + n.Deliveries[0].Text
-	if len(n.Deliveries) > 1 {
-		subject = fmt.Sprintf("%s: %d notices", n.Organization, len(n.Deliveries))
+	subject := msg.Organization + ": " + msg.Deliveries[0].Object + ": " + msg.Deliveries[0].Text
+	if len(msg.Deliveries) > 1 {
+		subject = fmt.Sprintf("%s: %d notices", msg.Organization, len(msg.Deliveries))
 	}
 
-	err = d.cfg.Mail.SendAll(ctx, n.ID, m.Agreed, subject, noticeText(n)+"\n-- \nid "+n.ID+"\n")
+	err = d.cfg.Mail.SendAll(ctx, msg.ID, m.Agreed, subject, noticeText(msg)+"\n-- \nid "+msg.ID+"\n")
 	if err != nil && !isRefusal(err) {
 		return m, err
 	}

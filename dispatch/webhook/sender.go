@@ -122,8 +122,8 @@ func Sign(key []byte, id, timestamp string, body []byte) string {
 }
 
 // targetURL assembles the URL of a webhook from its protocol, server name, port and path. The query string may contain
-// secrets, so it is only included if parameters is true. Pass false for a URL that is shown or logged.
-func targetURL(w *model.Webhook, parameters bool) string {
+// secrets, so it is only included if withQuery is true. Pass false for a URL that is shown or logged.
+func targetURL(w *model.Webhook, withQuery bool) string {
 	u := url.URL{Scheme: strings.ToLower(w.Protocol), Host: w.ServerName, Path: w.Path}
 	if path, query, ok := strings.Cut(w.Path, "?"); ok {
 		u.Path = path
@@ -141,7 +141,7 @@ func targetURL(w *model.Webhook, parameters bool) string {
 		u.Host = net.JoinHostPort(strings.Trim(u.Host, "[]"), strconv.Itoa(*w.Port))
 	}
 
-	if !parameters {
+	if !withQuery {
 		u.RawQuery = ""
 		return u.String()
 	}

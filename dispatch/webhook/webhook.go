@@ -122,8 +122,9 @@ func (d *Duty) wait(ctx context.Context, ws *state.WatchSet, pause time.Duration
 	}
 }
 
-// sendDue runs one round of the duty. It turns new events into stored deliveries, deletes deliveries whose webhook or
-// channel is gone, and starts sending the messages that are due.
+// sendDue runs one round of the leader's sending loop. It turns new events into deliveries (stored messages that wait
+// to be sent), deletes deliveries whose webhook or notification channel is gone, and starts sending the messages that
+// are due.
 //
 // The caller should call it again after pause, or earlier if ws reports a change.
 func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.WatchSet, err error) {
@@ -133,6 +134,7 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 		return 0, nil, fmt.Errorf("read pending deliveries: %w", err)
 	}
 
+	// Make ws report any event that is newer than this view.
 	ws.AddEvents(view)
 	if err := d.enqueueEvents(ctx, view); err != nil {
 		return 0, nil, fmt.Errorf("create deliveries for events: %w", err)
@@ -157,9 +159,10 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 		next = batchDelay
 	}
 
-	// A zero next means that nothing is scheduled.
+	// Alternate between organizations, so that one backlog cannot use up all concurrent deliveries.
 	due = d.inTurns(due)
 	for i := range due {
+		// Keep the shortest wait. A zero next means that nothing is scheduled.
 		if wait := d.start(ctx, &due[i], view.Now()); wait > 0 && (next == 0 || wait < next) {
 			next = wait
 		}
@@ -212,20 +215,21 @@ func (d *Duty) start(ctx context.Context, m *notify.Message, now time.Time) (wai
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	most := notify.MaxPerWebhook
+	maxForTarget := notify.MaxPerWebhook
 	if m.Channel != nil {
-		most = 1
+		maxForTarget = 1
 	}
 
+	// perTarget counts the messages in flight both by organization id and by webhook or channel id.
 	if len(d.inFlight) >= d.cfg.Limits.Deliveries || d.perTarget[m.OrgID()] >= d.cfg.Limits.DeliveriesAtOnce ||
-		d.perTarget[m.HookID] >= most {
+		d.perTarget[m.HookID] >= maxForTarget {
 		return 0 // sendDue runs again when a message is finished
 	}
 
 	if m.Channel != nil {
-		maps.DeleteFunc(d.lastSent, func(_ string, at time.Time) bool { return now.Sub(at) >= channelInterval })
-		if at, lately := d.lastSent[m.HookID]; lately && m.Deliveries[0].Kind != model.NoticeTest {
-			return channelInterval - now.Sub(at)
+		maps.DeleteFunc(d.lastSent, func(_ string, sentAt time.Time) bool { return now.Sub(sentAt) >= channelInterval })
+		if sentAt, sentRecently := d.lastSent[m.HookID]; sentRecently && m.Deliveries[0].Kind != model.NoticeTest {
+			return channelInterval - now.Sub(sentAt)
 		}
 
 		d.lastSent[m.HookID] = now
@@ -260,8 +264,8 @@ func (d *Duty) finish(m *notify.Message) {
 }
 
 // deliver makes one attempt to send a message to a webhook or a notification channel, and commits the outcome, which
-// schedules a retry after a failure. An attempt that fails because the term has ended is not recorded: the next leader
-// repeats it with the same id.
+// schedules a retry after a failure. An attempt that fails because this node stopped being the leader is not recorded:
+// the next leader repeats it with the same id.
 func (d *Duty) deliver(ctx context.Context, m *notify.Message) {
 	var rec model.DeliveryRecord
 	actor := "webhooks"
@@ -280,6 +284,7 @@ func (d *Duty) deliver(ctx context.Context, m *notify.Message) {
 		d.cfg.Observer.Delivered(rec.Error == "")
 	}
 
+	// The jitter spreads out retries. Choose it here, so that every run of the transaction uses the same value.
 	jitter := rand.Float64()
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor(actor)

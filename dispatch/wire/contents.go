@@ -6,7 +6,8 @@ import (
 	"fmt"
 )
 
-// MaxContents is the maximum size of the data in one Contents message, and of that in an order, in bytes.
+// MaxContents is the maximum size in bytes of the data in one Contents message, and MaxIncluded of the data in an
+// order.
 const (
 	MaxContents = 1 << 20
 	MaxIncluded = 64 << 10

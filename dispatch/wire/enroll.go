@@ -159,6 +159,7 @@ func OpenEnroll(data []byte, tokenKey ed25519.PublicKey) (Enroll, error) {
 		return Enroll{}, fmt.Errorf("open enroll: %w", err)
 	}
 
+	// An agent's id is derived from its key, so a machine cannot claim another agent's id.
 	if e.Agent != AgentID(e.Key) {
 		return Enroll{}, fmt.Errorf("open enroll: %w: the agent's id does not match its key", ErrSignature)
 	}

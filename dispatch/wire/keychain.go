@@ -59,6 +59,7 @@ func OpenFromAgent(data []byte, kind Kind, recorded ed25519.PublicKey, into any)
 		return nil, fmt.Errorf("open %s: %w: %.32q", kind, ErrKind, env.Kind)
 	}
 
+	// The signature covers the kind too, so that a message cannot be replayed as another kind.
 	text := signed(kind, env.Body)
 	signedBy := func(key ed25519.PublicKey) bool {
 		return len(key) == ed25519.PublicKeySize && ed25519.Verify(key, text, env.Sig)

@@ -51,6 +51,7 @@ func VerifyLogin(user, password string, pub ed25519.PublicKey, now time.Time, wi
 		return Login{}, err
 	}
 
+	// The signature covers the user name, so a statement cannot be used to log in as somebody else.
 	if login.User != user {
 		return Login{}, fmt.Errorf("login: %w", ErrUser)
 	}

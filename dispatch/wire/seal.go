@@ -187,35 +187,37 @@ func seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body 
 	return envelope{Version: Version, Kind: at.kind, Key: at.agent, Sealed: encrypted}.encode()
 }
 
-// decrypt decrypts an envelope of the kind in at, and returns the signature header and the body. It tries each of keys,
+// decrypt decrypts a message between an agent and the cluster, and returns its signature header and its body. addr
+// holds the expected kind, agent and direction, and decryption fails if the sender used others. It tries each of keys,
 // because several are valid during a key rotation. It refuses unencrypted messages, and the error wraps ErrSealed if no
 // key fits. The caller must verify the signature.
-func decrypt(data []byte, at address, keys []*ecdh.PrivateKey) (header sealedHeader, body []byte, err error) {
+func decrypt(data []byte, addr address, keys []*ecdh.PrivateKey) (header sealedHeader, body []byte, err error) {
 	env, err := parse(data)
 	switch {
 	case err != nil:
-		return header, nil, fmt.Errorf("open %s: %w", at.kind, err)
-	case env.Kind != at.kind:
-		return header, nil, fmt.Errorf("open %s: %w: %.32q", at.kind, ErrKind, env.Kind)
+		return header, nil, fmt.Errorf("open %s: %w", addr.kind, err)
+	case env.Kind != addr.kind:
+		return header, nil, fmt.Errorf("open %s: %w: %.32q", addr.kind, ErrKind, env.Kind)
 	case env.Sealed == nil:
-		return header, nil, fmt.Errorf("open %s: %w: it was sent in the clear", at.kind, ErrSealed)
+		return header, nil, fmt.Errorf("open %s: %w: it was sent in the clear", addr.kind, ErrSealed)
 	}
 
 	for _, key := range keys {
-		text, err := decryptWith(key, at.info(), env.Sealed)
+		text, err := decryptWith(key, addr.info(), env.Sealed)
 		if err != nil {
 			continue
 		}
 
+		// The plaintext is a line of JSON with the signature, followed by the body.
 		line, body, _ := bytes.Cut(text, []byte("\n"))
 		if err := json.Unmarshal(line, &header); err != nil {
-			return header, nil, fmt.Errorf("open %s: %w: %w", at.kind, ErrMalformed, err)
+			return header, nil, fmt.Errorf("open %s: %w: %w", addr.kind, ErrMalformed, err)
 		}
 
 		return header, body, nil
 	}
 
-	return header, nil, fmt.Errorf("open %s: %w", at.kind, ErrSealed)
+	return header, nil, fmt.Errorf("open %s: %w", addr.kind, ErrSealed)
 }
 
 func decodeSigned(at address, key ed25519.PublicKey, sig, body []byte, into any) error {

@@ -88,31 +88,32 @@ func StartAt(t testing.TB, o Options) *Broker {
 	}
 
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	p, err := freeport.Take("127.0.0.1", 3)
+	ports, err := freeport.Take("127.0.0.1", 3)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	if o.Port == 0 {
-		o.Port = p[0]
+		o.Port = ports[0]
 	}
 
 	if o.Host == "" {
 		o.Host = "127.0.0.1"
 	}
 
-	dist := p[1]
-	epmd := p[2]
+	// Erlang needs two ports of its own: one for connections between nodes, and one for its port mapper.
+	distPort := ports[1]
+	epmdPort := ports[2]
 	b := &Broker{
 		URL:      fmt.Sprintf("amqp://orchestrator:%s@%s:%d", password, o.Host, o.Port),
 		AgentURL: fmt.Sprintf("amqp://%s:%d", o.Host, o.Port),
 		options:  o,
 	}
 
-	b.env = environment(dir, o.Host, o.Port, dist, epmd)
+	b.env = environment(dir, o.Host, o.Port, distPort, epmdPort)
 	write(t, dir, "rabbitmq.conf", cmp.Or(o.Config, configuration(o.Auth)))
 	write(t, dir, "enabled_plugins", "[rabbitmq_auth_backend_http,rabbitmq_auth_backend_cache].\n")
-	b.run(t, dir, epmd)
+	b.run(t, dir, epmdPort)
 	return b
 }
 

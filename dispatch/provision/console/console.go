@@ -65,9 +65,10 @@ func New(local func() *state.View, machines Machines) *Recorder {
 	return &Recorder{local: local, machines: machines, asked: make(chan struct{}, 1), recordings: map[string]*recording{}}
 }
 
-// Run manages the recordings until ctx ends and all consoles are closed. Each round marks the machines with open
-// provisioning work as needed, and then starts and stops recordings accordingly. A round runs when the state changes or
-// a reader asks for a console, and also periodically so that unused recordings stop.
+// Run manages the in-memory recordings of machines' serial consoles until ctx ends and all consoles are closed. Each
+// round marks the machines with open provisioning work as needed, and then starts and stops recordings accordingly. A
+// round runs when the state changes or a reader asks for a console, and also periodically so that unused recordings
+// stop.
 func (r *Recorder) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -81,14 +82,16 @@ func (r *Recorder) Run(ctx context.Context) {
 		}
 
 		r.startAndStop(ctx, ws, &wg)
-		changed, cancel := context.WithTimeout(ctx, linger/4)
+
+		// waitCtx ends when the state changes, or after the timeout.
+		waitCtx, cancel := context.WithTimeout(ctx, linger/4)
 		wg.Go(func() {
 			defer cancel()
-			_ = ws.Wait(changed)
+			_ = ws.Wait(waitCtx)
 		})
 
 		select {
-		case <-changed.Done():
+		case <-waitCtx.Done():
 		case <-r.asked:
 		}
 
@@ -131,9 +134,9 @@ func (r *Recorder) outputter(view state.Reader, i *model.InstanceRow) (drivers.O
 	return out, call, nil
 }
 
-// startAndStop starts the recordings that were needed within the linger period, and stops the others. A stopped
-// recording keeps its output, but only the maxIdle most recent ones are retained. Recordings of deleted machines are
-// discarded.
+// startAndStop starts recording the serial consoles that were needed (by a reader or by provisioning) within the linger
+// period, and stops the others. A stopped recording keeps its output, but only the maxIdle most recent ones are
+// retained. Recordings of deleted machines are discarded.
 //
 // Each organization may have maxRunning open consoles. Beyond maxUnasked, a console is only opened if a user is reading
 // it, which reserves capacity for users during a large provisioning.
@@ -148,6 +151,8 @@ func (r *Recorder) startAndStop(ctx context.Context, ws *state.WatchSet, wg *syn
 		i, ok := state.Get[model.InstanceRow](view, rec.instance.HostID)
 		deleted := !ok || i.ID != id
 		expired := time.Since(rec.needed) > linger
+
+		// rec.stop is set exactly while the recording runs.
 		if rec.stop != nil && (deleted || expired) {
 			rec.stop()
 			rec.stop = nil
@@ -203,12 +208,12 @@ func last(text []byte, n int) []byte {
 	return text
 }
 
-// Read returns the console output of a host's machine that follows the cursor after, and the cursor for the next call.
-// With an unknown cursor, such as one from another leader, it returns all the output that it has. Reading also starts
-// the recording, or keeps it running.
+// Read returns the console output of a host's machine that follows the position in the after cursor, and the cursor for
+// the next call. With an unknown cursor, such as one from another leader, it returns all the output that it has.
+// Reading also starts the recording, or keeps it running.
 //
-// It returns NotFound if the host has no machine, and Conflict if the machine has no console or the console cannot be
-// opened.
+// It returns a NotFound error if the host has no machine, and a Conflict error if the machine has no console or the
+// console cannot be opened.
 func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	view := r.local()
 	instance, ok := state.Get[model.InstanceRow](view, hostID)
@@ -216,6 +221,7 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 		return "", "", model.Errorf(model.NotFound, "the host no longer has a machine")
 	}
 
+	// When provisioning fails, the end of the output is stored with the work, and outlives the recording.
 	work, working := state.Get[model.MachineWork](view, instance.ID)
 	hasSavedOutput := working && work.Console != ""
 	rec, err := r.need(view, instance)
@@ -244,6 +250,7 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 		rec.addSavedOutput(work)
 	}
 
+	// A console that cannot be opened is normal while the machine is stopped or being worked on.
 	if len(rec.text) == 0 && rec.err != nil && !working && instance.State == model.InstanceRunning {
 		return "", "", model.Errorf(model.Conflict, "the console of the machine cannot be read: %v", rec.err)
 	}

@@ -68,6 +68,7 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 		}
 
 		if flush == nil && len(pending) > 0 {
+			// The timer only runs while there is something to flush. A nil channel is never ready.
 			flush = time.After(flushInterval)
 		}
 
@@ -114,10 +115,10 @@ func maskableLength(pending []byte, silent time.Duration) int {
 func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) {
 	for attempt := 0; ctx.Err() == nil; pause(ctx, reopenInterval) {
 		view := r.local()
-		i, ok := state.Get[model.InstanceRow](view, rec.instance.HostID)
+		instance, ok := state.Get[model.InstanceRow](view, rec.instance.HostID)
 		_, working := state.Get[model.MachineWork](view, rec.instance.ID)
-		exists := ok && i.ID == rec.instance.ID && i.Handle != ""
-		if !exists || (i.State == model.InstanceStopped && !working) {
+		exists := ok && instance.ID == rec.instance.ID && instance.Handle != ""
+		if !exists || (instance.State == model.InstanceStopped && !working) {
 			attempt = 0
 			continue
 		}
@@ -126,14 +127,17 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 		hasReader := time.Since(rec.read) < wordPause
 		r.mu.Unlock()
 		attempt++
+
+		// From now on, try only every lazyFactor-th round.
 		if attempt > eagerAttempts && attempt%lazyFactor != 0 && !hasReader {
 			continue
 		}
 
 		r.setError(rec, nil)
 		start := time.Now()
-		driver, call, err := r.outputter(view, i)
+		driver, call, err := r.outputter(view, instance)
 		if err == nil {
+			// Output blocks for as long as the console stays open.
 			err = driver.Output(ctx, call, output)
 		}
 

@@ -160,6 +160,7 @@ func (c *Conn) receive() error {
 			}
 
 			if size > 0 {
+				// received is a pipe to Read, so this blocks until the user has read the data.
 				_, _ = c.received.Write(buf[:size]) // after Close the data is dropped
 			}
 		case kind == kindEOF && size == 0:
@@ -197,7 +198,7 @@ func (c *Conn) fill(p []byte) error {
 // Close it also sends a close frame.
 func (c *Conn) send() {
 	buf := make([]byte, headerSize+maxData)
-	frame := func(kind byte, size int) bool {
+	sendFrame := func(kind byte, size int) bool {
 		buf[0] = kind
 		binary.BigEndian.PutUint16(buf[1:], uint16(size))
 		_, err := c.raw.Write(buf[:headerSize+size])
@@ -208,6 +209,7 @@ func (c *Conn) send() {
 		return err == nil
 	}
 
+	// Write passes its data through the pipe toSend. If the read times out, n is 0, and the empty frame is the ping.
 	for {
 		_ = c.toSend.SetReadDeadline(time.Now().Add(pingInterval))
 		n, err := c.toSend.Read(buf[headerSize:])
@@ -215,7 +217,7 @@ func (c *Conn) send() {
 			break
 		}
 
-		if !frame(kindData, n) {
+		if !sendFrame(kindData, n) {
 			return
 		}
 	}
@@ -224,10 +226,12 @@ func (c *Conn) send() {
 	// would discard the data that it has not sent yet.
 	kind := byte(kindEOF)
 	closed := c.closed
-	for frame(kind, 0) {
+	for sendFrame(kind, 0) {
 		select {
 		case <-closed:
 			kind = kindClose
+
+			// A nil channel is never ready, so the close frame is sent only once.
 			closed = nil
 		case <-time.After(pingInterval):
 			kind = kindData
