@@ -16,13 +16,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Limits of a discovery.
+// Limits of an environment's discovery.
 const (
 	maxAutoAccept     = 100     // networks
-	maxRejected       = 2000    // codes; beyond it the oldest is forgotten
-	maxCandidateBytes = 4 << 10 // of the facts and the inventory of a machine
-	// closedLogins is how long machines can log in after discovery was turned off, so that accepted ones still get their
-	// Welcome.
+	maxRejected       = 2000    // rejected codes; beyond this, the oldest is forgotten
+	maxCandidateBytes = 4 << 10 // total size of a machine's facts and inventory
+	// closedLogins is how long machines can log in after discovery was turned off, so that accepted ones still receive
+	// their Welcome message.
 	closedLogins = 24 * time.Hour
 )
 
@@ -120,7 +120,7 @@ func DiscoveryOfToken(r state.Reader, tokenID string) (found *model.DiscoveryRow
 }
 
 // StartDiscovery lets machines ask to join an environment by name. The token and its key are derived from that name. It
-// does nothing if discovery is already on. Error: Conflict (a renamed environment still uses the name).
+// does nothing if discovery is already on. It returns a Conflict error if a renamed environment still uses the name.
 func StartDiscovery(tx *state.Tx, env *model.EnvironmentRow, name, tokenID string, key ed25519.PublicKey) error {
 	d, ok := state.Edit[model.DiscoveryRow](tx, env.ID)
 	if !ok {
@@ -153,36 +153,37 @@ func StopDiscovery(tx *state.Tx, envID string) error {
 	return state.Put(tx, d)
 }
 
-// SetAutoAccept replaces the networks, in CIDR notation, whose machines are accepted automatically. Errors: Invalid,
-// Conflict (discovery is off).
+// SetAutoAccept replaces the networks, in CIDR notation, whose machines an environment accepts automatically when they
+// ask to join it through discovery. It can fail with an Invalid error, or a Conflict error if discovery is off.
 func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 	if len(networks) > maxAutoAccept {
 		return model.Errorf(model.Invalid, "autoAccept: specify at most %d networks", maxAutoAccept)
 	}
 
-	var all []netip.Prefix
+	var prefixes []netip.Prefix
 	for _, text := range networks {
-		p, err := netip.ParsePrefix(text)
-		if err != nil || p != p.Masked() || p.Addr().Is4In6() {
+		prefix, err := netip.ParsePrefix(text)
+		if err != nil || prefix != prefix.Masked() || prefix.Addr().Is4In6() {
 			return model.Errorf(model.Invalid,
 				"autoAccept: %.60q is not a network: specify one like 10.1.0.0/16, or 10.1.2.3/32 for one address", text)
 		}
 
-		if !slices.Contains(all, p) {
-			all = append(all, p)
+		if !slices.Contains(prefixes, prefix) {
+			prefixes = append(prefixes, prefix)
 		}
 	}
 
-	d, ok := state.Edit[model.DiscoveryRow](tx, envID)
+	discovery, ok := state.Edit[model.DiscoveryRow](tx, envID)
 	switch {
-	case !ok && len(all) == 0, ok && slices.Equal(d.AutoAccept, all):
+	case !ok && len(prefixes) == 0, ok && slices.Equal(discovery.AutoAccept, prefixes):
+		// A request that changes nothing succeeds even while discovery is off.
 		return nil
-	case !ok || !d.On():
+	case !ok || !discovery.On():
 		return errDiscoveryOff()
 	}
 
-	d.AutoAccept = all
-	return state.Put(tx, d)
+	discovery.AutoAccept = prefixes
+	return state.Put(tx, discovery)
 }
 
 func errDiscoveryOff() error {
@@ -190,8 +191,8 @@ func errDiscoveryOff() error {
 		"discovery is off in this environment: turn it on with muster environment discovery ENVIRONMENT on")
 }
 
-// RejectMachines keeps the machines with these codes out of an environment's waiting list. Error: Conflict (discovery
-// is off).
+// RejectMachines keeps the machines with these codes out of an environment's waiting list. It returns a Conflict error
+// if discovery is off.
 func RejectMachines(tx *state.Tx, envID string, codes []string) error {
 	d, ok := state.Edit[model.DiscoveryRow](tx, envID)
 	if !ok || !d.On() {
@@ -208,7 +209,7 @@ func RejectMachines(tx *state.Tx, envID string, codes []string) error {
 	return state.Put(tx, d)
 }
 
-// UndoRejections lets rejected machines ask again. Error: NotFound.
+// UndoRejections lets rejected machines ask again. It can fail with a NotFound error.
 func UndoRejections(tx *state.Tx, envID string, codes []string) error {
 	d, ok := state.Edit[model.DiscoveryRow](tx, envID)
 	for _, code := range codes {
@@ -229,8 +230,8 @@ func UndoRejections(tx *state.Tx, envID string, codes []string) error {
 // Otherwise it becomes the named host, and replaces that host's machine if it has one that is offline. The new agent
 // counts as offline until it connects.
 //
-// Errors: NotFound (the candidate is not pending), Conflict (the name is taken, or the host's machine is online),
-// Invalid (the name).
+// It returns a NotFound error if the candidate is not pending, a Conflict error if the name is taken or the host's
+// machine is online, and an Invalid error if the name is invalid.
 func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error) {
 	a, err := enrollCandidate(tx, c, host, orchestrate.AskedBy(tx))
 	if err != nil {
@@ -255,37 +256,39 @@ func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
 	return a, orchestrate.CheckQuota(tx)
 }
 
-// enrollCandidate implements AcceptMachine and AcceptByRule. by is appended to the log line, and says who accepted the
-// machine.
-func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, error) {
-	if !c.Pending(tx) {
-		return nil, model.Errorf(model.NotFound, "the machine %s is no longer pending", c.Code)
+// enrollCandidate enrolls a candidate, which is a machine that has asked to join an environment without a secret token,
+// and returns its new agent. If hostName is empty, the machine becomes a new host with the name that it requested.
+// Otherwise it becomes the named host. acceptedBy is appended to the log line, and says who accepted the machine.
+func enrollCandidate(tx *state.Tx, candidate Candidate, hostName, acceptedBy string) (*model.Agent, error) {
+	if !candidate.Pending(tx) {
+		return nil, model.Errorf(model.NotFound, "the machine %s is no longer pending", candidate.Code)
 	}
 
-	d, _ := state.Get[model.DiscoveryRow](tx, c.EnvID)
-	e := Enrollment{
-		TokenID:    d.TokenID,
-		AgentID:    c.AgentID,
-		PublicKey:  c.PublicKey,
-		SealingKey: c.SealingKey,
-		Trusted:    c.Trusted,
-		Name:       c.Name,
-		Facts:      c.Facts,
-		Report:     ReportFacts(c.Inventory),
+	// Pending has found this row.
+	discovery, _ := state.Get[model.DiscoveryRow](tx, candidate.EnvID)
+	request := Enrollment{
+		TokenID:    discovery.TokenID,
+		AgentID:    candidate.AgentID,
+		PublicKey:  candidate.PublicKey,
+		SealingKey: candidate.SealingKey,
+		Trusted:    candidate.Trusted,
+		Name:       candidate.Name,
+		Facts:      candidate.Facts,
+		Report:     ReportFacts(candidate.Inventory),
 	}
 
-	if host != "" {
-		e.Name = host
+	if hostName != "" {
+		request.Name = hostName
 	}
 
 	// Enroll with a temporary token that is never stored. A machine becomes an existing host only if the user named that
 	// host, because a machine can request any name.
-	token := &model.EnrollToken{ID: d.TokenID, OrgID: d.OrgID, EnvID: d.EnvID}
-	if h, exists := state.Find[model.HostRow](tx, model.ObjectNamed(d.EnvID, e.Name)); exists {
-		if host == "" {
+	token := &model.EnrollToken{ID: discovery.TokenID, OrgID: discovery.OrgID, EnvID: discovery.EnvID}
+	if h, exists := state.Find[model.HostRow](tx, model.ObjectNamed(discovery.EnvID, request.Name)); exists {
+		if hostName == "" {
 			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and a host has this name: "+
 				"if it is the machine of that host, accept it with --host %[2]s; otherwise pass another name to --host",
-				c.Code, c.Name)
+				candidate.Code, candidate.Name)
 		}
 
 		if err := releaseHost(tx, h, token); err != nil {
@@ -293,21 +296,21 @@ func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, 
 		}
 	}
 
-	a, err := enrollWith(tx, token, e)
+	agent, err := enrollWith(tx, token, request)
 	if err != nil {
 		return nil, err
 	}
 
-	text := "the machine " + c.Code
-	if c.Address.IsValid() {
-		text += " at " + c.Address.String()
+	text := "the machine " + candidate.Code
+	if candidate.Address.IsValid() {
+		text += " at " + candidate.Address.String()
 	}
 
-	return a, notify.Host(tx, model.AgentLogOf, model.NoticeAgent, a.HostID, text+" was accepted"+by)
+	return agent, notify.Host(tx, model.AgentLogOf, model.NoticeAgent, agent.HostID, text+" was accepted"+acceptedBy)
 }
 
 // releaseHost binds a token to an existing host. If the host has a machine, it revokes that machine's agent, as
-// Reenroll does. Error: Conflict (that agent is connected).
+// Reenroll does. It returns a Conflict error if that agent is connected.
 func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrollToken) error {
 	token.HostID = h.ID
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); !ok {

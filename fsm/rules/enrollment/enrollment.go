@@ -25,7 +25,7 @@ import (
 
 // CreateEnrollToken stores a new enrollment token for an environment. uses is how many agents may enroll with it, or 0
 // for any number. A zero expires means that it never expires. The caller generates the id and the key pair, and only
-// the public key is stored. Errors: NotFound (the environment), Invalid.
+// the public key is stored. It can fail with an Invalid error, or a NotFound error if the environment does not exist.
 func CreateEnrollToken(
 	tx *state.Tx, envID, id string, key ed25519.PublicKey, uses int, expires time.Time, creator string,
 ) (*model.EnrollToken, error) {
@@ -44,7 +44,7 @@ func CreateEnrollToken(
 			expires.Format(time.RFC3339))
 	}
 
-	t := &model.EnrollToken{
+	token := &model.EnrollToken{
 		ID:        id,
 		OrgID:     env.OrgID,
 		EnvID:     envID,
@@ -55,11 +55,11 @@ func CreateEnrollToken(
 		Creator:   creator,
 	}
 
-	return t, state.Put(tx, t)
+	return token, state.Put(tx, token)
 }
 
 // TokenKey returns the public key of an enrollment token or of a discovery's token. It succeeds even if the token is
-// used up or expired, so that its holder can log in and learn why enrolling fails. Error: NotFound.
+// used up or expired, so that its holder can log in and learn why enrolling fails. It can fail with a NotFound error.
 func TokenKey(r state.Reader, id string) (ed25519.PublicKey, error) {
 	if t, ok := state.Get[model.EnrollToken](r, id); ok {
 		return t.PublicKey, nil
@@ -85,7 +85,7 @@ func TokenOrganization(r state.Reader, id string) string {
 	return ""
 }
 
-// AgentKey returns the public key of an agent. Error: NotFound.
+// AgentKey returns the public key of an agent. It can fail with a NotFound error.
 func AgentKey(r state.Reader, id string) (ed25519.PublicKey, error) {
 	a, ok := state.Get[model.Agent](r, id)
 	if !ok {
@@ -101,7 +101,7 @@ type Enrollment struct {
 	AgentID    string
 	PublicKey  ed25519.PublicKey
 	SealingKey []byte
-	Trusted    model.OrgPublicKeys // by the token
+	Trusted    model.OrgPublicKeys // the organization's keys that the token trusts
 	Name       string              // requested host name
 	Facts      map[string]string
 	// Report stores the inventory facts of the machine, which the first changes need. It may be nil.
@@ -116,10 +116,10 @@ type Enrollment struct {
 // name, however, so the claim is refused if the host has privileges beyond the token's (see privilegeReason).
 //
 // The errors are shown on the machine: NotFound (the token), Forbidden (the token is used up or expired, or the claim
-// is refused), Conflict (the name is taken), Invalid (the name), Gone (e.Again is set, and the machine may enroll with
-// new keys), orchestrate.ErrSuspended.
-func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
-	token, ok := state.Edit[model.EnrollToken](tx, e.TokenID)
+// is refused), Conflict (the name is taken), Invalid (the name), Gone (request.Again is set, and the machine may enroll
+// with new keys), orchestrate.ErrSuspended.
+func Enroll(tx *state.Tx, request Enrollment) (*model.Agent, error) {
+	token, ok := state.Edit[model.EnrollToken](tx, request.TokenID)
 	if ok {
 		_, err := lookup.EnvironmentByID(tx, token.OrgID, token.EnvID)
 		ok = err == nil || token.InstanceID != "" // the host of a provisioned machine may have moved
@@ -130,9 +130,10 @@ func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
 			"unknown enrollment token: it was deleted, or belongs to another cluster; ask for a new one")
 	}
 
-	if a, ok := state.Get[model.Agent](tx, e.AgentID); ok {
-		if a.TokenID == e.TokenID && bytes.Equal(a.PublicKey, e.PublicKey) {
-			return a, nil
+	// The agent repeats its request if the reply was lost.
+	if agent, ok := state.Get[model.Agent](tx, request.AgentID); ok {
+		if agent.TokenID == request.TokenID && bytes.Equal(agent.PublicKey, request.PublicKey) {
+			return agent, nil
 		}
 
 		return nil, model.Errorf(model.Conflict,
@@ -149,30 +150,31 @@ func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
 			"the enrollment token was valid for %d enrollment(s) and is used up: ask for a new one", token.Uses)
 	}
 
-	a, err := enrollWith(tx, token, e)
+	agent, err := enrollWith(tx, token, request)
 	if err != nil {
 		return nil, err
 	}
 
 	token.Used++
-	return a, state.Put(tx, token)
+	return agent, state.Put(tx, token)
 }
 
 // enrollWith finds or creates the host for a new agent, installs the token's applications, and stores the agent as
 // connected. The caller has validated the token, which does not have to be stored.
-func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Agent, error) {
+func enrollWith(tx *state.Tx, token *model.EnrollToken, request Enrollment) (*model.Agent, error) {
 	if lookup.Suspended(tx, token.OrgID) {
 		return nil, orchestrate.ErrSuspended
 	}
 
-	host, err := hostOfEnrollment(tx, token, e)
+	host, err := hostOfEnrollment(tx, token, request)
 	if err != nil {
 		return nil, err
 	}
 
-	// The checks have passed, but a deleted agent must start over with new keys. Its journal would refuse the new host's
-	// orders, which are numbered from 1. The error also discards the writes above.
-	if e.Again {
+	// Again is set by an agent that was deleted and asks whether it may enroll again. The checks have passed, but it
+	// must start over with new keys, because its journal would refuse the new host's orders, which are numbered from 1.
+	// The error also discards the writes above.
+	if request.Again {
 		return nil, model.Errorf(model.Gone, "this agent was deleted: enroll the machine with new keys")
 	}
 
@@ -184,39 +186,42 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Ag
 		return nil, err
 	}
 
-	a := &model.Agent{
-		ID:         e.AgentID,
+	agent := &model.Agent{
+		ID:         request.AgentID,
 		OrgID:      token.OrgID,
 		EnvID:      host.EnvID(),
 		HostID:     host.Key(),
-		PublicKey:  e.PublicKey,
-		SealingKey: e.SealingKey,
-		TokenID:    e.TokenID,
+		PublicKey:  request.PublicKey,
+		SealingKey: request.SealingKey,
+		TokenID:    request.TokenID,
 		Enrolled:   tx.Now(),
 	}
 
-	if err := agents.OvertakeKeys(tx, a.OrgID, e.Trusted); err != nil {
+	// If a restore has lost a key rotation, the token trusts newer keys than the organization has. Rotate past them.
+	if err := agents.OvertakeKeys(tx, agent.OrgID, request.Trusted); err != nil {
 		return nil, err
 	}
 
-	if keys, ok := state.Get[model.OrgKey](tx, a.OrgID); ok { // the agent receives them in its Welcome message
-		a.OrgKeys = keys.Public
-		a.KeyRound = keys.AgentRound
+	if keys, ok := state.Get[model.OrgKey](tx, agent.OrgID); ok { // the agent receives them in its Welcome message
+		agent.OrgKeys = keys.Public
+		agent.KeyRound = keys.AgentRound
 	}
 
-	if err := state.Put(tx, a); err != nil {
+	if err := state.Put(tx, agent); err != nil {
 		return nil, err
 	}
 
-	if err := state.Put(tx, &model.AgentSync{AgentID: a.ID, Epoch: tx.Epoch()}); err != nil {
+	// After a restore of the cluster (a new epoch), agents receive no orders until they report what they ran. A new
+	// agent has nothing to report.
+	if err := state.Put(tx, &model.AgentSync{AgentID: agent.ID, Epoch: tx.Epoch()}); err != nil {
 		return nil, err
 	}
 
-	if err := notify.Host(tx, model.AgentLogOf, model.NoticeAgent, a.HostID, "a machine enrolled"); err != nil {
+	if err := notify.Host(tx, model.AgentLogOf, model.NoticeAgent, agent.HostID, "a machine enrolled"); err != nil {
 		return nil, err
 	}
 
-	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Up: true, Since: tx.Now()})
+	return agent, state.Put(tx, &model.Presence{AgentID: agent.ID, Up: true, Since: tx.Now()})
 }
 
 // hostOfEnrollment returns the host that a new agent becomes, with a running instance and its installation queued. A
@@ -251,22 +256,23 @@ func adoptHost(tx *state.Tx, token *model.EnrollToken, name string, e Enrollment
 }
 
 // claimHostByName attaches a machine to the host whose name it requested, creating the host if necessary. It returns
-// Forbidden if the host already exists with privileges beyond the token's, unless the token allows takeovers.
-func claimHostByName(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.HostRow, error) {
-	if err := instances.CheckRequestedName(e.Name); err != nil {
+// Forbidden if the host already exists with privileges beyond the token's, such as secrets or labels, unless the token
+// allows takeovers.
+func claimHostByName(tx *state.Tx, token *model.EnrollToken, request Enrollment) (*model.HostRow, error) {
+	if err := instances.CheckRequestedName(request.Name); err != nil {
 		return nil, err
 	}
 
-	_, existed := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
-	h, err := adoptHost(tx, token, e.Name, e)
+	_, existed := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, request.Name))
+	host, err := adoptHost(tx, token, request.Name, request)
 	if err != nil || !existed || token.TakeOver {
-		return h, err
+		return host, err
 	}
 
 	// Check after the adoption, which renders the host's files. An error discards the adoption again.
-	privilege := privilegeReason(tx, token, h.ID)
+	privilege := privilegeReason(tx, token, host.ID)
 	if privilege == "" {
-		return h, nil
+		return host, nil
 	}
 
 	env, err := lookup.EnvironmentByID(tx, token.OrgID, token.EnvID)
@@ -277,7 +283,7 @@ func claimHostByName(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*mod
 	return nil, model.Errorf(model.Forbidden,
 		"the host %q exists and has %s, and this token was not made for it: choose another name with --name. "+
 			"If this is its machine, enroll it with the line from: muster enroll-token create --host %s -O %q -E %q",
-		h.Name, privilege, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
+		host.Name, privilege, host.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
 }
 
 // privilegeReason describes a privilege that a host has beyond what the token grants, or returns "". A machine must not

@@ -12,7 +12,8 @@ import (
 // Separate recovers from a cloned machine that shares its agent's identity with the original. It revokes that identity,
 // and binds the given token to the host. The machine that enrolls with the token receives the pending changes and a
 // full installation, because some changes may have run only on the other copy. Separate can be called again with
-// another token. Errors: NotFound (the host, instance or token), Conflict (a driver is working on the machine).
+// another token. It returns a NotFound error if the host, instance or token does not exist, and a Conflict error if a
+// driver is working on the machine.
 func Separate(tx *state.Tx, orgID, hostID, tokenID string) error {
 	return withStoredToken(tx, tokenID, func(token *model.EnrollToken) error {
 		return replaceAgent(tx, orgID, hostID, token, "the machine was separated from its copy")
@@ -40,6 +41,7 @@ func Reenroll(tx *state.Tx, orgID, hostID, tokenID string) error {
 	return withStoredToken(tx, tokenID, func(token *model.EnrollToken) error { return reenroll(tx, orgID, hostID, token) })
 }
 
+// reenroll implements Reenroll for a token that the caller stores.
 func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) error {
 	const why = "the machine was reinstalled"
 	if err := replaceAgent(tx, orgID, hostID, token, why); err != nil {
@@ -60,36 +62,39 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 	}
 
 	i, _ := state.Edit[model.InstanceRow](tx, hostID)
-	i.Created = tx.Now() // see plan.Failures
+	i.Created = tx.Now() // plan.Failures ignores the changes from before this time
 	return state.Put(tx, i)
 }
 
-// replaceAgent deletes a host's agent and drift records, and binds token to the host's instance so that only it can
-// enroll the next agent. The instance counts as provisioning until then. The caller stores the token. why is used in
-// log messages. Errors: NotFound, Conflict (a driver is working on the machine).
+// replaceAgent deletes a host's agent and drift records, and binds token to the host's instance (the record of its
+// machine), so that only this token can enroll the next agent. The instance counts as provisioning until then. The
+// caller stores the token. why is used in log messages. It can fail with a NotFound error, or a Conflict error if a
+// driver is working on the machine.
 func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, why string) error {
-	i, err := instances.Edit(tx, orgID, hostID)
+	instance, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && w.Blocks() {
+	if w, ok := state.Get[model.MachineWork](tx, instance.ID); ok && w.Blocks() {
 		return model.Errorf(model.Conflict,
 			"the machine is being worked on: wait until muster machine operation list does not show it")
 	}
 
 	// Revoke unused tokens from earlier calls.
 	for _, t := range state.List[model.EnrollToken](tx, model.EnrollTokensOf(token.EnvID)) {
-		if t.InstanceID == i.ID && t.Used < t.Uses {
+		if t.InstanceID == instance.ID && t.Used < t.Uses {
 			state.Delete[model.EnrollToken](tx, t.ID)
 		}
 	}
 
 	token.HostID = hostID
-	token.InstanceID = i.ID
+	token.InstanceID = instance.ID
+
+	// An order is a change on its way to the agent. Passing true marks its unfinished tasks as interrupted.
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
-		o, _ := state.Edit[model.Order](tx, id)
-		if err := agents.CloseOrder(tx, o, "interrupted: "+why+" after this was sent to its agent", true); err != nil {
+		order, _ := state.Edit[model.Order](tx, id)
+		if err := agents.CloseOrder(tx, order, "interrupted: "+why+" after this was sent to its agent", true); err != nil {
 			return err
 		}
 	}
@@ -99,10 +104,10 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 		state.Delete[model.ComplianceRow](tx, k)
 	}
 
-	i.Provisioning = true
-	i.Agentless = false
-	i.Version++
-	if err := state.Put(tx, i); err != nil {
+	instance.Provisioning = true
+	instance.Agentless = false
+	instance.Version++
+	if err := state.Put(tx, instance); err != nil {
 		return err
 	}
 

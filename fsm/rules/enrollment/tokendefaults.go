@@ -10,12 +10,12 @@ import (
 )
 
 // SetTokenDefaults sets the labels and applications that a host receives when it enrolls with a token, and returns the
-// updated token. Errors: NotFound (the token), Invalid.
+// updated token. It can fail with an Invalid error, or a NotFound error if the token does not exist.
 func SetTokenDefaults(
 	tx *state.Tx, orgID, tokenID string, labels model.Labels, applications []string,
 ) (*model.EnrollToken, error) {
-	t, ok := state.Edit[model.EnrollToken](tx, tokenID)
-	if !ok || t.OrgID != orgID {
+	token, ok := state.Edit[model.EnrollToken](tx, tokenID)
+	if !ok || token.OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "unknown enrollment token")
 	}
 
@@ -23,55 +23,57 @@ func SetTokenDefaults(
 		return nil, err
 	}
 
-	t.Labels = labels
-	t.AppIDs = nil
+	token.Labels = labels
+
+	// Applications are stored by id, so that the token survives a rename.
+	token.AppIDs = nil
 	for _, name := range applications {
 		app, err := lookup.ByName[model.ApplicationRow](tx, orgID, name)
 		if err != nil {
 			return nil, model.Errorf(model.Invalid, "application %q does not exist: create it first", name)
 		}
 
-		if !slices.Contains(t.AppIDs, app.ID) {
-			t.AppIDs = append(t.AppIDs, app.ID)
+		if !slices.Contains(token.AppIDs, app.ID) {
+			token.AppIDs = append(token.AppIDs, app.ID)
 		}
 	}
 
-	return t, state.Put(tx, t)
+	return token, state.Put(tx, token)
 }
 
 // SetTokenHosts controls which existing hosts a machine may become with a token. If host is not empty, the token works
 // only for that host, and must be single-use. If takeOver is set, a machine may claim any host without a machine, even
-// one with secrets or its own labels. Errors: NotFound (the token or the host), Invalid, Conflict (the host has a
-// machine).
+// one with secrets or its own labels. It can fail with an Invalid error, a NotFound error if the token or the host does
+// not exist, or a Conflict error if the host has a machine.
 func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) error {
-	t, ok := state.Edit[model.EnrollToken](tx, tokenID)
-	if !ok || t.OrgID != orgID {
+	token, ok := state.Edit[model.EnrollToken](tx, tokenID)
+	if !ok || token.OrgID != orgID {
 		return model.Errorf(model.NotFound, "unknown enrollment token")
 	}
 
-	t.TakeOver = takeOver
+	token.TakeOver = takeOver
 	if host == "" {
-		return state.Put(tx, t)
+		return state.Put(tx, token)
 	}
 
-	if takeOver || t.Uses != 1 {
+	if takeOver || token.Uses != 1 {
 		return model.Errorf(model.Invalid,
 			"a token for one host works once, and for no other host: omit uses and takeOver")
 	}
 
-	h, err := lookup.HostByName(tx, orgID, t.EnvID, host)
+	found, err := lookup.HostByName(tx, orgID, token.EnvID, host)
 	if err != nil {
 		return err
 	}
 
-	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
+	if _, ok := state.Get[model.InstanceRow](tx, found.ID); ok {
 		return model.Errorf(model.Conflict,
 			"the host %q has a machine already: use muster machine reenroll, or muster machine token while it is provisioned",
 			host)
 	}
 
-	t.HostID = h.ID
-	return state.Put(tx, t)
+	token.HostID = found.ID
+	return state.Put(tx, token)
 }
 
 // applyTokenDefaults installs a token's applications on a host. An application that only a role had installed becomes

@@ -23,9 +23,10 @@ func RecordKeyHolder(tx *state.Tx, actor model.JobActor) error {
 }
 
 // RecordEditor records the person behind actor as the editor of the orchestrations, pipelines and jobs that a
-// transaction has written. These may later run in somebody else's name, and gates need to know who decided what they
-// do.
+// transaction has written. These may later run in somebody else's name, and whoever decided what they do must not be
+// able to approve such a run.
 func RecordEditor(tx *state.Tx, actor model.JobActor) error {
+	// An API key counts as the user who received its secret.
 	person := Person(tx.Before(), actor)
 	for _, change := range state.Changed[model.OrchestrationRow](tx) {
 		if change.New == nil {

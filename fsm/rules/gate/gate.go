@@ -80,7 +80,8 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 	return v, nil
 }
 
-// examineEnvironment adds the requirements of one environment's gates to v.
+// examineEnvironment adds the requirements of one environment's gates (approval, maintenance windows and a limit on
+// concurrent hosts) to the verdict v.
 func (v *Verdict) examineEnvironment(tx *state.Tx, req Request, envID string) {
 	prefix := "environment " + environmentName(tx.Before(), envID) + ": "
 	if reason := v.effects.approvalReason(tx, envID, Person(tx, req.Actor)); reason != "" && !req.Approved {
@@ -90,10 +91,10 @@ func (v *Verdict) examineEnvironment(tx *state.Tx, req Request, envID string) {
 
 	// A rollout waits for windows and free places on its own, so the request can commit and only gets a note.
 	gates := v.effects.gates[envID]
-	places := NewPlaces(tx.Before(), req.OrgID, envID, gates)
-	driven := v.effects.atOnce[envID]
-	if len(driven) == 0 {
-		if reason := places.closedReason(); reason != "" && len(Rollouts(tx)) > 0 {
+	capacity := NewPlaces(tx.Before(), req.OrgID, envID, gates)
+	drivenHosts := v.effects.atOnce[envID]
+	if len(drivenHosts) == 0 {
+		if reason := capacity.closedReason(); reason != "" && len(Rollouts(tx)) > 0 {
 			v.Notes = append(v.Notes, prefix+reason+", and its hosts wait until then")
 		}
 
@@ -101,14 +102,15 @@ func (v *Verdict) examineEnvironment(tx *state.Tx, req Request, envID string) {
 	}
 
 	// Driver work starts as soon as it is committed, so the whole request has to wait if any of its hosts does.
-	for _, hostID := range driven {
-		if reason := places.Take(hostID, false); reason != "" {
+	for _, hostID := range drivenHosts {
+		if reason := capacity.Take(hostID, false); reason != "" {
 			v.Reasons = append(v.Reasons, prefix+reason)
-			v.NotBefore = slices.MaxFunc([]time.Time{v.NotBefore, places.opens, tx.Now().Add(capRetry)}, time.Time.Compare)
+			v.NotBefore = slices.MaxFunc([]time.Time{v.NotBefore, capacity.opens, tx.Now().Add(capRetry)}, time.Time.Compare)
 			break
 		}
 	}
 
+	// Conflict with any concurrent transaction that starts work here, so that both cannot take the last place.
 	TrackPlaces(tx, req.OrgID, envID, gates)
 }
 
@@ -175,23 +177,24 @@ func (e effects) record(tx *state.Tx, person string) error {
 	return nil
 }
 
-// Clear records that a transaction has passed the gates. It stores the clearance in the transaction's rollouts. An
-// emergency is reported to the organization, with what as the description of the write. Unless the write was an
-// emergency or approved, its hosts count toward the person's approval limit.
-func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
-	c := model.Clearance{
+// Clear records that a transaction has passed the environments' gates (approvals and maintenance windows). It stores a
+// clearance in the transaction's rollouts, which says who made the request and whether it was approved or an emergency.
+// An emergency bypasses the gates, so it is reported to the organization with the description of the write. Unless the
+// write was an emergency or approved, its hosts count toward the person's approval limit.
+func Clear(tx *state.Tx, req Request, v Verdict, description string) error {
+	clearance := model.Clearance{
 		Person:    Person(tx, req.Actor),
 		Approved:  req.Approved,
 		Emergency: req.Emergency != "" && len(v.Gated) > 0,
 	}
 
-	for _, found := range Rollouts(tx) {
+	for _, stored := range Rollouts(tx) {
 		// A rollout that is resumed or retried keeps its original clearance, and can only gain the emergency flag.
-		ro := *found
+		ro := *stored
 		if _, older := state.Get[model.RolloutRow](tx.Before(), ro.Key()); older {
-			ro.Clearance.Emergency = ro.Clearance.Emergency || c.Emergency
+			ro.Clearance.Emergency = ro.Clearance.Emergency || clearance.Emergency
 		} else {
-			ro.Clearance = c
+			ro.Clearance = clearance
 		}
 
 		if err := state.Put(tx, &ro); err != nil {
@@ -200,20 +203,20 @@ func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
 	}
 
 	switch {
-	case c.Emergency:
+	case clearance.Emergency:
 		names := strings.Join(environmentNames(tx.Before(), v.Gated), ", ")
 		return report(tx, req.OrgID, "emergency",
-			fmt.Sprintf("emergency: %s has passed the gates of %s (%s): %s", req.Actor.Name, names, what, req.Emergency))
-	case c.Approved:
+			fmt.Sprintf("emergency: %s has passed the gates of %s (%s): %s", req.Actor.Name, names, description, req.Emergency))
+	case clearance.Approved:
 		return nil
 	}
 
-	return v.effects.record(tx, c.Person)
+	return v.effects.record(tx, clearance.Person)
 }
 
 // CheckTurn checks the transaction in which a rollout runs its action on one host. Links and roles may have changed
 // since the request was examined, so the action can reach hosts outside the rollout. Those hosts count toward the
-// requester's approval limit. Error: Conflict (they exceed it).
+// requester's approval limit. It returns a Conflict error if they exceed that limit.
 func CheckTurn(tx *state.Tx, ro *model.RolloutRow) error {
 	if ro.Clearance.Approved || ro.Clearance.Emergency {
 		return nil
@@ -225,6 +228,7 @@ func CheckTurn(tx *state.Tx, ro *model.RolloutRow) error {
 	}
 
 	for envID, hosts := range e.hosts {
+		// The rollout's own hosts were already counted when the request was examined.
 		maps.DeleteFunc(hosts, func(id string, _ bool) bool {
 			_, known := state.Get[model.RolloutHostRow](tx.Untracked(), model.RolloutHostKey(ro.Key(), id))
 			return known
@@ -288,7 +292,7 @@ func CheckSession(r state.Reader, h *model.HostRow, actor model.JobActor) error 
 }
 
 // OpenSessions allows an actor to open sessions on a host for an hour, and returns when that ends. It declares the host
-// as changed, so Examine holds the transaction until it is approved. Error: Conflict.
+// as changed, so Examine holds the transaction until it is approved. It can fail with a Conflict error.
 func OpenSessions(tx *state.Tx, h *model.HostRow, actor model.JobActor) (time.Time, error) {
 	if !sessionsNeedApproval(tx, h) {
 		return time.Time{}, model.Errorf(model.Conflict, "sessions on host %q need no approval: use muster ssh", h.Name)

@@ -72,7 +72,7 @@ func (p *Places) WaitReason(hostID string, anyTime bool) string {
 	return ""
 }
 
-// Take is like Waits, but also reserves a place for a host that may start.
+// Take is like WaitReason, but also reserves a place for a host that may start.
 func (p *Places) Take(hostID string, anyTime bool) string {
 	why := p.WaitReason(hostID, anyTime)
 	if why == "" && p.busy != nil && inService(p.r, hostID) {

@@ -31,12 +31,17 @@ func List(r state.Reader, orgID string) []*model.StoredRequestRow {
 	return rows
 }
 
-// Store stores a request to run later, because the verdict holds it or because it is scheduled for row.At. The caller
-// fills in the row's organization, actor, description, write, place and time. body is the HTTP request body. Store also
-// deletes the oldest ended requests beyond maxEnded. Error: Conflict (too many requests are open).
-func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ *model.StoredRequestRow, err error) {
+// Store stores a request to run later, because the gates' verdict says that it must wait for an approval or a
+// maintenance window, or because it is scheduled for row.At. The caller fills in the row's organization, actor,
+// description, write, place and time. body is the HTTP request body. Store also deletes the oldest ended requests
+// beyond maxEnded. It returns a Conflict error if too many requests are open.
+func Store(
+	tx *state.Tx, row model.StoredRequestRow, body []byte, verdict Verdict,
+) (_ *model.StoredRequestRow, err error) {
 	row.ID = strings.ToLower(model.NewID()[:12])
 	row.Created = tx.Now()
+
+	// The epoch counts restores of the cluster. A request from an earlier one never runs, because it may already have.
 	row.Epoch = tx.Epoch()
 	row.Person = Person(tx, row.Actor)
 	row.Description = model.CutText(model.PlainText(row.Description), maxText)
@@ -46,7 +51,7 @@ func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ 
 	}
 
 	open := 0
-	own := 0
+	openByPerson := 0
 	ended := 0
 	for _, other := range List(tx, row.OrgID) {
 		if !other.State.Open() {
@@ -60,14 +65,14 @@ func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ 
 
 		open++
 		if other.Person == row.Person {
-			own++
+			openByPerson++
 		}
 	}
 
-	if open >= maxOpen || own >= maxOpenOfPerson {
+	if open >= maxOpen || openByPerson >= maxOpenOfPerson {
 		return nil, model.Errorf(model.Conflict,
 			"nothing was done: %d requests are open, and %d of them are yours: see muster rollout requests, and withdraw some",
-			open, own)
+			open, openByPerson)
 	}
 
 	if len(body) > 0 {
@@ -76,28 +81,28 @@ func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ 
 		}
 	}
 
-	return &row, hold(tx, &row, v)
+	return &row, hold(tx, &row, verdict)
 }
 
 // hold stores a request as waiting for whatever the verdict requires: a later time, or an approval. In the second case
 // it notifies the organization.
-func hold(tx *state.Tx, row *model.StoredRequestRow, v Verdict) error {
+func hold(tx *state.Tx, row *model.StoredRequestRow, verdict Verdict) error {
 	row.State = model.RequestScheduled
-	row.Gated = v.Gated
-	row.Hosts = v.Hosts
-	row.Reasons = v.Reasons
+	row.Gated = verdict.Gated
+	row.Hosts = verdict.Hosts
+	row.Reasons = verdict.Reasons
 
 	// A request that is scheduled for the future keeps its time, because the gates are checked again then.
-	if v.NotBefore.After(row.At) && !row.At.After(tx.Now()) {
-		row.At = v.NotBefore
+	if verdict.NotBefore.After(row.At) && !row.At.After(tx.Now()) {
+		row.At = verdict.NotBefore
 	}
 
-	if !v.Approval {
+	if !verdict.Approval {
 		return state.Put(tx, row)
 	}
 
 	row.State = model.RequestWaiting
-	row.Editors = v.editors
+	row.Editors = verdict.editors
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
@@ -152,7 +157,8 @@ func Pending(r state.Reader, most time.Duration) (rows []*model.StoredRequestRow
 	return rows, most
 }
 
-// editOpen returns a copy of a request that may still run. Error: Conflict.
+// editOpen returns a modifiable copy of a stored request. It returns a Conflict error if the request was deleted or has
+// ended.
 func editOpen(tx *state.Tx, key string) (*model.StoredRequestRow, error) {
 	row, ok := state.Edit[model.StoredRequestRow](tx, key)
 	if !ok {
@@ -166,8 +172,9 @@ func editOpen(tx *state.Tx, key string) (*model.StoredRequestRow, error) {
 	return row, nil
 }
 
-// CheckApprover returns an error if an actor cannot approve a request. It does not check the actor's permissions.
-// Errors: Forbidden (the actor is not a second person), Conflict (the request is not waiting for approval).
+// CheckApprover returns an error if an actor cannot approve a request. It does not check the actor's permissions. It
+// returns a Forbidden error if the actor is not a second person, and a Conflict error if the request is not waiting for
+// approval.
 func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobActor) error {
 	switch now, _ := StateOf(r, row); {
 	case actor.UserID == "":
@@ -204,7 +211,7 @@ func Approve(tx *state.Tx, key string, actor model.JobActor, planID string) (*mo
 	return row, state.Put(tx, row)
 }
 
-// End ends an open request without running it. Error: Conflict.
+// End ends an open request without running it. It can fail with a Conflict error.
 func End(tx *state.Tx, key string, result model.RequestState, why string) (*model.StoredRequestRow, error) {
 	row, err := editOpen(tx, key)
 	if err != nil {
@@ -214,7 +221,7 @@ func End(tx *state.Tx, key string, result model.RequestState, why string) (*mode
 	return row, end(tx, row, result, why)
 }
 
-// Expire stores the end of a request that is too old.
+// Expire ends a request that has expired or is from before a restore. It does nothing for other requests.
 func Expire(tx *state.Tx, key string) error {
 	row, ok := state.Edit[model.StoredRequestRow](tx, key)
 	if !ok || !row.State.Open() {
@@ -249,9 +256,10 @@ func editDue(tx *state.Tx, key string) (*model.StoredRequestRow, bool) {
 	return row, ok && IsDue(tx, row)
 }
 
-// Finish marks a stored request as done. Call it in the transaction that performs the request's write, so that the
-// request runs only once. run is the pipeline run that the write continues, or nil. Errors: Unavailable (the request is
-// not due), Conflict (the write would now do something different, or its API key has changed hands).
+// Finish marks a stored request (one that had to wait for an approval or a later time) as done. Call it in the
+// transaction that performs the request's write, so that the request runs only once. run is the pipeline run that the
+// write continues, or nil. It returns an Unavailable error if the request is not due, and a Conflict error if the write
+// would now do something different, or its API key has changed hands.
 func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) error {
 	row, due := editDue(tx, key)
 	if !due {
@@ -262,6 +270,7 @@ func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) erro
 		return model.Errorf(model.Conflict, "its API key has received a new secret from another person")
 	}
 
+	// The binding is a digest of the write's actions, hosts and gates. It must still be what was stored and approved.
 	binding, err := Binding(tx)
 	if err != nil {
 		return err
@@ -272,6 +281,8 @@ func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) erro
 	}
 
 	row.Rollout = rolloutID
+
+	// If the write started a pipeline run, the request refers to that one.
 	for _, started := range state.Created[model.PipelineRunRow](tx) {
 		run = started
 	}
@@ -284,7 +295,7 @@ func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) erro
 	return end(tx, row, model.RequestDone, "")
 }
 
-// ErrOutdated returns the Conflict for a request whose write would do something else than when it was stored.
+// ErrOutdated returns the Conflict error for a request whose write would no longer do what it did when it was stored.
 func ErrOutdated() error {
 	return model.Errorf(model.Conflict, "the write would now do something else than when it was requested: send it again")
 }
@@ -316,7 +327,7 @@ func Fail(tx *state.Tx, key string, cause error) error {
 	return end(tx, row, model.RequestFailed, cause.Error())
 }
 
-// Describe returns the document of a request, without its actions.
+// Describe returns the document of a request, with an empty list of the actions that the caller may take on it.
 func Describe(r state.Reader, row *model.StoredRequestRow) model.StoredRequest {
 	doc := model.StoredRequest{
 		ID:           row.ID,

@@ -69,8 +69,8 @@ func RoleConflictReason(r state.Reader, h *model.HostRow, roles []*model.RoleRow
 	return fmt.Sprintf("the role %q gives applications, but %s", roles[at].Name, model.NoAgent)
 }
 
-// CheckAgentSetting reports whether the next machine of a host is agentless. Error: Conflict (the setting is invalid,
-// or the host has applications).
+// CheckAgentSetting reports whether the next machine of a host is agentless. It returns a Conflict error if the setting
+// is invalid, or the host has applications.
 func CheckAgentSetting(r state.Reader, h *model.HostRow) (agentless bool, err error) {
 	value := DistributionSetting(r, h, model.ProvisionAgent)
 	agentless = IsAgentless(r, h)

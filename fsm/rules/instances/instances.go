@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Edit returns a modifiable copy of a host's instance. Error: NotFound (the host or the instance).
+// Edit returns a modifiable copy of a host's instance. It returns a NotFound error if the host or the instance does not
+// exist.
 func Edit(tx *state.Tx, orgID, hostID string) (*model.InstanceRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -31,7 +32,7 @@ func Edit(tx *state.Tx, orgID, hostID string) (*model.InstanceRow, error) {
 	return i, nil
 }
 
-// LockInstance locks an instance against deletion, or unlocks it. Error: NotFound.
+// LockInstance locks an instance against deletion, or unlocks it. It can fail with a NotFound error.
 func LockInstance(tx *state.Tx, orgID, hostID string, locked bool) error {
 	i, err := Edit(tx, orgID, hostID)
 	if err != nil {

@@ -39,12 +39,12 @@ func factNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z][A-Za-z0-9
 // PropertiesFromFacts converts the facts that an agent or driver reports into instance properties, sorted by key. A
 // machine can report anything, so facts that are invalid or exceed the limits are dropped.
 func PropertiesFromFacts(facts map[string]string) []model.Property {
-	names := factNames()
+	validKey := factNames()
 	var props []model.Property
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(facts)) {
 		p := model.Property{Key: key, Value: facts[key]}
-		if p.Value == "" || !names.MatchString(key) || checkValue(p) != nil {
+		if p.Value == "" || !validKey.MatchString(key) || checkValue(p) != nil {
 			continue
 		}
 
@@ -91,7 +91,7 @@ func InitialProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]
 		PropertiesFromFacts(facts))
 }
 
-// CheckProperties validates properties that a user has specified. Error: Invalid.
+// CheckProperties validates properties that a user has specified. It can fail with an Invalid error.
 func CheckProperties(props []model.Property) error {
 	if len(props) > maxFacts {
 		return model.Errorf(model.Invalid, "%d properties are too many: the maximum is %d", len(props), maxFacts)

@@ -33,7 +33,7 @@ func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
 }
 
 // InstanceOfBootLink returns the instance that a BootLink belongs to. A link is valid only while the machine is being
-// provisioned. Error: NotFound.
+// provisioned. It can fail with a NotFound error.
 func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error) {
 	hostID, _, _ := strings.Cut(link, ".")
 	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && isBeingInstalled(r, i) &&
@@ -56,14 +56,14 @@ func isBeingInstalled(r state.Reader, i *model.InstanceRow) bool {
 
 // warnOfOldAgent adds a warning to a machine's timeline for each file of its distribution that still installs ComodIT's
 // agent. Such a machine would never enroll.
-func warnOfOldAgent(tx *state.Tx, i *model.InstanceRow) error {
-	_, d, err := lookup.DistributionOf(tx, i.OrgID, i.HostID)
+func warnOfOldAgent(tx *state.Tx, instance *model.InstanceRow) error {
+	_, distribution, err := lookup.DistributionOf(tx, instance.OrgID, instance.HostID)
 	if err != nil {
 		return nil //nolint:nilerr // a host may have no distribution
 	}
 
-	for _, f := range *d.FileList() {
-		lines := plan.OldAgentLines(tx.Untracked(), d, i.HostID, f.Name)
+	for _, f := range *distribution.FileList() {
+		lines := plan.OldAgentLines(tx.Untracked(), distribution, instance.HostID, f.Name)
 		if len(lines) == 0 {
 			continue
 		}
@@ -71,9 +71,9 @@ func warnOfOldAgent(tx *state.Tx, i *model.InstanceRow) error {
 		text := fmt.Sprintf(
 			"file %q of distribution %q installs comodit-agent, which no longer exists, so the host will not become ready: "+
 				"replace it in lines %s as docs/how-to/provisioning.md shows under \"Old kickstart files\"",
-			f.Name, d.Name, strings.Join(lines, ", "))
-		if err := notify.MachineEntry(tx, i.HostID, model.MachineEntry{
-			Instance: i.ID,
+			f.Name, distribution.Name, strings.Join(lines, ", "))
+		if err := notify.MachineEntry(tx, instance.HostID, model.MachineEntry{
+			Instance: instance.ID,
 			Step:     "check",
 			Result:   model.StepWarning,
 			Text:     text,

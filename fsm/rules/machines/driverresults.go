@@ -20,7 +20,7 @@ import (
 type MachineStatus struct {
 	State      model.InstanceState // "": unknown
 	Gone       bool                // the machine does not exist
-	Reason     string              // for the state
+	Reason     string              // why the machine is in that state
 	Properties map[string]string
 }
 
@@ -109,99 +109,104 @@ func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.Machine
 	return state.Put(tx, w)
 }
 
-// RecordDriverResult stores the result of a driver call and advances the machine's work: it records a failure, moves to
-// the next step, or finishes the work. mark identifies the work that the call was made for. A result for work that has
-// since been replaced is ignored.
-func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) error {
-	w, ok := currentWork(tx, instanceID, mark)
+// RecordDriverResult stores the result of a driver call and advances the machine's work, which is its pending
+// operation, such as creating or stopping it. It records a failure, moves to the next step, or finishes the work. mark
+// identifies the work that the call was made for. A result for work that has failed or been replaced is ignored.
+func RecordDriverResult(tx *state.Tx, instanceID, mark string, result DriverResult) error {
+	work, ok := currentWork(tx, instanceID, mark)
 	if !ok {
 		return nil
 	}
 
-	if len(a.Handle) > maxHandle {
-		a = DriverResult{Error: "the driver's handle of the machine is too long", Final: true}
+	if len(result.Handle) > maxHandle {
+		result = DriverResult{Error: "the driver's handle of the machine is too long", Final: true}
 	}
 
 	// Another machine may have claimed the same MAC address while the driver was running.
-	if err := CheckAddresses(tx, instanceID, a.Addresses); err != nil {
-		a = DriverResult{Error: err.Error(), RetryAfter: time.Second}
+	if err := CheckAddresses(tx, instanceID, result.Addresses); err != nil {
+		result = DriverResult{Error: err.Error(), RetryAfter: time.Second}
 	}
 
-	if instanceOfWork(tx, w) != nil {
-		if err := orchestrate.SetProperties(tx, w.HostID, instances.PropertiesFromFacts(a.Properties)); err != nil {
+	// Store the properties even after a failed call.
+	if instanceOfWork(tx, work) != nil {
+		if err := orchestrate.SetProperties(tx, work.HostID, instances.PropertiesFromFacts(result.Properties)); err != nil {
 			return err
 		}
 	}
 
 	// Read the instance only now, because SetProperties has modified it. It is nil while a machine is being destroyed.
-	i := instanceOfWork(tx, w)
-	if i != nil {
-		i.Handle = cmp.Or(a.Handle, i.Handle)
-		i.Seeded = i.Seeded || a.Seeded
-		if a.Addresses != nil { // they change only with the handle
-			i.Addresses = a.Addresses
+	instance := instanceOfWork(tx, work)
+	if instance != nil {
+		// Handle is the driver's id for the machine. Seeded means that the driver has put an enrollment token on the
+		// platform, and must remove it later.
+		instance.Handle = cmp.Or(result.Handle, instance.Handle)
+		instance.Seeded = instance.Seeded || result.Seeded
+		if result.Addresses != nil { // they change only with the handle
+			instance.Addresses = result.Addresses
 		}
 	}
 
-	if a.Error != "" {
-		return recordFailure(tx, w, i, a)
+	if result.Error != "" {
+		return recordFailure(tx, work, instance, result)
 	}
 
-	return recordSuccess(tx, w, i, a)
+	return recordSuccess(tx, work, instance, result)
 }
 
-// recordSuccess moves a machine's work to its next step after a successful driver call, or finishes it. i is nil if the
-// instance was deleted.
-func recordSuccess(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a DriverResult) error {
+// recordSuccess moves a machine's work (its pending operation) to its next step after a successful driver call, or
+// finishes it. instance is nil if the machine was being destroyed.
+func recordSuccess(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow, result DriverResult) error {
 	switch {
-	case i == nil:
-		return finishWork(tx, w, nil, "it was destroyed")
-	case w.Do == model.ActionCleanUp:
-		i.Seeded = false
-		return finishWork(tx, w, i, "")
+	case instance == nil:
+		return finishWork(tx, work, nil, "it was destroyed")
+	case work.Do == model.ActionCleanUp:
+		instance.Seeded = false
+		return finishWork(tx, work, instance, "")
 	}
 
-	i.Error = ""
-	booted := a.Booted || w.Installer == "done"
+	instance.Error = ""
+	booted := result.Booted || work.Installer == "done"
 	switch {
-	case w.Provisions() && !i.Provisioning && a.Next != model.StepCall: // the agent enrolled before the driver returned
-		return finishProvisioning(tx, w, i)
-	case w.Provisions() && i.Agentless && a.Next == model.StepEnroll && booted:
-		return finishWithoutAgent(tx, w, i)
-	case a.Next != "":
-		return continueWork(tx, w, i, a.Next)
-	case w.Do == model.ActionImage:
-		return finishImage(tx, w, i, a.Image)
+	case work.Provisions() && !instance.Provisioning && result.Next != model.StepCall:
+		// The agent enrolled before the driver returned.
+		return finishProvisioning(tx, work, instance)
+	case work.Provisions() && instance.Agentless && result.Next == model.StepEnroll && booted:
+		return finishWithoutAgent(tx, work, instance)
+	case result.Next != "":
+		return continueWork(tx, work, instance, result.Next)
+	case work.Do == model.ActionImage:
+		return finishImage(tx, work, instance, result.Image)
 	}
 
-	i.State = a.State
-	i.Reason = ""
-	return finishWork(tx, w, i, string(w.Do)+" is done, it is "+string(a.State))
+	// What remains is a power action that has finished.
+	instance.State = result.State
+	instance.Reason = ""
+	return finishWork(tx, work, instance, string(work.Do)+" is done, it is "+string(result.State))
 }
 
 // continueWork moves a machine's work to its next step, updates the timeline, and resets the count of failed attempts.
-func continueWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, next model.MachineStep) error {
+func continueWork(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow, next model.MachineStep) error {
 	var err error
 	switch {
-	case i.Agentless && next == model.StepEnroll && next != w.Step:
-		err = beginStage(tx, w, stageFirstBoot)
-	case w.Provisions() && next != model.StepCall && next != w.Step:
-		err = beginStage(tx, w, string(next))
-	case w.Stage == string(model.StepCheck):
-		err = endStage(tx, w, model.StepDone, "")
-		w.Stage = string(w.Do)
+	case instance.Agentless && next == model.StepEnroll && next != work.Step:
+		err = beginStage(tx, work, stageFirstBoot)
+	case work.Provisions() && next != model.StepCall && next != work.Step:
+		err = beginStage(tx, work, string(next))
+	case work.Stage == string(model.StepCheck):
+		err = endStage(tx, work, model.StepDone, "")
+		work.Stage = string(work.Do)
 	}
 
-	if next != model.StepCall && w.Since.IsZero() {
-		w.Since = tx.Now()
+	if next != model.StepCall && work.Since.IsZero() {
+		work.Since = tx.Now()
 	}
 
-	w.Step = next
-	w.Error = ""
-	w.Attempts = 0
-	w.Next = time.Time{}
-	w.Inputs = ""
-	return errors.Join(err, putInstance(tx, i), state.Put(tx, w))
+	work.Step = next
+	work.Error = ""
+	work.Attempts = 0
+	work.Next = time.Time{}
+	work.Inputs = ""
+	return errors.Join(err, putInstance(tx, instance), state.Put(tx, work))
 }
 
 // finishProvisioning ends the work on a machine whose agent has enrolled.
@@ -252,23 +257,27 @@ func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
 	})
 }
 
-// recordFailure records a failed driver call or an exceeded time limit. The work is retried after a.RetryAfter, unless
-// a.Final is set. In that case it is marked as failed, and users are notified. i may be nil.
-func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a DriverResult) error {
-	w.Attempts++
-	w.Error = plainLines(a.Error)
-	w.Failed = a.Final
-	w.Inputs = a.Inputs
-	w.Next = tx.Now().Add(a.RetryAfter)
+// recordFailure records that a machine's work (its pending operation) had a failed driver call or exceeded a time
+// limit. The work is retried after result.RetryAfter, unless result.Final is set. In that case it is marked as failed,
+// and users are notified. instance is nil if the machine is being destroyed.
+func recordFailure(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow, result DriverResult) error {
+	work.Attempts++
+	work.Error = plainLines(result.Error)
+	work.Failed = result.Final
+
+	// Inputs identifies the settings and templates that the call used, so that the work can be retried when they
+	// change.
+	work.Inputs = result.Inputs
+	work.Next = tx.Now().Add(result.RetryAfter)
 	var err error
-	if a.Final {
-		w.Next = time.Time{}
-		w.Console = cmp.Or(consoleTail(a.Console), w.Console)
-		err = errors.Join(endStage(tx, w, model.StepFailed, w.Error),
-			notify.Host(tx, model.NotificationLogOf, model.NoticeError, w.HostID,
-				"machine: "+string(w.Do)+" failed: "+model.PlainText(w.Error)))
+	if result.Final {
+		work.Next = time.Time{}
+		work.Console = cmp.Or(consoleTail(result.Console), work.Console)
+		err = errors.Join(endStage(tx, work, model.StepFailed, work.Error),
+			notify.Host(tx, model.NotificationLogOf, model.NoticeError, work.HostID,
+				"machine: "+string(work.Do)+" failed: "+model.PlainText(work.Error)))
 	} else {
-		err = retryStage(tx, w)
+		err = retryStage(tx, work)
 	}
 
 	if err != nil {
@@ -276,24 +285,24 @@ func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a D
 	}
 
 	// A failed cleanup says nothing about the machine, so it does not appear on the instance.
-	if i == nil || w.Do == model.ActionCleanUp {
-		return state.Put(tx, w)
+	if instance == nil || work.Do == model.ActionCleanUp {
+		return state.Put(tx, work)
 	}
 
-	i.Error = w.Error
-	i.Gone = i.Gone || a.Gone
+	instance.Error = work.Error
+	instance.Gone = instance.Gone || result.Gone
 	switch {
-	case !a.Final: // the state stays while the work is retried
-	case a.Gone, w.Provisions() && i.Provisioning, w.Do == model.ActionStart:
-		i.State = model.InstanceError
-	case a.State != "":
-		i.State = a.State
+	case !result.Final: // the state stays while the work is retried
+	case result.Gone, work.Provisions() && instance.Provisioning, work.Do == model.ActionStart:
+		instance.State = model.InstanceError
+	case result.State != "":
+		instance.State = result.State
 	}
 
-	return errors.Join(putInstance(tx, i), state.Put(tx, w))
+	return errors.Join(putInstance(tx, instance), state.Put(tx, work))
 }
 
-// plainLines joins the lines of an error. Each is cut on its own, so that a long finding does not hide the next.
+// plainLines joins the lines of an error. Each line is truncated on its own, so that a long one does not hide the next.
 func plainLines(text string) string {
 	lines := strings.Split(text, "\n")
 	for n, line := range lines {

@@ -22,27 +22,28 @@ type Manages func(envID, hostID string) bool
 // GrantHypervisors authorizes a transaction's writes to platforms that reach their hypervisor through a host's agent.
 // Such a platform's templates amount to root access on that host, so only the host's administrators may change the
 // platform or its settings. Their writes set PlatformRow.Hypervisor. Drivers rely on that field alone, so a write that
-// bypasses this function, such as an import, grants nothing. Errors: Forbidden, Invalid, Conflict.
+// bypasses this function, such as an import, grants nothing. It can fail with a Forbidden, Invalid or Conflict error.
 func GrantHypervisors(tx *state.Tx, manages Manages) error {
 	// repointed has an entry for each platform that was written. It is true if the setting that names the host changed.
 	repointed := map[string]bool{}
-	for _, e := range state.Changed[model.PlatformRow](tx) {
-		repointed[cmp.Or(e.New, e.Old).ID] = false
+	for _, change := range state.Changed[model.PlatformRow](tx) {
+		repointed[cmp.Or(change.New, change.Old).ID] = false
 	}
 
-	for _, e := range state.Changed[model.SettingRow](tx) {
-		row := cmp.Or(e.New, e.Old)
-		if row.Owner.Level != model.LevelPlatform || IsMovedLink(e) {
+	for _, change := range state.Changed[model.SettingRow](tx) {
+		row := cmp.Or(change.New, change.Old)
+		if row.Owner.Level != model.LevelPlatform || IsMovedLink(change) {
 			continue
 		}
 
-		changed := e.Old == nil || e.New == nil || string(e.Old.Value) != string(e.New.Value) || e.Old.Kind() != e.New.Kind()
+		changed := change.Old == nil || change.New == nil || string(change.Old.Value) != string(change.New.Value) ||
+			change.Old.Kind() != change.New.Kind()
 		repointed[row.Owner.ID] = repointed[row.Owner.ID] || (changed && row.Name == model.AgentHostKey)
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(repointed)) {
-		p, ok := state.Get[model.PlatformRow](tx, id)
-		if !ok || (p.Hypervisor == nil && !model.IsAgentDriver(p.Document.Driver.ClassName)) {
+		platform, ok := state.Get[model.PlatformRow](tx, id)
+		if !ok || (platform.Hypervisor == nil && !model.IsAgentDriver(platform.Document.Driver.ClassName)) {
 			continue
 		}
 
@@ -60,46 +61,47 @@ func IsMovedLink(e state.RowChange[model.SettingRow]) bool {
 		string(e.Old.Value) == string(e.New.Value)
 }
 
-// grantHypervisor authorizes a write to one platform, and updates its grant to the host that it now names. The caller
-// must manage both the previous host and the new one. repointed says whether the write changed the setting that names
-// the host.
+// grantHypervisor authorizes a write to a platform that reaches its hypervisor through a host's agent. It updates the
+// platform's grant, which lets drivers use that host, to the host that the platform now names. The caller must manage
+// both the previous host and the new one. repointed says whether the write changed the setting that names the host.
 func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Manages) (err error) {
-	p, _ := state.Edit[model.PlatformRow](tx, platformID)
-	var old, host *model.HostRow
-	if p.Hypervisor != nil {
-		old, _ = state.Get[model.HostRow](tx, p.Hypervisor.HostID)
+	platform, _ := state.Edit[model.PlatformRow](tx, platformID)
+	var oldHost, host *model.HostRow
+	if platform.Hypervisor != nil {
+		oldHost, _ = state.Get[model.HostRow](tx, platform.Hypervisor.HostID)
 	}
 
-	if old != nil && !manages(old.EnvID(), old.ID) {
-		return errHypervisorForbidden(p.Name)
+	if oldHost != nil && !manages(oldHost.EnvID(), oldHost.ID) {
+		return errHypervisorForbidden(platform.Name)
 	}
 
-	setting, named := state.Get[model.SettingRow](tx, model.SettingKey(p.ID, model.AgentHostKey))
+	setting, named := state.Get[model.SettingRow](tx, model.SettingKey(platform.ID, model.AgentHostKey))
 	switch {
-	case !named || !model.IsAgentDriver(p.Document.Driver.ClassName): // the platform loses its grant
-	case old != nil && !repointed: // do not resolve the name again, because another host may have it by now
-		host = old
+	case !named || !model.IsAgentDriver(platform.Document.Driver.ClassName): // the platform loses its grant
+	case oldHost != nil && !repointed: // do not resolve the name again, because another host may have it by now
+		host = oldHost
 	default:
-		if host, err = HypervisorHost(tx, p.OrgID, p.Name, lookup.SettingDoc(setting), manages); err != nil {
+		if host, err = HypervisorHost(tx, platform.OrgID, platform.Name, lookup.SettingDoc(setting), manages); err != nil {
 			return err
 		}
 	}
 
-	leavesHost := old != nil && (host == nil || host.ID != old.ID)
+	leavesHost := oldHost != nil && (host == nil || host.ID != oldHost.ID)
 	if leavesHost &&
-		(orchestrate.HasMachines(tx, p) || len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(p.ID))) > 0) {
+		(orchestrate.HasMachines(tx, platform) ||
+			len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(platform.ID))) > 0) {
 		return model.Errorf(model.Conflict,
 			"platform %q has machines on the host %q, which it could not destroy elsewhere: create another platform, "+
-				"or delete or forget their instances first", p.Name, old.Name)
+				"or delete or forget their instances first", platform.Name, oldHost.Name)
 	}
 
 	grant := GrantOf(tx, host)
-	if grant == p.Hypervisor || (grant != nil && p.Hypervisor != nil && *grant == *p.Hypervisor) {
+	if grant == platform.Hypervisor || (grant != nil && platform.Hypervisor != nil && *grant == *platform.Hypervisor) {
 		return nil
 	}
 
-	p.Hypervisor = grant
-	return state.Put(tx, p)
+	platform.Hypervisor = grant
+	return state.Put(tx, platform)
 }
 
 // GrantOf returns a grant for a host and its current agent, if it has one. It returns nil if host is nil.
@@ -116,8 +118,8 @@ func GrantOf(r state.Reader, host *model.HostRow) *model.HypervisorGrant {
 	return grant
 }
 
-// HypervisorHost resolves a platform's agent.host setting, which has the form ENVIRONMENT/HOST. Errors: Invalid,
-// Forbidden (the caller does not manage the host, or may not learn whether it exists).
+// HypervisorHost resolves a platform's agent.host setting, which has the form ENVIRONMENT/HOST. It can fail with an
+// Invalid error, or a Forbidden error if the caller does not manage the host, or may not learn whether it exists.
 func HypervisorHost(
 	r state.Reader, orgID, platform string, setting model.Setting, manages Manages,
 ) (*model.HostRow, error) {
@@ -141,6 +143,7 @@ func HypervisorHost(
 	case host != nil && manages(envID, host.ID):
 		return host, nil
 	case host == nil && manages(envID, ""):
+		// Only an administrator of the environment may learn that the host does not exist.
 		return nil, model.Errorf(model.Invalid, "%s: there is no host %.200q in this organization: see muster host list",
 			model.AgentHostKey, text)
 	}
@@ -207,8 +210,9 @@ func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter,
 	}
 
 	settings := []model.Setting{{Key: model.AgentHostKey, Value: model.ToJSON(lookup.HostPath(tx, host))}}
-	for _, p := range stale {
-		if err := orchestrate.BulkSettings(tx, lookup.OwnerOf(p), settings, true, orchestrate.Trigger{}); err != nil {
+	for _, platform := range stale {
+		// Passing true keeps the platform's other settings. The empty Trigger runs no handlers.
+		if err := orchestrate.BulkSettings(tx, lookup.OwnerOf(platform), settings, true, orchestrate.Trigger{}); err != nil {
 			return err
 		}
 	}
@@ -224,20 +228,20 @@ func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter,
 		return err
 	}
 
-	prepared := platformsOn(tx, host)
-	for _, p := range prepared {
-		if p.Hypervisor.AgentID != "" {
+	existing := platformsOn(tx, host)
+	for _, platform := range existing {
+		if platform.Hypervisor.AgentID != "" {
 			continue
 		}
 
-		p, _ = state.Edit[model.PlatformRow](tx, p.ID) // it was created before the host had an agent
-		p.Hypervisor = GrantOf(tx, host)
-		if err := state.Put(tx, p); err != nil {
+		platform, _ = state.Edit[model.PlatformRow](tx, platform.ID) // it was created before the host had an agent
+		platform.Hypervisor = GrantOf(tx, host)
+		if err := state.Put(tx, platform); err != nil {
 			return err
 		}
 	}
 
-	if len(prepared) > 0 {
+	if len(existing) > 0 {
 		return nil
 	}
 
@@ -278,11 +282,12 @@ func createHypervisorPlatform(
 		return err
 	}
 
-	p, _ := state.Edit[model.PlatformRow](tx, created.ID)
-	p.Hypervisor = GrantOf(tx, host)
-	if err := state.Put(tx, p); err != nil {
+	platform, _ := state.Edit[model.PlatformRow](tx, created.ID)
+	platform.Hypervisor = GrantOf(tx, host)
+	if err := state.Put(tx, platform); err != nil {
 		return err
 	}
 
+	// This runs in the background, outside the API, which checks the quota for requests.
 	return orchestrate.CheckQuota(tx)
 }

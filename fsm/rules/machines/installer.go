@@ -11,51 +11,53 @@ import (
 
 // RecordInstallerReport records that a machine's installer reports "started", "done" or "failed". A failure fails the
 // provisioning and stores the end of log, in which the caller must have masked secrets. Repeated reports are ignored.
-// Error: Conflict (the machine is not being created).
+// It returns a Conflict error if the machine is not being created.
 func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
-	w, i, err := installation(tx, instanceID)
+	work, instance, err := installation(tx, instanceID)
 
 	if err != nil {
 		return err
 	}
 
 	// Ignore a "started" that arrives after "done". Otherwise the next network boot would run the installer again.
-	delayed := w.Installer == "done" && report == "started" && len(w.Boots) > 0
-	if w.Installer == report || delayed {
+	delayed := work.Installer == "done" && report == "started" && len(work.Boots) > 0
+	if work.Installer == report || delayed {
 		return nil
 	}
 
-	w.Installer = report
+	work.Installer = report
 	stage := stageInstall
 	who := "the installer"
-	if i.Agentless && w.Step != model.StepCall {
+	if instance.Agentless && work.Step != model.StepCall {
 		stage = stageFirstBoot
 		who = "the first boot"
 	}
 
-	if err := notify.MachineNote(tx, i, stage, who+" reports: "+report); err != nil {
+	if err := notify.MachineNote(tx, instance, stage, who+" reports: "+report); err != nil {
 		return err
 	}
 
-	asked := endQuestion(w)
+	// Any report means that the installer is no longer waiting for an answer to a question.
+	wasAsking := endQuestion(work)
 	if report == "failed" {
-		return recordFailure(tx, w, i, DriverResult{Error: who + " has failed", Final: true, Console: log})
+		return recordFailure(tx, work, instance, DriverResult{Error: who + " has failed", Final: true, Console: log})
 	}
 
 	// The work may have timed out while the installer kept going. Resume it, so that the installed system is started.
-	if w.Failed && (asked || report == "done") {
-		return restartWork(tx, w)
+	if work.Failed && (wasAsking || report == "done") {
+		return restartWork(tx, work)
 	}
 
-	if report == "done" && i.Agentless && w.Step == model.StepEnroll {
-		return finishWithoutAgent(tx, w, i)
+	if report == "done" && instance.Agentless && work.Step == model.StepEnroll {
+		return finishWithoutAgent(tx, work, instance)
 	}
 
-	return state.Put(tx, w)
+	return state.Put(tx, work)
 }
 
 // RecordInstallerStep adds the installer's current step to the timeline. Progress means that any open question was
-// answered, so work that failed because of the question is resumed. Error: Conflict (the machine is not being created).
+// answered, so work that failed because of the question is resumed. It returns a Conflict error if the machine is not
+// being created.
 func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
 	w, i, err := installation(tx, instanceID)
 	if err != nil {
@@ -75,7 +77,7 @@ func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
 }
 
 // RecordInstallerQuestion records that an installer waits for an answer, with the end of its log. The caller has masked
-// the secrets of both. Error: Conflict (the machine is not being created).
+// the secrets of both. It returns a Conflict error if the machine is not being created.
 func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) error {
 	w, i, err := installation(tx, instanceID)
 	question = model.PlainText(question)
@@ -108,7 +110,8 @@ func endQuestion(w *model.MachineWork) bool {
 	return true
 }
 
-// installation returns copies of the work that creates a machine, and of its instance. Error: Conflict.
+// installation returns modifiable copies of the work that creates a machine, and of its instance. It returns a Conflict
+// error if the machine is not being created.
 func installation(tx *state.Tx, instanceID string) (*model.MachineWork, *model.InstanceRow, error) {
 	if w, ok := state.Edit[model.MachineWork](tx, instanceID); ok && w.Do == model.ActionCreate {
 		if i, ok := state.Edit[model.InstanceRow](tx, w.HostID); ok {

@@ -31,21 +31,22 @@ type DriverInfo struct {
 }
 
 // Provision starts creating a host's machine with the driver of the host's platform, which makes the host PROVISIONING.
-// If the host already has an instance, Provision retries a failed provisioning, or replaces a machine that was deleted
-// on the platform. driver looks up a driver by its class name. Errors: NotFound (the host), Conflict (the platform or
-// driver is missing, the host has a machine, or the deleted machine's agent is still connected).
+// If the host already has an instance (the record of a machine), Provision retries a failed provisioning, or replaces a
+// machine that was deleted on the platform. driver looks up a driver by its class name. It returns a NotFound error if
+// the host does not exist, and a Conflict error if the platform or driver is missing, the host has a machine, or the
+// deleted machine's agent is still connected.
 func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (DriverInfo, bool)) error {
-	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	if i, ok := state.Edit[model.InstanceRow](tx, hostID); ok {
-		if !i.Gone {
-			return provisionAgain(tx, h, i)
+	if instance, ok := state.Edit[model.InstanceRow](tx, hostID); ok {
+		if !instance.Gone {
+			return provisionAgain(tx, host, instance)
 		}
 
-		if err := checkNotMigrated(tx, h, i); err != nil {
+		if err := checkNotMigrated(tx, host, instance); err != nil {
 			return err
 		}
 
@@ -54,13 +55,13 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 		}
 
 		// Someone else deleted the machine and may still need its disks, so leave them on the platform.
-		if err := notify.MachineNote(tx, i, "platform",
+		if err := notify.MachineNote(tx, instance, "platform",
 			"what is left of the machine stays as an orphan: see muster platform clean"); err != nil {
 			return err
 		}
 	}
 
-	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionCreate, Step: model.StepCheck}, nil)
+	return beginProvisioning(tx, host, driver, model.MachineWork{Do: model.ActionCreate, Step: model.StepCheck}, nil)
 }
 
 // checkNotMigrated returns Conflict if a machine is gone from its platform while its agent is still connected, which
@@ -108,66 +109,70 @@ func Reattach(
 		instances.MergeProperties(nil, props))
 }
 
-// beginProvisioning creates a host's instance with the given properties, the token with which its agent will enroll,
-// and the work w for the driver. w either creates a machine or attaches an existing one. Error: Conflict (the platform
-// or its driver is missing, or the host's agent setting cannot work).
+// beginProvisioning creates a host's instance (the record of its machine) with the given properties, and the token with
+// which its agent will enroll. It also stores work, the operation that the platform's driver then runs in the
+// background to create a machine or attach an existing one. It returns a Conflict error if the platform or its driver
+// is missing, or the host's agent setting cannot work.
 func beginProvisioning(
 	tx *state.Tx,
-	h *model.HostRow,
+	host *model.HostRow,
 	driver func(string) (DriverInfo, bool),
-	w model.MachineWork,
+	work model.MachineWork,
 	props []model.Property,
 ) error {
-	_, p, err := lookup.PlatformOf(tx, h.OrgID, h.ID)
+	_, platform, err := lookup.PlatformOf(tx, host.OrgID, host.ID)
 	if err != nil {
 		return model.Errorf(model.Conflict,
 			"host %q has no platform, which is needed to create its machine: assign a platform first",
-			h.Name)
+			host.Name)
 	}
 
-	class := p.Document.Driver.ClassName
+	class := platform.Document.Driver.ClassName
 	if _, ok := driver(class); !ok {
-		return errNoDriver(p)
+		return errNoDriver(platform)
 	}
 
-	agentless, err := instances.CheckAgentSetting(tx, h)
-	if err == nil && agentless && w.Do == model.ActionCreate {
-		err = checkCanReport(tx, h)
+	agentless, err := instances.CheckAgentSetting(tx, host)
+	if err == nil && agentless && work.Do == model.ActionCreate {
+		err = checkCanReport(tx, host)
 	}
 
 	if err != nil {
 		return err
 	}
 
-	i := &model.InstanceRow{
+	instance := &model.InstanceRow{
 		ID:           model.NewID(),
-		OrgID:        h.OrgID,
-		HostID:       h.ID,
+		OrgID:        host.OrgID,
+		HostID:       host.ID,
 		Version:      1,
 		State:        model.InstanceStarting,
 		Properties:   props,
 		Created:      tx.Now(),
 		Provisioning: true,
 		Agentless:    agentless,
-		PlatformID:   p.ID,
+		PlatformID:   platform.ID,
 	}
 
-	if err := orchestrate.WithProperties(tx, h, nil, props, func() error { return state.Put(tx, i) }); err != nil {
+	// Settings can read the new properties, so their handlers have to run.
+	if err := orchestrate.WithProperties(tx, host, nil, props, func() error {
+		return state.Put(tx, instance)
+	}); err != nil {
 		return err
 	}
 
 	// The token can always be derived, but it works only once it is stored. An agentless machine must not enroll.
 	if !agentless {
-		if _, err := ensureMachineToken(tx, i); err != nil {
+		if _, err := ensureMachineToken(tx, instance); err != nil {
 			return err
 		}
 	}
 
-	if err := beginWork(tx, h, i, class, w); err != nil || w.Do != model.ActionCreate {
+	if err := beginWork(tx, host, instance, class, work); err != nil || work.Do != model.ActionCreate {
 		return err
 	}
 
-	return warnOfOldAgent(tx, i)
+	return warnOfOldAgent(tx, instance)
 }
 
 func errNoDriver(p *model.PlatformRow) error {
@@ -175,30 +180,38 @@ func errNoDriver(p *model.PlatformRow) error {
 		p.Name, p.Document.Driver.ClassName)
 }
 
-// beginWork fills in w and stores it as the machine's work, replacing any earlier work. It starts a new stage in the
-// timeline, and logs the request unless it is an automatic cleanup. class is the driver's class name.
-func beginWork(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, class string, w model.MachineWork) error {
-	w.InstanceID = i.ID
-	w.OrgID = i.OrgID
-	w.HostID = i.HostID
-	w.PlatformID = i.PlatformID
-	w.Class = class
-	w.Name = lookup.HostPath(tx, h)
-	w.Mark = model.NewID()
-	w.Begun = tx.Now()
-	w.Actor = tx.Actor()
-	if w.Do == model.ActionCleanUp {
-		w.Actor = ""
-	} else if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, h.ID,
-		"machine: "+string(w.Do)+" begins"+orchestrate.AskedBy(tx)); err != nil {
+// beginWork fills in work and stores it as the machine's pending operation, replacing any earlier work. It starts a new
+// stage in the timeline, and logs the request unless it is an automatic cleanup. class is the driver's class name.
+func beginWork(
+	tx *state.Tx,
+	host *model.HostRow,
+	instance *model.InstanceRow,
+	class string,
+	work model.MachineWork,
+) error {
+	work.InstanceID = instance.ID
+	work.OrgID = instance.OrgID
+	work.HostID = instance.HostID
+	work.PlatformID = instance.PlatformID
+	work.Class = class
+	work.Name = lookup.HostPath(tx, host)
+
+	// The mark identifies this attempt, so that a late driver result for earlier work is ignored.
+	work.Mark = model.NewID()
+	work.Begun = tx.Now()
+	work.Actor = tx.Actor()
+	if work.Do == model.ActionCleanUp {
+		work.Actor = ""
+	} else if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, host.ID,
+		"machine: "+string(work.Do)+" begins"+orchestrate.AskedBy(tx)); err != nil {
 		return err
 	}
 
-	if err := errors.Join(instances.CancelStage(tx, i), beginStage(tx, &w, firstStage(&w))); err != nil {
+	if err := errors.Join(instances.CancelStage(tx, instance), beginStage(tx, &work, firstStage(&work))); err != nil {
 		return err
 	}
 
-	return state.Put(tx, &w)
+	return state.Put(tx, &work)
 }
 
 func errHasInstance(h *model.HostRow) error {
@@ -239,44 +252,44 @@ func retryWork(tx *state.Tx, w *model.MachineWork) error {
 	return restartWork(tx, w)
 }
 
-// restartWork clears the error of a machine's work and makes the work due immediately. It assigns a new mark, so that
-// the result of a driver call that is still running is ignored. Work that had failed also starts a new stage in the
-// timeline, with a new time limit.
-func restartWork(tx *state.Tx, w *model.MachineWork) error {
-	failed := w.Failed
-	w.Failed = false
-	w.Attempts = 0
-	w.Error = ""
-	w.Inputs = ""
-	w.Console = ""
-	w.Next = time.Time{}
-	w.Mark = model.NewID()
-	if i := instanceOfWork(tx, w); i != nil && w.Do != model.ActionCleanUp {
-		i.Error = ""
-		i.Gone = false
-		if w.Provisions() && i.Provisioning {
-			i.State = model.InstanceStarting
+// restartWork clears the error of a machine's work (its pending operation) and makes the work due immediately. It
+// assigns a new mark, so that the result of a driver call that is still running is ignored. Work that had failed also
+// starts a new stage in the timeline, with a new time limit.
+func restartWork(tx *state.Tx, work *model.MachineWork) error {
+	hadFailed := work.Failed
+	work.Failed = false
+	work.Attempts = 0
+	work.Error = ""
+	work.Inputs = ""
+	work.Console = ""
+	work.Next = time.Time{}
+	work.Mark = model.NewID()
+	if instance := instanceOfWork(tx, work); instance != nil && work.Do != model.ActionCleanUp {
+		instance.Error = ""
+		instance.Gone = false
+		if work.Provisions() && instance.Provisioning {
+			instance.State = model.InstanceStarting
 		}
 
-		if err := putInstance(tx, i); err != nil {
+		if err := putInstance(tx, instance); err != nil {
 			return err
 		}
 	}
 
-	if !failed {
-		return state.Put(tx, w)
+	if !hadFailed {
+		return state.Put(tx, work)
 	}
 
-	w.Since = time.Time{}
-	if w.Step != model.StepCheck { // the driver finds its next step by looking at the platform
-		w.Step = model.StepCall
+	work.Since = time.Time{}
+	if work.Step != model.StepCheck { // the driver finds its next step by looking at the platform
+		work.Step = model.StepCall
 	}
 
-	if err := beginStage(tx, w, firstStage(w)); err != nil {
+	if err := beginStage(tx, work, firstStage(work)); err != nil {
 		return err
 	}
 
-	return state.Put(tx, w)
+	return state.Put(tx, work)
 }
 
 // ResumeMachine retries a machine's work after the settings or templates that it failed with have changed. It does
@@ -302,116 +315,120 @@ func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
 }
 
 // ensureMachineToken returns the single-use token with which an instance's agent enrolls, and stores it first if
-// necessary. Only the token's public key is stored: see instances.MachineToken.
-func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken, error) {
-	h, err := lookup.ByID[model.HostRow](tx, i.OrgID, i.HostID)
+// necessary. Only the token's public key is stored, because its private key can be derived again from the
+// organization's seed.
+func ensureMachineToken(tx *state.Tx, instance *model.InstanceRow) (*model.EnrollToken, error) {
+	host, err := lookup.ByID[model.HostRow](tx, instance.OrgID, instance.HostID)
 	if err != nil {
 		return nil, err
 	}
 
-	id, seed, err := instances.MachineToken(tx, i.OrgID, i.ID)
+	id, seed, err := instances.MachineToken(tx, instance.OrgID, instance.ID)
 	if err != nil {
 		return nil, err
 	}
 
-	if t, ok := state.Get[model.EnrollToken](tx, id); ok {
-		return t, nil
+	if token, ok := state.Get[model.EnrollToken](tx, id); ok {
+		return token, nil
 	}
 
-	t := &model.EnrollToken{
+	token := &model.EnrollToken{
 		ID:         id,
-		OrgID:      i.OrgID,
-		EnvID:      h.EnvID(),
+		OrgID:      instance.OrgID,
+		EnvID:      host.EnvID(),
 		PublicKey:  ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey),
 		Uses:       1,
 		Created:    tx.Now(),
 		Creator:    tx.Actor(),
-		HostID:     i.HostID,
-		InstanceID: i.ID,
+		HostID:     instance.HostID,
+		InstanceID: instance.ID,
 	}
 
-	return t, state.Put(tx, t)
+	return token, state.Put(tx, token)
 }
 
-// MachineTokenOf returns the unused enrollment token of a host's machine, and the host's instance. Errors: NotFound
-// (the host or the instance), Conflict (the machine is agentless, or the token was already used).
+// MachineTokenOf returns the unused enrollment token of a host's machine, and the host's instance. It returns a
+// NotFound error if the host or the instance does not exist, and a Conflict error if the machine is agentless, or the
+// token was already used.
 func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *model.InstanceRow, error) {
-	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	i, ok := state.Get[model.InstanceRow](tx, hostID)
+	instance, ok := state.Get[model.InstanceRow](tx, hostID)
 	switch {
 	case !ok:
-		return nil, nil, document.NoInstance(model.NotFound, h)
-	case i.Agentless:
-		return nil, nil, instances.ErrAgentless(h)
-	case !i.Provisioning:
+		return nil, nil, document.NoInstance(model.NotFound, host)
+	case instance.Agentless:
+		return nil, nil, instances.ErrAgentless(host)
+	case !instance.Provisioning:
 		return nil, nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already: its token is used up",
-			h.Name)
+			host.Name)
 	}
 
-	t, err := ensureMachineToken(tx, i)
-	if err == nil && t.Used >= t.Uses {
+	token, err := ensureMachineToken(tx, instance)
+	if err == nil && token.Used >= token.Uses {
 		return nil, nil, model.Errorf(model.Conflict,
-			"the token of the machine of host %q is used up: muster machine reenroll prints a new one", h.Name)
+			"the token of the machine of host %q is used up: muster machine reenroll prints a new one", host.Name)
 	}
 
-	return t, i, err
+	return token, instance, err
 }
 
-// CompleteEnrollment marks the instance that a token is bound to as running, because its agent is enrolling. It stores
-// the agent's facts as properties, queues the installation of the host's applications, and returns the host. The caller
-// stores the agent. Errors: Forbidden (the instance was deleted), Conflict (it already has an agent).
-func CompleteEnrollment(tx *state.Tx, t *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
-	i, ok := state.Edit[model.InstanceRow](tx, t.HostID)
-	h, there := state.Get[model.HostRow](tx, t.HostID)
-	if !ok || !there || i.ID != t.InstanceID {
+// CompleteEnrollment marks the instance (the record of a machine) that a token is bound to as running, because its
+// agent is enrolling. It stores the agent's facts as properties, queues the installation of the host's applications,
+// and returns the host. The caller stores the agent. It returns a Forbidden error if the instance was deleted, and a
+// Conflict error if it already has an agent.
+func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
+	instance, ok := state.Edit[model.InstanceRow](tx, token.HostID)
+	host, hostExists := state.Get[model.HostRow](tx, token.HostID)
+	if !ok || !hostExists || instance.ID != token.InstanceID {
 		return nil, model.Errorf(model.Forbidden,
 			"the machine of this enrollment token was deleted: provision its host again, and use the new token")
 	}
 
-	if _, has := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); has || !i.Provisioning {
-		return nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already", h.Name)
+	if _, hasAgent := state.Find[model.Agent](tx, model.AgentOfHost(host.ID)); hasAgent || !instance.Provisioning {
+		return nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already", host.Name)
 	}
 
 	// Set the properties and roles while the instance is still provisioning. The installation needs them, and they must
 	// not queue changes of their own.
-	if err := orchestrate.SetProperties(tx, h.ID, instances.InitialProperties(h, i, facts)); err != nil {
+	if err := orchestrate.SetProperties(tx, host.ID, instances.InitialProperties(host, instance, facts)); err != nil {
 		return nil, err
 	}
 
-	if err := orchestrate.PrepareInstallation(tx, h); err != nil {
+	if err := orchestrate.PrepareInstallation(tx, host); err != nil {
 		return nil, err
 	}
 
-	i, _ = state.Edit[model.InstanceRow](tx, t.HostID) // SetProperties has modified the row
-	if err := markProvisioned(tx, i); err != nil {
+	instance, _ = state.Edit[model.InstanceRow](tx, token.HostID) // SetProperties has modified the row
+	if err := markProvisioned(tx, instance); err != nil {
 		return nil, err
 	}
 
-	if err := endWaitForAgent(tx, i); err != nil {
+	if err := endWaitForAgent(tx, instance); err != nil {
 		return nil, err
 	}
 
-	if err := orchestrate.InstallAll(tx, h.ID); err != nil {
+	if err := orchestrate.InstallAll(tx, host.ID); err != nil {
 		return nil, err
 	}
 
-	if err := notify.Host(tx, model.OtherLogOf, model.NoticeProvisioned, h.ID,
+	if err := notify.Host(tx, model.OtherLogOf, model.NoticeProvisioned, host.ID,
 		"provisioned: the machine runs and its agent has enrolled"); err != nil {
 		return nil, err
 	}
 
-	// If the installation queued any changes, record where they end.
-	counter, ok := state.Get[model.ChangeCounter](tx, h.ID)
-	if !ok || len(state.Keys[model.Change](tx, model.OpenChangesOf(h.ID))) == 0 {
-		return h, nil
+	// If the installation queued any changes, record where they end, so that a rollout that provisions the host can
+	// wait for them.
+	counter, ok := state.Get[model.ChangeCounter](tx, host.ID)
+	if !ok || len(state.Keys[model.Change](tx, model.OpenChangesOf(host.ID))) == 0 {
+		return host, nil
 	}
 
-	i.Installs = counter.Next
-	return h, state.Put(tx, i)
+	instance.Installs = counter.Next
+	return host, state.Put(tx, instance)
 }
 
 // markProvisioned stores an instance as running and no longer provisioning.
@@ -438,21 +455,21 @@ func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
 	return nil
 }
 
-// Destroy deletes a host's instance, which makes the host DEFINED immediately, and asks the driver to destroy the
-// machine in the background. A machine that no driver created is only forgotten. Errors: NotFound, Conflict (the
-// instance is locked, or the machine was migrated).
+// Destroy deletes a host's instance (the record of its machine), which makes the host DEFINED immediately, and asks the
+// driver to destroy the machine in the background. A machine that no driver created is only forgotten. It can fail with
+// a NotFound error, or a Conflict error if the instance is locked, or the machine was migrated.
 func Destroy(tx *state.Tx, orgID, hostID string) error {
-	i, err := instances.Edit(tx, orgID, hostID)
+	instance, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	if err := checkNotMigrated(tx, h, i); err != nil {
+	if err := checkNotMigrated(tx, host, instance); err != nil {
 		return err
 	}
 
@@ -460,18 +477,21 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 		return err
 	}
 
-	p, ok := state.Get[model.PlatformRow](tx, i.PlatformID)
+	platform, ok := state.Get[model.PlatformRow](tx, instance.PlatformID)
 	if !ok {
 		return nil
 	}
 
 	// The instance is gone and the host may be deleted next, so the work carries everything that the driver needs.
-	remains := model.Remains{Handle: i.Handle, Properties: i.Properties, Addresses: i.Addresses}
-	if len(i.Addresses) > 0 {
-		remains.Power, _ = PowerSettings(tx, orgID, hostID) // without them the machine stays on
+	remains := model.Remains{Handle: instance.Handle, Properties: instance.Properties, Addresses: instance.Addresses}
+
+	// A machine with MAC addresses boots from the network, and is turned off through its BMC. If those settings are
+	// invalid, the machine just stays on.
+	if len(instance.Addresses) > 0 {
+		remains.Power, _ = PowerSettings(tx, orgID, hostID)
 	}
 
-	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{
+	return beginWork(tx, host, instance, platform.Document.Driver.ClassName, model.MachineWork{
 		Do:      model.ActionDestroy,
 		Step:    model.StepCall,
 		Remains: remains,
@@ -514,7 +534,8 @@ func DescribeMachine(r state.Reader, w *model.MachineWork) model.Machine {
 	return doc
 }
 
-// machineWork returns a modifiable copy of the work on the instance with the given id. Error: NotFound.
+// machineWork returns a modifiable copy of the work on the instance with the given id. It can fail with a NotFound
+// error.
 func machineWork(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	w, ok := state.Edit[model.MachineWork](tx, id)
 	if !ok || w.OrgID != orgID {
@@ -524,7 +545,7 @@ func machineWork(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	return w, nil
 }
 
-// RetryMachine retries failed or waiting work at once. Error: NotFound.
+// RetryMachine retries failed or waiting work immediately. It can fail with a NotFound error.
 func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	w, err := machineWork(tx, orgID, id)
 	if err != nil {
@@ -534,8 +555,8 @@ func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	return w, retryWork(tx, w)
 }
 
-// AbandonMachine gives up destroying a machine, and leaves it on its platform. Errors: NotFound, Conflict (the machine
-// still belongs to a host).
+// AbandonMachine gives up destroying a machine, and leaves it on its platform. It can fail with a NotFound error, or a
+// Conflict error if the machine still belongs to a host.
 func AbandonMachine(tx *state.Tx, orgID, id string) error {
 	w, err := machineWork(tx, orgID, id)
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 const maxInstallations = 2
 
 // CheckAddresses returns an error if another machine in the cluster has one of an instance's MAC addresses. The error
-// does not name that machine, because the user may not have permission to see it. Errors: Conflict, Unavailable (the
-// other machine is being destroyed).
+// does not name that machine, because the user may not have permission to see it. It can fail with a Conflict error, or
+// an Unavailable error if the other machine is being destroyed.
 func CheckAddresses(r state.Reader, instanceID string, addresses []string) error {
 	for _, mac := range addresses {
 		if other, ok := state.Find[model.InstanceRow](r, model.WithAddress(mac)); ok && other.ID != instanceID {
@@ -59,40 +59,46 @@ type NetworkBoot struct {
 // RecordNetworkBoot records a network boot of an instance, and reports whether the machine should receive the
 // installer. Repeated requests of the same boot count once. The provisioning fails if the machine cannot start the
 // installer, or boots it more than maxInstallations times, which would otherwise reinstall it forever.
-func RecordNetworkBoot(tx *state.Tx, instanceID string, b NetworkBoot) (install bool, err error) {
-	found, ok := state.Find[model.InstanceRow](tx, model.WithAddress(b.MAC))
-	if !ok || found.ID != instanceID {
+func RecordNetworkBoot(tx *state.Tx, instanceID string, boot NetworkBoot) (install bool, err error) {
+	stored, ok := state.Find[model.InstanceRow](tx, model.WithAddress(boot.MAC))
+	if !ok || stored.ID != instanceID {
 		return false, nil
 	}
 
-	if _, ok := AwaitedBoot(tx, found); !ok {
+	if _, ok := AwaitedBoot(tx, stored); !ok {
 		return false, nil
 	}
 
-	w, _ := state.Edit[model.MachineWork](tx, instanceID)
-	i := instanceOfWork(tx, w)
+	work, _ := state.Edit[model.MachineWork](tx, instanceID)
+	instance := instanceOfWork(tx, work)
 	fail := func(text string) (bool, error) {
-		return false, recordFailure(tx, w, i, DriverResult{Error: text + ", then provision the host again", Final: true})
+		return false, recordFailure(tx, work, instance, DriverResult{
+			Error: text + ", then provision the host again",
+			Final: true,
+		})
 	}
-	switch repeated := slices.Contains(w.Boots, b.ID); {
-	case repeated && b.Failed:
+
+	switch repeated := slices.Contains(work.Boots, boot.ID); {
+	case repeated && boot.Failed:
 		return fail("the machine could not download or start the installer: " +
 			"check that it reaches the distribution's mirror, and the paths vmlinuzPath and initrdPath")
-	case repeated, b.Failed:
+	case repeated, boot.Failed:
+		// Repeat the answer for a known boot. Ignore a failure report for an unknown one.
 		return repeated, nil
-	case len(w.Boots) >= maxInstallations:
+	case len(work.Boots) >= maxInstallations:
 		return fail(fmt.Sprintf("the machine has started the installer %d times without reporting done, "+
 			"so it now boots from its disk: look at its screen, "+
-			"check that the answer file reports to ${_report_url}/done", len(w.Boots)))
+			"check that the answer file reports to ${_report_url}/done", len(work.Boots)))
 	}
 
-	w.Boots = append(slices.Clone(w.Boots), b.ID)
-	w.InstallerState = model.InstallerState{}
-	w.Console = ""
-	w.Since = tx.Now()
+	// This is a new installation, so forget the previous installer's reports, and restart the time limit.
+	work.Boots = append(slices.Clone(work.Boots), boot.ID)
+	work.InstallerState = model.InstallerState{}
+	work.Console = ""
+	work.Since = tx.Now()
 	text := fmt.Sprintf("%s (%s) boots the installer: installation %d of at most %d",
-		b.MAC, b.From, len(w.Boots), maxInstallations)
-	return true, errors.Join(notify.MachineNote(tx, i, stageInstall, text), state.Put(tx, w))
+		boot.MAC, boot.From, len(work.Boots), maxInstallations)
+	return true, errors.Join(notify.MachineNote(tx, instance, stageInstall, text), state.Put(tx, work))
 }
 
 // PowerSettings returns the effective settings for the power control (BMC) of a host's machine. It returns Conflict if
@@ -120,6 +126,8 @@ func PowerSettings(r state.Reader, orgID, hostID string) (map[string]json.RawMes
 	chain := plan.ChainOf(r, owner)
 	address := plan.ActiveSetting(r, chain, model.PowerAddress)
 	password := plan.ActiveSetting(r, chain, model.PowerPassword)
+
+	// A nil password with a value comes from the default of the platform's parameter, which breadth ranks as broadest.
 	if address != nil && (password != nil || !isEmpty(out[model.PowerPassword])) && breadth(password) > breadth(address) {
 		return nil, model.Errorf(model.Conflict, "%s: set it where %s is set, as a value or as a link to the shared one",
 			model.PowerPassword, model.PowerAddress)

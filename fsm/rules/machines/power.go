@@ -11,77 +11,81 @@ import (
 )
 
 // Power asks the driver to start, stop, power off, reboot, pause or resume a host's machine (contract section 4.1).
-// driver looks up a driver by its class name. Errors: NotFound, Conflict (the driver does not support the action, the
-// machine's state does not allow it, the instance is locked, or other work is in progress).
+// driver looks up a driver by its class name. It can fail with a NotFound error, or a Conflict error if the driver does
+// not support the action, the machine's state does not allow it, the instance is locked, or other work is in progress.
 func Power(
 	tx *state.Tx,
 	orgID, hostID string,
-	do model.MachineAction,
+	action model.MachineAction,
 	driver func(class string) (DriverInfo, bool),
 ) error {
 	// Resuming is the only action that is allowed while a machine is being provisioned.
-	if do == model.ActionResume {
-		if w := bootingWork(tx, orgID, hostID, driver); w != nil {
-			return resumeBoot(tx, w)
+	if action == model.ActionResume {
+		if work := bootingWork(tx, orgID, hostID, driver); work != nil {
+			return resumeBoot(tx, work)
 		}
 	}
 
-	i, h, p, info, err := drivenMachine(tx, orgID, hostID, driver)
+	instance, host, platform, info, err := drivenMachine(tx, orgID, hostID, driver)
 	if err != nil {
 		return err
 	}
 
 	if !info.Power {
 		return model.Errorf(model.Conflict,
-			"platform %q (%s) has no power actions: use muster host reboot, or the machine's own", p.Name, info.Name)
+			"platform %q (%s) has no power actions: use muster host reboot, or the machine's own", platform.Name, info.Name)
 	}
 
-	if slices.Contains(info.Lacks, do) {
-		return model.Errorf(model.Conflict, "platform %q (%s) does not have the action %s", p.Name, info.Name, do)
+	if slices.Contains(info.Lacks, action) {
+		return model.Errorf(model.Conflict, "platform %q (%s) does not have the action %s", platform.Name, info.Name, action)
 	}
 
-	if err := checkPowerAction(tx, h, i, do); err != nil {
+	if err := checkPowerAction(tx, host, instance, action); err != nil {
 		return err
 	}
 
-	if do == model.ActionStart {
-		i.State = model.InstanceStarting
+	if action == model.ActionStart {
+		instance.State = model.InstanceStarting
 	}
 
-	i.Error = ""
-	i.Version++
-	if err := state.Put(tx, i); err != nil {
+	instance.Error = ""
+	instance.Version++
+	if err := state.Put(tx, instance); err != nil {
 		return err
 	}
 
-	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: do, Step: model.StepCall})
+	return beginWork(tx, host, instance, platform.Document.Driver.ClassName,
+		model.MachineWork{Do: action, Step: model.StepCall})
 }
 
 // checkPowerAction returns Conflict unless a machine's power control, lock, state and current work all allow an action.
-func checkPowerAction(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, do model.MachineAction) error {
-	if err := checkHasPowerControl(tx, h, i); err != nil {
+func checkPowerAction(
+	tx *state.Tx, host *model.HostRow, instance *model.InstanceRow, action model.MachineAction,
+) error {
+	if err := checkHasPowerControl(tx, host, instance); err != nil {
 		return err
 	}
 
-	if do == model.ActionStop || do == model.ActionOff || do == model.ActionReboot {
-		if err := i.Lock.CheckUnlocked("the instance"); err != nil {
+	if action == model.ActionStop || action == model.ActionOff || action == model.ActionReboot {
+		if err := instance.Lock.CheckUnlocked("the instance"); err != nil {
 			return err
 		}
 	}
 
-	if from := powerFrom(do); !slices.Contains(from, i.State) {
+	if from := powerFrom(action); !slices.Contains(from, instance.State) {
 		return model.Errorf(model.Conflict, "the machine of host %q is %s: to %s, it must be %s",
-			h.Name, i.State, powerPhrase(do), joinStates(from))
+			host.Name, instance.State, powerPhrase(action), joinStates(from))
 	}
 
 	// Powering off may interrupt a graceful stop or reboot that is waiting for the machine.
-	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
-	shuttingDown := hasWork && (w.Do == model.ActionStop || w.Do == model.ActionReboot) && w.Step == model.StepBoot
-	if shuttingDown && do == model.ActionOff {
+	work, hasWork := state.Get[model.MachineWork](tx, instance.ID)
+	shuttingDown := hasWork && (work.Do == model.ActionStop || work.Do == model.ActionReboot) &&
+		work.Step == model.StepBoot
+	if shuttingDown && action == model.ActionOff {
 		return nil
 	}
 
-	return checkIdle(tx, h, i)
+	return checkIdle(tx, host, instance)
 }
 
 // bootingWork returns a modifiable copy of a machine's provisioning work, if the machine has already been started and
@@ -117,40 +121,41 @@ func resumeBoot(tx *state.Tx, w *model.MachineWork) error {
 	return restartWork(tx, w)
 }
 
-// drivenMachine returns a modifiable copy of a host's instance, with the host, platform and driver, for a request that
-// needs the driver. Errors: NotFound, Conflict (no platform created the machine, it is gone, it is still being
-// provisioned, or this server lacks the driver).
+// drivenMachine looks up everything that a request to a machine's driver needs, such as a power action: a modifiable
+// copy of the host's instance (the record of its machine), the host, the platform and the driver's capabilities. It
+// returns a NotFound error if the host or its instance does not exist. It returns a Conflict error if no platform
+// created the machine, the machine is gone or still being provisioned, or this server lacks the driver.
 func drivenMachine(
 	tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool),
-) (i *model.InstanceRow, h *model.HostRow, p *model.PlatformRow, info DriverInfo, err error) {
-	if i, err = instances.Edit(tx, orgID, hostID); err != nil {
+) (instance *model.InstanceRow, host *model.HostRow, platform *model.PlatformRow, info DriverInfo, err error) {
+	if instance, err = instances.Edit(tx, orgID, hostID); err != nil {
 		return nil, nil, nil, info, err
 	}
 
-	if h, err = lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
+	if host, err = lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return nil, nil, nil, info, err
 	}
 
-	p, ok := state.Get[model.PlatformRow](tx, i.PlatformID)
-	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
+	platform, ok := state.Get[model.PlatformRow](tx, instance.PlatformID)
+	work, hasWork := state.Get[model.MachineWork](tx, instance.ID)
 	switch {
 	case !ok:
 		return nil, nil, nil, info, model.Errorf(model.Conflict,
 			"the machine of host %q was not made by a platform: use muster host reboot, or the machine's own power actions",
-			h.Name)
-	case i.Gone:
-		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q: %s", h.Name, DeletedOnPlatform)
-	case i.Provisioning && hasWork && w.Provisions():
+			host.Name)
+	case instance.Gone:
+		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q: %s", host.Name, DeletedOnPlatform)
+	case instance.Provisioning && hasWork && work.Provisions():
 		return nil, nil, nil, info, model.Errorf(model.Conflict,
 			"host %q is being provisioned (step %s, since %s): wait until it is ready, or destroy its machine",
-			h.Name, w.Stage, model.FormatTime(w.Begun))
+			host.Name, work.Stage, model.FormatTime(work.Begun))
 	}
 
-	if info, ok = driver(p.Document.Driver.ClassName); !ok {
-		return nil, nil, nil, info, errNoDriver(p)
+	if info, ok = driver(platform.Document.Driver.ClassName); !ok {
+		return nil, nil, nil, info, errNoDriver(platform)
 	}
 
-	return i, h, p, info, nil
+	return instance, host, platform, info, nil
 }
 
 // checkIdle returns Conflict while work on a machine is in progress.
@@ -199,31 +204,33 @@ func joinStates(states []model.InstanceState) string {
 }
 
 // CreateImage asks the driver to create a disk image of a host's machine, and optionally a distribution that uses the
-// image. The image is named after the host by default. Errors: NotFound, Invalid (the name), Conflict (the machine is
-// agentless, busy or locked, the driver does not support images, or the distribution's name is taken).
+// image. The image is named after the host by default. It can fail with a NotFound error, an Invalid error if the name
+// is invalid, or a Conflict error if the machine is agentless, busy or locked, the driver does not support images, or
+// the distribution's name is taken.
 func CreateImage(
 	tx *state.Tx,
 	orgID, hostID string,
 	image model.Image,
 	driver func(class string) (DriverInfo, bool),
 ) error {
-	i, h, p, info, err := drivenMachine(tx, orgID, hostID, driver)
+	instance, host, platform, info, err := drivenMachine(tx, orgID, hostID, driver)
 	if err != nil {
 		return err
 	}
 
-	if i.Agentless {
+	if instance.Agentless {
 		return model.Errorf(model.Conflict,
 			"Muster cannot make an image of host %q, because %s: only the agent's package deletes the identity of a copy. "+
-				"Prepare the machine yourself, for Windows with sysprep, and copy its disk on the platform", h.Name, model.NoAgent)
+				"Prepare the machine yourself, for Windows with sysprep, and copy its disk on the platform",
+			host.Name, model.NoAgent)
 	}
 
 	if !info.Images {
-		return model.Errorf(model.Conflict, "platform %q (%s) makes no images", p.Name, info.Name)
+		return model.Errorf(model.Conflict, "platform %q (%s) makes no images", platform.Name, info.Name)
 	}
 
 	if image.Name == "" {
-		image.Name = h.Name
+		image.Name = host.Name
 	}
 
 	if err := model.CheckName("image", image.Name); err != nil {
@@ -236,17 +243,17 @@ func CreateImage(
 		}
 	}
 
-	if err := checkIdle(tx, h, i); err != nil {
+	if err := checkIdle(tx, host, instance); err != nil {
 		return err
 	}
 
 	// The driver shuts a running machine down first, which a lock forbids.
-	if err := i.Lock.CheckUnlocked("the instance"); err != nil && i.State != model.InstanceStopped {
+	if err := instance.Lock.CheckUnlocked("the instance"); err != nil && instance.State != model.InstanceStopped {
 		return err
 	}
 
 	image.ID = model.NewID() // lets the driver tell a repeated call from a second request
-	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{
+	return beginWork(tx, host, instance, platform.Document.Driver.ClassName, model.MachineWork{
 		Do:    model.ActionImage,
 		Step:  model.StepCall,
 		Image: &image,

@@ -21,65 +21,66 @@ func (s MachineStatus) AddsProperties(i *model.InstanceRow) bool {
 	})
 }
 
-// RecordMachineStatus stores a status that a driver observed outside of any work, for example because someone stopped
-// the machine on the platform. seen is the instance as it was before the driver was asked. Error: Conflict (the
-// instance has changed or work has started since then, so the status may be stale).
-func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus) error {
-	i, ok := state.Edit[model.InstanceRow](tx, seen.HostID)
-	if !ok || i.ID != seen.ID {
+// RecordMachineStatus stores a status that a driver observed while no operation was running on the machine, for example
+// because someone stopped the machine on the platform. seen is the instance (the record of the machine) as it was
+// before the driver was asked. It returns a Conflict error if the instance has changed or work has started in the
+// meantime, because the status may then be stale.
+func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, status MachineStatus) error {
+	instance, ok := state.Edit[model.InstanceRow](tx, seen.HostID)
+	if !ok || instance.ID != seen.ID {
 		return nil
 	}
 
-	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
+	work, hasWork := state.Get[model.MachineWork](tx, instance.ID)
 	switch {
-	case i.Version != seen.Version || (hasWork && w.Blocks()):
+	case instance.Version != seen.Version || (hasWork && work.Blocks()):
 		return model.Errorf(model.Conflict, "the instance has changed")
-	case hasWork && w.Provisions() && i.Provisioning && (!s.Gone || w.Since.IsZero()):
-		return nil // the failure stays, and a machine that was never started was not deleted
-	case hasWork && w.Do == model.ActionStart && s.State == model.InstanceStopped:
+	case hasWork && work.Provisions() && instance.Provisioning && (!status.Gone || work.Since.IsZero()):
+		return nil // keep the provisioning error; a machine that never started cannot be gone
+	case hasWork && work.Do == model.ActionStart && status.State == model.InstanceStopped:
 		return nil // the instance keeps saying why it did not start
-	case i.State == s.State && i.Gone == s.Gone:
-		return orchestrate.SetProperties(tx, i.HostID, instances.PropertiesFromFacts(s.Properties))
+	case instance.State == status.State && instance.Gone == status.Gone:
+		return orchestrate.SetProperties(tx, instance.HostID, instances.PropertiesFromFacts(status.Properties))
 	}
 
-	i.State = s.State
-	i.Gone = s.Gone
-	i.Error = ""
-	i.Reason = ""
-	text := "the platform reports that the machine is " + string(s.State)
+	instance.State = status.State
+	instance.Gone = status.Gone
+	instance.Error = ""
+	instance.Reason = ""
+	text := "the platform reports that the machine is " + string(status.State)
 	log := model.OtherLogOf
 	notice := model.NoticeExecute
-	if s.Gone {
-		i.Error = DeletedOnPlatform
+	if status.Gone {
+		instance.Error = DeletedOnPlatform
 		text = DeletedOnPlatform
 		log = model.NotificationLogOf
 		notice = model.NoticeError
-	} else if s.Reason != "" && s.State != model.InstanceRunning {
-		i.Reason = model.PlainText(s.Reason)
-		text += ": " + i.Reason
+	} else if status.Reason != "" && status.State != model.InstanceRunning {
+		instance.Reason = model.PlainText(status.Reason)
+		text += ": " + instance.Reason
 	}
 
-	return errors.Join(putInstance(tx, i),
-		orchestrate.SetProperties(tx, i.HostID, instances.PropertiesFromFacts(s.Properties)),
-		notify.MachineNote(tx, i, "platform", text), notify.Host(tx, log, notice, i.HostID, text))
+	return errors.Join(putInstance(tx, instance),
+		orchestrate.SetProperties(tx, instance.HostID, instances.PropertiesFromFacts(status.Properties)),
+		notify.MachineNote(tx, instance, "platform", text), notify.Host(tx, log, notice, instance.HostID, text))
 }
 
 // AdoptMachine attaches an orphan to a host. An orphan is a machine that Muster created on a platform, but that no host
-// has any more. The caller sets its ID, PlatformID, Handle and State. Unless the host is agentless, it is PROVISIONING
-// until the machine's agent enrolls again. Errors: NotFound, Conflict (the host or the machine is taken, or their
-// platforms differ).
+// has any more. The caller sets the orphan's ID, PlatformID, Handle and State. Unless the host is agentless, it is
+// PROVISIONING until the machine's agent enrolls again. It can fail with a NotFound error, or a Conflict error if the
+// host or the machine is taken, or their platforms differ.
 func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) error {
-	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
 	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
-		return errHasInstance(h)
+		return errHasInstance(host)
 	}
 
 	if _, p, err := lookup.PlatformOf(tx, orgID, hostID); err != nil || p.ID != orphan.PlatformID {
-		return model.Errorf(model.Conflict, "host %q is not on the machine's platform", h.Name)
+		return model.Errorf(model.Conflict, "host %q is not on the machine's platform", host.Name)
 	}
 
 	// The id comes from a hypervisor that the tenant may control. All organizations share one namespace of instance ids,
@@ -90,25 +91,25 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 		return model.Errorf(model.Conflict, "the machine is not an orphan of this organization")
 	}
 
-	i := &orphan
-	if i.Agentless, err = instances.CheckAgentSetting(tx, h); err != nil {
+	instance := &orphan
+	if instance.Agentless, err = instances.CheckAgentSetting(tx, host); err != nil {
 		return err
 	}
 
-	i.OrgID = orgID
-	i.HostID = hostID
-	i.Version = 1
-	i.Created = tx.Now()
-	i.Provisioning = !i.Agentless
-	if err := state.Put(tx, i); err != nil {
+	instance.OrgID = orgID
+	instance.HostID = hostID
+	instance.Version = 1
+	instance.Created = tx.Now()
+	instance.Provisioning = !instance.Agentless
+	if err := state.Put(tx, instance); err != nil {
 		return err
 	}
 
-	if i.Provisioning {
-		if _, err := ensureMachineToken(tx, i); err != nil {
+	if instance.Provisioning {
+		if _, err := ensureMachineToken(tx, instance); err != nil {
 			return err
 		}
 	}
 
-	return notify.MachineNote(tx, i, "adopt", "the machine was adopted"+orchestrate.AskedBy(tx))
+	return notify.MachineNote(tx, instance, "adopt", "the machine was adopted"+orchestrate.AskedBy(tx))
 }

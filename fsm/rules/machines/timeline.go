@@ -64,8 +64,9 @@ func retryStage(tx *state.Tx, w *model.MachineWork) error {
 	return errors.Join(notify.MachineEntry(tx, w.HostID, again), notify.MachineEntry(tx, w.HostID, warning))
 }
 
-// DeleteOldTimelines deletes the timelines of hosts that have had no machine for timelineAge, and the oldest ones
-// beyond maxEndedTimelines per organization. It returns how many were due, and how long to wait before the next call.
+// DeleteOldTimelines deletes the timelines (logs of provisioning and power actions) of hosts that have had no machine
+// for timelineAge, and the oldest ones beyond maxEndedTimelines per organization. It returns how many were due, and how
+// long to wait before the next call.
 func DeleteOldTimelines(ctx context.Context, s orchestrate.Store) (deleted int, next time.Duration, err error) {
 	view, err := s.View(ctx)
 	if err != nil {

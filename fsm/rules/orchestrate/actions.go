@@ -20,8 +20,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// provisionedContext looks up an application on a host and checks that the host has an agent to send changes to.
-// Errors: NotFound, Conflict (the host has no instance, or its agent has not enrolled).
+// provisionedContext looks up an application on a host and checks that the host has an agent to send changes to. It can
+// fail with a NotFound error, or a Conflict error if the host has no instance, or its agent has not enrolled.
 func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
 	ctx, app, err := plan.Installed(tx, orgID, hostID, appName)
 	if err != nil {
@@ -36,8 +36,8 @@ func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.Con
 	return ctx, app, instances.CheckHasAgent(tx, h)
 }
 
-// ApplyFile queues a change that writes one file of an application to a host (contract section 2.1, live actions).
-// Errors: NotFound, Conflict (the host has no agent).
+// ApplyFile queues a change that writes one file of an application to a host (contract section 2.1, live actions). It
+// can fail with a NotFound error, or a Conflict error if the host has no agent.
 func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
@@ -52,43 +52,43 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, f))
 }
 
-// RunServiceAction queues a change that runs an action on one service of an application on a host. The verb is start,
-// stop, restart, reload, update, enable or disable. Enable and disable are also stored as an override for this host, so
-// that the next full apply does not undo them. Errors: NotFound, Invalid (unknown verb), Conflict (the host has no
-// agent).
+// RunServiceAction queues a change (a list of tasks for the host's agent) that runs an action on one service of an
+// application on a host. The verb is start, stop, restart, reload, update, enable or disable. Enable and disable are
+// also stored as an override for this host, so that the next full apply does not undo them. It can fail with a NotFound
+// error, an Invalid error for an unknown verb, or a Conflict error if the host has no agent.
 func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string) (*model.Change, error) {
-	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
+	installed, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
 
-	s := app.Document.Service(service)
-	if s == nil {
+	svc := app.Document.Service(service)
+	if svc == nil {
 		return nil, model.Errorf(model.NotFound, "application %q has no service %q", appName, service)
 	}
 
 	switch verb {
 	case "restart":
-		return QueueChange(tx, hostID, plan.RestartService(tx, ctx, s))
+		return QueueChange(tx, hostID, plan.RestartService(tx, installed, svc))
 	case "reload":
-		return QueueChange(tx, hostID, plan.ReloadService(tx, ctx, s))
+		return QueueChange(tx, hostID, plan.ReloadService(tx, installed, svc))
 	case "start", "stop":
-		c, err := QueueChange(tx, hostID, plan.RunService(tx, ctx, s, verb == "start"))
+		change, err := QueueChange(tx, hostID, plan.RunService(tx, installed, svc, verb == "start"))
 		if err != nil {
 			return nil, err
 		}
 
 		// Starting or stopping is not stored, so the machine may now differ from its desired state.
-		return c, agents.CompareApplied(tx, hostID)
+		return change, agents.CompareApplied(tx, hostID)
 	case "update":
-		return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, s))
+		return QueueChange(tx, hostID, plan.ApplyResource(tx, installed, svc))
 	case "enable", "disable":
-		ctx, err := overrideService(tx, ctx.ID, s, verb == "enable")
+		installed, err := overrideService(tx, installed.ID, svc, verb == "enable")
 		if err != nil {
 			return nil, err
 		}
 
-		return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, s))
+		return QueueChange(tx, hostID, plan.ApplyResource(tx, installed, svc))
 	}
 
 	return nil, model.Errorf(model.Invalid,
@@ -113,11 +113,11 @@ func overrideService(tx *state.Tx, contextID string, s *model.Service, enabled b
 }
 
 // RunPackageAction queues a change that installs or updates one package of an application on a host. The verb is
-// install or update, and release is an optional version. An action that contradicts what the application declares for
-// the package is refused. Errors: NotFound, Invalid (unknown verb), Conflict (such a contradiction, or the host has no
-// agent).
-func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, release string) (*model.Change, error) {
-	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
+// install or update, and version is optional. An action that contradicts what the application declares for the package
+// is refused. It can fail with a NotFound error, an Invalid error for an unknown verb, or a Conflict error for such a
+// contradiction or if the host has no agent.
+func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, version string) (*model.Change, error) {
+	installed, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +131,7 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, release 
 		return nil, model.Errorf(model.Invalid, "action %q on a package: use install or update", verb)
 	}
 
-	if pkg.Latest() && release != "" {
+	if pkg.Latest() && version != "" {
 		return nil, model.Errorf(model.Conflict,
 			"application %q keeps package %q at the latest version: specify the version there", appName, name)
 	}
@@ -141,16 +141,18 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, release 
 			"application %q declares that package %q is absent: change the application instead", appName, name)
 	}
 
-	if pkg.Version != "" && release != pkg.Version && (verb == "update" || release != "") {
+	// The application pins a version. Only that version may be requested, and an update must name it, because an update
+	// without a version would install the latest one.
+	if pkg.Version != "" && version != pkg.Version && (verb == "update" || version != "") {
 		return nil, model.Errorf(model.Conflict,
 			"application %q declares version %s of package %q: change the version there instead", appName, pkg.Version, name)
 	}
 
-	return QueueChange(tx, hostID, plan.InstallPackage(tx, ctx, pkg, release, verb == "update"))
+	return QueueChange(tx, hostID, plan.InstallPackage(tx, installed, pkg, version, verb == "update"))
 }
 
-// RunHandler queues the actions of a handler. The change is nil if the handler has none. Errors: NotFound, Conflict
-// (the host has no instance).
+// RunHandler queues the actions of a handler. The change is nil if the handler has none. It can fail with a NotFound
+// error, or a Conflict error if the host has no instance.
 func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
@@ -171,7 +173,7 @@ func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Ch
 }
 
 // Rebuild queues a change that applies a host's entire desired state (contract section 4.4). The change is nil if the
-// host has no applications. Errors: NotFound, Conflict (the host has no agent).
+// host has no applications. It can fail with a NotFound error, or a Conflict error if the host has no agent.
 func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -185,7 +187,8 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 	return QueueChange(tx, hostID, plan.Rebuild(tx, hostID))
 }
 
-// ParseResource parses a resource id of the form applications/APPLICATION/COLLECTION/NAME. Error: Invalid.
+// ParseResource parses a resource id of the form applications/APPLICATION/COLLECTION/NAME. It can fail with an Invalid
+// error.
 func ParseResource(id string) (model.Origin, error) {
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" || slices.Contains(parts, "") {
@@ -197,7 +200,7 @@ func ParseResource(id string) (model.Origin, error) {
 }
 
 // ApplyResources queues a change that applies the given resources to a host. The change is nil if the host has none of
-// them. Error: Conflict (the host has no agent).
+// them. It returns a Conflict error if the host has no agent.
 func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*model.Change, error) {
 	if err := instances.CheckHasAgent(tx, h); err != nil {
 		return nil, err
@@ -208,7 +211,8 @@ func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*
 
 // FixDrift queues a change that reapplies a host's drifted resources, or only the one with the given id. It skips
 // resources whose drift is waived, and records "reapply" as the answer to open questions about the others. The change
-// is nil if there is nothing to fix. Errors: Invalid (the id), Conflict (the host has no agent).
+// is nil if there is nothing to fix. It returns an Invalid error if the id is invalid, and a Conflict error if the host
+// has no agent.
 func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) {
 	if _, err := ParseResource(id); id != "" && err != nil {
 		return nil, err

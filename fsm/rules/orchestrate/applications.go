@@ -9,36 +9,43 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateApplication creates an application with its files and parameters. Errors: NotFound (the organization), Invalid
-// (one message per mistake), Conflict (the name is taken).
+// CreateApplication creates an application with its files and parameters. It returns a NotFound error if the
+// organization does not exist, an Invalid error with one message per mistake, and a Conflict error if the name is
+// taken.
 func CreateApplication(tx *state.Tx, orgID string, doc model.Application) (*model.ApplicationRow, error) {
+	// The steps below modify the document's files and parameters, which the caller may share.
 	doc, err := cloneOf(doc)
 	if err != nil {
 		return nil, err
 	}
 
 	doc.ClearServerFields()
-	a := &model.ApplicationRow{Templated: model.Templated{Object: model.NewObject(orgID, orgID, doc.Name)}, Document: doc}
-	if err := checkNew(tx, a); err != nil {
+	app := &model.ApplicationRow{
+		Templated: model.Templated{Object: model.NewObject(orgID, orgID, doc.Name)},
+		Document:  doc,
+	}
+
+	if err := checkNew(tx, app); err != nil {
 		return nil, err
 	}
 
-	if err := plan.CheckApplication(tx, a); err != nil {
+	if err := plan.CheckApplication(tx, app); err != nil {
 		return nil, err
 	}
 
-	if err := checkNameFree(tx, a); err != nil {
+	if err := checkNameFree(tx, app); err != nil {
 		return nil, err
 	}
 
-	if err := storeInlineContents(tx, a); err != nil {
+	if err := storeInlineContents(tx, app); err != nil {
 		return nil, err
 	}
 
-	return a, state.Put(tx, a)
+	return app, state.Put(tx, app)
 }
 
-// editApplication returns a modifiable copy of an application. Errors: NotFound, Conflict (it is locked).
+// editApplication returns a modifiable copy of an application. It can fail with a NotFound error, or a Conflict error
+// if it is locked.
 func editApplication(tx *state.Tx, orgID, appID string) (*model.ApplicationRow, error) {
 	if _, err := lookup.ByID[model.ApplicationRow](tx, orgID, appID); err != nil {
 		return nil, err
@@ -50,7 +57,8 @@ func editApplication(tx *state.Tx, orgID, appID string) (*model.ApplicationRow, 
 
 // UpdateApplication applies a JSON patch to an application. It ignores files and parameters, which have their own
 // routes (contract section 1.6). Each provisioned host with the application receives one change with the differences,
-// or with all resources if t.Force is set. Errors: NotFound, Invalid, Conflict (the name is taken, or it is locked).
+// or with all resources if t.Force is set. It can fail with a NotFound or Invalid error, or a Conflict error if the
+// name is taken or it is locked.
 func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigger) (*model.ApplicationRow, error) {
 	return updateApplication(tx, orgID, appID, patch, t, false)
 }
@@ -62,17 +70,20 @@ func WriteApplication(tx *state.Tx, orgID, appID string, document []byte, t Trig
 	return updateApplication(tx, orgID, appID, document, t, true)
 }
 
-// updateApplication implements UpdateApplication and, if withParts is set, WriteApplication. An application's parts are
-// its files and parameters.
+// updateApplication applies a JSON patch to an application, stores the result, and queues the differences for the hosts
+// that have the application. A rename also updates the links and jobs that refer to the old name.
+//
+// It implements UpdateApplication and, if withParts is set, WriteApplication. The parts are the application's files and
+// parameters, which the patch cannot change otherwise. trigger.Force reapplies all resources, even unchanged ones.
 func updateApplication(
-	tx *state.Tx, orgID, appID string, patch []byte, t Trigger, withParts bool,
+	tx *state.Tx, orgID, appID string, patch []byte, trigger Trigger, withParts bool,
 ) (*model.ApplicationRow, error) {
 	app, err := editApplication(tx, orgID, appID)
 	if err != nil {
 		return nil, err
 	}
 
-	return app, applyEdit(tx, orgID, app.ID, t.Force, func() error {
+	return app, applyEdit(tx, orgID, app.ID, trigger.Force, func() error {
 		doc, err := patchedApplication(tx, app, patch, withParts)
 		if err != nil {
 			return err
@@ -88,7 +99,8 @@ func updateApplication(
 			}
 		}
 
-		// The manifests are matched against the old document, so compute them before replacing it.
+		// A manifest lists the uploaded entries of a directory tree. Manifests are matched against the old document, so
+		// compute them before replacing it.
 		app.Manifests = retainedManifests(app, &doc)
 		app.Name = doc.Name
 		app.Document = doc
@@ -111,6 +123,8 @@ func patchedApplication(
 		return doc, err
 	}
 
+	// A patch that specifies both a name and format 2 (in which fields can be templates) is a complete document, so
+	// fields that it omits are removed.
 	replacesAll := withParts && doc.IsTemplate() && model.Sends(patch, "format") && model.Sends(patch, "name")
 	if replacesAll {
 		if doc, err = model.Decode[model.Application](patch); err != nil {
@@ -136,7 +150,8 @@ func applyEdit(tx *state.Tx, orgID, appID string, force bool, edit func() error)
 		model.DeferredPlan{OrgID: orgID, Kind: model.DeferredApplication, AppID: appID, Force: force}, edit)
 }
 
-// moveApplicationLinks updates the link settings and jobs that refer to a renamed application.
+// moveApplicationLinks updates the link settings and jobs that refer to a renamed application. A link is a setting that
+// takes its value from another setting, which it names by a path that can include an application's name.
 func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
 	if err := moveApplicationJobs(tx, orgID, oldName, newName); err != nil {
 		return err
@@ -149,13 +164,14 @@ func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
 			continue
 		}
 
-		t, err := model.ParseLink(row.Link)
-		if err != nil || t.Application != oldName || t.Organization != org {
+		// A malformed link refers to nothing, so it is skipped.
+		target, err := model.ParseLink(row.Link)
+		if err != nil || target.Application != oldName || target.Organization != org {
 			continue
 		}
 
-		t.Application = newName
-		row.Link = t.String()
+		target.Application = newName
+		row.Link = target.String()
 		row.Version++
 		if err := state.Put(tx, row); err != nil {
 			return err
@@ -165,11 +181,12 @@ func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
 	return nil
 }
 
-// DeleteApplication deletes an application that no host, role, orchestration or pipeline uses. While a site is being
-// applied, the application may still be on hosts from which a pending role change will uninstall it. The site's
-// deferred plan then deletes it at its end. Errors: NotFound, Conflict (it is in use or locked).
+// DeleteApplication deletes an application that no host, role, orchestration or pipeline uses. A site is a set of YAML
+// files that is applied in one transaction. While one is being applied, the application may still be on hosts from
+// which a pending role change will uninstall it. The site's deferred plan, which the leader runs in the background,
+// then deletes it at its end. It can fail with a NotFound error, or a Conflict error if it is in use or locked.
 func DeleteApplication(tx *state.Tx, orgID, appID string) error {
-	a, err := editApplication(tx, orgID, appID)
+	app, err := editApplication(tx, orgID, appID)
 	if err != nil {
 		return err
 	}
@@ -177,25 +194,26 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	var hosts []string
 	site := collectedBy(tx)
 	deleteLater := false
-	for _, c := range state.List[model.ContextRow](tx, model.ContextsOfApplication(appID)) {
-		if site.active && c.ByRole && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(orgID))) > 0 {
+	for _, installed := range state.List[model.ContextRow](tx, model.ContextsOfApplication(appID)) {
+		if site.active && installed.ByRole && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(orgID))) > 0 {
 			// If a role still assigns the application, checkNotAssignedByRole refuses the deletion below.
 			deleteLater = true
 		} else {
-			hosts = append(hosts, c.HostID)
+			hosts = append(hosts, installed.HostID)
 		}
 	}
 
+	// errInUse returns nil if no host is listed.
 	if err := errInUse(tx, hosts, "application %q is installed on %d host(s): uninstall it there first",
-		a.Name, len(hosts)); err != nil {
+		app.Name, len(hosts)); err != nil {
 		return err
 	}
 
-	if err := checkNotAssignedByRole(tx, a); err != nil {
+	if err := checkNotAssignedByRole(tx, app); err != nil {
 		return err
 	}
 
-	if err := checkNotOrchestrated(tx, appID, "application", a.Name); err != nil {
+	if err := checkNotOrchestrated(tx, appID, "application", app.Name); err != nil {
 		return err
 	}
 
@@ -204,12 +222,13 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 		return nil
 	}
 
-	deleteRow(tx, a)
+	deleteRow(tx, app)
 	return nil
 }
 
 // CloneApplication copies an application under a new name, including the content of its files and trees and the objects
-// that it owns, such as git repositories. Errors: NotFound, Invalid, Conflict (the name is taken).
+// that it owns, such as git repositories. It can fail with a NotFound or Invalid error, or a Conflict error if the name
+// is taken.
 func CloneApplication(tx *state.Tx, orgID, appID, name string) (*model.ApplicationRow, error) {
 	from, err := lookup.ByID[model.ApplicationRow](tx, orgID, appID)
 	if err != nil {
@@ -223,6 +242,7 @@ func CloneApplication(tx *state.Tx, orgID, appID, name string) (*model.Applicati
 		return nil, err
 	}
 
+	// The document only declares files and trees. Their content is stored by digest, so the copy can share it.
 	copyParts(&from.Templated, &to.Templated)
 	to.Manifests = from.Manifests
 	stored := StoredTypes()
@@ -235,7 +255,8 @@ func CloneApplication(tx *state.Tx, orgID, appID, name string) (*model.Applicati
 	return to, state.Put(tx, to)
 }
 
-// LockApplication locks an application with its files and parameters against changes, or unlocks it. Error: NotFound.
+// LockApplication locks an application with its files and parameters against changes, or unlocks it. It can fail with a
+// NotFound error.
 func LockApplication(tx *state.Tx, orgID, appID string, locked bool) error {
 	if _, err := lookup.ByID[model.ApplicationRow](tx, orgID, appID); err != nil {
 		return err

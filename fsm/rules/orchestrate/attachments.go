@@ -13,8 +13,9 @@ type attachment[T any] interface {
 	Base() *model.Attachment
 }
 
-// SetPlatform sets or replaces a host's platform, together with the host's settings for that platform. Errors: NotFound
-// (the host), Invalid (the platform does not exist), Conflict (the host has an instance on another platform).
+// SetPlatform sets or replaces a host's platform, together with the host's settings for that platform. It returns a
+// NotFound error if the host does not exist, an Invalid error if the platform does not exist, and a Conflict error if
+// the host has an instance on another platform.
 func SetPlatform(tx *state.Tx, orgID, hostID string, doc model.PlatformContext) (*model.PlatformContextRow, error) {
 	return attach[model.PlatformContextRow, model.PlatformRow](tx, orgID, hostID, doc.Platform, doc.Settings)
 }
@@ -30,56 +31,66 @@ func SetDistribution(
 		return nil, err
 	}
 
-	h, _ := state.Get[model.HostRow](tx, hostID) // attach has read it
+	h, _ := state.Get[model.HostRow](tx, hostID) // attach has found the host
 	return c, instances.CheckNoApplications(tx, h)
 }
 
-// attach implements SetPlatform and SetDistribution. T is the row type of the platform or distribution with the given
-// name, and C is the row type that connects it to the host. An existing connection is deleted together with its
-// settings, even if it is to the same object.
+// attach gives a host the platform or distribution with the given name, and the host's settings for it. It implements
+// SetPlatform and SetDistribution. T is the row type of the platform or distribution, and C is the row type of the
+// attachment, which connects it to the host.
+//
+// An existing attachment is deleted together with its settings, even if it is to the same object. A host that has a
+// machine cannot switch to another object.
 func attach[C, T any, CP attachment[C], TP namedRow[T]](
 	tx *state.Tx, orgID, hostID, name string, settings []model.Setting,
 ) (*C, error) {
-	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
 
-	what := TP(nil).Table()
+	kind := TP(nil).Table()
 	if name == "" {
-		return nil, model.Errorf(model.Invalid, "%s is missing: name the %s of the host", what, what)
+		return nil, model.Errorf(model.Invalid, "%s is missing: name the %s of the host", kind, kind)
 	}
 
-	of, err := lookup.ByName[T, TP](tx, orgID, name)
+	target, err := lookup.ByName[T, TP](tx, orgID, name)
 	if err != nil {
-		return nil, model.Errorf(model.Invalid, "%s %q does not exist: create it first", what, name)
+		return nil, model.Errorf(model.Invalid, "%s %q does not exist: create it first", kind, name)
 	}
 
-	c := CP(new(C))
-	*c.Base() = model.Attachment{ID: model.NewID(), OrgID: orgID, HostID: hostID, OfID: TP(of).Key(), Version: 1}
+	attached := CP(new(C))
+	*attached.Base() = model.Attachment{
+		ID:      model.NewID(),
+		OrgID:   orgID,
+		HostID:  hostID,
+		OfID:    TP(target).Key(),
+		Version: 1,
+	}
+
 	old, had := state.Find[C, CP](tx, model.AttachedTo(hostID))
 	if had {
-		if CP(old).Base().OfID != c.Base().OfID {
-			if err := checkReplaceable(tx, h, what); err != nil {
+		if CP(old).Base().OfID != attached.Base().OfID {
+			if err := checkReplaceable(tx, host, kind); err != nil {
 				return nil, err
 			}
 		}
 
-		c.Base().Version = CP(old).Base().Version + 1
+		attached.Base().Version = CP(old).Base().Version + 1
 	}
 
 	// Settings elsewhere may link to the attachment's settings, so their handlers have to run.
-	return c, withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() error {
+	return attached, withLinkHandlers(tx, lookup.OwnerOf(host), nil, func() error {
 		if had {
 			deleteRow(tx, CP(old))
 		}
 
-		if err := state.Put[C, CP](tx, c); err != nil {
+		if err := state.Put[C, CP](tx, attached); err != nil {
 			return err
 		}
 
-		return createSettings(tx, lookup.OwnerOf(c), settings)
-	}, lookup.Path(tx, c))
+		return createSettings(tx, lookup.OwnerOf(attached), settings)
+	}, lookup.Path(tx, attached))
 }
 
 // checkReplaceable returns Conflict if a host has an instance, because the instance was created from the host's current
@@ -93,7 +104,8 @@ func checkReplaceable(r state.Reader, h *model.HostRow, what string) error {
 	return nil
 }
 
-// DetachPlatform removes the platform of a host. Errors: NotFound, Conflict (the host has an instance).
+// DetachPlatform removes the platform of a host. It can fail with a NotFound error, or a Conflict error if the host has
+// an instance.
 func DetachPlatform(tx *state.Tx, orgID, hostID string) error {
 	c, p, err := lookup.PlatformOf(tx, orgID, hostID)
 	if err != nil {
@@ -103,7 +115,8 @@ func DetachPlatform(tx *state.Tx, orgID, hostID string) error {
 	return detach(tx, hostID, p.Table(), c)
 }
 
-// DetachDistribution removes the distribution of a host. Errors: NotFound, Conflict (the host has an instance).
+// DetachDistribution removes the distribution of a host. It can fail with a NotFound error, or a Conflict error if the
+// host has an instance.
 func DetachDistribution(tx *state.Tx, orgID, hostID string) error {
 	c, d, err := lookup.DistributionOf(tx, orgID, hostID)
 	if err != nil {

@@ -25,7 +25,7 @@ type ChangeRetention struct {
 // derived from them.
 const minRetained = 20
 
-// Changes per commit.
+// The number of changes that one commit expires or deletes.
 const (
 	expireBatch = 8
 	deleteBatch = 128
@@ -80,14 +80,15 @@ func (cl *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 	}
 
 	cutoff := cl.now(view.Now()).Add(-cl.retention.Expiry)
-	var due []string
+	var overdueIDs []string
 	for _, c := range state.List[model.Change](view, model.OpenChanges) {
 		if _, overdue := disconnectedSince(view, c, cutoff); overdue {
-			due = append(due, c.ID)
+			overdueIDs = append(overdueIDs, c.ID)
 		}
 	}
 
-	for batch := range slices.Chunk(due, expireBatch) {
+	// The view may be stale by now, so each transaction checks its changes again.
+	for batch := range slices.Chunk(overdueIDs, expireBatch) {
 		n := 0
 		err := cl.store.Update(ctx, func(tx *state.Tx) (err error) {
 			n, err = expireChanges(tx, batch, cutoff)
@@ -145,32 +146,35 @@ func disconnectedSince(r state.Reader, c *model.Change, cutoff time.Time) (since
 // change is overdue, because the agent may have reconnected since the caller looked. If the agent runs the change later
 // anyway, the results are still recorded.
 func expireChange(tx *state.Tx, id string, cutoff time.Time) (bool, error) {
-	c, ok := state.Get[model.Change](tx, id)
-	if !ok || c.Done {
+	change, ok := state.Get[model.Change](tx, id)
+	if !ok || change.Done {
 		return false, nil
 	}
 
-	since, overdue := disconnectedSince(tx, c, cutoff)
+	since, overdue := disconnectedSince(tx, change, cutoff)
 	if !overdue {
 		return false, nil
 	}
 
 	text := "the agent of the host is disconnected since " + since.UTC().Format(time.RFC3339)
-	line := fmt.Sprintf("change %d (%s) expired: %s", c.OrderNum, c.Description, text)
-	if err := notify.Host(tx, model.NotificationLogOf, "", c.HostID, line); err != nil {
+	line := fmt.Sprintf("change %d (%s) expired: %s", change.OrderNum, change.Description, text)
+	if err := notify.Host(tx, model.NotificationLogOf, "", change.HostID, line); err != nil {
 		return false, err
 	}
 
-	// A change that was already sent has an order, and ends when that order is closed.
-	if o, ok := state.Edit[model.Order](tx, c.Order); ok && !o.Done {
-		if o.Answered {
-			return true, agents.CloseOrder(tx, o,
+	// An order is a change on its way to the agent. A change that was already sent ends when its order is closed. If
+	// the agent has replied, tasks may have taken effect, so they are marked as interrupted (the last argument).
+	if order, ok := state.Edit[model.Order](tx, change.Order); ok && !order.Done {
+		if order.Answered {
+			return true, agents.CloseOrder(tx, order,
 				agents.ExpiredPrefix+text+", and it had begun this change; check the machine, then retry the change", true)
 		}
 
-		return true, agents.CloseOrder(tx, o, agents.ExpiredPrefix+text+"; retry the change once the machine is back", false)
+		return true, agents.CloseOrder(tx, order,
+			agents.ExpiredPrefix+text+"; retry the change once the machine is back", false)
 	}
 
+	// The change has no open order, so nothing can be running on the machine.
 	edit, _ := agents.EditChange(tx, id)
 	agents.EndPending(edit, agents.ExpiredPrefix+text+"; retry the change once the machine is back", false)
 	if err := notify.ChangeEnded(tx, edit); err != nil {
@@ -187,9 +191,9 @@ type oldChanges struct {
 	oldest int // the host's lowest change number afterwards; 0 leaves it unchanged
 }
 
-// DeleteOld deletes the processed changes that exceed the retention's age or count, and returns how many it deleted.
-// For a host with nothing to delete, it reads only the oldest change. It returns an error only if the store fails or
-// ctx ends.
+// DeleteOld deletes the processed changes (finished lists of tasks for a host) that exceed the retention's age or
+// count, and returns how many it deleted. For a host with nothing to delete, it reads only the oldest change. It
+// returns an error only if the store fails or ctx ends.
 func (cl *ChangeCleaner) DeleteOld(ctx context.Context) (deleted int, err error) {
 	view, err := cl.store.View(ctx)
 	if err != nil {
@@ -205,12 +209,12 @@ func (cl *ChangeCleaner) DeleteOld(ctx context.Context) (deleted int, err error)
 			}
 
 			// A change that we delete may be the only evidence that an earlier failure was fixed, so record that first.
-			parts, failed := cl.deletable(view, hostID, cutoff)
+			work, failed := cl.deletable(view, hostID, cutoff)
 			if err := cl.markResolved(ctx, hostID, failed); err != nil {
 				return batch.deleted, err
 			}
 
-			if err := batch.add(ctx, parts); err != nil {
+			if err := batch.add(ctx, work); err != nil {
 				return batch.deleted, err
 			}
 		}
@@ -336,38 +340,42 @@ func (cl *ChangeCleaner) scan(
 	remaining := 0 // processed changes from num on; counted together with failed
 	num := counter.Oldest
 	for ; counter.Next-num > minRetained; num++ {
-		c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num))
+		change, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num))
 		if !ok {
 			continue
 		}
 
 		// The distance between the numbers is an upper bound of the count, so most hosts stop here without counting.
-		if cl.isRetained(c, counter.Next-num, cutoff) {
+		if cl.isRetained(change, counter.Next-num, cutoff) {
 			break
 		}
 
-		if !c.Done {
+		// An open change is never deleted, so the next scan has to start at it again.
+		if !change.Done {
 			oldest = min(oldest, num)
 			continue
 		}
 
+		// Counting reads all of the host's changes, so do it only once, and only when it is needed.
 		if failed == nil {
 			failed = unresolvedChanges(r, hostID)
 			remaining = len(state.Keys[model.Change](r, model.ChangesOf(hostID))) -
 				len(state.Keys[model.Change](r, model.OpenChangesOf(hostID)))
 		}
 
-		if cl.isRetained(c, remaining, cutoff) {
+		if cl.isRetained(change, remaining, cutoff) {
 			break
 		}
 
 		remaining--
-		if failed[c.ID] {
+
+		// The host's status is derived from unresolved failures, so their changes have to stay.
+		if failed[change.ID] {
 			oldest = min(oldest, num)
 			continue
 		}
 
-		due = append(due, c.ID)
+		due = append(due, change.ID)
 	}
 
 	return due, min(oldest, num), failed

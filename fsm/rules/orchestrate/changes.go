@@ -15,11 +15,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// QueueChange stores a draft as the host's next change, which makes the host UPDATING. It returns nil if the draft has
-// no tasks or the host's agent has not enrolled. Change numbers start at 0 and are never reused. Error: TooLarge (a
-// rendered file or the change does not fit a commit).
-func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, error) {
-	if len(d.Tasks) == 0 {
+// QueueChange stores a draft (a planned list of tasks) as the host's next change, which makes the host UPDATING. It
+// returns nil if the draft has no tasks or the host's agent has not enrolled. Change numbers start at 0 and are never
+// reused. It returns a TooLarge error if a rendered file or the change does not fit a commit.
+func QueueChange(tx *state.Tx, hostID string, draft plan.Draft) (*model.Change, error) {
+	if len(draft.Tasks) == 0 {
 		return nil, nil
 	}
 
@@ -28,33 +28,37 @@ func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, erro
 		return nil, nil
 	}
 
+	// Large earlier writes are planned in the background. Queue their changes first, so that this one cannot overtake
+	// them.
 	if err := CatchUp(tx, hostID); err != nil {
 		return nil, err
 	}
 
 	// Changes that are queued while a deferred plan runs belong to that plan and its rollout.
 	if from := runningPlanOf(tx).plan; from != nil {
-		return queueFrom(tx, hostID, d, from)
+		return queueFrom(tx, hostID, draft, from)
 	}
 
-	c, err := queueNow(tx, hostID, d, &model.DeferredPlan{Actor: tx.Actor()}, "")
+	// This change belongs to no stored plan. The placeholder plan only supplies the actor.
+	change, err := queueNow(tx, hostID, draft, &model.DeferredPlan{Actor: tx.Actor()}, "")
 
 	// The size of a rendered file can depend on a secret. Returning the error would reveal that to the template's author,
 	// so queue a change that fails with the error instead.
-	if model.CodeOf(err) == model.TooLarge && len(d.Secrets) > 0 {
-		return queueNow(tx, hostID, failedDraft(d, err), &model.DeferredPlan{Actor: tx.Actor()}, "")
+	if model.CodeOf(err) == model.TooLarge && len(draft.Secrets) > 0 {
+		return queueNow(tx, hostID, failedDraft(draft, err), &model.DeferredPlan{Actor: tx.Actor()}, "")
 	}
 
-	return c, err
+	return change, err
 }
 
-// queueNow stores a draft as the host's next change, without first catching up on deferred plans. It returns nil if the
-// draft has no tasks or the host no longer exists. The change takes its actor and cause from the plan from. deferred is
-// the key of the stored plan that the change belongs to, or "".
+// queueNow stores a draft (a planned list of tasks) as the host's next change. Unlike QueueChange, it does not first
+// run the deferred plans, which are large earlier writes that have yet to reach the host. It returns nil if the draft
+// has no tasks or the host no longer exists. The change takes its actor and cause from the plan from. planKey is the
+// key of the stored plan that the change belongs to, or "".
 func queueNow(
-	tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPlan, deferred string,
+	tx *state.Tx, hostID string, draft plan.Draft, from *model.DeferredPlan, planKey string,
 ) (*model.Change, error) {
-	if len(d.Tasks) == 0 {
+	if len(draft.Tasks) == 0 {
 		return nil, nil
 	}
 
@@ -63,39 +67,40 @@ func queueNow(
 		counter = &model.ChangeCounter{HostID: hostID}
 	}
 
-	h, ok := state.Get[model.HostRow](tx, hostID)
+	host, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
 		return nil, nil
 	}
 
-	if err := storeContents(tx, h.OrgID, d); err != nil {
+	if err := storeContents(tx, host.OrgID, draft); err != nil {
 		return nil, err
 	}
 
-	if len(d.Secrets) > 0 {
-		if err := agents.RecordSecrets(tx, h); err != nil {
+	// Remember the host's secret values, so that they stay masked in its output after they change.
+	if len(draft.Secrets) > 0 {
+		if err := agents.RecordSecrets(tx, host); err != nil {
 			return nil, err
 		}
 	}
 
 	// The owners of secrets accumulate, so each change also lists the owners that the host's earlier changes used.
-	counter.Secrets = model.AddOwners(counter.Secrets, d.Secrets)
-	c := &model.Change{
+	counter.Secrets = model.AddOwners(counter.Secrets, draft.Secrets)
+	change := &model.Change{
 		ID:          model.NewID(),
-		OrgID:       h.OrgID,
+		OrgID:       host.OrgID,
 		HostID:      hostID,
 		OrderNum:    counter.Next,
-		Description: d.Description,
+		Description: draft.Description,
 		Created:     tx.Now(),
 		Actor:       from.Actor,
 		Cause:       from.Cause,
-		Tasks:       d.Tasks,
+		Tasks:       draft.Tasks,
 		Epoch:       tx.Epoch(),
-		Rollout:     deferred,
-		Retries:     d.Retries,
+		Rollout:     planKey,
+		Retries:     draft.Retries,
 		Secrets:     counter.Secrets,
-		Warnings:    d.Warnings,
-		Keys:        d.Keys,
+		Warnings:    draft.Warnings,
+		Keys:        draft.Keys,
 	}
 
 	counter.Next++
@@ -103,7 +108,7 @@ func queueNow(
 		return nil, err
 	}
 
-	return c, agents.CreateChange(tx, c)
+	return change, agents.CreateChange(tx, change)
 }
 
 // storeContents stores the rendered files of a draft.
@@ -121,47 +126,48 @@ func storeContents(tx *state.Tx, orgID string, d plan.Draft) (err error) {
 
 // ChangeFilter selects changes of a host. The zero value selects the open ones.
 type ChangeFilter struct {
-	Processed bool // also those that are done
+	Processed bool // also include changes that are done
 	From      int  // lowest number
-	Last      int  // only this many of the newest; 0: all
+	Last      int  // if not 0, only this many of the newest
 }
 
 // maxListedTasks is how many tasks a list of changes shows before it abridges the older changes. Without a limit, a
 // list could hold 1,000 changes of 10,000 tasks each.
 const maxListedTasks = 50_000
 
-// Changes lists the changes of a host that match a filter, oldest first. It omits text that may contain secrets which
-// see hides. Once the list holds maxListedTasks tasks, older changes are abridged. Error: NotFound (the host).
-func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See) ([]model.ChangeView, error) {
-	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
+// Changes lists the changes of a host that match a filter, oldest first. It omits text that may contain secrets that
+// the permission check see hides. Once the list holds maxListedTasks tasks, older changes are abridged. It returns a
+// NotFound error if the host does not exist.
+func Changes(r state.Reader, orgID, hostID string, filter ChangeFilter, see plan.See) ([]model.ChangeView, error) {
+	host, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
 
 	// Walk from the newest change, so that the limits cut off the oldest.
-	changes := agents.NewestChanges(r, hostID, f.From)
-	if !f.Processed {
+	changes := agents.NewestChanges(r, hostID, filter.From)
+	if !filter.Processed {
 		open := agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(hostID)))
 		slices.Reverse(open)
 		changes = slices.Values(open)
 	}
 
 	out := []model.ChangeView{}
-	first := agents.FirstOpen(r, hostID)
+	oldestOpen := agents.FirstOpen(r, hostID)
 	tasks := 0
-	for c := range changes {
-		if c.OrderNum < f.From || (f.Last > 0 && len(out) == f.Last) {
+	for change := range changes {
+		if change.OrderNum < filter.From || (filter.Last > 0 && len(out) == filter.Last) {
 			break
 		}
 
-		view := changeView
+		describe := changeView
 		if tasks >= maxListedTasks {
-			view = abridgedView
+			describe = abridgedView
 		}
 
-		v := view(r, h, first, c, see)
-		out = append(out, v)
-		tasks += len(v.Tasks)
+		doc := describe(r, host, oldestOpen, change, see)
+		out = append(out, doc)
+		tasks += len(doc.Tasks)
 	}
 
 	slices.Reverse(out)
@@ -172,7 +178,7 @@ func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See)
 // two to derive the state of the change.
 func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see plan.See) model.ChangeView {
 	row := *c
-	if c.Done && !c.Failed() { // its catalogs need not be read
+	if c.Done && !c.Failed() { // no task will be shown, so avoid loading them
 		row.Catalogs = nil
 		row.Outcomes = ""
 		row.Results = nil
@@ -191,43 +197,45 @@ func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see 
 	return v
 }
 
-// changeView returns the API document of a change on host h, without the task details that see hides. first is the
-// host's oldest open change, and is used to explain what c is waiting for.
-func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see plan.See) model.ChangeView {
-	v := model.ChangeView{
-		UUID:         c.ID,
-		OrderNum:     c.OrderNum,
-		Key:          c.ID,
-		Description:  c.Description,
-		Organization: lookup.OrganizationName(r, h.OrgID),
-		Host:         h.Name,
-		Created:      model.FormatTime(c.Created),
-		Actor:        c.Actor,
-		Done:         c.Done,
-		Canceled:     c.Canceled,
-		From:         c.Cause,
-		Waiting:      agents.ChangeWaitReason(r, first, c),
-		Started:      model.FormatTime(c.Started),
-		Ended:        model.FormatTime(c.Ended),
-		Warnings:     c.Warnings,
+// changeView returns the API document of a change, which is a list of tasks for a host. It omits the task details that
+// the permission check see hides. oldestOpen is the host's oldest unfinished change, and is used to explain what this
+// change is waiting for.
+func changeView(r state.Reader, host *model.HostRow, oldestOpen, change *model.Change, see plan.See) model.ChangeView {
+	doc := model.ChangeView{
+		UUID:         change.ID,
+		OrderNum:     change.OrderNum,
+		Key:          change.ID,
+		Description:  change.Description,
+		Organization: lookup.OrganizationName(r, host.OrgID),
+		Host:         host.Name,
+		Created:      model.FormatTime(change.Created),
+		Actor:        change.Actor,
+		Done:         change.Done,
+		Canceled:     change.Canceled,
+		From:         change.Cause,
+		Waiting:      agents.ChangeWaitReason(r, oldestOpen, change),
+		Started:      model.FormatTime(change.Started),
+		Ended:        model.FormatTime(change.Ended),
+		Warnings:     change.Warnings,
 	}
 
-	if ro, ok := state.Get[model.RolloutRow](r, c.Rollout); ok {
-		v.Rollout = ro.ID
+	// change.Rollout can also be empty or the key of a deferred plan, in which case no rollout is shown.
+	if ro, ok := state.Get[model.RolloutRow](r, change.Rollout); ok {
+		doc.Rollout = ro.ID
 	}
 
-	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-		v.Environment = e.Name
+	if e, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
+		doc.Environment = e.Name
 	}
 
-	tasks := agents.VisibleTasks(lookup.WithTasks(r, c), see)
-	v.Tasks = make([]model.TaskView, len(tasks))
+	tasks := agents.VisibleTasks(lookup.WithTasks(r, change), see)
+	doc.Tasks = make([]model.TaskView, len(tasks))
 
 	// The first pending task waits for whatever the change waits for. All later ones wait behind that task.
 	behind := ""
 	for i := range tasks {
 		t := &tasks[i]
-		v.Tasks[i] = model.TaskView{
+		doc.Tasks[i] = model.TaskView{
 			OrderNum:    t.OrderNum,
 			Description: t.Description,
 			Status:      t.Status,
@@ -238,31 +246,31 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 		}
 
 		if title := t.Title(); title != t.Description {
-			v.Tasks[i].Title = title
+			doc.Tasks[i].Title = title
 		}
 
 		if t.Status != model.TaskPending {
 			continue
 		}
 
-		v.Tasks[i].Waiting = behind
+		doc.Tasks[i].Waiting = behind
 		if behind == "" {
-			v.Tasks[i].Waiting = v.Waiting
+			doc.Tasks[i].Waiting = doc.Waiting
 			behind = fmt.Sprintf("behind task %d", t.OrderNum)
 		}
 	}
 
-	for _, t := range c.Times {
-		if t.Task < len(v.Tasks) && see.Secrets(c.Secrets) { // timings reveal which files changed
-			v.Tasks[t.Task].Started = model.FormatTime(time.UnixMilli(t.Started))
-			v.Tasks[t.Task].Ended = model.FormatTime(time.UnixMilli(t.Ended))
+	for _, t := range change.Times {
+		if t.Task < len(doc.Tasks) && see.Secrets(change.Secrets) { // timings reveal which files changed
+			doc.Tasks[t.Task].Started = model.FormatTime(time.UnixMilli(t.Started))
+			doc.Tasks[t.Task].Ended = model.FormatTime(time.UnixMilli(t.Ended))
 		}
 	}
 
-	return v
+	return doc
 }
 
-// changeNumbered returns a change of a host. Error: NotFound.
+// changeNumbered returns a change of a host. It can fail with a NotFound error.
 func changeNumbered(r state.Reader, orgID, hostID string, num int) (*model.HostRow, *model.Change, error) {
 	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
@@ -277,7 +285,7 @@ func changeNumbered(r state.Reader, orgID, hostID string, num int) (*model.HostR
 	return h, c, nil
 }
 
-// GetChange returns a change of a host, like Changes. Error: NotFound.
+// GetChange returns a change of a host, like Changes. It can fail with a NotFound error.
 func GetChange(r state.Reader, orgID, hostID string, num int, see plan.See) (model.ChangeView, error) {
 	h, c, err := changeNumbered(r, orgID, hostID, num)
 	if err != nil {
@@ -290,32 +298,32 @@ func GetChange(r state.Reader, orgID, hostID string, num int, see plan.See) (mod
 // isInFlight reports whether an agent may be working on the change.
 func isInFlight(c *model.Change) bool { return !c.Done && c.Order != "" }
 
-// DeleteChange deletes a change that is processed or has not been sent yet. Errors: NotFound, Conflict (the agent may
-// be working on it).
+// DeleteChange deletes a change that is processed or has not been sent yet. It can fail with a NotFound error, or a
+// Conflict error if the agent may be working on it.
 func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
-	_, c, err := changeNumbered(tx, orgID, hostID, num)
+	_, change, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
 		return err
 	}
 
-	if isInFlight(c) {
+	if isInFlight(change) {
 		return model.Errorf(model.Conflict,
 			"change %d is on its way to the agent: cancel it, and delete it once it is processed", num)
 	}
 
 	// A successful change may have fixed earlier failures, which would count again once it is gone.
-	if c.Done && !c.Failed() {
+	if change.Done && !change.Failed() {
 		if err := markResolved(tx, hostID, state.Keys[model.Change](tx, model.FailedChangesOf(hostID))...); err != nil {
 			return err
 		}
 	}
 
-	if c.Done {
-		deleteChangeRow(tx, c)
+	if change.Done {
+		deleteChangeRow(tx, change)
 		return nil
 	}
 
-	if err := deleteUnsent(tx, c); err != nil {
+	if err := deleteUnsent(tx, change); err != nil {
 		return err
 	}
 
@@ -338,7 +346,7 @@ func deleteChangeRow(tx *state.Tx, c *model.Change) {
 }
 
 // DeleteChanges deletes a host's processed changes. Unless processedOnly is set, it also deletes the changes that have
-// not been sent yet. Error: NotFound (the host).
+// not been sent yet. It returns a NotFound error if the host does not exist.
 func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err
@@ -363,45 +371,49 @@ func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error
 
 // CancelChange stops a change before its next task. A change that has not been sent ends immediately. Otherwise the
 // agent finishes its current task, and the change stays open until the agent reports that or the order expires.
-// Canceling twice has no additional effect. Errors: NotFound, Conflict (the change is already processed).
+// Canceling twice has no additional effect. It can fail with a NotFound error, or a Conflict error if the change is
+// already processed.
 func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, error) {
-	_, found, err := changeNumbered(tx, orgID, hostID, num)
+	_, stored, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
 		return nil, err
 	}
 
-	if found.Done {
+	if stored.Done {
 		return nil, model.Errorf(model.Conflict, "change %d is processed already: there is nothing to cancel", num)
 	}
 
-	c, _ := agents.EditChange(tx, found.ID)
-	if c.Canceled {
-		return c, nil
+	change, _ := agents.EditChange(tx, stored.ID)
+	if change.Canceled {
+		return change, nil
 	}
 
-	c.Canceled = true
-	if o, ok := state.Edit[model.Order](tx, c.Order); ok && !o.Done {
-		o.Cancel = true
-		if err := state.Put(tx, o); err != nil {
+	change.Canceled = true
+
+	// An order is a change on its way to the agent. If there is one, only the agent can stop the change.
+	if order, ok := state.Edit[model.Order](tx, change.Order); ok && !order.Done {
+		order.Cancel = true
+		if err := state.Put(tx, order); err != nil {
 			return nil, err
 		}
 
-		return c, state.Put(tx, c)
+		return change, state.Put(tx, change)
 	}
 
-	agents.EndPending(c, agents.CanceledPrefix+"it had not started", false)
-	if err := notify.ChangeEnded(tx, c); err != nil {
+	agents.EndPending(change, agents.CanceledPrefix+"it had not started", false)
+	if err := notify.ChangeEnded(tx, change); err != nil {
 		return nil, err
 	}
 
-	return c, agents.PutChange(tx, c)
+	return change, agents.PutChange(tx, change)
 }
 
 // RetryChange queues the failed tasks of a processed change as a new change, with freshly rendered files. A service is
 // restarted if its files were written before the failure. Set skipInterrupted if the interrupted task is known to have
-// taken effect. Errors: NotFound, Conflict (the change is still open, nothing failed, or the host has no agent).
+// taken effect. It can fail with a NotFound error, or a Conflict error if the change is still open, nothing failed, or
+// the host has no agent.
 func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bool) (*model.Change, error) {
-	h, old, err := changeNumbered(tx, orgID, hostID, num)
+	host, old, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
 		return nil, err
 	}
@@ -410,46 +422,49 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 		return nil, model.Errorf(model.Conflict, "change %d is not processed yet: wait for it to end", num)
 	}
 
-	d := plan.Retry(tx, h, lookup.WithTasks(tx, old), skipInterrupted)
-	if len(d.Tasks) == 0 {
+	draft := plan.Retry(tx, host, lookup.WithTasks(tx, old), skipInterrupted)
+	if len(draft.Tasks) == 0 {
 		return nil, model.Errorf(model.Conflict, "change %d has nothing to retry: all its tasks are done", num)
 	}
 
-	d.Keys = old.Keys
-	c, err := QueueChange(tx, hostID, d)
-	if err != nil || c != nil {
-		return c, err
+	// Keys names the settings or resources that the original write changed. It lets a later write to one of them take
+	// over the retry.
+	draft.Keys = old.Keys
+	change, err := QueueChange(tx, hostID, draft)
+	if err != nil || change != nil {
+		return change, err
 	}
 
 	// The draft has tasks, so QueueChange declined it because the host has no agent.
-	if err := instances.CheckHasAgent(tx, h); err != nil {
+	if err := instances.CheckHasAgent(tx, host); err != nil {
 		return nil, err
 	}
 
-	return nil, document.NoInstance(model.Conflict, h)
+	return nil, document.NoInstance(model.Conflict, host)
 }
 
 // markResolved sets Resolved on the tasks of the given failed changes that a later change has fixed. After that, the
 // later change can be deleted without making the failure count again.
 func markResolved(tx *state.Tx, hostID string, failed ...string) error {
-	i, ok := state.Get[model.InstanceRow](tx, hostID)
+	instance, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok || len(failed) == 0 {
 		return nil
 	}
 
-	unresolved := plan.Failures(tx, i)
+	// A failed task that is not among the unresolved failures has been fixed in the meantime.
+	unresolved := plan.Failures(tx, instance)
 	for _, id := range failed {
-		c, ok := agents.EditChange(tx, id)
+		change, ok := agents.EditChange(tx, id)
 		if !ok {
 			continue
 		}
 
 		modified := false
-		for k := range c.Tasks {
-			t := &c.Tasks[k]
-			what, part := plan.Subject(t)
-			if _, open := unresolved[[2]string{what, part}]; t.Status == model.TaskError && !t.Resolved && !open {
-				t.Resolved = true
+		for k := range change.Tasks {
+			task := &change.Tasks[k]
+			resource, action := plan.Subject(task)
+			if _, open := unresolved[[2]string{resource, action}]; task.Status == model.TaskError && !task.Resolved && !open {
+				task.Resolved = true
 				modified = true
 			}
 		}
@@ -458,7 +473,7 @@ func markResolved(tx *state.Tx, hostID string, failed ...string) error {
 			continue
 		}
 
-		if err := agents.PutChange(tx, c); err != nil {
+		if err := agents.PutChange(tx, change); err != nil {
 			return err
 		}
 	}

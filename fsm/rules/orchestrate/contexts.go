@@ -12,7 +12,8 @@ import (
 )
 
 // InstallApplication adds an application to a host. If the host has an instance, it queues the installation (contract
-// section 4.2). Errors: NotFound (the host), Invalid, Conflict (it is installed already, the host is agentless).
+// section 4.2). It can fail with an Invalid error, a NotFound error if the host does not exist, or a Conflict error if
+// it is installed already or the host is agentless.
 func InstallApplication(
 	tx *state.Tx, orgID, hostID string, doc model.ApplicationContext,
 ) (ctx *model.ContextRow, err error) {
@@ -29,9 +30,10 @@ func InstallApplication(
 	return ctx, err
 }
 
-// install creates the context that puts an application on a host, with its settings, and queues the installation if the
-// host has an instance. If a role has already installed the application, install updates that context instead. Unlike
-// InstallApplication, it does not run the handlers of settings that link to the new context.
+// install puts an application on a host. It stores a context (the row that connects the two) with its settings, and
+// queues the installation if the host has an instance, that is, a machine. If a role has already installed the
+// application, install updates that context instead. Unlike InstallApplication, it does not run the handlers of
+// settings that link to the new context.
 func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (*model.ContextRow, error) {
 	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -67,7 +69,7 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 		return nil, err
 	}
 
-	ctx := &model.ContextRow{
+	installed := &model.ContextRow{
 		ID:       model.NewID(),
 		OrgID:    orgID,
 		HostID:   hostID,
@@ -80,23 +82,24 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 
 	// The new application comes after all others on the host.
 	for _, other := range state.List[model.ContextRow](tx, model.ContextsOf(hostID)) {
-		ctx.Position = max(ctx.Position, other.Position+1)
+		installed.Position = max(installed.Position, other.Position+1)
 	}
 
-	if err := state.Put(tx, ctx); err != nil {
+	if err := state.Put(tx, installed); err != nil {
 		return nil, err
 	}
 
-	if err := createSettings(tx, lookup.OwnerOf(ctx), doc.Settings); err != nil {
+	if err := createSettings(tx, lookup.OwnerOf(installed), doc.Settings); err != nil {
 		return nil, err
 	}
 
-	return ctx, withGenerated(tx, []*model.ContextRow{ctx}, func() error {
+	// Generate the secrets that the application's parameters ask for before its files are rendered.
+	return installed, withGenerated(tx, []*model.ContextRow{installed}, func() error {
 		if _, ok := state.Get[model.InstanceRow](tx, hostID); !ok {
 			return nil
 		}
 
-		_, err := QueueChange(tx, hostID, plan.Install(tx, ctx))
+		_, err := QueueChange(tx, hostID, plan.Install(tx, installed))
 		return err
 	})
 }
@@ -124,18 +127,19 @@ func reinstall(tx *state.Tx, old *model.ContextRow, doc model.ApplicationContext
 		model.ToJSON(map[string]any{"enabled": doc.Enabled, "services": doc.Services}), t)
 }
 
-// checkContext validates the overrides in a context document: each service must exist in the application and appear
-// only once, and enabled must be a boolean, a string or null. Error: Invalid.
+// checkContext validates the document that installs an application on a host, which can override whether services are
+// enabled: each service must exist in the application and appear only once, and enabled must be a boolean, a string or
+// null. It can fail with an Invalid error.
 func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error {
-	for i, s := range doc.Services {
-		if !app.Document.MayHaveService(s.Name) {
+	for i, override := range doc.Services {
+		if !app.Document.MayHaveService(override.Name) {
 			return model.Errorf(model.Invalid, "services names %q, which application %q does not have: correct the name",
-				s.Name, app.Name)
+				override.Name, app.Name)
 		}
 
 		for _, other := range doc.Services[:i] {
-			if other.Name == s.Name {
-				return model.Errorf(model.Invalid, "service %q is given twice: keep one", s.Name)
+			if other.Name == override.Name {
+				return model.Errorf(model.Invalid, "service %q is given twice: keep one", override.Name)
 			}
 		}
 	}
@@ -144,9 +148,10 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 		return nil
 	}
 
-	var v any
-	if err := json.Unmarshal(doc.Enabled, &v); err == nil {
-		switch v.(type) {
+	// The field is stored as raw JSON, so decode it to learn its type.
+	var enabled any
+	if err := json.Unmarshal(doc.Enabled, &enabled); err == nil {
+		switch enabled.(type) {
 		case nil, bool, string:
 			return nil
 		}
@@ -156,21 +161,25 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 }
 
 // UpdateContext applies a JSON patch to the overrides of an application on a host, and queues a change for the services
-// that it enables or disables. If t.Force is set, it reapplies the whole application with the host's current facts
-// instead. Errors: NotFound, Invalid.
-func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t Trigger) (*model.ContextRow, error) {
-	found, app, err := lookup.ContextByName(tx, orgID, hostID, appName)
+// that it enables or disables. A context is the row that holds those overrides. If trigger.Force is set, it reapplies
+// the whole application with the host's current facts instead. It can fail with a NotFound or Invalid error.
+func UpdateContext(
+	tx *state.Tx, orgID, hostID, appName string, patch []byte, trigger Trigger,
+) (*model.ContextRow, error) {
+	old, app, err := lookup.ContextByName(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
 
+	// The patch is merged into only the fields that it may set. The application is included to detect an attempt to
+	// change it.
 	type changeable struct {
 		Application string                `json:"application"`
 		Enabled     json.RawMessage       `json:"enabled,omitempty"`
 		Services    []model.ServiceSwitch `json:"services"`
 	}
 
-	doc, err := model.Merge(changeable{app.Name, found.Enabled, found.Services}, patch)
+	doc, err := model.Merge(changeable{app.Name, old.Enabled, old.Services}, patch)
 	if err != nil {
 		return nil, err
 	}
@@ -184,45 +193,48 @@ func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t 
 		return nil, err
 	}
 
-	ctx, _ := state.Edit[model.ContextRow](tx, found.ID)
-	ctx.Enabled = doc.Enabled
-	ctx.Services = doc.Services
-	ctx.Version++
-	if err := state.Put(tx, ctx); err != nil {
+	// ContextByName has found the row.
+	updated, _ := state.Edit[model.ContextRow](tx, old.ID)
+	updated.Enabled = doc.Enabled
+	updated.Services = doc.Services
+	updated.Version++
+	if err := state.Put(tx, updated); err != nil {
 		return nil, err
 	}
 
-	if t.Force {
-		return ctx, applyWithNewFacts(tx, ctx)
+	if trigger.Force {
+		return updated, applyWithNewFacts(tx, updated)
 	}
 
-	_, err = QueueChange(tx, hostID, plan.SwitchServices(tx, found, ctx))
-	return ctx, err
+	_, err = QueueChange(tx, hostID, plan.SwitchServices(tx, old, updated))
+	return updated, err
 }
 
 // UninstallApplication removes an application from a host. If the host has an instance, it queues the removal, which
-// starts with the _uninstall handlers. Errors: NotFound, Conflict (a role assigns the application to the host).
+// starts with the _uninstall handlers. It can fail with a NotFound error, or a Conflict error if a role assigns the
+// application to the host.
 func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger) error {
 	// An earlier edit may have dropped resources, which would not be part of the removal.
 	if err := CatchUp(tx, hostID); err != nil {
 		return err
 	}
 
-	ctx, _, err := lookup.ContextByName(tx, orgID, hostID, appName)
+	installed, _, err := lookup.ContextByName(tx, orgID, hostID, appName)
 	if err != nil {
 		return err
 	}
 
-	if err := checkNotOfRole(tx, ctx); err != nil {
-		// A site may move an application from a host to one of its roles.
-		if !ctx.ByRole && collectedBy(tx).active {
-			return leaveToRoles(tx, ctx)
+	// The application cannot be removed while a role assigns it. But a site (a set of YAML files that is applied as a
+	// whole) may be moving it from the host to that role, in which case it stays on the role's behalf.
+	if err := checkNotOfRole(tx, installed); err != nil {
+		if !installed.ByRole && collectedBy(tx).active {
+			return leaveToRoles(tx, installed)
 		}
 
 		return err
 	}
 
-	if err := uninstall(tx, ctx, t); err != nil || !ctx.ByRole {
+	if err := uninstall(tx, installed, t); err != nil || !installed.ByRole {
 		return err
 	}
 

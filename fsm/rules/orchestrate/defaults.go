@@ -68,13 +68,13 @@ func CreateDistributionWithAnswerFile(
 func answerFileName(flavor model.Flavor, settings []model.Setting) (name string) {
 	for _, p := range flavor.Parameters {
 		if p.Key == model.FlavorConfig {
-			_ = json.Unmarshal(p.Value, &name) // it is a string
+			_ = json.Unmarshal(p.Value, &name) // a flavor's default is always a string
 		}
 	}
 
 	for _, s := range settings {
 		if s.Key == model.FlavorConfig {
-			_ = json.Unmarshal(s.Value, &name) // another type leaves the name
+			_ = json.Unmarshal(s.Value, &name) // a value that is not a string keeps the default
 		}
 	}
 

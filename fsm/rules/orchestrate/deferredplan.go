@@ -14,20 +14,22 @@ import (
 // stored separately, by digest.
 const maxUndo = 8 << 10
 
-// deferPlan stores p as the organization's next deferred plan, so that a Planner queues the resulting changes later.
+// deferPlan stores a deferred plan, which stands for a write that affects too many hosts to plan in one commit. The
+// leader's Planner queues the resulting changes later, in the order of the plans' sequence numbers.
+//
 // The plan includes an undo record of what the transaction has written so far, from which the Planner reconstructs the
-// earlier state. Error: TooLarge (the undo record does not fit a commit).
-func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
-	counter, ok := state.Edit[model.DeferredCounter](tx, p.OrgID)
+// earlier state. deferPlan returns a TooLarge error if that record does not fit a commit.
+func deferPlan(tx *state.Tx, deferred model.DeferredPlan) error {
+	counter, ok := state.Edit[model.DeferredCounter](tx, deferred.OrgID)
 	if !ok {
-		counter = &model.DeferredCounter{OrgID: p.OrgID}
+		counter = &model.DeferredCounter{OrgID: deferred.OrgID}
 	}
 
 	counter.Last++
 
 	// A role's plan needs no undo record, because it does not compare two states.
 	var undo []byte
-	if p.Kind != model.DeferredRole {
+	if deferred.Kind != model.DeferredRole {
 		// Omit changes and orders: they are large, and no setting's value depends on them.
 		undo = state.Undo(tx, (*model.Change)(nil).Table(), (*model.Order)(nil).Table())
 	}
@@ -36,25 +38,25 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 		return err
 	}
 
-	p.Hosts = affectedHosts(tx, &p)
-	p.Sequence = counter.Last
-	p.Created = tx.Now()
-	p.Actor = tx.Actor()
+	deferred.Hosts = affectedHosts(tx, &deferred)
+	deferred.Sequence = counter.Last
+	deferred.Created = tx.Now()
+	deferred.Actor = tx.Actor()
 
-	// The previous row of an application refers to file content by digest. Storing the record with PutList keeps that
-	// content from being garbage collected.
-	p.Undo = undo
+	// A large record is stored outside the row. So is the record of an application, whose previous row refers to file
+	// content by digest: PutList keeps that content from being garbage collected.
+	deferred.Undo = undo
 	if len(undo) > maxUndo || (undo != nil && len(state.Changed[model.ApplicationRow](tx)) > 0) {
-		digest, err := state.PutList(tx, p.OrgID, undo)
+		digest, err := state.PutList(tx, deferred.OrgID, undo)
 		if err != nil {
 			return err
 		}
 
-		p.Undo = nil
-		p.Content = digest
+		deferred.Undo = nil
+		deferred.Content = digest
 	}
 
-	return state.Put(tx, &p)
+	return state.Put(tx, &deferred)
 }
 
 // allPlans is a sequence number above those assigned to deferred plans.
@@ -64,7 +66,8 @@ const allPlans = ^uint64(0)
 // an earlier one on the same host. Call it before you queue a change or add anything to a host.
 func CatchUp(tx *state.Tx, hostID string) error { return catchUpTo(tx, hostID, allPlans, nil) }
 
-// catchUpTo is like CatchUp, but stops after the plan with sequence number last. scopes caches each plan's scope across
+// catchUpTo queues the changes that a host has yet to receive from deferred plans (large writes that are planned in the
+// background), up to the plan with the sequence number last. scopes caches each plan's comparison of states across
 // hosts, and may be nil.
 func catchUpTo(tx *state.Tx, hostID string, last uint64, scopes map[string]*plan.Scope) error {
 	// Running a plan calls CatchUp again. The host must finish that plan before it starts a later one.

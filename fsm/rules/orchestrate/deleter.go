@@ -150,10 +150,11 @@ func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 
 	for _, id := range state.Keys[model.OrganizationRow](view, model.AllDeleting) {
 		more = true
-		err := d.part(ctx, func(tx *state.Tx, rows *deletion) {
+		err := d.part(ctx, func(tx *state.Tx, del *deletion) {
 			if o, ok := state.Get[model.OrganizationRow](tx, id); ok && o.Deleting != nil {
+				// Each call deletes a limited number of dependent rows. The organization's own row goes last.
 				tx.SetActor(o.Deleting.By)
-				rows.row(o.Table(), id)
+				del.row(o.Table(), id)
 			}
 		})
 		if err != nil {
@@ -163,10 +164,10 @@ func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 
 	for _, id := range state.Keys[model.EnvironmentRow](view, model.AllDeleting) {
 		more = true
-		err := d.part(ctx, func(tx *state.Tx, rows *deletion) {
+		err := d.part(ctx, func(tx *state.Tx, del *deletion) {
 			if e, ok := state.Get[model.EnvironmentRow](tx, id); ok && e.Deleting != nil {
 				tx.SetActor(e.Deleting.By)
-				rows.row(e.Table(), id)
+				del.row(e.Table(), id)
 			}
 		})
 		if err != nil {

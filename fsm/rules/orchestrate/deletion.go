@@ -50,6 +50,9 @@ func deleteRow(tx *state.Tx, row state.Row) {
 // is deleted before the objects that it refers to.
 func dependentsByTable() map[string][]dependents {
 	below := map[string][]dependents{}
+
+	// keyed is true if the dependent table has one row with its owner's key, and false if it has a range of rows for
+	// each owner.
 	add := func(keyed bool, owner string, rows ...state.Row) {
 		for _, row := range rows {
 			below[owner] = append(below[owner], dependents{row.Table(), keyed})
@@ -126,11 +129,11 @@ func (d *deletion) row(table, key string) {
 		d.rows((*model.EnvironmentRow)(nil).Table(), model.DeletingIn(key))
 	}
 
-	for _, b := range d.below[table] {
-		if b.keyed {
-			d.row(b.table, key)
+	for _, dependent := range d.below[table] {
+		if dependent.keyed {
+			d.row(dependent.table, key)
 		} else {
-			d.rows(b.table, model.ObjectsOf(key))
+			d.rows(dependent.table, model.ObjectsOf(key))
 		}
 	}
 
@@ -138,6 +141,7 @@ func (d *deletion) row(table, key string) {
 		return
 	}
 
+	// The encryption keys go last, together with the organization's own row.
 	if model.Level(table) == model.LevelOrganization {
 		state.DeleteDataKeys(d.tx, key)
 	}

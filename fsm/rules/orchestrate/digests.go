@@ -21,8 +21,9 @@ type Digests map[string]string
 const digestBatch = 50
 
 // DigestHosts returns the digests of all hosts that a dry run changes or deletes. It renders every host's files, but
-// discards the changes that it queues for that. A host that the write creates has a different id in every run, so it is
-// keyed by its path instead.
+// discards the changes that it queues for that. Comparing the digests of two runs shows whether a write still does what
+// a reviewed plan showed. A host that the write creates has a different id in every run, so it is keyed by its path
+// instead.
 func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
 	ids, err := hostsInDryRun(ctx, tx)
 	if err != nil {
@@ -81,26 +82,28 @@ func addDigests(tx *state.Tx, ids []string, digests Digests) error {
 	otherEffects := removalsAndMachineWork(tx)
 	for _, id := range ids {
 		var tasks []model.Task
-		for _, c := range changes[id] {
-			tasks = append(tasks, lookup.WithTasks(tx, c).Tasks...)
+		for _, change := range changes[id] {
+			tasks = append(tasks, lookup.WithTasks(tx, change).Tasks...)
 		}
 
 		var files []string
-		h, exists := state.Get[model.HostRow](tx, id)
-		if i := provisioned[id]; i != nil && exists {
-			installs, err := installationTasks(tx, h, i)
+		host, exists := state.Get[model.HostRow](tx, id)
+
+		// Nothing is queued for a new machine until its agent enrolls, so plan what it would receive then.
+		if instance := provisioned[id]; instance != nil && exists {
+			installs, err := installationTasks(tx, host, instance)
 			if err != nil {
 				return err
 			}
 
 			tasks = append(tasks, installs...)
-			files = plan.MachineFileDigests(tx, h)
+			files = plan.MachineFileDigests(tx, host)
 		}
 
 		key := id
 		if exists {
-			tasks = normalizeTasks(tx, h, tasks)
-			key = digestKey(tx, h)
+			tasks = normalizeTasks(tx, host, tasks)
+			key = digestKey(tx, host)
 		}
 
 		if len(tasks) > 0 || otherEffects[id] != "" {
@@ -180,25 +183,26 @@ func removalsAndMachineWork(tx *state.Tx) map[string]string {
 // normalizeTasks removes from tasks whatever differs between two runs of the same write: new ids, the order that
 // follows from them, and timestamps in files. A task that reads a secret is represented by its inputs instead of its
 // result, because whether the result changed would tell a template's author something about the secret.
-func normalizeTasks(tx *state.Tx, h *model.HostRow, tasks []model.Task) []model.Task {
+func normalizeTasks(tx *state.Tx, host *model.HostRow, tasks []model.Task) []model.Task {
 	for i := range tasks {
-		t := tasks[i].Planned()
-		if t.Secret || t.Inputs != "" {
-			inputs := plan.InputsDigest(tx, h, &t)
+		task := tasks[i].Planned()
+		if task.Secret || task.Inputs != "" {
+			inputs := plan.InputsDigest(tx, host, &task)
 			if inputs == "" { // the write uninstalls it
-				inputs = plan.InputsDigest(tx.Before(), h, &t)
+				inputs = plan.InputsDigest(tx.Before(), host, &task)
 			}
 
-			t.Inputs = inputs
-			t.Content = ""
-			t.Want = nil
-			t.Watch = nil
-			t.Fail = ""
+			task.Inputs = inputs
+			task.Content = ""
+			task.Want = nil
+			task.Watch = nil
+			task.Fail = ""
 		}
 
-		t.AppID = ""
-		t.Restart = nil
-		tasks[i] = t
+		// A new application has a different id in every run, and Restart holds task numbers, which depend on the order.
+		task.AppID = ""
+		task.Restart = nil
+		tasks[i] = task
 	}
 
 	slices.SortStableFunc(tasks, func(a, b model.Task) int {

@@ -9,8 +9,8 @@ import (
 )
 
 // CreateDistribution creates a distribution with its settings, files and parameters. If flavor is not empty, the
-// flavor's defaults are added to the settings. Errors: NotFound (the organization), Invalid (one message per mistake),
-// Conflict (the name is taken).
+// flavor's defaults are added to the settings. It returns a NotFound error if the organization does not exist, an
+// Invalid error with one message per mistake, and a Conflict error if the name is taken.
 func CreateDistribution(
 	tx *state.Tx, orgID string, doc model.Distribution, flavor string,
 ) (*model.DistributionRow, error) {
@@ -34,8 +34,8 @@ func CreateDistribution(
 	return d, createLinked(tx, d, settings)
 }
 
-// withFlavorDefaults returns settings plus the flavor's defaults for the keys that settings lacks. Error: Invalid
-// (unknown flavor).
+// withFlavorDefaults returns settings plus the flavor's defaults for the keys that settings lacks. It returns an
+// Invalid error for an unknown flavor.
 func withFlavorDefaults(settings []model.Setting, flavor string) ([]model.Setting, error) {
 	if flavor == "" {
 		return settings, nil
@@ -57,8 +57,9 @@ func withFlavorDefaults(settings []model.Setting, flavor string) ([]model.Settin
 	return settings, nil
 }
 
-// UpdateDistribution changes a distribution except its settings, files and parameters, which have their own collections
-// (contract section 1.6). Errors: NotFound, Invalid, Conflict (the name is taken, it is locked).
+// UpdateDistribution changes a distribution except its settings, files and parameters, which have their own routes
+// (contract section 1.6). It can fail with a NotFound or Invalid error, or a Conflict error if the name is taken or it
+// is locked.
 func UpdateDistribution(tx *state.Tx, orgID, id string, patch []byte) (*model.DistributionRow, error) {
 	if _, err := lookup.ByID[model.DistributionRow](tx, orgID, id); err != nil {
 		return nil, err
@@ -73,7 +74,8 @@ func UpdateDistribution(tx *state.Tx, orgID, id string, patch []byte) (*model.Di
 	})
 }
 
-// DeleteDistribution deletes a distribution that no host has. Errors: NotFound, Conflict (InUseError, it is locked).
+// DeleteDistribution deletes a distribution that no host has. It can fail with a NotFound error, or a Conflict error if
+// it is locked or in use (an InUseError).
 func DeleteDistribution(tx *state.Tx, orgID, id string) error {
 	d, err := lookup.ByID[model.DistributionRow](tx, orgID, id)
 	if err != nil {
@@ -91,8 +93,8 @@ func DeleteDistribution(tx *state.Tx, orgID, id string) error {
 	return deleteLinked(tx, d)
 }
 
-// CloneDistribution copies a distribution with its settings, parameters, picture and files. Errors: NotFound, Invalid,
-// Conflict.
+// CloneDistribution copies a distribution with its settings, parameters, picture and files. It can fail with a
+// NotFound, Invalid or Conflict error.
 func CloneDistribution(tx *state.Tx, orgID, id, name string) (*model.DistributionRow, error) {
 	from, err := lookup.ByID[model.DistributionRow](tx, orgID, id)
 	if err != nil {
@@ -115,7 +117,8 @@ func CloneDistribution(tx *state.Tx, orgID, id, name string) (*model.Distributio
 	return to, pointLinksIntoCopy(tx, from, to)
 }
 
-// LockDistribution locks a distribution with its files and parameters against changes, or unlocks it. Error: NotFound.
+// LockDistribution locks a distribution with its files and parameters against changes, or unlocks it. It can fail with
+// a NotFound error.
 func LockDistribution(tx *state.Tx, orgID, id string, locked bool) error {
 	if _, err := lookup.ByID[model.DistributionRow](tx, orgID, id); err != nil {
 		return err

@@ -21,17 +21,17 @@ import (
 const (
 	maxDryRunHosts = 100              // hosts shown with their steps
 	maxDryRunDiffs = 4 << 20          // total size of all diffs, in bytes
-	maxDryRunCheck = 10 * time.Second // for the hosts of a site that are not shown
+	maxDryRunCheck = 10 * time.Second // time for checking a site's hosts that are not shown
 )
 
 // DryRun describes the effects of a transaction that will not be committed: the objects that it writes, and each host's
-// changes with the differences in its files. Only hosts for which may returns true are included. Secrets, and anything
-// that see hides, are masked.
+// changes with the differences in its files. Only hosts for which mayRead returns true are included. Secrets, and
+// anything that the permission check see hides, are masked.
 //
 // The first maxDryRunHosts hosts are planned and shown, and the rest are only counted. For a machine that is about to
 // be provisioned, the plan shows the files rendered for it and what will be installed once its agent has enrolled.
 // DryRun writes to tx, and stops when ctx ends.
-func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
+func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
 	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
 	for _, d := range tx.WritesByKind() {
 		if isShownKind(d.Kind) {
@@ -46,22 +46,22 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 
 	var places []hostPlace
 	for _, id := range ids {
-		h, ok := state.Get[model.HostRow](tx, id)
+		host, ok := state.Get[model.HostRow](tx, id)
 		if !ok {
 			continue
 		}
 
-		if !may(h) {
+		if !mayRead(host) {
 			out.NoAccessToAllResources = true
 			continue
 		}
 
-		p := hostPlace{host: h}
-		if e, ok := state.Get[model.EnvironmentRow](tx, h.EnvID()); ok {
-			p.env = e.Name
+		place := hostPlace{host: host}
+		if env, ok := state.Get[model.EnvironmentRow](tx, host.EnvID()); ok {
+			place.env = env.Name
 		}
 
-		places = append(places, p)
+		places = append(places, place)
 	}
 
 	slices.SortFunc(places, func(a, b hostPlace) int {
@@ -70,8 +70,8 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 
 	// A large write has only stored a deferred plan so far. Run it for the hosts that we show.
 	shown := places[:min(len(places), maxDryRunHosts)]
-	for _, p := range shown {
-		if err := CatchUp(tx, p.host.ID); err != nil {
+	for _, place := range shown {
+		if err := CatchUp(tx, place.host.ID); err != nil {
 			return out, err
 		}
 	}
@@ -82,7 +82,8 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 		return out, err
 	}
 
-	// For a site, also look for failures on the hosts that are not shown.
+	// When a site (a set of YAML files that is applied as a whole) is tried, also look for failures on the hosts that
+	// are not shown.
 	isSite := func(ro *model.RolloutRow) bool { return ro.Site != "" }
 	if !slices.ContainsFunc(state.Created[model.RolloutRow](tx), isSite) {
 		return out, nil
@@ -215,32 +216,32 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 
 	budget := maxDryRunDiffs // shared by all hosts
 	machines := newMachines(tx)
-	for _, p := range shown {
+	for _, place := range shown {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 
-		o := plan.HostPlan{
+		hostPlan := plan.HostPlan{
 			Before:    tx.Before(),
 			After:     tx,
-			Host:      p.host,
+			Host:      place.host,
 			See:       see,
 			Budget:    &budget,
 			Renderers: map[string]*plan.Renderer{},
 		}
 
-		doc := model.PlanHost{ID: p.host.ID, Environment: p.env, Host: p.host.Name, Changes: []model.PlanChange{}}
-		changes := agents.ByNumber(byHost[p.host.ID])
+		doc := model.PlanHost{ID: place.host.ID, Environment: place.env, Host: place.host.Name, Changes: []model.PlanChange{}}
+		changes := agents.ByNumber(byHost[place.host.ID])
 
 		// Nothing is queued for a new machine until its agent enrolls, so plan what it would receive then.
-		if i := machines[p.host.ID]; i != nil {
+		if instance := machines[place.host.ID]; instance != nil {
 			var err error
-			if changes, err = planInstallation(tx, p.host, i); err != nil {
+			if changes, err = planInstallation(tx, place.host, instance); err != nil {
 				return err
 			}
 
-			doc.Machine = o.Machine()
-			o.NewMachine = true
+			doc.Machine = hostPlan.Machine()
+			hostPlan.NewMachine = true
 		}
 
 		if len(changes)+len(doc.Machine) == 0 { // nothing would change there
@@ -249,7 +250,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 		}
 
 		for _, c := range changes {
-			doc.Changes = append(doc.Changes, o.Change(c))
+			doc.Changes = append(doc.Changes, hostPlan.Change(c))
 		}
 
 		out.Hosts = append(out.Hosts, doc)
@@ -259,7 +260,8 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 }
 
 // hostsInDryRun returns the sorted ids of the hosts that a transaction affects: hosts with a new change, hosts whose
-// machine is about to be provisioned, and hosts that its deferred plans will reach.
+// machine is about to be provisioned, and hosts that its deferred plans will reach. A deferred plan stands for a large
+// write whose changes are queued later.
 func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
 	var ids []string
 	for _, c := range state.Created[model.Change](tx) {
@@ -267,14 +269,16 @@ func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
 	}
 
 	ids = slices.AppendSeq(ids, maps.Keys(newMachines(tx)))
-	for _, p := range state.Created[model.DeferredPlan](tx) {
-		scope, err := plan.DeferredScope(tx.Before(), tx, p)
+	for _, deferred := range state.Created[model.DeferredPlan](tx) {
+		scope, err := plan.DeferredScope(tx.Before(), tx, deferred)
 		if err != nil {
 			return nil, err
 		}
 
-		if p.Kind == model.DeferredRole {
-			hosts, _ := outdatedHosts(tx.Untracked(), p)
+		if deferred.Kind == model.DeferredRole {
+			// The second result is a conflict between roles, which planRole has already checked for. Passing true to
+			// Affects counts a setting only if its effective value changes.
+			hosts, _ := outdatedHosts(tx.Untracked(), deferred)
 			ids = append(ids, slices.DeleteFunc(hosts, func(id string) bool { return !scope.Affects(id, true) })...)
 		}
 
@@ -316,28 +320,29 @@ func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
 // planInstallation returns the changes that a new machine would receive once its agent has enrolled, without queuing
 // them. It stores the properties known so far in the instance, because templates may read them, so use it only in a dry
 // run.
-func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*model.Change, error) {
-	i, _ = state.Edit[model.InstanceRow](tx, i.HostID)
-	i.Properties = instances.InitialProperties(h, i, nil)
-	if err := state.Put(tx, i); err != nil {
+func planInstallation(tx *state.Tx, host *model.HostRow, instance *model.InstanceRow) ([]*model.Change, error) {
+	instance, _ = state.Edit[model.InstanceRow](tx, instance.HostID)
+	instance.Properties = instances.InitialProperties(host, instance, nil)
+	if err := state.Put(tx, instance); err != nil {
 		return nil, err
 	}
 
+	// Number the changes as they would be numbered when queued.
 	first := 0
-	if counter, ok := state.Get[model.ChangeCounter](tx, h.ID); ok {
+	if counter, ok := state.Get[model.ChangeCounter](tx, host.ID); ok {
 		first = counter.Next
 	}
 
 	var out []*model.Change
-	for _, ctx := range plan.ContextsByPosition(tx, h.ID) {
-		if d := plan.Install(tx, ctx); len(d.Tasks) > 0 {
+	for _, installed := range plan.ContextsByPosition(tx, host.ID) {
+		if draft := plan.Install(tx, installed); len(draft.Tasks) > 0 {
 			out = append(out, &model.Change{
-				HostID:      h.ID,
+				HostID:      host.ID,
 				OrderNum:    first + len(out),
-				Description: d.Description,
-				Tasks:       d.Tasks,
-				Secrets:     d.Secrets,
-				Warnings:    d.Warnings,
+				Description: draft.Description,
+				Tasks:       draft.Tasks,
+				Secrets:     draft.Secrets,
+				Warnings:    draft.Warnings,
 			})
 		}
 	}

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	factsInterval  = time.Minute // between two plans of one host's facts
-	maxMergedFacts = 256 << 10   // bytes up to which facts that have disappeared are kept
+	factsInterval  = time.Minute // minimum time between two plans for one host's facts
+	maxMergedFacts = 256 << 10   // size in bytes up to which facts that are no longer reported are kept
 )
 
 // HasPendingFacts reports whether any host has reported facts that have not been planned yet. Use it with a watched
@@ -91,10 +91,12 @@ func planFactsOf(ctx context.Context, s Store, hosts []string) error {
 	return nil
 }
 
-// planFacts switches a host's applications to the facts that the host last reported, and queues the resulting changes.
-// An application keeps ("holds") its previous facts if the new ones would remove a resource or cannot be expanded. If
-// failure is not nil, every application that would change holds its facts, with that error as the reason.
+// planFacts switches a host's applications to the facts (such as its operating system) that the host last reported, and
+// queues the resulting changes. An application keeps ("holds") its previous facts if the new ones would remove a
+// resource or cannot be expanded. failure is the error of an earlier attempt whose changes did not fit a commit. If it
+// is not nil, every application that would change holds its facts, with that error as the reason.
 func planFacts(tx *state.Tx, hostID string, failure error) error {
+	// No user asked for these changes.
 	tx.SetActor("")
 	if err := CatchUp(tx, hostID); err != nil {
 		return err
@@ -141,28 +143,33 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 }
 
 // queueFactChanges queues a change for each of a host's applications that the new facts affect. It returns, by context
-// id, the applications that hold their previous facts instead. old is the host's facts row in before.
+// id, the applications that keep ("hold") their previous facts instead, because the new ones would remove a resource or
+// make the application fail. before is the state before the new facts were stored, and old is the host's facts row in
+// it. If failure is not nil, every application that would change holds its facts.
 func queueFactChanges(
 	tx *state.Tx, before state.Reader, old *model.FactsRow, facts map[string]json.RawMessage, failure error,
 ) (map[string]model.HeldFacts, error) {
 	held := map[string]model.HeldFacts{}
-	for _, ctx := range plan.ContextsByPosition(tx, old.HostID) {
-		previous := plan.FactsDigest(before, old.HostID, ctx.ID)
+	for _, installed := range plan.ContextsByPosition(tx, old.HostID) {
+		previous := plan.FactsDigest(before, old.HostID, installed.ID)
 		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, previous), facts)
-		if len(changed)+len(old.Held[ctx.ID].Values) == 0 {
+
+		// Values has earlier machine properties that the application is holding. Try those again even if no fact
+		// changed.
+		if len(changed)+len(old.Held[installed.ID].Values) == 0 {
 			continue
 		}
 
-		draft, holdReason := plan.FactsDraft(before, tx, ctx, changed)
+		draft, holdReason := plan.FactsDraft(before, tx, installed, changed)
 		if failure != nil && len(draft.Tasks) > 0 {
 			holdReason = "it keeps the earlier facts: " + failure.Error()
 		}
 
 		if holdReason != "" {
-			held[ctx.ID] = model.HeldFacts{
+			held[installed.ID] = model.HeldFacts{
 				Digest: previous,
 				Why:    agents.Truncate(holdReason, agents.MaxError),
-				Values: old.Held[ctx.ID].Values,
+				Values: old.Held[installed.ID].Values,
 			}
 
 			continue
@@ -206,33 +213,35 @@ func changedFacts(old, updated map[string]json.RawMessage) (names []string) {
 	return slices.Compact(names)
 }
 
-// applyWithNewFacts queues all resources of an application on a host. If the application holds earlier facts, it
-// switches to the current ones, and resources that it no longer declares with them are removed.
-func applyWithNewFacts(tx *state.Tx, ctx *model.ContextRow) error {
-	if err := CatchUp(tx, ctx.HostID); err != nil {
+// applyWithNewFacts queues all resources of an application on a host. An application holds on to earlier facts of the
+// machine if the new ones would remove a resource. In that case this function switches to the current ones, and
+// resources that it no longer declares with them are removed.
+func applyWithNewFacts(tx *state.Tx, installed *model.ContextRow) error {
+	if err := CatchUp(tx, installed.HostID); err != nil {
 		return err
 	}
 
 	before := tx.Snapshot()
-	row, ok := state.Edit[model.FactsRow](tx, ctx.HostID)
-	if !ok || row.Held[ctx.ID].Why == "" {
-		_, err := QueueChange(tx, ctx.HostID, plan.Apply(tx, ctx))
+	row, ok := state.Edit[model.FactsRow](tx, installed.HostID)
+	if !ok || row.Held[installed.ID].Why == "" {
+		_, err := QueueChange(tx, installed.HostID, plan.Apply(tx, installed))
 		return err
 	}
 
-	delete(row.Held, ctx.ID)
+	delete(row.Held, installed.ID)
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
 
-	d := plan.Reapply(before, tx, ctx)
-	if err := storeRetainedInputs(tx, ctx, d.Carryover); err != nil {
+	draft := plan.Reapply(before, tx, installed)
+	if err := storeRetainedInputs(tx, installed, draft.Carryover); err != nil {
 		return err
 	}
 
-	if _, err := QueueChange(tx, ctx.HostID, d); err != nil {
+	if _, err := QueueChange(tx, installed.HostID, draft); err != nil {
 		return err
 	}
 
-	return agents.CompareApplied(tx, ctx.HostID)
+	// The hold made the host count as out of sync, so compare again.
+	return agents.CompareApplied(tx, installed.HostID)
 }

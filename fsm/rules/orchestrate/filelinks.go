@@ -18,30 +18,32 @@ const FileLinkLife = time.Hour
 const maxFileLinks = 64
 
 // CreateFileLink stores a one-time URL from which anyone can download a file rendered for a host, and returns when the
-// URL expires. owner is the context whose settings render the file. digest is model.HashSecret of the token in the URL,
-// and the token itself is not stored. Errors: NotFound, Forbidden (the file reads settings that see hides).
+// URL expires. owner identifies the host's application, platform or distribution, whose settings render the file.
+// digest is model.HashSecret of the token in the URL, and the token itself is not stored. It can fail with a NotFound
+// error, or a Forbidden error if the file reads settings that the permission check see hides.
 func CreateFileLink(
 	tx *state.Tx, orgID, hostID string, owner model.Owner, file, digest string, see plan.See,
 ) (time.Time, error) {
-	k := lookup.TemplatedOfOwner(tx, owner)
-	if k == nil || owner.OrgID != orgID {
+	templated := lookup.TemplatedOfOwner(tx, owner)
+	if templated == nil || owner.OrgID != orgID {
 		return time.Time{}, model.Errorf(model.NotFound, "context not found")
 	}
 
-	if _, err := lookup.FindFile(k, file); err != nil {
+	if _, err := lookup.FindFile(templated, file); err != nil {
 		return time.Time{}, err
 	}
 
 	// Render only to learn which settings the file reads. A rendering error is reported when the URL is used.
-	_, read, _ := plan.RenderFor(tx, k, owner, hostID, file, plan.SeeAll, plan.Boot{})
-	if !see.All(read) {
+	_, sources, _ := plan.RenderFor(tx, templated, owner, hostID, file, plan.SeeAll, plan.Boot{})
+	if !see.All(sources) {
 		return time.Time{}, model.Errorf(model.Forbidden,
 			"file %q contains settings that you may not see: ask a member of the organization's group users for the address",
 			file)
 	}
 
+	// Make room, because a host may have only maxFileLinks unused URLs.
 	trimFileLinks(tx, hostID)
-	l := &model.FileLinkRow{
+	link := &model.FileLinkRow{
 		Digest:  digest,
 		OrgID:   orgID,
 		HostID:  hostID,
@@ -50,10 +52,10 @@ func CreateFileLink(
 		Made:    tx.Now(),
 		Expires: tx.Now().Add(FileLinkLife),
 		Actor:   tx.Actor(),
-		Sources: read,
+		Sources: sources,
 	}
 
-	return l.Expires, state.Put(tx, l)
+	return link.Expires, state.Put(tx, link)
 }
 
 // trimFileLinks deletes the expired URLs of a host, and the oldest if there is no space for another.
@@ -74,7 +76,7 @@ func errNoFileLink() error {
 	return model.Errorf(model.NotFound, "this address is invalid, expired or was used already: request another")
 }
 
-// GetFileLink returns a one-time URL that is still valid. Error: NotFound.
+// GetFileLink returns a one-time URL that is still valid. It can fail with a NotFound error.
 func GetFileLink(r state.Reader, digest string) (*model.FileLinkRow, error) {
 	l, ok := state.Get[model.FileLinkRow](r, digest)
 	if !ok || !l.Expires.After(r.Now()) {
@@ -86,8 +88,8 @@ func GetFileLink(r state.Reader, digest string) (*model.FileLinkRow, error) {
 
 // UseFileLink renders the file behind a one-time URL and deletes the URL, so only one of two concurrent requests
 // succeeds. Commit the transaction even after an error, so that a URL causes at most one rendering. The URL is invalid
-// if the file now reads settings that it did not read when the URL was created. Errors: NotFound, Invalid (the template
-// failed).
+// if the file now reads settings that it did not read when the URL was created. It can fail with a NotFound error, or
+// an Invalid error if the template failed.
 func UseFileLink(tx *state.Tx, digest string, boot plan.Boot) ([]byte, error) {
 	l, err := GetFileLink(tx, digest)
 	if err != nil {

@@ -11,11 +11,11 @@ import (
 )
 
 // An application with more than pageSize files stores them outside its row, as contents in two levels: the row names
-// indexes, and an index names pages. The number of a file decides its page, so a change of one file writes one page,
-// one index and the row. Readers get the row with all its files.
+// indexes, and an index names pages. A file's number decides its page, so changing one file writes one page, one index
+// and the row. Readers always receive the row with all its files.
 const (
 	pageSize     = 32      // files in a page, and pages in an index
-	maxPageBytes = 4 << 20 // of all pages of an application
+	maxPageBytes = 4 << 20 // total size of one application's pages
 )
 
 // applications defines the table of applications.
@@ -28,66 +28,72 @@ func applications() state.TableDef {
 
 // loadApplication completes an application row that was read from storage: it loads the files that storeApplication
 // moved into pages, and expands the application's trees into files and directories.
-func loadApplication(r state.Reader, a *model.ApplicationRow) error {
-	if a.Document.IsTemplate() {
-		a.Derived = &sync.Map{}
+func loadApplication(r state.Reader, app *model.ApplicationRow) error {
+	// Derived caches the application's parsed templates for as long as this row is in memory.
+	if app.Document.IsTemplate() {
+		app.Derived = &sync.Map{}
 	}
 
 	files := 0
-	for _, digest := range a.FileIndexes {
-		index, err := state.DecodedContent[[]model.PageRef](r, a.OrgID, digest)
+
+	// The row names indexes, each index names pages, and each page holds up to pageSize files.
+	for _, digest := range app.FileIndexes {
+		index, err := state.DecodedContent[[]model.PageRef](r, app.OrgID, digest)
 		if err != nil {
 			return fmt.Errorf("read an index of files: %w", err)
 		}
 
 		for _, ref := range *index {
-			if ref.Page, err = state.DecodedContent[model.FilePage](r, a.OrgID, ref.Digest); err != nil {
+			if ref.Page, err = state.DecodedContent[model.FilePage](r, app.OrgID, ref.Digest); err != nil {
 				return fmt.Errorf("read a page of files: %w", err)
 			}
 
-			a.Pages = append(a.Pages, ref)
+			app.Pages = append(app.Pages, ref)
 			files += len(ref.Page.Files)
 		}
 	}
 
 	if files > 0 {
-		a.Document.Files = make([]model.File, 0, files)
-		a.Files = make(map[string]model.FileState, files)
+		app.Document.Files = make([]model.File, 0, files)
+		app.Files = make(map[string]model.FileState, files)
 	}
 
-	for _, ref := range a.Pages {
-		a.Document.Files = append(a.Document.Files, ref.Page.Files...)
+	for _, ref := range app.Pages {
+		app.Document.Files = append(app.Document.Files, ref.Page.Files...)
 		for i, st := range ref.Page.States {
-			a.Files[ref.Page.Files[i].Name] = st
+			app.Files[ref.Page.Files[i].Name] = st
 		}
 	}
 
-	return expandTrees(r, a)
+	return expandTrees(r, app)
 }
 
 // storeApplication returns the form in which an application row is stored. With more than pageSize files, it moves the
 // files into pages and leaves only the digests of the indexes in the row. Files that come from trees are never stored
-// in the row. Error: TooLarge.
-func storeApplication(tx *state.Tx, a *model.ApplicationRow) (*model.ApplicationRow, error) {
-	row := *a
+// in the row. It can fail with a TooLarge error.
+//
+// Paging lets an edit of one file rewrite one page and one index, instead of thousands of file definitions.
+func storeApplication(tx *state.Tx, app *model.ApplicationRow) (*model.ApplicationRow, error) {
+	// Work on a copy, because the caller continues to use the complete row.
+	row := *app
 	row.FileIndexes = nil
 	row.Files = map[string]model.FileState{}
-	if len(a.Document.Files) <= pageSize {
-		for _, f := range a.Document.Files {
-			row.Files[f.Name] = a.Files[f.Name]
+	if len(app.Document.Files) <= pageSize {
+		for _, f := range app.Document.Files {
+			row.Files[f.Name] = app.Files[f.Name]
 		}
 
 		return &row, nil
 	}
 
 	row.Document.Files = nil
-	pages, err := storePages(tx, a)
+	pages, err := storePages(tx, app)
 	if err != nil {
 		return nil, err
 	}
 
 	for index := range slices.Chunk(pages, pageSize) {
-		digest, err := state.PutList(tx, a.OrgID, model.ToJSON(index))
+		digest, err := state.PutList(tx, app.OrgID, model.ToJSON(index))
 		if err != nil {
 			return nil, err
 		}
@@ -99,22 +105,23 @@ func storeApplication(tx *state.Tx, a *model.ApplicationRow) (*model.Application
 }
 
 // storePages splits an application's files into pages and returns references to them. It writes only the pages that
-// differ from the ones that the row was loaded from. Error: TooLarge (all pages together exceed maxPageBytes).
-func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, err error) {
+// differ from the ones that the row was loaded from. It returns a TooLarge error if all pages together exceed
+// maxPageBytes.
+func storePages(tx *state.Tx, app *model.ApplicationRow) (pages []model.PageRef, err error) {
 	loaded := map[int]model.PageRef{} // by the number of the first file
-	for _, ref := range a.Pages {
+	for _, ref := range app.Pages {
 		loaded[ref.Page.States[0].Number] = ref
 	}
 
 	size := 0
-	for files := a.Document.Files; len(files) > 0; {
-		page := firstPage(files, a.Files)
+	for files := app.Document.Files; len(files) > 0; {
+		page := firstPage(files, app.Files)
 		files = files[len(page.Files):]
 		ref, ok := loaded[page.States[0].Number]
 		if !ok || !slices.Equal(ref.Page.States, page.States) || !reflect.DeepEqual(ref.Page.Files, page.Files) {
 			text := model.ToJSON(page)
 			ref = model.PageRef{Size: len(text)}
-			if ref.Digest, err = state.PutList(tx, a.OrgID, text); err != nil {
+			if ref.Digest, err = state.PutList(tx, app.OrgID, text); err != nil {
 				return nil, err
 			}
 		}
@@ -126,7 +133,7 @@ func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, e
 	if size > maxPageBytes {
 		return nil, model.Errorf(model.TooLarge, "the descriptions of the files of application %q take %d bytes, "+
 			"but the maximum is %d: move files into a tree, or to another application",
-			a.Name, size, maxPageBytes)
+			app.Name, size, maxPageBytes)
 	}
 
 	return pages, nil

@@ -24,7 +24,8 @@ func clearFile(doc model.File) model.File {
 }
 
 // CreateFile adds a file to an application, platform or distribution. Hosts normally receive the file only once its
-// content is uploaded. Errors: NotFound, Invalid, Conflict (the name is taken, or the object is locked).
+// content is uploaded. It can fail with a NotFound or Invalid error, or a Conflict error if the name is taken or the
+// object is locked.
 func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, error) {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -60,21 +61,23 @@ func withFileChanges(tx *state.Tx, k model.TemplatedRow, put func(*state.Tx, mod
 	return put(tx, k)
 }
 
-// UpdateFile applies a JSON patch to a file's definition, and queues the differences on the hosts with its application.
-// A renamed file keeps its content, and handlers that refer to it are updated. Errors: NotFound, Invalid (also if the
-// content is not a valid template with the new delimiter), Conflict (the name is taken, or the object is locked).
+// UpdateFile applies a JSON patch to the definition of a file in the application, platform or distribution with the id
+// ofID, and queues the differences on the hosts with its application. A renamed file keeps its content, and handlers
+// that refer to it are updated. It can fail with a NotFound error, an Invalid error if the patch is invalid or the
+// content is not a valid template with the new delimiter, or a Conflict error if the name is taken or the object is
+// locked.
 func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.File, error) {
-	k, err := editTemplated(tx, orgID, ofID)
+	object, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
 		return model.File{}, err
 	}
 
-	f, err := lookup.FindFile(k, name)
+	file, err := lookup.FindFile(object, name)
 	if err != nil {
 		return model.File{}, err
 	}
 
-	doc, err := model.Merge(*f, patch)
+	doc, err := model.Merge(*file, patch)
 	if err != nil {
 		return model.File{}, err
 	}
@@ -85,30 +88,31 @@ func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Fil
 		}
 	}
 
-	st := k.State().Files[name]
-	st.Version++
+	fileState := object.State().Files[name]
+	fileState.Version++
 	if doc.Name != name {
-		if model.FileNamed(k, doc.Name) != nil {
+		if model.FileNamed(object, doc.Name) != nil {
 			return model.File{}, model.NameTaken("file", doc.Name)
 		}
 
-		delete(k.State().Files, name)
-		if a, ok := k.(*model.ApplicationRow); ok {
-			renameInHandlers(&a.Document, name, doc.Name)
+		delete(object.State().Files, name)
+		if app, ok := object.(*model.ApplicationRow); ok {
+			renameInHandlers(&app.Document, name, doc.Name)
 		}
 	}
 
-	if err := plan.CheckTemplate(tx, orgID, &doc, contentOf(tx, orgID, st)); err != nil {
+	// The content stays, but the patch may have changed the delimiter with which it is parsed.
+	if err := plan.CheckTemplate(tx, orgID, &doc, contentOf(tx, orgID, fileState)); err != nil {
 		return model.File{}, err
 	}
 
-	*f = clearFile(doc)
-	k.State().Files[doc.Name] = st
-	if err := withFileChanges(tx, k, putTemplated); err != nil {
+	*file = clearFile(doc)
+	object.State().Files[doc.Name] = fileState
+	if err := withFileChanges(tx, object, putTemplated); err != nil {
 		return model.File{}, err
 	}
 
-	return document.DescribeFile(k, f), nil
+	return document.DescribeFile(object, file), nil
 }
 
 func contentOf(r state.Reader, orgID string, st model.FileState) []byte {
@@ -120,8 +124,8 @@ func contentOf(r state.Reader, orgID string, st model.FileState) []byte {
 	return content
 }
 
-// DeleteFile deletes a file, also from the hosts with its application unless another application declares it. Errors:
-// NotFound, Conflict (a handler names it, it is locked).
+// DeleteFile deletes a file, also from the hosts with its application unless another application declares it. It can
+// fail with a NotFound error, or a Conflict error if a handler names it or it is locked.
 func DeleteFile(tx *state.Tx, orgID, ofID, name string) error {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -156,8 +160,8 @@ func checkNotInHandlers(a *model.ApplicationRow, name string) error {
 	return nil
 }
 
-// FileContent returns the uploaded content of a file; it is empty before the first upload (contract section 4.5).
-// Error: NotFound.
+// FileContent returns the uploaded content of a file; it is empty before the first upload (contract section 4.5). It
+// can fail with a NotFound error.
 func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -172,51 +176,52 @@ func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 }
 
 // PutFileContent replaces a file's content, and queues the rendered file on the hosts with its application. Content
-// that does not fit a commit must be staged first with state.StageContent. Errors: NotFound, Invalid (a template error,
-// with line and column), Conflict (the object is locked), TooLarge.
+// that does not fit a commit must be staged first with state.StageContent. It can fail with a NotFound or TooLarge
+// error, an Invalid error with line and column if the template is invalid, or a Conflict error if the object is locked.
 func PutFileContent(tx *state.Tx, orgID, ofID, name string, content []byte) error {
 	return PutFileContents(tx, orgID, ofID, maps.All(map[string][]byte{name: content}))
 }
 
-// PutFileContents is like PutFileContent for several files, given as pairs of name and content. Each host receives at
-// most one change. If no content differs from what is stored, nothing is written.
+// PutFileContents replaces the content of several files of the application, platform or distribution with the id ofID.
+// contents yields pairs of name and content. Each host with the application receives at most one change. If no content
+// differs from what is stored, nothing is written. It returns the same errors as PutFileContent.
 func PutFileContents(tx *state.Tx, orgID, ofID string, contents iter.Seq2[string, []byte]) error {
-	k, err := editTemplated(tx, orgID, ofID)
+	object, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
 		return err
 	}
 
 	changed := false
 	for name, content := range contents {
-		f, err := lookup.FindFile(k, name)
+		file, err := lookup.FindFile(object, name)
 		if err != nil {
 			return err
 		}
 
-		if err := plan.CheckTemplate(tx, orgID, f, content); err != nil {
+		if err := plan.CheckTemplate(tx, orgID, file, content); err != nil {
 			return err
 		}
 
-		st := k.State().Files[name]
-		if st.Content == state.Digest(content) {
+		fileState := object.State().Files[name]
+		if fileState.Content == state.Digest(content) {
 			continue
 		}
 
-		if st.Content, err = state.PutContent(tx, orgID, content); err != nil {
+		if fileState.Content, err = state.PutContent(tx, orgID, content); err != nil {
 			return err
 		}
 
-		st.Version++
+		fileState.Version++
 		changed = true
-		k.State().Files[name] = st
-		k.Base().Version++
+		object.State().Files[name] = fileState
+		object.Base().Version++
 	}
 
 	if !changed {
 		return nil
 	}
 
-	return withFileChanges(tx, k, storeTemplated) // the document has not changed, so skip its validation
+	return withFileChanges(tx, object, storeTemplated) // the document has not changed, so skip its validation
 }
 
 // clearParameter removes the fields that only the server sets.
@@ -228,27 +233,28 @@ func clearParameter(doc model.Parameter, version int) model.Parameter {
 }
 
 // CreateParameter adds a parameter to an application, platform or distribution. Handlers for its key run on the hosts
-// where its default takes effect. Errors: NotFound, Invalid, Conflict (the name is taken, or the object is locked).
+// where its default takes effect. It can fail with a NotFound or Invalid error, or a Conflict error if the name is
+// taken or the object is locked.
 func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (model.Parameter, error) {
-	k, err := editTemplated(tx, orgID, ofID)
+	object, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
 		return model.Parameter{}, err
 	}
 
-	if a, ok := k.(*model.ApplicationRow); ok && a.Document.IsTemplate() && doc.Name == "" {
+	if a, ok := object.(*model.ApplicationRow); ok && a.Document.IsTemplate() && doc.Name == "" {
 		doc.Name = doc.Key
 	}
 
-	if _, err := document.FindParameter(k, doc.Name); err == nil {
+	if _, err := document.FindParameter(object, doc.Name); err == nil {
 		return model.Parameter{}, model.NameTaken("parameter", doc.Name)
 	}
 
-	if err := checkParameter(k, &doc, &jsonschema.Checker{}); err != nil {
+	if err := checkParameter(object, &doc, &jsonschema.Checker{}); err != nil {
 		return model.Parameter{}, err
 	}
 
-	*k.ParameterList() = append(*k.ParameterList(), clearParameter(doc, 1))
-	if err := putParameters(tx, k, doc.Key); err != nil {
+	*object.ParameterList() = append(*object.ParameterList(), clearParameter(doc, 1))
+	if err := putParameters(tx, object, doc.Key); err != nil {
 		return model.Parameter{}, err
 	}
 
@@ -261,71 +267,76 @@ func putParameters(tx *state.Tx, k model.TemplatedRow, keys ...string) error {
 	return withHandlers(tx, all, keys, Trigger{Handlers: true}, func() error { return putTemplated(tx, k) })
 }
 
-// UpdateParameter applies a JSON patch to a parameter. Handlers for its key run on the hosts whose effective value
-// changes. A secret default that is omitted or sent masked keeps its value, unless the schema changes: see
-// keepSecretDefault. Errors: NotFound, Invalid, Conflict (the name is taken, or the object is locked).
+// UpdateParameter applies a JSON patch to a parameter of the application, platform or distribution with the id ofID.
+// Handlers for its key run on the hosts whose effective value changes. A secret default that is omitted or sent masked
+// keeps its value, unless the schema changes: see keepSecretDefault. It can fail with a NotFound or Invalid error, or a
+// Conflict error if the name is taken or the object is locked.
 func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Parameter, error) {
-	k, err := editTemplated(tx, orgID, ofID)
+	object, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
 		return model.Parameter{}, err
 	}
 
-	p, err := document.FindParameter(k, name)
+	param, err := document.FindParameter(object, name)
 	if err != nil {
 		return model.Parameter{}, err
 	}
 
-	doc, err := model.Merge(*p, patch)
+	doc, err := model.Merge(*param, patch)
 	if err != nil {
 		return model.Parameter{}, err
 	}
 
-	if err := keepSecretDefault(&doc, p, model.Sends(patch, "value")); err != nil {
+	if err := keepSecretDefault(&doc, param, model.Sends(patch, "value")); err != nil {
 		return model.Parameter{}, err
 	}
 
 	if doc.Name != name {
-		if _, err := document.FindParameter(k, doc.Name); err == nil {
+		if _, err := document.FindParameter(object, doc.Name); err == nil {
 			return model.Parameter{}, model.NameTaken("parameter", doc.Name)
 		}
 
-		k.State().Parameters[doc.Name] = k.State().Parameters[name]
+		// Carry the parameter's id over to the new name.
+		object.State().Parameters[doc.Name] = object.State().Parameters[name]
 	}
 
-	if err := checkParameter(k, &doc, &jsonschema.Checker{}); err != nil {
+	if err := checkParameter(object, &doc, &jsonschema.Checker{}); err != nil {
 		return model.Parameter{}, err
 	}
 
 	// If the key changes, values can change under both the old and the new key.
-	oldKey := p.Key
-	*p = clearParameter(doc, p.Version+1)
-	if err := putParameters(tx, k, oldKey, doc.Key); err != nil {
+	oldKey := param.Key
+	*param = clearParameter(doc, param.Version+1)
+	if err := putParameters(tx, object, oldKey, doc.Key); err != nil {
 		return model.Parameter{}, err
 	}
 
 	return document.Parameter(tx, orgID, ofID, doc.Name, lookup.Show{})
 }
 
-// keepSecretDefault restores the masked parts of a parameter's default from old. If sent is false, the request had no
-// default, and all of it is restored. It returns Invalid if a restored secret would become public. It also returns
-// Invalid if the schema changes, because whether the secret matches a new schema would reveal something about it.
+// keepSecretDefault restores the masked parts of a parameter's default from old, because clients send back the masks
+// that the API shows in place of secrets. If sent is false, the request had no default, and all of it is restored. It
+// returns Invalid if a restored secret would become public. It also returns Invalid if the schema changes, because
+// whether the secret matches a new schema would reveal something about it.
 func keepSecretDefault(doc, old *model.Parameter, sent bool) error {
-	previous := model.ParseSecrecy(old.Schema)
-	if previous == nil || len(old.Value) == 0 {
+	secrecy := model.ParseSecrecy(old.Schema)
+
+	// The old default has no secret parts, so there is nothing to restore.
+	if secrecy == nil || len(old.Value) == 0 {
 		return nil
 	}
 
 	if !sent {
-		doc.Value = previous.Mask(old.Value)
+		doc.Value = secrecy.Mask(old.Value)
 	}
 
-	value, kept, err := previous.Unmask(doc.Value, old.Value)
+	value, restored, err := secrecy.Unmask(doc.Value, old.Value)
 	switch {
 	case err != nil:
 		return model.Errorf(model.Invalid, "parameter %q: %v", old.Name, err)
-	case !kept:
+	case !restored:
 		return nil
-	case !model.ParseSecrecy(doc.Schema).Covers(previous):
+	case !model.ParseSecrecy(doc.Schema).Covers(secrecy):
 		return model.Errorf(model.Invalid, "parameter %q is secret: to make it public, send a value with the new schema",
 			old.Name)
 	case !sameJSON(doc.Schema, old.Schema):
@@ -337,7 +348,7 @@ func keepSecretDefault(doc, old *model.Parameter, sent bool) error {
 	return nil
 }
 
-// DeleteParameter deletes a parameter. Errors: NotFound, Conflict (locked).
+// DeleteParameter deletes a parameter. It can fail with a NotFound error, or a Conflict error if the object is locked.
 func DeleteParameter(tx *state.Tx, orgID, ofID, name string) error {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {

@@ -19,7 +19,7 @@ func GatesOf(r state.Reader, orgID string) map[string]model.Gates {
 }
 
 // mergeGates returns the gates in a patch, or old if the patch has none. Gates are replaced as a whole, not merged
-// field by field. Error: Invalid.
+// field by field. It can fail with an Invalid error.
 func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	if !model.Sends(patch, "gates") {
 		return old, nil
@@ -35,12 +35,13 @@ func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	return doc.Gates, doc.Gates.Validate()
 }
 
-// AffectedHosts returns the ids of the hosts whose desired state the given deferred plans change. It considers only
-// hosts in the environments that have gates in envs. Its reads are untracked.
+// AffectedHosts returns the ids of the hosts whose desired state the given deferred plans (large writes whose changes
+// are queued later) change. It considers only hosts in the environments that have gates, such as approvals or
+// maintenance windows, in envs. Its reads are untracked, so they cause no transaction conflicts.
 func AffectedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]model.Gates) (ids []string, err error) {
 	r := tx.Untracked()
-	for _, p := range plans {
-		scope, err := plan.DeferredScope(tx.Before(), r, p)
+	for _, deferred := range plans {
+		scope, err := plan.DeferredScope(tx.Before(), r, deferred)
 		if err != nil {
 			return nil, err
 		}
@@ -50,8 +51,8 @@ func AffectedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]mo
 			hosts = append(hosts, c.HostID)
 		}
 
-		if p.Kind == model.DeferredRole {
-			outdated, _ := outdatedHosts(r, p) // a conflict becomes the problem of its host
+		if deferred.Kind == model.DeferredRole {
+			outdated, _ := outdatedHosts(r, deferred) // a conflict becomes the problem of its host
 			hosts = append(hosts, outdated...)
 		}
 

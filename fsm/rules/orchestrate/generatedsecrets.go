@@ -13,10 +13,12 @@ import (
 )
 
 // withGenerated generates the secrets that the given contexts lack, and then calls queue, which must plan those
-// contexts. A context lacks a secret if a parameter has "generate" and no setting provides its value. The secrets are
-// stored as host settings, so withGenerated finally plans any other contexts that read them.
+// contexts. A context is an application on a host, and it lacks a secret if a parameter has "generate" and no setting
+// provides its value. The secrets are stored as host settings, so withGenerated finally plans any other contexts that
+// read them.
 func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() error) error {
-	// A later write of the same site may still provide a shared value. Together generates what is missing at the end.
+	// While a site (a set of YAML files) is being applied, a later write may still provide a shared value. Together
+	// generates what is missing at the end.
 	if collectedBy(tx).active {
 		return queue()
 	}
@@ -24,17 +26,18 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 	var before state.Reader
 	var written []model.OwnerKeys
 	var planned []string
-	for _, ctx := range contexts {
-		missing := plan.MissingSecrets(tx, ctx)
-		if len(missing) == 0 || isImporting(tx, ctx.OrgID) {
+	for _, installed := range contexts {
+		missing := plan.MissingSecrets(tx, installed)
+		if len(missing) == 0 || isImporting(tx, installed.OrgID) {
 			continue
 		}
 
+		// Remember the state before the first secret, so that planChanges can find the other readers.
 		if before == nil {
 			before = tx.Snapshot()
 		}
 
-		settings := model.OwnerKeys{Owner: model.Owner{Level: model.LevelHost, OrgID: ctx.OrgID, ID: ctx.HostID}}
+		settings := model.OwnerKeys{Owner: model.Owner{Level: model.LevelHost, OrgID: installed.OrgID, ID: installed.HostID}}
 		for _, param := range missing {
 			if err := putGeneratedSetting(tx, settings.Owner, param.Key, param.Generate); err != nil {
 				return err
@@ -44,13 +47,14 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 		}
 
 		written = append(written, settings)
-		planned = append(planned, ctx.ID)
+		planned = append(planned, installed.ID)
 	}
 
 	if err := queue(); err != nil || len(written) == 0 {
 		return err
 	}
 
+	// A plan names its first owner directly, and any further ones in Settings.
 	return planChanges(tx, before, model.DeferredPlan{
 		Kind:     model.DeferredSettings,
 		OrgID:    written[0].Owner.OrgID,
@@ -82,7 +86,7 @@ func generateSecret(tx *state.Tx, key string, n int) json.RawMessage {
 
 	sum := sha256.Sum256([]byte(key))
 
-	// letters and digits, like a real one
+	// Use only letters and digits, like a real secret.
 	sample := strings.NewReplacer("+", "", "/", "").Replace(base64.RawStdEncoding.EncodeToString(sum[:]))
 	return model.ToJSON(strings.Repeat(sample, n/len(sample)+1)[:n])
 }

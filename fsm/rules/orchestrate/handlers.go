@@ -45,9 +45,9 @@ func hostVariableChanged(tx *state.Tx, o model.Owner) error {
 	return withHandlers(tx, o, []string{plan.HostVariable}, Trigger{}, func() error { return nil })
 }
 
-// Limits of what a write plans itself. A larger write creates a deferred plan.
+// Limits up to which a write queues its changes in its own transaction. A larger write creates a deferred plan.
 const (
-	maxDirect      = 64       // contexts that may change
+	maxDirect      = 64       // applications on hosts that may change
 	maxDirectBytes = 96 << 10 // bytes of changes and contents
 )
 
@@ -94,14 +94,15 @@ func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan, planne
 	return withGenerated(tx, contexts, func() error { return queueDirectly(tx, scope, contexts) })
 }
 
-// queueDirectly plans the given contexts and queues their changes in the current transaction. If the changes exceed
-// maxDirectBytes, it queues none of them and stores a deferred plan instead.
+// queueDirectly plans the given contexts (applications on hosts) and queues their changes in the current transaction.
+// If the changes exceed maxDirectBytes, it queues none of them and stores a deferred plan instead, which the leader
+// runs in batches.
 func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow) error {
 	// Plan everything before queuing anything, because the total size decides whether to defer.
 	size := 0
 	drafts := make([]plan.Draft, len(contexts))
-	for i, ctx := range contexts {
-		drafts[i] = scope.Draft(tx, ctx)
+	for i, installed := range contexts {
+		drafts[i] = scope.Draft(tx, installed)
 		if len(drafts[i].Tasks) > 0 {
 			size += drafts[i].Size()
 		}
@@ -111,20 +112,23 @@ func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow
 		}
 	}
 
-	for i, ctx := range contexts {
-		if err := storeRetainedInputs(tx, ctx, drafts[i].Carryover); err != nil {
+	for i, installed := range contexts {
+		// An application that keeps its earlier facts or resources must have them stored before anything else is
+		// planned for its host.
+		if err := storeRetainedInputs(tx, installed, drafts[i].Carryover); err != nil {
 			return err
 		}
 	}
 
 	var compare []string // contexts are ordered by host, so duplicates are adjacent
-	for i, ctx := range contexts {
-		if _, err := QueueChange(tx, ctx.HostID, drafts[i]); err != nil {
+	for i, installed := range contexts {
+		if _, err := QueueChange(tx, installed.HostID, drafts[i]); err != nil {
 			return err
 		}
 
+		// Compare means that the machine may differ from its desired state even after these tasks.
 		if drafts[i].Compare {
-			compare = append(compare, ctx.HostID)
+			compare = append(compare, installed.HostID)
 		}
 	}
 

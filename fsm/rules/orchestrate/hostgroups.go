@@ -11,7 +11,8 @@ import (
 )
 
 // CreateHostgroup creates a host group with its settings. Handlers run on its hosts where a value changes. may reports
-// whether the caller may add a host; nil allows all. Errors: NotFound (the organization), Invalid, Conflict.
+// whether the caller may add a host; nil allows all. It can fail with an Invalid or Conflict error, or a NotFound error
+// if the organization does not exist.
 func CreateHostgroup(
 	tx *state.Tx, orgID string, doc model.Hostgroup, may func(*model.HostRow) bool,
 ) (*model.HostgroupRow, error) {
@@ -33,86 +34,90 @@ func CreateHostgroup(
 	return g, createLinked(tx, g, doc.Settings, keys...)
 }
 
-// groupedHosts resolves the hosts in a host group document to ids, ordered by position. A host that may rejects
-// produces the same error as a missing host, so the caller cannot learn that it exists. Error: Invalid.
+// groupedHosts resolves the hosts in a host group document to ids, ordered by position. mayAdd may be nil. A host that
+// it rejects produces the same error as a missing host, so the caller cannot learn that it exists. It can fail with an
+// Invalid error.
 func groupedHosts(
-	r state.Reader, orgID string, docs []model.GroupedHost, may func(*model.HostRow) bool,
+	r state.Reader, orgID string, docs []model.GroupedHost, mayAdd func(*model.HostRow) bool,
 ) ([]string, error) {
 	docs = slices.Clone(docs)
 	slices.SortStableFunc(docs, func(a, b model.GroupedHost) int { return cmp.Compare(a.Position, b.Position) })
 	var out []string
-	for _, d := range docs {
+	for _, doc := range docs {
 		unknown := model.Errorf(model.Invalid, "hosts names %q in environment %q, which does not exist: correct the name",
-			d.Host, d.Environment)
-		env, err := lookup.ByName[model.EnvironmentRow](r, orgID, d.Environment)
+			doc.Host, doc.Environment)
+		env, err := lookup.ByName[model.EnvironmentRow](r, orgID, doc.Environment)
 		if err != nil {
 			return nil, unknown
 		}
 
-		h, err := lookup.HostByName(r, orgID, env.ID, d.Host)
-		if err != nil || (may != nil && !may(h)) {
+		host, err := lookup.HostByName(r, orgID, env.ID, doc.Host)
+		if err != nil || (mayAdd != nil && !mayAdd(host)) {
 			return nil, unknown
 		}
 
-		if slices.Contains(out, h.ID) {
-			return nil, model.Errorf(model.Invalid, "host %q of environment %q is given twice: keep one", d.Host, d.Environment)
+		if slices.Contains(out, host.ID) {
+			return nil, model.Errorf(model.Invalid, "host %q of environment %q is given twice: keep one",
+				doc.Host, doc.Environment)
 		}
 
-		out = append(out, h.ID)
+		out = append(out, host.ID)
 	}
 
 	return out, nil
 }
 
-// UpdateHostgroup applies a JSON patch to a group's name, description and hosts. Settings have their own routes. may
+// UpdateHostgroup applies a JSON patch to a group's name, description and hosts. Settings have their own routes. maySee
 // reports whether the caller can see a host, and nil allows all. Handlers run on hosts whose effective values change.
-// Errors: NotFound, Invalid, Conflict (the name is taken).
+// It can fail with a NotFound or Invalid error, or a Conflict error if the name is taken.
 func UpdateHostgroup(
-	tx *state.Tx, orgID, id string, patch []byte, may func(*model.HostRow) bool,
+	tx *state.Tx, orgID, id string, patch []byte, maySee func(*model.HostRow) bool,
 ) (*model.HostgroupRow, error) {
 	if _, err := lookup.ByID[model.HostgroupRow](tx, orgID, id); err != nil {
 		return nil, err
 	}
 
-	g, _ := state.Edit[model.HostgroupRow](tx, id)
+	group, _ := state.Edit[model.HostgroupRow](tx, id)
 	type changeable struct {
 		Name        string              `json:"name"`
 		Description string              `json:"description"`
 		Hosts       []model.GroupedHost `json:"hosts"`
 	}
 
-	old := changeable{g.Name, g.Description, document.Hostgroup(tx, g, lookup.Show{}, may).Hosts}
+	old := changeable{group.Name, group.Description, document.Hostgroup(tx, group, lookup.Show{}, maySee).Hosts}
 	doc, err := model.Merge(old, patch)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := rename(tx, g, doc.Name); err != nil {
+	if err := rename(tx, group, doc.Name); err != nil {
 		return nil, err
 	}
 
-	hosts, err := groupedHosts(tx, orgID, doc.Hosts, may)
+	hosts, err := groupedHosts(tx, orgID, doc.Hosts, maySee)
 	if err != nil {
 		return nil, err
 	}
 
 	// The caller could not have listed the hosts that are hidden from them, so those stay in the group.
-	for _, id := range g.Hosts {
-		if h, ok := state.Get[model.HostRow](tx, id); ok && may != nil && !may(h) {
+	for _, id := range group.Hosts {
+		if h, ok := state.Get[model.HostRow](tx, id); ok && maySee != nil && !maySee(h) {
 			hosts = append(hosts, id)
 		}
 	}
 
-	g.Description = doc.Description
-	g.Hosts = hosts
-	g.Version++
-	return g, withLinkHandlers(tx, lookup.OwnerOf(g), settingKeys(tx, id), func() error {
-		return state.Put(tx, g)
-	}, lookup.Path(tx, g))
+	group.Description = doc.Description
+	group.Hosts = hosts
+	group.Version++
+
+	// Hosts that join or leave the group gain or lose its settings, so the handlers of all its keys may have to run.
+	return group, withLinkHandlers(tx, lookup.OwnerOf(group), settingKeys(tx, id), func() error {
+		return state.Put(tx, group)
+	}, lookup.Path(tx, group))
 }
 
-// DeleteHostgroup deletes a host group with its settings, but not its hosts. Errors: NotFound, Conflict (an
-// orchestration names it).
+// DeleteHostgroup deletes a host group with its settings, but not its hosts. It can fail with a NotFound error, or a
+// Conflict error if an orchestration names it.
 func DeleteHostgroup(tx *state.Tx, orgID, id string) error {
 	g, err := lookup.ByID[model.HostgroupRow](tx, orgID, id)
 	if err != nil {

@@ -51,7 +51,8 @@ func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error)
 }
 
 // fillHostList sets the value of a host list. During a site or an import, the selector may refer to objects that do not
-// exist yet, so the value is computed later. Errors: Invalid, Conflict (the organization has too many host lists).
+// exist yet, so the value is computed later. It can fail with an Invalid error, or a Conflict error if the organization
+// has too many host lists.
 func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (err error) {
 	orgID := p.owner.OrgID
 	wasList := old != nil && old.Hosts != ""
@@ -98,8 +99,10 @@ func HostListSettings(r state.Reader, orgID string) (all []*model.SettingRow) {
 	return all
 }
 
-// resolveHostLists runs after the last write of a site. It computes the host lists that the site wrote, and the lists
-// whose matching hosts the site changed.
+// resolveHostLists updates host lists, which are settings whose value is the list of the hosts that match a selector.
+// It runs after the last write of a site (a set of YAML files that is applied as a whole), when everything that a
+// selector may name exists. It computes the lists that the site wrote, and the lists whose matching hosts the site
+// changed.
 func resolveHostLists(tx *state.Tx, orgID string) error {
 	if err := checkHostLists(tx, orgID); err != nil {
 		return err
@@ -109,6 +112,8 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 		value, err := listHosts(tx.Untracked(), orgID, row.Name, row.Hosts)
 		old, existed := state.Get[model.SettingRow](tx.Before(), row.Key())
 		untouched := existed && old.Version == row.Version
+
+		// A list that the site neither wrote nor affected is left to the HostLister, even if its selector fails.
 		if untouched && (err != nil || !changesHostList(tx, row, value)) {
 			continue
 		}
@@ -237,7 +242,7 @@ func (s *listerState) observe(settingID string, value json.RawMessage, now time.
 // NewHostLister returns a HostLister for one term of leadership.
 func NewHostLister(s Store) *HostLister { return &HostLister{store: s} }
 
-// Work calls Step each second until ctx ends or the store fails. wait returns when there may be lists.
+// Work calls Step each second until ctx ends or the store fails. wait must block until there may be a host list.
 func (l *HostLister) Work(ctx context.Context, wait func(ctx context.Context) error) error {
 	l.slow = &limits.Background{}
 	defer l.slow.Wait()
@@ -255,8 +260,8 @@ func (l *HostLister) Work(ctx context.Context, wait func(ctx context.Context) er
 	return nil
 }
 
-// Step checks the host lists of every organization in which something relevant has changed, and stores the new values
-// that are due. It returns an error only if the store fails.
+// Step checks the host lists (settings that list the hosts matching a selector) of every organization in which
+// something relevant has changed, and stores the new values that are due. It returns an error only if the store fails.
 func (l *HostLister) Step(ctx context.Context) (err error) {
 	view, err := l.store.View(ctx)
 	if err != nil {
@@ -278,53 +283,58 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 	})
 
 	for id := range orgs {
-		s, _ := l.orgs.LoadOrStore(id, &listerState{})
-		if s.(*listerState).isSettled(view) {
+		orgState, _ := l.orgs.LoadOrStore(id, &listerState{})
+		if orgState.(*listerState).isSettled(view) {
 			continue
 		}
 
-		if failure := l.slow.Do(id, func() error {
-			return l.check(ctx, view, id, s.(*listerState))
-		}); !errors.Is(failure, limits.ErrPending) {
-			err = errors.Join(err, failure)
+		// ErrPending means that a slow check continues in the background, so that it does not delay other
+		// organizations.
+		if checkErr := l.slow.Do(id, func() error {
+			return l.check(ctx, view, id, orgState.(*listerState))
+		}); !errors.Is(checkErr, limits.ErrPending) {
+			err = errors.Join(err, checkErr)
 		}
 	}
 
 	return err
 }
 
-// check evaluates an organization's host lists, and stores the ones whose new value is due. A new value has to wait
-// first, so that many hosts enrolling at the same time cause one update instead of many.
-func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, s *listerState) error {
+// check evaluates an organization's host lists (settings that list the hosts matching a selector), and stores the ones
+// whose new value is due. A new value has to wait first, so that many hosts enrolling at the same time cause one update
+// instead of many.
+func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, orgState *listerState) error {
 	now := view.Now()
 	start := time.Now()
-	s.settled.Store(nil)
-	if now.Before(s.next) || !lookup.OrganizationExists(view, orgID) || isImporting(view, orgID) {
+	orgState.settled.Store(nil)
+	if now.Before(orgState.next) || !lookup.OrganizationExists(view, orgID) || isImporting(view, orgID) {
 		return nil
 	}
 
-	ws := state.NewWatchSet()
-	outdated := outdatedHostLists(view.Watched(ws), orgID)
+	reads := state.NewWatchSet()
+	outdated := outdatedHostLists(view.Watched(reads), orgID)
+
+	// Remember which rows the lists depend on, so that Step can skip the organization until one of them changes.
 	if len(outdated) == 0 {
-		s.settled.Store(&settledLists{view.Position(), ws.Take()})
+		orgState.settled.Store(&settledLists{view.Position(), reads.Take()})
 	}
 
 	var due []string
 	waiting := map[string]listChange{}
 	for _, list := range outdated {
-		if change := s.observe(list.row.ID, list.value, now); change.isDue(now) {
+		if change := orgState.observe(list.row.ID, list.value, now); change.isDue(now) {
 			due = append(due, list.row.Key())
 		} else {
 			waiting[list.row.ID] = change
 		}
 	}
 
-	s.differs = waiting
+	orgState.differs = waiting
 
 	// Pause in proportion to the cost of the check, so that one organization takes only a small share of the leader's
 	// time.
 	if l.slow != nil {
-		s.next = now.Add(20 * time.Since(start))
+		orgState.next = now.Add(20 * time.Since(start))
 	}
 
 	for _, key := range due {
@@ -364,6 +374,8 @@ func outdatedHostLists(r state.Reader, orgID string) (outdated []outdatedList) {
 // list keeps its value and the error is stored as its problem.
 func (l *HostLister) update(ctx context.Context, key string) error {
 	err := l.store.Update(ctx, func(tx *state.Tx) error { return refreshHostList(tx, key) })
+
+	// The changes do not fit one commit, so try again and leave them to the Planner.
 	if model.CodeOf(err) == model.TooLarge {
 		err = l.store.Update(ctx, func(tx *state.Tx) error {
 			DeferChanges(tx)

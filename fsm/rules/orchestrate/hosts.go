@@ -13,67 +13,68 @@ import (
 )
 
 // CreateHost creates a host without a machine (state DEFINED), with the settings, platform, distribution and
-// applications in doc. The host also joins the roles that it matches. Errors: NotFound (the environment), Invalid,
-// Conflict (the name is taken).
+// applications in doc. The host also joins the roles that it matches. It can fail with an Invalid error, a NotFound
+// error if the environment does not exist, or a Conflict error if the name is taken.
 func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostRow, error) {
 	if _, err := lookup.EnvironmentByID(tx, orgID, envID); err != nil {
 		return nil, err
 	}
 
-	h := &model.HostRow{
+	host := &model.HostRow{
 		Object:      model.NewObject(orgID, envID, doc.Name),
 		Description: doc.Description,
 		Labels:      doc.Labels,
 		DriftRule:   doc.DriftRule,
 	}
 
-	if err := h.Labels.Validate(); err != nil {
+	if err := host.Labels.Validate(); err != nil {
 		return nil, err
 	}
 
-	if err := h.CheckDrift(); err != nil {
+	if err := host.CheckDrift(); err != nil {
 		return nil, err
 	}
 
-	if err := checkNameFree(tx, h); err != nil {
+	if err := checkNameFree(tx, host); err != nil {
 		return nil, err
 	}
 
-	return h, withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() error {
-		return fillHost(tx, h, doc)
-	}, lookup.Path(tx, h))
+	// Settings elsewhere may already link to the new host's path, and now get a value, so their handlers have to run.
+	return host, withLinkHandlers(tx, lookup.OwnerOf(host), nil, func() error {
+		return fillHost(tx, host, doc)
+	}, lookup.Path(tx, host))
 }
 
 // fillHost stores a new host, and then adds its settings, roles, platform, distribution and applications, in that
 // order.
-func fillHost(tx *state.Tx, h *model.HostRow, doc model.Host) error {
-	if err := state.Put(tx, h); err != nil {
+func fillHost(tx *state.Tx, host *model.HostRow, doc model.Host) error {
+	if err := state.Put(tx, host); err != nil {
 		return err
 	}
 
-	if err := createSettings(tx, lookup.OwnerOf(h), doc.Settings); err != nil {
+	if err := createSettings(tx, lookup.OwnerOf(host), doc.Settings); err != nil {
 		return err
 	}
 
-	if err := assignRoles(tx, h.ID, roleCause{}); err != nil {
+	if err := assignRoles(tx, host.ID, roleCause{}); err != nil {
 		return err
 	}
 
 	if isSet(doc.Platform) {
-		if _, err := SetPlatform(tx, h.OrgID, h.ID, model.PlatformContext{Platform: *doc.Platform}); err != nil {
+		if _, err := SetPlatform(tx, host.OrgID, host.ID, model.PlatformContext{Platform: *doc.Platform}); err != nil {
 			return err
 		}
 	}
 
 	if isSet(doc.Distribution) {
-		if _, err := SetDistribution(tx, h.OrgID, h.ID,
+		if _, err := SetDistribution(tx, host.OrgID, host.ID,
 			model.DistributionContext{Distribution: *doc.Distribution}); err != nil {
 			return err
 		}
 	}
 
 	for _, app := range doc.Applications {
-		if _, err := install(tx, h.OrgID, h.ID, model.ApplicationContext{Application: app}); err != nil {
+		if _, err := install(tx, host.OrgID, host.ID, model.ApplicationContext{Application: app}); err != nil {
 			return err
 		}
 	}
@@ -85,15 +86,16 @@ func isSet(name *string) bool { return name != nil && *name != "" }
 
 // UpdateHost applies a JSON patch to a host's name, description, labels and drift rule, and moves the host if the patch
 // names another environment (contract section 3.3). The host's roles are reevaluated if its name, labels or environment
-// change. Errors: NotFound, Invalid, Conflict (the name is taken in the host's environment).
+// change. It can fail with a NotFound or Invalid error, or a Conflict error if the name is taken in the host's
+// environment.
 func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRow, error) {
 	old, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
 
-	h, _ := state.Edit[model.HostRow](tx, hostID)
-	if err := patchHostFields(h, patch); err != nil {
+	host, _ := state.Edit[model.HostRow](tx, hostID)
+	if err := patchHostFields(host, patch); err != nil {
 		return nil, err
 	}
 
@@ -102,25 +104,27 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 		return nil, err
 	}
 
-	h.OwnerID = env.ID
-	h.Version++
+	host.OwnerID = env.ID
+	host.Version++
 	switch {
-	case h.Name != old.Name || h.EnvID() != old.EnvID():
-		err = relocateHost(tx, old, h)
-	case !maps.Equal(h.Labels, old.Labels):
-		err = withRoles(tx, h.ID, func() error { return state.Put(tx, h) })
+	case host.Name != old.Name || host.EnvID() != old.EnvID():
+		err = relocateHost(tx, old, host)
+	case !maps.Equal(host.Labels, old.Labels):
+		err = withRoles(tx, host.ID, func() error { return state.Put(tx, host) })
 	default:
-		err = state.Put(tx, h)
+		err = state.Put(tx, host)
 	}
 
 	if err != nil {
 		return nil, err
 	}
 
-	return h, hostVariableChanged(tx, lookup.OwnerOf(h))
+	// Templates can read the host's name and description through _host, so their files may now be out of date.
+	return host, hostVariableChanged(tx, lookup.OwnerOf(host))
 }
 
-// patchHostFields applies the name, description, drift rule and labels in a patch to h. Error: Invalid.
+// patchHostFields applies the name, description, drift rule and labels in a patch to h. It can fail with an Invalid
+// error.
 func patchHostFields(h *model.HostRow, patch []byte) error {
 	names, err := model.Merge(named{h.Name, h.Description}, patch)
 	if err != nil {
@@ -145,8 +149,8 @@ func patchHostFields(h *model.HostRow, patch []byte) error {
 	return h.Labels.Validate()
 }
 
-// targetEnvironment returns the environment that a patch moves a host to, or the host's current environment. Errors:
-// NotFound (the current environment is being deleted), Invalid.
+// targetEnvironment returns the environment that a patch moves a host to, or the host's current environment. It can
+// fail with an Invalid error, or a NotFound error if the current environment is being deleted.
 func targetEnvironment(r state.Reader, h *model.HostRow, patch []byte) (*model.EnvironmentRow, error) {
 	move, err := model.Decode[struct {
 		Environment *string `json:"environment"`
@@ -174,7 +178,7 @@ func targetEnvironment(r state.Reader, h *model.HostRow, patch []byte) (*model.E
 }
 
 // relocateHost stores h, which has a different name or environment than old. It updates the host's roles, and runs the
-// handlers of all settings whose value may change as a result. Error: Conflict (the name is taken).
+// handlers of all settings whose value may change as a result. It returns a Conflict error if the name is taken.
 func relocateHost(tx *state.Tx, old, h *model.HostRow) error {
 	if err := checkNameFree(tx, h); err != nil {
 		return err
@@ -213,7 +217,8 @@ func moveHost(tx *state.Tx, h *model.HostRow, moved bool, oldPath, newPath strin
 	return moveLinks(tx, h.OrgID, oldPath, newPath)
 }
 
-// DeleteHost deletes a host with its dependents. Errors: NotFound, Conflict (it has an instance).
+// DeleteHost deletes a host with its dependents. It can fail with a NotFound error, or a Conflict error if it has an
+// instance.
 func DeleteHost(tx *state.Tx, orgID, hostID string) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -227,7 +232,7 @@ func DeleteHost(tx *state.Tx, orgID, hostID string) error {
 	return deleteLinked(tx, h)
 }
 
-// CloneHost copies a host within its environment under a free name. Error: NotFound.
+// CloneHost copies a host within its environment under a free name. It can fail with a NotFound error.
 func CloneHost(tx *state.Tx, orgID, hostID string) (*model.HostRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -272,14 +277,15 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 		return nil, err
 	}
 
-	for _, c := range lookup.Contexts(tx, from.OrgID, from.ID) {
+	for _, original := range lookup.Contexts(tx, from.OrgID, from.ID) {
 		// The copy may match different roles. Skip an application from a role unless the copy's roles installed it too.
-		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(to.ID, c.AppID)); c.ByRole && !installed {
+		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(to.ID, original.AppID)); original.ByRole &&
+			!installed {
 			continue
 		}
 
-		doc := document.ApplicationContext(tx, c, lookup.Show{})
-		doc.Settings = lookup.OwnSettings(tx, lookup.OwnerOf(c))
+		doc := document.ApplicationContext(tx, original, lookup.Show{})
+		doc.Settings = lookup.OwnSettings(tx, lookup.OwnerOf(original))
 		if _, err := InstallApplication(tx, from.OrgID, to.ID, doc); err != nil {
 			return nil, err
 		}
@@ -289,15 +295,19 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 }
 
 // AdoptHost attaches a running machine to the host with the given name, creating the host if necessary. It creates an
-// instance with the given properties, and queues the installation of the host's applications (contract section 3.3).
-// Errors: NotFound (the environment), Invalid (the name), Conflict (the host already has a machine).
+// instance with the given properties, and queues the installation of the host's applications (contract section 3.3). It
+// returns a NotFound error if the environment does not exist, an Invalid error if the name is invalid, and a Conflict
+// error if the host already has a machine.
 func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property) (*model.HostRow, error) {
 	return AdoptEnrollingHost(tx, orgID, envID, name, nil, props, nil)
 }
 
-// AdoptEnrollingHost is like AdoptHost, for a machine that enrolls with a token. Before it plans the installation, it
-// calls report (if not nil) to store the machine's facts, and adds the labels that the host lacks. Both can affect the
-// host's roles and how its applications render.
+// AdoptEnrollingHost attaches a machine that enrolls with a token to the host with the given name, creating the host if
+// necessary. It creates the host's instance (the record of its machine) with the given properties, and queues the
+// installation of the host's applications. It returns a Conflict error if the host already has a machine.
+//
+// Before it plans the installation, it calls report (if not nil) to store the machine's facts, and adds the labels that
+// the host lacks. Both can affect the host's roles and how its applications render.
 func AdoptEnrollingHost(
 	tx *state.Tx,
 	orgID, envID, name string,
@@ -305,36 +315,37 @@ func AdoptEnrollingHost(
 	props []model.Property,
 	report func(*state.Tx, *model.HostRow) error,
 ) (*model.HostRow, error) {
-	h, ok := state.Find[model.HostRow](tx, model.ObjectNamed(envID, name))
+	host, ok := state.Find[model.HostRow](tx, model.ObjectNamed(envID, name))
 	if !ok {
 		var err error
-		if h, err = CreateHost(tx, orgID, envID, model.Host{Name: name, Labels: labels}); err != nil {
+		if host, err = CreateHost(tx, orgID, envID, model.Host{Name: name, Labels: labels}); err != nil {
 			return nil, err
 		}
 	}
 
-	env, err := lookup.EnvironmentByID(tx, orgID, h.EnvID())
+	env, err := lookup.EnvironmentByID(tx, orgID, host.EnvID())
 	if err != nil { // the environment may be about to be deleted
 		return nil, err
 	}
 
-	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
+	if _, ok := state.Get[model.InstanceRow](tx, host.ID); ok {
 		return nil, model.Errorf(model.Conflict, "a host named %q has a machine already: choose another name with --name. "+
 			"If it is that machine, reinstalled, enroll it with the line from: muster machine reenroll %s -O %q -E %q",
 			name, name, lookup.OrganizationName(tx, orgID), env.Name)
 	}
 
 	if report != nil {
-		if err := report(tx, h); err != nil {
+		if err := report(tx, host); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := addDefaultLabels(tx, h.ID, labels); err != nil {
+	if err := addDefaultLabels(tx, host.ID, labels); err != nil {
 		return nil, err
 	}
 
-	return h, createInstance(tx, h, instances.MergeProperties([]model.Property{{Key: "hostname", Value: name}}, props))
+	return host, createInstance(tx, host,
+		instances.MergeProperties([]model.Property{{Key: "hostname", Value: name}}, props))
 }
 
 // addDefaultLabels adds the labels that a host does not have yet, and updates its roles.

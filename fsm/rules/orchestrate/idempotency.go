@@ -17,8 +17,8 @@ const (
 	hoursAtOnce      = 500 // hours that one commit visits
 )
 
-// A sender may have maxLongResponses stored responses of more than longResponse bytes. Further ones are not stored,
-// since all nodes keep them in memory for a day.
+// A sender may have maxLongResponses stored responses of more than longResponse bytes. Additional ones are not stored,
+// because all nodes keep them in memory for a day.
 const (
 	longResponse     = 2 << 10
 	maxLongResponses = 1000
@@ -50,8 +50,9 @@ func PutRequest(tx *state.Tx, row model.RequestRow) error {
 	return state.Put(tx, &row)
 }
 
-// DeleteOldRequests deletes the idempotency records that are older than a day, in as many commits as necessary. It
-// returns how many it deleted, and the time until the next full hour, when more will be due.
+// DeleteOldRequests deletes the idempotency records (stored responses for retried requests) that are older than a day,
+// in as many commits as necessary. It returns how many it deleted, and the time until the next full hour, when more
+// will be due.
 func DeleteOldRequests(ctx context.Context, s Store) (deleted int, next time.Duration, err error) {
 	view, err := s.View(ctx)
 	if err != nil {
@@ -62,6 +63,7 @@ func DeleteOldRequests(ctx context.Context, s Store) (deleted int, next time.Dur
 		n := 0
 		more := false
 		err := s.Update(ctx, func(tx *state.Tx) error {
+			// No user asked for this.
 			tx.SetActor("system")
 			var err error
 			n, more, err = deleteRequestBatch(tx)
@@ -73,8 +75,8 @@ func DeleteOldRequests(ctx context.Context, s Store) (deleted int, next time.Dur
 
 		deleted += n
 		if !more {
-			hour := time.Duration(view.Now().Unix()%3600) * time.Second
-			return deleted, time.Hour - hour, nil
+			sinceFullHour := time.Duration(view.Now().Unix()%3600) * time.Second
+			return deleted, time.Hour - sinceFullHour, nil
 		}
 	}
 }
@@ -84,37 +86,38 @@ var errNoTime = errors.New("the cluster time is unknown")
 // deleteRequestBatch deletes up to requestBatch expired idempotency records, and reports whether there may be more.
 // Records are indexed by the hour of their creation, and the RequestMark row remembers the first hour that has not been
 // emptied yet.
-func deleteRequestBatch(tx *state.Tx) (n int, more bool, err error) {
+func deleteRequestBatch(tx *state.Tx) (deleted int, more bool, err error) {
 	if tx.Now().Unix() <= 0 {
 		return 0, false, errNoTime
 	}
 
-	end := model.HourOf(tx.Now().Add(-requestRetention))
+	endHour := model.HourOf(tx.Now().Add(-requestRetention))
 	mark, ok := state.Edit[model.RequestMark](tx, model.RequestMarkKey)
 	if !ok { // first run: start from now
-		return 0, false, state.Put(tx, &model.RequestMark{Hour: end})
+		return 0, false, state.Put(tx, &model.RequestMark{Hour: endHour})
 	}
 
-	from := mark.Hour
-	for ; mark.Hour < end; mark.Hour++ {
-		if mark.Hour-from == hoursAtOnce {
-			return n, true, state.Put(tx, mark)
+	startHour := mark.Hour
+	for ; mark.Hour < endHour; mark.Hour++ {
+		// Each hour adds a read to the commit even if it is empty, so limit their number too.
+		if mark.Hour-startHour == hoursAtOnce {
+			return deleted, true, state.Put(tx, mark)
 		}
 
 		keys := state.Keys[model.RequestRow](tx, model.RequestsOf(mark.Hour))
 		for _, key := range keys {
-			if n == requestBatch {
-				return n, true, state.Put(tx, mark)
+			if deleted == requestBatch {
+				return deleted, true, state.Put(tx, mark)
 			}
 
 			state.Delete[model.RequestRow](tx, key)
-			n++
+			deleted++
 		}
 	}
 
-	if mark.Hour == from {
-		return n, false, nil
+	if mark.Hour == startHour {
+		return deleted, false, nil
 	}
 
-	return n, false, state.Put(tx, mark)
+	return deleted, false, state.Put(tx, mark)
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// An import creates an organization in many commits. Until the last one it has a temporary name and is in no list.
-// A failed import is deleted in parts by the node that ran it, or later by a duty of the leader.
+// An import creates an organization in many commits. Until the last one, the organization has a temporary name and
+// appears in no list. A failed import is deleted in several commits by the node that ran it, or later by a background
+// task of the leader.
 const (
 	importHeartbeat     = 30 * time.Second // how often an import updates Importing.Seen
 	importTimeout       = 10 * time.Minute // an import without such an update is abandoned
@@ -19,8 +20,8 @@ const (
 	importCheckInterval = time.Minute
 )
 
-// BeginImport creates the organization of an import, which is invisible until FinishImport. Errors: Invalid, Conflict
-// (the name is taken).
+// BeginImport creates the organization of an import, which is invisible until FinishImport. It can fail with an Invalid
+// error, or a Conflict error if the name is taken.
 func BeginImport(tx *state.Tx, doc model.Organization, by string) (*model.OrganizationRow, error) {
 	if err := checkOrganizationName(tx, doc.Name); err != nil {
 		return nil, err
@@ -38,8 +39,8 @@ func BeginImport(tx *state.Tx, doc model.Organization, by string) (*model.Organi
 	return o, state.Put(tx, o)
 }
 
-// ContinueImport checks that an import was not abandoned, and records that it is running. Error: Conflict (it was
-// deleted as abandoned).
+// ContinueImport checks that an import was not abandoned, and records that it is running. It returns a Conflict error
+// if it was deleted as abandoned.
 func ContinueImport(tx *state.Tx, orgID string) error {
 	o, ok := state.Get[model.OrganizationRow](tx, orgID)
 	if !ok || o.Importing == nil {
@@ -55,35 +56,36 @@ func ContinueImport(tx *state.Tx, orgID string) error {
 	return state.Put(tx, o)
 }
 
-// FinishImport makes an imported organization visible under its real name. If the import brought no administrator, the
-// user adminID becomes one. Error: Conflict (the name was taken in the meantime, or the import was deleted as
-// abandoned).
+// FinishImport makes an imported organization visible under its real name. An import runs in many commits, under a
+// temporary name. If it brought no administrator, the user adminID becomes one. It returns a Conflict error if the name
+// was taken in the meantime, or the import was deleted as abandoned.
 func FinishImport(tx *state.Tx, orgID, adminID string) (*model.OrganizationRow, error) {
 	if err := ContinueImport(tx, orgID); err != nil {
 		return nil, err
 	}
 
-	o, _ := state.Edit[model.OrganizationRow](tx, orgID)
-	if err := checkOrganizationName(tx, o.Importing.Name); err != nil {
+	// ContinueImport has checked that the organization exists and is being imported.
+	org, _ := state.Edit[model.OrganizationRow](tx, orgID)
+	if err := checkOrganizationName(tx, org.Importing.Name); err != nil {
 		return nil, err
 	}
 
-	o.Name = o.Importing.Name
-	o.Importing = nil
-	if err := state.Put(tx, o); err != nil {
+	org.Name = org.Importing.Name
+	org.Importing = nil
+	if err := state.Put(tx, org); err != nil {
 		return nil, err
 	}
 
-	g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(o.ID, model.GroupAdmin))
+	admins, ok := state.Edit[model.GroupRow](tx, model.GroupKey(org.ID, model.GroupAdmin))
 	switch {
-	case ok && len(g.Users) > 0:
-		return o, nil
+	case ok && len(admins.Users) > 0:
+		return org, nil
 	case !ok:
-		g = &model.GroupRow{Owner: lookup.OwnerOf(o), Name: model.GroupAdmin, Version: 1}
+		admins = &model.GroupRow{Owner: lookup.OwnerOf(org), Name: model.GroupAdmin, Version: 1}
 	}
 
-	g.Users = []string{adminID}
-	return o, state.Put(tx, g)
+	admins.Users = []string{adminID}
+	return org, state.Put(tx, admins)
 }
 
 // DeleteImport deletes a part of an unfinished import, and reports whether more is left.
@@ -106,16 +108,17 @@ func DeleteAbandonedImports(ctx context.Context, s Store) (dropped int, next tim
 		return 0, 0, err
 	}
 
-	for _, o := range state.List[model.OrganizationRow](view, model.AllImporting) {
-		if view.Now().Sub(o.Importing.Seen) < importTimeout {
+	for _, org := range state.List[model.OrganizationRow](view, model.AllImporting) {
+		if view.Now().Sub(org.Importing.Seen) < importTimeout {
 			continue
 		}
 
+		// An organization may be too large for one commit.
 		for more := true; more; {
 			err := s.Update(ctx, func(tx *state.Tx) error {
 				tx.SetActor("system")
 				var err error
-				more, err = DeleteImport(tx, o.ID)
+				more, err = DeleteImport(tx, org.ID)
 				return err
 			})
 			if err != nil {

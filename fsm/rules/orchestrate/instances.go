@@ -11,13 +11,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// createInstance creates a running instance for a host whose machine already exists, and queues the installation of the
-// host's applications.
-func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) error {
-	i := &model.InstanceRow{
+// createInstance creates a running instance (the record of a machine) for a host whose machine already exists, and
+// queues the installation of the host's applications.
+func createInstance(tx *state.Tx, host *model.HostRow, props []model.Property) error {
+	instance := &model.InstanceRow{
 		ID:         model.NewID(),
-		OrgID:      h.OrgID,
-		HostID:     h.ID,
+		OrgID:      host.OrgID,
+		HostID:     host.ID,
 		Version:    1,
 		State:      model.InstanceRunning,
 		Properties: instances.MergeProperties(nil, props),
@@ -26,21 +26,23 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 
 	// Store the instance as provisioning first. Otherwise the new properties and roles would queue changes of their own
 	// ahead of the installation.
-	waiting := *i
+	waiting := *instance
 	waiting.Provisioning = true
-	if err := WithProperties(tx, h, nil, i.Properties, func() error { return state.Put(tx, &waiting) }); err != nil {
+	if err := WithProperties(tx, host, nil, instance.Properties, func() error {
+		return state.Put(tx, &waiting)
+	}); err != nil {
 		return err
 	}
 
-	if err := PrepareInstallation(tx, h); err != nil {
+	if err := PrepareInstallation(tx, host); err != nil {
 		return err
 	}
 
-	if err := state.Put(tx, i); err != nil {
+	if err := state.Put(tx, instance); err != nil {
 		return err
 	}
 
-	return InstallAll(tx, h.ID)
+	return InstallAll(tx, host.ID)
 }
 
 // PrepareInstallation brings a host up to date before InstallAll: it skips past all deferred plans, and assigns the
@@ -71,20 +73,22 @@ func InstallAll(tx *state.Tx, hostID string) error {
 
 // DeleteInstance makes a host forget its machine, without destroying the machine. It deletes the instance, the agent,
 // unsent changes and drift records, so the host is DEFINED again. Processed changes remain. If the agent was working on
-// a change, its unfinished tasks end as interrupted. Errors: NotFound, Conflict (the instance is locked).
+// a change, its unfinished tasks end as interrupted. It can fail with a NotFound error, or a Conflict error if the
+// instance is locked.
 func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
-	i, err := instances.Edit(tx, orgID, hostID)
+	instance, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	if err := i.Lock.CheckUnlocked("the instance"); err != nil {
+	if err := instance.Lock.CheckUnlocked("the instance"); err != nil {
 		return err
 	}
 
+	// An order is a change on its way to the agent. Passing true marks its unfinished tasks as interrupted.
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
-		o, _ := state.Edit[model.Order](tx, id)
-		if err := agents.CloseOrder(tx, o,
+		order, _ := state.Edit[model.Order](tx, id)
+		if err := agents.CloseOrder(tx, order,
 			"interrupted: the instance was forgotten while the agent had this; whether it took effect is not known",
 			true); err != nil {
 			return err
@@ -97,29 +101,30 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 		}
 	}
 
-	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
 	// Other hosts may link to settings that read this machine's properties, so their handlers have to run.
-	return WithProperties(tx, h, i.Properties, nil, func() error {
+	return WithProperties(tx, host, instance.Properties, nil, func() error {
 		instances.DeleteRows(tx, hostID)
-		return instances.CancelStage(tx, i)
+		return instances.CancelStage(tx, instance)
 	})
 }
 
-// SetProperties merges props into the properties of a host's instance. It runs the handlers of settings that read a
-// changed property, and updates roles that select by properties. It writes nothing if no value changes. Error: NotFound
-// (the instance).
+// SetProperties merges props into the properties of a host's instance, which are values that describe its machine, such
+// as IP addresses. It runs the handlers of settings that read a changed property, and updates roles that select by
+// properties. It writes nothing if no value changes. It returns a NotFound error if the instance does not exist.
 func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
-	i, ok := state.Edit[model.InstanceRow](tx, hostID)
+	instance, ok := state.Edit[model.InstanceRow](tx, hostID)
 	if !ok {
 		return model.Errorf(model.NotFound, "the host has no instance")
 	}
 
+	// Keep only the properties that are new or have a new value.
 	props = slices.DeleteFunc(slices.Clone(props), func(p model.Property) bool {
-		v, known := i.Property(p.Key)
+		v, known := instance.Property(p.Key)
 		return known && v == p.Value
 	})
 
@@ -127,20 +132,20 @@ func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 		return nil
 	}
 
-	h, err := lookup.ByID[model.HostRow](tx, i.OrgID, hostID)
+	host, err := lookup.ByID[model.HostRow](tx, instance.OrgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	all := instances.MergeProperties(i.Properties, props)
-	err = WithProperties(tx, h, i.Properties, all, func() error {
-		i.Properties = all
-		i.Version++
-		return state.Put(tx, i)
+	merged := instances.MergeProperties(instance.Properties, props)
+	err = WithProperties(tx, host, instance.Properties, merged, func() error {
+		instance.Properties = merged
+		instance.Version++
+		return state.Put(tx, instance)
 	})
 	if err != nil {
 		return err
 	}
 
-	return followMachine(tx, h)
+	return followMachine(tx, host)
 }

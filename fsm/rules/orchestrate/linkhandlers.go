@@ -21,7 +21,7 @@ func withLinkHandlers(tx *state.Tx, o model.Owner, keys []string, write func() e
 }
 
 // createLinked stores a new object with its settings. It runs the handlers for the given keys, and for settings that
-// already linked to the object's path. Errors: Invalid, Conflict (the name is taken).
+// already linked to the object's path. It can fail with an Invalid error, or a Conflict error if the name is taken.
 func createLinked[T any, P namedRow[T]](tx *state.Tx, row *T, settings []model.Setting, keys ...string) error {
 	if err := checkNameFree(tx, P(row)); err != nil {
 		return err
@@ -52,8 +52,8 @@ type object interface {
 	Base() *model.Object
 }
 
-// rename changes an object's name and updates the links to it. The caller stores the object. Errors: Invalid, Conflict
-// (the name is taken).
+// rename changes an object's name and updates the links to it. The caller stores the object. It can fail with an
+// Invalid error, or a Conflict error if the name is taken.
 func rename(tx *state.Tx, o object, name string) error {
 	if name == o.Base().Name {
 		return nil
@@ -150,27 +150,29 @@ func moveJobInputs(tx *state.Tx, orgID, oldPath, newPath string) error {
 }
 
 // moveEnvironmentJobs updates the jobs that refer to a renamed environment, either in their arguments or in their
-// canary host.
+// canary, the host that a job changes first.
 func moveEnvironmentJobs(tx *state.Tx, orgID, oldName, newName string) error {
-	for _, j := range lookup.All[model.JobRow](tx, orgID) {
-		a, err := model.Decode[model.HostAction](model.ToJSON(j.Document.Arguments))
-		inArguments := err == nil && a.Environment == oldName
-		host, inCanary := strings.CutPrefix(j.Document.Canary, oldName+"/")
+	for _, job := range lookup.All[model.JobRow](tx, orgID) {
+		action, err := model.Decode[model.HostAction](model.ToJSON(job.Document.Arguments))
+		inArguments := err == nil && action.Environment == oldName
+
+		// A canary is named ENVIRONMENT/HOST.
+		host, inCanary := strings.CutPrefix(job.Document.Canary, oldName+"/")
 		if !inArguments && !inCanary {
 			continue
 		}
 
-		j, _ = state.Edit[model.JobRow](tx, j.ID)
+		job, _ = state.Edit[model.JobRow](tx, job.ID)
 		if inArguments {
-			j.Document.Arguments["environment"] = model.ToJSON(newName)
+			job.Document.Arguments["environment"] = model.ToJSON(newName)
 		}
 
 		if inCanary {
-			j.Document.Canary = newName + "/" + host
+			job.Document.Canary = newName + "/" + host
 		}
 
-		j.Version++
-		if err := state.Put(tx, j); err != nil {
+		job.Version++
+		if err := state.Put(tx, job); err != nil {
 			return err
 		}
 	}
@@ -181,35 +183,37 @@ func moveEnvironmentJobs(tx *state.Tx, orgID, oldName, newName string) error {
 // moveApplicationJobs updates the jobs that refer to a renamed application. The name can appear in a job's application
 // argument, in its resource argument, or in its input path.
 func moveApplicationJobs(tx *state.Tx, orgID, oldName, newName string) error {
-	for _, j := range lookup.All[model.JobRow](tx, orgID) {
-		a, err := model.Decode[model.HostAction](model.ToJSON(j.Document.Arguments))
-		origin, _ := ParseResource(a.Resource)
-		if err != nil || (a.Application != oldName && origin.Application != oldName) {
+	for _, job := range lookup.All[model.JobRow](tx, orgID) {
+		action, err := model.Decode[model.HostAction](model.ToJSON(job.Document.Arguments))
+
+		// A job without a valid resource argument yields an empty origin, which matches no application.
+		origin, _ := ParseResource(action.Resource)
+		if err != nil || (action.Application != oldName && origin.Application != oldName) {
 			continue
 		}
 
-		j, _ = state.Edit[model.JobRow](tx, j.ID)
-		if a.Application == oldName {
-			j.Document.Arguments["application"] = model.ToJSON(newName)
+		job, _ = state.Edit[model.JobRow](tx, job.ID)
+		if action.Application == oldName {
+			job.Document.Arguments["application"] = model.ToJSON(newName)
 		} else {
 			origin.Application = newName
-			j.Document.Arguments["resource"] = model.ToJSON(origin.ID())
+			job.Document.Arguments["resource"] = model.ToJSON(origin.ID())
 		}
 
-		j.Version++
-		if err := state.Put(tx, j); err != nil {
+		job.Version++
+		if err := state.Put(tx, job); err != nil {
 			return err
 		}
 	}
 
 	return replaceJobInputs(tx, orgID, func(input string) string {
-		t, err := model.ParseJobInput(input)
-		if err != nil || t.Application != oldName {
+		target, err := model.ParseJobInput(input)
+		if err != nil || target.Application != oldName {
 			return input
 		}
 
-		t.Application = newName
-		return t.String()
+		target.Application = newName
+		return target.String()
 	})
 }
 

@@ -60,24 +60,25 @@ func newMembershipPlanner(r state.Reader, orgID string) *membershipPlanner {
 	return &membershipPlanner{r, roleMatcher(r, orgID), map[[2]string]string{}}
 }
 
-// next returns a host's stored membership, and the membership that it should have. If the host cannot join a role that
-// it matches, next.Problem explains why.
-func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next model.MembershipRow) {
-	old = lookup.Membership(p.r, h.ID)
-	old.OrgID = h.OrgID
-	old.HostID = h.ID
-	next = model.MembershipRow{OrgID: h.OrgID, HostID: h.ID}
+// next returns a host's stored membership (its roles and the applications that they assign), and the membership that it
+// should have. If the host cannot join a role that it matches, next.Problem explains why.
+func (p *membershipPlanner) next(host *model.HostRow, cause roleCause) (old, next model.MembershipRow) {
+	old = lookup.Membership(p.r, host.ID)
+	old.OrgID = host.OrgID
+	old.HostID = host.ID
+	next = model.MembershipRow{OrgID: host.OrgID, HostID: host.ID}
 
-	roles := p.matchingRoles(h, old)
+	roles := p.matchingRoles(host, old)
 	isNew := func(role *model.RoleRow) bool { return !slices.Contains(old.Roles, role.ID) }
 
 	// An agentless host cannot join roles that assign applications.
-	next.Problem = instances.RoleConflictReason(p.r, h, roles)
+	next.Problem = instances.RoleConflictReason(p.r, host, roles)
 	if next.Problem != "" {
 		roles = slices.DeleteFunc(roles, func(role *model.RoleRow) bool { return len(role.AppIDs) > 0 && isNew(role) })
 	}
 
-	// If any two of its roles would disagree about a setting, the host joins no new role at all.
+	// If any two of its roles would disagree about a setting, the host joins no new role at all. That includes the
+	// roles in old.Kept, which the host no longer matches but keeps for their applications.
 	if slices.ContainsFunc(roles, isNew) {
 		retained := slices.DeleteFunc(lookup.Roles(p.r, old.Kept), cause.removes)
 		if conflict := p.conflict(append(retained, roles...)); conflict != "" {
@@ -250,15 +251,16 @@ var errReleases = errors.New("its facts no longer fit its roles, but following t
 
 // assignRoles brings a host's roles up to date, which installs and uninstalls applications and runs handlers. If a
 // user's request is waiting for the result, a failure is returned: Conflict if two roles disagree, or an error from the
-// installation. For a machine's report or a deferred plan, the failure is stored as the membership's problem instead.
+// installation. For a machine's report or a deferred plan, which the leader runs in the background, the failure is
+// stored as the membership's problem instead.
 func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
-	h, ok := state.Get[model.HostRow](tx, hostID)
+	host, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
 		return nil
 	}
 
-	p := newMembershipPlanner(tx, h.OrgID)
-	if old, next := p.next(h, cause); reflect.DeepEqual(old, next) {
+	memberships := newMembershipPlanner(tx, host.OrgID)
+	if old, next := memberships.next(host, cause); reflect.DeepEqual(old, next) {
 		return nil
 	}
 
@@ -267,21 +269,22 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 		return err
 	}
 
-	old, next := p.next(h, cause)
+	old, next := memberships.next(host, cause)
 	inRequest := !cause.machine && (cause.plan == nil || cause.plan.Sequence == 0) // only stored plans have a sequence
 	if inRequest {
 		if next.Problem != "" && next.Problem != old.Problem {
-			return errRoleConflict(tx, h, next.Problem)
+			return errRoleConflict(tx, host, next.Problem)
 		}
 
-		return changeMembership(tx, h, old, next, cause)
+		return changeMembership(tx, host, old, next, cause)
 	}
 
-	return tryChangeMembership(tx, h, old, next, cause)
+	return tryChangeMembership(tx, host, old, next, cause)
 }
 
-// tryChangeMembership is like changeMembership when there is no request to report an error to. If the change is
-// refused, it is undone and the host keeps its old membership, with the reason as its problem.
+// tryChangeMembership moves a host from the roles in old to the roles in next when there is no request to report an
+// error to. If the move is refused, it is undone and the host keeps its old roles, with the reason stored as the
+// membership's problem. Unexpected errors are returned.
 func tryChangeMembership(tx *state.Tx, h *model.HostRow, old, next model.MembershipRow, cause roleCause) error {
 	before := tx.Snapshot()
 	err := tx.Atomic(func() error {
@@ -335,34 +338,39 @@ func releasesResource(tx *state.Tx, before state.Reader) bool {
 	return false
 }
 
-// changeMembership moves a host from membership old to next. The order of the steps matters: applications are
-// uninstalled while the old roles' settings still apply, and installed only once the new roles' settings do.
-func changeMembership(tx *state.Tx, h *model.HostRow, old, next model.MembershipRow, cause roleCause) error {
-	for _, ctx := range slices.Backward(plan.ContextsByPosition(tx, h.ID)) {
-		dropped := ctx.ByRole && slices.Contains(old.AppIDs, ctx.AppID) && !slices.Contains(next.AppIDs, ctx.AppID)
+// changeMembership moves a host from membership old to next. A membership lists the host's roles and the applications
+// that they assign. The order of the steps matters: applications are uninstalled while the old roles' settings still
+// apply, and installed only once the new roles' settings do.
+func changeMembership(tx *state.Tx, host *model.HostRow, old, next model.MembershipRow, cause roleCause) error {
+	for _, current := range slices.Backward(plan.ContextsByPosition(tx, host.ID)) {
+		dropped := current.ByRole && slices.Contains(old.AppIDs, current.AppID) &&
+			!slices.Contains(next.AppIDs, current.AppID)
 		if !dropped {
 			continue
 		}
 
-		if err := uninstall(tx, ctx, Trigger{Handlers: true}); err != nil {
+		if err := uninstall(tx, current, Trigger{Handlers: true}); err != nil {
 			return err
 		}
 	}
 
-	// Storing the membership switches the settings, so the remaining applications run their handlers here.
+	// Storing the membership switches the settings, so the remaining applications run their handlers here, unless the
+	// write asked to save values without sending them (Unsent).
 	keys := changedRoleKeys(tx, old.Roles, next.Roles)
-	t := Trigger{Handlers: cause.plan == nil || !cause.plan.Unsent}
-	if err := withHandlers(tx, lookup.OwnerOf(h), keys, t, func() error { return putMembership(tx, next) }); err != nil {
+	trigger := Trigger{Handlers: cause.plan == nil || !cause.plan.Unsent}
+	if err := withHandlers(tx, lookup.OwnerOf(host), keys, trigger, func() error {
+		return putMembership(tx, next)
+	}); err != nil {
 		return err
 	}
 
 	for _, id := range next.AppIDs {
-		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(h.ID, id)); installed {
+		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(host.ID, id)); installed {
 			continue
 		}
 
 		doc := model.ApplicationContext{Application: lookup.ApplicationName(tx, id), ByRole: true}
-		if _, err := InstallApplication(tx, h.OrgID, h.ID, doc); err != nil {
+		if _, err := InstallApplication(tx, host.OrgID, host.ID, doc); err != nil {
 			return err
 		}
 	}

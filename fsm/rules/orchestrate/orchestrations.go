@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateOrchestration creates an orchestration. Errors: NotFound (the organization), Invalid (also if it names missing
-// objects), Conflict (the name is taken).
+// CreateOrchestration creates an orchestration. It returns a NotFound error if the organization does not exist, an
+// Invalid error if the document is invalid or names missing objects, and a Conflict error if the name is taken.
 func CreateOrchestration(tx *state.Tx, orgID string, doc model.Orchestration) (*model.OrchestrationRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -22,44 +22,46 @@ func CreateOrchestration(tx *state.Tx, orgID string, doc model.Orchestration) (*
 }
 
 // putOrchestration validates a document, resolves the applications and host groups that it names to ids, and stores the
-// result in o. If the name changes, the jobs that run the orchestration are updated. Errors: Invalid, Conflict (the
-// name is taken).
-func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchestration) error {
+// result in orch, which is the row of an orchestration (a list of operations that hosts run in turn). If the name
+// changes, the jobs that run the orchestration are updated. It can fail with an Invalid error, or a Conflict error if
+// the name is taken.
+func putOrchestration(tx *state.Tx, orch *model.OrchestrationRow, doc model.Orchestration) error {
 	if err := doc.Validate(); err != nil {
 		return err
 	}
 
-	if doc.Name != o.Name {
-		old := o.Name
-		o.Name = doc.Name
-		if err := checkNameFree(tx, o); err != nil {
+	if doc.Name != orch.Name {
+		old := orch.Name
+		orch.Name = doc.Name
+		if err := checkNameFree(tx, orch); err != nil {
 			return err
 		}
 
-		if err := renameInJobs(tx, o.OrgID, "orchestrations", old, o.Name); err != nil {
+		if err := renameInJobs(tx, orch.OrgID, "orchestrations", old, orch.Name); err != nil {
 			return err
 		}
 	}
 
-	o.Operations = nil
+	// The document replaces all operations.
+	orch.Operations = nil
 	for i, op := range doc.OrderedOperations() {
-		row, err := operationRow(tx, o.OrgID, i, op)
+		row, err := operationRow(tx, orch.OrgID, i, op)
 		if err != nil {
 			return err
 		}
 
-		o.Operations = append(o.Operations, row)
+		orch.Operations = append(orch.Operations, row)
 	}
 
 	var err error
-	if o.Hostgroups, err = hostgroupIDs(tx, o.OrgID, "orderedHostGroup", doc.Hostgroups); err != nil {
+	if orch.Hostgroups, err = hostgroupIDs(tx, orch.OrgID, "orderedHostGroup", doc.Hostgroups); err != nil {
 		return err
 	}
 
-	o.Description = doc.Description
-	o.Query = doc.Query
-	o.Waves = doc.Waves
-	return state.Put(tx, o)
+	orch.Description = doc.Description
+	orch.Query = doc.Query
+	orch.Waves = doc.Waves
+	return state.Put(tx, orch)
 }
 
 // renameInJobs updates the jobs that run a renamed orchestration or pipeline. oldName is "" for a new object.
@@ -78,7 +80,8 @@ func renameInJobs(tx *state.Tx, orgID, collection, oldName, newName string) erro
 	})
 }
 
-// hostgroupIDs resolves the host groups in a field, in the order of their positions. Error: Invalid.
+// hostgroupIDs returns the ids of the named host groups, in the order of their positions. If one does not exist, it
+// returns an Invalid error that names the document's field.
 func hostgroupIDs(r state.Reader, orgID, field string, groups []model.OrderedHostgroup) (ids []string, err error) {
 	for _, g := range slices.SortedStableFunc(slices.Values(groups), func(a, b model.OrderedHostgroup) int {
 		return cmp.Compare(a.Position, b.Position)
@@ -96,38 +99,41 @@ func hostgroupIDs(r state.Reader, orgID, field string, groups []model.OrderedHos
 }
 
 // operationRow converts a validated operation to its stored form, and checks that the application and the handler or
-// service that it names exist. i is the operation's index, for error messages. Error: Invalid.
+// service that it names exist. i is the operation's index, for error messages. It can fail with an Invalid error.
 func operationRow(r state.Reader, orgID string, i int, op model.Operation) (model.OperationRow, error) {
 	none := model.OperationRow{}
+
+	// An action, such as a command or a reboot, names no application.
 	if op.Action != "" {
 		return model.OperationRow{OperationAction: op.OperationAction}, nil
 	}
 
-	a, err := lookup.ByName[model.ApplicationRow](r, orgID, op.Application)
+	app, err := lookup.ByName[model.ApplicationRow](r, orgID, op.Application)
 	if err != nil {
 		return none, model.Errorf(model.Invalid,
 			"operation %d names the application %q, which does not exist: create it first", i+1, op.Application)
 	}
 
-	handler := isSet(op.Handler)
+	runsHandler := isSet(op.Handler)
 	switch {
-	case handler && a.Document.Handler(*op.Handler) == nil:
+	case runsHandler && app.Document.Handler(*op.Handler) == nil:
 		return none, model.Errorf(model.Invalid, "operation %d: application %q has no handler %q: correct the name",
-			i+1, a.Name, *op.Handler)
-	case !handler && !a.Document.MayHaveService(op.ServiceAction.Name):
+			i+1, app.Name, *op.Handler)
+	case !runsHandler && !app.Document.MayHaveService(op.ServiceAction.Name):
 		return none, model.Errorf(model.Invalid, "operation %d: application %q has no service %q: correct the name",
-			i+1, a.Name, op.ServiceAction.Name)
+			i+1, app.Name, op.ServiceAction.Name)
 	}
 
-	if !handler {
+	// Store an empty handler name as nil.
+	if !runsHandler {
 		op.Handler = nil
 	}
 
-	return model.OperationRow{AppID: a.ID, Handler: op.Handler, ServiceAction: op.ServiceAction}, nil
+	return model.OperationRow{AppID: app.ID, Handler: op.Handler, ServiceAction: op.ServiceAction}, nil
 }
 
-// UpdateOrchestration changes an orchestration except its handlers, which have their own collection. Errors: NotFound,
-// Invalid, Conflict (the name is taken).
+// UpdateOrchestration changes an orchestration except its handlers, which have their own routes. It can fail with a
+// NotFound or Invalid error, or a Conflict error if the name is taken.
 func UpdateOrchestration(tx *state.Tx, orgID, id string, patch []byte) (*model.OrchestrationRow, error) {
 	o, err := editOrchestration(tx, orgID, id)
 	if err != nil {
@@ -152,8 +158,8 @@ func editOrchestration(tx *state.Tx, orgID, id string) (*model.OrchestrationRow,
 	return o, nil
 }
 
-// DeleteOrchestration deletes an orchestration with its handlers. Its runs go on as rollouts. Errors: NotFound,
-// Conflict (a pipeline names it).
+// DeleteOrchestration deletes an orchestration with its handlers. Runs that have already started continue. It can fail
+// with a NotFound error, or a Conflict error if a pipeline names it.
 func DeleteOrchestration(tx *state.Tx, orgID, id string) error {
 	o, err := editOrchestration(tx, orgID, id)
 	if err != nil {
@@ -168,7 +174,7 @@ func DeleteOrchestration(tx *state.Tx, orgID, id string) error {
 	return nil
 }
 
-// CloneOrchestration copies an orchestration with its handlers. Errors: NotFound, Invalid, Conflict.
+// CloneOrchestration copies an orchestration with its handlers. It can fail with a NotFound, Invalid or Conflict error.
 func CloneOrchestration(tx *state.Tx, orgID, id, name string) (*model.OrchestrationRow, error) {
 	o, err := editOrchestration(tx, orgID, id)
 	if err != nil {
@@ -207,22 +213,23 @@ func checkNotOrchestrated(r state.Reader, id, kind, name string) error {
 }
 
 // PutOrchestrationHandler applies a JSON patch to the named handler of an orchestration, or creates a handler from the
-// patch if name is "". It returns the stored handler. Errors: NotFound, Invalid, Conflict (the name is taken).
+// patch if name is "". A handler lists the setting keys whose change starts the orchestration. It returns the stored
+// handler. It can fail with a NotFound or Invalid error, or a Conflict error if the name is taken.
 func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte) (model.OrchestrationHandler, error) {
 	none := model.OrchestrationHandler{}
-	o, err := editOrchestration(tx, orgID, id)
+	orch, err := editOrchestration(tx, orgID, id)
 	if err != nil {
 		return none, err
 	}
 
-	at := len(o.Handlers) // a new handler is appended
+	index := len(orch.Handlers) // a new handler is appended
 	old := model.OrchestrationHandler{UUID: model.NewID()}
 	if name != "" {
-		if at, err = document.OrchestrationHandlerIndex(o, name); err != nil {
+		if index, err = document.OrchestrationHandlerIndex(orch, name); err != nil {
 			return none, err
 		}
 
-		old = o.Handlers[at]
+		old = orch.Handlers[index]
 	}
 
 	doc, err := model.Merge(old, patch)
@@ -244,21 +251,21 @@ func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte)
 		return none, model.Errorf(model.Invalid, "triggers contains an empty string: specify a setting key")
 	}
 
-	if _, err := document.OrchestrationHandlerIndex(o, doc.Name); err == nil && doc.Name != name {
+	if _, err := document.OrchestrationHandlerIndex(orch, doc.Name); err == nil && doc.Name != name {
 		return none, model.NameTaken("handler", doc.Name)
 	}
 
-	if at == len(o.Handlers) {
-		o.Handlers = append(o.Handlers, doc)
+	if index == len(orch.Handlers) {
+		orch.Handlers = append(orch.Handlers, doc)
 	} else {
-		o.Handlers[at] = doc
+		orch.Handlers[index] = doc
 	}
 
-	o.Version++
-	return doc, state.Put(tx, o)
+	orch.Version++
+	return doc, state.Put(tx, orch)
 }
 
-// DeleteOrchestrationHandler deletes a handler. Error: NotFound.
+// DeleteOrchestrationHandler deletes a handler. It can fail with a NotFound error.
 func DeleteOrchestrationHandler(tx *state.Tx, orgID, id, name string) error {
 	o, err := editOrchestration(tx, orgID, id)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 
 // CreateOrganization creates an organization with its settings and keys. If creatorID is not empty, that user becomes
 // its administrator. If populated is set, it also creates an example environment, platform, distribution and
-// application. Errors: Invalid, Conflict (the name is taken).
+// application. It can fail with an Invalid error, or a Conflict error if the name is taken.
 func CreateOrganization(
 	tx *state.Tx, doc model.Organization, creatorID string, populated bool,
 ) (*model.OrganizationRow, error) {
@@ -26,7 +26,7 @@ func CreateOrganization(
 		return nil, err
 	}
 
-	o := &model.OrganizationRow{
+	org := &model.OrganizationRow{
 		ID:          model.NewID(),
 		Version:     1,
 		Name:        doc.Name,
@@ -38,31 +38,32 @@ func CreateOrganization(
 		DriftRule:   doc.DriftRule,
 	}
 
-	if err := state.Put(tx, o); err != nil {
+	if err := state.Put(tx, org); err != nil {
 		return nil, err
 	}
 
-	if err := agents.CreateKeys(tx, o.ID); err != nil {
+	// These are the keys that the organization's agents will trust.
+	if err := agents.CreateKeys(tx, org.ID); err != nil {
 		return nil, err
 	}
 
-	owner := lookup.OwnerOf(o)
+	owner := lookup.OwnerOf(org)
 	if err := createSettings(tx, owner, doc.Settings); err != nil {
 		return nil, err
 	}
 
 	if creatorID != "" {
-		g := &model.GroupRow{Owner: owner, Name: model.GroupAdmin, Version: 1, Users: []string{creatorID}}
-		if err := state.Put(tx, g); err != nil {
+		admins := &model.GroupRow{Owner: owner, Name: model.GroupAdmin, Version: 1, Users: []string{creatorID}}
+		if err := state.Put(tx, admins); err != nil {
 			return nil, err
 		}
 	}
 
 	if populated {
-		return o, populate(tx, o.ID)
+		return org, populate(tx, org.ID)
 	}
 
-	return o, nil
+	return org, nil
 }
 
 // named contains the common fields that an update may change.
@@ -71,7 +72,7 @@ type named struct {
 	Description string `json:"description"`
 }
 
-// mergeDriftRule returns a rule with the fields that a patch sends. Error: Invalid.
+// mergeDriftRule returns a rule with the fields that a patch sends. It can fail with an Invalid error.
 func mergeDriftRule(old model.DriftRule, patch []byte) (model.DriftRule, error) {
 	rule, err := model.Merge(old, patch)
 	if err != nil {
@@ -81,8 +82,8 @@ func mergeDriftRule(old model.DriftRule, patch []byte) (model.DriftRule, error) 
 	return rule, rule.CheckDrift()
 }
 
-// checkOrganizationName checks the name of a new or renamed organization. Errors: Invalid, Conflict (the name is
-// taken).
+// checkOrganizationName checks the name of a new or renamed organization. It can fail with an Invalid error, or a
+// Conflict error if the name is taken.
 func checkOrganizationName(r state.Reader, name string) error {
 	if err := model.CheckName("organization", name); err != nil {
 		return err
@@ -95,21 +96,22 @@ func checkOrganizationName(r state.Reader, name string) error {
 	return nil
 }
 
-// UpdateOrganization applies a JSON patch to an organization's name, description, drift rule and default waves. Waves
-// are replaced as a whole. A rename also updates the links and jobs that contain the name. Errors: NotFound, Invalid,
-// Conflict (the name is taken).
+// UpdateOrganization applies a JSON patch to an organization's name, description, drift rule and default waves. The
+// drift rule says how to handle machines that depart from their desired state, and the waves say how many hosts change
+// together. Waves are replaced as a whole. A rename also updates the links and jobs that contain the name. It can fail
+// with a NotFound or Invalid error, or a Conflict error if the name is taken.
 func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.OrganizationRow, error) {
-	o, ok := state.Edit[model.OrganizationRow](tx, orgID)
+	org, ok := state.Edit[model.OrganizationRow](tx, orgID)
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "organization not found")
 	}
 
-	n, err := model.Merge(named{o.Name, o.Description}, patch)
+	names, err := model.Merge(named{org.Name, org.Description}, patch)
 	if err != nil {
 		return nil, err
 	}
 
-	if o.DriftRule, err = mergeDriftRule(o.DriftRule, patch); err != nil {
+	if org.DriftRule, err = mergeDriftRule(org.DriftRule, patch); err != nil {
 		return nil, err
 	}
 
@@ -125,31 +127,32 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 			return nil, err
 		}
 
-		o.Waves = doc.Waves
+		org.Waves = doc.Waves
 	}
 
-	renamed := n.Name != o.Name
+	renamed := names.Name != org.Name
 	if renamed {
-		if err := checkOrganizationName(tx, n.Name); err != nil {
+		if err := checkOrganizationName(tx, names.Name); err != nil {
 			return nil, err
 		}
 
-		if err := moveLinks(tx, orgID, "organizations/"+o.Name, "organizations/"+n.Name); err != nil {
+		if err := moveLinks(tx, orgID, "organizations/"+org.Name, "organizations/"+names.Name); err != nil {
 			return nil, err
 		}
 	}
 
-	o.Name = n.Name
-	o.Description = n.Description
-	o.Version++
-	if err := state.Put(tx, o); err != nil || !renamed {
-		return o, err
+	org.Name = names.Name
+	org.Description = names.Description
+	org.Version++
+	if err := state.Put(tx, org); err != nil || !renamed {
+		return org, err
 	}
 
-	return o, hostVariableChanged(tx, lookup.OwnerOf(o))
+	// Templates can read the organization's name through _host, so their files may now be out of date.
+	return org, hostVariableChanged(tx, lookup.OwnerOf(org))
 }
 
-// ResetAccess replaces the secret key of an organization. Error: NotFound.
+// ResetAccess replaces the secret key of an organization. It can fail with a NotFound error.
 func ResetAccess(tx *state.Tx, orgID string) (model.Access, error) {
 	o, ok := state.Edit[model.OrganizationRow](tx, orgID)
 	if !ok {
@@ -161,8 +164,8 @@ func ResetAccess(tx *state.Tx, orgID string) (model.Access, error) {
 	return model.Access{AccessKey: o.AccessKey, SecretKey: o.SecretKey}, state.Put(tx, o)
 }
 
-// DeleteOrganization deletes an organization with everything in it in one transaction. Errors: NotFound, Conflict (a
-// host has an instance).
+// DeleteOrganization deletes an organization with everything in it in one transaction. It can fail with a NotFound
+// error, or a Conflict error if a host has an instance.
 func DeleteOrganization(tx *state.Tx, orgID string) error {
 	o, err := lookup.OrganizationByID(tx, orgID)
 	if err != nil {
@@ -181,7 +184,8 @@ func DeleteOrganization(tx *state.Tx, orgID string) error {
 	return nil
 }
 
-// CreateEnvironment creates an environment with its settings. Errors: NotFound, Invalid, Conflict.
+// CreateEnvironment creates an environment with its settings, default waves (how many hosts change together), gates
+// (approvals and maintenance windows) and drift rule. It can fail with a NotFound, Invalid or Conflict error.
 func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*model.EnvironmentRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -199,7 +203,7 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 		return nil, err
 	}
 
-	e := &model.EnvironmentRow{
+	env := &model.EnvironmentRow{
 		Object:      model.NewObject(orgID, orgID, doc.Name),
 		Description: doc.Description,
 		Waves:       doc.Waves,
@@ -207,12 +211,13 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 		DriftRule:   doc.DriftRule,
 	}
 
-	return e, createLinked(tx, e, doc.Settings)
+	// createLinked also checks the name, and runs the handlers of settings that already link to the new environment.
+	return env, createLinked(tx, env, doc.Settings)
 }
 
-// UpdateEnvironment applies a JSON patch to an environment's name, description, drift rule, default waves and gates. A
-// rename also updates the links and jobs that refer to the environment. Errors: NotFound, Invalid, Conflict (the name
-// is taken).
+// UpdateEnvironment applies a JSON patch to an environment's name, description, drift rule, default waves (how many
+// hosts change together) and gates (approvals and maintenance windows). A rename also updates the links and jobs that
+// refer to the environment. It can fail with a NotFound or Invalid error, or a Conflict error if the name is taken.
 func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.EnvironmentRow, error) {
 	old, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {
@@ -252,10 +257,13 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 		return nil, err
 	}
 
+	// Templates can read the environment's name through _host, so their files may now be out of date.
 	return env, hostVariableChanged(tx, lookup.OwnerOf(env))
 }
 
-// patchEnvironmentFields applies a patch to env, without storing it. Error: Invalid.
+// patchEnvironmentFields applies a JSON patch to an environment's name, description, drift rule, default waves (how
+// many hosts change together) and gates (approvals and maintenance windows), without storing it. It can fail with an
+// Invalid error.
 func patchEnvironmentFields(env *model.EnvironmentRow, patch []byte) error {
 	names, err := model.Merge(named{env.Name, env.Description}, patch)
 	if err != nil {
@@ -284,8 +292,8 @@ func patchEnvironmentFields(env *model.EnvironmentRow, patch []byte) error {
 	return err
 }
 
-// DeleteEnvironment deletes an environment with its hosts in one transaction. Errors: NotFound, Conflict (InUseError:
-// hosts with an instance).
+// DeleteEnvironment deletes an environment with its hosts in one transaction. It can fail with a NotFound error, or a
+// Conflict error (an InUseError) if any of its hosts has a machine.
 func DeleteEnvironment(tx *state.Tx, orgID, envID string) error {
 	e, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {
@@ -300,7 +308,9 @@ func DeleteEnvironment(tx *state.Tx, orgID, envID string) error {
 }
 
 // CloneEnvironment copies an environment with its settings and hosts. The copied hosts have no machines (contract
-// section 4.1). Links within the original point into the copy. Errors: NotFound, Invalid, Conflict (the name is taken).
+// section 4.1). A copied link (a setting that takes its value from another setting) that pointed into the original
+// environment points into the copy. It can fail with a NotFound or Invalid error, or a Conflict error if the name is
+// taken.
 func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.EnvironmentRow, error) {
 	from, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {

@@ -35,39 +35,43 @@ func storeInlineContents(tx *state.Tx, a *model.ApplicationRow) (err error) {
 }
 
 // prepareParts prepares the files and parameters in doc to replace the application's current ones. It increments the
-// version of each changed file and parameter, restores masked defaults, and validates what changed. Error: Invalid.
-func prepareParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) error {
+// version of each changed file and parameter, restores masked defaults, and validates what changed. It can fail with an
+// Invalid error.
+func prepareParts(tx *state.Tx, app *model.ApplicationRow, doc *model.Application) error {
 	old := map[string]model.File{}
-	for _, f := range a.Document.Files {
+	for _, f := range app.Document.Files {
 		old[f.Name] = f
 	}
 
 	for _, f := range doc.Files {
 		previous, had := old[f.Name]
 		inline := f.Content != nil
+
+		// f is a copy. Compare only the definition, because storeInlineContents handles the content later.
 		f.Content = nil
 		if !had || sameJSON(model.ToJSON(previous), model.ToJSON(f)) {
 			continue
 		}
 
-		st := a.Files[f.Name]
-		st.Version++
-		a.Files[f.Name] = st
+		fileState := app.Files[f.Name]
+		fileState.Version++
+		app.Files[f.Name] = fileState
 
 		// The stored content stays, but has to be valid with a delimiter that may have changed.
 		if !inline {
-			if err := plan.CheckTemplate(tx, a.OrgID, &f, contentOf(tx, a.OrgID, st)); err != nil {
+			if err := plan.CheckTemplate(tx, app.OrgID, &f, contentOf(tx, app.OrgID, fileState)); err != nil {
 				return err
 			}
 		}
 	}
 
-	// Pages are formed from consecutive file numbers, so the numbers have to follow the new order.
-	if !slices.IsSortedFunc(doc.Files, func(f, g model.File) int { return position(a, f) - position(a, g) }) {
-		renumberFiles(a, doc.Files)
+	// A large application stores its files in pages of consecutive numbers, so the numbers have to follow the new
+	// order.
+	if !slices.IsSortedFunc(doc.Files, func(f, g model.File) int { return position(app, f) - position(app, g) }) {
+		renumberFiles(app, doc.Files)
 	}
 
-	return prepareParameters(a, doc)
+	return prepareParameters(app, doc)
 }
 
 // position returns the number of a file. New ones come last.

@@ -22,35 +22,37 @@ type Patching struct {
 }
 
 // Patch queues one change that upgrades a host's packages, and then optionally restarts stale services and reboots.
-// Held packages are skipped. It returns nil if there is nothing to do. Error: Conflict (the host has no agent, its
-// updates are unknown, its machine does not allow patching, or a reboot is requested while it is locked).
-func Patch(tx *state.Tx, h *model.HostRow, p Patching) (*model.Change, error) {
-	if err := checkPatchable(tx, h, p.Reboot != nil); err != nil {
+// Held packages are skipped. It returns nil if there is nothing to do. It returns a Conflict error if the host has no
+// agent, its updates are unknown, its machine does not allow patching, or a reboot is requested while it is locked.
+func Patch(tx *state.Tx, host *model.HostRow, opts Patching) (*model.Change, error) {
+	if err := checkPatchable(tx, host, opts.Reboot != nil); err != nil {
 		return nil, err
 	}
 
-	updates := inventory.UpdatesAt(tx.Untracked(), h.ID, p.Planned)
+	// Use the list from when the patch was requested, not a newer one. The read is untracked, so that a new inventory
+	// report does not conflict with this transaction.
+	updates := inventory.UpdatesAt(tx.Untracked(), host.ID, opts.Planned)
 	if updates.Error != "" {
 		return nil, model.Errorf(model.Conflict, "its updates are unknown: %s; correct that, and patch again", updates.Error)
 	}
 
 	var upgrades []patch.Upgrade
-	for _, u := range updates.Packages {
-		if u.Held == "" && (u.Security || !p.Security) {
-			upgrades = append(upgrades, patch.Upgrade{Name: u.Name, Before: u.Installed, After: u.Offered})
+	for _, update := range updates.Packages {
+		if update.Held == "" && (update.Security || !opts.Security) {
+			upgrades = append(upgrades, patch.Upgrade{Name: update.Name, Before: update.Installed, After: update.Offered})
 		}
 	}
 
 	// All tasks use the same resource name, so that any later successful patch run resolves a failure.
 	const resource = "updates"
-	d := plan.Draft{Description: "Install updates"}
-	if p.Security {
-		d.Description = "Install security updates"
+	draft := plan.Draft{Description: "Install updates"}
+	if opts.Security {
+		draft.Description = "Install security updates"
 	}
 
 	add := func(t model.Task) {
-		t.OrderNum = len(d.Tasks)
-		d.Tasks = append(d.Tasks, t)
+		t.OrderNum = len(draft.Tasks)
+		draft.Tasks = append(draft.Tasks, t)
 	}
 
 	if n := len(upgrades); n == 1 {
@@ -59,19 +61,19 @@ func Patch(tx *state.Tx, h *model.HostRow, p Patching) (*model.Change, error) {
 		add(patchTask(fmt.Sprintf("Upgrade %d packages", n), resource, patch.VerbUpgrade, upgrades))
 	}
 
-	if p.Restart {
+	if opts.Restart {
 		add(patchTask("Restart stale services", resource, patch.VerbRestart, struct{}{}))
 	}
 
-	if p.Reboot != nil {
-		add(rebootTask(resource, *p.Reboot))
+	if opts.Reboot != nil {
+		add(rebootTask(resource, *opts.Reboot))
 	}
 
-	return QueueChange(tx, h.ID, d)
+	return QueueChange(tx, host.ID, draft)
 }
 
-// Reboot queues a reboot by the agent. Error: Conflict (the host has no agent, or its machine is locked or does not
-// allow it).
+// Reboot queues a reboot by the agent. It returns a Conflict error if the host has no agent, or its machine is locked
+// or does not allow it.
 func Reboot(tx *state.Tx, h *model.HostRow, r patch.Reboot) (*model.Change, error) {
 	if err := checkPatchable(tx, h, true); err != nil {
 		return nil, err

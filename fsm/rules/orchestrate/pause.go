@@ -16,8 +16,8 @@ const (
 )
 
 // PauseHost stops sending changes to a host for the given length of time, such as "2h" or "7d", or extends its pause. A
-// change that the agent has already received continues. Errors: NotFound, Invalid, Conflict (the host is already paused
-// for longer).
+// change that the agent has already received continues. It can fail with a NotFound or Invalid error, or a Conflict
+// error if the host is already paused for longer.
 func PauseHost(tx *state.Tx, orgID, hostID, length, reason string) error {
 	d := model.ParseDuration(length)
 	if d < time.Second || d > maxPause {
@@ -32,35 +32,37 @@ func PauseHost(tx *state.Tx, orgID, hostID, length, reason string) error {
 	return setPause(tx, orgID, hostID, p, p.String())
 }
 
-// ResumeHost ends a host's pause. Errors: NotFound, Conflict (the host is not paused).
+// ResumeHost ends a host's pause. It can fail with a NotFound error, or a Conflict error if the host is not paused.
 func ResumeHost(tx *state.Tx, orgID, hostID string) error {
 	return setPause(tx, orgID, hostID, nil, "the pause has ended"+AskedBy(tx))
 }
 
-// setPause stores a host's pause, or ends it if p is nil, and writes line to the host's log. It refuses to shorten a
-// pause, which someone else may be relying on. Errors: NotFound, Conflict.
-func setPause(tx *state.Tx, orgID, hostID string, p *model.Pause, line string) error {
-	found, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+// setPause stores a host's pause, or ends it if pause is nil, and writes line to the host's log. A paused host receives
+// no changes. setPause refuses to shorten a pause, which someone else may be relying on. It can fail with a NotFound or
+// Conflict error.
+func setPause(tx *state.Tx, orgID, hostID string, pause *model.Pause, line string) error {
+	old, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	if p == nil && found.Pause == nil {
+	if pause == nil && old.Pause == nil {
 		return model.Errorf(model.Conflict,
 			"host %q is in no maintenance window; a paused machine continues with: muster machine resume %s",
-			found.Name, found.Name)
+			old.Name, old.Name)
 	}
 
-	if p != nil && found.Pause != nil && p.Until.Before(found.Pause.Until) {
+	if pause != nil && old.Pause != nil && pause.Until.Before(old.Pause.Until) {
 		return model.Errorf(model.Conflict,
 			"host %q has a longer maintenance window (%s): to shorten it, end it first with muster host resume %s",
-			found.Name, found.Pause, found.Name)
+			old.Name, old.Pause, old.Name)
 	}
 
-	h := *found
-	h.Pause = p
-	h.Version++
-	if err := state.Put(tx, &h); err != nil {
+	// Rows that were read are shared, so modify a copy.
+	updated := *old
+	updated.Pause = pause
+	updated.Version++
+	if err := state.Put(tx, &updated); err != nil {
 		return err
 	}
 

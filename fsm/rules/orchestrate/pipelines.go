@@ -7,8 +7,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreatePipeline creates a pipeline with its stages and steps. Errors: NotFound (the organization), Invalid (also if it
-// names missing objects), Conflict (the name is taken).
+// CreatePipeline creates a pipeline with its stages and steps. It returns a NotFound error if the organization does not
+// exist, an Invalid error if the document is invalid or names missing objects, and a Conflict error if the name is
+// taken.
 func CreatePipeline(tx *state.Tx, orgID string, doc model.Pipeline) (*model.PipelineRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -18,31 +19,34 @@ func CreatePipeline(tx *state.Tx, orgID string, doc model.Pipeline) (*model.Pipe
 	return p, putPipeline(tx, p, doc)
 }
 
-// putPipeline validates a document, resolves the objects that its steps name to ids, and stores the result in p. If the
-// name changes, the jobs that run the pipeline are updated. Errors: Invalid, Conflict (the name is taken).
-func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
+// putPipeline validates a document, resolves the objects that its steps name to ids, and stores the result in pipeline.
+// A pipeline runs orchestrations and webhooks one after the other, as steps in stages. If the name changes, the jobs
+// that run the pipeline are updated. It can fail with an Invalid error, or a Conflict error if the name is taken.
+func putPipeline(tx *state.Tx, pipeline *model.PipelineRow, doc model.Pipeline) error {
 	if err := doc.Validate(); err != nil {
 		return err
 	}
 
-	if doc.Name != p.Name {
-		old := p.Name
-		p.Name = doc.Name
-		if err := checkNameFree(tx, p); err != nil {
+	if doc.Name != pipeline.Name {
+		old := pipeline.Name
+		pipeline.Name = doc.Name
+		if err := checkNameFree(tx, pipeline); err != nil {
 			return err
 		}
 
-		if err := renameInJobs(tx, p.OrgID, "pipelines", old, p.Name); err != nil {
+		if err := renameInJobs(tx, pipeline.OrgID, "pipelines", old, pipeline.Name); err != nil {
 			return err
 		}
 	}
 
-	p.Description = doc.Description
-	p.Stages = nil
+	pipeline.Description = doc.Description
+
+	// The document replaces all stages.
+	pipeline.Stages = nil
 	for _, stage := range doc.Stages {
 		row := model.StageRow{Name: stage.Name, Description: stage.Description, Order: stage.Order}
 		for _, step := range stage.Steps {
-			resolved, err := stepRow(tx, p.OrgID, step)
+			resolved, err := stepRow(tx, pipeline.OrgID, step)
 			if err != nil {
 				return err
 			}
@@ -50,14 +54,15 @@ func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
 			row.Steps = append(row.Steps, resolved)
 		}
 
-		p.Stages = append(p.Stages, row)
+		pipeline.Stages = append(pipeline.Stages, row)
 	}
 
-	p.Sort()
-	return state.Put(tx, p)
+	pipeline.Sort()
+	return state.Put(tx, pipeline)
 }
 
-// stepRow resolves the names in a step. Error: Invalid.
+// stepRow converts a pipeline step to its stored form, with ids in place of names. It returns an Invalid error if the
+// step names an object that does not exist.
 func stepRow(r state.Reader, orgID string, step model.Step) (row model.StepRow, err error) {
 	row = model.StepRow{Name: step.Name, Description: step.Description, Order: step.Order}
 	if step.Webhook != "" {
@@ -108,7 +113,7 @@ func EditPipeline(tx *state.Tx, orgID, id string, edit func(*model.Pipeline) err
 	return &p, putPipeline(tx, &p, doc)
 }
 
-// ClonePipeline copies a pipeline. Errors: NotFound, Invalid, Conflict.
+// ClonePipeline copies a pipeline. It can fail with a NotFound, Invalid or Conflict error.
 func ClonePipeline(tx *state.Tx, orgID, id, name string) (*model.PipelineRow, error) {
 	found, err := lookup.ByID[model.PipelineRow](tx, orgID, id)
 	if err != nil {
@@ -120,8 +125,8 @@ func ClonePipeline(tx *state.Tx, orgID, id, name string) (*model.PipelineRow, er
 	return CreatePipeline(tx, orgID, doc)
 }
 
-// DeletePipeline deletes a pipeline. Errors: NotFound, Conflict (it has an open run, which nobody could cancel
-// afterwards).
+// DeletePipeline deletes a pipeline. It can fail with a NotFound error, or a Conflict error if it has an open run,
+// which nobody could cancel afterwards.
 func DeletePipeline(tx *state.Tx, orgID, id string) error {
 	p, err := lookup.ByID[model.PipelineRow](tx, orgID, id)
 	if err != nil {

@@ -95,8 +95,9 @@ func HasDeferredPlans(r state.Reader) bool {
 	return len(state.Keys[model.DeferredPlan](r, model.AllDeferredPlans)) > 0
 }
 
-// Step runs one batch of each organization's oldest deferred plan. It returns the number of hosts that it planned, and
-// whether it found any plan, in which case it should be called again. It returns an error only if the store fails.
+// Step runs one batch of each organization's oldest deferred plan, which is a write that affects too many hosts for one
+// commit. It returns the number of hosts that it planned, and whether it found any plan, in which case it should be
+// called again. It returns an error only if the store fails.
 func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 	view, err := e.store.View(ctx)
 	if err != nil {
@@ -105,15 +106,15 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 
 	visited := map[string]bool{} // by organization id
 	for _, key := range state.Keys[model.DeferredPlan](view, model.AllDeferredPlans) {
-		p, ok := state.Get[model.DeferredPlan](view, key)
-		if !ok || visited[p.OrgID] {
+		deferred, ok := state.Get[model.DeferredPlan](view, key)
+		if !ok || visited[deferred.OrgID] {
 			continue
 		}
 
-		visited[p.OrgID] = true
+		visited[deferred.OrgID] = true
 		var n int
-		err := e.slow.Do(p.OrgID, func() (err error) {
-			n, err = e.batch(ctx, view, p)
+		err := e.slow.Do(deferred.OrgID, func() (err error) {
+			n, err = e.batch(ctx, view, deferred)
 			return err
 		})
 		if errors.Is(err, limits.ErrPending) { // the batch is slow, and continues in the background
@@ -129,25 +130,27 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 	return hosts, len(visited) > 0, nil
 }
 
-// batch commits the changes for the next hosts of a deferred plan, and returns how many hosts it planned. If the commit
-// is too large, it plans none and halves the batch size for the next call.
-func (e *Planner) batch(ctx context.Context, view *state.View, p *model.DeferredPlan) (planned int, err error) {
-	cached, _ := e.plans.Load(p.Key())
+// batch commits the changes for the next hosts of a deferred plan (a write that affects too many hosts for one commit),
+// and returns how many hosts it planned. If the commit is too large, it plans none and halves the batch size for the
+// next call.
+func (e *Planner) batch(ctx context.Context, view *state.View, deferred *model.DeferredPlan) (planned int, err error) {
+	cached, _ := e.plans.Load(deferred.Key())
 	cursor, _ := cached.(*planCursor)
 	if cursor == nil {
-		if cursor, err = newPlanCursor(view, p); err != nil {
+		if cursor, err = newPlanCursor(view, deferred); err != nil {
 			return 0, err
 		}
 
-		e.plans.Store(p.Key(), cursor)
+		e.plans.Store(deferred.Key(), cursor)
 	}
 
 	remaining := cursor.hosts[cursor.next:]
 	hosts := remaining[:min(cursor.size, len(remaining))]
 	commitBytes := 0
 	err = e.store.Update(ctx, func(tx *state.Tx) (err error) {
+		// This commit is the leader's own work. The changes take their actor from the plan.
 		tx.SetActor("")
-		planned, err = planBatch(tx, p, hosts, len(hosts) == len(remaining))
+		planned, err = planBatch(tx, deferred, hosts, len(hosts) == len(remaining))
 		commitBytes = tx.Size()
 		return err
 	})
@@ -163,23 +166,23 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 
 	cursor.advance(len(hosts), planned, commitBytes)
 	if cursor.next == len(cursor.hosts) {
-		e.plans.Delete(p.Key())
+		e.plans.Delete(deferred.Key())
 	}
 
 	return planned, nil
 }
 
-// planBatch queues the changes that the given hosts receive from a deferred plan and from all earlier ones. It returns
-// how many hosts it planned, which is fewer than requested if that takes longer than maxBatchTime. If last is set and
-// all hosts were planned, it also finishes the plan.
-func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (done int, err error) {
-	if _, ok := state.Get[model.DeferredPlan](tx, p.Key()); !ok {
+// planBatch queues the changes that the given hosts receive from a deferred plan (a write that affects too many hosts
+// for one commit) and from all earlier ones. It returns how many hosts it planned, which is fewer than requested if
+// that takes longer than maxBatchTime. If isLastBatch is set and all hosts were planned, it also finishes the plan.
+func planBatch(tx *state.Tx, deferred *model.DeferredPlan, hosts []string, isLastBatch bool) (done int, err error) {
+	if _, ok := state.Get[model.DeferredPlan](tx, deferred.Key()); !ok {
 		return len(hosts), nil // the organization was deleted
 	}
 
-	progress, ok := state.Edit[model.DeferredProgress](tx, p.Key())
+	progress, ok := state.Edit[model.DeferredProgress](tx, deferred.Key())
 	if !ok {
-		progress = &model.DeferredProgress{Plan: p.Key()}
+		progress = &model.DeferredProgress{Plan: deferred.Key()}
 	}
 
 	scopes := map[string]*plan.Scope{}
@@ -189,12 +192,13 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 			break
 		}
 
-		// The quota counts only hosts with a machine. See upcomingChanges.
+		// Given counts the planned hosts that have a machine. upcomingChanges subtracts it from the plan's share of the
+		// quota.
 		if _, ok := state.Get[model.InstanceRow](tx.Before(), id); ok {
 			progress.Given++
 		}
 
-		if err := catchUpTo(tx, id, p.Sequence, scopes); err != nil {
+		if err := catchUpTo(tx, id, deferred.Sequence, scopes); err != nil {
 			return 0, err
 		}
 
@@ -203,8 +207,8 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 		progress.After = id
 	}
 
-	if last && done == len(hosts) {
-		return done, finishPlan(tx, p, progress.Done)
+	if isLastBatch && done == len(hosts) {
+		return done, finishPlan(tx, deferred, progress.Done)
 	}
 
 	return done, state.Put(tx, progress)

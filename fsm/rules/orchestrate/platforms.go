@@ -7,7 +7,8 @@ import (
 )
 
 // CreatePlatform creates a platform with its settings, files and parameters. It may name a driver that this server does
-// not have. Errors: NotFound (the organization), Invalid (one message per mistake), Conflict (the name is taken).
+// not have. It returns a NotFound error if the organization does not exist, an Invalid error with one message per
+// mistake, and a Conflict error if the name is taken.
 func CreatePlatform(tx *state.Tx, orgID string, doc model.Platform) (*model.PlatformRow, error) {
 	doc, err := cloneOf(doc)
 	if err != nil {
@@ -25,8 +26,9 @@ func CreatePlatform(tx *state.Tx, orgID string, doc model.Platform) (*model.Plat
 	return p, createLinked(tx, p, settings)
 }
 
-// UpdatePlatform changes a platform except its settings, files and parameters, which have their own collections
-// (contract section 1.6). Errors: NotFound, Invalid, Conflict (the name is taken, or machines need the driver).
+// UpdatePlatform changes a platform except its settings, files and parameters, which have their own routes (contract
+// section 1.6). It can fail with a NotFound or Invalid error, or a Conflict error if the name is taken, or the patch
+// changes the driver of existing machines.
 func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.PlatformRow, error) {
 	if _, err := lookup.ByID[model.PlatformRow](tx, orgID, id); err != nil {
 		return nil, err
@@ -58,8 +60,8 @@ func HasMachines(r state.Reader, p *model.PlatformRow) bool {
 	return false
 }
 
-// DeletePlatform deletes a platform that no host has. Errors: NotFound, Conflict (InUseError, or machines are still to
-// be destroyed).
+// DeletePlatform deletes a platform that no host has. It can fail with a NotFound error, or a Conflict error if it is
+// in use (an InUseError) or machines are still to be destroyed.
 func DeletePlatform(tx *state.Tx, orgID, id string) error {
 	p, err := lookup.ByID[model.PlatformRow](tx, orgID, id)
 	if err != nil {
@@ -78,7 +80,8 @@ func DeletePlatform(tx *state.Tx, orgID, id string) error {
 	return deleteLinked(tx, p)
 }
 
-// ClonePlatform copies a platform with its settings, parameters and files. Errors: NotFound, Invalid, Conflict.
+// ClonePlatform copies a platform with its settings, parameters and files. It can fail with a NotFound, Invalid or
+// Conflict error.
 func ClonePlatform(tx *state.Tx, orgID, id, name string) (*model.PlatformRow, error) {
 	from, err := lookup.ByID[model.PlatformRow](tx, orgID, id)
 	if err != nil {

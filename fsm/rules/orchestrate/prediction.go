@@ -56,8 +56,8 @@ func TasksToPredict(h *model.PlanHost) (tasks []model.Task, shown []*model.PlanT
 	return tasks, shown
 }
 
-// taskForPrediction returns a copy of a task without file contents and secrets. offset is the position of its change's
-// first task in the joined list.
+// taskForPrediction returns a copy of a task without file contents and secrets, so that a dry run can ask the agent
+// what the task would do. offset is the position of its change's first task in the joined list.
 func taskForPrediction(task model.Task, offset int) model.Task {
 	stripped := model.Task{
 		Collection: task.Collection,
@@ -74,7 +74,8 @@ func taskForPrediction(task model.Task, offset int) model.Task {
 		stripped.Want = task.Want
 	}
 
-	// Restart has indexes of tasks within the change.
+	// A release removes or restores a resource. Its Restart list has indexes of tasks within the change, which move in
+	// the joined list.
 	if task.Verb == plan.VerbRelease {
 		stripped.Restart = slices.Clone(task.Restart)
 		for i := range stripped.Restart {

@@ -37,7 +37,7 @@ func DescribeQuota(r state.Reader, o *model.OrganizationRow) model.QuotaUse {
 	}
 }
 
-// SetQuota changes the quota of an organization. It may be below the current usage. Error: Invalid.
+// SetQuota changes the quota of an organization. It may be below the current usage. It can fail with an Invalid error.
 func SetQuota(tx *state.Tx, orgID string, patch []byte) error {
 	q, err := model.Merge(QuotaOf(tx, orgID), patch)
 	if err != nil {
@@ -84,23 +84,26 @@ func upcomingChanges(r state.Reader, orgID string) int {
 	return n
 }
 
-// affectedHosts returns how many hosts with an instance a deferred plan may affect, for the quota of changes in flight.
-// It returns a cheap upper bound if that already fits the quota, and counts the hosts only otherwise.
-func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
-	if p.Unsent {
+// affectedHosts returns how many hosts with a machine a deferred plan (a large write whose changes are queued later)
+// may affect, for the quota of changes in flight. It returns a cheap upper bound if that already fits the quota, and
+// counts the hosts only otherwise.
+func affectedHosts(tx *state.Tx, deferred *model.DeferredPlan) int {
+	// The write saves values without sending them, so it queues no changes.
+	if deferred.Unsent {
 		return 0
 	}
 
-	if p.Kind == model.DeferredRole {
-		return p.Hosts // planRole has counted them
+	if deferred.Kind == model.DeferredRole {
+		return deferred.Hosts // planRole has counted them
 	}
 
+	// An estimate is enough, so do not let these reads conflict with other writes.
 	r := tx.Untracked()
-	past := tx.Before()
-	scope := plan.NewScope(past, r, p)
-	bound := min(scope.Size(), len(state.Keys[model.InstanceRow](r, model.InstancesOf(p.OrgID))))
-	inFlightBound := len(state.Keys[model.Change](past, model.OpenChanges)) + upcomingChanges(past, p.OrgID)
-	if inFlightBound+bound <= QuotaOf(past, p.OrgID).ChangesInFlight {
+	before := tx.Before()
+	scope := plan.NewScope(before, r, deferred)
+	bound := min(scope.Size(), len(state.Keys[model.InstanceRow](r, model.InstancesOf(deferred.OrgID))))
+	inFlightBound := len(state.Keys[model.Change](before, model.OpenChanges)) + upcomingChanges(before, deferred.OrgID)
+	if inFlightBound+bound <= QuotaOf(before, deferred.OrgID).ChangesInFlight {
 		return bound
 	}
 
@@ -118,35 +121,36 @@ func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 // organization's quota. Call it after the last write. Its reads are untracked, because otherwise all writes in an
 // organization would conflict. Concurrent transactions can therefore exceed the quota slightly.
 func CheckQuota(tx *state.Tx) error {
-	by := map[string]*made{}
-	of := func(orgID string) *made {
-		if by[orgID] == nil {
-			by[orgID] = &made{}
+	addedByOrg := map[string]*made{}
+	addedTo := func(orgID string) *made {
+		if addedByOrg[orgID] == nil {
+			addedByOrg[orgID] = &made{}
 		}
 
-		return by[orgID]
+		return addedByOrg[orgID]
 	}
 
 	for _, h := range state.Created[model.HostRow](tx) {
-		of(h.OrgID).hosts++
+		addedTo(h.OrgID).hosts++
 	}
 
 	for _, a := range state.Created[model.ApplicationRow](tx) {
-		of(a.OrgID).apps++
+		addedTo(a.OrgID).apps++
 	}
 
 	for _, c := range state.Created[model.Change](tx) {
 		if h, ok := state.Get[model.HostRow](tx.Before(), c.HostID); ok && !c.Done {
-			of(h.OrgID).changes++
+			addedTo(h.OrgID).changes++
 		}
 	}
 
-	for _, i := range state.Created[model.DeferredPlan](tx) {
-		of(i.OrgID).changes += max(i.Hosts, 1)
+	// A deferred plan queues its changes later, but they count from now on.
+	for _, deferred := range state.Created[model.DeferredPlan](tx) {
+		addedTo(deferred.OrgID).changes += max(deferred.Hosts, 1)
 	}
 
-	for orgID, m := range by {
-		if err := m.within(tx.Before(), orgID); err != nil {
+	for orgID, added := range addedByOrg {
+		if err := added.within(tx.Before(), orgID); err != nil {
 			return err
 		}
 	}

@@ -71,16 +71,18 @@ func switchesServices(c state.RowChange[model.ContextRow]) bool {
 
 // describeEdit returns a title for the rollout of an edit, such as "Change setting port of environment Prod" or "Edit
 // application web". The title never contains values, which may be secret.
-func describeEdit(tx *state.Tx, e *model.Edit) string {
+func describeEdit(tx *state.Tx, edit *model.Edit) string {
 	const maxKeys = 3
-	if e.AppID == "" {
-		text := "Change setting " + strings.Join(e.Keys[:min(len(e.Keys), maxKeys)], ", ")
-		if len(e.Keys) > maxKeys {
-			text += fmt.Sprintf(" and %d more", len(e.Keys)-maxKeys)
+
+	// An edit without an application changed settings.
+	if edit.AppID == "" {
+		text := "Change setting " + strings.Join(edit.Keys[:min(len(edit.Keys), maxKeys)], ", ")
+		if len(edit.Keys) > maxKeys {
+			text += fmt.Sprintf(" and %d more", len(edit.Keys)-maxKeys)
 		}
 
 		// Turn organizations/O/environments/Prod/hosts/web1 into " of host web1 of environment Prod".
-		path := strings.Split(lookup.OwnerPath(tx.Untracked(), e.Owner), "/")[2:]
+		path := strings.Split(lookup.OwnerPath(tx.Untracked(), edit.Owner), "/")[2:]
 		for _, pair := range slices.Backward(slices.Collect(slices.Chunk(path, 2))) {
 			pair[0] = strings.TrimSuffix(pair[0], "s")
 			text += " of " + strings.Join(pair, " ")
@@ -109,59 +111,65 @@ func describeEdit(tx *state.Tx, e *model.Edit) string {
 //
 // The digest also covers which parts of the values in before are secret now. If a parameter no longer hides them, a
 // revert would reveal them.
-func fingerprint(r, before state.Reader, e *model.Edit) string {
+func fingerprint(r, before state.Reader, edit *model.Edit) string {
 	var parts []any
-	declared := sync.OnceValue(func() map[string]lookup.Declared { return lookup.ParameterSchemas(r, e.Owner) })
-	if a, ok := state.Get[model.ApplicationRow](r, e.AppID); ok {
-		doc := a.Document
-		files := a.Files
-		if len(a.FileIndexes) > 0 { // the digests in FileIndexes already cover the files, of which there may be thousands
+	declared := sync.OnceValue(func() map[string]lookup.Declared { return lookup.ParameterSchemas(r, edit.Owner) })
+	if app, ok := state.Get[model.ApplicationRow](r, edit.AppID); ok {
+		doc := app.Document
+		files := app.Files
+		if len(app.FileIndexes) > 0 { // the digests in FileIndexes already cover the files, of which there may be thousands
 			doc.Files = nil
 			files = nil
 		}
 
-		parts = append(parts, doc, files, a.FileIndexes, a.Manifests)
+		parts = append(parts, doc, files, app.FileIndexes, app.Manifests)
 	}
 
-	if ctx, ok := state.Get[model.ContextRow](r, e.ContextID); ok {
-		parts = append(parts, append([]model.ServiceSwitch{}, ctx.Services...))
+	if installed, ok := state.Get[model.ContextRow](r, edit.ContextID); ok {
+		parts = append(parts, append([]model.ServiceSwitch{}, installed.Services...))
 	}
 
-	for _, key := range e.Keys {
-		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(e.Owner.ID, key)); ok {
-			parts = append(parts, key, s.Value, s.Link, s.Property, s.Schema, s.Hosts)
+	for _, key := range edit.Keys {
+		if setting, ok := state.Get[model.SettingRow](r, model.SettingKey(edit.Owner.ID, key)); ok {
+			parts = append(parts, key, setting.Value, setting.Link, setting.Property, setting.Schema, setting.Hosts)
 		}
 
-		if s, ok := state.Get[model.SettingRow](before, model.SettingKey(e.Owner.ID, key)); ok && len(s.Value) > 0 {
-			parts = append(parts, declared()[key].Secrecy.Mask(s.Value))
+		if setting, ok := state.Get[model.SettingRow](before, model.SettingKey(edit.Owner.ID, key)); ok &&
+			len(setting.Value) > 0 {
+			parts = append(parts, declared()[key].Secrecy.Mask(setting.Value))
 		}
 	}
 
 	return state.Digest(model.ToJSON(parts))
 }
 
-// RevertEdit restores the application or the settings as they were before an edit, and queues the differences. Errors:
-// Conflict (they were edited again, or are locked), NotFound, Invalid (an old value is no longer allowed).
-func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
-	undo, _ := state.Content(tx, orgID, e.Undo)
+// RevertEdit restores the application or the settings as they were before an edit, and queues the differences. It can
+// fail with a NotFound error, a Conflict error if the objects were edited again or are locked, or an Invalid error if
+// an old value is no longer allowed.
+func RevertEdit(tx *state.Tx, orgID string, edit *model.Edit) error {
+	// The undo record has the rows as they were before the edit.
+	undo, _ := state.Content(tx, orgID, edit.Undo)
 	before, err := state.ViewWithUndo(tx.Before(), undo)
 	if err != nil {
 		return fmt.Errorf("read the desired state before the rollout: %w", err)
 	}
 
-	if fingerprint(tx, before, e) != e.After {
+	if fingerprint(tx, before, edit) != edit.After {
 		return model.Errorf(model.Conflict,
 			"what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")
 	}
 
-	if old, ok := state.Get[model.ContextRow](before, e.ContextID); ok {
+	// The edit enabled or disabled services of an application on one host.
+	if old, ok := state.Get[model.ContextRow](before, edit.ContextID); ok {
 		patch := model.ToJSON(map[string]any{"services": append([]model.ServiceSwitch{}, old.Services...)})
 		_, err := UpdateContext(tx, orgID, old.HostID, lookup.ApplicationName(tx, old.AppID), patch, Trigger{Handlers: true})
 		return err
 	}
 
-	old, hasApp := state.Get[model.ApplicationRow](before, e.AppID)
-	if err := restoreSettings(tx, before, e, Trigger{Handlers: !hasApp}); err != nil || !hasApp {
+	// If the edit also changed an application, restore the settings without sending them. Replacing the application
+	// then sends the files, rendered with the restored settings.
+	old, hasApp := state.Get[model.ApplicationRow](before, edit.AppID)
+	if err := restoreSettings(tx, before, edit, Trigger{Handlers: !hasApp}); err != nil || !hasApp {
 		return err
 	}
 
@@ -169,30 +177,31 @@ func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
 }
 
 // restoreSettings resets the settings that an edit modified to their state in before, and deletes the ones that it
-// created. It returns Conflict if the edit only updated the value of a host list, which would be recomputed
-// immediately.
-func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger) error {
-	if len(e.Keys) == 0 {
+// created. It returns Conflict if the edit only updated the value of a host list (a setting that lists the hosts
+// matching a selector), which would be recomputed immediately.
+func restoreSettings(tx *state.Tx, before state.Reader, edit *model.Edit, trigger Trigger) error {
+	if len(edit.Keys) == 0 {
 		return nil
 	}
 
-	if err := checkOwner(tx, e.Owner); err != nil {
+	if err := checkOwner(tx, edit.Owner); err != nil {
 		return err
 	}
 
-	return withHandlers(tx, e.Owner, e.Keys, t, func() error {
-		writer := newSettingWriter(tx, e.Owner)
+	return withHandlers(tx, edit.Owner, edit.Keys, trigger, func() error {
+		writer := newSettingWriter(tx, edit.Owner)
 		var docs []model.Setting
-		for _, name := range e.Keys {
-			key := model.SettingKey(e.Owner.ID, name)
+		for _, name := range edit.Keys {
+			key := model.SettingKey(edit.Owner.ID, name)
 			old, existed := state.Get[model.SettingRow](before, key)
 			if !existed {
 				state.Delete[model.SettingRow](tx, key)
 				continue
 			}
 
+			// current is nil if the edit deleted the setting.
 			current, _ := state.Get[model.SettingRow](tx, key)
-			if len(e.Keys) == 1 && current != nil && old.Hosts != "" && old.Hosts == current.Hosts {
+			if len(edit.Keys) == 1 && current != nil && old.Hosts != "" && old.Hosts == current.Hosts {
 				return model.Errorf(model.Conflict,
 					"the setting %q follows the hosts that it selects: change these, or give it a value", name)
 			}
@@ -203,13 +212,13 @@ func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger
 			}
 		}
 
-		return checkLinkCycles(tx, e.Owner, docs)
+		return checkLinkCycles(tx, edit.Owner, docs)
 	})
 }
 
 // ReplaceApplication stores an earlier or modified copy of an application's row as its next version, and queues the
-// differences on its hosts. The current row's lock and picture are retained. Errors: NotFound, Invalid,
-// Conflict (it is locked).
+// differences on its hosts. The current row's lock and picture are retained. It can fail with a NotFound or Invalid
+// error, or a Conflict error if it is locked.
 func ReplaceApplication(tx *state.Tx, old model.ApplicationRow) error {
 	current, err := editApplication(tx, old.OrgID, old.ID)
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 
 // CheckRoles refuses a transaction that breaks a role indirectly: by adding a secret that a machine could obtain
 // through the role, or by renaming or deleting an environment that the role's selector names. Call it after the last
-// write of every request, so that no route can bypass it. Errors: Invalid, Conflict.
+// write of every request, so that no route can bypass it. It can fail with an Invalid or Conflict error.
 func CheckRoles(tx *state.Tx, orgID string) error {
+	// There is nothing to check if the write was unrelated or deleted the organization, or if no role assigns anything.
 	if !mayAffectRoles(tx) || !lookup.OrganizationExists(tx.Untracked(), orgID) ||
 		len(state.Keys[model.RoleRow](tx, model.AssignedRolesOf(orgID))) == 0 {
 		return nil
@@ -65,7 +66,7 @@ func checkRolesAfterRename(tx *state.Tx, orgID, envID string) error {
 }
 
 // checkRoles validates all roles that assign applications or settings. Each selector must compile, and a role that
-// machines can select themselves into must not provide secrets. Errors: Invalid, Conflict.
+// machines can select themselves into must not provide secrets. It can fail with an Invalid or Conflict error.
 func checkRoles(tx *state.Tx, orgID string) error {
 	matcher := roleMatcher(tx, orgID)
 	for _, role := range matcher.Roles {
@@ -158,9 +159,10 @@ func (g *RoleGuard) CheckHost(old, updated *model.HostRow) error {
 			g.secrets[role.ID] = plan.RoleSecrets(g.r, role.RoleRow)
 		}
 
-		for _, s := range g.secrets[role.ID] {
-			reachesHost := s.Owner.Level != model.LevelEnvironment || s.Owner.ID == updated.EnvID()
-			if reachesHost && !g.see(s.Owner, true) {
+		for _, secret := range g.secrets[role.ID] {
+			// An environment's secret reaches only the hosts in that environment.
+			reachesHost := secret.Owner.Level != model.LevelEnvironment || secret.Owner.ID == updated.EnvID()
+			if reachesHost && !g.see(secret.Owner, true) {
 				return model.Errorf(model.Forbidden, "this would put a host into the role %q, which has secrets that you may "+
 					"not see: ask an administrator of the organization", role.Name)
 			}
@@ -170,30 +172,31 @@ func (g *RoleGuard) CheckHost(old, updated *model.HostRow) error {
 	return nil
 }
 
-// CheckToken applies CheckHost to every host that a machine could become with an enrollment token: a new host with the
-// token's labels, and each host in the token's environment that has no machine yet.
-func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
-	if t.HostID == "" {
+// CheckToken returns a Forbidden error if an enrollment token would let a machine join a role with secrets that the
+// user may not see. It applies CheckHost to every host that a machine could become with an enrollment token: a new host
+// with the token's labels, and each host in the token's environment that has no machine yet.
+func (g *RoleGuard) CheckToken(token *model.EnrollToken) error {
+	if token.HostID == "" {
 		if err := g.CheckHost(nil, &model.HostRow{
-			Object: model.NewObject(t.OrgID, t.EnvID, "new"),
-			Labels: t.Labels,
+			Object: model.NewObject(token.OrgID, token.EnvID, "new"),
+			Labels: token.Labels,
 		}); err != nil {
 			return err
 		}
 	}
 
-	for _, h := range state.List[model.HostRow](g.r, model.ObjectsOf(t.EnvID)) {
-		if _, taken := state.Get[model.InstanceRow](g.r, h.ID); taken || (t.HostID != "" && t.HostID != h.ID) {
+	for _, host := range state.List[model.HostRow](g.r, model.ObjectsOf(token.EnvID)) {
+		if _, taken := state.Get[model.InstanceRow](g.r, host.ID); taken || (token.HostID != "" && token.HostID != host.ID) {
 			continue
 		}
 
-		enrolled := *h
-		enrolled.Labels = withDefaultLabels(h.Labels, t.Labels)
+		enrolled := *host
+		enrolled.Labels = withDefaultLabels(host.Labels, token.Labels)
 
-		// An ordinary token cannot claim a host that already has secrets, so only newly matched roles matter. These two kinds
-		// can, so all of the host's roles are checked.
-		old := h
-		if t.TakeOver || t.HostID != "" {
+		// An ordinary token cannot claim a host that already has secrets, so only newly matched roles matter. A token
+		// with TakeOver or for one host can, so all of the host's roles are checked, as for a new host.
+		old := host
+		if token.TakeOver || token.HostID != "" {
 			old = nil
 		}
 

@@ -13,11 +13,11 @@ import (
 // Limits of roles.
 const (
 	maxRoles       = 200  // of an organization
-	maxListedHosts = 1000 // in the deferred plans of the roles of one transaction
+	maxListedHosts = 1000 // host ids in all of a transaction's deferred plans for roles
 )
 
-// CreateRole creates a role with its settings, and assigns it to the hosts that match its selector. Errors: NotFound
-// (the organization), Invalid, Conflict.
+// CreateRole creates a role with its settings, and assigns it to the hosts that match its selector. It can fail with an
+// Invalid or Conflict error, or a NotFound error if the organization does not exist.
 func CreateRole(tx *state.Tx, orgID string, doc model.Role) (*model.RoleRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -67,7 +67,8 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 }
 
 // UpdateRole applies a JSON patch to a role. If its selector or applications change, the hosts that match it now or
-// matched it before are updated. Settings have their own routes. Errors: NotFound, Invalid, Conflict.
+// matched it before are updated. Settings have their own routes. It can fail with a NotFound, Invalid or Conflict
+// error.
 func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, error) {
 	old, err := lookup.ByID[model.RoleRow](tx, orgID, id)
 	if err != nil {
@@ -75,6 +76,8 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 	}
 
 	previous := document.Role(tx, old, lookup.Show{})
+
+	// Settings have their own routes, so they take no part in the merge.
 	previous.Settings = nil
 	doc, err := model.Merge(previous, patch)
 	if err != nil {
@@ -96,6 +99,8 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 		return nil, err
 	}
 
+	// Memberships are stored only for roles that assign applications or settings (Assigned), so other roles change no
+	// host.
 	reselect := role.Query != old.Query
 	changed := (role.Assigned || old.Assigned) && (reselect || !slices.Equal(role.AppIDs, old.AppIDs))
 	return role, planRole(tx, role, changed, model.DeferredPlan{Reselect: reselect})
@@ -107,8 +112,8 @@ func hasAssignments(r state.Reader, role *model.RoleRow) bool {
 }
 
 // DeleteRole deletes a role with its settings, and uninstalls the applications that no other role assigns. In a large
-// organization, the role is only marked as deleted until a deferred plan has removed it from its hosts. Errors:
-// NotFound, Conflict.
+// organization, the role is only marked as deleted until a deferred plan has removed it from its hosts. It can fail
+// with a NotFound or Conflict error.
 func DeleteRole(tx *state.Tx, orgID, id string) error {
 	old, err := lookup.ByID[model.RoleRow](tx, orgID, id)
 	if err != nil {
@@ -126,6 +131,7 @@ func DeleteRole(tx *state.Tx, orgID, id string) error {
 			return err
 		}
 
+		// If the hosts leave in the background, the deferred plan deletes the row when it ends.
 		if err := planRole(tx, &role, true, model.DeferredPlan{Reselect: true}); err != nil ||
 			!plansRolesDirectly(tx, orgID) {
 			return err
@@ -161,18 +167,19 @@ func plansRolesDirectly(tx *state.Tx, orgID string) bool {
 }
 
 // planRole validates all roles after one was written. If changesHosts is set, it also updates the memberships of the
-// organization's hosts: immediately in a small organization, and otherwise by storing p as a deferred plan.
-func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.DeferredPlan) error {
+// organization's hosts: immediately in a small organization, and otherwise by completing and storing the deferred plan,
+// which the leader runs in the background.
+func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, deferred model.DeferredPlan) error {
 	if err := checkRoles(tx, role.OrgID); err != nil || !changesHosts {
 		return err
 	}
 
-	p.OrgID = role.OrgID
-	p.Kind = model.DeferredRole
-	p.Owner = lookup.OwnerOf(role)
+	deferred.OrgID = role.OrgID
+	deferred.Kind = model.DeferredRole
+	deferred.Owner = lookup.OwnerOf(role)
 	if plansRolesDirectly(tx, role.OrgID) {
 		for _, id := range state.Keys[model.HostRow](tx, model.HostsOfOrganization(role.OrgID)) {
-			if err := assignRoles(tx, id, roleCause{plan: &p}); err != nil {
+			if err := assignRoles(tx, id, roleCause{plan: &deferred}); err != nil {
 				return err
 			}
 		}
@@ -180,18 +187,21 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 		return nil
 	}
 
-	// Read the hosts untracked, so that this write does not conflict with every change to a host. The result may therefore
-	// be stale, so the plan is stored even if no host seems affected. The Planner finds the hosts again.
+	// Matching every host is expensive, so wait until the organization may start such work.
 	state.Admit(tx, role.OrgID)
+
+	// Read the hosts untracked, so that this write does not conflict with every change to a host. The result may
+	// therefore be stale, so the plan is stored even if no host seems affected. The Planner finds the hosts again.
 	r := tx.Untracked()
-	hosts, conflict := outdatedHosts(r, &p)
+	hosts, conflict := outdatedHosts(r, &deferred)
 	if conflict != nil {
 		return conflict
 	}
 
+	// Hosts with a machine count toward the quota of changes in flight.
 	for _, id := range hosts {
 		if _, ok := state.Get[model.InstanceRow](r, id); ok {
-			p.Hosts++
+			deferred.Hosts++
 		}
 	}
 
@@ -201,12 +211,12 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 		listed += len(earlier.HostIDs)
 	}
 
-	p.ManyHosts = listed > maxListedHosts
-	if !p.ManyHosts {
-		p.HostIDs = hosts
+	deferred.ManyHosts = listed > maxListedHosts
+	if !deferred.ManyHosts {
+		deferred.HostIDs = hosts
 	}
 
-	return deferPlan(tx, p)
+	return deferPlan(tx, deferred)
 }
 
 // checkNotAssignedByRole returns Conflict if any role assigns the application.

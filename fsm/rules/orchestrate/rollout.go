@@ -28,14 +28,17 @@ func NewRollout(tx *state.Tx, orgID string) *model.RolloutRow {
 	}
 }
 
-// SetWaves decides whether a new rollout proceeds in waves, and stores the waves in ro if it does. w holds the options
-// that the request specified. The others are inherited from the rollout that ro replaces. Failing that, if several is
-// set because the write may change several hosts, they come from the organization's and environments' defaults.
-func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool) {
+// SetWaves decides whether a new rollout (the delivery of one write to its hosts) proceeds in waves, which are groups
+// of hosts that change together. If it does, SetWaves stores the options in ro and marks it as active.
+//
+// waves holds the options that the request specified. The others are inherited from the rollout that ro replaces.
+// Failing that, if several is set because the write may change several hosts, they come from the organization's and
+// environments' defaults.
+func SetWaves(r state.Reader, ro *model.RolloutRow, waves model.Waves, several bool) {
 	var defaults model.Waves
 	if org, ok := state.Get[model.OrganizationRow](r, ro.OrgID); ok && several {
 		defaults = org.Waves
-		if w.Batch == "" && w.MaxFailures == 0 {
+		if waves.Batch == "" && waves.MaxFailures == 0 {
 			ro.Environments = environmentWaves(r, ro.OrgID)
 		}
 	}
@@ -45,30 +48,32 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 		defaults = replaced.Waves
 	}
 
-	// A state that was already running on the hosts does not need a canary.
-	if !restoresProven && w.Batch != model.BatchAll {
-		w.Canary = cmp.Or(w.Canary, defaults.Canary)
+	// The canary is a first wave of one host. A state that was already running on the hosts does not need one.
+	if !restoresProven && waves.Batch != model.BatchAll {
+		waves.Canary = cmp.Or(waves.Canary, defaults.Canary)
 	}
 
-	// A revert does not inherit the check or the soak time, because an edit's check need not pass on the earlier state.
-	// Only a replaced rollout can provide a default check: see checkDefaultWaves.
-	if w.Check != "" {
-		ro.Author = w.Author
+	// The check is a health check command that runs with its author's permissions, and the soak is the wait before it
+	// is repeated. A revert inherits neither, because an edit's check need not pass on the earlier state. Only a
+	// replaced rollout can provide a default check: see checkDefaultWaves.
+	if waves.Check != "" {
+		ro.Author = waves.Author
 	} else if !ro.Reverts && defaults.Check != "" {
-		w.Check = defaults.Check
+		waves.Check = defaults.Check
 		ro.Author = replaced.Author
 	}
 
 	if !ro.Reverts {
-		w.Soak = cmp.Or(w.Soak, defaults.Soak)
+		waves.Soak = cmp.Or(waves.Soak, defaults.Soak)
 	}
 
-	w.Author = model.JobActor{}
-	w.Batch = cmp.Or(w.Batch, defaults.Batch)
-	w.MaxFailures = cmp.Or(w.MaxFailures, defaults.MaxFailures)
-	w = completeWaves(w)
-	if needsWaves(ro, w) {
-		ro.Waves = w
+	// The author is kept in ro.Author, not in the stored options.
+	waves.Author = model.JobActor{}
+	waves.Batch = cmp.Or(waves.Batch, defaults.Batch)
+	waves.MaxFailures = cmp.Or(waves.MaxFailures, defaults.MaxFailures)
+	waves = completeWaves(waves)
+	if needsWaves(ro, waves) {
+		ro.Waves = waves
 		ro.Active = true
 	}
 }
@@ -116,7 +121,7 @@ func completeWaves(w model.Waves) model.Waves {
 	return w
 }
 
-// environmentWaves returns the waves of the environments that have their own, by id.
+// environmentWaves returns the default waves of each environment that sets its own, by environment id.
 func environmentWaves(r state.Reader, orgID string) map[string]model.Waves {
 	all := map[string]model.Waves{}
 	for _, e := range lookup.All[model.EnvironmentRow](r, orgID) {
@@ -143,14 +148,16 @@ func checkDefaultWaves(w model.Waves) error {
 	return w.Validate()
 }
 
-// BeginRollout stores ro as the rollout of the changes and deferred plans that a transaction has caused. If the rollout
-// has waves, the changes are held until their wave starts. requested holds the request's wave options. Call
-// BeginRollout after all other writes.
+// BeginRollout stores ro as the rollout that tracks a write across its hosts. The rollout takes the transaction's
+// changes, and its deferred plans, which queue changes later. If it has waves (groups of hosts that change together),
+// the changes are held until their wave starts. requested holds the request's wave options. Call BeginRollout after all
+// other writes.
 //
-// It returns false and stores no rollout if the transaction changes no host, unless ro is a revert. Errors: Invalid
-// (the canary is not affected), Conflict (the changes would carry a paused rollout's edit to more hosts), Unavailable
-// (an earlier write is still being planned).
+// It returns false and stores no rollout if the transaction changes no host, unless ro is a revert. It returns an
+// Invalid error if the canary is not affected, a Conflict error if the changes would carry a paused rollout's edit to
+// more hosts, and an Unavailable error if an earlier write is still being planned.
 func BeginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bool, error) {
+	// Keep running actions from overwriting what this transaction has written on their remaining hosts.
 	if err := supersedeActions(tx, ro.OrgID); err != nil {
 		return false, err
 	}
@@ -166,6 +173,7 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bo
 			"canary: this write does not change that host: name one that a dry run lists")
 	}
 
+	// Record how to undo the write, so that the rollout can be reverted.
 	var err error
 	if ro.Edit, err = recordEdit(tx, ro.OrgID); err != nil {
 		return false, err
@@ -209,12 +217,16 @@ func rolloutTitle(tx *state.Tx, edit *model.Edit, changes []*model.Change, plans
 	return ""
 }
 
-// chooseWaves sets the waves of a new rollout from the request, the defaults, the environments' gates, and the
-// unfinished rollouts whose edits its changes contain.
+// chooseWaves decides in which waves (groups of hosts that change together) a new rollout proceeds, and stores them in
+// ro. It starts from the request's options and the defaults, and takes the environments' maintenance windows and host
+// limits into account. If the changes also deliver the edit of an unfinished rollout, ro inherits that rollout's
+// limits.
 func chooseWaves(
 	tx *state.Tx, ro *model.RolloutRow, requested model.Waves, changes []*model.Change, plans []*model.DeferredPlan,
 ) error {
 	hosts := countHosts(changes, plans)
+
+	// The samples are this write's changes on hosts that other rollouts have not reached yet.
 	samples := sampleChanges(tx, ro.OrgID, changes, plans)
 	if err := replaceCorrected(tx, ro, samples); err != nil {
 		return err
@@ -238,7 +250,7 @@ func chooseWaves(
 	return nil
 }
 
-// countHosts returns how many hosts have one of the changes, or may get one from the plans. A plan counts as several.
+// countHosts returns how many hosts the changes and deferred plans may affect. Each plan counts as at least two hosts.
 func countHosts(changes []*model.Change, plans []*model.DeferredPlan) int {
 	hosts := map[string]bool{}
 	for _, c := range changes {
@@ -297,7 +309,7 @@ func OwnChanges(tx *state.Tx) []*model.Change {
 	}))
 }
 
-// concerns reports whether a host has one of the changes, or may get one from the plans.
+// concerns reports whether one of the changes is for the host, or one of the deferred plans may queue a change for it.
 func concerns(tx *state.Tx, changes []*model.Change, plans []*model.DeferredPlan, hostID string) bool {
 	return slices.ContainsFunc(changes, func(c *model.Change) bool { return c.HostID == hostID }) ||
 		slices.ContainsFunc(plans, func(p *model.DeferredPlan) bool {
@@ -339,19 +351,22 @@ func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRo
 	}
 }
 
-// enlist adds a newly queued change to a rollout. It first merges the host's outdated unsent changes into it. It then
-// records the change in the host's row of the rollout, and decides whether the change is held or can be sent now.
+// enlist adds a newly queued change (a list of tasks for one host) to a rollout, which tracks one request across its
+// hosts. It first merges the host's outdated unsent changes into it. It then records the change in the host's row of
+// the rollout, and decides whether the change is held until the host's wave or can be sent now.
 func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (err error) {
-	c := *queued
-	c.Rollout = ro.Key()
-	c.Held = ro.InWaves()
+	change := *queued
+	change.Rollout = ro.Key()
+	change.Held = ro.InWaves()
 
-	needed := true  // false if c only reverts something that never reached the host
-	merged := false // true if c became part of an earlier change of the same site
+	needed := true  // false if the change only reverts something that never reached the host
+	merged := false // true if it became part of an earlier change of the same site
+
+	// A site is a set of YAML files that is applied as a whole. Its changes are merged into one for each host.
 	if ro.Site == "" {
-		needed, err = takeOver(tx, ro, &c)
+		needed, err = takeOver(tx, ro, &change)
 	} else {
-		merged, err = mergeForSite(tx, ro, &c)
+		merged, err = mergeForSite(tx, ro, &change)
 	}
 
 	if err != nil || merged {
@@ -359,16 +374,17 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (err error
 	}
 
 	// The change is rendered from the latest desired state, so it also delivers edits that were canceled on this host.
-	for _, w := range withdrawnIn(tx.Untracked(), &c) {
-		c.Keys = union(c.Keys, w.Keys)
+	for _, w := range withdrawnIn(tx.Untracked(), &change) {
+		change.Keys = union(change.Keys, w.Keys)
 	}
 
+	// An action, such as a reboot, runs on selected hosts. Other rollouts deliver an edit.
 	isAction := ro.Action != nil
-	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), c.HostID))
+	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), change.HostID))
 	if !ok {
-		h, _ := state.Get[model.HostRow](tx, c.HostID) // it exists, because it has just received the change
+		h, _ := state.Get[model.HostRow](tx, change.HostID) // it exists, because it has just received the change
 		row = NewRolloutHost(ro, h)
-		row.First = c.OrderNum
+		row.First = change.OrderNum
 
 		// An action reaches a host that it did not select only through a link.
 		row.Linked = isAction
@@ -377,19 +393,19 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (err error
 
 	// A host on which the action failed does not need the change either, because a retry renders its files again.
 	if !needed || (isAction && row.State == model.RolloutFailed) {
-		if err := agents.DeleteUnsent(tx, &c, model.RolloutCanceled, ""); err != nil {
+		if err := agents.DeleteUnsent(tx, &change, model.RolloutCanceled, ""); err != nil {
 			return err
 		}
 
-		return agents.CompareApplied(tx, c.HostID)
+		return agents.CompareApplied(tx, change.HostID)
 	}
 
-	scheduleChange(row, &c, isAction, tx.Now())
+	scheduleChange(row, &change, isAction, tx.Now())
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
 
-	return state.Put(tx, &c)
+	return state.Put(tx, &change)
 }
 
 // scheduleChange adds c to a host's row of a rollout, and updates the row's state and c.Held to match. isAction is set
@@ -442,15 +458,17 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 	}
 
 	var apps []string
-	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
-		if c.Order != "" || (ro.Outcome == model.RolloutReverted && c.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy)) {
+	for _, change := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
+		// Leave a change that was already sent, and the changes of the rollout that reverts this one.
+		if change.Order != "" ||
+			(ro.Outcome == model.RolloutReverted && change.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy)) {
 			continue
 		}
 
 		reason := ""
-		own := applicationsOf(lookup.WithTasks(tx, c))
+		own := applicationsOf(lookup.WithTasks(tx, change))
 		switch {
-		case c.Rollout == ro.Key():
+		case change.Rollout == ro.Key():
 			apps = append(apps, own...)
 		case slices.ContainsFunc(own, func(name string) bool { return slices.Contains(apps, name) }):
 			reason = "it depended on rollout " + ro.ID + ", which was canceled"
@@ -458,7 +476,7 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 			continue
 		}
 
-		if err := agents.DeleteUnsent(tx, c, model.RolloutCanceled, reason); err != nil {
+		if err := agents.DeleteUnsent(tx, change, model.RolloutCanceled, reason); err != nil {
 			return err
 		}
 	}

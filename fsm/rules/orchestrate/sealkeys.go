@@ -13,7 +13,7 @@ import (
 )
 
 // SealKeyOf describes an organization's encryption key and the progress of its rotation. The result is empty if the
-// organization has no key yet. Error: NotFound.
+// organization has no key yet. It can fail with a NotFound error.
 func SealKeyOf(r state.Reader, orgID string) (model.SealKey, error) {
 	if _, err := lookup.OrganizationByID(r, orgID); err != nil {
 		return model.SealKey{}, err
@@ -41,8 +41,8 @@ func SealKeyOf(r state.Reader, orgID string) (model.SealKey, error) {
 }
 
 // RotateSealKey replaces an organization's data key and the keys that its agents trust. A background task then
-// reencrypts the existing rows. Errors: NotFound (the organization, or it has no key yet), Conflict (a rotation is in
-// progress).
+// reencrypts the existing rows. It returns a NotFound error if the organization does not exist or has no key yet, and a
+// Conflict error if a rotation is in progress.
 func RotateSealKey(tx *state.Tx, orgID string) (model.SealKey, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return model.SealKey{}, err
@@ -60,7 +60,7 @@ func RotateSealKey(tx *state.Tx, orgID string) (model.SealKey, error) {
 }
 
 // SealingKeyOf returns the public key to which the settings of an organization are sealed. The private keys are
-// derived, so a snapshot from before a rotation has them too. Error: NotFound.
+// derived, so a snapshot from before a rotation has them too. It can fail with a NotFound error.
 func SealingKeyOf(r state.Reader, orgID string) (model.SealingKey, error) {
 	row, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok {
@@ -71,14 +71,15 @@ func SealingKeyOf(r state.Reader, orgID string) (model.SealingKey, error) {
 	return model.SealingKey{Recipient: recipient, Generation: row.Public.Generation}, err
 }
 
-// openSealed decrypts a value that a client encrypted for this setting with the organization's public key. Error:
-// Invalid.
+// openSealed decrypts a value that a client encrypted for this setting with the organization's public key. It can fail
+// with an Invalid error.
 func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage, error) {
 	var secrets [][]byte
 	if row, ok := state.Get[model.OrgKey](tx.Untracked(), o.OrgID); ok {
 		secrets = slices.Concat(row.Secrets, state.DeriveSecrets(tx, row.Seed))
 	}
 
+	// Decrypting is expensive, so wait until the organization may start such work.
 	state.Admit(tx, o.OrgID)
 
 	// The value is bound to the setting's path without the organization, whose name may change. The keys already identify

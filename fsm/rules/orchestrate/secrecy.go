@@ -12,11 +12,13 @@ import (
 
 // ExposedSetting returns the path of a setting whose value would no longer be secret after the transaction, or "" if
 // there is none. A setting can be secret only because a parameter with the same key says so. Renaming or deleting that
-// parameter, or changing its schema, would then reveal the value. The reads are untracked.
+// parameter, or changing its schema, would then reveal the value. The API calls it before committing, so that it can
+// refuse such a write. Its reads cause no transaction conflicts.
 func ExposedSetting(tx *state.Tx, orgID string) string {
 	r := tx.Untracked()
 
-	// Settings on the edited object and its contexts depend on that object's parameters alone.
+	// lost has, by key, the parts of a value that an edited parameter no longer marks as secret. Settings on the edited
+	// object, and on its use by a host, depend on that object's parameters alone.
 	lost := map[string]*model.Secrecy{}
 	for _, edit := range parameterEdits(tx) {
 		for key, secrecy := range lostSecrets(edit.old, edit.updated) {
@@ -77,8 +79,8 @@ func editsOf[T any, P interface {
 	return out
 }
 
-// lostSecrets returns, by key, the secrecy that an object's parameters declared before an edit and no longer fully
-// declare. updated is nil if the object was deleted.
+// lostSecrets returns, by key, the secrecy (which parts of a value are secret) that an object's parameters declared
+// before an edit and no longer fully declare. updated is nil if the object was deleted.
 func lostSecrets(old, updated model.TemplatedRow) map[string]*model.Secrecy {
 	marked := func(k model.TemplatedRow) map[string]*model.Secrecy {
 		out := map[string]*model.Secrecy{}

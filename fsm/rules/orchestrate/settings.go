@@ -13,17 +13,18 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
-// createSettings stores the embedded settings of a new owner. No handlers run, since nothing is below it yet.
+// createSettings stores the settings that came with a new owner's document. No handlers run, because nothing inherits
+// from the owner yet.
 func createSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
 	seen := map[string]bool{}
-	at := newSettingWriter(tx, o)
+	writer := newSettingWriter(tx, o)
 	for _, doc := range docs {
 		if seen[doc.Key] {
 			return model.Errorf(model.Invalid, "setting %q is given twice: keep one", doc.Key)
 		}
 
 		seen[doc.Key] = true
-		if _, err := at.put(tx, doc, nil); err != nil {
+		if _, err := writer.put(tx, doc, nil); err != nil {
 			return err
 		}
 	}
@@ -65,12 +66,14 @@ func (p *settingWriter) readAbove(r state.Reader) {
 }
 
 // put validates and stores a setting, and returns the stored row. old is the row that it replaces, or nil. It does not
-// run handlers or check for link cycles. Errors: Invalid, Conflict (an inherited setting with this key is final).
+// run handlers or check for link cycles. It can fail with an Invalid error, or a Conflict error if an inherited setting
+// with this key is final.
 func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingRow) (*model.SettingRow, error) {
 	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
 
+	// unchecked is true for a value that the client did not send literally, such as a masked secret that was restored.
 	unchecked, err := p.fillValue(tx, &doc, old)
 	if err != nil {
 		return nil, err
@@ -112,8 +115,9 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 }
 
 // fillValue sets doc.Value if the client did not send it literally: it evaluates a host selector, generates a secret,
-// decrypts a sealed value, or restores masked secrets from old. It reports whether the value must not be checked
-// against a schema, because the client may not know the value or because it will change later.
+// decrypts a sealed value (one that the client encrypted with the organization's public key), or restores masked
+// secrets from old. It reports whether the value must not be checked against a schema, because the client may not know
+// the value or because it will change later.
 func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (unchecked bool, err error) {
 	if err := p.checkValueBesideSource(tx, doc, old); err != nil {
 		return false, err
@@ -131,8 +135,10 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 		doc.Value = generateSecret(tx, doc.Key, doc.Generate)
 		doc.Schema = model.SecretSchema(doc.Schema)
 	case doc.Sealed != "":
+		// The ciphertext is bound to the setting's path. If it is unchanged, reuse the stored value, because the owner may
+		// have been renamed.
 		doc.Schema = model.SecretSchema(doc.Schema)
-		if old != nil && old.Sealed == doc.Sealed { // its owner may have been renamed since
+		if old != nil && old.Sealed == doc.Sealed {
 			doc.Value = old.Value
 			return true, nil
 		}
@@ -171,21 +177,23 @@ func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting,
 	return nil
 }
 
-// keepSecret replaces the masks in doc.Value with the secrets in old, and reports whether there were any. The restored
-// parts must remain secret under the new schema, because the client may not be allowed to see them. Error: Invalid.
+// keepSecret replaces the masks in doc.Value with the secrets in old, and reports whether there were any. Clients send
+// masks back because the API shows them in place of secrets. The restored parts must remain secret under the new
+// schema, because the client may not be allowed to see them. It can fail with an Invalid error.
 func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *model.SettingRow) (bool, error) {
 	if !bytes.Contains(doc.Value, []byte(lookup.MaskText)) {
 		return false, nil
 	}
 
+	// Parts of a value can be marked as secret by a parameter with the same key, or by the setting's own schema.
 	declared := lookup.ParameterSchema(r, p.owner, old.Name).Secrecy
-	previous := declared.Or(model.ParseSecrecy(old.Schema))
-	value, kept, err := previous.Unmask(doc.Value, old.Value)
+	wasSecret := declared.Or(model.ParseSecrecy(old.Schema))
+	value, restored, err := wasSecret.Unmask(doc.Value, old.Value)
 	if err != nil {
 		return false, model.Errorf(model.Invalid, "setting %q: %v", doc.Key, err)
 	}
 
-	if !kept {
+	if !restored {
 		return false, nil
 	}
 
@@ -193,7 +201,7 @@ func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *mode
 		doc.Schema = old.Schema
 	}
 
-	if !declared.Or(model.ParseSecrecy(doc.Schema)).Covers(previous) {
+	if !declared.Or(model.ParseSecrecy(doc.Schema)).Covers(wasSecret) {
 		return false, model.Errorf(model.Invalid, "setting %q is secret: to make it public, send a value with the new schema",
 			doc.Key)
 	}
@@ -208,8 +216,8 @@ func replaceSetting(
 ) (model.Setting, error) {
 	var row *model.SettingRow
 	err := withHandlers(tx, o, []string{doc.Key}, t, func() (err error) {
-		at := newSettingWriter(tx, o)
-		if row, err = at.put(tx, doc, old); err != nil {
+		writer := newSettingWriter(tx, o)
+		if row, err = writer.put(tx, doc, old); err != nil {
 			return err
 		}
 
@@ -232,16 +240,16 @@ func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 			continue
 		}
 
-		at := model.SettingKey(above.ID, key)
+		rowKey := model.SettingKey(above.ID, key)
 
 		// If readAbove has listed the keys, avoid adding a read of a missing row to the commit.
 		if p.above != nil {
-			if _, there := slices.BinarySearch(p.above[above.ID], at); !there {
+			if _, exists := slices.BinarySearch(p.above[above.ID], rowKey); !exists {
 				continue
 			}
 		}
 
-		row, ok := state.Get[model.SettingRow](r, at)
+		row, ok := state.Get[model.SettingRow](r, rowKey)
 		if !ok {
 			continue
 		}
@@ -255,8 +263,9 @@ func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 	return nil
 }
 
-// CreateSetting creates a setting and runs the handlers for its key. Errors: NotFound (the owner), Invalid, Conflict
-// (it exists, one above is final, the owner is locked).
+// CreateSetting creates a setting and runs the handlers for its key. It can fail with an Invalid error, a NotFound
+// error if the owner does not exist, or a Conflict error if the setting exists, an inherited one is final, or the owner
+// is locked.
 func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (model.Setting, error) {
 	if err := checkOwner(tx, o); err != nil {
 		return model.Setting{}, err
@@ -270,14 +279,14 @@ func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (m
 }
 
 // UpdateSetting applies a JSON patch to a setting and runs the handlers for its key. The key cannot change. A secret
-// that is omitted or sent masked keeps its value. Errors: NotFound, Invalid, Conflict (an inherited setting is final,
-// or the owner is locked).
-func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trigger) (model.Setting, error) {
-	if err := checkOwner(tx, o); err != nil {
+// that is omitted or sent masked keeps its value. It can fail with a NotFound or Invalid error, or a Conflict error if
+// an inherited setting is final, or the owner is locked.
+func UpdateSetting(tx *state.Tx, owner model.Owner, key string, patch []byte, trigger Trigger) (model.Setting, error) {
+	if err := checkOwner(tx, owner); err != nil {
 		return model.Setting{}, err
 	}
 
-	old, ok := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, key))
+	old, ok := state.Get[model.SettingRow](tx, model.SettingKey(owner.ID, key))
 	if !ok {
 		return model.Setting{}, model.Errorf(model.NotFound, "setting %q not found", key)
 	}
@@ -294,16 +303,18 @@ func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trig
 	}
 
 	if len(old.Value) > 0 && len(sent.Value) == 0 { // a secret that is not sent is treated like a masked one
-		doc.Value = lookup.ParameterSchema(tx, o, key).Secrecy.Or(model.ParseSecrecy(old.Schema)).Mask(old.Value)
+		doc.Value = lookup.ParameterSchema(tx, owner, key).Secrecy.Or(model.ParseSecrecy(old.Schema)).Mask(old.Value)
 	}
 
+	// A value can come from a literal, a link, a property, a selector and so on. Drop the old source if the patch sent
+	// a new one.
 	replaceSource(&doc, sent)
 	if doc.Key != key {
 		return model.Setting{}, model.Errorf(model.Invalid, "the key of a setting cannot change: delete %q and create %q",
 			key, doc.Key)
 	}
 
-	return replaceSetting(tx, o, doc, old, t)
+	return replaceSetting(tx, owner, doc, old, trigger)
 }
 
 // replaceSource resolves which source a merged document takes its value from. If the patch sent a new source, the
@@ -324,7 +335,8 @@ func replaceSource(doc *model.Setting, sent model.Setting) {
 	}
 }
 
-// DeleteSetting deletes a setting and runs the handlers for its key. Errors: NotFound, Conflict (the owner is locked).
+// DeleteSetting deletes a setting and runs the handlers for its key. It can fail with a NotFound error, or a Conflict
+// error if the owner is locked.
 func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
 	if err := checkOwner(tx, o); err != nil {
 		return err
@@ -341,10 +353,11 @@ func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
 }
 
 // BulkSettings creates or replaces the listed settings of an owner. Unless noDelete is set, it also deletes the owner's
-// other settings. A handler for several of the keys runs only once, and masked secrets keep their values. Errors:
-// NotFound (the owner), Invalid, Conflict (an inherited setting is final, or the owner is locked).
-func BulkSettings(tx *state.Tx, o model.Owner, docs []model.Setting, noDelete bool, t Trigger) error {
-	if err := checkOwner(tx, o); err != nil {
+// other settings. A handler for several of the keys runs only once, and masked secrets keep their values. It can fail
+// with an Invalid error, a NotFound error if the owner does not exist, or a Conflict error if an inherited setting is
+// final, or the owner is locked.
+func BulkSettings(tx *state.Tx, owner model.Owner, docs []model.Setting, noDelete bool, trigger Trigger) error {
+	if err := checkOwner(tx, owner); err != nil {
 		return err
 	}
 
@@ -362,15 +375,15 @@ func BulkSettings(tx *state.Tx, o model.Owner, docs []model.Setting, noDelete bo
 	// List the owner's settings only if necessary, because that conflicts with concurrent writes to other keys.
 	var deleted []string
 	if !noDelete {
-		deleted = unlistedKeys(tx, o.ID, listed)
+		deleted = unlistedKeys(tx, owner.ID, listed)
 	}
 
-	return withHandlers(tx, o, append(keys, deleted...), t, func() error {
+	return withHandlers(tx, owner, append(keys, deleted...), trigger, func() error {
 		for _, key := range deleted {
-			state.Delete[model.SettingRow](tx, model.SettingKey(o.ID, key))
+			state.Delete[model.SettingRow](tx, model.SettingKey(owner.ID, key))
 		}
 
-		return putSettings(tx, o, docs)
+		return putSettings(tx, owner, docs)
 	})
 }
 
@@ -444,7 +457,8 @@ func pointLinksIntoCopy(tx *state.Tx, original, copied state.Row) error {
 	return nil
 }
 
-// checkOwner checks that the settings of an owner can be changed. Errors: NotFound, Conflict (a locked distribution).
+// checkOwner checks that the settings of an owner can be changed. It can fail with a NotFound error, or a Conflict
+// error if the owner is a locked distribution.
 func checkOwner(r state.Reader, o model.Owner) error {
 	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return err

@@ -57,8 +57,8 @@ func (k StoredType[T, D, P]) CreateJSON(tx *state.Tx, orgID, ownerID string, bod
 	return k.Create(tx, orgID, ownerID, doc, secret)
 }
 
-// Webhooks returns the operations on webhooks. A webhook's secrets are its token, its signing secret, and the values of
-// its hidden headers and parameters.
+// Webhooks returns the list, get, create, update and delete operations on webhooks. A webhook's secrets are its token,
+// its signing secret, and the values of its hidden headers and parameters.
 func Webhooks() StoredType[model.WebhookRow, model.Webhook, *model.WebhookRow] {
 	return StoredType[model.WebhookRow, model.Webhook, *model.WebhookRow]{
 		doc:  func(r *model.WebhookRow) *model.Webhook { return &r.Document },
@@ -131,9 +131,9 @@ func RpmModules() StoredType[model.RpmModuleRow, model.RpmModule, *model.RpmModu
 	}
 }
 
-// Gits returns the operations on an application's git repositories. The token and any credentials in the endpoint are
-// secret. A caller who may not see the token cannot change the endpoint and keep the token, because that would send it
-// to a server of their choice.
+// Gits returns the list, get, create, update and delete operations on an application's git repositories. The token and
+// any credentials in the endpoint are secret. A caller who may not see the token cannot change the endpoint and keep
+// the token, because that would send it to a server of their choice.
 func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 	return StoredType[model.GitRow, model.Git, *model.GitRow]{
 		doc:  func(r *model.GitRow) *model.Git { return &r.Document },
@@ -148,6 +148,7 @@ func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 			d.Endpoint = model.MaskedAddresses(d.Endpoint, lookup.MaskText)
 		},
 		restore: func(old, updated *model.Git, p patchRequest) error {
+			// The client sent back the masked form of the endpoint, so it is unchanged.
 			if updated.Endpoint == model.MaskedAddresses(old.Endpoint, lookup.MaskText) {
 				updated.Endpoint = old.Endpoint
 			}
@@ -197,7 +198,7 @@ func maskedPairs(pairs []model.Pair) []model.Pair {
 }
 
 // unmaskPairs replaces masks in the sent headers or parameters with the stored secret values, and reports whether it
-// replaced any. Error: Invalid (a pair would become public with its secret value).
+// replaced any. It returns an Invalid error if a pair would become public with its secret value.
 func unmaskPairs(stored, sent []model.Pair) (restored bool, err error) {
 	for i := range sent {
 		for _, old := range stored {
@@ -239,24 +240,26 @@ func (p patchRequest) errOtherServer(word, name string) error {
 
 // restoreWebhook replaces the masks in an updated webhook with the stored secrets. A sender who may not see the secrets
 // can keep them only if the webhook still makes the same HTTP request. Otherwise the sender could direct them to their
-// own server, or use them for another purpose. Errors: Invalid, Forbidden (the request changes).
-func restoreWebhook(old, updated *model.Webhook, p patchRequest) error {
-	keepsUnseen := old.Token != "" && p.keepsSecret("token", updated.Token)
+// own server, or use them for another purpose. It can fail with an Invalid error, or a Forbidden error if the request
+// changes.
+func restoreWebhook(old, updated *model.Webhook, req patchRequest) error {
+	// keepsUnseen is true if the update retains a secret that the sender may not see.
+	keepsUnseen := old.Token != "" && req.keepsSecret("token", updated.Token)
 
 	// Compare what was sent with the masked values. Comparing with the real ones would let the sender test a guess.
 	shown := *old
-	if model.Sends(p.body, "headers") {
+	if model.Sends(req.body, "headers") {
 		shown.Headers = maskedPairs(old.Headers)
 	}
 
-	if model.Sends(p.body, "parameters") {
+	if model.Sends(req.body, "parameters") {
 		shown.Parameters = maskedPairs(old.Parameters)
 	}
 
 	sameRequest := bytes.Equal(requestOf(shown), requestOf(*updated))
 
 	// The signature vouches for the body, even to a server that requires no other secret.
-	signsNewBody := old.SigningSecret != "" && p.keepsSecret("signingSecret", updated.SigningSecret) &&
+	signsNewBody := old.SigningSecret != "" && req.keepsSecret("signingSecret", updated.SigningSecret) &&
 		old.Body != updated.Body
 
 	updated.Token = unmask(old.Token, updated.Token)
@@ -270,8 +273,8 @@ func restoreWebhook(old, updated *model.Webhook, p patchRequest) error {
 			return err
 		}
 
-		omitted := !model.Sends(p.body, field) && slices.ContainsFunc(pairs.stored, hasSecretValue)
-		keepsUnseen = keepsUnseen || (!p.seesSecrets && (restored || omitted))
+		omitted := !model.Sends(req.body, field) && slices.ContainsFunc(pairs.stored, hasSecretValue)
+		keepsUnseen = keepsUnseen || (!req.seesSecrets && (restored || omitted))
 	}
 
 	if signsNewBody || (keepsUnseen && !sameRequest) {
@@ -298,7 +301,7 @@ func requestOf(w model.Webhook) []byte {
 }
 
 // owner checks that the owner, which is an organization or an application, belongs to the organization. If change is
-// set, it also checks that the owner is not locked. Errors: NotFound, Conflict.
+// set, it also checks that the owner is not locked. It can fail with a NotFound or Conflict error.
 func (k StoredType[T, D, P]) owner(r state.Reader, orgID, ownerID string, change bool) error {
 	if t, _ := model.TypeNamed(P(nil).Table()); t.Owner == string(model.LevelOrganization) {
 		if orgID != ownerID {
@@ -317,8 +320,8 @@ func (k StoredType[T, D, P]) owner(r state.Reader, orgID, ownerID string, change
 	return checkUnlocked(a)
 }
 
-// List returns an owner's documents, sorted by name. Secrets are masked unless secret is set. Error: NotFound (the
-// owner).
+// List returns an owner's documents, sorted by name. Secrets are masked unless secret is set. It returns a NotFound
+// error if the owner does not exist.
 func (k StoredType[T, D, P]) List(r state.Reader, orgID, ownerID string, secret bool) ([]any, error) {
 	if err := k.owner(r, orgID, ownerID, false); err != nil {
 		return nil, err
@@ -365,7 +368,7 @@ func (k StoredType[T, D, P]) find(r state.Reader, orgID, ownerID, name string) (
 	return nil, model.Errorf(model.NotFound, "%s %q not found", lookup.Title[T, P](), name)
 }
 
-// Get returns one document. Error: NotFound.
+// Get returns one document. It can fail with a NotFound error.
 func (k StoredType[T, D, P]) Get(r state.Reader, orgID, ownerID, name string, secret bool) (any, error) {
 	if err := k.owner(r, orgID, ownerID, false); err != nil {
 		return nil, err
@@ -379,8 +382,8 @@ func (k StoredType[T, D, P]) Get(r state.Reader, orgID, ownerID, name string, se
 	return k.shown(r, row, secret), nil
 }
 
-// Create stores a document. Errors: NotFound (the owner), Invalid, Conflict (the name is taken, the application is
-// locked).
+// Create stores a document. It can fail with an Invalid error, a NotFound error if the owner does not exist, or a
+// Conflict error if the name is taken or the application is locked.
 func (k StoredType[T, D, P]) Create(tx *state.Tx, orgID, ownerID string, doc D, secret bool) (any, error) {
 	if err := k.owner(tx, orgID, ownerID, true); err != nil {
 		return nil, err
@@ -391,10 +394,12 @@ func (k StoredType[T, D, P]) Create(tx *state.Tx, orgID, ownerID string, doc D, 
 	return k.put(tx, row, doc, secret)
 }
 
-// put validates a document, stores it as the next version of row, and returns it as the API shows it. Errors: Invalid,
-// Conflict (the name is taken).
+// put validates a document, stores it as the next version of row, and returns it as the API shows it, with its secrets
+// masked unless secret is set. It can fail with an Invalid error, or a Conflict error if the name is taken.
 func (k StoredType[T, D, P]) put(tx *state.Tx, row *T, doc D, secret bool) (any, error) {
 	base := P(row).Base()
+
+	// Clients send back fields that only the server sets, such as the id.
 	k.clean(&doc)
 	if err := k.validate(&doc); err != nil {
 		return nil, err
@@ -422,8 +427,8 @@ func (k StoredType[T, D, P]) put(tx *state.Tx, row *T, doc D, secret bool) (any,
 	return k.shown(tx, row, secret), nil
 }
 
-// Update changes a document. A masked secret keeps its value. Errors: NotFound, Invalid, Conflict (the name is taken,
-// the application is locked).
+// Update changes a document. A masked secret keeps its value. It can fail with a NotFound or Invalid error, or a
+// Conflict error if the name is taken or the application is locked.
 func (k StoredType[T, D, P]) Update(tx *state.Tx, orgID, ownerID, name string, patch []byte, secret bool) (any, error) {
 	if err := k.owner(tx, orgID, ownerID, true); err != nil {
 		return nil, err
@@ -448,7 +453,7 @@ func (k StoredType[T, D, P]) Update(tx *state.Tx, orgID, ownerID, name string, p
 	return k.put(tx, row, doc, secret)
 }
 
-// Delete deletes a document. Errors: NotFound, Conflict (the application is locked).
+// Delete deletes a document. It can fail with a NotFound error, or a Conflict error if the application is locked.
 func (k StoredType[T, D, P]) Delete(tx *state.Tx, orgID, ownerID, name string) error {
 	if err := k.owner(tx, orgID, ownerID, true); err != nil {
 		return err

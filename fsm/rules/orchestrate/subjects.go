@@ -22,9 +22,9 @@ func OpenActions(r state.Reader, orgID string) []*model.RolloutRow {
 		})
 }
 
-// Supersede keeps the given rollouts from overwriting a later write on a host. Each rollout that shares one of the
-// subjects, and in which the host is still waiting, skips its action there. by describes the later write for the
-// rollout's status.
+// Supersede keeps the given rollouts from overwriting a later write on a host. A subject names something that a write
+// modifies, such as one setting or one label. Each rollout that shares one of the subjects, and in which the host is
+// still waiting, skips its action there. by describes the later write for the rollout's status.
 func Supersede(tx *state.Tx, rollouts []*model.RolloutRow, hostID string, subjects []string, by string) error {
 	for _, ro := range rollouts {
 		if !slices.ContainsFunc(ro.Subjects, func(s string) bool { return slices.Contains(subjects, s) }) {
@@ -99,8 +99,9 @@ func supersedeActions(tx *state.Tx, orgID string) error {
 // hostSubjects maps host ids to the subjects that a transaction has written on them.
 type hostSubjects map[string][]string
 
-// writtenSubjects returns what a transaction has written, by host. It expresses each write as the action with the same
-// effect, so that the subjects can be compared with the subjects of running actions.
+// writtenSubjects returns the subjects of a transaction by host: the things that it has written, such as one setting or
+// one label. It expresses each write as the action with the same effect, so that the subjects can be compared with the
+// subjects of running actions.
 func writtenSubjects(tx *state.Tx) hostSubjects {
 	r := tx.Untracked()
 	written := hostSubjects{}

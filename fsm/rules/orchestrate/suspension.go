@@ -11,7 +11,7 @@ import (
 // ErrSuspended is the error of an enrollment that has to wait until the organization is resumed.
 var ErrSuspended = errors.New("the organization is suspended")
 
-// Suspend suspends an organization, or replaces the reason of its suspension. Error: Invalid.
+// Suspend suspends an organization, or replaces the reason of its suspension. It can fail with an Invalid error.
 func Suspend(tx *state.Tx, org *model.OrganizationRow, reason string) (model.Suspension, error) {
 	o := *org
 	s := model.Suspension{Reason: reason, Since: tx.Now()}
@@ -32,7 +32,7 @@ func Suspend(tx *state.Tx, org *model.OrganizationRow, reason string) (model.Sus
 	return s, notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was suspended: "+reason)
 }
 
-// Resume ends the suspension of an organization. Error: Conflict (it is not suspended).
+// Resume ends the suspension of an organization. It returns a Conflict error if it is not suspended.
 func Resume(tx *state.Tx, org *model.OrganizationRow) error {
 	if org.Suspended == nil {
 		return model.Errorf(model.Conflict, "organization %q is not suspended", org.Name)

@@ -53,7 +53,7 @@ func tables() []state.TableDef {
 		ofOrganization(plaintext, state.AuditName, func(a *model.Agent) string { return a.OrgID }),
 		ofOrganization(sealed, state.AuditNothing, func(w *model.MachineWork) string { return w.OrgID }),
 
-		// The inventory produces no events: one run changes the documents of thousands of hosts.
+		// The inventory produces no events, because one run changes the documents of thousands of hosts.
 		internal(sealed, state.TableOptions[model.DocumentRow]{
 			Sealed: func(_ state.Reader, d *model.DocumentRow) string { return d.OrgID },
 		}),
@@ -183,8 +183,8 @@ func objectOptions[T any, P namedRow[T]](how storage) state.TableOptions[T] {
 	return o
 }
 
-// ofOrganization defines a table whose rows belong to organizations. A row without one is refused, since it would
-// bypass the separation of tenants.
+// ofOrganization defines a table whose rows belong to organizations. A row without an organization is refused, because
+// it would bypass the separation of tenants.
 func ofOrganization[T any, P row[T]](how storage, audit state.Audit, org func(*T) string) state.TableDef {
 	return state.Define[T, P](organizationOptions[T, P](how, audit, org))
 }
@@ -229,7 +229,8 @@ func complianceErrors() state.TableDef {
 	return state.Define(o)
 }
 
-// waivers defines the table of waivers. The digests of what they cover could reveal a short secret.
+// waivers defines the table of waivers, which accept the drift of a resource for a time. Audit records mask the digests
+// of the accepted state, because those could reveal a short secret.
 func waivers() state.TableDef {
 	o := organizationOptions[model.WaiverRow](sealed, state.AuditContent,
 		func(w *model.WaiverRow) string { return w.OrgID })
@@ -240,7 +241,7 @@ func waivers() state.TableDef {
 	return state.Define(o)
 }
 
-// questions defines the table of questions about drift. Their events have the question or its answer.
+// questions defines the table of questions about drift. Their events include the question or its answer.
 func questions() state.TableDef {
 	o := organizationOptions[model.QuestionRow](plaintext, state.AuditContent,
 		func(q *model.QuestionRow) string { return q.OrgID })
@@ -288,11 +289,11 @@ func define[T any, P row[T]](how storage, o state.TableOptions[T]) state.TableDe
 	return state.Define[T, P](o)
 }
 
-// userEvent names no organization, since users belong to none.
+// userEvent returns the subject of a user's events. It has no organization, because users belong to none.
 func userEvent(_ state.Reader, u *model.UserRow) (org, object string, ok bool) { return "", u.ID, true }
 
-// changeEvent finds the organization by the host. If the host is deleted in the same transaction, its own event
-// suffices.
+// changeEvent returns the subject of a change's events, in the organization of its host. There is no event if the same
+// transaction deletes the host, because the host's own event is enough.
 func changeEvent(r state.Reader, c *model.Change) (org, object string, ok bool) {
 	h, ok := state.Get[model.HostRow](r, c.HostID)
 	if !ok {
@@ -307,12 +308,12 @@ func rolloutEvent(_ state.Reader, r *model.RolloutRow) (org, object string, ok b
 	return r.OrgID, r.ID, r.Active || r.InWaves() || r.Action != nil || r.Outcome != ""
 }
 
-// busEvent names no organization, since the brokers belong to none.
+// busEvent returns the subject of a broker's events. It has no organization, because brokers belong to none.
 func busEvent(_ state.Reader, b *model.BusRow) (org, object string, ok bool) {
 	return "", b.Key(), true
 }
 
-// presenceEvent finds the host of the agent.
+// presenceEvent attributes the event of an agent that connects or disconnects to the agent's host.
 func presenceEvent(r state.Reader, p *model.Presence) (org, object string, ok bool) {
 	a, ok := state.Get[model.Agent](r, p.AgentID)
 	if !ok {

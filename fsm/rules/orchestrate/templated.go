@@ -10,7 +10,7 @@ import (
 )
 
 // editTemplated returns a modifiable copy of an application, platform or distribution. If the object is locked, it
-// returns the copy together with Conflict. Errors: NotFound, Conflict.
+// returns the copy together with Conflict. It can fail with a NotFound or Conflict error.
 func editTemplated(tx *state.Tx, orgID, id string) (model.TemplatedRow, error) {
 	k, err := lookup.TemplatedByID(tx, orgID, id)
 	if err != nil {
@@ -72,7 +72,8 @@ func storeTemplated(tx *state.Tx, k model.TemplatedRow) error {
 func cloneOf[T any](doc T) (T, error) { return model.Decode[T](model.ToJSON(doc)) }
 
 // checkNew validates a new application, platform or distribution, and initializes the state of its files and
-// parameters. Errors: NotFound (the organization), Invalid (one message per mistake).
+// parameters. It returns a NotFound error if the organization does not exist, and an Invalid error with one message per
+// mistake.
 func checkNew(tx *state.Tx, k model.TemplatedRow) error {
 	if _, err := lookup.OrganizationByID(tx, k.Base().OrgID); err != nil {
 		return err
@@ -127,37 +128,37 @@ func checkDetached[C any, P attachment[C]](tx *state.Tx, k model.TemplatedRow) e
 	return errInUse(tx, hosts, "%s %q is used by %d host(s): detach it there first", k.Table(), k.Base().Name, len(hosts))
 }
 
-// completeParts makes the state that a row keeps per file and per parameter match its document. New files get the next
-// number, new parameters get an id, and the state of removed ones is dropped.
-func completeParts(k model.TemplatedRow) {
-	base := k.State()
-	files := make(map[string]model.FileState, len(base.Files))
-	for _, f := range *k.FileList() {
-		st, ok := base.Files[f.Name]
+// completeParts brings the bookkeeping for the files and parameters of an application, platform or distribution in line
+// with its document. New files get the next number, new parameters get an id, and the state of removed ones is dropped.
+func completeParts(object model.TemplatedRow) {
+	stored := object.State()
+	files := make(map[string]model.FileState, len(stored.Files))
+	for _, f := range *object.FileList() {
+		part, ok := stored.Files[f.Name]
 		if !ok {
-			base.LastFile++
-			st = model.FileState{Number: base.LastFile, Version: 1}
+			stored.LastFile++
+			part = model.FileState{Number: stored.LastFile, Version: 1}
 		}
 
-		files[f.Name] = st
+		files[f.Name] = part
 	}
 
 	params := map[string]model.FileState{}
-	for _, p := range *k.ParameterList() {
-		st, ok := base.Parameters[p.Name]
+	for _, p := range *object.ParameterList() {
+		part, ok := stored.Parameters[p.Name]
 		if !ok {
-			st = model.FileState{ID: model.NewID()}
+			part = model.FileState{ID: model.NewID()}
 		}
 
-		st.Version = p.Version
-		params[p.Name] = st
+		part.Version = p.Version
+		params[p.Name] = part
 	}
 
-	base.Files = files
-	base.Parameters = params
+	stored.Files = files
+	stored.Parameters = params
 }
 
-// copyParts copies the contents of files and the picture to a clone.
+// copyParts copies the file contents and the picture of an application, platform or distribution to its clone.
 func copyParts(from, to *model.Templated) {
 	for file, st := range to.Files {
 		st.Content = from.Files[file].Content
@@ -167,7 +168,8 @@ func copyParts(from, to *model.Templated) {
 	to.Thumb = from.Thumb
 }
 
-// lockTemplated locks an object with its files and parameters against changes, or unlocks it. Error: NotFound.
+// lockTemplated locks an object with its files and parameters against changes, or unlocks it. It can fail with a
+// NotFound error.
 func lockTemplated(tx *state.Tx, orgID, id string, locked bool) error {
 	k, err := editTemplated(tx, orgID, id)
 	if k == nil { // ignore the error about a locked object, or it could never be unlocked
@@ -179,7 +181,7 @@ func lockTemplated(tx *state.Tx, orgID, id string, locked bool) error {
 	return storeTemplated(tx, k)
 }
 
-// Thumb returns the picture of an application or distribution. Error: NotFound.
+// Thumb returns the picture of an application or distribution. It can fail with a NotFound error.
 func Thumb(r state.Reader, orgID, ofID string) ([]byte, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -195,7 +197,8 @@ func Thumb(r state.Reader, orgID, ofID string) ([]byte, error) {
 	return nil, model.Errorf(model.NotFound, "%s %q has no picture", k.Table(), k.Base().Name)
 }
 
-// PutThumb replaces the picture of an application or distribution. Errors: NotFound, Conflict (locked), TooLarge.
+// PutThumb replaces the picture of an application or distribution. It can fail with a NotFound or TooLarge error, or a
+// Conflict error if the object is locked.
 func PutThumb(tx *state.Tx, orgID, ofID string, content []byte) error {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {

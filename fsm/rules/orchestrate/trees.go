@@ -13,23 +13,24 @@ import (
 
 // PutTree replaces the contents of one of an application's trees, and queues the differences on the application's
 // hosts. A tree is a directory that is uploaded as a whole. Each file is stored by digest, and a manifest lists the
-// entries. Errors: NotFound, Invalid (a broken template, or a path that the application already has), Conflict (it is
-// locked), TooLarge.
+// entries. It can fail with a NotFound or TooLarge error, an Invalid error for a broken template or a path that the
+// application already has, or a Conflict error if it is locked.
 func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error {
-	a, err := editApplication(tx, orgID, appID)
+	app, err := editApplication(tx, orgID, appID)
 	if err != nil {
 		return err
 	}
 
-	if err := CheckHasTree(a, name); err != nil {
+	if err := CheckHasTree(app, name); err != nil {
 		return err
 	}
 
 	manifest := model.ToJSON(tree.Entries)
-	if a.Manifests[name].Content == state.Digest(manifest) {
+	if app.Manifests[name].Content == state.Digest(manifest) {
 		return nil
 	}
 
+	// Storing and checking a whole tree is expensive, so wait until the organization may start such work.
 	state.Admit(tx, orgID)
 	for _, content := range tree.Contents {
 		if _, err := state.PutContent(tx, orgID, content); err != nil {
@@ -37,52 +38,54 @@ func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error
 		}
 	}
 
+	// PutList keeps the files that the manifest names from being garbage collected.
 	digest, err := state.PutList(tx, orgID, manifest)
 	if err != nil {
 		return err
 	}
 
-	if a.Manifests == nil {
-		a.Manifests = map[string]model.FileState{}
+	if app.Manifests == nil {
+		app.Manifests = map[string]model.FileState{}
 	}
 
-	a.Manifests[name] = model.FileState{Version: a.Manifests[name].Version + 1, Content: digest}
-	if err := checkTrees(tx, a); err != nil {
+	app.Manifests[name] = model.FileState{Version: app.Manifests[name].Version + 1, Content: digest}
+	if err := checkTrees(tx, app); err != nil {
 		return err
 	}
 
-	return withFileChanges(tx, a, putTemplated)
+	return withFileChanges(tx, app, putTemplated)
 }
 
-// TreeContent returns the entries and file content of one of an application's trees. The tree is empty until its first
-// upload. Error: NotFound.
+// TreeContent returns the entries and file content of one of an application's trees, which are directories that are
+// uploaded as a whole. The tree is empty until its first upload. It can fail with a NotFound error.
 func TreeContent(r state.Reader, orgID, appID, name string) (*filetree.Tree, error) {
-	a, err := lookup.ByID[model.ApplicationRow](r, orgID, appID)
+	app, err := lookup.ByID[model.ApplicationRow](r, orgID, appID)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := CheckHasTree(a, name); err != nil {
+	if err := CheckHasTree(app, name); err != nil {
 		return nil, err
 	}
 
+	// Reading a whole tree is expensive, so wait until the organization may start such work.
 	state.Admit(r, orgID)
 	tree := &filetree.Tree{Contents: map[string][]byte{}}
-	if tree.Entries, err = manifestOf(r, a, name); err != nil {
+	if tree.Entries, err = manifestOf(r, app, name); err != nil {
 		return nil, err
 	}
 
-	for _, e := range tree.Entries {
-		if e.IsDir() {
+	for _, entry := range tree.Entries {
+		if entry.IsDir() {
 			continue
 		}
 
-		content, ok := state.Content(r, orgID, e.Digest)
+		content, ok := state.Content(r, orgID, entry.Digest)
 		if !ok {
-			return nil, model.Errorf(model.Internal, "the content of %q in tree %q is missing", e.Path, name)
+			return nil, model.Errorf(model.Internal, "the content of %q in tree %q is missing", entry.Path, name)
 		}
 
-		tree.Contents[e.Digest] = content
+		tree.Contents[entry.Digest] = content
 	}
 
 	return tree, nil

@@ -10,13 +10,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// FindAgentBinary returns the version and digest of this node's agent binary for a CPU architecture. Error: Conflict
-// (there is none).
+// FindAgentBinary returns the version and digest of this node's agent binary for a CPU architecture. It returns a
+// Conflict error if there is none.
 type FindAgentBinary func(architecture string) (version, digest string, err error)
 
 // UpgradeAgent queues a change that replaces a host's agent with the binary that find returns. The change contains only
-// the binary's digest. trial is how long the new agent has to connect to the bus. Errors: NotFound, Conflict (the host
-// has no agent, or there is no binary for its architecture).
+// the binary's digest. trial is how long the new agent has to connect to the bus. It can fail with a NotFound error, or
+// a Conflict error if the host has no agent, or there is no binary for its architecture.
 func UpgradeAgent(
 	tx *state.Tx, orgID, hostID string, trial time.Duration, find FindAgentBinary,
 ) (*model.Change, error) {
@@ -29,23 +29,24 @@ func UpgradeAgent(
 		return nil, err
 	}
 
-	i, _ := state.Get[model.InstanceRow](tx, hostID)
-	architecture, _ := i.Property("architecture")
+	// CheckHasAgent has found the instance. If it has no architecture, find receives "".
+	instance, _ := state.Get[model.InstanceRow](tx, hostID)
+	architecture, _ := instance.Property("architecture")
 	version, digest, err := find(architecture)
 	if err != nil {
 		return nil, err
 	}
 
-	what := "Upgrade the agent to version " + version
+	description := "Upgrade the agent to version " + version
 	return QueueChange(tx, hostID, plan.Draft{
-		Description: what,
+		Description: description,
 		Tasks: []model.Task{{
-			Description: what,
+			Description: description,
 			Status:      model.TaskPending,
 			Collection:  "agent",
 			Resource:    "muster-agent",
 			Verb:        "upgrade",
-			// see wire.Upgrade
+			// The agent decodes these arguments as a wire.Upgrade.
 			Args: model.ToJSON(map[string]any{
 				"version":      version,
 				"architecture": architecture,

@@ -12,8 +12,8 @@ import (
 )
 
 // checkValue validates a setting's value against its own schema, and against the parameters with the same key. If
-// skipValue is set, it checks only that the schema is valid: see fillValue. Errors never contain the value. Error:
-// Invalid.
+// skipValue is set, it checks only that the schema is valid: see fillValue. Errors never contain the value. It can fail
+// with an Invalid error.
 func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, skipValue bool) error {
 	schema, err := jsonschema.Compile(doc.Schema)
 	if err != nil {
@@ -33,11 +33,12 @@ func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, skipValue
 
 // checkAgainstParameters validates a setting's value against the parameters with the same key. Several applications,
 // platforms or distributions may have one. The setting could be meant for any of them, so it is enough that one accepts
-// the value. Error: Invalid.
+// the value. It can fail with an Invalid error.
 func (p *settingWriter) checkAgainstParameters(r state.Reader, doc *model.Setting) error {
+	// An error that names the object is more helpful, so it is preferred.
 	var namedErr, anonymousErr error
-	for _, k := range p.templated() {
-		param := model.ParameterFor(k, doc.Key)
+	for _, object := range p.templated() {
+		param := model.ParameterFor(object, doc.Key)
 		if param == nil {
 			continue
 		}
@@ -51,13 +52,13 @@ func (p *settingWriter) checkAgainstParameters(r state.Reader, doc *model.Settin
 		switch {
 		case err == nil:
 			return nil
-		case p.owner.Level == model.LevelHost && !hostUses(r, p.owner, k.Base().ID):
+		case p.owner.Level == model.LevelHost && !hostUses(r, p.owner, object.Base().ID):
 			// For a host's setting, name only objects that the host uses.
 			anonymousErr = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of any %s: %v",
-				doc.Key, param.Name, k.Table(), err)
+				doc.Key, param.Name, object.Table(), err)
 		case namedErr == nil:
 			namedErr = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of %s %q: %v",
-				doc.Key, param.Name, k.Table(), k.Base().Name, err)
+				doc.Key, param.Name, object.Table(), object.Base().Name, err)
 		}
 	}
 
@@ -84,35 +85,38 @@ func hostUses(r state.Reader, host model.Owner, id string) bool {
 
 // checkParameter checks that a parameter's schema is valid, and that it accepts the default and any secret that would
 // be generated. It also requires a default for one of the drivers' secret keys to be marked as secret. of is the object
-// that the parameter belongs to. Error: Invalid.
-func checkParameter(of model.TemplatedRow, p *model.Parameter, c *jsonschema.Checker) error {
-	s, err := jsonschema.Compile(p.Schema)
+// that the parameter belongs to. It can fail with an Invalid error.
+func checkParameter(of model.TemplatedRow, param *model.Parameter, checker *jsonschema.Checker) error {
+	schema, err := jsonschema.Compile(param.Schema)
 	if err != nil {
-		return model.Errorf(model.Invalid, "parameter %q: %s", p.Name, schemaError(err))
+		return model.Errorf(model.Invalid, "parameter %q: %s", param.Name, schemaError(err))
 	}
 
-	if _, ok := of.(*model.ApplicationRow); !ok && p.Generate != 0 {
+	if _, ok := of.(*model.ApplicationRow); !ok && param.Generate != 0 {
 		return model.Errorf(model.Invalid, "parameter %q: only applications have generate: use muster setting set --generate",
-			p.Name)
+			param.Name)
 	}
 
-	if err := p.Validate(); err == nil && p.Generate > 0 && c.Check(s, model.SampleSecret(p.Generate)) != nil {
+	// Generate is the length of the secret. An invalid parameter is reported by the document's own validation.
+	if err := param.Validate(); err == nil && param.Generate > 0 &&
+		checker.Check(schema, model.SampleSecret(param.Generate)) != nil {
 		return model.Errorf(model.Invalid,
-			"parameter %q: the schema refuses a string of %d letters and digits: change it, or generate", p.Name, p.Generate)
+			"parameter %q: the schema refuses a string of %d letters and digits: change it, or generate",
+			param.Name, param.Generate)
 	}
 
-	hasDefault := !slices.Contains([]string{"", "null", `""`}, string(p.Value))
-	if hasDefault && slices.Contains(lookup.DriverSecrets(), p.Key) && !model.ParseSecrecy(p.Schema).Whole() {
+	hasDefault := !slices.Contains([]string{"", "null", `""`}, string(param.Value))
+	if hasDefault && slices.Contains(lookup.DriverSecrets(), param.Key) && !model.ParseSecrecy(param.Schema).Whole() {
 		return model.Errorf(model.Invalid, `parameter %q: %s is a private key: add "secret": true to the schema`,
-			p.Name, p.Key)
+			param.Name, param.Key)
 	}
 
-	if a, ok := of.(*model.ApplicationRow); ok && a.Document.IsTemplate() && len(model.TemplatesIn(p.Value)) > 0 {
+	if a, ok := of.(*model.ApplicationRow); ok && a.Document.IsTemplate() && len(model.TemplatesIn(param.Value)) > 0 {
 		return nil // the default contains templates, so it is checked when they are expanded
 	}
 
-	if err := c.Check(s, p.Value); err != nil {
-		return model.Errorf(model.Invalid, "parameter %q: the value does not match the schema: %v", p.Name, err)
+	if err := checker.Check(schema, param.Value); err != nil {
+		return model.Errorf(model.Invalid, "parameter %q: the value does not match the schema: %v", param.Name, err)
 	}
 
 	return nil
@@ -131,15 +135,15 @@ func checkParameters(k model.TemplatedRow) error {
 	return nil
 }
 
-// checkLinkCycle follows a link setting from target to target. It returns Invalid if the chain loops or is longer than
-// plan.MaxLinks. A link whose target does not exist is allowed. Call it after all settings are written, because they
-// may link to one another.
+// checkLinkCycle follows a link (a setting that takes its value from another setting) from target to target. It returns
+// Invalid if the chain loops or is longer than plan.MaxLinks. A link whose target does not exist is allowed. Call it
+// after all settings are written, because they may link to one another.
 func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 	var chain []*model.SettingRow
-	for at := row; at != nil && at.Kind() == model.SettingLink; {
-		if i := slices.IndexFunc(chain, func(o *model.SettingRow) bool { return o.Key() == at.Key() }); i >= 0 {
+	for current := row; current != nil && current.Kind() == model.SettingLink; {
+		if i := slices.IndexFunc(chain, func(o *model.SettingRow) bool { return o.Key() == current.Key() }); i >= 0 {
 			var names []string
-			for _, o := range append(chain[i:], at) {
+			for _, o := range append(chain[i:], current) {
 				names = append(names, lookup.OwnerPath(r, o.Owner)+"/settings/"+o.Name)
 			}
 
@@ -147,23 +151,23 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 				row.Name, strings.Join(names, " -> "))
 		}
 
-		chain = append(chain, at)
+		chain = append(chain, current)
 		if len(chain) > plan.MaxLinks {
 			return model.Errorf(model.Invalid,
 				"setting %q: its link passes through more than %d links: link to the value itself", row.Name, plan.MaxLinks)
 		}
 
-		t, err := model.ParseLink(at.Link)
+		target, err := model.ParseLink(current.Link)
 		if err != nil {
 			return nil //nolint:nilerr // a malformed link ends the chain, so there is no cycle
 		}
 
-		o, ok := plan.OwnerAt(r, t)
-		if !ok || o.OrgID != at.Owner.OrgID {
+		o, ok := plan.OwnerAt(r, target)
+		if !ok || o.OrgID != current.Owner.OrgID {
 			return nil
 		}
 
-		at = plan.ActiveSetting(r, plan.ChainOf(r, o), t.Key)
+		current = plan.ActiveSetting(r, plan.ChainOf(r, o), target.Key)
 	}
 
 	return nil

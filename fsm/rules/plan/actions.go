@@ -15,10 +15,11 @@ func ApplyResource(r state.Reader, ctx *model.ContextRow, res model.Resource) Dr
 
 // ApplyResources plans to apply the specified resources of a host again, followed by the handlers that react to them.
 // Resources that no application of the host declares are ignored.
-func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) Draft {
-	p := &planner{r: r, host: h, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
-	for _, ctx := range ContextsByPosition(r, h.ID) {
-		if !p.setContext(ctx) {
+func ApplyResources(r state.Reader, host *model.HostRow, resources []model.Origin) Draft {
+	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+	for _, installed := range ContextsByPosition(r, host.ID) {
+		// setContext makes the application the current one. It fails if the application was deleted.
+		if !p.setContext(installed) {
 			continue
 		}
 
@@ -61,29 +62,31 @@ func RunService(r state.Reader, ctx *model.ContextRow, s *model.Service, running
 	return planTasks(r, ctx, "", func(p *planner) { p.want(p.taskFor(s, VerbApply, what), want) })
 }
 
-// InstallPackage plans to install or update one package of an application on a host. release is the version. If it is
-// empty, an installation accepts any version and an update takes the latest. The version applies only to this task:
-// afterwards the agent watches the package as the application declares it.
-func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, release string, update bool) Draft {
-	what, want := pkg.Apply()
-	described := model.ToJSON(want)
+// InstallPackage plans to install or update one package of an application on a host. If version is empty, an
+// installation accepts any version and an update takes the latest. The version applies only to this task: afterwards
+// the agent watches the package as the application declares it.
+func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, version string, update bool) Draft {
+	description, want := pkg.Apply()
+
+	// Encode the declared state now, before want is modified for this one task.
+	declared := model.ToJSON(want)
 	if update {
-		what = "Update package " + pkg.Name
-		if release == "" {
+		description = "Update package " + pkg.Name
+		if version == "" {
 			want["ensure"] = "latest"
 		}
 	}
 
-	if release != "" {
-		want["version"] = release
-		what += " to " + release
+	if version != "" {
+		want["version"] = version
+		description += " to " + version
 	}
 
 	return planTasks(r, ctx, "", func(p *planner) {
-		t := p.taskFor(pkg, VerbApply, what)
-		t.Watch = described
-		p.notify(&t, pkg.Ref())
-		p.want(t, want)
+		task := p.taskFor(pkg, VerbApply, description)
+		task.Watch = declared
+		p.notify(&task, pkg.Ref())
+		p.want(task, want)
 	})
 }
 
@@ -110,54 +113,57 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 	return p.draft
 }
 
-// Retry plans the unsuccessful tasks of a change again, except the interrupted one if skipInterrupted is set.
+// Retry returns a draft that repeats the unsuccessful tasks of a change (a list of tasks for one host), except the
+// interrupted one if skipInterrupted is set.
 //
 // The desired state may have changed in the meantime. So files are rendered again, a resource that is declared again is
-// not released, and one that is no longer declared is not applied.
-func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
-	d := Draft{
+// not released (removed or restored), and one that is no longer declared is not applied.
+func Retry(r state.Reader, host *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
+	draft := Draft{
 		Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")",
 		Contents:    map[int][]byte{},
 		Retries:     old.ID,
 	}
 
-	filter := newRetryFilter(r, h.ID, old, skipInterrupted)
+	filter := newRetryFilter(r, host.ID, old, skipInterrupted)
 	renumbered := map[int]int{} // new orderNum by old
 	renderers := map[string]*Renderer{}
-	for i, t := range old.Tasks {
-		if t.Collection == collectionApplications { // the task reports a failed expansion
-			err := expansionError(r, h.ID, t.AppID)
+	for i, task := range old.Tasks {
+		// Such a task reports that the application's templates could not be expanded for the host.
+		if task.Collection == collectionApplications {
+			err := expansionError(r, host.ID, task.AppID)
 			if err == nil { // the request that fixed the expansion has planned the application
 				continue
 			}
 
-			t.Fail = err.Error()
+			task.Fail = err.Error()
 		}
 
-		if filter.skips(&t) {
+		if filter.skips(&task) {
 			continue
 		}
 
-		retry := resetTask(t, len(d.Tasks))
+		retry := resetTask(task, len(draft.Tasks))
 		renumbered[i] = retry.OrderNum
-		content, secrets, hasContent := replan(r, h, &retry, renderers)
-		d.Secrets = model.AddOwners(d.Secrets, secrets)
+		content, secrets, hasContent := replan(r, host, &retry, renderers)
+		draft.Secrets = model.AddOwners(draft.Secrets, secrets)
 
+		// Restart lists, by number, the earlier tasks whose changes restart this task's service.
 		var filesChanged bool
-		retry.Restart, filesChanged = renumberRestarts(t.Restart, renumbered, old)
-		d.Tasks = append(d.Tasks, retry)
+		retry.Restart, filesChanged = renumberRestarts(task.Restart, renumbered, old)
+		draft.Tasks = append(draft.Tasks, retry)
 		if hasContent {
-			d.Contents[retry.OrderNum] = content
+			draft.Contents[retry.OrderNum] = content
 		}
 
 		// Files that the first attempt wrote will not change again, so their service needs an explicit restart. For a
 		// released service, the agent decides whether it keeps running.
-		if filesChanged && t.Verb != VerbRelease {
-			d.Tasks = append(d.Tasks, restartOf(retry, len(d.Tasks)))
+		if filesChanged && task.Verb != VerbRelease {
+			draft.Tasks = append(draft.Tasks, restartOf(retry, len(draft.Tasks)))
 		}
 	}
 
-	return d
+	return draft
 }
 
 // retryFilter decides which tasks of a change a retry omits.
@@ -262,22 +268,25 @@ func restartOf(t model.Task, num int) model.Task {
 // content of a file, the owners of the secrets that were read, and whether there is any content. A task whose resource
 // is no longer declared is left unchanged.
 //
-// renderers caches one Renderer for each context, so that its settings are resolved only once.
+// renderers caches one Renderer for each application on the host, so that its settings are resolved only once.
 func replan(
-	r state.Reader, h *model.HostRow, t *model.Task, renderers map[string]*Renderer,
+	r state.Reader, host *model.HostRow, task *model.Task, renderers map[string]*Renderer,
 ) ([]byte, []model.Owner, bool) {
-	if t.Verb != VerbApply || t.Monitor == nil || !*t.Monitor {
+	// Monitor is true for a task that applies a declared resource, which the agent watches afterwards.
+	if task.Verb != VerbApply || task.Monitor == nil || !*task.Monitor {
 		return nil, nil, false
 	}
 
-	ctx, app, err := Installed(r, h.OrgID, h.ID, t.Origin.Application)
+	installed, app, err := Installed(r, host.OrgID, host.ID, task.Origin.Application)
 	if err != nil {
 		return nil, nil, false
 	}
 
-	res := app.Document.Resource(t.Origin.Type, t.Origin.Name)
-	if res != nil { // its check may have been corrected
-		t.Risky = inheritRisky(RiskyOf(&app.Document, res), t.Risky)
+	res := app.Document.Resource(task.Origin.Type, task.Origin.Name)
+
+	// Risky has the health check that decides whether the agent undoes the task. It may have been corrected by now.
+	if res != nil {
+		task.Risky = inheritRisky(RiskyOf(&app.Document, res), task.Risky)
 	}
 
 	switch res.(type) {
@@ -286,20 +295,23 @@ func replan(
 		return nil, nil, false
 	}
 
-	p := newPlanner(r, ctx)
-	p.data = renderers[ctx.ID]
+	// Plan the resource alone in a scratch draft, whose only task has the new rendering.
+	p := newPlanner(r, installed)
+	p.data = renderers[installed.ID]
 	p.apply(res)
-	renderers[ctx.ID] = p.data
-	if res.Ref().Key != t.Resource {
+	renderers[installed.ID] = p.data
+
+	// The name now stands for something else on the machine, such as a file at another path.
+	if res.Ref().Key != task.Resource {
 		return nil, nil, false
 	}
 
-	cur := p.draft.Tasks[0]
-	t.Want = cur.Want
-	t.Content = cur.Content
-	t.Inputs = cur.Inputs
-	t.Fail = cur.Fail
-	t.Secret = cur.Secret
+	fresh := p.draft.Tasks[0]
+	task.Want = fresh.Want
+	task.Content = fresh.Content
+	task.Inputs = fresh.Inputs
+	task.Fail = fresh.Fail
+	task.Secret = fresh.Secret
 	content, ok := p.draft.Contents[0]
 	return content, p.draft.Secrets, ok
 }

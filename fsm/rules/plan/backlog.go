@@ -38,18 +38,21 @@ func (o *backlog) includes(t *model.Task) bool {
 		(o.applied != nil && (t.Secret || len(t.Restart) > 0 || notAppliedReason(o.applied[key], t) != ""))
 }
 
-// findBacklog returns the unfinished work of the current application. previous is the application's document before the
-// edit, or the current document if it was not edited. last means that no later change could make up for an open change
-// that fails, as when the application is uninstalled.
+// findBacklog returns the work that earlier changes of the current application left unfinished on the machine, so that
+// the next change can catch up on it. previous is the application's document before the edit, or the current document
+// if it was not edited. isLastChange means that no later change could make up for an open change that fails, as when
+// the application is uninstalled.
 //
 // In the common case of a host whose changes all succeed, it needs only two reads.
-func (p *planner) findBacklog(previous *model.Application, last bool) *backlog {
+func (p *planner) findBacklog(previous *model.Application, isLastChange bool) *backlog {
 	current := &p.app.Document
 	failed := p.failedTasks()
+
+	// A NotAppliedRow records that the machine is known to be behind its desired state.
 	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
 	behind = behind || p.appliedUnknown
 	dropsResources := previous != current && len(declaredKeys(previous, current)) > len(declaredKeys(current))
-	mustCatchUp := behind || len(failed) > 0 || last
+	mustCatchUp := behind || len(failed) > 0 || isLastChange
 	if !mustCatchUp && !dropsResources {
 		return &backlog{}
 	}
@@ -59,28 +62,30 @@ func (p *planner) findBacklog(previous *model.Application, last bool) *backlog {
 		return &backlog{}
 	}
 
-	o := &backlog{keys: map[resourceKey]bool{}}
-	for _, t := range unfinished {
-		o.keys[keyOfTask(t)] = true
+	work := &backlog{keys: map[resourceKey]bool{}}
+	for _, task := range unfinished {
+		work.keys[keyOfTask(task)] = true
 	}
 
-	undeclared := p.compareWithApplied(o, unfinished, declaredKeys(previous, current))
+	undeclared := p.compareWithApplied(work, unfinished, declaredKeys(previous, current))
 
 	// If nothing has gone wrong, the open changes will probably succeed. Their tasks are repeated only if the edit drops a
 	// resource, because one of them may apply its successor.
-	if len(failed) == 0 && o.applied == nil && !last && !p.appliedUnknown {
+	if len(failed) == 0 && work.applied == nil && !isLastChange && !p.appliedUnknown {
 		if dropsResources {
-			return o
+			return work
 		}
 
 		return &backlog{}
 	}
 
-	for _, t := range inOrderOfRun(undeclared) {
-		o.leftovers = append(o.leftovers, leftoverOf(t))
+	// Leftovers are resources that the machine may still have although they are no longer declared. The next change
+	// removes or restores them.
+	for _, task := range inOrderOfRun(undeclared) {
+		work.leftovers = append(work.leftovers, leftoverOf(task))
 	}
 
-	return o
+	return work
 }
 
 // openTasks returns the current application's tasks in the host's open changes. Changes that a rollout holds back, and
@@ -96,24 +101,26 @@ func (p *planner) openTasks(includeHeld bool) (tasks []*model.Task) {
 }
 
 // compareWithApplied returns the unfinished or applied tasks of the current application whose resources are not in
-// declared. It sets o.applied if the machine has an undeclared or failed resource that o.keys does not account for.
+// declared. It sets work.applied if the machine has an undeclared or failed resource that work.keys does not account
+// for. That happens when an unfinished change was canceled or deleted, and makes the next change compare every
+// resource.
 func (p *planner) compareWithApplied(
-	o *backlog, unfinished []*model.Task, declared map[resourceKey]bool,
+	work *backlog, unfinished []*model.Task, declared map[resourceKey]bool,
 ) map[resourceKey]*model.Task {
 	applied := appliedTo(p.r, p.host.ID)
 	undeclared := map[resourceKey]*model.Task{}
-	for _, t := range slices.Concat(unfinished, slices.Collect(maps.Values(applied))) {
-		if !p.owns(t) {
+	for _, task := range slices.Concat(unfinished, slices.Collect(maps.Values(applied))) {
+		if !p.owns(task) {
 			continue
 		}
 
-		key := keyOfTask(t)
+		key := keyOfTask(task)
 		if !declared[key] {
-			undeclared[key] = t
+			undeclared[key] = task
 		}
 
-		if !o.keys[key] && (!declared[key] || t.Fail != "") {
-			o.applied = applied
+		if !work.keys[key] && (!declared[key] || task.Fail != "") {
+			work.applied = applied
 		}
 	}
 
@@ -167,23 +174,26 @@ func (p *planner) failedTasks() (out []*model.Task) {
 		return nil
 	}
 
+	// A failure is unresolved until a later change applies the same resource or retries it.
 	failures := Failures(p.r, instance)
 	unresolved := map[string]bool{}
 	for _, f := range failures {
 		unresolved[f.Change] = true
 	}
 
-	for _, c := range changes {
-		if c.Canceled || !unresolved[c.ID] {
+	for _, change := range changes {
+		if change.Canceled || !unresolved[change.ID] {
 			continue
 		}
 
-		c = lookup.WithTasks(p.r, c)
-		hidden := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Secret && t.Fail != "" })
-		for _, t := range p.ownTasks(c) {
-			what, part := Subject(t)
-			if _, counts := failures[[2]string{what, part}]; counts || hidden {
-				out = append(out, t)
+		change = lookup.WithTasks(p.r, change)
+		secretFailed := slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
+			return task.Secret && task.Fail != ""
+		})
+		for _, task := range p.ownTasks(change) {
+			resource, action := Subject(task)
+			if _, stillFailed := failures[[2]string{resource, action}]; stillFailed || secretFailed {
+				out = append(out, task)
 			}
 		}
 	}

@@ -24,8 +24,8 @@ type Boot struct {
 	Bus   []string          // URLs of the bus
 	Link  string            // secret part of the addresses of the machine's job
 	Token string            // enrollment token of the machine
-	Vars  map[string]any    // of the driver; they replace other variables, but _distribution is merged
-	Files map[string][]byte // templates of the driver, for files that the platform lacks
+	Vars  map[string]any    // the driver's variables; they replace others, but _distribution is merged
+	Files map[string][]byte // the driver's templates, for files that the platform lacks
 
 	machineID string // replaces the id of the machine, which differs between two dry runs
 }
@@ -43,7 +43,7 @@ const (
 	maxRenderedSetting   = 64 << 10
 )
 
-// variables are the data of a template by name.
+// variables maps the names of template variables to their JSON values.
 type variables = map[string]json.RawMessage
 
 // textOf returns a value if it is a string, else "".
@@ -55,24 +55,26 @@ func textOf(value json.RawMessage) (text string) {
 // SoftwareOf returns the sorted names of the packages that a host's applications install and of the services that they
 // do not stop or disable. Templates of installers receive them as _applications.
 func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []string) {
+	// The lists are not nil, so that templates receive [] instead of null.
 	packages = []string{}
 	services = []string{}
-	for _, ctx := range lookup.Contexts(r, host.OrgID, host.ID) {
-		app, ok := ApplicationOn(r, ctx)
+	for _, installed := range lookup.Contexts(r, host.OrgID, host.ID) {
+		app, ok := ApplicationOn(r, installed)
 		if !ok {
 			continue
 		}
 
-		for _, p := range app.Document.Packages {
+		for _, pkg := range app.Document.Packages {
 			// Packages with alternative names or installation options are left to the agent.
-			if !p.Absent() && len(p.Names) == 0 && p.Recommends == nil && p.Repository == "" {
-				packages = append(packages, p.Name)
+			if !pkg.Absent() && len(pkg.Names) == 0 && pkg.Recommends == nil && pkg.Repository == "" {
+				packages = append(packages, pkg.Name)
 			}
 		}
 
-		for _, s := range app.Document.Services {
-			if on := ServiceOn(ctx, &s); mayRun(on) && (on.Enabled == nil || *on.Enabled) {
-				services = append(services, s.Name)
+		for _, service := range app.Document.Services {
+			if effective := ServiceOn(installed, &service); mayRun(effective) &&
+				(effective.Enabled == nil || *effective.Enabled) {
+				services = append(services, service.Name)
 			}
 		}
 	}
@@ -158,16 +160,19 @@ func (m *machineData) with(settings variables, token string) variables {
 		}
 	}
 
-	id := m.host.ID
+	machineID := m.host.ID
+
+	// The mode tells a platform's template whether the machine boots an installer ("create") or already has a system on
+	// its disk ("define").
 	mode := "create"
-	i, exists := state.Get[model.InstanceRow](m.r, m.host.ID)
-	enabled := textOf(m.distribution.vars[model.ProvisionAgent]) != model.AgentNone
+	instance, exists := state.Get[model.InstanceRow](m.r, m.host.ID)
+	agentEnabled := textOf(m.distribution.vars[model.ProvisionAgent]) != model.AgentNone
 	if exists {
-		id = cmp.Or(m.boot.machineID, i.ID)
-		enabled = !i.Agentless
+		machineID = cmp.Or(m.boot.machineID, instance.ID)
+		agentEnabled = !instance.Agentless
 	}
 
-	if (exists && !i.Provisioning) || textOf(m.distribution.vars[model.FlavorImage]) != "" {
+	if (exists && !instance.Provisioning) || textOf(m.distribution.vars[model.FlavorImage]) != "" {
 		mode = "define"
 	}
 
@@ -186,7 +191,7 @@ func (m *machineData) with(settings variables, token string) variables {
 		"_report_url":   m.boot.URL("report"),
 		"_applications": map[string]any{"packages": packages, "services": services},
 		"_agent": map[string]any{
-			"enabled":     enabled,
+			"enabled":     agentEnabled,
 			"token":       cmp.Or(token, lookup.MaskText),
 			"token_url":   m.boot.URL("token"),
 			"install_url": script,
@@ -200,11 +205,11 @@ func (m *machineData) with(settings variables, token string) variables {
 		},
 		"_config":     map[string]any{"comodit_host": address},
 		"_setup_url":  script,
-		"_machine_id": id,
-		// These are for previews: drivers replace them.
+		"_machine_id": machineID,
+		// These values appear only in previews. Drivers replace them with real ones.
 		"_mode":         mode,
-		"_libvirt_uuid": id,
-		"_path":         "/var/lib/libvirt/images/muster-" + id + ".qcow2",
+		"_libvirt_uuid": machineID,
+		"_path":         "/var/lib/libvirt/images/muster-" + machineID + ".qcow2",
 	} {
 		out[name] = model.ToJSON(value)
 	}
@@ -263,26 +268,30 @@ func (m *machineData) rank(key string) int {
 // rendering. The templates cannot read secrets, because the results appear in command lines and errors. It returns an
 // Invalid error that names the first setting that fails.
 func (m *machineData) renderSettings(ctx context.Context) error {
-	d := m.distribution
-	d.derived = map[string][]model.Source{}
-	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(d.vars)), func(key string) bool { return !m.isTemplate(key) })
+	dist := m.distribution
+
+	// derived records which settings each rendered value depends on, to decide later who may see it.
+	dist.derived = map[string][]model.Source{}
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(dist.vars)), func(key string) bool { return !m.isTemplate(key) })
 	if len(keys) == 0 {
 		return nil
 	}
 
-	public := maps.Clone(d.vars)
-	maps.DeleteFunc(public, func(key string, _ json.RawMessage) bool { return d.sources[key].Secret })
+	public := maps.Clone(dist.vars)
+	maps.DeleteFunc(public, func(key string, _ json.RawMessage) bool { return dist.sources[key].Secret })
+
+	// The empty token is rendered as a mask.
 	vars := m.with(public, "")
 	vars[distributionVariable] = model.ToJSON(public)
-	m.prepare(d.Renderer, vars)
+	m.prepare(dist.Renderer, vars)
 	ctx, cancel := context.WithTimeout(ctx, freemarker.MaxTime)
 	defer cancel()
 	for _, key := range keys {
 		text := ""
-		t, err := freemarker.Parse(key, textOf(d.vars[key]),
+		template, err := freemarker.Parse(key, textOf(dist.vars[key]),
 			freemarker.Options{Limits: freemarker.Limits{Output: maxRenderedSetting}})
 		if err == nil {
-			text, d.derived[key], err = d.render(ctx, t)
+			text, dist.derived[key], err = dist.render(ctx, template)
 		}
 
 		if err != nil {
@@ -291,7 +300,7 @@ func (m *machineData) renderSettings(ctx context.Context) error {
 				key, err)
 		}
 
-		d.vars[key] = model.ToJSON(text)
+		dist.vars[key] = model.ToJSON(text)
 	}
 
 	return nil
@@ -301,26 +310,27 @@ func (m *machineData) renderSettings(ctx context.Context) error {
 // accepted names. It sets all names to the value with the highest rank. If there are no kernel arguments but an answer
 // file, it generates arguments that point to that file.
 func (m *machineData) fillSpellings() {
-	d := m.distribution
+	dist := m.distribution
 	for _, key := range []string{model.FlavorKernel, model.FlavorInitrd, model.FlavorArgs} {
-		set := slices.DeleteFunc(model.Spellings(key), func(name string) bool {
-			return d.vars[name] == nil || (name != key && m.rank(name) == 0) // an application may have a setting "kernel"
+		namesInUse := slices.DeleteFunc(model.Spellings(key), func(name string) bool {
+			return dist.vars[name] == nil || (name != key && m.rank(name) == 0) // an application may have a setting "kernel"
 		})
-		if answers := textOf(d.vars[model.FlavorConfig]); len(set) == 0 && key == model.FlavorArgs && answers != "" {
-			d.vars[key] = model.ToJSON("text ks=" + m.boot.FileURL(answers) + " inst.ks=" + m.boot.FileURL(answers))
-			d.derived[key] = machineSources(m.r, m.host)
-			set = []string{key}
+		if answers := textOf(dist.vars[model.FlavorConfig]); len(namesInUse) == 0 &&
+			key == model.FlavorArgs && answers != "" {
+			dist.vars[key] = model.ToJSON("text ks=" + m.boot.FileURL(answers) + " inst.ks=" + m.boot.FileURL(answers))
+			dist.derived[key] = machineSources(m.r, m.host)
+			namesInUse = []string{key}
 		}
 
-		if len(set) == 0 {
+		if len(namesInUse) == 0 {
 			continue
 		}
 
-		best := slices.MaxFunc(set, func(a, b string) int { return m.rank(a) - m.rank(b) })
+		best := slices.MaxFunc(namesInUse, func(a, b string) int { return m.rank(a) - m.rank(b) })
 		for _, name := range model.Spellings(key) {
-			d.vars[name] = d.vars[best]
-			d.sources[name] = d.sources[best]
-			d.derived[name] = d.derived[best]
+			dist.vars[name] = dist.vars[best]
+			dist.sources[name] = dist.sources[best]
+			dist.derived[name] = dist.derived[best]
 		}
 	}
 }
@@ -355,10 +365,11 @@ func (m *machineData) prepare(re *Renderer, vars variables) {
 }
 
 // newMachineRenderer returns the Renderer for the files of a host's platform or distribution, depending on which of the
-// two contexts owner is. Templates receive that context's settings, the built-in variables, the driver's variables from
-// boot, and the distribution's settings as _distribution.
+// two owner refers to. Templates receive its settings for this host, the built-in variables, the driver's variables
+// from boot, and the distribution's settings as _distribution.
 //
-// It returns a NotFound error if the host has no such context, and an Invalid error if a setting cannot be rendered.
+// It returns a NotFound error if the host has no platform or distribution as requested, and an Invalid error if a
+// setting cannot be rendered.
 func newMachineRenderer(
 	ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot,
 ) (*Renderer, error) {
@@ -385,14 +396,17 @@ func newMachineRenderer(
 		vars[name] = model.ToJSON(value)
 	}
 
+	// A path setting, such as the kernel's, has several accepted names (spellings). If the main one is not set, a value
+	// under another name belongs to an application. No driver has checked it, so drop it.
 	for _, key := range model.PathKeys() {
-		if m.distribution.vars[key] == nil { // another spelling is then an application's setting, which no driver has checked
+		if m.distribution.vars[key] == nil {
 			maps.DeleteFunc(m.distribution.vars, func(name string, _ json.RawMessage) bool {
 				return model.Spellings(name)[0] == key
 			})
 		}
 	}
 
+	// The driver may override single settings of the distribution, under all their names.
 	var replaced variables
 	_ = json.Unmarshal(model.ToJSON(boot.Vars[distributionVariable]), &replaced) // other types are ignored
 	for key, value := range replaced {
@@ -450,8 +464,8 @@ func RenderForMachine(of RenderFunc, r state.Reader, orgID, hostID, file string,
 	})
 }
 
-// DistributionSettings returns the settings of a host's distribution for a driver: rendered, and in all spellings.
-// Error: Invalid.
+// DistributionSettings returns the settings of a host's distribution for a driver: rendered, and in all spellings. It
+// can fail with an Invalid error.
 func DistributionSettings(r state.Reader, host *model.HostRow, boot Boot) (map[string]json.RawMessage, error) {
 	return withPublicError("a setting of the distribution", boot, func(see See, boot Boot) (variables, error) {
 		m, err := newMachineData(context.Background(), r, host, see, boot)

@@ -71,8 +71,8 @@ func (c Chain) heldValue(r state.Reader, e Effective) (value string, held bool) 
 }
 
 // propertiesDraft is like FactsDraft, for changed machine properties that the settings in keys read. If the new values
-// would release a resource or make the expansion fail, the draft has no tasks, and its Kept has the earlier values to
-// hold on to.
+// would release a resource or make the expansion fail, the draft has no tasks, and its Carryover has the earlier values
+// to hold on to.
 func propertiesDraft(prev, cur *planner, keys []string) Draft {
 	d, why := machineDraft(prev, cur, "properties", keys, keys)
 	if why == "" {

@@ -9,35 +9,38 @@ import (
 // Limits of WrittenDiffs.
 const (
 	maxWrittenFiles  = 64
-	maxWrittenBytes  = 1 << 20 // of one file, and of all diffs
-	maxEarlierChange = 50      // changes in which earlier contents are looked for
+	maxWrittenBytes  = 1 << 20 // limits both the size of one file and the total size of the diffs
+	maxEarlierChange = 50      // how many changes back to look for a file's earlier content
 )
 
 // WrittenDiffs returns a unified diff for each file that a change writes, by task number. Each file is compared with
 // the version from the most recent earlier change that wrote it. Files that read secrets, are too large, or have no
 // version in the recent changes are omitted.
-func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
-	files := filesToDiff(r, c)
+func WrittenDiffs(r state.Reader, change *model.Change) map[int]string {
+	files := filesToDiff(r, change)
 	diffs := map[int]string{}
 	budget := maxWrittenBytes
-	o := HostPlan{Budget: &budget}
-	for num := c.OrderNum - 1; num >= max(c.OrderNum-maxEarlierChange, 0) && len(files) > 0; num-- {
-		earlier, ok := state.Find[model.Change](r, model.ChangeNumbered(c.HostID, num))
+	differ := HostPlan{Budget: &budget}
+	for num := change.OrderNum - 1; num >= max(change.OrderNum-maxEarlierChange, 0) && len(files) > 0; num-- {
+		earlier, ok := state.Find[model.Change](r, model.ChangeNumbered(change.HostID, num))
 		if !ok {
 			continue
 		}
 
 		for _, old := range lookup.WithTasks(r, earlier).Tasks {
-			t, wanted := files[old.Resource]
+			task, wanted := files[old.Resource]
 			if !wanted || !writesFile(&old) || old.Status == model.TaskError {
 				continue
 			}
 
+			// Changes are visited from the newest, so this is the version that the change replaces.
 			delete(files, old.Resource)
-			previous, _ := state.Content(r, c.OrgID, old.Content)
-			current, _ := state.Content(r, c.OrgID, t.Content)
+			previous, _ := state.Content(r, change.OrgID, old.Content)
+			current, _ := state.Content(r, change.OrgID, task.Content)
+
+			// unifiedDiff returns an empty diff for a binary or oversized file. Its explanation is not needed here.
 			if !old.Secret && len(previous)+len(current) <= maxWrittenBytes {
-				diffs[t.OrderNum], _ = o.unifiedDiff(t.Resource, previous, current, true, true)
+				diffs[task.OrderNum], _ = differ.unifiedDiff(task.Resource, previous, current, true, true)
 			}
 		}
 	}

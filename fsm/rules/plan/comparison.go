@@ -68,7 +68,7 @@ type Unapplied struct {
 	Origin model.Origin
 	Title  string        // "/etc/motd", "service nginx"
 	Why    string        // without values
-	Secret []model.Owner // if it depends on secrets: owners of those that its application reads
+	Secret []model.Owner // if it reads secrets, the owners of all that its application reads
 	// Conflict is true if two applications describe it differently, so that no change can apply both. Why is then a whole
 	// sentence.
 	Conflict bool
@@ -83,47 +83,50 @@ func (u Unapplied) Sentence() string {
 	return u.Title + ": not applied: " + u.Why
 }
 
-// NotApplied compares the desired state of a host with the record a of what was applied to its machine, and returns the
+// NotApplied compares the desired state of a host with the record of what was applied to its machine, and returns the
 // differences. It renders every file of the host, so it is expensive.
 //
 // Problems of whole applications, including conflicts between them, come first. They are followed by new and changed
 // resources, and then by resources that still have to be removed. A resource that several applications declare is
 // considered applied if it matches any of them.
-func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
-	c := comparison{
-		applied:  lastTasks(r, a),
+func NotApplied(r state.Reader, applied *model.AppliedRow) []Unapplied {
+	cmpState := comparison{
+		applied:  lastTasks(r, applied),
 		declared: map[resourceKey]bool{},
 		matches:  map[resourceKey]bool{},
 	}
 
 	var out []Unapplied
-	for _, ctx := range ContextsByPosition(r, a.HostID) {
-		p := newPlanner(r, ctx)
+	for _, installed := range ContextsByPosition(r, applied.HostID) {
+		p := newPlanner(r, installed)
 		if p == nil {
 			continue
 		}
 
-		if why := heldFactsReason(r, ctx); why != "" {
+		// An application that ignores the machine's newest facts, to avoid removing a resource, is not up to date.
+		if why := heldFactsReason(r, installed); why != "" {
 			out = append(out, unappliedApplication(p.app.Name, why))
 		}
 
+		// The application's templates cannot be expanded for this host.
 		if p.failed != nil {
 			out = append(out, unappliedApplication(p.app.Name, p.failed.Error()))
 
 			// The application declares nothing for now, but its resources must not be reported as removed.
-			for key, t := range c.applied {
-				c.declared[key] = c.declared[key] || p.owns(t)
+			for key, t := range cmpState.applied {
+				cmpState.declared[key] = cmpState.declared[key] || p.owns(t)
 			}
 
 			continue
 		}
 
-		d := p.applyExcept(nil)
-		out = addConflicts(out, r, ctx, d)
-		c.addDraft(&d)
+		// Plan the whole application, and compare its tasks with the ones that were applied.
+		draft := p.applyExcept(nil)
+		out = addConflicts(out, r, installed, draft)
+		cmpState.addDraft(&draft)
 	}
 
-	return append(out, c.differences()...)
+	return append(out, cmpState.differences()...)
 }
 
 func unappliedApplication(name, why string) Unapplied {
@@ -250,6 +253,7 @@ func notAppliedReason(prev, cur *model.Task) string {
 		}
 	}
 
+	// This member only tells the agent what to mask. It is not an attribute of the resource.
 	delete(changed, collection.SecretsMember)
 	if len(changed) == 0 {
 		return ""
@@ -264,21 +268,21 @@ func sameContent(a, b *model.Task) bool {
 	return a.Content == b.Content || (a.Inputs != "" && a.Inputs == b.Inputs)
 }
 
-// removeLeftovers plans to release the leftovers of a host: resources that were applied to its machine but are no
-// longer declared. It returns, by application ID, the numbers of the new tasks that should restart the application's
-// services. It changes the planner's current application.
+// removeLeftovers plans to release (remove or restore) the leftovers of a host: resources that were applied to its
+// machine but are no longer declared. It returns, by application ID, the numbers of the new tasks that should restart
+// the application's services. It changes the planner's current application.
 func (p *planner) removeLeftovers() map[string][]int {
-	a, ok := state.Get[model.AppliedRow](p.r, p.host.ID)
+	applied, ok := state.Get[model.AppliedRow](p.r, p.host.ID)
 	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
-	if !ok || (!behind && !a.Compare) { // the machine is known to be up to date
+	if !ok || (!behind && !applied.Compare) { // the machine is known to be up to date
 		return nil
 	}
 
 	byApp := map[string][]model.Resource{}
 	ids := map[string]string{}
-	for _, t := range inOrderOfRun(p.findLeftovers(a)) {
-		byApp[t.Origin.Application] = append(byApp[t.Origin.Application], leftoverOf(t))
-		ids[t.Origin.Application] = t.AppID
+	for _, task := range inOrderOfRun(p.findLeftovers(applied)) {
+		byApp[task.Origin.Application] = append(byApp[task.Origin.Application], leftoverOf(task))
+		ids[task.Origin.Application] = task.AppID
 	}
 
 	files := map[string][]int{}
@@ -347,6 +351,7 @@ func Summarize(all []Unapplied) string {
 		return text
 	}
 
+	// Knowing which resources differ would tell a template's author something about the secrets.
 	if slices.ContainsFunc(all, func(u Unapplied) bool { return len(u.Secret) > 0 }) {
 		return SecretsNotApplied
 	}

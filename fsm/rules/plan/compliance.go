@@ -11,19 +11,20 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// ComplianceStates returns the expected and current state of a drifted resource for the API. Agents report only the
-// attributes that differ. The others are filled in from the desired state, because the ComodIT client prints nothing
-// for a file without "present". If the resource could not be checked, the current state contains only "error".
-func ComplianceStates(r state.Reader, c *model.ComplianceRow) (expected, current json.RawMessage) {
-	want := desiredState(r, c)
-	var differs, found map[string]json.RawMessage
-	if json.Unmarshal(c.Observed, &found) == nil && found["error"] != nil {
-		return overlay(want, json.RawMessage(`{}`)), c.Observed
+// ComplianceStates returns the expected and current state of a drifted resource (one that was changed on the machine)
+// for the API, which calls that a compliance error. Agents report only the attributes that differ. The others are
+// filled in from the desired state, because the ComodIT client prints nothing for a file without "present". If the
+// resource could not be checked, the current state contains only "error".
+func ComplianceStates(r state.Reader, drift *model.ComplianceRow) (expected, current json.RawMessage) {
+	want := desiredState(r, drift)
+	var differs, observed map[string]json.RawMessage
+	if json.Unmarshal(drift.Observed, &observed) == nil && observed["error"] != nil {
+		return overlay(want, json.RawMessage(`{}`)), drift.Observed
 	}
 
-	expected = overlay(want, c.Expected)
-	if json.Unmarshal(c.Expected, &differs) != nil || json.Unmarshal(c.Observed, &found) != nil {
-		return expected, c.Observed
+	expected = overlay(want, drift.Expected)
+	if json.Unmarshal(drift.Expected, &differs) != nil || json.Unmarshal(drift.Observed, &observed) != nil {
+		return expected, drift.Observed
 	}
 
 	for key := range differs { // the agent's report has the observed values
@@ -31,7 +32,7 @@ func ComplianceStates(r state.Reader, c *model.ComplianceRow) (expected, current
 	}
 
 	for _, key := range []string{"present", "installed"} {
-		if string(found[key]) == "false" { // a missing resource has no attributes
+		if string(observed[key]) == "false" { // a missing resource has no attributes
 			keep := map[string]any{}
 			for _, name := range []string{"name", "path"} {
 				if v, ok := want[name]; ok {
@@ -43,14 +44,14 @@ func ComplianceStates(r state.Reader, c *model.ComplianceRow) (expected, current
 		}
 	}
 
-	return expected, overlay(want, c.Observed)
+	return expected, overlay(want, drift.Observed)
 }
 
 // overlay returns base as JSON, with the fields of the object over replacing its own. It also adds the API's names for
 // fields that the agent names differently. If over is not an object, it is returned unchanged.
 func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
-	var m map[string]json.RawMessage
-	if json.Unmarshal(over, &m) != nil {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(over, &fields) != nil {
 		return over
 	}
 
@@ -59,7 +60,7 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 		all = map[string]any{}
 	}
 
-	for key, v := range m {
+	for key, v := range fields {
 		all[key] = v
 
 		// Add the names of contract section 3.6 for fields that the agent names differently.
@@ -67,6 +68,7 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 		case "home":
 			all["dir"] = v
 		case "group":
+			// Only the state of a user has a gecos field.
 			if _, user := base["gecos"]; user {
 				all["gid"] = v
 			}
@@ -76,21 +78,20 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 	return model.ToJSON(all)
 }
 
-// desiredState returns the desired state of the resource of a compliance error, in the API's format (contract section
-// 3.6). It returns nil if the resource is no longer declared. Nothing is rendered, so attributes that are templates are
-// omitted.
-func desiredState(r state.Reader, c *model.ComplianceRow) map[string]any {
-	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
+// desiredState returns the desired state of a drifted resource, in the API's format (contract section 3.6). It returns
+// nil if the resource is no longer declared. Nothing is rendered, so attributes that are templates are omitted.
+func desiredState(r state.Reader, drift *model.ComplianceRow) map[string]any {
+	installed, ok := state.Find[model.ContextRow](r, model.ContextOf(drift.HostID, drift.AppID))
 	if !ok {
 		return nil
 	}
 
-	app, ok := ApplicationOn(r, ctx)
+	app, ok := ApplicationOn(r, installed)
 	if !ok {
 		return nil
 	}
 
-	res := app.Document.Resource(c.Type, c.Name)
+	res := app.Document.Resource(drift.Type, drift.Name)
 	switch res := res.(type) {
 	case nil:
 		return nil
@@ -99,7 +100,7 @@ func desiredState(r state.Reader, c *model.ComplianceRow) map[string]any {
 	case *model.UserResource:
 		return userState(res)
 	case *model.Service:
-		_, want := ServiceOn(ctx, res).Apply()
+		_, want := ServiceOn(installed, res).Apply()
 		return want
 	}
 
@@ -110,6 +111,7 @@ func desiredState(r state.Reader, c *model.ComplianceRow) map[string]any {
 		}
 	}
 
+	// The API has a boolean "present" where tasks have "ensure", and names the resource by path or by name.
 	out["present"] = out["ensure"] != "absent"
 	delete(out, "ensure")
 	if key := res.Ref().Key; strings.HasPrefix(key, "/") {
@@ -118,7 +120,7 @@ func desiredState(r state.Reader, c *model.ComplianceRow) map[string]any {
 		out["name"] = key
 	}
 
-	if mode, ok := out["mode"].(string); ok { // the format of agents
+	if mode, ok := out["mode"].(string); ok { // agents report modes with four digits
 		out["mode"] = strings.Repeat("0", max(0, 4-len(mode))) + mode
 	}
 

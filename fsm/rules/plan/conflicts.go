@@ -57,14 +57,17 @@ func (p *planner) conflicts() []string {
 	}
 
 	var found conflictList
-	for _, ctx := range ContextsByPosition(r, p.host.ID) {
-		other := newPlanner(r, ctx)
-		if ctx.ID == p.ctx.ID || other == nil {
+	for _, installed := range ContextsByPosition(r, p.host.ID) {
+		other := newPlanner(r, installed)
+		if installed.ID == p.ctx.ID || other == nil {
 			continue
 		}
 
 		index := indexOf(r, other.app)
 		own := indexOf(r, p.app).footprint
+
+		// Footprints reveal clashes between different resources. compareTasks then compares the resources that both
+		// applications declare.
 		overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own))
 		if overlap != "" && len(found.warnings) < maxConflicts {
 			warning := "in the applications " + sortedNames(p.app, other.app) + ", " + overlap

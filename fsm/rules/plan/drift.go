@@ -21,29 +21,30 @@ const maxDriftValue = 120
 
 // Differences returns a phrase, such as "mode 0600 instead of 0644", for each attribute in which a drifted resource
 // differs from its desired state.
-func Differences(c *model.ComplianceRow) []string {
-	var want, found map[string]any
-	if json.Unmarshal(c.Expected, &want) != nil || json.Unmarshal(c.Observed, &found) != nil {
+func Differences(drift *model.ComplianceRow) []string {
+	var want, observed map[string]any
+	if json.Unmarshal(drift.Expected, &want) != nil || json.Unmarshal(drift.Observed, &observed) != nil {
 		return []string{"it differs"}
 	}
 
-	if reason := IneffectiveReason(c); reason != "" {
+	if reason := IneffectiveReason(drift); reason != "" {
 		return []string{reason}
 	}
 
 	out := []string{}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
-		words := describeDifference(key, want[key], found[key])
-		if c.Type == "sudoers" && key == "content" && want[key] != collection.Mask { // there is no diff to ask for
-			words = cmp.Or(listChanges(key, linesOf(want[key]), linesOf(found[key])), words)
+		phrase := describeDifference(key, want[key], observed[key])
+		if drift.Type == "sudoers" && key == "content" && want[key] != collection.Mask { // there is no diff to ask for
+			phrase = cmp.Or(listChanges(key, linesOf(want[key]), linesOf(observed[key])), phrase)
 		}
 
-		added, counted := found["linesAdded"].(float64)
-		if removed, ok := found["linesRemoved"].(float64); ok && counted && key == "content" {
-			words += fmt.Sprintf(" (+%d −%d)", int(added), int(removed))
+		// For a file's content, the agent may report how many lines differ.
+		added, counted := observed["linesAdded"].(float64)
+		if removed, ok := observed["linesRemoved"].(float64); ok && counted && key == "content" {
+			phrase += fmt.Sprintf(" (+%d −%d)", int(added), int(removed))
 		}
 
-		out = append(out, words)
+		out = append(out, phrase)
 	}
 
 	return out
@@ -92,7 +93,7 @@ func title(kind, key string) string {
 // Well-known attributes have their own phrases, and the others read "mode 0600 instead of 0644". Contents, password
 // hashes and masked values are never shown.
 func describeDifference(key string, want, found any) string {
-	words := map[string][2]string{ // by the found value: false, true
+	phrases := map[string][2]string{ // the phrases for a found value of false and of true
 		"present":   {"missing", "it exists, but should not"},
 		"installed": {"not installed", "installed, but should not be"},
 		"running":   {"stopped instead of running", "running instead of stopped"},
@@ -102,18 +103,19 @@ func describeDifference(key string, want, found any) string {
 		"hold":      {"not on hold", "on hold, but should not be"},
 	}
 
-	if cur, ok := found.(bool); ok && words[key][0] != "" {
-		if cur {
-			return words[key][1]
+	if isTrue, ok := found.(bool); ok && phrases[key][0] != "" {
+		if isTrue {
+			return phrases[key][1]
 		}
 
-		return words[key][0]
+		return phrases[key][0]
 	}
 
 	switch key {
 	case "error":
 		return cannotBeChecked + fmt.Sprint(found)
 	case collection.Differs:
+		// The agent describes the difference itself. Show up to 1,000 characters of that on one line.
 		return strings.Join(strings.Fields(fmt.Sprintf("%.1000v", found)), " ")
 	case "content":
 		return ContentDiffers
@@ -132,7 +134,7 @@ func describeDifference(key string, want, found any) string {
 	case key == "edits" && len(foundList) > 0:
 		return "edited: " + driftValue(found)
 	case changes != "" && (strings.HasSuffix(driftValue(found), "…") || strings.HasSuffix(driftValue(want), "…")):
-		return changes // the part that is cut may be the one that differs
+		return changes // the full values would be truncated, perhaps before the difference
 	}
 
 	return key + " " + driftValue(found) + " instead of " + driftValue(want)
@@ -180,7 +182,7 @@ const ContentDiffers = "content differs"
 // maxDriftValue characters, and returns "none" for an empty value.
 func driftValue(v any) string {
 	text := fmt.Sprint(v)
-	if n, ok := v.(float64); ok { // without an exponent
+	if n, ok := v.(float64); ok { // fmt.Sprint would print a large number with an exponent
 		text = strconv.FormatFloat(n, 'f', -1, 64)
 	}
 

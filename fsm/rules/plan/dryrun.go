@@ -22,15 +22,15 @@ type machineFile struct {
 	owner   model.Owner
 	file    *model.File
 	content []byte
-	failure error // of the settings
+	failure error // error from resolving the settings
 	err     error // of the template
 }
 
 // machineFiles renders the files of a host's platform and distribution as they would be for a new machine, with
-// placeholders for the addresses and the machine's ID. Values that see hides are masked. Errors are stored with each
-// file.
+// placeholders for the addresses and the machine's ID. Values that the permission check see hides are masked. Errors
+// are stored with each file.
 func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile) {
-	// The write and the leader fill these in when they create the machine.
+	// These placeholders stand for values that are known only when the machine is created.
 	boot := Boot{Node: "http://NODE", Bus: []string{"amqps://BUS"}, machineID: "00000000-0000-0000-0000-000000000000"}
 	add := func(k model.TemplatedRow, owner model.Owner) {
 		re, failure := rendererFor(context.Background(), r, h, owner, see, boot)
@@ -72,28 +72,28 @@ func MachineFileDigests(r state.Reader, h *model.HostRow) (out []string) {
 // Machine returns a dry-run task for each file of the host's platform and distribution that would be rendered to create
 // its machine. Each task has the file's content as a diff, with secrets masked, or the rendering error.
 func (o *HostPlan) Machine() (out []model.PlanTask) {
-	for _, f := range machineFiles(o.After, o.Host, o.masked) {
-		name := f.file.Name
-		t := model.PlanTask{
+	for _, file := range machineFiles(o.After, o.Host, o.masked) {
+		name := file.file.Name
+		task := model.PlanTask{
 			OrderNum:    len(out),
-			Description: "Render file " + name + " of " + f.of.Table() + " " + f.of.Base().Name,
+			Description: "Render file " + name + " of " + file.of.Table() + " " + file.of.Base().Name,
 			Collection:  model.TypeFiles,
 			Resource:    name,
 			Action:      "render",
 		}
 
 		switch {
-		case f.failure != nil:
-			t.Error = f.failure.Error()
-		case f.err != nil:
-			t.Error = "file " + name + ": " + f.err.Error()
-			t.Note = o.unknownProperties()
+		case file.failure != nil:
+			task.Error = file.failure.Error()
+		case file.err != nil:
+			task.Error = "file " + name + ": " + file.err.Error()
+			task.Note = o.unknownProperties()
 		default:
-			t.Diff, t.Note = o.unifiedDiff(name, nil, f.content, false, true)
-			t.Note = cmp.Or(t.Note, o.replacedType(f.owner, f.content))
+			task.Diff, task.Note = o.unifiedDiff(name, nil, file.content, false, true)
+			task.Note = cmp.Or(task.Note, o.replacedType(file.owner, file.content))
 		}
 
-		out = append(out, t)
+		out = append(out, task)
 	}
 
 	return out
@@ -162,40 +162,40 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 	return out
 }
 
-// describeTask converts task t of change c to its dry-run document, with a diff of what it would change and any drift
-// that it would overwrite.
-func (o *HostPlan) describeTask(c *model.Change, t *model.Task) model.PlanTask {
+// describeTask converts a task of a change to its dry-run document, with a diff of what it would change and any drift
+// (a modification made on the machine) that it would overwrite.
+func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.PlanTask {
 	doc := model.PlanTask{
-		OrderNum:    t.OrderNum,
-		Description: t.Description,
-		Application: t.Origin.Application,
-		Collection:  t.Collection,
-		Resource:    t.Resource,
-		Action:      cmp.Or(t.Action, t.Verb),
+		OrderNum:    task.OrderNum,
+		Description: task.Description,
+		Application: task.Origin.Application,
+		Collection:  task.Collection,
+		Resource:    task.Resource,
+		Action:      cmp.Or(task.Action, task.Verb),
 	}
 
 	// A rendering error may depend on the value of a secret. A caller who may not see it gets the result of rendering with
 	// masks instead.
-	if !t.Secret || o.See.Secrets(c.Secrets) {
-		doc.Error = t.Fail
+	if !task.Secret || o.See.Secrets(change.Secrets) {
+		doc.Error = task.Fail
 	}
 
-	if t.Collection == model.TypeFiles && t.Verb == VerbApply && doc.Error == "" {
-		doc.Diff, doc.Note = o.diff(t)
-		doc.File = t.Origin.Name
-		if bytes.Contains(t.Want, []byte(`"keepContent":true`)) {
+	if task.Collection == model.TypeFiles && task.Verb == VerbApply && doc.Error == "" {
+		doc.Diff, doc.Note = o.diff(task)
+		doc.File = task.Origin.Name
+		if bytes.Contains(task.Want, []byte(`"keepContent":true`)) {
 			doc.Note = cmp.Or(doc.Note, "the content is written only if the file is missing")
 		}
-	} else if t.Place != "" && doc.Error == "" { // only entries of the "resources" list have a place
-		doc.Diff, doc.Note = o.diff(t)
+	} else if task.Place != "" && doc.Error == "" { // only entries of the "resources" list have a place
+		doc.Diff, doc.Note = o.diff(task)
 	}
 
-	if t.Verb == patch.VerbUpgrade {
-		upgrades, _ := patch.ParseUpgrades(t.Args) // they are from a valid document
+	if task.Verb == patch.VerbUpgrade {
+		upgrades, _ := patch.ParseUpgrades(task.Args) // the server encoded them itself
 		doc.Diff = patch.Format(upgrades)
 	}
 
-	doc.Drift = o.drift(t)
+	doc.Drift = o.drift(task)
 	if doc.Error != "" && o.NewMachine {
 		doc.Note = o.unknownProperties()
 	}
@@ -203,52 +203,53 @@ func (o *HostPlan) describeTask(c *model.Change, t *model.Task) model.PlanTask {
 	return doc
 }
 
-// diff renders the file or entry of a task in the states before and after the request, with secrets masked, and returns
-// a unified diff. If there is no diff to show, note may say why.
-func (o *HostPlan) diff(t *model.Task) (diff, note string) {
+// diff renders a task's file, or the attributes of another kind of resource, in the states before and after the
+// request, with secrets masked, and returns a unified diff. If there is no diff to show, note may say why.
+func (o *HostPlan) diff(task *model.Task) (diff, note string) {
 	var old []byte
-	var had bool
+	var existed bool
 	if !o.NewMachine {
 		var err error
-		if old, had, err = o.text(o.Before, "before", t); err != nil {
+		if old, existed, err = o.text(o.Before, "before", task); err != nil {
 			return "", "the current file cannot be rendered: " + err.Error()
 		}
 	}
 
-	cur, has, err := o.text(o.After, "after", t)
+	cur, exists, err := o.text(o.After, "after", task)
 	if err != nil {
 		return "", "not shown: " + err.Error()
 	}
 
-	name := t.Resource
-	if t.Place != "" {
-		name = t.Collection + "/" + t.Origin.Name
+	// Only items of the application's "resources" list, such as cron jobs, have a Place.
+	name := task.Resource
+	if task.Place != "" {
+		name = task.Collection + "/" + task.Origin.Name
 	}
 
-	diff, note = o.unifiedDiff(name, old, cur, had, has)
-	unchanged := had && has && bytes.Equal(old, cur)
-	if diff == "" && unchanged && !t.Secret {
+	diff, note = o.unifiedDiff(name, old, cur, existed, exists)
+	unchanged := existed && exists && bytes.Equal(old, cur)
+	if diff == "" && unchanged && !task.Secret {
 		note = "" // no mask can be hiding a difference
 	}
 
 	return diff, note
 }
 
-// unifiedDiff returns the unified diff between two versions of a file, and subtracts its size from o.Budget. had and
-// has say whether the file exists before and after. If the file is binary or unchanged, or the diff is too long, it
-// returns a note instead.
-func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, had, has bool) (diff, note string) {
+// unifiedDiff returns the unified diff between two versions of a file, and subtracts its size from o.Budget. existed
+// and exists say whether the file exists before and after. If the file is binary or unchanged, or the diff is too long,
+// it returns a note instead.
+func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, existed, exists bool) (diff, note string) {
 	if !isText(prev) || !isText(cur) {
 		return "", "binary file"
 	}
 
 	from := "a/" + strings.TrimPrefix(path, "/")
 	to := "b/" + strings.TrimPrefix(path, "/")
-	if !had {
+	if !existed {
 		from = "/dev/null"
 	}
 
-	if !has {
+	if !exists {
 		to = "/dev/null"
 	}
 
@@ -257,7 +258,7 @@ func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, had, has bool) (di
 	switch {
 	case err != nil:
 		return "", "not shown: " + err.Error()
-	case diff == "" && had && has:
+	case diff == "" && existed && exists:
 		return "", "its description stays the same, except perhaps for masked secrets"
 	case len(diff) > maxFileDiff || len(diff) > *o.Budget:
 		return "", "the diff is too long"
@@ -267,41 +268,42 @@ func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, had, has bool) (di
 	return diff, ""
 }
 
-// text renders the file, or the entry's attributes, of a task as they are declared in state r, with secrets masked. The
-// boolean is false if r does not declare the resource or declares the file absent. when names the state in the cache of
-// renderers.
-func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, bool, error) {
-	ctx, app := o.context(r, t.Origin.Application)
-	if ctx == nil {
+// text renders a task's file, or the attributes of an item in the application's "resources" list, as declared in state
+// r, with secrets masked. The boolean is false if r does not declare the resource or declares the file absent.
+// stateName ("before" or "after") identifies r in the cache of renderers.
+func (o *HostPlan) text(r state.Reader, stateName string, task *model.Task) ([]byte, bool, error) {
+	installed, app := o.context(r, task.Origin.Application)
+	if installed == nil {
 		return nil, false, nil
 	}
 
-	re := o.Renderers[when+ctx.ID]
-	if re == nil {
-		re = newRenderer(r, o.Host, lookup.OwnerOf(ctx), o.masked)
-		o.Renderers[when+ctx.ID] = re
+	renderer := o.Renderers[stateName+installed.ID]
+	if renderer == nil {
+		renderer = newRenderer(r, o.Host, lookup.OwnerOf(installed), o.masked)
+		o.Renderers[stateName+installed.ID] = renderer
 	}
 
-	if t.Place != "" {
-		return entryText(re, app, t)
+	// Only items of the "resources" list have a Place.
+	if task.Place != "" {
+		return entryText(renderer, app, task)
 	}
 
-	f := app.Document.File(t.Origin.Name)
-	if f == nil || f.Path != t.Resource { // it may have another name in this state
+	file := app.Document.File(task.Origin.Name)
+	if file == nil || file.Path != task.Resource { // it may have another name in this state
 		all := app.Document.AllFiles()
-		i := slices.IndexFunc(all, func(f *model.File) bool { return f.Path == t.Resource })
+		i := slices.IndexFunc(all, func(file *model.File) bool { return file.Path == task.Resource })
 		if i < 0 {
 			return nil, false, nil
 		}
 
-		f = all[i]
+		file = all[i]
 	}
 
-	if f.Ensure == model.Absent {
+	if file.Ensure == model.Absent {
 		return nil, false, nil
 	}
 
-	content, _, err := re.file(app, f)
+	content, _, err := renderer.file(app, file)
 	return content, true, err
 }
 

@@ -43,7 +43,7 @@ type edit struct {
 
 // draft plans the change that takes an application on a host from its old state to its new one. It plans both states in
 // full, keeps the tasks that differ or that earlier changes left unfinished, and appends the handlers of the changed
-// keys. If the new state cannot be expanded, the draft has a single failing task.
+// keys. If the application's templates cannot be expanded in the new state, the draft has a single failing task.
 func (e edit) draft() Draft {
 	p := e.after
 	if p.failed != nil {
@@ -53,24 +53,30 @@ func (e edit) draft() Draft {
 	}
 
 	p.appliedUnknown = e.before.failed != nil
+
+	// Remember the old handlers, which still apply to packages that the edit removes.
 	p.former = ReactionsOf(&e.before.app.Document)
-	o := &backlog{}
+
+	// An edit that a machine's report caused does not catch up on unfinished work, unless it is unknown what the
+	// machine has.
+	unfinished := &backlog{}
 	if !e.byMachine || p.appliedUnknown {
-		o = p.findBacklog(&e.before.app.Document, false)
+		unfinished = p.findBacklog(&e.before.app.Document, false)
 	}
 
+	// Parameters whose defaults read a changed key may change too.
 	keys := withDependents(p.r, p.unexpanded, e.keys)
 	var before Draft
-	var same map[model.ResourceRef]bool
+	var skipped map[model.ResourceRef]bool
 	if !p.appliedUnknown && !e.all { // after a failed expansion the machine may have anything
-		same = e.unchangedFiles(keys, o)
-		before = e.before.applyExcept(same)
+		skipped = e.unchangedFiles(keys, unfinished)
+		before = e.before.applyExcept(skipped)
 	}
 
-	cur := p.applyExcept(same)
-	e.markForced(&before, &cur, keys)
-	cur.Description = e.description
-	p.difference(&e.before.app.Document, o, before, cur)
+	after := p.applyExcept(skipped)
+	e.markForced(&before, &after, keys)
+	after.Description = e.description
+	p.difference(&e.before.app.Document, unfinished, before, after)
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
 		return !hasHandler(p.app, key) || !e.changes(key)
 	})
@@ -118,10 +124,10 @@ func (e edit) unchangedFiles(keys []string, o *backlog) map[model.ResourceRef]bo
 	return same
 }
 
-// markForced marks tasks in the old plan, before, so that difference keeps their counterparts even if they render the
-// same. This applies to resources that read one of the changed keys or whose "each" list changed, if the edit is forced
-// or the resource reads a secret. Whether such a resource renders differently would tell the user something about the
-// secret.
+// markForced marks tasks in the old plan, before, so that planner.difference keeps their counterparts even if they
+// render the same. This applies to resources that read one of the changed keys or whose "each" list (over which the
+// resource is repeated) changed, if the edit is forced or the resource reads a secret. Whether such a resource renders
+// differently would tell the user something about the secret.
 func (e edit) markForced(before, cur *Draft, keys []string) {
 	if e.byMachine || (!e.force && len(before.Secrets)+len(cur.Secrets) == 0) {
 		return
@@ -185,7 +191,7 @@ func changedDefaults(prev, cur *planner) (keys []string) {
 	return keys
 }
 
-// templateDraft is settingsDraft for an application of format 2, whose settings may also add and release resources.
+// templateDraft is like settingsDraft for a format 2 application, whose settings may also add and release resources.
 func (s *Scope) templateDraft(prev, cur *planner, keys []string) Draft {
 	description := "Update resources of application " + cur.app.Name + ": " + strings.Join(keys, ", ") + " changed"
 	var d Draft

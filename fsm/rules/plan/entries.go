@@ -55,6 +55,7 @@ func checkEntryTemplates(r state.Reader, app *model.ApplicationRow) error {
 	for i := range app.Document.Entries {
 		e := &app.Document.Entries[i]
 		for _, t := range e.Templates() {
+			// Parsing is expensive, so wait until the organization may start such work.
 			state.Admit(r, app.OrgID)
 			if _, err := parseAttribute(r, t.Text); err != nil {
 				return model.Errorf(model.Invalid, "%s: %v", e.Label(), attributeError(t.Attribute, err))
@@ -85,24 +86,30 @@ func entryUses(r state.Reader, entries ...model.Entry) freemarker.Uses {
 // "resources" list). It returns the attributes and strings that the agent must mask in its output, and the owners of
 // the secrets that were read. After an error, those results cover what was rendered so far.
 func (re *Renderer) entry(
-	e *model.Entry, want map[string]any,
+	item *model.Entry, want map[string]any,
 ) (secrets collection.Secrets, owners []model.Owner, err error) {
-	if e.Verbatim {
+	if item.Verbatim {
 		return secrets, nil, nil
 	}
 
-	d, _ := collection.Get(e.Collection)
-	re.bound = model.BindingOf(e)
+	// A resource type that a plugin provides has no built-in definition. The zero value marks no attribute as secret.
+	definition, _ := collection.Get(item.Collection)
+
+	// If the entry is repeated for a list, this makes its list item available to the templates.
+	re.bound = model.BindingOf(item)
 	for _, name := range slices.Sorted(maps.Keys(want)) {
-		if e.IsData(name) {
+		if item.IsData(name) {
 			continue
 		}
 
-		secret := d.IsSecret(name)
-		note := func(t *freemarker.Template, text string, read []model.Source, err error) error {
-			if of := SecretOwners(read); len(of) > 0 {
+		secret := definition.IsSecret(name)
+
+		// afterRender runs for each template in the attribute. It notes the secrets that were read, and enforces the
+		// size limit.
+		afterRender := func(t *freemarker.Template, text string, read []model.Source, err error) error {
+			if secretOwners := SecretOwners(read); len(secretOwners) > 0 {
 				secret = true
-				owners = model.AddOwners(owners, of)
+				owners = model.AddOwners(owners, secretOwners)
 				secrets.Texts = append(secrets.Texts, re.secretsIn(text, t.Uses())...)
 			}
 
@@ -115,7 +122,7 @@ func (re *Renderer) entry(
 			return err
 		}
 
-		want[name], err = re.attribute(d, name, want[name], note)
+		want[name], err = re.attribute(definition, name, want[name], afterRender)
 		if err != nil {
 			return secrets, owners, attributeError(name, err)
 		}
@@ -128,35 +135,35 @@ func (re *Renderer) entry(
 	return secrets, owners, nil
 }
 
-// attribute renders the templates in the value of one attribute. In format 1 the results are strings, and in format 2
-// they keep their JSON types. note is called with each template, its result, the settings that it read and its error,
-// and returns the error to report.
+// attribute renders the templates in the value of one attribute. In format 1, the older application format, the results
+// are strings. In format 2, whose resources are marked as Expanded, they keep their JSON types. afterRender is called
+// with each template, its result, the settings that it read and its error, and returns the error to report.
 func (re *Renderer) attribute(
-	d collection.Definition,
+	definition collection.Definition,
 	name string,
 	value any,
-	note func(*freemarker.Template, string, []model.Source, error) error,
+	afterRender func(*freemarker.Template, string, []model.Source, error) error,
 ) (any, error) {
 	if !re.bound.Expanded {
-		return d.Render(name, value, func(template string) (string, error) {
-			t, err := parseAttribute(re.r, template)
+		return definition.Render(name, value, func(template string) (string, error) {
+			parsed, err := parseAttribute(re.r, template)
 			if err != nil {
 				return "", err
 			}
 
-			text, read, err := re.render(context.Background(), t)
-			return text, note(t, text, read, err)
+			text, read, err := re.render(context.Background(), parsed)
+			return text, afterRender(parsed, text, read, err)
 		})
 	}
 
-	return d.Evaluate(name, value, func(template string) (json.RawMessage, error) {
-		t, err := parseAttribute(re.r, template)
+	return definition.Evaluate(name, value, func(template string) (json.RawMessage, error) {
+		parsed, err := parseAttribute(re.r, template)
 		if err != nil {
 			return nil, err
 		}
 
-		result, read, err := re.evaluate(t)
-		return result, note(t, cmp.Or(textOf(result), string(result)), read, err)
+		result, read, err := re.evaluate(parsed)
+		return result, afterRender(parsed, cmp.Or(textOf(result), string(result)), read, err)
 	})
 }
 
@@ -174,7 +181,7 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 	}
 
 	return slices.DeleteFunc(found, func(secret string) bool {
-		// In a list or object.
+		// Inside a list or an object, the secret appears with escapes.
 		return !strings.Contains(text, secret) && !strings.Contains(text, strings.Trim(strconv.Quote(secret), `"`))
 	})
 }
@@ -231,7 +238,7 @@ func (p *planner) writesInput(t *model.Task) bool {
 	return p.writes(collection.InputFile(t.Collection, t.Want))
 }
 
-// writesInputOf is writesInput for a resource that is not rendered.
+// writesInputOf is like writesInput, for a resource that has not been rendered.
 func (p *planner) writesInputOf(res model.Resource) bool {
 	e, ok := res.(*model.Entry)
 	return ok && p.writes(collection.InputFile(e.Collection, e.Attributes))
@@ -319,15 +326,16 @@ func EntryID(r state.Reader, hostID, kind, nameOrID string) (string, bool) {
 // MaskState masks the current and former secrets of a host in the observed state of a resource. The agent masks only
 // the resource's own secrets, but it may find others, for example in a line of a file or in a user's full name.
 func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.RawMessage {
-	h, ok := state.Get[model.HostRow](r, hostID)
+	host, ok := state.Get[model.HostRow](r, hostID)
 	found, err := collection.ParseObject(observed)
 	if !ok || err != nil {
 		return observed
 	}
 
-	forms := formsOf(knownSecrets(r, h))
+	forms := formsOf(knownSecrets(r, host))
 	changed := false
 	masked := collection.MapTexts(found, func(text string) any {
+		// A string that contains a secret is replaced as a whole. So is one that is too long to search.
 		if len(forms) == 0 || (len(text) <= MaxMasked && maskForms(text, forms) == text) {
 			return text
 		}

@@ -23,17 +23,17 @@ const maxCachedResources = 2 * model.MaxFiles
 
 // compiled holds the parsed templates of a format 2 application and a cache of its expansions. All hosts share it.
 type compiled struct {
-	templates  map[string]parsed             // of fields and defaults, by text
-	uses       freemarker.Uses               // of these, and the keys of parameters
-	fields     freemarker.Uses               // of the fields alone, which decide what is declared
-	defaults   map[string]freemarker.Uses    // by key, of the defaults that are templates
+	templates  map[string]parsed             // templates in fields and defaults, by their text
+	uses       freemarker.Uses               // variables that those templates read, and the keys of parameters
+	fields     freemarker.Uses               // variables that the fields alone read, which decide what is declared
+	defaults   map[string]freemarker.Uses    // variables that each default that is a template reads, by key
 	schemas    map[string]*jsonschema.Schema // by key
 	text       string                        // the templates that read facts
-	namesFacts bool                          // text has the names of all facts that they read
+	namesFacts bool                          // true if text names every fact that the templates read
 
 	mu        sync.Mutex
-	results   map[string]expansion // by the values that they depend on
-	resources int                  // in results
+	results   map[string]expansion // cached expansions, by a digest of their inputs
+	resources int                  // total number of resources in results
 }
 
 // expansion is the result of expanding an application.
@@ -60,10 +60,12 @@ func compile(r state.Reader, app *model.ApplicationRow) *compiled {
 	return c.(*compiled)
 }
 
-// newCompiled parses the templates in the fields and parameter defaults of a format 2 application, and compiles its
-// parameter schemas. It also records which variables and facts the templates read, so that hosts that agree on those
-// can share one cached expansion. Parse errors are stored with their templates, and reported on use.
+// newCompiled parses the templates in the fields and parameter defaults of a format 2 application (one in which any
+// field can be a template), and compiles its parameter schemas. It also records which variables and facts the templates
+// read, so that hosts that agree on those can share one cached expansion, that is, one evaluated copy of the
+// application. Parse errors are stored with their templates, and reported on use.
 func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
+	// Parsing is expensive, so wait until the organization may start such work.
 	state.Admit(r, app.OrgID)
 	c := &compiled{
 		templates: map[string]parsed{},
@@ -74,7 +76,9 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 	}
 
 	var readFacts []string
-	add := func(text string) (uses freemarker.Uses) {
+
+	// addTemplate parses a template once, and records and returns the variables that it reads.
+	addTemplate := func(text string) (uses freemarker.Uses) {
 		p, had := c.templates[text]
 		if !had {
 			p.template, p.err = parseField(text)
@@ -94,12 +98,12 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 	}
 
 	for _, t := range app.Document.FieldTemplates() {
-		c.fields = addUses(c.fields, add(t.Text))
+		c.fields = addUses(c.fields, addTemplate(t.Text))
 	}
 
 	for _, p := range app.Document.Parameters {
 		for _, text := range model.TemplatesIn(p.Value) {
-			c.defaults[p.Key] = addUses(c.defaults[p.Key], add(text))
+			c.defaults[p.Key] = addUses(c.defaults[p.Key], addTemplate(text))
 		}
 
 		if s, err := jsonschema.Compile(p.Schema); err == nil && len(p.Schema) > 0 {
@@ -187,6 +191,8 @@ func withDependents(r state.Reader, app *model.ApplicationRow, keys []string) []
 // inline contents of files, but not uploaded contents.
 func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 	doc := &app.Document
+
+	// In the older format, only the items of the "resources" list have templates in the document.
 	if err := checkEntryTemplates(r, app); err != nil || !doc.IsTemplate() {
 		return err
 	}
@@ -269,15 +275,15 @@ func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, er
 // resources. It returns false if the application was deleted.
 func ApplicationOn(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, bool) {
 	app, err := Expansion(r, ctx)
-	if err != nil { // the planner reports it
+	if err != nil { // the error appears as a failing task when a change is planned
 		app = lastExpansion(r, ctx, app)
 	}
 
 	return app, app != nil
 }
 
-// Installed finds an application on a host by name, and returns its context and its Expansion. Errors: NotFound,
-// Invalid.
+// Installed finds an application on a host by name, and returns its context and its Expansion. It can fail with a
+// NotFound or Invalid error.
 func Installed(r state.Reader, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
 	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {
@@ -288,39 +294,43 @@ func Installed(r state.Reader, orgID, hostID, appName string) (*model.ContextRow
 	return ctx, app, err
 }
 
-// expandFor expands a format 2 application for a host: it evaluates the templates in its fields with the settings of
-// chain, which yields a plain list of resources. Secrets, and settings that see hides, are replaced by masks, so the
-// result can be cached and shown. The result is shared and must not be modified.
+// expandFor expands a format 2 application (one in which any field can be a template) for a host: it evaluates the
+// templates in its fields with the settings that the host inherits through chain, which yields a plain list of
+// resources. Secrets, and settings that the permission check see hides, are replaced by masks, so the result can be
+// cached and shown. The result is shared and must not be modified.
 //
 // On failure it returns the application without resources and an Invalid error.
 func expandFor(
 	r state.Reader, host *model.HostRow, app *model.ApplicationRow, chain Chain, see See,
 ) (*model.ApplicationRow, error) {
 	chain.Templated = app
-	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
+	renderer, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
 		return !secret && see(o, false)
 	})
-	c := compile(r, app)
-	facts := re.facts(host)
-	key := c.key(r, host, app, vars, facts) + string(model.ToJSON(re.defaults))
-	c.mu.Lock()
-	x, ok := c.results[key]
-	c.mu.Unlock()
+	templates := compile(r, app)
+	facts := renderer.facts(host)
+
+	// Hosts that agree on every value that the templates read share one cached result.
+	key := templates.key(r, host, app, vars, facts) + string(model.ToJSON(renderer.defaults))
+	templates.mu.Lock()
+	result, ok := templates.results[key]
+	templates.mu.Unlock()
 	if !ok {
-		re.load(host, vars)
-		x.app, x.err = c.expand(re, app, vars, facts)
-		if !errors.Is(x.err, context.DeadlineExceeded) { // a timeout may not happen again
-			c.store(key, x)
+		renderer.load(host, vars)
+		result.app, result.err = templates.expand(renderer, app, vars, facts)
+		if !errors.Is(result.err, context.DeadlineExceeded) { // a timeout may not happen again
+			templates.store(key, result)
 		}
 	}
 
-	if x.err == nil {
-		return x.app, nil
+	if result.err == nil {
+		return result.app, nil
 	}
 
-	failure, ok := errors.AsType[*model.ExpansionError](x.err)
+	// Name the part of the application that failed, if it is known.
+	failure, ok := errors.AsType[*model.ExpansionError](result.err)
 	if !ok || failure.Part == "" {
-		return app.Unexpanded(), model.Errorf(model.Invalid, "application %s on %s: %v", app.Name, host.Name, x.err)
+		return app.Unexpanded(), model.Errorf(model.Invalid, "application %s on %s: %v", app.Name, host.Name, result.err)
 	}
 
 	return app.Unexpanded(), model.Errorf(model.Invalid, "application %s: %s on %s: %v",
@@ -369,18 +379,18 @@ func (c *compiled) store(key string, x expansion) {
 	c.results[key] = x
 }
 
-// expand evaluates the templates in an application's fields with the data of re, without using the cache. It first
-// checks that the application supports the host's operating system and that the parameter values match their schemas.
-// All templates share one time limit.
+// expand evaluates the templates in an application's fields with the renderer's data, and returns the application as a
+// plain list of resources. It does not use the cache. It first checks that the application supports the host's
+// operating system and that the parameter values match their schemas. All templates share one time limit.
 func (c *compiled) expand(
-	re *Renderer, app *model.ApplicationRow, vars, facts variables,
+	renderer *Renderer, app *model.ApplicationRow, vars, facts variables,
 ) (*model.ApplicationRow, error) {
 	if err := checkCompatibility(app.Document.Compatibility, textOf(facts["os"]), textOf(facts["osVersion"])); err != nil {
 		return nil, &model.ExpansionError{Part: "compatibility", Err: err}
 	}
 
-	if re.err != nil {
-		return nil, re.err
+	if renderer.err != nil {
+		return nil, renderer.err
 	}
 
 	if err := c.checkValues(app.Document.Parameters, vars); err != nil {
@@ -390,7 +400,7 @@ func (c *compiled) expand(
 	ctx, cancel := context.WithTimeout(context.Background(), freemarker.MaxTime)
 	defer cancel()
 	return app.Expand(func(text string, item json.RawMessage) (json.RawMessage, error) {
-		t, err := c.template(text)
+		template, err := c.template(text)
 		if err != nil {
 			return nil, err
 		}
@@ -399,7 +409,7 @@ func (c *compiled) expand(
 			return nil, err
 		}
 
-		data := re.data
+		data := renderer.data
 		if item != nil { // the resource is repeated for each item of a list
 			value, err := freemarker.DecodeJSON(item)
 			if err != nil {
@@ -409,7 +419,7 @@ func (c *compiled) expand(
 			data = data.With(itemVariable, value)
 		}
 
-		value, _, err := t.Evaluate(ctx, data)
+		value, _, err := template.Evaluate(ctx, data)
 		return value, err
 	})
 }

@@ -10,90 +10,97 @@ import (
 )
 
 // Explain explains where the value of a setting comes from. It lists every setting that could apply at the owner o,
-// nearest first, and the path that a link follows. Values that see hides are omitted, or masked if they are secret. It
-// returns a NotFound error if the owner does not exist, or if the key has neither a setting nor a default.
+// nearest first, and the path that a link follows. Values that the permission check see hides are omitted, or masked if
+// they are secret. It returns a NotFound error if the owner does not exist, or if the key has neither a setting nor a
+// default.
 func Explain(r state.Reader, o model.Owner, key string, see See) (model.Explanation, error) {
 	return Explainer(r, o, see)(key)
 }
 
-// Explainer returns Explain for many keys of an owner. It evaluates the defaults that are templates only once.
+// Explainer returns a function that works like Explain for any key of one owner. It evaluates the defaults that are
+// templates only once for all keys.
 func Explainer(r state.Reader, o model.Owner, see See) func(key string) (model.Explanation, error) {
 	computed := defaultsOf(r, o, see)
 	return func(key string) (model.Explanation, error) { return explain(r, o, key, see, computed) }
 }
 
-// explain returns the effective value of a setting at the owner o, together with every setting that competes for it and
-// the path of any links. Whatever see hides is masked or omitted. computed evaluates a parameter default that is a
-// template. It returns a NotFound error if the owner does not exist, or if the key has neither a setting nor a default.
+// explain returns the effective value of a setting at an owner, such as a host or an environment, together with every
+// setting that competes for it and the path of any links. Whatever the permission check see hides is masked or omitted.
+// computed evaluates a parameter default that is a template. It returns a NotFound error if the owner does not exist,
+// or if the key has neither a setting nor a default.
 func explain(
 	r state.Reader,
-	o model.Owner,
+	owner model.Owner,
 	key string,
 	see See,
 	computed func(key string) (json.RawMessage, error),
 ) (model.Explanation, error) {
-	if err := lookup.CheckOwnerExists(r, o); err != nil {
+	if err := lookup.CheckOwnerExists(r, owner); err != nil {
 		return model.Explanation{}, err
 	}
 
-	c := ChainOf(r, o)
-	e, ok := resolveKey(r, c, key, nil)
-	out := model.Explanation{Key: key, Schema: e.Schema, Way: []string{}}
+	// The chain lists the owners whose settings apply here, nearest first.
+	chain := ChainOf(r, owner)
+	effective, ok := resolveKey(r, chain, key, nil)
+	out := model.Explanation{Key: key, Schema: effective.Schema, Way: []string{}}
 	if ok {
-		out.From = e.From
+		out.From = effective.From
 	}
 
-	chosen := ActiveSetting(r, c, key)
+	chosen := ActiveSetting(r, chain, key)
 	var secrecy *model.Secrecy
-	out.Candidates, secrecy = listCandidates(r, o.OrgID, c, key, chosen, see)
+	out.Candidates, secrecy = listCandidates(r, owner.OrgID, chain, key, chosen, see)
 	out.Secret = secrecy != nil
 	if len(out.Candidates) == 0 {
 		return out, model.Errorf(model.NotFound, "setting %q is neither set nor declared here", key)
 	}
 
-	if c.isComputed(r, key) { // the candidate shows the template, and the value shows its result
+	if chain.isComputed(r, key) { // the candidate shows the template, and the value shows its result
 		var err error
-		if e.Value, err = computed(key); err != nil {
+		if effective.Value, err = computed(key); err != nil {
 			out.Problem = err.Error()
 		}
 	}
 
-	if _, held := c.heldValue(r, e); held {
+	// If a machine's new property would remove a resource, the application keeps using the earlier value.
+	if _, held := chain.heldValue(r, effective); held {
 		out.Problem = "the application keeps this earlier value of the property: see why the host is not applied"
 	}
 
 	out.Way = linkPath(r, chosen)
-	source := c.sourceOf(e, secrecy)
+	source := chain.sourceOf(effective, secrecy)
 	out.Hidden = chosen != nil && chosen.Kind() != model.SettingProperty && !see(chosen.Owner, false)
 	if !out.Hidden {
-		out.Value = see.shown(e, secrecy, source).Value
+		out.Value = see.shown(effective, secrecy, source).Value
 	}
 
 	return out, nil
 }
 
-// listCandidates returns every setting of a key in a chain, nearest first, followed by the parameter's default. chosen
-// is the setting that applies, or nil. The second result says which parts of the key's values are secret. A part that
-// is secret at one level is masked at every level whose secrets the caller may not see.
+// listCandidates returns every setting of a key in a chain of owners (such as host, environment and organization),
+// nearest first, followed by the parameter's default. chosen is the setting that applies, or nil. The second result
+// says which parts of the key's values are secret. A part that is secret at one level is masked at every level whose
+// secrets the caller may not see.
 func listCandidates(
-	r state.Reader, orgID string, c Chain, key string, chosen *model.SettingRow, see See,
+	r state.Reader, orgID string, chain Chain, key string, chosen *model.SettingRow, see See,
 ) ([]model.Candidate, *model.Secrecy) {
-	secrecy := newMarks(r, orgID).of(c, key, nil)
+	secrecy := newMarks(r, orgID).of(chain, key, nil)
 	candidates := []model.Candidate{}
 	var owners []model.Owner // parallel to candidates
-	for _, owner := range c.Owners {
+	for _, owner := range chain.Owners {
 		row, ok := state.Get[model.SettingRow](r, model.SettingKey(owner.ID, key))
 		if !ok {
 			continue
 		}
 
 		secrecy = secrecy.Or(model.ParseSecrecy(row.Schema))
-		candidates = append(candidates, candidate(r, c, row, row.Key() == chosen.Key(), see))
+		candidates = append(candidates, candidate(r, chain, row, row.Key() == chosen.Key(), see))
 		owners = append(owners, owner)
 	}
 
-	if d, ok := defaultCandidate(r, c, key, chosen != nil); ok {
-		candidates = append(candidates, d)
+	// A parameter's default belongs to no owner, so the permissions on the organization decide who sees it.
+	if fallback, ok := defaultCandidate(r, chain, key, chosen != nil); ok {
+		candidates = append(candidates, fallback)
 		owners = append(owners, lookup.OwnerOfOrganizationID(orgID))
 	}
 
@@ -132,70 +139,74 @@ func defaultCandidate(r state.Reader, c Chain, key string, overridden bool) (mod
 	return d, true
 }
 
-// candidate describes one setting in a chain for an explanation. counts says whether it is the setting that applies. If
-// it is not, the result says why. The value is omitted if the caller may not see the owner's settings.
-func candidate(r state.Reader, c Chain, row *model.SettingRow, counts bool, see See) model.Candidate {
-	d := model.Candidate{
+// candidate describes one setting that competes for a key, for an explanation of the key's value. applies says whether
+// it is the setting that applies. If it is not, the result says why. The value is omitted if the caller may not see the
+// owner's settings.
+func candidate(r state.Reader, chain Chain, row *model.SettingRow, applies bool, see See) model.Candidate {
+	doc := model.Candidate{
 		From:     lookup.OwnerPath(r, row.Owner) + "/settings/" + row.Name,
 		Kind:     string(row.Kind()),
 		Value:    row.Value,
 		Link:     row.Link,
 		Property: row.Property,
-		Final:    IsFinal(row, c.Templated),
-		Counts:   counts,
+		Final:    IsFinal(row, chain.Templated),
+		Counts:   applies,
 	}
 
-	if !counts {
-		d.Why = "a nearer one applies"
-		if chosen := ActiveSetting(r, c, row.Name); chosen != nil && IsFinal(chosen, c.Templated) {
-			d.Why = "the one at " + lookup.OwnerPath(r, chosen.Owner) + " is final"
+	if !applies {
+		doc.Why = "a nearer one applies"
+		if chosen := ActiveSetting(r, chain, row.Name); chosen != nil && IsFinal(chosen, chain.Templated) {
+			doc.Why = "the one at " + lookup.OwnerPath(r, chosen.Owner) + " is final"
 		}
 	}
 
 	if !see(row.Owner, false) {
-		d.Value = nil
-		d.Link = ""
-		d.Property = ""
-		d.Hidden = true
+		doc.Value = nil
+		doc.Link = ""
+		doc.Property = ""
+		doc.Hidden = true
 	}
 
-	return d
+	return doc
 }
 
-// linkPath follows a setting that is a link, and returns the path of each setting that it leads through. If the link
-// cannot be resolved, the last element usually says why. The result is empty, but not nil, if row is not a link.
+// linkPath follows a link (a setting that takes its value from another setting), and returns the path of each setting
+// that it leads through. If the link cannot be resolved, the last element usually says why. The result is empty, but
+// not nil, if row is not a link.
 func linkPath(r state.Reader, row *model.SettingRow) []string {
-	way := []string{}
+	steps := []string{}
+
+	// seen ends the walk if the links form a cycle.
 	seen := map[string]bool{}
 	for row != nil && row.Kind() == model.SettingLink && !seen[row.Key()] {
 		if len(seen) >= MaxLinks {
-			way = append(way,
+			steps = append(steps,
 				"no more than "+strconv.Itoa(MaxLinks)+" links are followed, so the default of the last one applies")
 			break
 		}
 
 		seen[row.Key()] = true
-		t, err := model.ParseLink(row.Link)
+		target, err := model.ParseLink(row.Link)
 		if err != nil {
 			break
 		}
 
-		o, ok := OwnerAt(r, t)
-		if !ok || o.OrgID != row.Owner.OrgID {
-			way = append(way, row.Link+": not found, so the link's default applies")
+		owner, ok := OwnerAt(r, target)
+		if !ok || owner.OrgID != row.Owner.OrgID {
+			steps = append(steps, row.Link+": not found, so the link's default applies")
 			break
 		}
 
-		row = ActiveSetting(r, ChainOf(r, o), t.Key)
+		row = ActiveSetting(r, ChainOf(r, owner), target.Key)
 		if row == nil {
-			way = append(way, t.String()+": it is not set there")
+			steps = append(steps, target.String()+": it is not set there")
 			break
 		}
 
-		way = append(way, lookup.OwnerPath(r, row.Owner)+"/settings/"+row.Name)
+		steps = append(steps, lookup.OwnerPath(r, row.Owner)+"/settings/"+row.Name)
 	}
 
-	return way
+	return steps
 }
 
 func parameterPath(r state.Reader, of model.TemplatedRow, p *model.Parameter) string {

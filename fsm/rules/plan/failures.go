@@ -13,10 +13,10 @@ import (
 
 // failure is the last unresolved failure of one action on one resource.
 type failure struct {
-	Num     int // of its change
+	Num     int // number of its change
 	Change  string
-	exec    string // path of the file to run; "": another action
-	appID   string // of the application that could not be expanded; "": another task
+	exec    string // path of the file that the task runs, or ""
+	appID   string // id of the application that could not be expanded, or ""
 	handles string // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
 	// is nil.
@@ -64,29 +64,32 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 	return left
 }
 
-// recordedFailures returns the latest failure of each subject in a machine's failed changes, without looking at what
-// happened afterwards. oldest is the number of a change at or before all of these failures, or -1 if there are none.
-func recordedFailures(r state.Reader, i *model.InstanceRow) (failures map[[2]string]failure, oldest int) {
+// recordedFailures returns the latest failure of each subject (a resource and an action on it) in a machine's failed
+// changes, without looking at what happened afterwards. oldest is the number of a change at or before all of these
+// failures, or -1 if there are none.
+func recordedFailures(r state.Reader, instance *model.InstanceRow) (failures map[[2]string]failure, oldest int) {
 	failures = map[[2]string]failure{}
 	oldest = -1
-	for _, c := range state.List[model.Change](r, model.FailedChangesOf(i.HostID)) {
-		if c.Created.Before(i.Created) { // it ran on an earlier machine of the host
+	for _, change := range state.List[model.Change](r, model.FailedChangesOf(instance.HostID)) {
+		if change.Created.Before(instance.Created) { // it ran on an earlier machine of the host
 			continue
 		}
 
-		c = lookup.WithTasks(r, c)
-		started := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskOK || t.Attempted() })
-		for k := range c.Tasks {
-			t := &c.Tasks[k]
-			resource, action := Subject(t)
+		change = lookup.WithTasks(r, change)
+		started := slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
+			return task.Status == model.TaskOK || task.Attempted()
+		})
+		for k := range change.Tasks {
+			task := &change.Tasks[k]
+			resource, action := Subject(task)
 			key := [2]string{resource, action}
-			if t.Status != model.TaskError || t.Resolved || failures[key].Num > c.OrderNum {
+			if task.Status != model.TaskError || task.Resolved || failures[key].Num > change.OrderNum {
 				continue
 			}
 
-			failures[key] = newFailure(c, t, action, started)
-			if oldest < 0 || c.OrderNum < oldest {
-				oldest = c.OrderNum
+			failures[key] = newFailure(change, task, action, started)
+			if oldest < 0 || change.OrderNum < oldest {
+				oldest = change.OrderNum
 			}
 		}
 	}

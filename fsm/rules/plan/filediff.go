@@ -30,16 +30,16 @@ type version struct {
 // VersionsOf returns the desired and the last applied content of an application's file on a host, for comparison with
 // the file on the machine. It also works out which parts of the file a diff must mask.
 //
-// It returns a NotFound error if the file does not exist, and a Forbidden error if it reads settings that see hides. It
-// returns an Invalid error if the application cannot be expanded, or if the file cannot be rendered and was never
-// applied.
+// It returns a NotFound error if the file does not exist, and a Forbidden error if it reads settings that the
+// permission check see hides. It returns an Invalid error if the application cannot be expanded, or if the file cannot
+// be rendered and was never applied.
 func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*FileVersions, error) {
-	ctx, app, err := Installed(r, orgID, hostID, appName)
+	installed, app, err := Installed(r, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
 
-	f, err := lookup.FindAnyFile(app, file)
+	declared, err := lookup.FindAnyFile(app, file)
 	if err != nil {
 		return nil, err
 	}
@@ -49,50 +49,52 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 		return nil, err
 	}
 
-	content, sources, err := newRenderer(r, host, lookup.OwnerOf(ctx), nil).file(app, f)
+	// Render with the real secrets. A rendering error is handled below, after the permission check.
+	content, sources, err := newRenderer(r, host, lookup.OwnerOf(installed), nil).file(app, declared)
 	if !see.All(sources) {
 		return nil, model.Errorf(model.Forbidden,
 			"file %q reads settings that you may not see: ask a member of the organization's group users", file)
 	}
 
-	v := &FileVersions{Path: f.Path, desired: version{"as described", content, err == nil}} // words:allow
-	last, applied := appliedTo(r, hostID)[resourceKey{model.TypeFiles, f.Path}]
+	versions := &FileVersions{Path: declared.Path, desired: version{"as described", content, err == nil}} // words:allow
+	last, applied := appliedTo(r, hostID)[resourceKey{model.TypeFiles, declared.Path}]
 	if err != nil && !applied {
 		return nil, model.Errorf(model.Invalid, "file %q: %v", file, err)
 	}
 
+	// A task without a content digest wrote an empty file.
 	if applied {
 		old, ok := state.Content(r, orgID, last.Content)
-		v.applied = version{"as applied", old, ok || last.Content == ""}
+		versions.applied = version{"as applied", old, ok || last.Content == ""}
 	}
 
-	v.mask.forms = formsOf(knownSecrets(r, host))
+	versions.mask.forms = formsOf(knownSecrets(r, host))
 	if len(SecretOwners(sources)) > 0 || (applied && last.Secret) {
 		// A template can transform a secret, so its value is not enough to find it. Render again with masks to see which
 		// lines change.
-		public, _, err := newRenderer(r, host, lookup.OwnerOf(ctx),
-			func(_ model.Owner, secret bool) bool { return !secret }).file(app, f)
+		public, _, err := newRenderer(r, host, lookup.OwnerOf(installed),
+			func(_ model.Owner, secret bool) bool { return !secret }).file(app, declared)
 		if err != nil { // the template cannot compute with masks, so no line is known to be public
 			public = nil
 		}
 
-		v.mask.locateSecrets(string(content), string(public))
+		versions.mask.locateSecrets(string(content), string(public))
 	}
 
-	return v, nil
+	return versions, nil
 }
 
-// Diff compares found, the file's content on the machine, with the stored versions. missing says that the machine has
-// no such file. It returns a unified diff with secrets masked and the number of differing lines, or a note that says
-// why there is no diff.
+// Diff compares onMachine, the file's content on the machine, with the stored versions. missing says that the machine
+// has no such file. It returns a unified diff with secrets masked and the number of differing lines, or a note that
+// says why there is no diff.
 //
-// If the file has drifted, the diff shows the drift: it leads from the applied content to found. Otherwise, or if
-// repair is set, it shows what applying the file would do: it leads from found to the desired content.
-func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, lines int, note string) {
-	from := version{"on the machine", found, !missing}
+// If the file has drifted, the diff shows the drift: it leads from the applied content to onMachine. Otherwise, or if
+// repair is set, it shows what applying the file would do: it leads from onMachine to the desired content.
+func (v *FileVersions) Diff(onMachine []byte, missing, repair bool) (diff string, lines int, note string) {
+	from := version{"on the machine", onMachine, !missing}
 	to := v.desired
 	switch {
-	case !repair && v.applied.exists && (missing || !bytes.Equal(found, v.applied.content)):
+	case !repair && v.applied.exists && (missing || !bytes.Equal(onMachine, v.applied.content)):
 		to = from
 		from = v.applied
 	case !to.exists:
@@ -104,7 +106,7 @@ func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, li
 	}
 
 	edits := udiff.Lines(string(from.content), string(to.content))
-	u, err := udiff.ToUnifiedDiff(from.label(v.Path), to.label(v.Path),
+	unified, err := udiff.ToUnifiedDiff(from.label(v.Path), to.label(v.Path),
 		string(from.content), edits, udiff.DefaultContextLines)
 	if err != nil {
 		return "", 0, "not shown: " + err.Error()
@@ -114,17 +116,17 @@ func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, li
 		lines += max(countLines(string(from.content[e.Start:e.End])), countLines(e.New))
 	}
 
-	if len(u.String()) > maxFileDiff {
+	if len(unified.String()) > maxFileDiff {
 		return "", lines, "the diff is too long"
 	}
 
-	for _, h := range u.Hunks { // after the comparison, so that a line whose secret changed is shown
+	for _, h := range unified.Hunks { // after the comparison, so that a line whose secret changed is shown
 		for i := range h.Lines {
 			h.Lines[i].Content = v.mask.apply(h.Lines[i].Content)
 		}
 	}
 
-	return u.String(), lines, ""
+	return unified.String(), lines, ""
 }
 
 // MaskUnknownLines makes Diff mask every line that does not appear in the desired content, ignoring the values of
@@ -153,7 +155,7 @@ func countLines(text string) int { return len(slices.Collect(strings.Lines(text)
 // machine.
 type lineMask struct {
 	known  map[string]bool // if not nil, the only lines that may be shown, with their masks
-	forms  []string        // of the known values
+	forms  []string        // the known secrets, in each way that programs print them
 	public map[string]bool // the lines that depend on no secret
 	leads  []string        // strings after which a line has a secret
 	all    bool            // the place of a secret is unknown, so only public lines are shown
@@ -183,19 +185,22 @@ func (m *lineMask) locateSecrets(clear, masked string) {
 		}
 	}
 
+	// The file is known to read a secret. If no line shows where, or too many do, mask every line that is not public.
 	m.all = len(secret) == 0 || len(secret) > maxSecretLines
 	if m.all {
 		return
 	}
 
 	for line := range secret {
-		same := 0
+		// The secret starts where the line departs from the most similar masked line.
+		prefixLen := 0
 		for _, other := range withMasks {
-			same = max(same, commonPrefix(line, other))
+			prefixLen = max(prefixLen, commonPrefix(line, other))
 		}
 
 		// The secret may begin like its mask, and an edit may change the punctuation before it.
-		lead := strings.TrimFunc(strings.TrimRightFunc(line[:same], isWordRune), func(r rune) bool { return !isWordRune(r) })
+		lead := strings.TrimFunc(strings.TrimRightFunc(line[:prefixLen], isWordRune),
+			func(r rune) bool { return !isWordRune(r) })
 		m.leads = append(m.leads, lead)
 		m.all = m.all || lead == ""
 	}
@@ -216,13 +221,15 @@ func isWordRune(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) 
 // positions of secrets are unknown, or if m.known is set and lacks it.
 func (m *lineMask) apply(line string) string {
 	text := strings.TrimSuffix(line, "\n")
-	end := line[len(text):]
+	lineEnding := line[len(text):]
 	public := m.public[text] || strings.TrimSpace(text) == ""
 	if m.all && !public {
-		return lookup.MaskText + end
+		return lookup.MaskText + lineEnding
 	}
 
 	text = maskForms(text, m.forms)
+
+	// A lead is the text before a secret, such as "password". Keep it and the punctuation after it, and mask the rest.
 	shown := len(text)
 	for _, lead := range m.leads {
 		if _, rest, ok := strings.Cut(text, lead); ok && !public {
@@ -238,5 +245,5 @@ func (m *lineMask) apply(line string) string {
 		text = lookup.MaskText
 	}
 
-	return text + end
+	return text + lineEnding
 }

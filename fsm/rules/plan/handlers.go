@@ -27,28 +27,30 @@ func (p *planner) handler(h *model.Handler) {
 	}
 }
 
-// action adds the tasks for one action of handler h, such as updating a file, running a command or restarting a
+// action adds the tasks for one action of a handler, such as updating a file, running a command or restarting a
 // service. Actions other than "update" skip a service that should be stopped, and pass their task to edit before it is
-// added. The tasks inherit the handler's risky setting.
-func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Task)) {
-	act := func(t model.Task) {
-		edit(&t)
-		p.act(t)
+// added. The tasks inherit the handler's "risky" setting, which makes the agent undo a change that cuts the machine
+// off.
+func (p *planner) action(handler *model.Handler, do model.Action, edit func(*model.Task)) {
+	act := func(task model.Task) {
+		edit(&task)
+		p.act(task)
 	}
 
 	kind, name, _ := do.Target()
-	f := p.app.Document.File(name)
-	s := p.app.Document.Service(name)
+	file := p.app.Document.File(name)
+	service := p.app.Document.Service(name)
 	switch {
-	case kind == "file" && f != nil && do.Action == "update":
-		p.apply(f)
-	case kind == "file" && f != nil && do.Action == "execute":
-		act(p.execute(f))
-	case kind == "file": // of a tree; validation has found all others
-		t := p.execute(&model.File{Name: name, Path: "/" + name})
-		t.Fail = "a handler names the file " + name +
+	case kind == "file" && file != nil && do.Action == "update":
+		p.apply(file)
+	case kind == "file" && file != nil && do.Action == "execute":
+		act(p.execute(file))
+	case kind == "file":
+		// Validation rejects unknown files, except in an uploaded directory tree, whose content may change later.
+		task := p.execute(&model.File{Name: name, Path: "/" + name})
+		task.Fail = "a handler names the file " + name +
 			", which is not in its tree: upload the tree with this file, or change the handler"
-		act(t)
+		act(task)
 	case kind == "resource" && do.Action == "execute":
 		act(p.runCommand(p.app.Document.Entry(name)))
 	case kind == "resource":
@@ -57,13 +59,13 @@ func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Tas
 		for _, r := range p.app.Document.Tree(name).Resources() {
 			p.apply(r)
 		}
-	case kind == "service" && s != nil && do.Action == "update":
-		p.apply(s)
-	case kind == "service" && s != nil && mayRun(ServiceOn(p.ctx, s)):
-		act(p.serviceHandler(ServiceOn(p.ctx, s), do.Action))
+	case kind == "service" && service != nil && do.Action == "update":
+		p.apply(service)
+	case kind == "service" && service != nil && mayRun(ServiceOn(p.ctx, service)):
+		act(p.serviceHandler(ServiceOn(p.ctx, service), do.Action))
 	}
 
-	p.markAction(h.Risky, do)
+	p.markAction(handler.Risky, do)
 }
 
 func (p *planner) execute(f *model.File) model.Task {
@@ -147,6 +149,8 @@ func (p *planner) removeTask(num int) {
 	}
 
 	p.draft.Contents = contents
+
+	// p.done indexes the tasks by number, so it has to be rebuilt.
 	clear(p.done)
 	for i := range p.draft.Tasks {
 		t := &p.draft.Tasks[i]

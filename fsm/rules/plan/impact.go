@@ -17,18 +17,20 @@ type Visibility func(model.Owner) (lookup.Show, bool)
 // with a machine, the resources that read the setting but that no handler updates, and the files of platforms and
 // distributions.
 //
-// Templates are analyzed rather than rendered, so the result may list a file that would not change. Objects that see
-// hides are omitted, and NoAccessToAllResources is set. It returns a NotFound error if the setting does not exist.
-func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.SettingImpact, error) {
-	if _, err := lookup.GetSetting(r, o, key, lookup.Show{}); err != nil {
+// Templates are analyzed rather than rendered, so the result may list a file that would not change. Objects that the
+// permission check see hides are omitted, and NoAccessToAllResources is set. It returns a NotFound error if the setting
+// does not exist.
+func Impact(r state.Reader, owner model.Owner, key string, see Visibility) (model.SettingImpact, error) {
+	if _, err := lookup.GetSetting(r, owner, key, lookup.Show{}); err != nil {
 		return model.SettingImpact{}, err
 	}
 
-	state.Admit(r, o.OrgID)
-	x := &impact{
+	// Analyzing every host is expensive, so wait until the organization may start such work.
+	state.Admit(r, owner.OrgID)
+	analysis := &impact{
 		r:      r,
-		org:    lookup.OwnerOfOrganizationID(o.OrgID),
-		target: model.SettingKey(o.ID, key),
+		org:    lookup.OwnerOfOrganizationID(owner.OrgID),
+		target: model.SettingKey(owner.ID, key),
 		see:    see,
 		uses:   map[string]freemarker.Uses{},
 		at:     map[string]int{},
@@ -36,7 +38,7 @@ func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.Se
 		hidden: map[string]bool{},
 	}
 
-	x.out = model.SettingImpact{
+	analysis.out = model.SettingImpact{
 		SettingHandlerContexts:         []model.SettingHandlerContext{},
 		OtherResources:                 []string{},
 		OrchestrationHandlerExecutions: []model.OrchestrationImpact{},
@@ -44,23 +46,24 @@ func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.Se
 		ModuleResources:                []string{},
 	}
 
-	places := placesOf(o, []string{key}, r)
+	// The first place is the setting itself. The others are the settings that may link to it.
+	places := placesOf(owner, []string{key}, r)
 	for _, p := range places {
-		if !slices.Contains(x.keys, p.key) {
-			x.keys = append(x.keys, p.key)
+		if !slices.Contains(analysis.keys, p.key) {
+			analysis.keys = append(analysis.keys, p.key)
 		}
 	}
 
-	x.links(places[1:])
-	for _, h := range hostsFor(r, o, len(places) > 1) {
-		x.host(h)
+	analysis.links(places[1:])
+	for _, h := range hostsFor(r, owner, len(places) > 1) {
+		analysis.host(h)
 	}
 
-	for app, i := range x.at {
-		x.out.SettingHandlerContexts[i].NoAccessToAllResources = x.hidden[app]
+	for app, i := range analysis.at {
+		analysis.out.SettingHandlerContexts[i].NoAccessToAllResources = analysis.hidden[app]
 	}
 
-	return x.out, nil
+	return analysis.out, nil
 }
 
 // impact collects what a change of one setting would affect.
@@ -94,8 +97,8 @@ func hostsFor(r state.Reader, o model.Owner, linked bool) []*model.HostRow {
 	return out
 }
 
-// hasTargetValue reports whether row is the changed setting, or leads to it through links within the organization. row
-// may be nil.
+// hasTargetValue reports whether row is the changed setting, or leads to it through links (settings that take their
+// value from another setting) within the organization. row may be nil.
 func (x *impact) hasTargetValue(row *model.SettingRow) bool {
 	for seen := map[string]bool{}; row != nil && !seen[row.Key()] && len(seen) <= MaxLinks; {
 		if row.Key() == x.target {
@@ -107,17 +110,17 @@ func (x *impact) hasTargetValue(row *model.SettingRow) bool {
 		}
 
 		seen[row.Key()] = true
-		t, err := model.ParseLink(row.Link)
+		target, err := model.ParseLink(row.Link)
 		if err != nil {
 			return false
 		}
 
-		o, ok := OwnerAt(x.r, t)
-		if !ok || o.OrgID != row.Owner.OrgID {
+		owner, ok := OwnerAt(x.r, target)
+		if !ok || owner.OrgID != row.Owner.OrgID {
 			return false
 		}
 
-		row = ActiveSetting(x.r, ChainOf(x.r, o), t.Key)
+		row = ActiveSetting(x.r, ChainOf(x.r, owner), target.Key)
 	}
 
 	return false
@@ -197,14 +200,15 @@ func (x *impact) host(h *model.HostRow) {
 
 // context adds the impact on one application of a host: the handlers that would run, and the resources that may read
 // the setting but that none of those handlers updates.
-func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
-	app, ok := state.Get[model.ApplicationRow](x.r, ctx.AppID)
-	o := lookup.OwnerOf(ctx)
-	keys := x.affectedKeys(o)
+func (x *impact) context(host *model.HostRow, installed *model.ContextRow) {
+	app, ok := state.Get[model.ApplicationRow](x.r, installed.AppID)
+	owner := lookup.OwnerOf(installed)
+	keys := x.affectedKeys(owner)
 	if !ok || len(keys) == 0 {
 		return
 	}
 
+	// Parameters whose defaults read an affected key are affected too.
 	keys = withDependents(x.r, app, keys)
 	run := make([]bool, len(app.Document.Handlers))
 	written := map[string]bool{} // addresses of resources that are already accounted for
@@ -218,15 +222,16 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 	}
 
 	if slices.Contains(run, true) {
-		x.handlers(h, app, run)
+		x.handlers(host, app, run)
 	}
 
+	// In such an application, any field of a resource can be a template.
 	if app.Document.IsTemplate() {
-		x.declarations(h, o, app, keys, written)
+		x.declarations(host, owner, app, keys, written)
 	}
 
-	x.files(h, o, app, keys, written)
-	x.entries(h, o, app, keys, written)
+	x.files(host, owner, app, keys, written)
+	x.entries(host, owner, app, keys, written)
 }
 
 // entries adds the entries of an application that may read one of the keys, unless they are in written.
@@ -274,12 +279,12 @@ func (x *impact) declarations(
 	}
 }
 
-// handlers records that handlers of an application would run on host h. run has one element for each handler. The
+// handlers records that handlers of an application would run on a host. run has one element for each handler. The
 // result has one item for each application, with its hosts and the handlers that run on any of them. A host that the
 // caller may not see is not named.
-func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []bool) {
-	_, seen := x.see(lookup.OwnerOf(h))
-	if !seen {
+func (x *impact) handlers(hostRow *model.HostRow, app *model.ApplicationRow, run []bool) {
+	_, maySeeHost := x.see(lookup.OwnerOf(hostRow))
+	if !maySeeHost {
 		x.out.NoAccessToAllResources = true
 		x.hidden[app.ID] = true
 		if _, ok := x.see(x.org); !ok {
@@ -296,25 +301,26 @@ func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []boo
 		x.run[app.ID] = make([]bool, len(run))
 	}
 
-	c := &x.out.SettingHandlerContexts[i]
-	c.Handlers = []model.ImpactedHandler{}
-	for j, hd := range app.Document.Handlers {
+	// Rebuild the list, so that it has the handlers of all hosts so far in the application's order.
+	item := &x.out.SettingHandlerContexts[i]
+	item.Handlers = []model.ImpactedHandler{}
+	for j, handler := range app.Document.Handlers {
 		x.run[app.ID][j] = x.run[app.ID][j] || run[j]
 		if x.run[app.ID][j] {
-			c.Handlers = append(c.Handlers, model.ImpactedHandler{Do: hd.Do})
+			item.Handlers = append(item.Handlers, model.ImpactedHandler{Do: handler.Do})
 		}
 	}
 
-	if !seen {
+	if !maySeeHost {
 		return
 	}
 
-	host := model.ImpactedHost{Name: h.Name}
-	if e, ok := state.Get[model.EnvironmentRow](x.r, h.EnvID()); ok {
+	host := model.ImpactedHost{Name: hostRow.Name}
+	if e, ok := state.Get[model.EnvironmentRow](x.r, hostRow.EnvID()); ok {
 		host.Environment = e.Name
 	}
 
-	c.Hosts = append(c.Hosts, host)
+	item.Hosts = append(item.Hosts, host)
 }
 
 // files adds the files of a context that may read one of the keys, except those that handlers write.

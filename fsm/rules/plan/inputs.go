@@ -9,11 +9,12 @@ import (
 )
 
 // InputsDigest returns a digest of everything that a task may be rendered from: its application, its template, and the
-// settings, facts and host attributes that those mention. It renders nothing, so the digest does not depend on the time
-// or on what a template does with a secret. It returns "" if the application is not installed on the host.
-func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
-	ctx, installed := state.Find[model.ContextRow](r, model.ContextOf(h.ID, t.AppID))
-	app, exists := state.Get[model.ApplicationRow](r, t.AppID)
+// settings, facts and host attributes that those mention. A plan uses it to identify a task that reads secrets or the
+// clock. It renders nothing, so the digest does not depend on the time or on what a template does with a secret. It
+// returns "" if the application is not installed on the host.
+func InputsDigest(r state.Reader, host *model.HostRow, task *model.Task) string {
+	installation, installed := state.Find[model.ContextRow](r, model.ContextOf(host.ID, task.AppID))
+	app, exists := state.Get[model.ApplicationRow](r, task.AppID)
 	if !installed || !exists {
 		return ""
 	}
@@ -29,29 +30,30 @@ func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
 		return model.ToJSON(doc)
 	})
 
-	all := []string{state.Digest(text)}
+	inputs := []string{state.Digest(text)}
 	inTemplate := func(string) bool { return false }
-	if expanded, ok := ApplicationOn(r, ctx); ok && t.Collection == model.TypeFiles {
-		if f := expanded.Document.File(t.Origin.Name); f != nil {
-			all = append(all, expanded.Files[f.Name].Content)
+	if expanded, ok := ApplicationOn(r, installation); ok && task.Collection == model.TypeFiles {
+		if f := expanded.Document.File(task.Origin.Name); f != nil {
+			inputs = append(inputs, expanded.Files[f.Name].Content)
 			inTemplate = usesOf(r, expanded, f).Reads
 		}
 	}
 
-	named := func(name string) bool { return inTemplate(name) || bytes.Contains(text, []byte(name)) }
-	if named(HostVariable) {
-		all = append(all, lookup.Path(r, h), h.Description)
+	// Searching the document's text may include too much, but does not need the templates in it to be parsed.
+	isMentioned := func(name string) bool { return inTemplate(name) || bytes.Contains(text, []byte(name)) }
+	if isMentioned(HostVariable) {
+		inputs = append(inputs, lookup.Path(r, host), host.Description)
 	}
 
-	if named(FactsVariable) {
-		all = append(all, FactsDigest(r, h.ID, ctx.ID))
+	if isMentioned(FactsVariable) {
+		inputs = append(inputs, FactsDigest(r, host.ID, installation.ID))
 	}
 
-	for _, e := range listedChain(r, lookup.OwnerOf(ctx)).resolve(r) {
-		if named(e.Key) {
-			all = append(all, e.Key, string(e.Value))
+	for _, e := range listedChain(r, lookup.OwnerOf(installation)).resolve(r) {
+		if isMentioned(e.Key) {
+			inputs = append(inputs, e.Key, string(e.Value))
 		}
 	}
 
-	return state.Digest(model.ToJSON(all))
+	return state.Digest(model.ToJSON(inputs))
 }

@@ -14,7 +14,7 @@ import (
 // yet.
 func MissingSecrets(r state.Reader, ctx *model.ContextRow) (missing []model.Parameter) {
 	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
-	if !ok || !app.Document.IsTemplate() { // older documents may have kept a field of that name
+	if !ok || !app.Document.IsTemplate() { // in format 1, "generate" is only an unknown field
 		return nil
 	}
 
@@ -44,9 +44,10 @@ func (c Chain) assumeGenerated(r state.Reader, host *model.HostRow) {
 	}
 }
 
-// checkEmptyLists keeps a list of hosts that Muster maintains from removing resources by becoming empty. It returns an
-// Invalid error if a field of the application reads such an empty list, and the machine has or will get a resource of
-// the application that the expansion lacks or declares absent.
+// checkEmptyLists keeps a host list (a setting that Muster fills with the hosts matching a selector) from removing
+// resources by becoming empty. It returns an Invalid error if a field of the application reads such an empty list, and
+// the machine has or will get a resource of the application that expanded, the application as evaluated for the host,
+// lacks or declares absent.
 //
 // The error makes the expansion fail, which stops every kind of plan until the list has a host again.
 func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.ApplicationRow, chain Chain) error {
@@ -56,20 +57,22 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 	}
 
 	// Work out what the machine has once its open changes have run.
-	had := map[resourceKey]*model.Task{}
-	maps.Copy(had, appliedTo(r, host.ID))
+	onMachine := map[resourceKey]*model.Task{}
+	maps.Copy(onMachine, appliedTo(r, host.ID))
 	changes := slices.Concat(state.List[model.Change](r, model.FailedChangesOf(host.ID)),
 		state.List[model.Change](r, model.OpenChangesOf(host.ID)))
 	slices.SortFunc(changes, func(a, b *model.Change) int { return a.OrderNum - b.OrderNum })
-	for _, c := range changes {
-		tasks := lookup.WithTasks(r, c).Tasks
+	for _, change := range changes {
+		tasks := lookup.WithTasks(r, change).Tasks
 		for i := range tasks {
-			switch t := &tasks[i]; {
-			case t.Monitor == nil || t.Action != "" || (c.Done && t.Status != model.TaskOK):
-			case *t.Monitor:
-				had[keyOfTask(t)] = t
-			case !c.Done:
-				delete(had, keyOfTask(t))
+			// Monitor is true for a task that applies a resource, false for one that removes it, and nil for other
+			// tasks.
+			switch task := &tasks[i]; {
+			case task.Monitor == nil || task.Action != "" || (change.Done && task.Status != model.TaskOK):
+			case *task.Monitor:
+				onMachine[keyOfTask(task)] = task
+			case !change.Done:
+				delete(onMachine, keyOfTask(task))
 			}
 		}
 	}
@@ -80,10 +83,11 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 		stays[resourceKey{res.Ref().Type, res.Ref().Key}] = want["ensure"] != model.Absent
 	}
 
-	for _, t := range inOrderOfRun(had) {
-		if t.AppID == app.ID && !stays[keyOfTask(t)] && !bytes.Contains(t.Want, []byte(`"ensure":"absent"`)) {
+	for _, task := range inOrderOfRun(onMachine) {
+		if task.AppID == app.ID && !stays[keyOfTask(task)] && !bytes.Contains(task.Want, []byte(`"ensure":"absent"`)) {
 			return model.Errorf(model.Invalid, "application %s on %s: the list of hosts %q is empty, which must not remove %s: "+
-				"wait for a host, or set the value [] to accept that", app.Name, host.Name, key, title(t.Collection, t.Resource))
+				"wait for a host, or set the value [] to accept that",
+				app.Name, host.Name, key, title(task.Collection, task.Resource))
 		}
 	}
 

@@ -77,7 +77,7 @@ func knownSecrets(r state.Reader, h *model.HostRow) []string {
 	var former []string
 	if a, ok := state.Get[model.AppliedRow](r, h.ID); ok && a.Secrets != "" {
 		if data, _ := state.Content(r, h.OrgID, a.Secrets); json.Unmarshal(data, &former) != nil {
-			return present // its organization is being deleted
+			return present // the content is gone because the organization is being deleted
 		}
 	}
 
@@ -135,37 +135,39 @@ func splitLongSecrets(secrets []string) []string {
 // span is a part of a string.
 type span struct{ from, to int }
 
-// maskForms replaces every occurrence of the strings in forms (see formsOf) with a mask. A very short form is only
-// masked where it is a whole word. All matches are collected before any is replaced, and overlapping or adjacent
-// matches become one mask, so that masking one secret cannot leave part of another visible.
+// maskForms replaces every occurrence of the strings in forms, which are secrets in the ways that programs print them,
+// with a mask. A very short form is only masked where it is a whole word. All matches are collected before any is
+// replaced, and overlapping or adjacent matches become one mask, so that masking one secret cannot leave part of
+// another visible.
 func maskForms(text string, forms []string) string {
-	var found []span
-	for _, f := range forms {
-		for at := 0; ; {
-			i := strings.Index(text[at:], f)
+	var matches []span
+	for _, form := range forms {
+		for offset := 0; ; {
+			i := strings.Index(text[offset:], form)
 			if i < 0 {
 				break
 			}
 
-			from := at + i
-			to := at + i + len(f)
-			if len(f) > shortSecret || isWholeWord(text, from, to) {
-				found = append(found, span{from, to})
+			from := offset + i
+			to := offset + i + len(form)
+			if len(form) > shortSecret || isWholeWord(text, from, to) {
+				matches = append(matches, span{from, to})
 			}
 
-			at = from + 1
+			offset = from + 1
 		}
 	}
 
-	found = append(found, atCuts(text, forms)...)
-	if len(found) == 0 {
+	// Truncating a long output can split a secret, so also look for pieces next to each truncation mark.
+	matches = append(matches, atCuts(text, forms)...)
+	if len(matches) == 0 {
 		return text
 	}
 
-	slices.SortFunc(found, func(a, b span) int { return a.from - b.from })
+	slices.SortFunc(matches, func(a, b span) int { return a.from - b.from })
 	var out strings.Builder
 	end := 0
-	for i, s := range found {
+	for i, s := range matches {
 		if i == 0 || s.from > end {
 			out.WriteString(text[end:s.from])
 			out.WriteString(lookup.MaskText)

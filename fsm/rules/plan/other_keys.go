@@ -14,7 +14,8 @@ import (
 const maxParsed = 500
 
 // OtherKeys returns the sorted setting keys that an organization already uses in its parameters, templates, handlers,
-// settings and links. The setting key at the owner o does not count as a use, and neither do settings that see hides.
+// settings and links. The setting key at the owner o does not count as a use, and neither do settings that the
+// permission check see hides.
 //
 // all is false if the list may be incomplete, because a template computes names or there are too many templates to
 // parse.

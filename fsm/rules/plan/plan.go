@@ -29,12 +29,12 @@ type Draft struct {
 	Tasks       []model.Task
 	Contents    map[int][]byte // by orderNum; none for a verbatim file, whose content is stored already
 
-	Compare   bool              // the tasks may leave the description ahead of the machine
+	Compare   bool              // the machine may still differ from its desired state after the tasks
 	Keys      []string          // see model.Change
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
 	Warnings  []string          // about resources that other applications describe differently
-	Carryover Carryover         // to store, also if there are no tasks
+	Carryover Carryover         // the caller must store it, even if there are no tasks
 	templates map[string]string // what files and entries are rendered from, by doneKey; "": nothing was uploaded
 }
 
@@ -152,6 +152,7 @@ func Apply(r state.Reader, ctx *model.ContextRow) Draft {
 // applyExcept returns a separate draft that applies all resources of the current application except the specified ones.
 // It does not modify p.
 func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
+	// Continue with a copy that has an empty draft.
 	p = &planner{
 		r:          p.r,
 		host:       p.host,
@@ -177,8 +178,9 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 }
 
 // Rebuild plans to apply every resource of every application of a host, in order of installation. It also releases
-// resources that are no longer declared but whose removal never reached the machine. An application that cannot be
-// expanded becomes a failing task at the end. The draft is empty if the host does not exist.
+// (removes or restores) resources that are no longer declared but whose removal never reached the machine. An
+// application whose templates cannot be expanded becomes a failing task at the end. The draft is empty if the host does
+// not exist.
 func Rebuild(r state.Reader, hostID string) Draft {
 	host, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
@@ -186,21 +188,24 @@ func Rebuild(r state.Reader, hostID string) Draft {
 	}
 
 	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
-	released := p.removeLeftovers()
+	restartTriggers := p.removeLeftovers()
 	services := map[string]*model.Service{}
 	var failures []model.Task
-	for _, ctx := range ContextsByPosition(r, hostID) {
-		if p.setContext(ctx) {
+	for _, installed := range ContextsByPosition(r, hostID) {
+		if p.setContext(installed) {
 			if p.failed != nil {
 				failures = append(failures, p.failureTask(p.failed))
 			}
 
-			p.files = released[ctx.AppID]
+			// p.files lists the tasks that restart the application's services. Start with the ones that remove its old
+			// files.
+			p.files = restartTriggers[installed.AppID]
 			p.applyAll()
 			p.restartShared(services)
 		}
 	}
 
+	// Move the removals behind the resources that replace them.
 	p.draft.Tasks, p.draft.Contents = placeReleases(p.draft.Tasks, p.draft.Contents)
 	p.addReactions()
 	for _, t := range failures { // last, so that the other applications are applied
@@ -307,6 +312,7 @@ func inOrder(doc *model.Application) []model.Resource {
 
 	var early, rest []model.Resource
 	for _, r := range all {
+		// A file with an explicit Place keeps the position that its author chose.
 		if f, ok := r.(*model.File); ok && f.Place == "" &&
 			(strings.HasPrefix(f.Path, aptSettings) || slices.Contains(keys, f.Path)) {
 			early = append(early, r)
@@ -324,48 +330,51 @@ func inOrder(doc *model.Application) []model.Resource {
 // the plan is unaffected.
 //
 // If a change of the resource should restart the application's services, its task is added to p.files.
-func (p *planner) apply(r model.Resource) {
-	r, owners, err := p.withSecrets(r)
+func (p *planner) apply(res model.Resource) {
+	// Fill in what depends on the host: passwords and locations that read secrets, service overrides and password
+	// hashes.
+	res, secretOwners, err := p.withSecrets(res)
 	if err == nil {
-		r, err = p.onHost(r)
+		res, err = p.onHost(res)
 	}
 
-	title, want := r.Apply()
-	t := p.taskFor(r, VerbApply, title)
-	num, had := p.done[doneKey(&t)]
-	if !had {
+	title, want := res.Apply()
+	task := p.taskFor(res, VerbApply, title)
+	num, alreadyPlanned := p.done[doneKey(&task)]
+	if !alreadyPlanned {
 		num = len(p.draft.Tasks)
-		if len(owners) > 0 {
-			t.Secret = true
-			p.draft.Secrets = model.AddOwners(p.draft.Secrets, owners)
-			p.draft.noteTemplate(&t, model.BindingOf(r).Secret)
+		if len(secretOwners) > 0 {
+			task.Secret = true
+			p.draft.Secrets = model.AddOwners(p.draft.Secrets, secretOwners)
+			p.draft.noteTemplate(&task, model.BindingOf(res).Secret)
 		}
 
-		switch r := r.(type) {
+		switch res := res.(type) {
 		case *model.File:
-			err = p.content(r, &t, want)
-			t.Placed = r.Place
+			err = p.content(res, &task, want)
+			task.Placed = res.Place
 		case *model.Directory:
-			t.Placed = r.Place
+			task.Placed = res.Place
 		case *model.Entry:
-			err = p.attributes(r, &t, want)
+			err = p.attributes(res, &task, want)
 		}
 
 		if err != nil {
-			t.Fail = collection.Noun(t.Collection) + " " + t.Origin.Name + ": " + err.Error()
+			task.Fail = collection.Noun(task.Collection) + " " + task.Origin.Name + ": " + err.Error()
 		}
 
 		// A service restarts when a file of its application changed: its package may have started it before the file was
 		// there.
-		if s, ok := r.(*model.Service); ok && mayRun(s) {
-			t.Restart = slices.Clone(p.files)
+		if s, ok := res.(*model.Service); ok && mayRun(s) {
+			task.Restart = slices.Clone(p.files)
 		}
 
-		p.want(t, want)
+		p.want(task, want)
 	}
 
-	p.notify(&p.draft.Tasks[num], r.Ref())
-	if p.reactions().Restarts(r) && (!had || !slices.Contains(p.files, num)) {
+	// Record which handlers become due if the task changes the resource.
+	p.notify(&p.draft.Tasks[num], res.Ref())
+	if p.reactions().Restarts(res) && (!alreadyPlanned || !slices.Contains(p.files, num)) {
 		p.files = append(p.files, num)
 	}
 }
@@ -397,31 +406,34 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 	return r, nil
 }
 
-// content renders a file for the host. It stores the digest in t and the content in the draft, under the number that t
-// will get when it is added next. An empty result is put in want instead. It returns the template's error.
-func (p *planner) content(f *model.File, t *model.Task, want map[string]any) error {
-	if f.Ensure == model.Absent || f.KeepContent { // it needs no upload
-		p.draft.noteTemplate(t, "none")
+// content renders a file for the host. It stores the digest in the task and the content in the draft, under the number
+// that the task will get when it is added next. An empty result is put in want, the task's attributes, instead. It
+// returns the template's error.
+func (p *planner) content(file *model.File, task *model.Task, want map[string]any) error {
+	// The draft records what each file is rendered from, and an empty record means that it awaits its first upload.
+	// These files need no upload.
+	if file.Ensure == model.Absent || file.KeepContent {
+		p.draft.noteTemplate(task, "none")
 	}
 
-	if f.Ensure == model.Absent {
+	if file.Ensure == model.Absent {
 		return nil
 	}
 
-	if digest := p.app.Files[f.Name].Content; digest != "" {
-		start, end := f.Marks()
-		p.draft.noteTemplate(t, digest+start+end)
+	if digest := p.app.Files[file.Name].Content; digest != "" {
+		start, end := file.Marks()
+		p.draft.noteTemplate(task, digest+start+end)
 	}
 
 	// A verbatim file is already stored in its final form, so it does not even have to be read.
-	if digest := p.app.Files[f.Name].Content; f.Verbatim() && digest != state.Digest(nil) {
-		t.Content = digest
+	if digest := p.app.Files[file.Name].Content; file.Verbatim() && digest != state.Digest(nil) {
+		task.Content = digest
 		return nil
 	}
 
-	content, read, err := p.renderer().file(p.app, f)
-	owners := SecretOwners(read)
-	t.Secret = len(owners) > 0
+	content, sources, err := p.renderer().file(p.app, file)
+	owners := SecretOwners(sources)
+	task.Secret = len(owners) > 0
 	p.draft.Secrets = model.AddOwners(p.draft.Secrets, owners)
 	switch {
 	case err != nil:
@@ -429,8 +441,8 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 	case len(content) == 0:
 		want["content"] = ""
 	default:
-		t.Content = state.Digest(content)
-		t.Inputs = p.inputs(f)
+		task.Content = state.Digest(content)
+		task.Inputs = p.inputs(file)
 		p.draft.Contents[len(p.draft.Tasks)] = content
 	}
 

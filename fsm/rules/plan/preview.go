@@ -12,16 +12,16 @@ import (
 )
 
 // Preview renders the template text for a host without storing anything. It uses the settings of the installed
-// application app, or of the host's "platform" or "distribution" if of names one, or else the host's own settings.
-// Values that see hides are masked. Rendering stops when ctx is done.
+// application appName, or of the host's "platform" or "distribution" if machinePart names one, or else the host's own
+// settings. Values that the permission check see hides are masked. Rendering stops when ctx is done.
 //
 // It returns a NotFound error for an unknown host or application, and an Invalid error for bad arguments or a failing
 // template. Template errors have a line and column but no values.
 func Preview(
 	ctx context.Context,
 	r state.Reader,
-	orgID, hostID, app, of, text string,
-	o freemarker.Options,
+	orgID, hostID, appName, machinePart, text string,
+	options freemarker.Options,
 	see See,
 	boot Boot,
 ) ([]byte, error) {
@@ -31,8 +31,8 @@ func Preview(
 	}
 
 	owner := lookup.OwnerOf(host)
-	if app != "" {
-		row, _, err := lookup.ContextByName(r, orgID, hostID, app)
+	if appName != "" {
+		row, _, err := lookup.ContextByName(r, orgID, hostID, appName)
 		if err != nil {
 			return nil, err
 		}
@@ -40,18 +40,19 @@ func Preview(
 		owner = lookup.OwnerOf(row)
 	}
 
-	if of != "" {
+	if machinePart != "" {
+		// The levels of these owners are named "platformcontext" and "distributioncontext".
 		owners := machineOwners(r, host)
-		i := slices.IndexFunc(owners, func(o model.Owner) bool { return string(o.Level) == of+"context" })
-		if i < 0 || app != "" {
+		i := slices.IndexFunc(owners, func(o model.Owner) bool { return string(o.Level) == machinePart+"context" })
+		if i < 0 || appName != "" {
 			return nil, model.Errorf(model.Invalid,
-				"context %q: specify platform or distribution, if the host has one, and no application", of)
+				"context %q: specify platform or distribution, if the host has one, and no application", machinePart)
 		}
 
 		owner = owners[i]
 	}
 
-	out, err := renderPreview(ctx, r, host, owner, text, o, see, boot)
+	out, err := renderPreview(ctx, r, host, owner, text, options, see, boot)
 	var templateErr *freemarker.Error
 	if errors.As(err, &templateErr) {
 		return nil, model.Errorf(model.Invalid, "template: %v", templateErr)
@@ -61,32 +62,33 @@ func Preview(
 }
 
 // renderPreview parses and renders the template text with the settings of owner. If owner is the host, and the template
-// mentions variables that only a platform or distribution has, that context is used instead.
+// mentions variables that only a platform or distribution has, the settings of the host's platform or distribution are
+// used instead.
 func renderPreview(
 	ctx context.Context,
 	r state.Reader,
 	host *model.HostRow,
 	owner model.Owner,
 	text string,
-	o freemarker.Options,
+	options freemarker.Options,
 	see See,
 	boot Boot,
 ) (string, error) {
-	t, err := freemarker.Parse("template", text, o)
+	template, err := freemarker.Parse("template", text, options)
 	if err != nil {
 		return "", err
 	}
 
 	if owner.Level == model.LevelHost {
-		owner = previewOwner(r, host, t.Uses())
+		owner = previewOwner(r, host, template.Uses())
 	}
 
-	re, err := rendererFor(ctx, r, host, owner, see, boot)
+	renderer, err := rendererFor(ctx, r, host, owner, see, boot)
 	if err != nil {
 		return "", err
 	}
 
-	out, _, err := re.render(ctx, t)
+	out, _, err := renderer.render(ctx, template)
 	return out, err
 }
 

@@ -16,12 +16,12 @@ import (
 // maxPreviewBytes is how many bytes of contents PreviewApplication renders.
 const maxPreviewBytes = 4 << 20
 
-// PreviewApplication returns an application as a host would receive it, whether or not it is installed there: expanded,
-// with the values of its parameters, and with rendered contents and attributes. Secrets, and settings that see hides,
-// are masked.
+// PreviewApplication returns an application as a host would receive it, whether or not it is installed there: with the
+// templates in its fields evaluated, with the values of its parameters, and with rendered contents and attributes.
+// Secrets, and settings that the permission check see hides, are masked.
 //
-// If draft is not nil, it replaces the stored document, and its files without inline content use the stored content.
-// Errors: NotFound, Invalid, TooLarge.
+// If draft is not nil, it replaces the stored document, and its files without inline content use the stored content. It
+// can fail with a NotFound, Invalid or TooLarge error.
 func PreviewApplication(
 	r state.Reader, host *model.HostRow, name string, draft *model.Application, see See,
 ) (model.Application, error) {
@@ -31,48 +31,50 @@ func PreviewApplication(
 	}
 
 	owner := lookup.OwnerOf(host)
-	if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(host.ID, app.ID)); ok {
-		owner = lookup.OwnerOf(ctx)
+	if installed, ok := state.Find[model.ContextRow](r, model.ContextOf(host.ID, app.ID)); ok {
+		owner = lookup.OwnerOf(installed)
 	}
 
 	chain := listedChain(r, owner)
 	expanded := app
 	chain.Templated = app
 	if app.Document.IsTemplate() {
+		// Installing the application would generate its missing secrets, so use masks in their place.
 		chain.assumeGenerated(r, host)
 		if expanded, err = expandFor(r, host, app, chain, see); err != nil {
 			return model.Application{}, err
 		}
 	}
 
-	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
+	renderer, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
 		return !secret && see(o, false)
 	})
-	re.load(host, vars)
+	renderer.load(host, vars)
 
 	doc := previewDocument(expanded.Document, vars)
 	size := 0
 	for i := range doc.Files {
-		f := &doc.Files[i]
-		if err := re.inlineContent(expanded, f); err != nil {
-			return doc, model.Errorf(model.Invalid, "application %s: file %s on %s: %v", app.Name, f.Name, host.Name, err)
+		file := &doc.Files[i]
+		if err := renderer.inlineContent(expanded, file); err != nil {
+			return doc, model.Errorf(model.Invalid, "application %s: file %s on %s: %v", app.Name, file.Name, host.Name, err)
 		}
 
-		size += len(*cmp.Or(f.Content, new(string)))
+		size += len(*cmp.Or(file.Content, new(string)))
 		if size > maxPreviewBytes {
 			return doc, model.Errorf(model.TooLarge,
 				"the files have more than %d bytes: render them one by one with muster host render", maxPreviewBytes)
 		}
 	}
 
+	// Entries are the items of the application's "resources" list, such as cron jobs.
 	for i := range doc.Entries {
-		e := &doc.Entries[i]
-		want, _ := collection.ParseObject(e.Attributes) // Validate has checked them
-		if _, _, err := re.entry(e, want); err != nil {
-			return doc, model.Errorf(model.Invalid, "application %s: %s on %s: %v", app.Name, e.Label(), host.Name, err)
+		entry := &doc.Entries[i]
+		want, _ := collection.ParseObject(entry.Attributes) // Validate has checked them
+		if _, _, err := renderer.entry(entry, want); err != nil {
+			return doc, model.Errorf(model.Invalid, "application %s: %s on %s: %v", app.Name, entry.Label(), host.Name, err)
 		}
 
-		e.Attributes = model.ToJSON(want)
+		entry.Attributes = model.ToJSON(want)
 	}
 
 	return doc, nil
@@ -98,9 +100,9 @@ func previewDocument(doc model.Application, vars variables) model.Application {
 	return doc
 }
 
-// draftRow returns the application to preview. If draft is nil, that is the stored application called name. Otherwise
-// it is a validated, temporary row for the draft, which takes over the ID and uploaded files of the stored application,
-// if there is one.
+// draftRow returns the application to preview. A draft is a document that the user has not saved. If draft is nil, that
+// is the stored application called name. Otherwise it is a validated, temporary row for the draft, which takes over the
+// ID and uploaded files of the stored application, if there is one.
 func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*model.ApplicationRow, error) {
 	if draft == nil {
 		return lookup.ByName[model.ApplicationRow](r, orgID, name)
@@ -115,6 +117,7 @@ func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*mo
 		app.Document.Parameters = withEmptyDefaults(draft.Parameters, &stored.Document)
 	}
 
+	// Inline content is not stored, but a file needs a digest to count as having content.
 	for _, f := range draft.Files {
 		if f.Content != nil {
 			app.Files[f.Name] = model.FileState{Content: state.Digest([]byte(*f.Content))}
@@ -128,8 +131,8 @@ func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*mo
 	return app, CheckApplication(r, app)
 }
 
-// withEmptyDefaults returns the parameters of a draft with "" for the masks that stand for it, since conditions can see
-// that a secret is empty. Other masks stay, so a draft reveals no secret.
+// withEmptyDefaults returns the parameters of a draft, with "" restored wherever a mask stands for a stored empty
+// default, because conditions can test whether a secret is empty. Other masks stay, so that a draft reveals no secret.
 func withEmptyDefaults(parameters []model.Parameter, stored *model.Application) []model.Parameter {
 	parameters = slices.Clone(parameters)
 	for i, p := range parameters {

@@ -29,8 +29,9 @@ type Reactions struct {
 	notifies map[string][]string // by address; a handler may be left without actions
 }
 
-// ReactionsOf returns the actions that an expanded application's handlers run when its resources change on the machine,
-// and which resources trigger each action. Only format 2 applications have reactions.
+// ReactionsOf returns the actions that an application's handlers run when its resources change on the machine, and
+// which resources trigger each action. The application's templates must already be expanded. Applications in the older
+// format 1 have no reactions.
 func ReactionsOf(doc *model.Application) Reactions {
 	out := Reactions{doc: doc, notifies: map[string][]string{}}
 	if doc.Format != model.Format2 {
@@ -38,22 +39,23 @@ func ReactionsOf(doc *model.Application) Reactions {
 	}
 
 	for i := range doc.Handlers {
-		h := &doc.Handlers[i]
-		if !h.FollowsResources() {
+		handler := &doc.Handlers[i]
+		if !handler.FollowsResources() {
 			continue
 		}
 
-		var keys []string
-		for _, do := range h.Do {
-			if reaction, ok := reactionOf(doc, h, do); ok {
-				keys = append(keys, reaction.Handles)
+		var notifications []string
+		for _, do := range handler.Do {
+			if reaction, ok := reactionOf(doc, handler, do); ok {
+				notifications = append(notifications, reaction.Handles)
 				out.All = append(out.All, reaction)
 			}
 		}
 
-		for _, on := range h.On {
-			if model.IsAddress(on) {
-				out.notifies[on] = append(out.notifies[on], keys...)
+		// A trigger is either the address of a resource or the key of a setting. Only resources matter here.
+		for _, trigger := range handler.On {
+			if model.IsAddress(trigger) {
+				out.notifies[trigger] = append(out.notifies[trigger], notifications...)
 			}
 		}
 	}
@@ -227,28 +229,30 @@ func (p *planner) addRestarts() {
 	}
 
 	for i := range own.doc.Services {
-		s := ServiceOn(p.ctx, &own.doc.Services[i])
-		if len(files) == 0 || !mayRun(s) || own.reapplied[resourceKey{model.TypeServices, s.Ref().Key}] {
+		service := ServiceOn(p.ctx, &own.doc.Services[i])
+		if len(files) == 0 || !mayRun(service) || own.reapplied[resourceKey{model.TypeServices, service.Ref().Key}] {
 			continue
 		}
 
-		t := p.serviceAction(s, "restart")
-		t.Action = ifRunning + "restart"
-		t.Handles = "restart service://" + s.Name
-		t.IfNotified = true
-		t.Description += ", if it runs and a file has changed"
+		// The agent runs an IfNotified task only if a task that changed something lists its Handles in Notifies.
+		task := p.serviceAction(service, "restart")
+		task.Action = ifRunning + "restart"
+		task.Handles = "restart service://" + service.Name
+		task.IfNotified = true
+		task.Description += ", if it runs and a file has changed"
 		for _, n := range files {
 			file := &p.draft.Tasks[n]
-			file.Notifies = slices.Compact(slices.Sorted(slices.Values(append(file.Notifies, t.Handles))))
+			file.Notifies = slices.Compact(slices.Sorted(slices.Values(append(file.Notifies, task.Handles))))
 		}
 
-		p.act(t)
+		p.act(task)
 	}
 }
 
-// addReactionsOf adds the current application's reactions for which wanted returns true and that may be due: because a
-// task in the draft notifies them, a failed change left them due, or their target is being reapplied. Only the machine
-// knows whether a resource really changes, so the tasks are conditional. Nothing is added to an empty draft.
+// addReactionsOf adds tasks for the current application's reactions, which are the actions that its handlers run when a
+// resource changes. It adds the ones for which wanted returns true and that may be due: because a task in the draft
+// notifies them, a failed change left them due, or their target is being reapplied. Only the machine knows whether a
+// resource really changes, so the tasks are conditional. Nothing is added to an empty draft.
 func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 	own := p.reactions()
 	if len(own.All) == 0 || len(p.draft.Tasks) == 0 {
@@ -262,15 +266,16 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 		}
 	}
 
-	for _, x := range own.All {
-		subject := resourceKey{x.Collection, x.Resource}
-		if x.Collection == collectionExecutables {
+	for _, reaction := range own.All {
+		// An action that runs a file counts as reapplied if that file is.
+		subject := resourceKey{reaction.Collection, reaction.Resource}
+		if reaction.Collection == collectionExecutables {
 			subject.collection = model.TypeFiles
 		}
 
-		if wanted(x) && (due[x.Handles] || own.reapplied[subject]) {
-			p.action(x.handler, x.do, func(t *model.Task) {
-				t.Handles = x.Handles
+		if wanted(reaction) && (due[reaction.Handles] || own.reapplied[subject]) {
+			p.action(reaction.handler, reaction.do, func(t *model.Task) {
+				t.Handles = reaction.Handles
 				t.IfNotified = true
 				t.Description += ", if a resource of its handler has changed"
 			})

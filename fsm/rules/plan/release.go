@@ -10,12 +10,12 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Uninstall plans to remove an application from a host. If handlers is true, its _uninstall handlers run first. Its
+// Uninstall plans to remove an application from a host. If runHandlers is true, its _uninstall handlers run first. Its
 // resources are then released: the agent restores what it found before it managed them, or with purge removes them even
 // if they existed before. A resource that another application also declares is applied according to that application
 // instead.
-func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draft {
-	p := newPlanner(r, ctx)
+func Uninstall(r state.Reader, installed *model.ContextRow, runHandlers, purge bool) Draft {
+	p := newPlanner(r, installed)
 	if p == nil {
 		return Draft{}
 	}
@@ -25,13 +25,14 @@ func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draf
 		p.draft.Description = "Uninstall and purge application " + p.app.Name
 	}
 
+	// The application's templates fail for this host now, so use the resources that they last produced.
 	if p.failed != nil {
-		p.app = lastExpansion(r, ctx, p.app)
+		p.app = lastExpansion(r, installed, p.app)
 	}
 
-	if handlers {
+	if runHandlers {
 		p.handlers("_uninstall")
-		clear(p.done) // another application may describe the same files
+		clear(p.done) // lets another application apply files that the handlers have already written
 	}
 
 	why := uninstalled
@@ -39,7 +40,10 @@ func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draf
 		why = purged
 	}
 
+	// Also release what earlier, unfinished changes have left on the machine.
 	p.beginRemoval(p.findBacklog(&p.app.Document, true).withLeftovers(p.app.Document.Resources()), why).finish()
+
+	// The application's health checks test what is being removed, so they would fail.
 	p.dropChecks()
 	return p.draft
 }
@@ -101,20 +105,20 @@ type removal struct {
 	p       *planner
 	reasons map[model.ResourceRef]reason
 	later   []model.ResourceRef // released by finish
-	others  []declaration       // of the other applications
-	shared  map[int]bool        // positions in others of the resources that these take over
+	others  []declaration       // resources of the host's other applications
+	shared  map[int]bool        // positions in others of the resources that those applications take over
 	files   []int               // tasks that release files or hand them over
 	written map[string][]int    // tasks that hand files over, by the context that gets them
 	risky   map[model.ResourceRef]*model.Risky
 	reacted bool // the draft has the actions that follow the releases, or gets them at its end
 }
 
-// beginRemoval plans the first half of releasing resources of the current application, which must be in the order of
-// Application.Resources. It stops services, hands shared resources over to the other applications that declare them,
-// and releases files, packages and the like in reverse order. Accounts and everything after them in releasedLast are
-// left for finish, because other resources may still use them.
+// beginRemoval plans the first half of releasing (removing or restoring) resources of the current application, which
+// must be in the order of Application.Resources. It stops services, hands shared resources over to the other
+// applications that declare them, and releases files, packages and the like in reverse order. Accounts and everything
+// after them in releasedLast are left for removal.finish, because other resources may still use them.
 func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal {
-	m := &removal{
+	rm := &removal{
 		p:       p,
 		reasons: map[model.ResourceRef]reason{},
 		shared:  map[int]bool{},
@@ -123,47 +127,49 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 	}
 
 	if len(resources) == 0 {
-		return m
+		return rm
 	}
 
-	own, restarts, afterServices := m.classify(resources, why)
+	refs, restarts, afterServices := rm.classify(resources, why)
 
-	// Entries that were applied after the services may need them running, so they go first.
-	for len(own) > 0 && afterServices[own[0]] {
-		p.add(m.task(own[0]))
-		own = own[1:]
+	// Resources that were applied after the services may need them running, so they go first.
+	for len(refs) > 0 && afterServices[refs[0]] {
+		p.add(rm.task(refs[0]))
+		refs = refs[1:]
 	}
 
-	m.stopServices(own)
-	m.handOver(false)
-	sortForRelease(own)
+	// Passing false hands over everything but services, which wait for finish.
+	rm.stopServices(refs)
+	rm.handOver(false)
+	sortForRelease(refs)
 
 	secondHalf := []string{model.TypeUsers, model.TypeGroups, model.TypeServices}
-	m.reacted = why == edited // an edit adds its reactions at the end of the draft
-	for len(own) > 0 && !slices.Contains(secondHalf, own[0].Type) {
-		if own[0].Type == model.TypePackages {
-			m.react()
+	rm.reacted = why == edited // an edit adds its reactions at the end of the draft
+	for len(refs) > 0 && !slices.Contains(secondHalf, refs[0].Type) {
+		// Run the handlers' commands while the packages that they may need are still installed.
+		if refs[0].Type == model.TypePackages {
+			rm.react()
 		}
 
-		num := p.add(m.task(own[0]))
-		if restarts[own[0]] {
-			m.files = append(m.files, num)
+		num := p.add(rm.task(refs[0]))
+		if restarts[refs[0]] {
+			rm.files = append(rm.files, num)
 		}
 
-		own = own[1:]
+		refs = refs[1:]
 	}
 
-	m.react()
-	m.later = own
-	return m
+	rm.react()
+	rm.later = refs
+	return rm
 }
 
-// classify decides what happens to each resource. It returns the resources to release, in reverse order, and marks in
-// m.shared the ones that another application takes over. Resources of an application that cannot be expanded are left
-// alone.
+// classify decides what happens to each resource that an application no longer declares. It returns the resources to
+// release (remove or restore), in reverse order, and marks in m.shared the ones that another application takes over.
+// Resources of an application whose templates cannot be expanded are left alone.
 //
-// restarts has the resources whose release restarts services, and afterServices has the entries that were applied after
-// the services.
+// restarts has the resources whose release restarts services, and afterServices has the resources that were applied
+// after the services.
 func (m *removal) classify(
 	resources []model.Resource, why reason,
 ) (own []model.ResourceRef, restarts, afterServices map[model.ResourceRef]bool) {
@@ -172,32 +178,35 @@ func (m *removal) classify(
 	m.others, positions = declarations(p.r, p.host.ID, p.ctx.ID)
 	restarts = map[model.ResourceRef]bool{}
 	afterServices = map[model.ResourceRef]bool{}
-	kept := resourcesOfFailedApps(p.r, p.host.ID, p.ctx.ID)
-	for _, r := range slices.Backward(resources) {
-		ref := r.Ref()
-		if kept[sharedKey(ref.Type, ref.Key)] {
+	ofFailedApps := resourcesOfFailedApps(p.r, p.host.ID, p.ctx.ID)
+	for _, res := range slices.Backward(resources) {
+		ref := res.Ref()
+		if ofFailedApps[sharedKey(ref.Type, ref.Key)] {
 			continue
 		}
 
-		restarts[ref] = p.reactions().Restarts(r)
-		afterServices[ref] = placeOf(r) == model.AfterServices
+		restarts[ref] = p.reactions().Restarts(res)
+		afterServices[ref] = placeOf(res) == model.AfterServices
 		if why != edited { // no handler will reload a service that outlives its application
-			restarts[ref] = RestartsServices(r)
+			restarts[ref] = RestartsServices(res)
 		}
 
-		if _, isLeftover := r.(leftover); !isLeftover || p.failed != nil {
+		// A leftover was dropped by an earlier edit, so it keeps the default reason, edited, and is not purged.
+		if _, isLeftover := res.(leftover); !isLeftover || p.failed != nil {
 			m.reasons[ref] = why
 		}
 
 		i, shared := positions[sharedKey(ref.Type, ref.Key)]
 		if !shared {
 			own = append(own, ref)
-			m.risky[ref] = p.riskyRelease(r)
+			m.risky[ref] = p.riskyRelease(res)
 			continue
 		}
 
 		m.shared[i] = true
-		if m.others[i].Ref().Key != ref.Key { // such as nginx and nginx.service
+
+		// The other application spells it differently, such as nginx and nginx.service, so stop watching this spelling.
+		if m.others[i].Ref().Key != ref.Key {
 			p.forget(ref)
 		}
 	}
@@ -292,35 +301,37 @@ func (m *removal) handOver(services bool) {
 
 // applyOther switches the planner to another application and applies one of its resources, unless the draft already
 // does. shared says whether that application takes the resource over from the one being removed.
-func (m *removal) applyOther(d declaration, shared bool) {
+func (m *removal) applyOther(other declaration, shared bool) {
 	p := m.p
-	if p.ctx != d.ctx {
-		p.setContext(d.ctx)
+	if p.ctx != other.ctx {
+		p.setContext(other.ctx)
 	}
 
 	// Choose the tasks that restart the resource, if it is a service.
 	switch {
-	case d.Ref().Type != model.TypeServices:
+	case other.Ref().Type != model.TypeServices:
 		p.files = nil
 	case shared:
 		p.files = m.files
 	default:
-		p.files = m.written[d.ctx.ID]
+		p.files = m.written[other.ctx.ID]
 	}
 
 	num := len(p.draft.Tasks)
-	p.apply(d.Resource)
+	p.apply(other.Resource)
+
+	// No task was added, because the draft already applies the resource.
 	if num == len(p.draft.Tasks) {
 		return
 	}
 
 	if shared {
-		p.draft.Tasks[num].Description = "Keep " + noun(d.Ref()) + " as application " + p.app.Name + " describes it"
+		p.draft.Tasks[num].Description = "Keep " + noun(other.Ref()) + " as application " + p.app.Name + " describes it"
 	}
 
-	if RestartsServices(d.Resource) {
+	if RestartsServices(other.Resource) {
 		m.files = append(m.files, num)
-		m.written[d.ctx.ID] = append(m.written[d.ctx.ID], num)
+		m.written[other.ctx.ID] = append(m.written[other.ctx.ID], num)
 	}
 }
 

@@ -22,17 +22,17 @@ type Renderer struct {
 	marks   marks
 	data    *freemarker.Value
 	err     error
-	timed   bool                      // a file so far may contain the time of its rendering
-	sources map[string]model.Source   // by key, of the settings that renderings have read
-	derived map[string][]model.Source // by name, of variables that are computed from others
+	timed   bool                      // true once a file has been rendered that may read the clock
+	sources map[string]model.Source   // origins of the settings that renderings have read, by key
+	derived map[string][]model.Source // settings that each computed variable depends on, by name
 
 	see      See                 // nil: nothing is masked
-	compiled *compiled           // of an application of format 2
+	compiled *compiled           // nil unless the application has format 2
 	defaults variables           // its defaults that apply and are templates; load replaces them by their values
-	bound    model.Binding       // of the resource that is being rendered
-	items    map[string]itemList // by each
+	bound    model.Binding       // list item and secret field of the resource being rendered
+	items    map[string]itemList // evaluated lists, by their "each" expression
 
-	entryBytes int // that templates in entries have given so far
+	entryBytes int // total output of the templates in entries so far
 }
 
 // newRenderer returns a Renderer that masks what see hides.
@@ -47,40 +47,46 @@ func resolveVariables(r state.Reader, owner model.Owner, see See) (*Renderer, va
 	return resolveChain(r, owner.OrgID, listedChain(r, owner), see)
 }
 
-// resolveChain resolves all settings of a chain into template variables, with masks for the values that see hides. A
-// nil see masks nothing. It also returns a Renderer that has no data yet. Parameter defaults that are templates are not
-// among the variables: Renderer.load evaluates them.
+// resolveChain resolves all settings of a chain of owners (such as host, environment and organization) into template
+// variables, with masks for the values that the permission check see hides. A nil see masks nothing. It also returns a
+// Renderer that has no data yet. Parameter defaults that are templates are not among the variables: Renderer.load
+// evaluates them.
 func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer, variables) {
+	// Every rendering starts here and is expensive, so wait until the organization may start such work.
 	state.Admit(r, orgID)
-	out := &Renderer{r: r, chain: chain, marks: newMarks(r, orgID), sources: map[string]model.Source{}, see: see}
+	renderer := &Renderer{r: r, chain: chain, marks: newMarks(r, orgID), sources: map[string]model.Source{}, see: see}
+
+	// Only an application whose fields are templates (format 2) has computed defaults and repeated resources.
 	if chain.templateOf() != nil {
-		out.defaults = variables{}
-		out.items = map[string]itemList{}
+		renderer.defaults = variables{}
+		renderer.items = map[string]itemList{}
 	}
 
 	vars := map[string]json.RawMessage{}
-	for _, e := range out.chain.resolve(r) {
+	for _, setting := range renderer.chain.resolve(r) {
 		if see != nil {
-			secrecy := out.marks.of(out.chain, e.Key, nil)
-			out.sources[e.Key] = out.chain.sourceOf(e, secrecy)
+			secrecy := renderer.marks.of(renderer.chain, setting.Key, nil)
+			renderer.sources[setting.Key] = renderer.chain.sourceOf(setting, secrecy)
 
-			// A condition must be able to ask whether an optional secret was given.
-			if out.defaults == nil || string(e.Value) != `""` || !see.source(model.Source{Owner: e.Owner}) {
-				e = see.shown(e, secrecy, out.sources[e.Key])
+			// Mask the value, unless it is an empty string in such an application: a condition must be able to ask
+			// whether an optional secret was specified.
+			if renderer.defaults == nil || string(setting.Value) != `""` || !see.source(model.Source{Owner: setting.Owner}) {
+				setting = see.shown(setting, secrecy, renderer.sources[setting.Key])
 			}
 		}
 
-		if chain.isComputed(r, e.Key) {
-			out.defaults[e.Key] = e.Value
+		if chain.isComputed(r, setting.Key) {
+			renderer.defaults[setting.Key] = setting.Value
 		} else {
-			vars[e.Key] = e.Value
+			vars[setting.Key] = setting.Value
 		}
 	}
 
-	return out, vars
+	return renderer, vars
 }
 
-// rendererFor returns the Renderer for any owner on a host. Error: Invalid (a setting of the distribution).
+// rendererFor returns the Renderer for any owner on a host. It returns an Invalid error if a setting of the
+// distribution cannot be rendered.
 func rendererFor(
 	ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot,
 ) (*Renderer, error) {
@@ -142,16 +148,18 @@ const HostVariable = "_host"
 // the key _host in vars. It returns a *freemarker.Error if a value is invalid or the values together need too much
 // memory.
 func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage) (*freemarker.Value, error) {
-	about := freemarker.NewObject()
-	about.Set("description", freemarker.Text(host.Description))
+	hostObject := freemarker.NewObject()
+	hostObject.Set("description", freemarker.Text(host.Description))
 	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
-		about.Set("environment", freemarker.Text(env.Name))
+		hostObject.Set("environment", freemarker.Text(env.Name))
 	}
 
-	about.Set("hostname", freemarker.Text(model.Hostname(host.Name)))
-	about.Set("name", freemarker.Text(host.Name))
-	about.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
-	about.Set("uuid", freemarker.Text(host.ID))
+	hostObject.Set("hostname", freemarker.Text(model.Hostname(host.Name)))
+	hostObject.Set("name", freemarker.Text(host.Name))
+	hostObject.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
+	hostObject.Set("uuid", freemarker.Text(host.ID))
+
+	// This only reserves the key, so that the loop adds the object in sorted order.
 	vars[HostVariable] = nil
 	data := freemarker.NewObject()
 	size := 0
@@ -170,7 +178,7 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 		var err error
 		switch {
 		case key == HostVariable:
-			v = about.Value()
+			v = hostObject.Value()
 		case len(vars[key]) > 0:
 			if v, err = freemarker.DecodeJSON(vars[key]); err != nil {
 				return nil, err
@@ -229,7 +237,7 @@ func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
 		})
 }
 
-// parsed is a file's content with its template, if it is text. It is cached, since many hosts have the same file.
+// parsed is a file's content with its template, if it is text. It is cached, because many hosts have the same file.
 type parsed struct {
 	content  []byte
 	template *freemarker.Template
@@ -258,6 +266,7 @@ func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) 
 		return checkEncoding(f, content)
 	}
 
+	// Parsing is expensive, so wait until the organization may start such work.
 	state.Admit(r, orgID)
 	if _, err := parseTemplate(f, content); err != nil {
 		return model.Errorf(model.Invalid, "file %q: template: %v", f.Name, err)
@@ -272,6 +281,8 @@ func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) 
 // order mark.
 func checkEncoding(f *model.File, content []byte) error {
 	text := content
+
+	// Dropping the NUL bytes of UTF-16 leaves its ASCII characters, in which template syntax can be found.
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
 		text = bytes.ReplaceAll(content, []byte{0}, nil)
 	}
@@ -284,21 +295,22 @@ func checkEncoding(f *model.File, content []byte) error {
 		return nil
 	}
 
-	at := 0
+	// Find the first byte that is not valid UTF-8.
+	offset := 0
 	for {
-		r, size := utf8.DecodeRune(content[at:])
+		r, size := utf8.DecodeRune(content[offset:])
 		if r == utf8.RuneError && size <= 1 {
 			break
 		}
 
-		at += size
+		offset += size
 	}
 
-	line := bytes.Count(content[:at], []byte("\n")) + 1
-	column := utf8.RuneCount(content[bytes.LastIndexByte(content[:at], '\n')+1:at]) + 1
+	line := bytes.Count(content[:offset], []byte("\n")) + 1
+	column := utf8.RuneCount(content[bytes.LastIndexByte(content[:offset], '\n')+1:offset]) + 1
 	return model.Errorf(model.Invalid, "file %q: line %d, column %d (byte %d): 0x%02X is not UTF-8, "+
 		"so the template cannot be rendered: convert the file, such as with iconv -f ISO-8859-1 -t UTF-8",
-		f.Name, line, column, at+1, content[at])
+		f.Name, line, column, offset+1, content[offset])
 }
 
 // storedContent returns the uploaded content of a file, or nil.
@@ -312,8 +324,8 @@ func storedContent(r state.Reader, k model.TemplatedRow, name string) []byte {
 	return content
 }
 
-// RenderHostFile renders a file of an application for a host, with masks for what see hides. Errors: NotFound, Invalid
-// (the template's error, with line and column).
+// RenderHostFile renders a file of an application for a host, with masks for what see hides. It can fail with a
+// NotFound error, or an Invalid error with line and column if the template fails.
 func RenderHostFile(r state.Reader, orgID, hostID, appName, file string, see See) ([]byte, error) {
 	ctx, app, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {
@@ -349,27 +361,28 @@ func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See,
 	return content, err
 }
 
-// RenderFor renders a file of the application, platform or distribution k for a host, with the settings of the context
-// owner. Values that see hides are masked. If a platform has no content for the file, the driver's template from
-// boot.Files is used.
+// RenderFor renders a file of an application, platform or distribution for a host. owner identifies the object's use by
+// that host, whose settings apply. Values that the permission check see hides are masked. If a platform has no content
+// for the file, the driver's template from boot.Files is used.
 //
 // It also returns the sources of the settings that were read, even after an error, so that the caller can decide who
-// may see the result. Errors: NotFound, Invalid.
+// may see the result. It can fail with a NotFound or Invalid error.
 func RenderFor(
-	r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot,
+	r state.Reader, object model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot,
 ) ([]byte, []model.Source, error) {
-	if ctx, ok := state.Get[model.ContextRow](r, owner.ID); ok && k.Key() == ctx.AppID {
-		app, err := Expansion(r, ctx)
+	// The files that an application declares can depend on the host, so use its expansion for this host.
+	if installed, ok := state.Get[model.ContextRow](r, owner.ID); ok && object.Key() == installed.AppID {
+		app, err := Expansion(r, installed)
 		if err != nil {
 			return nil, nil, err
 		}
 
-		k = app
+		object = app
 	}
 
-	f, err := lookup.FindAnyFile(k, file)
+	f, err := lookup.FindAnyFile(object, file)
 	useDefault := owner.Level == model.LevelPlatformContext &&
-		boot.Files[file] != nil && k.State().Files[file].Content == ""
+		boot.Files[file] != nil && object.State().Files[file].Content == ""
 	if err != nil && !useDefault {
 		return nil, nil, err
 	}
@@ -379,23 +392,23 @@ func RenderFor(
 		return nil, nil, err
 	}
 
-	re, err := rendererFor(context.Background(), r, host, owner, see, boot)
+	renderer, err := rendererFor(context.Background(), r, host, owner, see, boot)
 	if err != nil {
 		// It is unknown which settings caused the error, so return every source that it could depend on.
 		return nil, append(machineSources(r, host), model.Source{Owner: lookup.OwnerOfOrganizationID(host.OrgID)}), err
 	}
 
 	var content []byte
-	var read []model.Source
+	var sources []model.Source
 	if useDefault {
-		content, read, err = re.text(file, boot.Files[file])
+		content, sources, err = renderer.text(file, boot.Files[file])
 	} else {
-		content, read, err = re.file(k, f)
+		content, sources, err = renderer.file(object, f)
 	}
 
 	if err != nil {
-		return nil, read, model.Errorf(model.Invalid, "file %q: %v", file, err)
+		return nil, sources, model.Errorf(model.Invalid, "file %q: %v", file, err)
 	}
 
-	return content, read, nil
+	return content, sources, nil
 }

@@ -17,7 +17,7 @@ type Effective struct {
 	From   string      // path of the owner, or of the parameter for a default
 	Owner  model.Owner // the owner of the value after following links; zero for a default
 	Schema json.RawMessage
-	Listed bool // it is a list of hosts that Muster keeps
+	Listed bool // the value is a host list that Muster maintains
 
 	property string // the host's id and the name, if the value follows a property of a machine
 }
@@ -25,7 +25,7 @@ type Effective struct {
 // Chain lists the owners whose settings apply, nearest first (contract section 4.3).
 type Chain struct {
 	Owners    []model.Owner
-	host      string                       // id; "" above hosts
+	host      string                       // the host's id, or "" if the chain starts above the host level
 	Templated model.TemplatedRow           // its parameters apply; may be nil
 	listed    map[string]*model.SettingRow // all settings of the owners by row key; nil: they are read one by one
 }
@@ -44,65 +44,68 @@ func listedChain(r state.Reader, o model.Owner) Chain {
 	return c
 }
 
-// ChainOf returns the owners whose settings apply at o, nearest first. For an application on a host these are its
-// context, the host, its host groups and roles, the environment and the organization.
+// ChainOf returns the owners (objects with settings) whose settings apply at o, nearest first. For an application on a
+// host these are its context, which holds the host's settings for that application, the host, its host groups and
+// roles, the environment and the organization.
 //
 // A platform or distribution context skips host groups and roles, and ends with the platform or distribution itself. A
 // platform or distribution on its own inherits nothing. If an owner was deleted, the chain ends there.
 func ChainOf(r state.Reader, o model.Owner) Chain {
-	c := Chain{Templated: lookup.TemplatedOfOwner(r, o)}
-	at := o
-	grouped := true
+	chain := Chain{Templated: lookup.TemplatedOfOwner(r, o)}
+
+	// current moves up the hierarchy, from o to the environment.
+	current := o
+	usesGroups := true
 	switch o.Level {
 	case model.LevelPlatform, model.LevelDistribution:
-		c.Owners = append(c.Owners, o)
-		return c
+		chain.Owners = append(chain.Owners, o)
+		return chain
 	case model.LevelContext:
-		row, ok := state.Get[model.ContextRow](r, at.ID)
+		row, ok := state.Get[model.ContextRow](r, current.ID)
 		if !ok {
-			return c
+			return chain
 		}
 
-		c.Owners = append(c.Owners, at)
-		at = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: row.HostID}
+		chain.Owners = append(chain.Owners, current)
+		current = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: row.HostID}
 	case model.LevelPlatformContext, model.LevelDistributionContext:
 		hostID, ok := lookup.AttachedHost(r, o)
 		if !ok {
-			return c
+			return chain
 		}
 
-		c.Owners = append(c.Owners, at)
-		grouped = false
-		at = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID}
+		chain.Owners = append(chain.Owners, current)
+		usesGroups = false
+		current = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID}
 	case model.LevelHostgroup, model.LevelRole:
-		c.Owners = append(c.Owners, at)
+		chain.Owners = append(chain.Owners, current)
 	}
 
-	if at.Level == model.LevelHost {
-		row, ok := state.Get[model.HostRow](r, at.ID)
+	if current.Level == model.LevelHost {
+		row, ok := state.Get[model.HostRow](r, current.ID)
 		if !ok {
-			return c
+			return chain
 		}
 
-		c.Owners = append(c.Owners, at)
-		c.host = at.ID
-		if grouped {
-			c.Owners = append(c.Owners, groupOwners(r, row)...)
+		chain.Owners = append(chain.Owners, current)
+		chain.host = current.ID
+		if usesGroups {
+			chain.Owners = append(chain.Owners, groupOwners(r, row)...)
 		}
 
-		at = model.Owner{Level: model.LevelEnvironment, OrgID: o.OrgID, ID: row.EnvID()}
+		current = model.Owner{Level: model.LevelEnvironment, OrgID: o.OrgID, ID: row.EnvID()}
 	}
 
-	if at.Level == model.LevelEnvironment {
-		c.Owners = append(c.Owners, at)
+	if current.Level == model.LevelEnvironment {
+		chain.Owners = append(chain.Owners, current)
 	}
 
-	c.Owners = append(c.Owners, lookup.OwnerOfOrganizationID(o.OrgID))
-	if !grouped && c.Templated != nil {
-		c.Owners = append(c.Owners, lookup.OwnerOf(c.Templated))
+	chain.Owners = append(chain.Owners, lookup.OwnerOfOrganizationID(o.OrgID))
+	if !usesGroups && chain.Templated != nil {
+		chain.Owners = append(chain.Owners, lookup.OwnerOf(chain.Templated))
 	}
 
-	return c
+	return chain
 }
 
 // groupOwners returns the host groups of a host by name, and then its roles.
@@ -120,7 +123,7 @@ func groupOwners(r state.Reader, h *model.HostRow) []model.Owner {
 }
 
 // Resolve returns the effective settings of an application on a host, by key. Settings without a value, such as an
-// unknown property, are left out. Error: NotFound.
+// unknown property, are omitted. It can fail with a NotFound error.
 func Resolve(r state.Reader, orgID, hostID, appID string) ([]Effective, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
@@ -135,7 +138,7 @@ func Resolve(r state.Reader, orgID, hostID, appID string) ([]Effective, error) {
 }
 
 // ResolveAt returns the effective settings at an owner, by key. For a platform or distribution context these are the
-// settings for its driver. Error: NotFound.
+// settings for its driver. It can fail with a NotFound error.
 func ResolveAt(r state.Reader, o model.Owner) ([]Effective, error) {
 	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return nil, err
@@ -186,47 +189,48 @@ func (c Chain) keys(r state.Reader) []string {
 // rendering on every node.
 const MaxLinks = 32
 
-// resolveKey returns the effective value of a key in a chain, and whether it has one. The value comes from the setting
-// that applies, which may link to another setting or read a property of the machine, or else from the parameter's
-// default.
+// resolveKey returns the effective value of a key in a chain of owners (such as host, environment and organization),
+// and whether it has one. The value comes from the setting that applies, which may link to another setting or read a
+// property of the machine, or else from the parameter's default.
 //
 // seen lists the links that were followed so far, and is nil in the outermost call. A link that closes a cycle, exceeds
 // MaxLinks or has no target yields its own default.
-func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, bool) {
+func resolveKey(r state.Reader, chain Chain, key string, seen []string) (Effective, bool) {
 	var param *model.Parameter
-	if c.Templated != nil {
-		param = model.ParameterFor(c.Templated, key)
+	if chain.Templated != nil {
+		param = model.ParameterFor(chain.Templated, key)
 	}
 
-	row := ActiveSetting(r, c, key)
-	e := Effective{Key: key}
+	row := ActiveSetting(r, chain, key)
+	effective := Effective{Key: key}
 	if param != nil {
-		e.Schema = param.SettingSchema()
+		effective.Schema = param.SettingSchema()
 	}
 
 	if row == nil {
 		if param == nil || len(param.Value) == 0 {
-			return e, false
+			return effective, false
 		}
 
-		e.Value = asTyped(param.Value, param.Schema)
-		e.From = parameterPath(r, c.Templated, param)
-		return e, true
+		effective.Value = asTyped(param.Value, param.Schema)
+		effective.From = parameterPath(r, chain.Templated, param)
+		return effective, true
 	}
 
-	e.readSetting(r, c.host, row, seen)
+	effective.readSetting(r, chain.host, row, seen)
 
-	// An application keeps the earlier value of a property if the new one would release a resource.
-	if value, held := c.heldValue(r, e); held && len(seen) == 0 {
-		e.Value = json.RawMessage(value)
+	// An application keeps the earlier value of a property if the new one would remove a resource. That applies only to
+	// the key that the application reads, not to a link from elsewhere that leads here.
+	if value, held := chain.heldValue(r, effective); held && len(seen) == 0 {
+		effective.Value = json.RawMessage(value)
 	}
 
 	if param != nil {
-		e.Value = asTyped(e.Value, param.Schema)
+		effective.Value = asTyped(effective.Value, param.Schema)
 	}
 
-	e.Value = asTyped(e.Value, row.Schema)
-	return e, len(e.Value) > 0
+	effective.Value = asTyped(effective.Value, row.Schema)
+	return effective, len(effective.Value) > 0
 }
 
 // readSetting fills in the value and origin of e from a setting. A link is followed, and keeps its own default if that
@@ -250,6 +254,7 @@ func (e *Effective) readSetting(r state.Reader, hostID string, row *model.Settin
 			e.Listed = target.Listed
 		}
 	case model.SettingProperty:
+		// The value belongs to the host, wherever the setting is defined.
 		e.Value = nil
 		e.Owner = model.Owner{Level: model.LevelHost, OrgID: row.Owner.OrgID, ID: hostID}
 		e.property = hostID + "/" + row.Property
@@ -331,81 +336,84 @@ func linkTarget(r state.Reader, row *model.SettingRow) (Chain, string, bool) {
 	return ChainOf(r, o), t.Key, true
 }
 
-// OwnerAt looks up the owner of the setting that a link points to, by following the names in t from the organization
-// down. It returns false if one of them does not exist, or if t names an application without a host.
-func OwnerAt(r state.Reader, t model.LinkTarget) (model.Owner, bool) {
+// OwnerAt looks up the owner of the setting that a link (a setting that takes its value from another setting) points
+// to, by following the names in target from the organization down. It returns false if one of them does not exist, or
+// if target names an application without a host.
+func OwnerAt(r state.Reader, target model.LinkTarget) (model.Owner, bool) {
 	none := model.Owner{}
-	org, err := lookup.OrganizationByName(r, t.Organization)
+	org, err := lookup.OrganizationByName(r, target.Organization)
 	if err != nil {
 		return none, false
 	}
 
-	if t.Environment == "" {
-		return ownerInOrganization(r, org, t)
+	if target.Environment == "" {
+		return ownerInOrganization(r, org, target)
 	}
 
-	env, err := lookup.ByName[model.EnvironmentRow](r, org.ID, t.Environment)
+	env, err := lookup.ByName[model.EnvironmentRow](r, org.ID, target.Environment)
 	if err != nil {
 		return none, false
 	}
 
-	if t.Host == "" {
-		return lookup.OwnerOf(env), t.Application == ""
+	if target.Host == "" {
+		return lookup.OwnerOf(env), target.Application == ""
 	}
 
-	host, err := lookup.HostByName(r, org.ID, env.ID, t.Host)
+	host, err := lookup.HostByName(r, org.ID, env.ID, target.Host)
 	if err != nil {
 		return none, false
 	}
 
 	switch {
-	case t.Context == model.LinkPlatform:
-		c, _, err := lookup.PlatformOf(r, org.ID, host.ID)
+	case target.Context == model.LinkPlatform:
+		// The link points to the host's own settings for its platform.
+		attachment, _, err := lookup.PlatformOf(r, org.ID, host.ID)
 		if err != nil {
 			return none, false
 		}
 
-		return lookup.OwnerOf(c), true
-	case t.Context == model.LinkDistribution:
-		c, _, err := lookup.DistributionOf(r, org.ID, host.ID)
+		return lookup.OwnerOf(attachment), true
+	case target.Context == model.LinkDistribution:
+		attachment, _, err := lookup.DistributionOf(r, org.ID, host.ID)
 		if err != nil {
 			return none, false
 		}
 
-		return lookup.OwnerOf(c), true
-	case t.Application == "":
+		return lookup.OwnerOf(attachment), true
+	case target.Application == "":
 		return lookup.OwnerOf(host), true
 	}
 
-	ctx, _, err := lookup.ContextByName(r, org.ID, host.ID, t.Application)
+	installed, _, err := lookup.ContextByName(r, org.ID, host.ID, target.Application)
 	if err != nil {
 		return none, false
 	}
 
-	return lookup.OwnerOf(ctx), true
+	return lookup.OwnerOf(installed), true
 }
 
-// ownerInOrganization is OwnerAt for a link that names no environment. The owner is then a platform, a distribution, a
-// host group, or the organization itself.
-func ownerInOrganization(r state.Reader, org *model.OrganizationRow, t model.LinkTarget) (model.Owner, bool) {
+// ownerInOrganization looks up the owner of the setting that a link points to, if the link names no environment. The
+// owner is then a platform, a distribution, a host group, or the organization itself. It returns false if that object
+// does not exist.
+func ownerInOrganization(r state.Reader, org *model.OrganizationRow, target model.LinkTarget) (model.Owner, bool) {
 	none := model.Owner{}
 	switch {
-	case t.Platform != "":
-		p, err := lookup.ByName[model.PlatformRow](r, org.ID, t.Platform)
+	case target.Platform != "":
+		p, err := lookup.ByName[model.PlatformRow](r, org.ID, target.Platform)
 		if err != nil {
 			return none, false
 		}
 
 		return lookup.OwnerOf(p), true
-	case t.Distribution != "":
-		d, err := lookup.ByName[model.DistributionRow](r, org.ID, t.Distribution)
+	case target.Distribution != "":
+		d, err := lookup.ByName[model.DistributionRow](r, org.ID, target.Distribution)
 		if err != nil {
 			return none, false
 		}
 
 		return lookup.OwnerOf(d), true
-	case t.Hostgroup != "":
-		g, err := lookup.ByName[model.HostgroupRow](r, org.ID, t.Hostgroup)
+	case target.Hostgroup != "":
+		g, err := lookup.ByName[model.HostgroupRow](r, org.ID, target.Hostgroup)
 		if err != nil {
 			return none, false
 		}
@@ -413,11 +421,12 @@ func ownerInOrganization(r state.Reader, org *model.OrganizationRow, t model.Lin
 		return lookup.OwnerOf(g), true
 	}
 
-	return lookup.OwnerOf(org), t.Host == "" && t.Application == ""
+	// A host or an application cannot be found without an environment.
+	return lookup.OwnerOf(org), target.Host == "" && target.Application == ""
 }
 
 // Origin returns the effective value of a key for an application on a host, and its origin. A default that is a
-// template stays one. Error: NotFound.
+// template stays one. It can fail with a NotFound error.
 func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSetting, error) {
 	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {

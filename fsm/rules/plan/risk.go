@@ -12,27 +12,27 @@ import (
 // agentSettings is the directory of the agent's configuration.
 const agentSettings = "/etc/muster-agent/"
 
-// inheritRisky merges "risky" settings, which are passed most specific first and may be nil. The first that is not nil
-// decides whether the change is risky. If it is not, the result is nil. Otherwise each field comes from the first
-// setting that has it.
-func inheritRisky(marks ...*model.Risky) *model.Risky {
-	if first := cmp.Or(marks...); first == nil || first.Off {
+// inheritRisky merges "risky" settings, which make the agent undo a change that cuts the machine off. They are passed
+// most specific first and may be nil. The first that is not nil decides whether the change is risky. If it is not, the
+// result is nil. Otherwise each field comes from the first setting that has it.
+func inheritRisky(settings ...*model.Risky) *model.Risky {
+	if first := cmp.Or(settings...); first == nil || first.Off {
 		return nil
 	}
 
 	out := &model.Risky{}
-	for _, m := range marks {
-		if m == nil {
+	for _, setting := range settings {
+		if setting == nil {
 			continue
 		}
 
-		out.Timeout = cmp.Or(out.Timeout, m.Timeout)
+		out.Timeout = cmp.Or(out.Timeout, setting.Timeout)
 		if len(out.Check) == 0 {
-			out.Check = m.Check
+			out.Check = setting.Check
 		}
 
 		if len(out.Undo) == 0 {
-			out.Undo = m.Undo
+			out.Undo = setting.Undo
 		}
 	}
 
@@ -118,18 +118,19 @@ func (p *planner) markAction(mark *model.Risky, do model.Action) {
 func describeRisk(tasks []model.Task) string {
 	timeout := 0
 	checks := ""
-	for _, t := range tasks {
-		if t.Risky == nil {
+	for _, task := range tasks {
+		if task.Risky == nil {
 			continue
 		}
 
-		timeout = max(timeout, t.Risky.Timeout)
-		if text := " and `" + strings.Join(t.Risky.Check, " ") + "` passes"; len(t.Risky.Check) > 0 &&
+		timeout = max(timeout, task.Risky.Timeout)
+		if text := " and `" + strings.Join(task.Risky.Check, " ") + "` passes"; len(task.Risky.Check) > 0 &&
 			!strings.Contains(checks, text) {
 			checks += text
 		}
 	}
 
+	// Every risky task has a timeout, because inheritRisky fills in a default.
 	if timeout > 0 {
 		return fmt.Sprintf("risky: undone unless the agent reaches the bus again%s within %d s", checks, timeout)
 	}
@@ -140,9 +141,10 @@ func describeRisk(tasks []model.Task) string {
 		"/etc/NetworkManager/", "/etc/sysconfig/network", "/etc/resolv.conf", "/etc/nftables", "/etc/iptables/",
 	}
 
-	for _, t := range tasks {
-		if slices.ContainsFunc(vital, func(prefix string) bool { return strings.HasPrefix(t.Resource, prefix) }) {
-			return "warning: a mistake in " + t.Resource + ` can cut the machine off; with "risky": true the agent would undo it`
+	for _, task := range tasks {
+		if slices.ContainsFunc(vital, func(prefix string) bool { return strings.HasPrefix(task.Resource, prefix) }) {
+			return "warning: a mistake in " + task.Resource +
+				` can cut the machine off; with "risky": true the agent would undo it`
 		}
 	}
 

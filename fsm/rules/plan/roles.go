@@ -35,6 +35,7 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 		}
 	}
 
+	// Shared settings reach a machine only through an application that reads them.
 	owners := []model.Owner{lookup.OwnerOf(role)}
 	if len(role.AppIDs) > 0 {
 		owners = append(owners, org)
@@ -51,22 +52,22 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 	return all
 }
 
-// exposedSettings returns the secret settings of o that a member of a role with the applications apps could obtain. If
-// o is the role itself, that is all of them, and the targets of its links too. Otherwise it is the ones that the
+// exposedSettings returns the secret settings of owner that a member of a role with the applications apps could obtain.
+// If owner is the role itself, that is all of them, and the targets of its links too. Otherwise it is the ones that the
 // applications may read.
 func exposedSettings(
-	r state.Reader, marked marks, org, o model.Owner, apps []*model.ApplicationRow,
+	r state.Reader, marked marks, org, owner model.Owner, apps []*model.ApplicationRow,
 ) (all []RoleSecret) {
-	chain := Chain{Owners: []model.Owner{o}}
+	chain := Chain{Owners: []model.Owner{owner}}
 	valueOwners := map[string]model.Owner{} // by key
-	for _, s := range lookup.SettingRows(r, o.ID) {
-		if marked.of(chain, s.Name, nil) != nil {
-			e, _ := resolveKey(r, chain, s.Name, nil)
-			valueOwners[s.Name] = cmp.Or(e.Owner, org) // a link to a parameter's default has no owner
+	for _, setting := range lookup.SettingRows(r, owner.ID) {
+		if marked.of(chain, setting.Name, nil) != nil {
+			e, _ := resolveKey(r, chain, setting.Name, nil)
+			valueOwners[setting.Name] = cmp.Or(e.Owner, org) // a link to a parameter's default has no owner
 		}
 	}
 
-	isRole := o.Level == model.LevelRole
+	isRole := owner.Level == model.LevelRole
 	for _, key := range slices.Sorted(maps.Keys(valueOwners)) {
 		readsKey := func(app *model.ApplicationRow) bool { return readsAny(r, app, []string{key}) }
 		if !isRole && !slices.ContainsFunc(apps, readsKey) {
@@ -74,8 +75,8 @@ func exposedSettings(
 		}
 
 		what := fmt.Sprintf("the secret setting %q", key)
-		all = append(all, RoleSecret{o, what})
-		if isRole && valueOwners[key] != o {
+		all = append(all, RoleSecret{owner, what})
+		if isRole && valueOwners[key] != owner {
 			all = append(all, RoleSecret{valueOwners[key], what})
 		}
 	}

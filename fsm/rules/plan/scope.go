@@ -61,17 +61,17 @@ func DeferredScope(base *state.View, after state.Reader, p *model.DeferredPlan) 
 // placesOf returns the specified settings of an owner, followed by every setting that may link to one of them, directly
 // or indirectly, in any of the states. Links are matched by their target key alone, so the result can include links
 // that lead to another owner.
-func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
+func placesOf(owner model.Owner, keys []string, states ...state.Reader) []place {
 	var out []place
 	for _, k := range keys {
-		out = append(out, place{o, k})
+		out = append(out, place{owner, k})
 	}
 
 	links := map[string][]place{} // by target key
 	for _, r := range states {
-		for _, l := range state.List[model.SettingRow](r, model.LinksOf(o.OrgID)) {
-			if t, err := model.ParseLink(l.Link); err == nil {
-				links[t.Key] = append(links[t.Key], place{l.Owner, l.Name})
+		for _, link := range state.List[model.SettingRow](r, model.LinksOf(owner.OrgID)) {
+			if t, err := model.ParseLink(link.Link); err == nil {
+				links[t.Key] = append(links[t.Key], place{link.Owner, link.Name})
 			}
 		}
 	}
@@ -80,6 +80,7 @@ func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 		return out
 	}
 
+	// out grows during the loop, so that links to links are found too.
 	seen := map[place]bool{}
 	for i := 0; i < len(out); i++ {
 		seen[out[i]] = true
@@ -210,19 +211,21 @@ func sortContexts(cs []*model.ContextRow) []*model.ContextRow {
 }
 
 // contextsFor returns candidates for the installations of an application that inherit settings from o. The caller must
-// still filter them with within. It goes through either the owner's hosts or the application's installations, whichever
-// are fewer, so that changing a small environment does not read a large organization.
+// still filter them with Scope.within. It goes through either the owner's hosts or the application's installations,
+// whichever are fewer, so that changing a small environment does not read a large organization.
 func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRow) {
 	hosts := []string{o.ID}
 	switch o.Level {
 	case model.LevelHost:
 	case model.LevelContext:
-		if ctx, ok := state.Get[model.ContextRow](s.after, o.ID); ok && ctx.AppID == appID {
-			out = append(out, ctx)
+		if installed, ok := state.Get[model.ContextRow](s.after, o.ID); ok && installed.AppID == appID {
+			out = append(out, installed)
 		}
 
 		return out
 	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
+		// bounded is false for an organization, whose hosts are not listed. A host may have joined or left the owner,
+		// so take both states.
 		cur, bounded := hostsBelow(s.after, o)
 		old, _ := hostsBelow(s.before, o)
 		hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(old, cur))))
@@ -235,8 +238,8 @@ func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRo
 	}
 
 	for _, id := range hosts {
-		if ctx, ok := state.Find[model.ContextRow](s.after, model.ContextOf(id, appID)); ok {
-			out = append(out, ctx)
+		if installed, ok := state.Find[model.ContextRow](s.after, model.ContextOf(id, appID)); ok {
+			out = append(out, installed)
 		}
 	}
 
@@ -271,34 +274,36 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 // conflicting with requests that change other settings.
 const manyKeys = 8
 
-// keys returns the sorted keys that the request may change for a context and that its application may use. If differ is
-// true, it returns only the keys whose effective value really changes, or that the request forces. A value that is
-// overridden closer to the host does not change.
-func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
-	app, ok := state.Get[model.ApplicationRow](s.after, ctx.AppID)
+// keys returns the sorted keys that the request may change for an application on a host, and that the application may
+// use. If onlyChanged is true, it returns only the keys whose effective value really changes, or that the request
+// forces. A value that is overridden closer to the host does not change.
+func (s *Scope) keys(installed *model.ContextRow, onlyChanged bool) []string {
+	app, ok := state.Get[model.ApplicationRow](s.after, installed.AppID)
 	if !ok {
 		return nil
 	}
 
+	// For many keys, read all of each owner's settings up front. For a few, single reads cause fewer transaction
+	// conflicts.
 	var old, cur Chain
-	o := lookup.OwnerOf(ctx)
-	if differ && len(s.places) > manyKeys {
-		old = listedChain(s.before, o)
-		cur = listedChain(s.after, o)
-	} else if differ {
-		old = ChainOf(s.before, o)
-		cur = ChainOf(s.after, o)
+	owner := lookup.OwnerOf(installed)
+	if onlyChanged && len(s.places) > manyKeys {
+		old = listedChain(s.before, owner)
+		cur = listedChain(s.after, owner)
+	} else if onlyChanged {
+		old = ChainOf(s.before, owner)
+		cur = ChainOf(s.after, owner)
 	}
 
 	var keys []string
-	for _, p := range s.places {
-		if slices.Contains(keys, p.key) || !s.mayUse(app, p.key) || !s.within(p.owner, ctx) {
+	for _, written := range s.places {
+		if slices.Contains(keys, written.key) || !s.mayUse(app, written.key) || !s.within(written.owner, installed) {
 			continue
 		}
 
-		forced := s.Write.Force && p.owner == s.Write.Owner && slices.Contains(s.Write.Keys, p.key)
-		if !differ || forced || valueAt(s.before, old, p.key) != valueAt(s.after, cur, p.key) {
-			keys = append(keys, p.key)
+		forced := s.Write.Force && written.owner == s.Write.Owner && slices.Contains(s.Write.Keys, written.key)
+		if !onlyChanged || forced || valueAt(s.before, old, written.key) != valueAt(s.after, cur, written.key) {
+			keys = append(keys, written.key)
 		}
 	}
 
@@ -343,50 +348,55 @@ func (s *Scope) Concerns(hostID string, differ bool) bool {
 //
 // The new state is read from r, which may include later requests. Installations and machines that are newer than the
 // request are skipped, because they received the current state when they were created.
-func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
-	_, had := state.Get[model.ContextRow](s.before, ctx.ID)
-	if _, machine := state.Get[model.InstanceRow](s.before, ctx.HostID); !had || !machine {
+func (s *Scope) Draft(r state.Reader, installed *model.ContextRow) Draft {
+	_, wasInstalled := state.Get[model.ContextRow](s.before, installed.ID)
+	if _, hadMachine := state.Get[model.InstanceRow](s.before, installed.HostID); !wasInstalled || !hadMachine {
 		return Draft{}
 	}
 
+	// Nothing is sent. Compare asks the caller to check whether the machine is now behind. If the values break the
+	// application's templates, its last working expansion has to be stored.
 	if s.Write.Unsent {
-		d := Draft{Compare: len(s.keys(ctx, false)) > 0}
-		if d.Compare && expansionError(r, ctx.HostID, ctx.AppID) != nil {
-			d.Carryover = keptExpansion(newPlanner(s.before, ctx), newPlanner(r, ctx))
+		draft := Draft{Compare: len(s.keys(installed, false)) > 0}
+		if draft.Compare && expansionError(r, installed.HostID, installed.AppID) != nil {
+			draft.Carryover = keptExpansion(newPlanner(s.before, installed), newPlanner(r, installed))
 		}
 
-		return d
+		return draft
 	}
 
-	if !slices.Contains(s.Write.Edited(), ctx.AppID) {
-		return s.settingsDraft(r, ctx)
+	// The application itself is unchanged, so only settings can matter.
+	if !slices.Contains(s.Write.Edited(), installed.AppID) {
+		return s.settingsDraft(r, installed)
 	}
 
-	old := newPlanner(s.before, ctx)
-	p := newPlanner(r, ctx)
-	if old == nil || p == nil {
+	old := newPlanner(s.before, installed)
+	cur := newPlanner(r, installed)
+	if old == nil || cur == nil {
 		return Draft{}
 	}
 
-	keys := slices.Compact(slices.Sorted(slices.Values(append(changedDefaults(old, p), s.keys(ctx, true)...))))
-	d := edit{
+	keys := slices.Compact(slices.Sorted(slices.Values(append(changedDefaults(old, cur), s.keys(installed, true)...))))
+	draft := edit{
 		before:      old,
-		after:       p,
-		description: "Apply application " + p.app.Name,
+		after:       cur,
+		description: "Apply application " + cur.app.Name,
 		keys:        keys,
 		all:         s.Write.Force,
 	}.draft()
 
-	d.Compare = old.app.Document.Format == model.Format2 && p.holdsFacts()
-	return d
+	// An application that ignores the machine's newest facts may not need to any more, so compare again.
+	draft.Compare = old.app.Document.Format == model.Format2 && cur.holdsFacts()
+	return draft
 }
 
 // difference adds to the planner's draft what is needed to get from the full plan before to the full plan after, and
-// returns the draft. oldDoc is the application's previous document, and o is its unfinished work.
+// returns the draft. oldDoc is the application's previous document, and work is what its earlier changes left
+// unfinished.
 //
 // The draft gets the tasks that differ or are unfinished, the services that must restart because of them, and the
-// release of resources that are no longer declared.
-func (p *planner) difference(oldDoc *model.Application, o *backlog, before, after Draft) Draft {
+// release (removal or restoration) of resources that are no longer declared.
+func (p *planner) difference(oldDoc *model.Application, work *backlog, before, after Draft) Draft {
 	previous := map[string]*model.Task{}
 	for i := range before.Tasks {
 		previous[doneKey(&before.Tasks[i])] = &before.Tasks[i]
@@ -395,24 +405,25 @@ func (p *planner) difference(oldDoc *model.Application, o *backlog, before, afte
 	out := &p.draft
 	out.Description = after.Description
 	out.Secrets = after.Secrets
-	removal := p.beginEdit(oldDoc.Resources(), o)
+	removal := p.beginEdit(oldDoc.Resources(), work)
 	renumbered := map[int]int{} // number in out, by number in after
-	for i, t := range after.Tasks {
-		key := doneKey(&t)
-		unfinished := o.includes(&t)
-		same := isSameTask(previous[key], &t, before.templates[key], after.templates[key])
+	for i, task := range after.Tasks {
+		key := doneKey(&task)
+		unfinished := work.includes(&task)
+		same := isSameTask(previous[key], &task, before.templates[key], after.templates[key])
 
 		// A service restarts only for tasks that made it into the draft, and for released files.
-		t.Restart = keepRenumbered(t.Restart, renumbered)
-		if t.Collection == model.TypeServices && mayRun(ServiceOn(p.ctx, p.app.Document.Service(t.Origin.Name))) {
-			t.Restart = append(t.Restart, removal.files...)
+		task.Restart = keepRenumbered(task.Restart, renumbered)
+		if task.Collection == model.TypeServices && mayRun(ServiceOn(p.ctx, p.app.Document.Service(task.Origin.Name))) {
+			task.Restart = append(task.Restart, removal.files...)
 		}
 
-		if same && !unfinished && len(t.Restart) == 0 && !p.writesInput(&t) {
+		// An unchanged resource is still applied if the draft rewrites a file that it reads.
+		if same && !unfinished && len(task.Restart) == 0 && !p.writesInput(&task) {
 			continue
 		}
 
-		renumbered[i] = p.add(t)
+		renumbered[i] = p.add(task)
 		if content, ok := after.Contents[i]; ok {
 			out.Contents[renumbered[i]] = content
 		}

@@ -15,7 +15,7 @@ import (
 // settings. Everything that shows values, or strings that may contain them, must consult a See.
 type See func(o model.Owner, secret bool) bool
 
-// SeeAll is the See of the server itself: files for machines contain all values.
+// SeeAll is a See that hides nothing. The server uses it to render files for machines, which need the real values.
 func SeeAll(model.Owner, bool) bool { return true }
 
 // All reports whether all sources are visible.
@@ -124,27 +124,29 @@ func HostSecrets(r state.Reader, hostID string) []model.Owner {
 
 // HasSecrets reports whether a host's machine has received secrets or will receive some. That is the case if
 // HostSecrets finds any, if one of its resources has a secret attribute, or if a secret is set for it at a level below
-// the environment.
-func HasSecrets(r state.Reader, h *model.HostRow) bool {
-	if len(HostSecrets(r, h.ID)) > 0 {
+// the environment. Enrollment uses this to keep a machine from obtaining secrets by choosing a host's name.
+func HasSecrets(r state.Reader, host *model.HostRow) bool {
+	if len(HostSecrets(r, host.ID)) > 0 {
 		return true
 	}
 
-	owners := []model.Owner{lookup.OwnerOf(h)}
-	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(h.ID)) {
-		owners = append(owners, lookup.OwnerOf(ctx))
-		if app, ok := state.Get[model.ApplicationRow](r, ctx.AppID); ok &&
+	owners := []model.Owner{lookup.OwnerOf(host)}
+	for _, installed := range state.List[model.ContextRow](r, model.ContextsOf(host.ID)) {
+		owners = append(owners, lookup.OwnerOf(installed))
+		if app, ok := state.Get[model.ApplicationRow](r, installed.AppID); ok &&
 			slices.ContainsFunc(app.Document.Entries, hasSecretAttribute) {
 			return true
 		}
 	}
 
-	marked := newMarks(r, h.OrgID)
+	marked := newMarks(r, host.OrgID)
 	for _, o := range owners {
-		c := ChainOf(r, o)
-		for _, e := range resolveOwner(r, o) {
-			shared := e.Owner.ID == "" || e.Owner.Level == model.LevelOrganization || e.Owner.Level == model.LevelEnvironment
-			if !shared && c.sourceOf(e, marked.of(c, e.Key, nil)).Secret {
+		chain := ChainOf(r, o)
+		for _, setting := range resolveOwner(r, o) {
+			// Any host in the environment can obtain these values, so they are not specific to this host.
+			shared := setting.Owner.ID == "" || setting.Owner.Level == model.LevelOrganization ||
+				setting.Owner.Level == model.LevelEnvironment
+			if !shared && chain.sourceOf(setting, marked.of(chain, setting.Key, nil)).Secret {
 				return true
 			}
 		}

@@ -33,7 +33,7 @@ func (s *Scope) Readers() []string {
 	})
 }
 
-// readsAny reports whether the templates of an application may read one of some keys.
+// readsAny reports whether the templates of an application may read any of the keys.
 func readsAny(r state.Reader, app *model.ApplicationRow, keys []string) bool {
 	if app.Document.IsTemplate() && slices.ContainsFunc(keys, compile(r, app).uses.Reads) {
 		return true
@@ -72,6 +72,7 @@ type usesKey struct{ template *freemarker.Template }
 
 // usesOf returns the variables that a file may read.
 func usesOf(r state.Reader, k model.TemplatedRow, f *model.File) freemarker.Uses {
+	// Parsing is expensive, so wait until the organization may start such work.
 	state.Admit(r, k.Base().OrgID)
 	t := parsedFile(r, k, f).template
 	if t == nil {
@@ -91,15 +92,19 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 
 // settingsDraft plans the effect of changed settings on one application of a host: first the resources that now render
 // differently, then the handlers of the changed keys. The draft has no tasks if the settings change nothing there.
-// Format 2 applications are planned by templateDraft, because their settings can also add and remove resources.
-func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
-	keys := s.keys(ctx, true)
-	if len(keys) == 0 { // the request may still have removed the reason to keep an earlier value
-		return Draft{Compare: len(s.keys(ctx, false)) > 0 && heldFactsReason(r, ctx) != ""}
+// Format 2 applications, in which any field can be a template, are planned by templateDraft, because their settings can
+// also add and remove resources.
+func (s *Scope) settingsDraft(r state.Reader, installed *model.ContextRow) Draft {
+	keys := s.keys(installed, true)
+
+	// No value changes. But the application may be keeping an earlier value of a machine property, and the request may
+	// have removed the reason for that, so ask the caller to compare again.
+	if len(keys) == 0 {
+		return Draft{Compare: len(s.keys(installed, false)) > 0 && heldFactsReason(r, installed) != ""}
 	}
 
-	p := newPlanner(r, ctx)
-	old := newPlanner(s.before, ctx)
+	p := newPlanner(r, installed)
+	old := newPlanner(s.before, installed)
 	if p == nil || old == nil {
 		return Draft{}
 	}
@@ -110,19 +115,20 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	var candidates []model.Resource
-	o := p.findBacklog(&p.app.Document, false)
-	if slices.Contains(s.Write.Readers, ctx.AppID) || !o.empty() {
+	unfinished := p.findBacklog(&p.app.Document, false)
+	if slices.Contains(s.Write.Readers, installed.AppID) || !unfinished.empty() {
 		candidates = inOrder(&p.app.Document)
 	}
 
-	removal := p.beginEdit(nil, o)
+	// Remove what earlier changes should have removed. p.files lists the tasks that restart the application's services.
+	removal := p.beginEdit(nil, unfinished)
 	p.files = slices.Clone(removal.files)
-	effective := slices.Clone(handled) // the keys that cause a task
+	causes := slices.Clone(handled) // the keys that cause a task
 	for _, res := range candidates {
-		effective = append(effective, s.applyIfAffected(old, p, res, keys, o)...)
+		causes = append(causes, s.applyIfAffected(old, p, res, keys, unfinished)...)
 	}
 
-	if len(effective) == 0 { // unfinished work waits for an edit that changes something here
+	if len(causes) == 0 { // unfinished work waits for an edit that changes something here
 		return Draft{Compare: p.draft.Compare}
 	}
 
@@ -135,10 +141,12 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 		what = "Update resources"
 	}
 
-	slices.Sort(effective)
+	slices.Sort(causes)
 	p.draft.Description = what + " of application " + p.app.Name + ": " +
-		strings.Join(slices.Compact(effective), ", ") + " changed"
+		strings.Join(slices.Compact(causes), ", ") + " changed"
 	p.draft.Warnings = p.conflicts()
+
+	// Keys lets a later write to the same settings take over this change. Too many keys are replaced by one wildcard.
 	p.draft.Keys = keys
 	if len(keys) > maxEdited {
 		p.draft.Keys = []string{model.KeySettings}
@@ -150,8 +158,8 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 // applyIfAffected adds the task for a resource to p's draft if it is unfinished, if the draft writes its input file, or
 // if the changed keys make it render differently than with the planner old. It returns the keys that the change should
 // name as the cause.
-func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []string, o *backlog) []string {
-	if p.applyIfInBacklog(res, o) {
+func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []string, unfinished *backlog) []string {
+	if p.applyIfInBacklog(res, unfinished) {
 		return keysReadBy(p.uses(res), keys)
 	}
 
@@ -170,7 +178,8 @@ func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []stri
 	if t := p.plan(res); !s.Write.Force && !t.Secret && old.plansSame(res, &t) {
 		p.dropLastTask()
 
-		// The state before a deferred plan includes later requests, so the machine may have yet another version.
+		// Only a deferred plan has a sequence number. The state that it reconstructs includes later requests, so the
+		// machine may have yet another version, and has to be compared.
 		p.draft.Compare = s.Write.Sequence > 0
 		return nil
 	}
@@ -213,7 +222,7 @@ func (p *planner) uses(res model.Resource) freemarker.Uses {
 	return addUses(addUses(freemarker.Uses{}, uses), bound)
 }
 
-// ownUses is uses for the content or the attributes.
+// ownUses returns the variables that a file's content or an entry's attributes may read.
 func (p *planner) ownUses(res model.Resource) freemarker.Uses {
 	if f, ok := res.(*model.File); ok && !f.Verbatim() {
 		return usesOf(p.r, p.app, f)
@@ -245,35 +254,35 @@ func (p *planner) dropLastTask() {
 // inputs returns the value of model.Task.Inputs for a file that was just rendered: a digest of its template and the
 // values that it may read, or "" if it does not read the clock. A file with a line like "generated at ${.now}" renders
 // differently every time, so it is compared by its inputs instead of its content.
-func (p *planner) inputs(f *model.File) string {
+func (p *planner) inputs(declared *model.File) string {
 	if !p.data.timed {
 		return ""
 	}
 
-	file := parsedFile(p.r, p.app, f)
+	file := parsedFile(p.r, p.app, declared)
 	if !file.timed() {
 		return ""
 	}
 
-	start, end := f.Marks()
-	all := []string{string(file.content), start, end}
-	uses := usesOf(p.r, p.app, f)
+	start, end := declared.Marks()
+	parts := []string{string(file.content), start, end}
+	uses := usesOf(p.r, p.app, declared)
 	if uses.Reads(HostVariable) {
-		all = append(all, lookup.Path(p.r, p.host), p.host.Description)
+		parts = append(parts, lookup.Path(p.r, p.host), p.host.Description)
 	}
 
-	if p.data.compiled != nil { // items and defaults may depend on anything
+	if p.data.compiled != nil { // in format 2, list items and computed defaults may depend on any setting
 		uses.Any = true
-		all = append(all, f.Name, model.BindingOf(f).Each, FactsDigest(p.r, p.host.ID, p.ctx.ID))
+		parts = append(parts, declared.Name, model.BindingOf(declared).Each, FactsDigest(p.r, p.host.ID, p.ctx.ID))
 	}
 
 	for _, e := range p.data.chain.resolve(p.r) {
 		if uses.Reads(e.Key) {
-			all = append(all, e.Key, string(e.Value))
+			parts = append(parts, e.Key, string(e.Value))
 		}
 	}
 
-	return state.Digest(model.ToJSON(all))
+	return state.Digest(model.ToJSON(parts))
 }
 
 // maxEdited is how many edited settings or resources a change names.

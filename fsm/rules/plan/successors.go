@@ -32,7 +32,7 @@ func (s taskRange) until(other taskRange) taskRange {
 	return s
 }
 
-// taskRanges has tasks by a key.
+// taskRanges maps a key, such as a path, to the range of the tasks that have it.
 type taskRanges map[string]taskRange
 
 func (s taskRanges) add(key string, num int) { s[key] = s[key].with(taskRange{num, num, true}) }
@@ -113,56 +113,59 @@ func writersOf(name string, files map[string][]string) (collections []string) {
 }
 
 // indexApplies indexes the tasks that apply resources by their type and by the paths and shared files that they occupy,
-// so that needing can find the applies that a released resource is in the way of. files is the result of
-// filesOfCollections.
+// so that applyIndex.needing can find the tasks that a resource being removed is in the way of. files has, by resource
+// type, the paths that the type writes implicitly.
 func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
-	a := applyIndex{taskRange{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}}
+	index := applyIndex{taskRange{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}}
 	for i := range tasks {
-		t := &tasks[i]
-		if t.Verb != VerbApply {
+		task := &tasks[i]
+		if task.Verb != VerbApply {
 			continue
 		}
 
-		a.all = a.all.with(taskRange{i, i, true})
-		a.collections.add(t.Collection, i)
-		if share := shareOf(t); share != "" {
-			a.shares.add(share, i)
+		index.all = index.all.with(taskRange{i, i, true})
+		index.collections.add(task.Collection, i)
+		if share := shareOf(task); share != "" {
+			index.shares.add(share, i)
 		}
 
-		name := pathOf(t)
+		name := pathOf(task)
 		if name == "" {
 			continue
 		}
 
-		if shareOf(t) == "" {
-			a.paths.add(name, i)
+		// A resource that edits only part of a file, such as one line, does not claim the whole path.
+		if shareOf(task) == "" {
+			index.paths.add(name, i)
 		}
 
-		if t.Collection != model.TypeDirectories {
-			a.occupied.add(name, i)
+		if task.Collection != model.TypeDirectories {
+			index.occupied.add(name, i)
 		}
 
 		for dir := path.Dir(name); len(dir) > 1; dir = path.Dir(dir) {
-			a.below.add(dir, i)
+			index.below.add(dir, i)
 		}
 
 		for _, collection := range writersOf(name, files) {
-			a.inFilesOf.add(collection, i)
+			index.inFilesOf.add(collection, i)
 		}
 	}
 
-	return a
+	return index
 }
 
-// needing returns the range of applies that the resource released by t is in the way of, because they use the same
-// path, a path above or below it, or the same shared file. The release must run before the first task of the range. The
-// last task is its successor, which must succeed for the release to be final.
+// needing returns the range of apply tasks that are blocked by the resource that a release task removes or restores,
+// because they use the same path, a path above or below it, or the same shared file. The release must run before the
+// first task of the range. The last task is its successor, which must succeed for the release to be final. The range is
+// empty if nothing is blocked.
 //
 // If an apply takes over the path, the first such apply is the successor. If they only share a file, any later apply
-// could be, so the range extends to the last one.
-func (a applyIndex) needing(t *model.Task, files map[string][]string) taskRange {
-	sharing := a.shares[shareOf(t)].with(a.inFilesOf[t.Collection])
-	name := pathOf(t)
+// could be, so the range extends to the last one. files has, by resource type, the paths that the type writes
+// implicitly.
+func (a applyIndex) needing(release *model.Task, files map[string][]string) taskRange {
+	sharing := a.shares[shareOf(release)].with(a.inFilesOf[release.Collection])
+	name := pathOf(release)
 	if name == "" {
 		return sharing.until(a.all)
 	}
@@ -171,12 +174,14 @@ func (a applyIndex) needing(t *model.Task, files map[string][]string) taskRange 
 		sharing = sharing.with(a.collections[collection])
 	}
 
+	// taking collects the applies that need the path itself.
 	taking := a.paths[name]
-	if shareOf(t) == "" {
+	if shareOf(release) == "" {
 		taking = taking.with(a.shares[name])
 	}
 
-	if t.Collection != model.TypeDirectories {
+	// Nothing can be created below a path while something other than a directory is there.
+	if release.Collection != model.TypeDirectories {
 		taking = taking.with(a.below[name])
 	}
 
@@ -193,19 +198,19 @@ func (a applyIndex) needing(t *model.Task, files map[string][]string) taskRange 
 }
 
 // placeReleases reorders the tasks of an edit so that a dropped resource stays on the machine until its replacement
-// works. Releases normally move behind the applies and before the actions. A release that is in the way of an apply
-// goes just before it instead, and names a successor task. If that task does not succeed, the agent restores the
-// resource.
+// works. Releases, which remove or restore a resource, normally move behind the applies and before the actions. A
+// release that is in the way of an apply goes just before it instead, and names a successor task. If that task does not
+// succeed, the agent restores the resource.
 //
 // It returns the renumbered tasks and contents. contents may be nil.
 func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, map[int][]byte) {
-	if !slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Verb == VerbRelease }) {
+	if !slices.ContainsFunc(tasks, func(task model.Task) bool { return task.Verb == VerbRelease }) {
 		return tasks, contents
 	}
 
-	end := slices.IndexFunc(tasks, func(t model.Task) bool { return t.Verb == verbAct })
-	if end < 0 {
-		end = len(tasks)
+	firstAction := slices.IndexFunc(tasks, func(task model.Task) bool { return task.Verb == verbAct })
+	if firstAction < 0 {
+		firstAction = len(tasks)
 	}
 
 	// Task i has the sort position 2i+1, which leaves 2i for releases that must run just before it.
@@ -213,38 +218,39 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 	order := make([]int, len(tasks))
 	position := make([]int, len(tasks))
 	for i := range tasks {
-		t := &tasks[i]
+		task := &tasks[i]
 		order[i] = i
 		position[i] = 2*i + 1
-		t.Successor = ""
+		task.Successor = ""
 		if need := needs[i]; need.found {
 			position[i] = 2 * need.first
-			t.Successor = tasks[need.last].Collection + "/" + tasks[need.last].Resource
-		} else if t.Verb == VerbRelease && i < end {
-			position[i] = 2 * end
+			task.Successor = tasks[need.last].Collection + "/" + tasks[need.last].Resource
+		} else if task.Verb == VerbRelease && i < firstAction {
+			position[i] = 2 * firstAction
 		}
 	}
 
 	slices.SortStableFunc(order, func(a, b int) int { return position[a] - position[b] })
 	out := make([]model.Task, len(tasks))
-	now := make([]int, len(tasks))
+	newNumber := make([]int, len(tasks))
 	moved := map[int][]byte{}
 	for num, i := range order {
-		now[i] = num
+		newNumber[i] = num
 	}
 
 	for num, i := range order {
-		t := tasks[i]
-		t.OrderNum = num
-		t.Restart = nil
+		task := tasks[i]
+		task.OrderNum = num
+		task.Restart = nil
 		for _, from := range tasks[i].Restart {
-			if now[from] < num {
-				t.Restart = append(t.Restart, now[from])
+			// A service can restart only for tasks that still run before it.
+			if newNumber[from] < num {
+				task.Restart = append(task.Restart, newNumber[from])
 			}
 		}
 
-		slices.Sort(t.Restart)
-		out[num] = t
+		slices.Sort(task.Restart)
+		out[num] = task
 		if contents[i] != nil {
 			moved[num] = contents[i]
 		}
@@ -253,41 +259,45 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 	return out, moved
 }
 
-// listNeeds returns, for each task that releases a resource, the range of applies that it must run before (see
-// needing). The range is empty for other tasks, and for releases that can wait until the end.
+// listNeeds returns, for each task that releases (removes or restores) a resource, the range of apply tasks that it
+// must run before. The range is empty for other tasks, and for releases that can wait until the end.
 func listNeeds(tasks []model.Task) []taskRange {
 	files := filesOfCollections()
-	a := indexApplies(tasks, files)
+	index := indexApplies(tasks, files)
 	restarts := restartedBy(tasks)
 
 	// A new service may need the port of one that stops. If packages are replaced, installing one may start it.
-	starting := a.collections[model.TypeServices]
-	releasesPackage := func(t model.Task) bool { return t.Verb == VerbRelease && t.Collection == model.TypePackages }
+	starting := index.collections[model.TypeServices]
+	releasesPackage := func(task model.Task) bool {
+		return task.Verb == VerbRelease && task.Collection == model.TypePackages
+	}
 	if slices.ContainsFunc(tasks, releasesPackage) {
-		starting = starting.with(a.collections[model.TypePackages])
+		starting = starting.with(index.collections[model.TypePackages])
 	}
 
 	needs := make([]taskRange, len(tasks))
 	var stop taskRange // the needs of a later task that stops a service
+
+	// Go backward, so that stop is known for the tasks that precede a service's stop.
 	for i := range slices.Backward(tasks) {
-		t := &tasks[i]
-		if t.Verb != VerbRelease {
+		task := &tasks[i]
+		if task.Verb != VerbRelease {
 			continue
 		}
 
-		sameType := a.collections[t.Collection]
+		sameType := index.collections[task.Collection]
 		switch {
-		case t.Action == actionStop:
+		case task.Action == actionStop:
 			needs[i] = starting
 			stop = starting
-		case stop.found && model.IsEntryType(t.Collection):
-			// An entry that was applied after the services must still be released before they stop.
-			needs[i] = stop.with(a.needing(t, files)).until(sameType)
+		case stop.found && model.IsEntryType(task.Collection):
+			// An item of the "resources" list that was applied after the services must still be released before they stop.
+			needs[i] = stop.with(index.needing(task, files)).until(sameType)
 		default:
 			// Release a file before the service that restarts for it, unless the service may still be running from a replaced
 			// archive or checkout.
-			needs[i] = a.needing(t, files)
-			runsFromIt := sameType.found && (t.Collection == "archives" || t.Collection == "git")
+			needs[i] = index.needing(task, files)
+			runsFromIt := sameType.found && (task.Collection == "archives" || task.Collection == "git")
 			if !needs[i].found && restarts[i].found && !runsFromIt {
 				needs[i] = restarts[i].until(sameType)
 			}

@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Trial renders templates that are not stored, for an application on a host.
+// Trial renders templates that are not stored with the settings of an application on a host, so that a caller can try
+// out an edit.
 type Trial struct {
 	// Public has the settings that are visible and not secret.
 	Public map[string]json.RawMessage
@@ -33,7 +34,7 @@ func NewTrial(r state.Reader, host *model.HostRow, ctx *model.ContextRow, o free
 		}
 	}
 
-	if re.chain.templateOf() != nil { // no setting can stand for the facts, or for what is computed
+	if re.chain.templateOf() != nil { // add the facts and computed defaults to vars
 		re.load(host, vars)
 	}
 

@@ -84,9 +84,10 @@ func (re *Renderer) facts(host *model.HostRow) variables {
 	return DecodeFacts(re.r, host.OrgID, FactsDigest(re.r, host.ID, contextID))
 }
 
-// load sets the data that templates are rendered with to vars. For a format 2 application, it first adds the host's
-// facts, and then evaluates the parameter defaults that are templates, in order, so that each can read the earlier
-// ones. Both are also added to vars. An error is stored in re.err, and fails every later rendering.
+// load sets the data that templates are rendered with to vars. For a format 2 application, in which any field can be a
+// template, it first adds the host's facts, and then evaluates the parameter defaults that are templates, in order, so
+// that each can read the earlier ones. Both are also added to vars. An error is stored in re.err, and fails every later
+// rendering.
 func (re *Renderer) load(host *model.HostRow, vars variables) {
 	app := re.chain.templateOf()
 	if app != nil {
@@ -100,33 +101,36 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 		return
 	}
 
-	for _, p := range app.Document.Parameters {
-		template, ok := re.defaults[p.Key]
+	for _, param := range app.Document.Parameters {
+		template, ok := re.defaults[param.Key]
 		if !ok || re.err != nil {
 			continue
 		}
 
-		value, read, err := re.evaluateJSON(template)
-		if err != nil && re.see != nil && !re.see.All(read) { // it cannot compute with masks
+		value, sources, err := re.evaluateJSON(template)
+
+		// The template may have failed only because it read a masked value. Mask its result instead of reporting an
+		// error.
+		if err != nil && re.see != nil && !re.see.All(sources) {
 			value = json.RawMessage(lookup.Mask)
 			err = nil
 		}
 
 		var decoded *freemarker.Value
-		value = asTyped(value, p.Schema)
+		value = asTyped(value, param.Schema)
 		if err == nil {
 			decoded, err = freemarker.DecodeJSON(value)
 		}
 
 		if err != nil {
-			re.err = &model.ExpansionError{Part: "parameter " + p.Key, Err: fmt.Errorf("value: %w", err)}
+			re.err = &model.ExpansionError{Part: "parameter " + param.Key, Err: fmt.Errorf("value: %w", err)}
 		}
 
-		re.defaults[p.Key] = value
-		re.derived[p.Key] = read
-		re.data = re.data.With(p.Key, decoded)
+		re.defaults[param.Key] = value
+		re.derived[param.Key] = sources
+		re.data = re.data.With(param.Key, decoded)
 		if decoded != nil {
-			vars[p.Key] = value
+			vars[param.Key] = value
 		}
 	}
 }
@@ -172,33 +176,36 @@ type itemList struct {
 // "each" list produces, the data includes its item. The sources are the settings that the item, or the error, may
 // depend on.
 func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
-	b := re.bound
-	if re.err != nil { // that depends on all settings
+	binding := re.bound
+	if re.err != nil { // the error may depend on any setting
 		return nil, re.sourcesOf(freemarker.Uses{Any: true}), re.err
 	}
 
+	// Forget the sources of the previous resource's item.
 	delete(re.derived, itemVariable)
-	if b.Each == "" || re.compiled == nil {
+	if binding.Each == "" || re.compiled == nil {
 		return re.data, nil, nil
 	}
 
-	list, ok := re.items[b.Each]
-	if !ok { // the expansion saw only masks for secrets, so evaluate the list again with the real values
+	list, ok := re.items[binding.Each]
+	if !ok {
+		// The resources were listed with masks in place of secrets, so evaluate the list again with the real values.
+		// The binding is cleared meanwhile, because the list itself has no item.
 		re.bound = model.Binding{}
-		list.items, list.err = model.Items(json.RawMessage(b.Each), re.evaluator(&list.read))
-		re.bound = b
-		re.items[b.Each] = list
+		list.items, list.err = model.Items(json.RawMessage(binding.Each), re.evaluator(&list.read))
+		re.bound = binding
+		re.items[binding.Each] = list
 	}
 
 	if list.err != nil {
 		return nil, list.read, fmt.Errorf("each: %w", list.err)
 	}
 
-	if b.Index >= len(list.items) || len(list.items) != b.Count {
+	if binding.Index >= len(list.items) || len(list.items) != binding.Count {
 		return nil, list.read, errors.New("each: the number of its items depends on a secret")
 	}
 
-	item, err := freemarker.DecodeJSON(list.items[b.Index].Value)
+	item, err := freemarker.DecodeJSON(list.items[binding.Index].Value)
 	re.derived[itemVariable] = list.read
 	return re.data.With(itemVariable, item), list.read, err
 }
@@ -212,33 +219,34 @@ func (p *planner) renderer() *Renderer {
 	return p.data
 }
 
-// withSecrets evaluates the field of a resource that expansion left as a template because it may read secrets: a user's
-// password or a repository's location. It returns a copy of the resource with the real value, and the owners of the
-// secrets that were read. Other resources are returned unchanged.
+// withSecrets evaluates the field of a resource that was left as a template when the application was expanded for the
+// host, because it may read secrets: a user's password or a repository's location. It returns a copy of the resource
+// with the real value, and the owners of the secrets that were read. Other resources are returned unchanged.
 func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, error) {
-	b := model.BindingOf(r)
-	if b.Secret == "" {
+	binding := model.BindingOf(r)
+	if binding.Secret == "" {
 		return r, nil, nil
 	}
 
-	re := p.renderer()
-	read := []model.Source{}
-	re.bound = b
-	value, err := re.evaluator(&read)(b.Secret)
+	renderer := p.renderer()
+	sources := []model.Source{}
+	renderer.bound = binding
+	value, err := renderer.evaluator(&sources)(binding.Secret)
 	text := textOf(asTyped(value, json.RawMessage(`{"type":"string"}`)))
 	switch r := r.(type) {
 	case *model.UserResource:
 		u := *r
 		u.Password = text
-		return &u, SecretOwners(read), err
+		return &u, SecretOwners(sources), err
 	case *model.Repository:
 		repository := *r
 		repository.Location = text
 		if _, invalid := repository.Source(); err == nil && invalid != nil {
-			return r, SecretOwners(read), errors.New("with its secrets, the location is invalid")
+			// The real error could quote the location, and with it a secret.
+			return r, SecretOwners(sources), errors.New("with its secrets, the location is invalid")
 		}
 
-		return &repository, SecretOwners(read), err
+		return &repository, SecretOwners(sources), err
 	}
 
 	return r, nil, nil

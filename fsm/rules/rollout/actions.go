@@ -64,34 +64,36 @@ type target struct {
 //
 // Depending on the action, the result is a *model.Change, *model.WaiverRow, *model.QuestionRow or nil. The
 // *model.Change is nil if there was nothing to do.
-func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, error) {
-	def, err := ActionNamed(a.Action)
+func (w World) Do(tx *state.Tx, host *model.HostRow, action model.HostAction) (any, error) {
+	def, err := ActionNamed(action.Action)
 
-	// Their request body can contain any argument, so validate it.
-	if err == nil && (a.Action == "patch" || a.Action == "reboot") {
-		_, err = describe(&a)
+	// The request body of these two actions can contain any argument, so validate it. The title that describe returns
+	// is not needed.
+	if err == nil && (action.Action == "patch" || action.Action == "reboot") {
+		_, err = describe(&action)
 	}
 
 	if err != nil {
 		return nil, err
 	}
 
-	if def.needsAgent() && instances.IsAgentless(tx, h) {
-		return nil, instances.ErrAgentless(h)
+	if def.needsAgent() && instances.IsAgentless(tx, host) {
+		return nil, instances.ErrAgentless(host)
 	}
 
-	t := &target{HostAction: a, tx: tx, world: w, host: h, singleHost: true}
+	t := &target{HostAction: action, tx: tx, world: w, host: host, singleHost: true}
 	err = def.run(t)
 	return t.result, err
 }
 
-// runAction runs the action of a rollout on one host, and returns the action that would undo it, or nil. If the host
-// has nothing to do, the error is a skip. After any error, nothing has been written.
+// runAction runs a rollout's action, such as installing an application or rebooting, on one of its selected hosts, and
+// returns the action that would undo it, or nil. If the host has nothing to do, the error has the type skip. After any
+// error, nothing has been written.
 //
 // Files are rendered from the newest desired state, so the host may also receive the edit of another rollout. In that
-// case ro is updated to inherit that rollout's waves.
+// case ro is updated to inherit that rollout's waves, which limit how many hosts change together.
 func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*model.HostAction, error) {
-	h, err := lookup.ByID[model.HostRow](tx, ro.OrgID, hostID)
+	host, err := lookup.ByID[model.HostRow](tx, ro.OrgID, hostID)
 	if err != nil {
 		return nil, skip("the host was deleted")
 	}
@@ -101,7 +103,9 @@ func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mo
 		return nil, err
 	}
 
-	t := &target{HostAction: *ro.Action, tx: tx, world: w, host: h, planned: ro.Created}
+	t := &target{HostAction: *ro.Action, tx: tx, world: w, host: host, planned: ro.Created}
+
+	// A revert runs whatever undo the original rollout recorded for this host.
 	if t.Action == actionRevert {
 		if err := t.loadUndo(model.RolloutKey(ro.OrgID, ro.Replaces)); err != nil {
 			return nil, err
@@ -173,30 +177,31 @@ func (t *target) runInRollout(def Action, ro *model.RolloutRow) error {
 	return orchestrate.InheritWaves(t.tx, ro)
 }
 
-// stillHas reports whether the host is still in the state that action a leaves it in. If it is not, someone has edited
-// it in the meantime, and undoing a would overwrite that edit.
-func (t *target) stillHas(a *model.HostAction) bool {
-	if a.Application != "" && !t.hasApplication(a.Application) {
-		return a.Action == "remove"
+// stillHas reports whether the host is still in the state that the action leaves it in. If it is not, someone has
+// edited it in the meantime, and reverting the action would overwrite that edit.
+func (t *target) stillHas(action *model.HostAction) bool {
+	if action.Application != "" && !t.hasApplication(action.Application) {
+		return action.Action == "remove"
 	}
 
-	switch a.Action {
+	switch action.Action {
 	case "set", "unset":
-		now, exists := state.Get[model.SettingRow](t.tx, model.SettingKey(t.owner().ID, a.Key))
-		if !exists || a.Action == "unset" {
-			return !exists && a.Action == "unset"
+		current, exists := state.Get[model.SettingRow](t.tx, model.SettingKey(t.owner().ID, action.Key))
+		if !exists || action.Action == "unset" {
+			return !exists && action.Action == "unset"
 		}
 
-		return bytes.Equal(model.ToJSON(now.Value), model.ToJSON(a.Value))
+		return bytes.Equal(model.ToJSON(current.Value), model.ToJSON(action.Value))
 	case "configure":
-		return slices.EqualFunc(t.context().Services, a.Services, func(x, y model.ServiceSwitch) bool {
+		return slices.EqualFunc(t.context().Services, action.Services, func(x, y model.ServiceSwitch) bool {
 			return reflect.DeepEqual(x, y)
 		})
 	case "move":
-		return environmentName(t.tx, t.host.EnvID()) == a.Environment
+		return environmentName(t.tx, t.host.EnvID()) == action.Environment
 	case "label":
-		for key, value := range a.Labels {
-			if now, ok := t.host.Labels[key]; ok != (value != nil) || (ok && now != *value) {
+		// A nil value means that the action removes the label.
+		for key, value := range action.Labels {
+			if current, ok := t.host.Labels[key]; ok != (value != nil) || (ok && current != *value) {
 				return false
 			}
 		}
@@ -289,6 +294,7 @@ func (t *target) set() error {
 		doc = t.Settings[0]
 	}
 
+	// Passing true keeps the owner's other settings.
 	return orchestrate.BulkSettings(t.tx, owner, []model.Setting{doc}, true, trigger)
 }
 
@@ -362,21 +368,24 @@ func (t *target) reapply() error {
 	return t.queued(orchestrate.ApplyResources(t.tx, t.host, []model.Origin{origin}))
 }
 
-// reapplyDrift applies the host's drifted resources again. It skips waived resources, unless the request names one
-// resource on one host, in which case that resource's waiver or open question ends.
+// reapplyDrift applies the host's drifted resources (ones that were changed on the machine) again. It skips resources
+// whose drift a user has accepted with a waiver, unless the request names one resource on one host, in which case that
+// resource's waiver or open question ends.
 func (t *target) reapplyDrift() error {
 	if !t.singleHost || t.Resource == "" {
 		return t.queued(orchestrate.FixDrift(t.tx, t.host, t.Resource))
 	}
 
-	found, err := drift.Find(t.tx, t.host, t.Resource)
+	drifted, err := drift.Find(t.tx, t.host, t.Resource)
 	if err != nil {
 		return err
 	}
 
-	res := agents.ResourceOf(t.tx, found)
+	res := agents.ResourceOf(t.tx, drifted)
 	id := agents.OriginOf(t.tx, &res).ID()
-	if err := agents.RecordAnswer(t.tx, found, model.AnswerReapply); err != nil {
+
+	// End the waiver or question first, because FixDrift would skip a waived resource.
+	if err := agents.RecordAnswer(t.tx, drifted, model.AnswerReapply); err != nil {
 		return err
 	}
 

@@ -18,18 +18,18 @@ const fixedWork = "-"
 // plan.
 const differsFromPlan = "the next host would get something other than the plan has shown: "
 
-// Digests returns, for every host that the dry run tx affects now or in a later turn, a digest of what the host would
-// receive. Comparing them shows whether a request still does what a reviewed plan showed.
+// Digests returns, for every host that the dry run tx affects now or when a rollout reaches it, a digest of what the
+// host would receive. Comparing them shows whether a request still does what a reviewed plan showed.
 //
-// own is the rollout that the request starts or controls, or nil. The digests of its hosts are in the form that Bind
-// expects, unless other rollouts of the request affect the same host.
-func (w World) Digests(ctx context.Context, tx *state.Tx, own *model.RolloutRow) (orchestrate.Digests, error) {
+// ownRollout is the rollout that the request starts or controls, or nil. The digests of its hosts are in the form that
+// Bind expects, unless other rollouts of the request affect the same host.
+func (w World) Digests(ctx context.Context, tx *state.Tx, ownRollout *model.RolloutRow) (orchestrate.Digests, error) {
 	out, err := orchestrate.DigestHosts(ctx, tx)
 	if err != nil {
 		return nil, err
 	}
 
-	further := map[string][]string{} // from the steps of a pipeline, and the runs that the write triggers
+	others := map[string][]string{} // from the steps of a pipeline, and the runs that the write triggers
 	for _, changed := range state.Changed[model.RolloutRow](tx) {
 		if changed.New == nil {
 			continue
@@ -41,15 +41,16 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, own *model.RolloutRow)
 		}
 
 		for id, digest := range turns {
-			if own != nil && own.ID == changed.New.ID {
+			if ownRollout != nil && ownRollout.ID == changed.New.ID {
 				out[id] = digest
 			} else {
-				further[id] = append(further[id], digest)
+				others[id] = append(others[id], digest)
 			}
 		}
 	}
 
-	for id, digests := range further {
+	// Sort the digests, because new rollouts have random ids and therefore no stable order.
+	for id, digests := range others {
 		slices.Sort(digests)
 		out[id] = state.Digest(model.ToJSON(append(digests, out[id])))
 	}
@@ -76,8 +77,9 @@ func Terms(tx *state.Tx) (terms []string) {
 	return terms
 }
 
-// turnDigests returns a digest for each host that will take a turn in rollout ro because of the transaction, which may
-// start the rollout, resume it, or retry its failed hosts. Hosts that would be skipped are omitted.
+// turnDigests returns a digest for each host whose turn (its share of the work) in rollout ro will come because of the
+// transaction, which may start the rollout, resume it, or retry its failed hosts. A digest identifies what the host
+// would receive, so that it can be compared with a reviewed plan. Hosts that would be skipped are omitted.
 func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutRow) (orchestrate.Digests, error) {
 	view := tx.Before()
 	out := orchestrate.Digests{}
@@ -86,6 +88,7 @@ func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutR
 		return out, nil
 	}
 
+	// An existing rollout that is not being resumed can only be retrying its failed hosts.
 	if exists && !resumes(old, ro) {
 		return retryDigests(tx.Untracked(), ro), nil
 	}
@@ -154,12 +157,12 @@ func awaitingTurn(r state.Reader, ro *model.RolloutRow) (ids []string, err error
 // turnDigest simulates a host's turn, and returns a digest of what the host would receive if the turn started now. It
 // returns "" if the host would be skipped or the action would fail.
 func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) string {
-	trial := state.DryRun(view, ro.Actor)
-	if _, err := w.runAction(trial, &ro, hostID); err != nil {
+	dryRun := state.DryRun(view, ro.Actor)
+	if _, err := w.runAction(dryRun, &ro, hostID); err != nil {
 		return ""
 	}
 
-	digest, err := orchestrate.DigestHost(trial, hostID)
+	digest, err := orchestrate.DigestHost(dryRun, hostID)
 	if err != nil {
 		return ""
 	}
@@ -275,8 +278,9 @@ func acceptHint(ro *model.RolloutRow) string {
 	return "review muster rollout resume " + ro.ID + " --dry-run, and accept that plan with --plan"
 }
 
-// CheckPlan returns an *orchestrate.InUseError with Conflict if hosts of a rollout differ from its plan, so that it
-// would stop at them.
+// CheckPlan checks whether the remaining hosts of a rollout would still receive what the plan showed that a user
+// reviewed. If some would not, the rollout would stop at them, so it returns an *orchestrate.InUseError that has the
+// code Conflict and lists those hosts.
 func (w World) CheckPlan(ctx context.Context, view *state.View, ro *model.RolloutRow) error {
 	var hosts []*model.HostRow
 	for _, row := range load(view, ro).rows {

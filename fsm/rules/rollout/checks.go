@@ -25,6 +25,7 @@ func (w World) nextCheck(r state.Reader, s status) (next step) {
 		switch {
 		case row.State != model.RolloutRunning || (row.Check != model.CheckDue && row.Check != model.CheckSoaking) ||
 			hasOpenChanges(r, row):
+			// The host has no check to start or soak to end, or still has work to do.
 		case row.Check == model.CheckDue || s.Outcome != "" || !r.Now().Before(row.SoakEnds) ||
 			isAgentLost(r, row) || brokenServiceReason(r, row) != "":
 			next.rows = append(next.rows, row)
@@ -52,26 +53,29 @@ func isAgentLost(r state.Reader, row *model.RolloutHostRow) bool {
 	return !enrolled || agents.IsOffline(r, a)
 }
 
-// check starts the health check of a host that has finished its work or its soak, as an execution on its agent, and
-// stores row. It runs no command, and decides immediately, if the rollout was canceled, the host has no machine, the
-// agent went offline during the soak, a service is broken, or the rollout only has a soak.
+// check starts the health check of a host that has finished its work in a rollout, or its soak (the wait before the
+// second check), and stores row. The check is a command that the host's agent runs. It runs no command, and decides
+// immediately, if the rollout was canceled, the host has no machine, the agent went offline during the soak, a service
+// is broken, or the rollout only has a soak.
 func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-	h, exists := state.Get[model.HostRow](tx, row.HostID)
+	host, exists := state.Get[model.HostRow](tx, row.HostID)
 	switch {
 	case ro.Outcome != "" || !exists:
+		// A rollout has an Outcome once it is canceled, reverted or replaced.
 		row.Check = ""
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has done its work, but was not checked to the end")
-	case row.Check == model.CheckDue && !hasMachine(tx, h.ID):
+	case row.Check == model.CheckDue && !hasMachine(tx, host.ID):
 		row.Check = model.CheckSkipped
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded,
 			"it has no machine with an agent, so nothing was checked")
 	case row.Check == model.CheckSoaking && isAgentLost(tx, row):
 		return failCheck(tx, row, "its agent went offline during the soak")
 	case ro.Waves.Check == "" || brokenServiceReason(tx, row) != "":
+		// The empty string says that no command failed. endCheck itself fails a host with a broken service.
 		return endCheck(tx, ro, row, "")
 	}
 
-	if err := w.MayCheck(tx, ro.Author, h); err != nil {
+	if err := w.MayCheck(tx, ro.Author, host); err != nil {
 		return failCheck(tx, row, "the check cannot run: "+err.Error())
 	}
 
@@ -118,9 +122,9 @@ func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) e
 	return endCheck(tx, ro, row, done.Failure)
 }
 
-// endCheck handles the result of a health check. failure is "" if the check passed. It starts the soak after a first
-// successful check if the rollout has one, and otherwise ends the host's turn. If the host has new changes, the check
-// is repeated after them.
+// endCheck handles the result of a health check. failure is "" if the check passed. It starts the soak (the wait before
+// a second check) after a first successful check if the rollout has one, and otherwise ends the host's turn. If the
+// host has new changes, the check is repeated after them.
 func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, failure string) error {
 	soaked := !row.SoakEnds.IsZero()
 	switch broken := brokenServiceReason(tx, row); {

@@ -15,7 +15,8 @@ import (
 // maxContexts is how many runs of an orchestration or a pipeline are listed.
 const maxContexts = 100
 
-// GetRun returns a run of an orchestration. Error: NotFound, also if the caller may see none of its hosts.
+// GetRun returns a run of an orchestration. It returns a NotFound error if there is none, or if the caller may see none
+// of its hosts.
 func (v Viewer) GetRun(orchestrationID, id string) (*model.RolloutRow, error) {
 	ro, err := v.Get(id)
 	if err != nil || ro.Orchestration == nil || ro.Orchestration.ID != orchestrationID {
@@ -53,20 +54,20 @@ func (v Viewer) Context(ro *model.RolloutRow) model.OrchestrationContext {
 	return v.context(all, s, true)
 }
 
-// context builds the document of an orchestration run. all has every host of the run and determines its status. s has
-// only the hosts that the caller may read, which are listed in the order of their turns. If operations is true, each
-// host also lists the progress of each operation.
-func (v Viewer) context(all, s status, operations bool) model.OrchestrationContext {
-	rollout := v.describe(all, s)
-	org := lookup.OrganizationName(v.State, s.OrgID)
+// context builds the document of an orchestration run, which ComodIT's API calls a context. all has every host of the
+// run and determines its status. visible has only the hosts that the caller may read, which are listed in the order of
+// their turns. If withOperations is true, each host also lists the progress of each operation.
+func (v Viewer) context(all, visible status, withOperations bool) model.OrchestrationContext {
+	rollout := v.describe(all, visible)
+	org := lookup.OrganizationName(v.State, visible.OrgID)
 	doc := model.OrchestrationContext{
-		UUID:                 s.ID,
+		UUID:                 visible.ID,
 		Organization:         org,
-		Orchestration:        s.Orchestration.Name,
-		OrchestrationVersion: s.Orchestration.Version,
-		CreatedBy:            s.Actor,
+		Orchestration:        visible.Orchestration.Name,
+		OrchestrationVersion: visible.Orchestration.Version,
+		CreatedBy:            visible.Actor,
 		Created:              rollout.Created,
-		Progress:             progress(all.runState(), s.Created, time.Time{}),
+		Progress:             progress(all.runState(), visible.Created, time.Time{}),
 		HostQueues:           []model.HostQueue{},
 		Actions:              slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
@@ -76,38 +77,40 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 		doc.Finished = rollout.Ended
 	}
 
-	gates := newPacer(v.State, s.RolloutRow)
-	for _, row := range slices.SortedFunc(slices.Values(s.rows), inTurnOrder) {
+	// The environments' gates (maintenance windows and limits on concurrent hosts) can explain why a host is waiting.
+	gates := newPacer(v.State, visible.RolloutRow)
+	for _, row := range slices.SortedFunc(slices.Values(visible.rows), inTurnOrder) {
+		// Such a host was not selected. It is in the rollout only because its settings link to a selected host.
 		if row.Turn == nil {
 			continue
 		}
 
-		h := v.host(s, row)
-		if h.State == model.RolloutPending && s.Halt == "" {
-			h.Reason = cmp.Or(gates.waitReason(row), h.Reason)
+		hostDoc := v.host(visible, row)
+		if hostDoc.State == model.RolloutPending && visible.Halt == "" {
+			hostDoc.Reason = cmp.Or(gates.waitReason(row), hostDoc.Reason)
 		}
 
 		queue := model.HostQueue{
 			GroupedHost: model.GroupedHost{
 				Position:      row.Turn.Position,
 				Organization:  org,
-				Environment:   h.Environment,
-				Host:          h.Host,
-				CanonicalName: h.Environment + "/" + h.Host,
+				Environment:   hostDoc.Environment,
+				Host:          hostDoc.Host,
+				CanonicalName: hostDoc.Environment + "/" + hostDoc.Host,
 			},
-			Progress: progress(h.State, row.Started, row.Ended),
+			Progress: progress(hostDoc.State, row.Started, row.Ended),
 		}
 
-		queue.Reason = h.Reason
-		queue.Error = h.Error
-		if h.State == model.RolloutCanceled {
+		queue.Reason = hostDoc.Reason
+		queue.Error = hostDoc.Error
+		if hostDoc.State == model.RolloutCanceled {
 			queue.Error = "canceled"
-		} else if h.Error != "" && h.Step != "" {
-			queue.Error = "operation " + h.Step + ": " + h.Error
+		} else if hostDoc.Error != "" && hostDoc.Step != "" {
+			queue.Error = "operation " + hostDoc.Step + ": " + hostDoc.Error
 		}
 
-		if operations {
-			queue.Operations = v.operations(s, row, h)
+		if withOperations {
+			queue.Operations = v.operations(visible, row, hostDoc)
 		}
 
 		doc.HostQueues = append(doc.HostQueues, queue)
@@ -126,8 +129,10 @@ func progress(now model.RolloutState, started, ended time.Time) model.Progress {
 }
 
 // operations returns the progress of every operation of an orchestration on one host, including the operations that
-// have not started. h is the host's document, which supplies the reason why a running operation is waiting.
-func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutHost) (docs []model.OperationProgress) {
+// have not started. hostDoc is the host's document, which supplies the reason why a running operation is waiting.
+func (v Viewer) operations(
+	s status, row *model.RolloutHostRow, hostDoc model.RolloutHost,
+) (docs []model.OperationProgress) {
 	for i, op := range s.Orchestration.Operations {
 		result := model.OperationResult{State: model.RolloutPending}
 		if i < len(row.Turn.Begun) {
@@ -144,8 +149,10 @@ func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutH
 
 		switch result.State {
 		case model.RolloutRunning:
-			doc.Reason = h.Reason
+			doc.Reason = hostDoc.Reason
 		case model.RolloutFailed:
+			// Look for the failed task only in this operation's changes. The step that findStep describes is not
+			// needed.
 			failed := *row
 			failed.Changes = result.Changes
 			_, task := v.findStep(&model.RolloutHost{}, &failed, model.TaskError)
@@ -163,12 +170,14 @@ func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutH
 // addTurn completes the document of a host in an orchestration run. It lists the changes of all operations so far, and
 // names the current operation or says why the next one has not started.
 func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHostRow) {
+	// row.Changes has only the current operation's changes, so collect all of them in a copy.
 	whole := *row
 	whole.Changes = []int{}
 	for _, op := range row.Turn.Begun {
 		whole.Changes = append(whole.Changes, op.Changes...)
 	}
 
+	// An operation that is an action but not a command installs updates or reboots. Add its results.
 	if slices.ContainsFunc(s.Orchestration.Operations, func(op model.RunOperation) bool {
 		return op.Action != "" && !op.Executes()
 	}) {
@@ -178,8 +187,8 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	doc.Changes = whole.Changes
 	doc.Step = ""
 	last := row.Turn.Last()
-	n := len(row.Turn.Begun)
-	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
+	begun := len(row.Turn.Begun)
+	switch execution, isAwaited := agents.ExecutionOf(v.State, row, row.Awaits); {
 	case isBetweenOperations(row) && s.Halt == model.RolloutPaused:
 		doc.Reason = "the rollout is paused"
 	case isBetweenOperations(row):
@@ -187,8 +196,10 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	case row.State == model.RolloutPending && s.Halt == "":
 		doc.Reason = cmp.Or(runWaitReason(s.RolloutRow), doc.Reason)
 	case last != nil && (last.State == model.RolloutRunning || last.State == model.RolloutFailed):
-		doc.Step = fmt.Sprintf("%d of %d: %s", n, n+row.Turn.Left, s.Orchestration.Operations[n-1].Title)
-		if awaits && e.On != "" && !v.mayAt(v.MayRead, e.On) { // the reason describes a host that the caller may not see
+		doc.Step = fmt.Sprintf("%d of %d: %s", begun, begun+row.Turn.Left, s.Orchestration.Operations[begun-1].Title)
+
+		// The reason describes a host that the caller may not see.
+		if isAwaited && execution.On != "" && !v.mayAt(v.MayRead, execution.On) {
 			doc.Reason = ""
 		}
 	}

@@ -171,12 +171,16 @@ func newest(r state.Reader, orgID, after string) iter.Seq[*model.RolloutRow] {
 	return state.InOrder[model.RolloutRow](r, model.ObjectsOf(orgID), model.RolloutsByPosition(orgID), after)
 }
 
-// verbs returns the verbs that are possible for the rollout in its current state, regardless of permissions.
+// verbs returns the verbs, such as pause or retry, that are possible for the rollout in its current state, regardless
+// of permissions.
 func (s status) verbs(r state.Reader) []string {
-	now := s.state()
+	current := s.state()
 	verbs := []string{}
 	canceling := s.Halt == model.RolloutCanceled
-	if s.restoredExecutions(r) { // any verb would make the rollout one of this epoch
+
+	// After the cluster was restored from a snapshot, the Runner must first fail the hosts whose command may already
+	// have run. Any verb would mark the rollout as current, and skip that.
+	if s.restoredExecutions(r) {
 		return verbs
 	}
 
@@ -186,10 +190,10 @@ func (s status) verbs(r state.Reader) []string {
 		}
 	}
 
-	add(VerbPause, now == model.RolloutRunning && s.Halt == "")
-	add(VerbResume, now.Open() && !canceling && (s.Halt != "" || s.isStalled(r)))
-	add(VerbCancel, now.Open() && !canceling)
-	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !canceling &&
+	add(VerbPause, current == model.RolloutRunning && s.Halt == "")
+	add(VerbResume, current.Open() && !canceling && (s.Halt != "" || s.isStalled(r)))
+	add(VerbCancel, current.Open() && !canceling)
+	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && current != model.RolloutPaused && !canceling &&
 		(s.Orchestration == nil || s.Outcome == ""))
 	add(VerbRevert, s.Outcome != model.RolloutReverted && ((s.Edit != nil && s.Edit.Undo != "") || s.action.reversible))
 	return verbs
@@ -221,18 +225,22 @@ func (s status) check(r state.Reader, verb string) error {
 	return model.Errorf(model.Conflict, "cannot %s rollout %s: %s", verb, s.ID, why)
 }
 
-// Control pauses, resumes or cancels a rollout, or retries its failed hosts, and returns the updated row. If hostID is
-// not empty, only that host is retried. It returns a Conflict error if the verb is not possible in the rollout's state.
+// Control pauses, resumes or cancels a rollout (the delivery of one request to its hosts), or retries its failed hosts,
+// and returns the updated row. If hostID is not empty, only that host is retried. It returns a Conflict error if the
+// verb is not possible in the rollout's state.
 //
 // Control only records the request, and the Runner does the work. The hosts are read without tracking, so that their
 // progress does not conflict with the transaction.
 func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.RolloutRow, error) {
-	s := load(tx.Before(), old)
-	if err := s.check(tx.Before(), verb); err != nil {
+	current := load(tx.Before(), old)
+	if err := current.check(tx.Before(), verb); err != nil {
 		return nil, err
 	}
 
-	ro := *s.RolloutRow
+	ro := *current.RolloutRow
+
+	// Active makes the Runner look at the rollout. The epoch counts restores of the cluster, and a rollout from an
+	// earlier one counts as paused. Clearing Expires gives unreachable hosts a new deadline.
 	ro.Active = true
 	ro.Epoch = tx.Epoch()
 	ro.Expires = time.Time{}
@@ -241,7 +249,8 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		ro.Halt = model.RolloutPaused
 		ro.Reason = ""
 	case VerbResume:
-		if err := s.declareRemainingHosts(tx); err != nil {
+		// The remaining hosts must pass their environments' approval rules again.
+		if err := current.declareRemainingHosts(tx); err != nil {
 			return nil, err
 		}
 
@@ -257,7 +266,8 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		ro.Outcome = model.RolloutCanceled
 		ro.Reason = ""
 	default:
-		if err := s.requestRetry(tx, &ro, hostID); err != nil {
+		// Only VerbRetry is left, because check has rejected unknown verbs.
+		if err := current.requestRetry(tx, &ro, hostID); err != nil {
 			return nil, err
 		}
 	}
@@ -268,12 +278,16 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 // requestRetry marks the failed hosts of a rollout, or only the host with hostID, to be retried. A failed host is
 // retried when its attempt number is lower than the rollout's. The caller stores ro.
 func (s status) requestRetry(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
-	ro.Clearance.Emergency = false // a retry must pass the gates on its own
+	// A retry must pass the environments' gates (approvals and maintenance windows), even if the original request
+	// bypassed them as an emergency.
+	ro.Clearance.Emergency = false
 
 	// An orchestration continues with its remaining hosts once the retried ones have succeeded.
 	if ro.Orchestration != nil {
 		ro.Halt = ""
 		ro.Reason = ""
+
+		// The gates must also count the hosts that run commands on behalf of others.
 		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
 		if err := s.declareRemainingHosts(tx); err != nil {
 			return err
@@ -318,59 +332,63 @@ func (v Viewer) Preview(ro *model.RolloutRow, verb, hostID string) model.Plan {
 	return out
 }
 
-// Revert cancels what remains of the rollout of, and starts a new rollout that restores the earlier desired state on
-// the hosts that it reached. An edit is reverted by writing the old rows back. An action is reverted by running each
-// host's recorded undo, for which may checks the caller's permission.
+// Revert cancels what remains of the original rollout, and starts a new rollout that restores the earlier desired state
+// on the hosts that it reached. An edit is reverted by writing the old rows back. An action is reverted by running each
+// host's recorded undo, for which checkPermission checks the caller's permission.
 //
-// The results are the same as for Start. It returns a Conflict error if the rollout cannot be reverted, an Unavailable
-// error while changes are still being planned, and any error from may.
+// It returns the new rollout and, if it reverts an action in a dry run, a preview of the effect. It returns a Conflict
+// error if the rollout cannot be reverted, an Unavailable error while changes are still being planned, and any error
+// from checkPermission.
 func (w World) Revert(
 	tx *state.Tx,
-	of *model.RolloutRow,
+	original *model.RolloutRow,
 	waves model.Waves,
-	may func(*model.HostRow, *model.HostAction) error,
-) (ro *model.RolloutRow, found model.Plan, err error) {
-	s := load(tx.Before(), of)
-	if err := s.check(tx.Before(), VerbRevert); err != nil {
-		return nil, found, err
+	checkPermission func(*model.HostRow, *model.HostAction) error,
+) (ro *model.RolloutRow, preview model.Plan, err error) {
+	current := load(tx.Before(), original)
+	if err := current.check(tx.Before(), VerbRevert); err != nil {
+		return nil, preview, err
 	}
 
-	if s.planning || (of.Edit != nil && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(of.OrgID))) > 0) {
-		return nil, found, model.Errorf(model.Unavailable,
-			"a write is still being planned: pause rollout %s now, or try again in a moment", of.ID)
+	if current.planning ||
+		(original.Edit != nil && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(original.OrgID))) > 0) {
+		return nil, preview, model.Errorf(model.Unavailable,
+			"a write is still being planned: pause rollout %s now, or try again in a moment", original.ID)
 	}
 
-	ro = orchestrate.NewRollout(tx, of.OrgID)
-	ro.Replaces = of.ID
+	ro = orchestrate.NewRollout(tx, original.OrgID)
+	ro.Replaces = original.ID
 	ro.Reverts = true
-	ro.Title = "Revert: " + strings.TrimPrefix(of.Title, "Revert: ")
-	if err := markReverted(tx, *of, ro.ID); err != nil {
-		return nil, found, err
+	ro.Title = "Revert: " + strings.TrimPrefix(original.Title, "Revert: ")
+	if err := markReverted(tx, *original, ro.ID); err != nil {
+		return nil, preview, err
 	}
 
-	if of.Edit != nil {
-		for _, row := range s.rows {
+	if original.Edit != nil {
+		// The revert is rendered from the newest desired state, so it must not deliver an edit that a later rollout is
+		// holding back.
+		for _, row := range current.rows {
 			if err := orchestrate.CheckNothingHeld(tx.Before(), row); err != nil {
-				return nil, found, err
+				return nil, preview, err
 			}
 		}
 
-		if err = orchestrate.RevertEdit(tx, of.OrgID, of.Edit); err == nil {
+		if err = orchestrate.RevertEdit(tx, original.OrgID, original.Edit); err == nil {
 			_, err = orchestrate.BeginRollout(tx, ro, waves)
 		}
 
-		return ro, found, err
+		return ro, preview, err
 	}
 
-	hosts, err := s.hostsWithUndo(tx.Before(), may)
+	hosts, err := current.hostsWithUndo(tx.Before(), checkPermission)
 	if err != nil {
-		return nil, found, err
+		return nil, preview, err
 	}
 
 	ro.Action = &model.HostAction{Action: actionRevert}
-	ro.Subjects = of.Subjects
-	found, err = w.start(tx, ro, hosts, waves)
-	return ro, found, err
+	ro.Subjects = original.Subjects
+	preview, err = w.start(tx, ro, hosts, waves)
+	return ro, preview, err
 }
 
 // markReverted stores a rollout as reverted by another one. The Runner then cancels its remaining hosts.

@@ -19,29 +19,30 @@ type Action struct {
 	model.ActionDefinition
 	Routes []Route
 
-	title  string                 // of its rollout, with arguments in braces
-	run    func(t *target) error  // its effect
+	title  string                 // title of its rollout, with argument names in braces
+	run    func(t *target) error  // runs the action on one host
 	skip   func(t *target) string // returns why a selected host needs nothing, or ""
 	absent string                 // why a selected host is skipped if run returns NotFound
 
-	// execution returns what the agent does in a host's turn, beside its changes. run only checks the host then.
+	// execution is set for an action, such as a command, that the agent runs independently of its changes. It returns
+	// what the agent has to do. For such an action, run only checks the host.
 	execution func(a *model.HostAction) model.ExecutionSpec
 
 	machine    bool // selected hosts without an enrolled machine are skipped
-	noAgent    bool // it does not wait for the agent, nor for the end of a pause
+	noAgent    bool // it waits for neither the agent nor the end of a pause
 	driver     bool // it ends when the driver has done its work
 	reversible bool // run sets the undo
 	harmless   bool // it changes no machine, so no gate applies
 }
 
-// Route is a route of the API that does an action on one host.
+// Route is an API route that runs an action on one host.
 type Route struct {
 	Name   string
-	Verb   string          // the argument verb
+	Verb   string          // value of the argument "verb" that the route implies
 	Job    model.JobAction // ComodIT's name for it in jobs, or ""
 	Body   bool            // the arguments are in the body, not in the URL
 	Edit   bool            // it edits a document, and has an endpoint of its own
-	Shared bool            // it makes other edits, too
+	Shared bool            // the route also serves edits other than this action
 }
 
 // Actions returns all actions.
@@ -55,7 +56,7 @@ func Actions() []Action {
 	return all
 }
 
-// addVerb adds the argument verb to an action whose routes have verbs.
+// addVerb adds the argument "verb" to an action whose routes have verbs.
 func (a *Action) addVerb() {
 	verb := required("verb", "what to do")
 	for _, r := range a.Routes {
@@ -69,7 +70,7 @@ func (a *Action) addVerb() {
 	}
 }
 
-// Definitions returns what users need to know of each action.
+// Definitions returns the user-facing definition of each action.
 func Definitions() (all []model.ActionDefinition) {
 	for _, a := range Actions() {
 		all = append(all, a.ActionDefinition)
@@ -88,7 +89,7 @@ var actionsByName = sync.OnceValue(func() map[string]Action {
 	return all
 })
 
-// ActionNamed returns the action with a name. Error: Invalid.
+// ActionNamed returns the action with a name. It can fail with an Invalid error.
 func ActionNamed(name string) (Action, error) {
 	a, ok := actionsByName()[name]
 	if !ok {
@@ -315,8 +316,8 @@ func hostActions() []Action {
 // machineActions defines the actions on a host's machine: provisioning, power, destroying, forgetting and locking. None
 // of them involves the agent. Provisioning, power and destroying end when the platform's driver has finished.
 func machineActions() []Action {
-	const comodit = "host.instance."
-	plain := func(name, title string, route Route, f func(tx *state.Tx, orgID, hostID string) error) Action {
+	const routePrefix = "host.instance."
+	newAction := func(name, title string, route Route, f func(tx *state.Tx, orgID, hostID string) error) Action {
 		return Action{
 			ActionDefinition: operate(name, title),
 			Routes:           []Route{route},
@@ -327,21 +328,22 @@ func machineActions() []Action {
 		}
 	}
 
-	lock := func(name, title string, locked bool) Action {
-		a := plain(name, title, Route{Name: comodit + name}, func(tx *state.Tx, orgID, hostID string) error {
+	lockAction := func(name, title string, locked bool) Action {
+		a := newAction(name, title, Route{Name: routePrefix + name}, func(tx *state.Tx, orgID, hostID string) error {
 			return instances.LockInstance(tx, orgID, hostID, locked)
 		})
 		a.harmless = true
 		return a
 	}
 
-	destroy := plain("destroy", "Destroy the machine",
-		Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, machines.Destroy)
+	// The flag driver makes a host's turn last until the driver has finished.
+	destroy := newAction("destroy", "Destroy the machine",
+		Route{Name: routePrefix + "delete", Job: model.JobDeleteInstance}, machines.Destroy)
 	destroy.driver = true
 	return []Action{
 		{
 			ActionDefinition: operate("provision", "Create a machine for the host"),
-			Routes:           []Route{{Name: comodit + "set", Job: model.JobProvisionHost}},
+			Routes:           []Route{{Name: routePrefix + "set", Job: model.JobProvisionHost}},
 			title:            "Provision",
 			run:              (*target).provision,
 			skip:             (*target).provisionSkipReason,
@@ -351,11 +353,11 @@ func machineActions() []Action {
 		{
 			ActionDefinition: operate("power", "Change the power of the machine"),
 			Routes: []Route{
-				{Name: comodit + "start", Verb: "start", Job: model.JobStartHost},
-				{Name: comodit + "stop", Verb: "stop", Job: model.JobStopHost},
-				{Name: comodit + "off", Verb: "off", Job: model.JobOffHost}, {Name: "host.machine.reboot", Verb: "reboot"},
-				{Name: comodit + "pause", Verb: "pause", Job: model.JobPauseHost},
-				{Name: comodit + "resume", Verb: "resume", Job: model.JobResumeHost},
+				{Name: routePrefix + "start", Verb: "start", Job: model.JobStartHost},
+				{Name: routePrefix + "stop", Verb: "stop", Job: model.JobStopHost},
+				{Name: routePrefix + "off", Verb: "off", Job: model.JobOffHost}, {Name: "host.machine.reboot", Verb: "reboot"},
+				{Name: routePrefix + "pause", Verb: "pause", Job: model.JobPauseHost},
+				{Name: routePrefix + "resume", Verb: "resume", Job: model.JobResumeHost},
 			},
 			title:   "Power: {verb}",
 			run:     (*target).power,
@@ -365,8 +367,8 @@ func machineActions() []Action {
 			driver:  true,
 		},
 		destroy,
-		plain("forget", "Forget the machine", Route{Name: comodit + "forget"}, orchestrate.DeleteInstance),
-		lock("lock", "Lock the machine", true),
-		lock("unlock", "Unlock the machine", false),
+		newAction("forget", "Forget the machine", Route{Name: routePrefix + "forget"}, orchestrate.DeleteInstance),
+		lockAction("lock", "Lock the machine", true),
+		lockAction("unlock", "Unlock the machine", false),
 	}
 }

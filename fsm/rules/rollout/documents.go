@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// allSkipped is why a run has failed although no host has.
+// allSkipped is the reason shown for a run that counts as failed although none of its hosts failed.
 const allSkipped = "all its hosts were skipped"
 
 // Viewer builds the API documents of an organization's rollouts for one caller, and hides what the caller may not see.
@@ -34,7 +34,7 @@ type Viewer struct {
 	See plan.See
 }
 
-// Get returns a rollout. Error: NotFound, also if the caller may see none of its hosts.
+// Get returns a rollout. It returns a NotFound error if there is none, or if the caller may see none of its hosts.
 func (v Viewer) Get(id string) (*model.RolloutRow, error) {
 	if ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(v.OrgID, id)); ok {
 		if _, visible := v.visible(v.load(ro)); visible {
@@ -141,51 +141,53 @@ func (v Viewer) Describe(ro *model.RolloutRow) model.Rollout {
 	return v.describe(all, s)
 }
 
-// describe builds the API document of a rollout. all has every host, and s only the hosts that the caller may read. The
-// state and counts cover s, while the possible verbs depend on all. Details that could reveal hidden hosts are omitted.
-func (v Viewer) describe(all, s status) model.Rollout {
+// describe builds the API document of a rollout. all has every host, and visible only the hosts that the caller may
+// read. The state and counts cover visible, while the possible verbs, such as pause or retry, depend on all. Details
+// that could reveal hidden hosts are omitted.
+func (v Viewer) describe(all, visible status) model.Rollout {
 	doc := model.Rollout{
-		ID:          s.ID,
-		Description: v.title(s),
-		Actor:       s.Actor,
-		Created:     model.FormatTime(s.Created),
-		State:       s.state(),
-		Planning:    s.planning,
-		Hosts:       len(s.rows),
-		Waves:       s.Waves,
-		Wave:        s.Wave,
-		ReplacedBy:  s.ReplacedBy,
+		ID:          visible.ID,
+		Description: v.title(visible),
+		Actor:       visible.Actor,
+		Created:     model.FormatTime(visible.Created),
+		State:       visible.state(),
+		Planning:    visible.planning,
+		Hosts:       len(visible.rows),
+		Waves:       visible.Waves,
+		Wave:        visible.Wave,
+		ReplacedBy:  visible.ReplacedBy,
 		Actions:     slices.DeleteFunc(all.verbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
 
-	if v.MayRead(s.Cause.EnvID, s.Cause.HostID) {
-		doc.Request = s.Cause.Request
-		doc.Environment = environmentName(v.State, s.Cause.EnvID)
+	// Cause says where the request was made.
+	if v.MayRead(visible.Cause.EnvID, visible.Cause.HostID) {
+		doc.Request = visible.Cause.Request
+		doc.Environment = environmentName(v.State, visible.Cause.EnvID)
 	}
 
-	if len(s.rows) == len(all.rows) { // the query may name hidden hosts
-		doc.Query = s.Query
+	if len(visible.rows) == len(all.rows) { // the query may name hidden hosts
+		doc.Query = visible.Query
 	}
 
-	if s.Orchestration != nil {
-		doc.Orchestration = s.Orchestration.Name
+	if visible.Orchestration != nil {
+		doc.Orchestration = visible.Orchestration.Name
 	}
 
-	if s.Reverts {
-		doc.Reverts = s.Replaces
+	if visible.Reverts {
+		doc.Reverts = visible.Replaces
 	}
 
-	// The canary is stored by ID. It is shown by name, and only if the caller may read it.
+	// The canary, the host that goes first, is stored by ID. It is shown by name, and only if the caller may read it.
 	doc.Waves.Canary = ""
-	ended := s.Created
+	ended := visible.Created
 	count := map[model.RolloutState]int{}
-	for _, row := range s.rows {
-		count[v.shownState(s, row)]++
+	for _, row := range visible.rows {
+		count[v.shownState(visible, row)]++
 		if row.Ended.After(ended) {
 			ended = row.Ended
 		}
 
-		if row.HostID == s.Waves.Canary {
+		if row.HostID == visible.Waves.Canary {
 			doc.Waves.Canary = v.fullName(row)
 		}
 	}
@@ -200,12 +202,12 @@ func (v Viewer) describe(all, s status) model.Rollout {
 	}
 
 	if doc.State.Open() {
-		doc.Reason = v.openReason(all, s, doc.State)
+		doc.Reason = v.openReason(all, visible, doc.State)
 		return doc
 	}
 
 	doc.Ended = model.FormatTime(ended)
-	if s.allSkipped && s.Outcome == "" {
+	if visible.allSkipped && visible.Outcome == "" {
 		doc.Reason = allSkipped
 	}
 
@@ -284,6 +286,7 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 	}
 
 	for ro := range rollouts {
+		// All remaining rollouts are even older.
 		if ro.Created.Before(f.Since) {
 			break
 		}
@@ -295,6 +298,8 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 
 		all := v.load(ro)
 		s, visible := v.visible(all)
+
+		// A rollout that turned out to affect no host is not worth listing, unless it is a revert.
 		empty := len(s.rows) == 0 && !s.planning && !s.Reverts
 		if !visible || empty || !f.matchesState(s.state()) {
 			continue
@@ -345,7 +350,8 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 			doc.Reason = cmp.Or(gates.waitReason(row), doc.Reason)
 		}
 
-		// The routes for one host store no action.
+		// A request to patch or reboot a single host stores no action, so look for such results in every rollout of one
+		// host.
 		if s.action.Name == "patch" || s.action.Name == "reboot" || (s.Action == nil && len(s.rows) == 1) {
 			addPatching(v.State, &doc, row)
 		}
@@ -375,9 +381,10 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 		Check:       row.Check,
 	}
 
-	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
-	case awaits && row.State == model.RolloutRunning:
-		doc.Reason = agents.ExecutionWaitReason(v.State, e)
+	// An execution is a command, such as a health check, that the agent runs independently of its changes.
+	switch execution, isAwaited := agents.ExecutionOf(v.State, row, row.Awaits); {
+	case isAwaited && row.State == model.RolloutRunning:
+		doc.Reason = agents.ExecutionWaitReason(v.State, execution)
 	case s.stateOf(row) == model.RolloutPending && s.Halt != "" && !s.retries(row):
 		doc.Reason = "the rollout is " + string(s.Halt)
 	case s.stateOf(row) == model.RolloutPending:
@@ -385,16 +392,17 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	case row.State == model.RolloutRunning && checkWaitReason(row) != "":
 		doc.Reason = checkWaitReason(row)
 	case row.State == model.RolloutRunning:
-		if c, _ := v.findStep(&doc, row, model.TaskPending); c != nil {
-			doc.Reason = agents.ChangeWaitReason(v.State, agents.FirstOpen(v.State, row.HostID), c)
+		if change, _ := v.findStep(&doc, row, model.TaskPending); change != nil {
+			doc.Reason = agents.ChangeWaitReason(v.State, agents.FirstOpen(v.State, row.HostID), change)
 		}
 	case row.State == model.RolloutFailed:
-		_, t := v.findStep(&doc, row, model.TaskError)
-		doc.Error = cmp.Or(row.Reason, t.Error, "its change failed, and was deleted since")
+		_, task := v.findStep(&doc, row, model.TaskError)
+		doc.Error = cmp.Or(row.Reason, task.Error, "its change failed, and was deleted since")
 	default:
 		doc.Reason = row.Reason
 	}
 
+	// Only the hosts of an orchestration run have a Turn.
 	if row.Turn != nil {
 		v.addTurn(&doc, s, row)
 	}
@@ -429,58 +437,60 @@ const (
 // hosts that the caller may read.
 func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	all := v.load(ro)
-	s, _ := v.visible(all)
-	p := model.RolloutProgress{Rollout: v.describe(all, s), Failures: []model.RolloutFailure{}}
-	p.Failed = p.Counts.Failed
-	p.Pending = p.Counts.Pending + p.Counts.Running
-	p.Processed = p.Hosts - p.Pending
-	if s.planning && s.Action == nil { // more hosts may follow, so the rollout must not look finished
-		p.Pending++
+	visible, _ := v.visible(all)
+	out := model.RolloutProgress{Rollout: v.describe(all, visible), Failures: []model.RolloutFailure{}}
+	out.Failed = out.Counts.Failed
+	out.Pending = out.Counts.Pending + out.Counts.Running
+	out.Processed = out.Hosts - out.Pending
+	if visible.planning && visible.Action == nil { // more hosts may follow, so the rollout must not look finished
+		out.Pending++
 	}
 
-	shared := map[string]int{}
-	for _, h := range v.hosts(s, s.in(model.RolloutFailed)) {
-		shared[h.Error]++
-		if len(p.Failures) < maxFailures {
-			p.Failures = append(p.Failures, model.RolloutFailure{
-				Environment: h.Environment,
-				Host:        h.Host,
-				OrderNum:    firstChange(h),
-				Description: cmp.Or(h.Step, p.Description),
-				Error:       h.Error,
+	hostsByError := map[string]int{}
+	for _, host := range v.hosts(visible, visible.in(model.RolloutFailed)) {
+		hostsByError[host.Error]++
+		if len(out.Failures) < maxFailures {
+			out.Failures = append(out.Failures, model.RolloutFailure{
+				Environment: host.Environment,
+				Host:        host.Host,
+				OrderNum:    firstChange(host),
+				Description: cmp.Or(host.Step, out.Description),
+				Error:       host.Error,
 			})
 		}
 	}
 
-	for text, n := range shared {
-		p.Errors = append(p.Errors, model.RolloutError{Error: text, Hosts: n})
+	for text, n := range hostsByError {
+		out.Errors = append(out.Errors, model.RolloutError{Error: text, Hosts: n})
 	}
 
-	slices.SortFunc(p.Errors, func(a, b model.RolloutError) int {
+	slices.SortFunc(out.Errors, func(a, b model.RolloutError) int {
 		return cmp.Or(b.Hosts-a.Hosts, cmp.Compare(a.Error, b.Error))
 	})
-	p.Errors = p.Errors[:min(len(p.Errors), maxFailures)]
+	out.Errors = out.Errors[:min(len(out.Errors), maxFailures)]
 
 	// Show the hosts that hold up the others: the running ones, or else the canary, or else the pending ones.
-	waiting := s.in(model.RolloutRunning)
+	waiting := visible.in(model.RolloutRunning)
 	if len(waiting) == 0 {
-		waiting = s.where(func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary && row.State.Open() })
-	}
-
-	if len(waiting) == 0 {
-		waiting = s.in(model.RolloutPending)
-	}
-
-	for _, h := range v.hosts(s, waiting[:min(len(waiting), maxWaits)]) {
-		p.Waiting = append(p.Waiting, model.RolloutWait{
-			Environment: h.Environment,
-			Host:        h.Host,
-			OrderNum:    firstChange(h),
-			Waiting:     cmp.Or(h.Reason, "its driver is at work"),
+		waiting = visible.where(func(row *model.RolloutHostRow) bool {
+			return row.HostID == visible.Waves.Canary && row.State.Open()
 		})
 	}
 
-	return p
+	if len(waiting) == 0 {
+		waiting = visible.in(model.RolloutPending)
+	}
+
+	for _, host := range v.hosts(visible, waiting[:min(len(waiting), maxWaits)]) {
+		out.Waiting = append(out.Waiting, model.RolloutWait{
+			Environment: host.Environment,
+			Host:        host.Host,
+			OrderNum:    firstChange(host),
+			Waiting:     cmp.Or(host.Reason, "its driver is at work"),
+		})
+	}
+
+	return out
 }
 
 // firstChange returns the number of a host's first change, or -1.

@@ -81,22 +81,26 @@ func storeScript(tx *state.Tx, orgID string, a *model.HostAction) (err error) {
 // executes reports whether the turn of each host is an execution instead of changes.
 func (a Action) executes() bool { return a.execution != nil }
 
-// execute starts a host's turn in a rollout whose action is an execution, such as a command, by offering the execution
-// to its agent. If that is not possible, it ends the turn as canceled, skipped or failed. The author's permission is
-// checked again, because it may have been revoked after the request. In every case row is stored.
+// execute starts a host's turn in a rollout whose action is an execution, which is work such as a command that an agent
+// runs at most once. It offers the execution to the host's agent. If that is not possible, it ends the turn as
+// canceled, skipped or failed. The author's permission is checked again, because it may have been revoked after the
+// request. In every case row is stored.
 func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	// A retry replaces the result of the earlier attempt.
 	deleteExecution(tx, ro, row)
 	if hasMoved(tx, row) {
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
 			"it has moved to another environment since it was selected")
 	}
 
+	// For an execution, runAction only checks whether the host has to be skipped. There is no undo.
 	_, err := w.runAction(tx, ro, row.HostID)
 	if isSkip(err) {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 	}
 
-	if h, ok := state.Get[model.HostRow](tx, row.HostID); ok && err == nil && !w.mayExecute(tx.Untracked(), ro.Author, h) {
+	if host, ok := state.Get[model.HostRow](tx, row.HostID); ok && err == nil &&
+		!w.mayExecute(tx.Untracked(), ro.Author, host) {
 		err = model.Errorf(model.Forbidden, "not run: %s may no longer run commands on the host", ro.Author.Name)
 	}
 
@@ -167,15 +171,16 @@ func giveUp(why func(*model.RolloutHostRow) string) func(*state.Tx, *model.Rollo
 	}
 }
 
-// nextExecutions decides the next step of a rollout whose action is an execution, such as a command. It starts the
-// hosts that are ready, in waves if the rollout has them.
+// nextExecutions decides the next step of a rollout whose action is an execution, which is work such as a command that
+// an agent runs at most once. It starts the hosts that are ready, in waves (groups that run together) if the rollout
+// has them.
 //
 // A command should not run long after it was requested. So once only unreachable hosts remain, the rollout gets a
 // deadline, and the hosts that are still pending at that time fail.
 func (w World) nextExecutions(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	pending := s.in(model.RolloutPending)
-	if ro.Halt == model.RolloutStopped { // the others wait for a resume
+	if ro.Halt == model.RolloutStopped { // only retries may run until a user resumes it
 		pending = s.where(s.retries)
 	}
 
@@ -183,9 +188,9 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 		return step{}
 	}
 
-	limit := s.action.execution(ro.Action).Expires
+	joinTime := s.action.execution(ro.Action).Expires
 	if !ro.Expires.IsZero() { // the time starts over when a suspended organization is resumed
-		ro.Expires = lookup.LimitStart(r, ro.OrgID, ro.Expires.Add(-limit)).Add(limit)
+		ro.Expires = lookup.LimitStart(r, ro.OrgID, ro.Expires.Add(-joinTime)).Add(joinTime)
 	}
 
 	if !ro.Expires.IsZero() && !r.Now().Before(ro.Expires) {
@@ -214,15 +219,16 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	case next.rollout != nil || !next.at.IsZero():
 		return next
 	case ro.Expires.IsZero() && len(ready) == 0 && !(ro.InWaves() && s.has(model.RolloutRunning)):
-		ro.Expires = r.Now().Add(limit)
+		// Only unreachable hosts remain, so start the countdown.
+		ro.Expires = r.Now().Add(joinTime)
 		return step{rollout: &ro}
 	}
 
 	return step{at: ro.Expires}
 }
 
-// Kill cancels a rollout like Control, also if it is being canceled already, and kills its running executions. Error:
-// Conflict.
+// Kill cancels a rollout like Control, and also kills its running commands. Unlike Control, it accepts a rollout that
+// is already being canceled. It returns a Conflict error if the rollout cannot be canceled.
 func Kill(tx *state.Tx, old *model.RolloutRow) (*model.RolloutRow, error) {
 	ro := *old
 	if s := load(tx.Before(), old); s.Halt != model.RolloutCanceled || !s.state().Open() {

@@ -16,7 +16,7 @@ type pacer struct {
 	ro     *model.RolloutRow
 	gates  map[string]model.Gates // empty if none applies
 	places map[string]*gate.Places
-	urgent []string // keys of the rollouts of emergencies
+	urgent []string // keys of the running emergency rollouts
 }
 
 func newPacer(r state.Reader, ro *model.RolloutRow) pacer {
@@ -125,8 +125,8 @@ func (s status) admitted(r state.Reader, rows []*model.RolloutHostRow) []*model.
 	return slices.DeleteFunc(slices.Clone(rows), func(row *model.RolloutHostRow) bool { return !p.take(row) })
 }
 
-// editsDesiredState reports whether the action of a rollout can change other hosts through links, or take a host out of
-// its gates.
+// editsDesiredState reports whether a rollout's action edits the desired state, and can therefore change other hosts
+// through links, or take a host out of its gates.
 func editsDesiredState(ro *model.RolloutRow) bool {
 	return actionOf(ro).reversible || ro.Action.Action == actionRevert || ro.Action.Action == "delete"
 }
@@ -157,8 +157,9 @@ func (s status) declareRemainingHosts(tx *state.Tx) error {
 	return err
 }
 
-// prepareGates declares to the gates what a new rollout of an action will do. If the action edits the desired state, it
-// is simulated on the first hosts to find indirect effects. runActionGated covers the remaining hosts.
+// prepareGates tells the environments' gates (approvals and maintenance windows) what a new rollout of an action will
+// do. If the action edits the desired state, it is simulated on the first hosts to find indirect effects.
+// runActionGated covers the remaining hosts.
 func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
 	if changesNoMachine(ro, waves) {
 		gate.Exempt(tx, ro)
@@ -170,16 +171,17 @@ func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, wa
 		return err
 	}
 
-	trial := state.DryRun(tx.Before(), tx.Actor())
+	dryRun := state.DryRun(tx.Before(), tx.Actor())
 	tried := *ro
 	for _, id := range ids[:min(len(ids), maxTried)] {
-		_, _ = w.runAction(trial, &tried, id) // a host that fails is not changed
+		_, _ = w.runAction(dryRun, &tried, id) // a host that fails is not changed
 	}
 
-	return gate.Include(tx, trial, ro.OrgID)
+	return gate.Include(tx, dryRun, ro.OrgID)
 }
 
-// runActionGated is runAction for the turn of a host. It fails if the turn needs an approval that the request did not.
+// runActionGated is like runAction, for a host's real turn. It fails if the action now affects so many hosts that it
+// needs an approval, which the original request did not get.
 func (w World) runActionGated(tx *state.Tx, ro *model.RolloutRow, hostID string) (undo *model.HostAction, err error) {
 	if !editsDesiredState(ro) || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return w.runAction(tx, ro, hostID)

@@ -13,8 +13,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// release starts the turn of a host in a rollout, or retries a failed host. decided is a copy of its row as it was when
-// the step was decided. The host stays as it is if a gate holds it back or if it no longer matches the reviewed plan.
+// release starts a host's turn (its share of a rollout's work), or retries a failed host. decided is a copy of its row
+// as it was when the Runner chose the host. The host stays as it is if a gate (a maintenance window or a limit on
+// concurrent hosts) holds it back or if it no longer matches the reviewed plan.
 func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.RolloutHostRow) error {
 	// Ask the gates again, because other hosts may have started after the step was decided.
 	if !pacerIn(tx, ro).take(decided) {
@@ -36,6 +37,8 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	}
 
 	decided.Check = ""
+
+	// A command runs independently of the host's changes.
 	if actionOf(ro).executes() {
 		return w.execute(tx, ro, decided)
 	}
@@ -54,33 +57,38 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	return w.releaseChanges(tx, ro, row)
 }
 
-// releaseChanges starts the turn of a host whose work consists of changes or of work for a driver. It retries what has
-// failed or runs the rollout's action, and then lets the host's held changes go to its agent.
+// releaseChanges starts a host's turn in a rollout, if its work consists of changes (lists of tasks for its agent) or
+// of work for its platform's driver. It retries what has failed or runs the rollout's action, and then lets the host's
+// held changes go to its agent.
 //
 // If the work cannot start, the host ends as failed, skipped or canceled. That is not an error of the transaction.
 func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
 	var err error
-	planned := *ro
+	before := *ro
 	switch {
 	case row.State == model.RolloutFailed && len(row.Changes) > 0:
+		// This is a retry of failed changes. The retries that it queues are the ones to release.
 		err = tx.Atomic(func() error { return retryChanges(tx, row, agents.ChangesOf(tx, row)) })
 		held = orchestrate.OwnChanges(tx)
 	case row.Destroys != "":
+		// This is a retry of a destruction. The driver's work exists for as long as the machine does.
 		if _, failed := state.Get[model.MachineWork](tx, row.Destroys); failed {
 			_, err = machines.RetryMachine(tx, row.OrgID, row.Destroys)
 		}
 	case ro.Action == nil || row.Follows:
 		// The changes are already queued, and only need to be released.
 	case row.State != model.RolloutPending || !hasMoved(tx, row):
+		// Run the action, unless the host has left the environment for which permissions were checked.
 		err = w.act(tx, ro, row)
 	case len(held) == 0:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
 			"it has moved to another environment since it was selected")
 	}
 
-	// If the action made the rollout inherit other waves, the host's changes wait for a wave within the new limits.
-	if !sameLimits(ro, &planned) && !actionOf(ro).driver {
+	// The action's changes may contain another rollout's edit, whose waves this rollout then inherits. End the current
+	// wave, and let the host's changes wait for one within the new limits. Follows keeps the action from running twice.
+	if !sameLimits(ro, &before) && !actionOf(ro).driver {
 		ro.WaveSize = 0
 		row.State = model.RolloutPending
 		row.Follows = true
@@ -92,6 +100,8 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	}
 
 	markRunning(row, ro)
+
+	// releaseHeldChanges lists the changes of this attempt again.
 	row.Changes = nil
 	row.Started = tx.Now()
 	if err != nil && !isSkip(err) {
@@ -167,6 +177,7 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 		return err
 	}
 
+	// EnlistOwn may have added changes to the stored row, so read it again.
 	row, _ = state.Edit[model.RolloutHostRow](tx, row.Key())
 	if len(row.Changes) == 0 && !actionOf(ro).driver {
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
@@ -175,8 +186,8 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 	return nil
 }
 
-// failHost ends the turn of a host that could not begin. It withdraws the held changes, which nothing would release any
-// more.
+// failHost ends the turn of a host that could not begin. It withdraws the host's held changes, because nothing would
+// ever release them.
 func failHost(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause error) error {
 	if err := orchestrate.WithdrawChanges(tx, ro, row.HostID); err != nil {
 		return err
@@ -197,7 +208,7 @@ func hasMoved(r state.Reader, row *model.RolloutHostRow) bool {
 // the changes failed, for example because they were deleted, it applies the host's whole desired state instead. It
 // returns a skip if the host has no machine.
 func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) error {
-	i, ok := state.Get[model.InstanceRow](tx, row.HostID)
+	instance, ok := state.Get[model.InstanceRow](tx, row.HostID)
 	if !ok {
 		return errNoMachine
 	}
@@ -208,16 +219,17 @@ func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Chan
 	}
 
 	unresolved := false
-	for _, f := range plan.Failures(tx, i) {
-		unresolved = unresolved || f.Num >= changes[0].OrderNum
+	for _, failure := range plan.Failures(tx, instance) {
+		unresolved = unresolved || failure.Num >= changes[0].OrderNum
 	}
 
-	for _, c := range changes {
-		if !c.Failed() || !unresolved {
+	for _, change := range changes {
+		if !change.Failed() || !unresolved {
 			continue
 		}
 
-		if _, err := orchestrate.RetryChange(tx, row.OrgID, row.HostID, c.OrderNum, false); err != nil {
+		// Passing false also repeats a task that was interrupted.
+		if _, err := orchestrate.RetryChange(tx, row.OrgID, row.HostID, change.OrderNum, false); err != nil {
 			return err
 		}
 	}
@@ -242,6 +254,7 @@ func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) err
 	return nil
 }
 
+// failForService fails a host if one of its services has broken after its turn started.
 func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
 	if why := brokenServiceReason(tx, row); why != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, why)
@@ -263,37 +276,40 @@ func isDriverDone(r state.Reader, row *model.RolloutHostRow) bool {
 		return !working || work.Error != ""
 	}
 
-	i, ok := state.Get[model.InstanceRow](r, row.HostID)
-	if !ok || i.State == model.InstanceError {
+	instance, ok := state.Get[model.InstanceRow](r, row.HostID)
+	if !ok || instance.State == model.InstanceError {
 		return true
 	}
 
+	// The changes below the number Installs are the machine's initial installation.
 	first := agents.FirstOpen(r, row.HostID)
-	installing := first != nil && first.OrderNum < i.Installs
-	if installing && !i.Created.Before(row.Started) {
+	installing := first != nil && first.OrderNum < instance.Installs
+	if installing && !instance.Created.Before(row.Started) {
 		return false
 	}
 
-	work, working := state.Get[model.MachineWork](r, i.ID)
-	return (working && work.Failed) || (!working && !i.Provisioning)
+	work, working := state.Get[model.MachineWork](r, instance.ID)
+	return (working && work.Failed) || (!working && !instance.Provisioning)
 }
 
 // endDriverWork ends the turn of a host for which isDriverDone is true. The host fails if the driver failed, or if a
 // machine that was created in this turn has failed tasks.
 func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
-	i, ok := state.Get[model.InstanceRow](tx, row.HostID)
+	instance, ok := state.Get[model.InstanceRow](tx, row.HostID)
 	switch work, destroying := state.Get[model.MachineWork](tx, row.Destroys); {
 	case destroying && work.Error == "": // it was retried meanwhile
 		return nil
 	case destroying:
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "its machine is still on the platform: "+work.Error)
 	case row.Destroys != "":
+		// The driver's work is gone, so the machine was destroyed.
 	case !ok:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "its machine was deleted")
-	case i.Error != "" || i.State == model.InstanceError:
-		return agents.EndRolloutHost(tx, row, model.RolloutFailed, cmp.Or(i.Error, "its machine has failed"))
-	case !i.Created.Before(row.Started) && len(plan.Failures(tx, i)) > 0:
-		for _, f := range plan.Failures(tx, i) {
+	case instance.Error != "" || instance.State == model.InstanceError:
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, cmp.Or(instance.Error, "its machine has failed"))
+	case !instance.Created.Before(row.Started) && len(plan.Failures(tx, instance)) > 0:
+		// Attach the failed changes to the host, so that they explain the failure and a retry repeats them.
+		for _, f := range plan.Failures(tx, instance) {
 			row.Changes = append(row.Changes, f.Num)
 		}
 

@@ -28,30 +28,32 @@ type RunRequest struct {
 }
 
 // StartRun starts a run of an orchestration by storing a rollout with a copy of its operations. The author must have
-// permission for every operation on every host. In a dry run, found also lists what each operation would do on the
-// first hosts. The results are otherwise the same as for Start. Errors: Invalid, Forbidden, Conflict.
-func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, found model.Plan, err error) {
+// permission for every operation on every host. It returns the rollout and, in a dry run, a preview of what each
+// operation would do on the first hosts. It can fail with an Invalid, Forbidden or Conflict error.
+func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, preview model.Plan, err error) {
 	ro = orchestrate.NewRollout(tx, req.Orchestration.OrgID)
 	hosts, err := w.planRun(tx.Untracked(), ro, req)
 	if err != nil {
-		return nil, found, err
+		return nil, preview, err
 	}
 
+	// The environments' gates (approvals and maintenance windows) must also count the hosts that run commands on behalf
+	// of others.
 	gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
 
-	// Tell the gates who last edited the orchestration. An edit in this transaction is the author's own.
+	// Whoever last edited the orchestration may not approve the run. An edit in this transaction is the author's own.
 	if old, ok := state.Get[model.OrchestrationRow](tx.Before(), ro.Orchestration.ID); ok {
 		gate.WrittenBy(tx, old.Editor)
 	}
 
 	waves := ro.Waves
 	waves.Author = req.Author
-	found, err = w.start(tx, ro, hosts, waves)
+	preview, err = w.start(tx, ro, hosts, waves)
 	if err == nil && tx.IsDryRun() {
-		found.Operations = append(found.Operations, w.previewOperations(tx, ro, hosts)...)
+		preview.Operations = append(preview.Operations, w.previewOperations(tx, ro, hosts)...)
 	}
 
-	return ro, found, err
+	return ro, preview, err
 }
 
 // previewOperations returns what the operations of a run would do on each of its first maxTried hosts. A script is only
@@ -59,16 +61,16 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 func (w World) previewOperations(
 	tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
 ) (all []model.PlanOperations) {
-	trial := state.DryRun(tx.Before(), tx.Actor())
-	tried := *ro
-	shown := 0 // operations whose scripts an earlier host has
+	dryRun := state.DryRun(tx.Before(), tx.Actor())
+	scratch := *ro
+	scriptsShown := 0 // number of operations whose scripts were listed for an earlier host
 	for _, h := range hosts[:min(len(hosts), maxTried)] {
-		operations, _ := w.tryOperations(trial, &tried, h.ID) // the plan from start already has the error
-		for i := range min(shown, len(operations)) {
+		operations, _ := w.tryOperations(dryRun, &scratch, h.ID) // World.start has already put any error in the plan
+		for i := range min(scriptsShown, len(operations)) {
 			operations[i].Script = ""
 		}
 
-		shown = max(shown, len(operations))
+		scriptsShown = max(scriptsShown, len(operations))
 
 		// The plan of a pipeline or a trigger does not show waves, so list the health check as an operation.
 		if check := ro.Waves.Check; check != "" && len(operations) > 0 {
@@ -89,35 +91,35 @@ func (w World) previewOperations(
 	return all
 }
 
-// planRun fills in ro as the rollout for a run of an orchestration, with its operations and waves, and returns its
-// hosts in order. It stores nothing. It returns an Invalid error if there are no operations or hosts or an operation is
-// invalid, and a Forbidden error if the author lacks a permission.
+// planRun fills in ro as the rollout for a run of an orchestration, with its operations and waves (how many hosts work
+// at a time), and returns its hosts in order. It stores nothing. It returns an Invalid error if there are no operations
+// or hosts or an operation is invalid, and a Forbidden error if the author lacks a permission.
 func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ []*model.HostRow, err error) {
-	o := req.Orchestration
+	orch := req.Orchestration
 	hosts := req.Hosts
 	if hosts == nil {
-		if hosts, err = w.HostsOf(r, o, req.Author); err != nil {
+		if hosts, err = w.HostsOf(r, orch, req.Author); err != nil {
 			return nil, err
 		}
 
-		ro.Query = o.Query
+		ro.Query = orch.Query
 	}
 
 	switch {
-	case len(o.Operations) == 0:
+	case len(orch.Operations) == 0:
 		return nil, model.Errorf(model.Invalid, "orchestration %q has no operations: add some to applicationsOperations",
-			o.Name)
+			orch.Name)
 	case len(hosts) == 0:
 		return nil, model.Errorf(model.Invalid,
-			"orchestration %q has no hosts: set a query that matches some, or add host groups with hosts", o.Name)
+			"orchestration %q has no hosts: set a query that matches some, or add host groups with hosts", orch.Name)
 	}
 
-	ro.Title = "Orchestration " + o.Name
+	ro.Title = "Orchestration " + orch.Name
 	ro.Action = &model.HostAction{Action: actionOrchestration}
 	ro.Orchestration = &model.OrchestrationRun{
-		ID:        o.ID,
-		Name:      o.Name,
-		Version:   o.Version,
+		ID:        orch.ID,
+		Name:      orch.Name,
+		Version:   orch.Version,
 		Author:    req.Author,
 		After:     req.after,
 		Triggered: req.triggered,
@@ -126,22 +128,22 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 
 	// A run always has waves, even with the batch "all", so that it takes turns with other runs of the orchestration.
 	ro.Waves = model.Waves{
-		Batch:       cmp.Or(req.Waves.Batch, o.Waves.Batch, "1"),
-		MaxFailures: cmp.Or(req.Waves.MaxFailures, o.Waves.MaxFailures, 1),
+		Batch:       cmp.Or(req.Waves.Batch, orch.Waves.Batch, "1"),
+		MaxFailures: cmp.Or(req.Waves.MaxFailures, orch.Waves.MaxFailures, 1),
 		Canary:      req.Waves.Canary,
-		Check:       cmp.Or(req.Waves.Check, o.Waves.Check),
-		Soak:        cmp.Or(req.Waves.Soak, o.Waves.Soak),
+		Check:       cmp.Or(req.Waves.Check, orch.Waves.Check),
+		Soak:        cmp.Or(req.Waves.Soak, orch.Waves.Soak),
 	}
 
-	if ro.Orchestration.Operations, err = w.resolve(r, o, req.Author); err != nil {
+	if ro.Orchestration.Operations, err = w.resolve(r, orch, req.Author); err != nil {
 		return nil, err
 	}
 
 	return hosts, w.checkHosts(r, ro, hosts)
 }
 
-// HostsOf returns the hosts of an orchestration in their order. A query selects only those that the actor may read.
-// Error: Invalid.
+// HostsOf returns the hosts of an orchestration in their order. A query selects only those that the actor may read. It
+// can fail with an Invalid error.
 func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.JobActor) ([]*model.HostRow, error) {
 	if o.Query == "" {
 		return groupedHosts(r, o.Hostgroups), nil
@@ -175,7 +177,8 @@ func groupedHosts(r state.Reader, groups []string) []*model.HostRow {
 	return hosts
 }
 
-// ValidateOperations checks what model.Orchestration.Validate leaves to the actions. Error: Invalid.
+// ValidateOperations checks the reboot arguments of an orchestration's operations, which model.Orchestration.Validate
+// does not cover. It returns an Invalid error that names the operation.
 func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
 	for i, op := range o.Operations {
 		a := actionOfOperation(r, op)
@@ -248,30 +251,31 @@ func operationTitle(r state.Reader, op model.OperationRow) string {
 // refers to.
 func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) error {
 	run := ro.Orchestration
-	right := model.RightOperate
-	what := "change"
+	permission := model.RightOperate
+	activity := "change"
 	if executesOnItsHosts(ro) {
-		right = model.RightExecute
-		what = "run commands on"
+		permission = model.RightExecute
+		activity = "run commands on"
 	}
 
-	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool {
-		return w.may(r, run.Author, h, right)
+	refused := slices.DeleteFunc(slices.Clone(hosts), func(host *model.HostRow) bool {
+		return w.may(r, run.Author, host, permission)
 	})
 	if len(refused) > 0 {
 		return &orchestrate.InUseError{
 			Hosts: refused,
 			Refused: model.Errorf(model.Forbidden,
 				"%s may not %s %d of the %d hosts of orchestration %q: ask somebody who may",
-				run.Author.Name, what, len(refused), len(hosts), run.Name),
+				run.Author.Name, activity, len(refused), len(hosts), run.Name),
 		}
 	}
 
-	for _, h := range hosts {
+	for _, host := range hosts {
 		for i, op := range run.Operations {
-			if _, err := interpolate(r, op.Argv, h); err != nil && hasMachine(r, h.ID) {
+			// A host without a machine is skipped later, so its missing values do not matter.
+			if _, err := interpolate(r, op.Argv, host); err != nil && hasMachine(r, host.ID) {
 				return model.Errorf(model.Invalid, "operation %d of orchestration %q, for host %q: %s",
-					i+1, run.Name, h.Name, err.Error())
+					i+1, run.Name, host.Name, err.Error())
 			}
 		}
 	}
@@ -339,23 +343,24 @@ func (s status) skippable(r state.Reader) []*model.RolloutHostRow {
 	return nil
 }
 
-// ControlRun applies a verb to a run of an orchestration, and returns the updated row. It is like Control, but has two
-// verbs in place of VerbRetry. VerbRestart continues at the operations that failed. VerbSkip continues without the
-// failed hosts, or without the unreachable host that the run is waiting for.
+// ControlRun pauses, resumes, cancels, restarts or skips ahead in a run of an orchestration, depending on verb, and
+// returns the updated row. It is like Control, but has two verbs in place of VerbRetry. VerbRestart continues at the
+// operations that failed. VerbSkip continues without the failed hosts, or without the unreachable host that the run is
+// waiting for.
 //
 // It returns a Conflict error if the verb is not possible in the run's state.
 func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.RolloutRow, error) {
 	view := tx.Before()
-	s := load(view, old)
-	verbs := s.runVerbs(view)
-	if verb == VerbSkip && !slices.Contains(verbs, verb) { // no host is to blame for the stop
+	current := load(view, old)
+	verbs := current.runVerbs(view)
+	if verb == VerbSkip && !slices.Contains(verbs, verb) { // there is no host to skip, so just continue
 		verb = VerbRestart
 	}
 
 	switch {
 	case !slices.Contains(verbs, verb):
-		return nil, errVerb(verb, s.ID, s.runState(), verbs)
-	case verb == VerbRestart && s.has(model.RolloutFailed):
+		return nil, errVerb(verb, current.ID, current.runState(), verbs)
+	case verb == VerbRestart && current.has(model.RolloutFailed):
 		return Control(tx, old, VerbRetry, "")
 	case verb == VerbRestart:
 		return Control(tx, old, VerbResume, "")
@@ -363,8 +368,8 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 		return Control(tx, old, verb, "")
 	}
 
-	for _, found := range s.skippable(view) {
-		row, ok := editIfUnchanged[model.RolloutHostRow](tx, view, found.Key())
+	for _, skipped := range current.skippable(view) {
+		row, ok := editIfUnchanged[model.RolloutHostRow](tx, view, skipped.Key())
 		if !ok {
 			continue
 		}
@@ -383,12 +388,16 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 		}
 	}
 
+	// Let the Runner continue. The epoch counts restores of the cluster, and a rollout from an earlier one counts as
+	// paused.
 	ro := *old
 	ro.Active = true
 	ro.Epoch = tx.Epoch()
 	ro.Halt = ""
 	ro.Reason = ""
-	if err := s.declareRemainingHosts(tx); err != nil {
+
+	// The remaining hosts must pass their environments' approval rules again.
+	if err := current.declareRemainingHosts(tx); err != nil {
 		return &ro, err
 	}
 

@@ -16,7 +16,8 @@ import (
 // maxOutputAge is how long the output of an execution is kept.
 const maxOutputAge = 7 * 24 * time.Hour
 
-// withOutput returns a rollout with the hosts whose output the caller may see. Error: Forbidden if there is none.
+// withOutput returns a rollout with the hosts whose output the caller may see. It returns a Forbidden error if there is
+// none.
 func (v Viewer) withOutput(ro *model.RolloutRow) (status, error) {
 	s := v.load(ro)
 	s.rows = v.permitted(s, v.MayExecute)
@@ -34,8 +35,8 @@ func (v Viewer) fullName(row *model.RolloutHostRow) string {
 	return environmentName(v.State, envID) + "/" + name
 }
 
-// OutputHosts returns the names of the hosts of a rollout whose output the caller may see, by id. Error: Forbidden if
-// there is none.
+// OutputHosts returns the names of the hosts of a rollout whose output the caller may see, by id. It returns a
+// Forbidden error if there is none.
 func (v Viewer) OutputHosts(ro *model.RolloutRow) (map[string]string, error) {
 	s, err := v.withOutput(ro)
 	names := map[string]string{}
@@ -46,9 +47,9 @@ func (v Viewer) OutputHosts(ro *model.RolloutRow) (map[string]string, error) {
 	return names, err
 }
 
-// Output returns the results of a rollout's executions, with hosts that have identical results grouped together and the
-// largest group first. It covers the hosts whose output the caller may see, or only the host with hostID if that is not
-// empty.
+// Output returns the results of a rollout's executions (commands and health checks), with hosts that have identical
+// results grouped together and the largest group first. It covers the hosts whose output the caller may see, or only
+// the host with hostID if that is not empty.
 //
 // To poll for news, pass the Index of the previous result as after: hosts that had already ended by then are omitted.
 // It returns a Forbidden error if the caller may not see the output of any host.
@@ -72,23 +73,23 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 			continue
 		}
 
-		for _, g := range v.results(s, row, executions[row.HostID]) {
-			// g.Output is still a digest, so the content is read only once for each group.
-			g.ID = state.Digest(model.ToJSON(g))[:12]
-			if _, known := positions[g.ID]; !known {
-				text, _ := state.Content(v.State, ro.OrgID, g.Output)
-				g.Output = string(text)
-				positions[g.ID] = len(out.Groups)
-				out.Groups = append(out.Groups, g)
+		for _, result := range v.results(s, row, executions[row.HostID]) {
+			// result.Output is still a digest, so the content is read only once for each group.
+			result.ID = state.Digest(model.ToJSON(result))[:12]
+			if _, known := positions[result.ID]; !known {
+				text, _ := state.Content(v.State, ro.OrgID, result.Output)
+				result.Output = string(text)
+				positions[result.ID] = len(out.Groups)
+				out.Groups = append(out.Groups, result)
 			}
 
-			group := &out.Groups[positions[g.ID]]
+			group := &out.Groups[positions[result.ID]]
 			group.Hosts = append(group.Hosts, v.fullName(row))
 		}
 	}
 
-	for _, g := range out.Groups {
-		slices.Sort(g.Hosts)
+	for _, result := range out.Groups {
+		slices.Sort(result.Hosts)
 	}
 
 	slices.SortFunc(out.Groups, func(a, b model.OutputGroup) int {
@@ -110,35 +111,42 @@ func (v Viewer) executionsByHost(ro *model.RolloutRow) map[string][]*model.Execu
 	return executions
 }
 
-// results returns an output group for each execution of one host. The groups have no hosts yet, and their Output is the
-// digest of the stored output. If the host has not run the rollout's command, or is about to retry it, there is a
-// single group with the host's state instead.
+// results returns an output group for each execution (a command or health check) of one host. The groups have no hosts
+// yet, and their Output is the digest of the stored output. If the host has not run the rollout's command, or is about
+// to retry it, there is a single group with the host's state instead.
 func (v Viewer) results(
 	s status, row *model.RolloutHostRow, executions []*model.ExecutionRow,
 ) (groups []model.OutputGroup) {
 	if s.action.executes() && (len(executions) == 0 || s.retries(row)) {
-		h := v.host(s, row)
-		offline := h.State == model.RolloutPending && s.waitReason(v.State, row) != ""
-		return []model.OutputGroup{{Step: s.action.Name, State: h.State, Reason: cmp.Or(h.Error, h.Reason), Offline: offline}}
+		hostDoc := v.host(s, row)
+		offline := hostDoc.State == model.RolloutPending && s.waitReason(v.State, row) != ""
+		return []model.OutputGroup{{
+			Step:    s.action.Name,
+			State:   hostDoc.State,
+			Reason:  cmp.Or(hostDoc.Error, hostDoc.Reason),
+			Offline: offline,
+		}}
 	}
 
-	for _, e := range executions {
-		g := model.OutputGroup{
-			Step:       e.Name,
-			State:      agents.ExecutionState(e),
-			ExitStatus: e.ExitStatus,
-			Reason:     e.Failure,
-			Output:     e.Output,
+	for _, execution := range executions {
+		group := model.OutputGroup{
+			Step:       execution.Name,
+			State:      agents.ExecutionState(execution),
+			ExitStatus: execution.ExitStatus,
+			Reason:     execution.Failure,
+			Output:     execution.Output,
 		}
 
-		if !e.Done {
-			g.Reason = agents.ExecutionWaitReason(v.State, e)
-			g.Offline = e.BeginsTurn && e.Token == "" && agents.HostWaitReason(v.State, e.RunsOn()) != ""
-		} else if e.Output == "" && e.OutputSize > 0 {
-			g.Reason = cmp.Or(g.Reason, "exit status 0") + "; the output was deleted after 7 days"
+		// An execution has no Token until its agent claims it.
+		if !execution.Done {
+			group.Reason = agents.ExecutionWaitReason(v.State, execution)
+			group.Offline = execution.BeginsTurn && execution.Token == "" &&
+				agents.HostWaitReason(v.State, execution.RunsOn()) != ""
+		} else if execution.Output == "" && execution.OutputSize > 0 {
+			group.Reason = cmp.Or(group.Reason, "exit status 0") + "; the output was deleted after 7 days"
 		}
 
-		groups = append(groups, g)
+		groups = append(groups, group)
 	}
 
 	return groups

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// The values of the argument reboot.
+// The values of the argument "reboot".
 const (
 	rebootNever    = "never"
 	rebootIfNeeded = "if-needed"
@@ -45,7 +45,7 @@ func patchActions() []Action {
 	}}
 }
 
-// patchTitle returns the title of the action patch.
+// patchTitle returns the title of a "patch" action.
 func patchTitle(a *model.HostAction) string {
 	title := "Install updates"
 	if a.Security {
@@ -59,7 +59,8 @@ func patchTitle(a *model.HostAction) string {
 	return title + map[string]string{rebootIfNeeded: ", reboot if needed", rebootAlways: ", reboot"}[a.Reboot]
 }
 
-// rebootArguments returns the arguments of an action's reboot, or nil if it has none. Error: Invalid.
+// rebootArguments returns the arguments of an action's reboot, or nil if it has none. It can fail with an Invalid
+// error.
 func rebootArguments(a *model.HostAction) (*patch.Reboot, error) {
 	if a.Action != "patch" && a.Action != "reboot" {
 		return nil, nil
@@ -159,7 +160,7 @@ func addUpgrades(versions map[string]patch.Upgrade, t *model.Task) {
 	}
 }
 
-// rebootOutcome returns "" for a task that has not ended or was skipped.
+// rebootOutcome returns the outcome of a reboot task, or "" if the task has not ended or was skipped.
 func rebootOutcome(t *model.Task) model.RebootOutcome {
 	switch {
 	case t.Status == model.TaskOK && t.Changed:

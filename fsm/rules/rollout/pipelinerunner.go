@@ -53,25 +53,26 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 
 	view = view.Watched(ws)
 	idle = maxIdle
-	served := map[string]bool{}
+	orgDone := map[string]bool{}
 	for _, run := range slices.Backward(newestRunsFirst(state.List[model.PipelineRunRow](view, model.ActiveRollouts))) {
-		if served[run.OrgID] || !lookup.IsOrganizationReady(view, run.OrgID) ||
+		if orgDone[run.OrgID] || !lookup.IsOrganizationReady(view, run.OrgID) ||
 			lookup.Suspended(view, run.OrgID) || !stepIsDue(view, run) {
 			continue
 		}
 
 		// Do does not run advance while a webhook call of the organization is in progress. So if advance finds a running
 		// webhook step, nobody is waiting for its response any more.
-		failed := u.slow.Do(run.OrgID, func() error { return u.advance(ctx, view, run.Key()) })
+		advanceErr := u.slow.Do(run.OrgID, func() error { return u.advance(ctx, view, run.Key()) })
 		switch {
-		case errors.Is(failed, limits.ErrPending):
+		case errors.Is(advanceErr, limits.ErrPending):
+			// The step is slow, and continues in the background.
 			idle = min(idle, callPollInterval)
-			served[run.OrgID] = true
-		case failed != nil:
-			err = errors.Join(err, fmt.Errorf("run %s: %w", run.Key(), failed))
+			orgDone[run.OrgID] = true
+		case advanceErr != nil:
+			err = errors.Join(err, fmt.Errorf("run %s: %w", run.Key(), advanceErr))
 		default:
 			idle = 0
-			served[run.OrgID] = true
+			orgDone[run.OrgID] = true
 		}
 	}
 
@@ -97,7 +98,7 @@ func stepIsDue(r state.Reader, run *model.PipelineRunRow) bool {
 // result is committed. A step that is found running without a call in progress fails, because its outcome is unknown.
 func (u PipelineRunner) advance(ctx context.Context, view *state.View, key string) error {
 	var hook *model.WebhookRow
-	var call string
+	var callID string
 	err := u.Store.Update(ctx, func(tx *state.Tx) (err error) {
 		hook = nil // the transaction may run again
 		run, ok := editIfUnchanged[model.PipelineRunRow](tx, view, key)
@@ -114,7 +115,7 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 			endStep(tx, run, model.RolloutSucceeded)
 		case step.WebhookID != "":
 			hook, err = u.World.beginCall(tx, run)
-			call = step.Call
+			callID = step.Call
 		default:
 			err = beginOrchestration(tx, run)
 		}
@@ -129,9 +130,9 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 		return err
 	}
 
-	record := u.Call(ctx, &hook.Document, call)
+	record := u.Call(ctx, &hook.Document, callID)
 	record.Object = "webhooks/" + hook.Name
-	return u.Store.Update(ctx, func(tx *state.Tx) error { return endCall(tx, key, hook, call, record) })
+	return u.Store.Update(ctx, func(tx *state.Tx) error { return endCall(tx, key, hook, callID, record) })
 }
 
 // beginOrchestration marks the current step as running, and lets its waiting rollout proceed.
@@ -164,6 +165,8 @@ func (w World) beginCall(tx *state.Tx, run *model.PipelineRunRow) (*model.Webhoo
 	return hook, err
 }
 
+// endCall records a webhook's response, and ends or fails the pipeline step that made the call. It does nothing if the
+// run is no longer waiting for that call.
 func endCall(tx *state.Tx, key string, hook *model.WebhookRow, call string, record model.DeliveryRecord) error {
 	run, ok := state.Edit[model.PipelineRunRow](tx, key)
 	if !ok || run.Steps[run.At].Call != call || run.Steps[run.At].State != model.RolloutRunning {
@@ -205,13 +208,14 @@ func deleteOldPipelineRuns(
 		if run.Outcome != "" && (i >= maxPipelineRuns || view.Now().Sub(run.Created) >= maxAge) {
 			old = append(old, run.Key())
 		} else {
+			// The runs are sorted newest first, so the last assignment is for the oldest that remains.
 			due = run.Created.Add(maxAge)
 		}
 	}
 
-	for some := range slices.Chunk(old, commitRows) {
+	for batch := range slices.Chunk(old, commitRows) {
 		err := store.Update(ctx, func(tx *state.Tx) error {
-			for _, key := range some {
+			for _, key := range batch {
 				state.Delete[model.PipelineRunRow](tx, key)
 			}
 

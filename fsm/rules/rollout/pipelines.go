@@ -16,48 +16,49 @@ import (
 // maxOpenPipelines is how many runs of pipelines an organization may have open.
 const maxOpenPipelines = 50
 
-// StartPipeline stores a new run of a pipeline. It also creates the rollout of each orchestration step right away,
-// waiting for its turn, so that the permissions and hosts of all steps are checked as part of the request. An earlier
-// run that has failed is canceled.
+// StartPipeline stores a new run of a pipeline, which is a sequence of orchestrations and webhook calls, and returns it
+// with a preview. It also creates the rollout of each orchestration step right away, waiting for its turn, so that the
+// permissions and hosts of all steps are checked as part of the request. An earlier run that has failed is canceled.
 //
-// The plan only has hosts in a dry run. Errors: Invalid, Forbidden, Conflict (the pipeline is already running, or too
-// many runs are open).
+// The preview lists hosts only in a dry run. It can fail with an Invalid or Forbidden error, or a Conflict error if the
+// pipeline is already running, or too many runs are open.
 func (w World) StartPipeline(
-	tx *state.Tx, p *model.PipelineRow, author model.JobActor,
+	tx *state.Tx, pipeline *model.PipelineRow, author model.JobActor,
 ) (*model.PipelineRunRow, model.Plan, error) {
 	run := &model.PipelineRunRow{
 		ID:         strings.ToLower(model.NewID()[:12]),
-		OrgID:      p.OrgID,
-		PipelineID: p.ID,
-		Name:       p.Name,
+		OrgID:      pipeline.OrgID,
+		PipelineID: pipeline.ID,
+		Name:       pipeline.Name,
 		Author:     author,
 		Actor:      tx.Actor(),
 		Created:    tx.Now(),
 		Epoch:      tx.Epoch(),
 	}
 
-	found := model.Plan{Description: "Pipeline " + p.Name, Selected: []string{}}
-	if err := endEarlierRun(tx, p); err != nil {
-		return nil, found, err
+	preview := model.Plan{Description: "Pipeline " + pipeline.Name, Selected: []string{}}
+	if err := endEarlierRun(tx, pipeline); err != nil {
+		return nil, preview, err
 	}
 
-	gate.WrittenBy(tx, p.Editor)
-	for _, stage := range p.Stages {
+	// If the run needs approval, whoever last edited the pipeline may not be the one who approves it.
+	gate.WrittenBy(tx, pipeline.Editor)
+	for _, stage := range pipeline.Stages {
 		for _, step := range stage.Steps {
 			planned, err := w.addStep(tx, run, stage.Name, step)
 			if err != nil {
-				return nil, found, err
+				return nil, preview, err
 			}
 
-			addToPlan(&found, planned, stage.Name+"/"+step.Name)
+			addToPlan(&preview, planned, stage.Name+"/"+step.Name)
 		}
 	}
 
 	if len(run.Steps) == 0 {
-		return nil, found, model.Errorf(model.Invalid, "pipeline %q has no steps: add a stage with a step", p.Name)
+		return nil, preview, model.Errorf(model.Invalid, "pipeline %q has no steps: add a stage with a step", pipeline.Name)
 	}
 
-	return run, found, state.Put(tx, run)
+	return run, preview, state.Put(tx, run)
 }
 
 // ErrPipelineWaves returns the error for a request that specifies waves for a pipeline.
@@ -104,7 +105,8 @@ func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.
 	return req, err
 }
 
-// endEarlierRun cancels the open run of a pipeline if it has failed. Error: Conflict.
+// endEarlierRun cancels the open run of a pipeline if it has failed. It returns a Conflict error if that run has not
+// failed, or if the organization has too many open runs.
 func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
 	open := state.List[model.PipelineRunRow](tx, model.ActiveRolloutsOf(p.OrgID))
 	i := slices.IndexFunc(open, func(run *model.PipelineRunRow) bool { return run.PipelineID == p.ID })
@@ -125,17 +127,17 @@ func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
 	return err
 }
 
-// addStep appends a pending step to a pipeline run, and returns the step's plan. For a webhook, it checks that the
-// author may call it. For an orchestration, it creates the rollout, which waits until the PipelineRunner reaches the
-// step.
+// addStep appends a pending step to a pipeline run, and returns a preview of the step. For a webhook, it checks that
+// the author may call it. For an orchestration, it creates the rollout, which waits until the PipelineRunner reaches
+// the step.
 func (w World) addStep(
 	tx *state.Tx, run *model.PipelineRunRow, stage string, step model.StepRow,
-) (found model.Plan, err error) {
+) (preview model.Plan, err error) {
 	added := model.RunStep{Stage: stage, Name: step.Name, State: model.RolloutPending}
 	if step.WebhookID != "" {
 		hook, err := w.webhookOf(tx.Untracked(), run, step.WebhookID)
 		if err != nil {
-			return found, err
+			return preview, err
 		}
 
 		added.Webhook = hook.Name
@@ -146,22 +148,23 @@ func (w World) addStep(
 
 	req, err := stepRequest(tx, run.OrgID, step, run.Author)
 	if err != nil {
-		return found, err
+		return preview, err
 	}
 
+	// This makes the rollout wait until the pipeline reaches the step.
 	req.pipeline = run.ID
-	ro, found, err := w.StartRun(tx, req)
+	ro, preview, err := w.StartRun(tx, req)
 	if err != nil {
-		return found, err
+		return preview, err
 	}
 
 	added.Orchestration = req.Orchestration.Name
 	added.Rollout = ro.ID
 	run.Steps = append(run.Steps, added)
-	return found, nil
+	return preview, nil
 }
 
-// webhookOf returns a webhook that the author of a run may call. Errors: Forbidden, Conflict.
+// webhookOf returns a webhook that the author of a run may call. It can fail with a Forbidden or Conflict error.
 func (w World) webhookOf(r state.Reader, run *model.PipelineRunRow, id string) (*model.WebhookRow, error) {
 	// For a host without an environment and an ID, May checks the permissions on the organization.
 	organization := &model.HostRow{Object: model.Object{OrgID: run.OrgID}}
@@ -226,7 +229,8 @@ func stepState(r state.Reader, run *model.PipelineRunRow, step model.RunStep) mo
 	return model.RolloutFailed
 }
 
-// pipelineState returns the state of a run. A restore pauses it, since its next steps may have run after the snapshot.
+// pipelineState returns the state of a run. A restore pauses it, because its next steps may have run after the
+// snapshot.
 func pipelineState(r state.Reader, run *model.PipelineRunRow) model.RolloutState {
 	if run.Outcome != "" {
 		return run.Outcome
@@ -272,12 +276,12 @@ func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
 	return []string{VerbCancel, VerbRestart, VerbSkip}
 }
 
-// canContinue reports whether the rollout of a step that has failed has hosts to continue with.
+// canContinue reports whether the rollout of a failed step has hosts to continue with.
 func (s status) canContinue() bool { return s.Outcome == "" && (!s.allSkipped || s.planning) }
 
-// ControlPipeline applies a verb to a run of a pipeline, and returns the updated run. If the current step is an
-// orchestration that can continue, the verb is passed on to ControlRun. Otherwise VerbSkip skips the failed step, and
-// VerbRestart calls a failed webhook again.
+// ControlPipeline applies a verb, such as pause or cancel, to a run of a pipeline, and returns the updated run. If the
+// current step is an orchestration that can continue, the verb is passed on to ControlRun. Otherwise VerbSkip skips the
+// failed step, and VerbRestart calls a failed webhook again.
 //
 // It returns a Conflict error if the verb is not possible in the run's state.
 func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*model.PipelineRunRow, error) {
@@ -286,6 +290,7 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 		return nil, errVerb(verb, old.ID, pipelineState(view, old), verbs)
 	}
 
+	// The epoch counts restores of the cluster. A run from an earlier one counts as paused, so bring it up to date.
 	run, _ := state.Edit[model.PipelineRunRow](tx, old.Key())
 	run.Epoch = tx.Epoch()
 	run.Paused = verb == VerbPause
@@ -293,7 +298,8 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 		return nil, err
 	}
 
-	// When the run continues, the gates must see the hosts of all remaining steps.
+	// When the run continues, the environments' gates (approvals and maintenance windows) must see the hosts of all
+	// remaining steps.
 	continues := verb != VerbPause && verb != VerbCancel
 	for _, step := range old.Steps[old.At:] {
 		if s, ok := rolloutOf(view, old, step); ok && continues {
@@ -371,7 +377,7 @@ func endStep(tx *state.Tx, run *model.PipelineRunRow, result model.RolloutState)
 	}
 }
 
-// GetPipelineRun returns a run of a pipeline. Error: NotFound.
+// GetPipelineRun returns a run of a pipeline. It can fail with a NotFound error.
 func (v Viewer) GetPipelineRun(pipelineID, id string) (*model.PipelineRunRow, error) {
 	run, ok := state.Get[model.PipelineRunRow](v.State, model.RolloutKey(v.OrgID, id))
 	if !ok || run.PipelineID != pipelineID {
@@ -422,35 +428,36 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 		}),
 	}
 
+	// The epoch counts restores of the cluster.
 	if run.Outcome == "" && run.Epoch < v.State.Epoch() {
 		doc.Reason = "the cluster was restored or began a new epoch: check that its next steps have not run meanwhile"
 	}
 
 	for i, step := range run.Steps {
-		one := v.stepContext(run, step)
+		stepDoc := v.stepContext(run, step)
 		if i == 0 || run.Steps[i-1].Stage != step.Stage {
 			doc.Stages = append(doc.Stages, model.StageContext{
 				Position: len(doc.Stages),
 				Name:     step.Stage,
-				Progress: one.Progress,
+				Progress: stepDoc.Progress,
 			})
 		}
 
 		stage := &doc.Stages[len(doc.Stages)-1]
-		one.Position = len(stage.Steps)
+		stepDoc.Position = len(stage.Steps)
 		if stage.Status == model.RunStopped { // its earlier steps are done, so this one decides
 			started := stage.Started
-			stage.Progress = one.Progress
+			stage.Progress = stepDoc.Progress
 			stage.Started = started
-			if one.State == model.RolloutPending {
+			if stepDoc.State == model.RolloutPending {
 				stage.State = model.RolloutRunning
 				stage.Status = model.RunRunning
 			}
 		}
 
-		stage.Steps = append(stage.Steps, one)
+		stage.Steps = append(stage.Steps, stepDoc)
 		if i == run.At && doc.State == model.RolloutFailed {
-			doc.Error = fmt.Sprintf("step %s/%s: %s", step.Stage, step.Name, one.Error)
+			doc.Error = fmt.Sprintf("step %s/%s: %s", step.Stage, step.Name, stepDoc.Error)
 		}
 	}
 

@@ -14,7 +14,7 @@ import (
 const (
 	maxAge        = 90 * 24 * time.Hour
 	maxRollouts   = 5000
-	maxHostRows   = 50_000              // in all of them
+	maxHostRows   = 50_000              // host rows in all of those rollouts
 	maxUndoAge    = 14 * 24 * time.Hour // an undo keeps old files and secrets, which count against the quota
 	maxUndos      = 100
 	cleanInterval = 10 * time.Minute
@@ -25,8 +25,8 @@ const (
 //
 // The zero value is ready to use. A Cleaner is for one term of leadership, and is not safe for concurrent use.
 type Cleaner struct {
-	at        state.Position       // of the last call
-	due       map[string]time.Time // by organization: when something of a rollout is to be deleted
+	at        state.Position       // position of the state at the last call
+	due       map[string]time.Time // by organization: when the next rollout or undo expires
 	outputDue time.Time
 }
 
@@ -47,20 +47,21 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 	changed := view.DifferenceFrom(c.at)
 	due := map[string]time.Time{}
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
-		at, has := c.due[orgID]
-		all := model.ObjectsOf(orgID)
-		if (has && !view.Now().Before(at)) || state.RangeChanged[model.RolloutRow](changed, all) ||
-			state.RangeChanged[model.PipelineRunRow](changed, all) {
+		// Read an organization's rollouts again only if one has reached an age limit, or if any has changed.
+		orgDue, hasDue := c.due[orgID]
+		orgRange := model.ObjectsOf(orgID)
+		if (hasDue && !view.Now().Before(orgDue)) || state.RangeChanged[model.RolloutRow](changed, orgRange) ||
+			state.RangeChanged[model.PipelineRunRow](changed, orgRange) {
 			var n int
-			n, at, err = deleteOldOf(ctx, store, view, orgID)
+			n, orgDue, err = deleteOldOf(ctx, store, view, orgID)
 			deleted += n
 			if err != nil {
 				return deleted, 0, err
 			}
 		}
 
-		if !at.IsZero() {
-			due[orgID] = at
+		if !orgDue.IsZero() {
+			due[orgID] = orgDue
 		}
 	}
 
@@ -70,8 +71,8 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 }
 
 // deleteOldOf applies the retention limits to one organization. It deletes old pipeline runs and rollouts, and the undo
-// data of all but its recent edits. It returns the number of deleted rollouts, and the time at which something else
-// will be due for deletion, or the zero time.
+// data (which a revert needs) of all but its recent edits. It returns the number of deleted rollouts, and the time at
+// which something else will be due for deletion, or the zero time.
 func deleteOldOf(
 	ctx context.Context, store orchestrate.Store, view *state.View, orgID string,
 ) (deleted int, due time.Time, err error) {
@@ -182,9 +183,9 @@ func deleteRollout(ctx context.Context, store orchestrate.Store, key string) err
 	return nil
 }
 
-// deleteSome deletes as much of a rollout as fits in one commit: first its executions, then its hosts, and with the
-// last hosts the rollout itself. It reports whether more is left. A rollout that has become active again is not
-// touched.
+// deleteSome deletes as much of a rollout as fits in one commit: first its executions (the records of its commands),
+// then its hosts, and with the last hosts the rollout itself. It reports whether more is left. A rollout that has
+// become active again is not touched.
 func deleteSome(tx *state.Tx, key string) bool {
 	if ro, ok := state.Get[model.RolloutRow](tx, key); !ok || ro.Active {
 		return false

@@ -21,9 +21,9 @@ import (
 // Limits of one commit.
 const (
 	commitHosts = 32
-	commitRows  = 200 // that are only created or deleted
+	commitRows  = 200 // rows that are only created or deleted
 	commitBytes = 96 << 10
-	commitTime  = time.Second // after which it takes no further host, since other organizations wait
+	commitTime  = time.Second // after this it takes no more hosts, because other organizations wait
 )
 
 // Times between two steps.
@@ -77,11 +77,11 @@ func repeatSteps(
 	}
 }
 
-// Step ends expired pauses, and then advances the oldest rollout that can continue in each organization by one commit.
-// It returns how long to wait before the next call unless something in ws changes first.
+// Step ends the expired pauses of hosts, and then advances the oldest rollout that can continue in each organization by
+// one commit. It returns how long to wait before the next call unless something in ws changes first.
 //
 // The errors of all rollouts are joined. An error delays only the rollout itself and the rollouts that take turns with
-// it.
+// it because they deliver the same edit.
 func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
@@ -90,40 +90,44 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 
 	view = view.Watched(ws)
 	idle, err = u.endPauses(ctx, view)
-	served := map[string]bool{}
-	var unknown []*model.RolloutRow // their commits returned an error, but may still have started a wave
+	orgDone := map[string]bool{}
+	var uncertain []*model.RolloutRow // their commits returned an error, but may still have started a wave
 	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))
 
 	// Rollouts whose hosts have no rows yet go first, because they may supersede an earlier action on those hosts. The
 	// loop runs backward, so they are sorted last.
 	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
 	for _, ro := range slices.Backward(active) {
-		shares := func(other *model.RolloutRow) bool { return ro.Halt == "" && ro.Unlisted == 0 && sharesEdit(ro, other) }
-		if served[ro.OrgID] || !lookup.IsOrganizationReady(view, ro.OrgID) || lookup.Suspended(view, ro.OrgID) ||
-			slices.ContainsFunc(unknown, shares) {
+		mustWaitFor := func(other *model.RolloutRow) bool {
+			return ro.Halt == "" && ro.Unlisted == 0 && sharesEdit(ro, other)
+		}
+		if orgDone[ro.OrgID] || !lookup.IsOrganizationReady(view, ro.OrgID) || lookup.Suspended(view, ro.OrgID) ||
+			slices.ContainsFunc(uncertain, mustWaitFor) {
 			continue
 		}
 
 		var wait time.Duration
-		failed := u.slow.Do(ro.OrgID, func() (err error) {
+		advanceErr := u.slow.Do(ro.OrgID, func() (err error) {
 			wait, err = u.advance(ctx, view, ro)
 			return err
 		})
 
-		if errors.Is(failed, limits.ErrPending) { // the step is slow, and continues in the background
+		if errors.Is(advanceErr, limits.ErrPending) { // the step is slow, and continues in the background
 			idle = 0
-			served[ro.OrgID] = true
+			orgDone[ro.OrgID] = true
 			continue
 		}
 
-		if failed != nil {
-			err = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), failed))
-			unknown = append(unknown, ro)
+		if advanceErr != nil {
+			err = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), advanceErr))
+			uncertain = append(uncertain, ro)
 			continue
 		}
 
 		idle = min(idle, wait)
-		served[ro.OrgID] = wait == 0
+
+		// A wait of 0 means that the rollout has committed, which uses up its organization's share of this step.
+		orgDone[ro.OrgID] = wait == 0
 	}
 
 	return idle, err
@@ -146,7 +150,9 @@ func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration,
 		return idle, nil
 	}
 
+	// More hosts may be due than one commit takes, so ask to be called again soon.
 	return min(idle, errorDelay), u.Store.Update(ctx, func(tx *state.Tx) error {
+		// No user asked for this.
 		tx.SetActor("")
 		for _, id := range due {
 			h, ok := state.Get[model.HostRow](tx, id)
@@ -166,10 +172,12 @@ func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration,
 // advance decides the next step of a rollout, commits it and returns 0. If the rollout has to wait, it returns the
 // longest time that may pass before it must be looked at again.
 func (u Runner) advance(ctx context.Context, view *state.View, ro *model.RolloutRow) (time.Duration, error) {
+	// Some selected hosts have no row yet. Create all rows before any host starts.
 	if ro.Unlisted > 0 {
 		return 0, u.Store.Update(ctx, func(tx *state.Tx) error { return u.World.listHosts(tx, ro.Key()) })
 	}
 
+	// A deferred plan is still adding hosts. The Runner wakes up when that plan ends.
 	if isPlanning(view, ro) {
 		return maxIdle, nil
 	}
@@ -177,18 +185,19 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 	next := u.World.next(view, load(view, ro))
 	switch {
 	case !next.at.IsZero():
+		// There is nothing to do yet. Wake up earlier if a maintenance window opens, because that changes no row.
 		return gate.UntilWindow(view, ro.OrgID, next.at.Sub(view.Now())), nil
 	case next.rollout == nil:
 		return gate.UntilWindow(view, ro.OrgID, maxIdle), nil
 	}
 
 	commit := func(tx *state.Tx) error { return next.apply(tx, view) }
-	most := commitHosts
-	if actionOf(ro).executes() { // nothing is rendered
-		most = commitRows
+	maxHosts := commitHosts
+	if actionOf(ro).executes() { // commands render no files, so more hosts fit a commit
+		maxHosts = commitRows
 	}
 
-	next.rows = next.rows[:min(len(next.rows), most)]
+	next.rows = next.rows[:min(len(next.rows), maxHosts)]
 	err := u.Store.Update(ctx, commit)
 
 	// The size of a host's changes is only known once they are rendered, so retry with fewer hosts.
@@ -213,9 +222,9 @@ func isOverLimit(err error) bool {
 	return model.CodeOf(err) == model.TooLarge || model.CodeOf(err) == model.Forbidden
 }
 
-// apply writes a step that was decided on the view decided. It does nothing if the rollout's row has changed after that
-// view, and skips each host whose row has, so no host takes its turn twice. It may stop before the last host, in which
-// case a later step handles the rest.
+// apply writes a rollout's next step, which was decided on the view decided. It does nothing if the rollout's row has
+// changed after that view, and skips each host whose row has, so no host takes its turn twice. It may stop before the
+// last host, in which case a later step handles the rest.
 func (s step) apply(tx *state.Tx, decided *state.View) error {
 	ro := *s.rollout // a copy, because the transaction may run again
 	old, ok := editIfUnchanged[model.RolloutRow](tx, decided, ro.Key())
@@ -228,6 +237,7 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 		return err
 	}
 
+	// Only a step that adds changes or settings can exceed the organization's quota.
 	if len(state.Created[model.Change](tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
 		if err := orchestrate.CheckQuota(tx); err != nil {
 			return err
@@ -303,29 +313,30 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 	batchEnd := max(ro.Unlisted-commitRows, 0)
 	for ro.Unlisted > batchEnd && time.Since(start) < commitTime {
 		ro.Unlisted--
-		h, ok := state.Get[model.HostRow](tx.Before(), (*ids)[ro.Unlisted])
+		host, ok := state.Get[model.HostRow](tx.Before(), (*ids)[ro.Unlisted])
 		if !ok {
 			continue
 		}
 
-		if err := orchestrate.Supersede(tx, earlier, h.ID, ro.Subjects, "rollout "+ro.ID); err != nil {
+		if err := orchestrate.Supersede(tx, earlier, host.ID, ro.Subjects, "rollout "+ro.ID); err != nil {
 			return err
 		}
 
 		// If the row exists, a later request has already superseded this action on the host.
-		row := selectedHost(ro, h, ro.Unlisted)
+		row := selectedHost(ro, host, ro.Unlisted)
 		if _, superseded := state.Get[model.RolloutHostRow](tx, row.Key()); superseded {
 			continue
 		}
 
 		// A batch that is a percentage counts only the hosts that have something to do.
-		row.Idle = ro.Waves.IsShare() && w.isIdle(tx.Before(), *ro, h.ID)
+		row.Idle = ro.Waves.IsShare() && w.isIdle(tx.Before(), *ro, host.ID)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
 	}
 
 	if ro.Unlisted == 0 {
+		// Every host has a row now, so the list is no longer needed.
 		ro.Selected = ""
 	}
 
@@ -334,8 +345,8 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 
 // isIdle reports whether an action would skip a host, or send its agent nothing.
 func (w World) isIdle(view *state.View, ro model.RolloutRow, hostID string) bool {
-	trial := state.DryRun(view, ro.Actor)
-	_, err := w.runAction(trial, &ro, hostID)
+	dryRun := state.DryRun(view, ro.Actor)
+	_, err := w.runAction(dryRun, &ro, hostID)
 	return isSkip(err) ||
-		(err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && orchestrate.ChangedHosts(trial) == 0)
+		(err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && orchestrate.ChangedHosts(dryRun) == 0)
 }

@@ -22,10 +22,10 @@ import (
 
 // Limits of actions on selections.
 const (
-	maxActive      = 200      // rollouts of an organization from which no further action begins
+	maxActive      = 200      // active rollouts per organization, beyond which no action starts
 	maxActionBytes = 32 << 10 // as JSON
 	maxQuery       = 500      // bytes of the selector that are kept
-	maxTried       = 100      // hosts on which a dry run carries the action out
+	maxTried       = 100      // hosts on which a dry run tries the action
 	maxRefused     = 10       // hosts that refuse an action before the request is refused as invalid
 )
 
@@ -55,11 +55,12 @@ func (w World) Start(
 	}
 
 	ro.Title = withPath(tx, orgID, ro.Title, req.Resource)
-	found, err := w.start(tx, ro, hosts, waves)
-	return ro, found, err
+	preview, err := w.start(tx, ro, hosts, waves)
+	return ro, preview, err
 }
 
-// Check returns the error that Start would return for the action itself, and writes nothing. Error: Invalid.
+// Check validates an action and tries it on the hosts without writing anything. It returns the Invalid error that Start
+// would return for the action itself.
 func (w World) Check(tx *state.Tx, orgID string, a *model.HostAction, hosts []*model.HostRow) error {
 	if err := validate(tx, orgID, a); err != nil {
 		return err
@@ -78,64 +79,73 @@ func idsOf(hosts []*model.HostRow) []string {
 }
 
 // start completes and stores ro, a new rollout whose action is set, for the specified hosts. It tries the action first,
-// so that a mistake fails the request instead of every host, and declares its effects to the gates. The rows of the
-// hosts are created later, by the Runner. The plan is empty unless tx is a dry run.
+// so that a mistake fails the request instead of every host, and declares its effects to the environments' gates
+// (approvals and maintenance windows). The rows of the hosts are created later, by the Runner. The preview is empty
+// unless tx is a dry run.
 func (w World) start(
 	tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow, waves model.Waves,
-) (found model.Plan, err error) {
+) (preview model.Plan, err error) {
 	if n := len(state.Keys[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))); n >= maxActive {
-		return found, model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them", n)
+		return preview, model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them",
+			n)
 	}
 
 	ids := idsOf(hosts)
-	tried := *ro
-	if err := w.try(tx, &tried, ids, waves.Canary); err != nil {
-		return found, err
+
+	// Dry runs work on a copy, because running the action can modify the rollout.
+	scratch := *ro
+	if err := w.try(tx, &scratch, ids, waves.Canary); err != nil {
+		return preview, err
 	}
 
 	if err := w.prepareGates(tx, ro, ids, waves); err != nil {
-		return found, err
+		return preview, err
 	}
 
-	// Waves matter if several hosts change. Through links, an action on one host can change others too.
+	// Waves limit how many hosts change together, so they matter if several do. Through linked settings, an action on
+	// one host can change others too.
 	action := actionOf(ro)
 	several := len(hosts) > 1
 	if len(hosts) == 1 {
-		trial := state.DryRun(tx.Before(), tx.Actor())
-		_, err := w.runAction(trial, &tried, ids[0])
-		several = err == nil && orchestrate.ChangedHosts(trial) > 1
+		dryRun := state.DryRun(tx.Before(), tx.Actor())
+		_, err := w.runAction(dryRun, &scratch, ids[0])
+		several = err == nil && orchestrate.ChangedHosts(dryRun) > 1
 	}
 
+	// The default waves do not apply to an action that involves neither an agent nor a driver.
 	orchestrate.SetWaves(tx.Untracked(), ro, waves, several && (!action.noAgent || action.driver))
+
+	// A command runs with its author's permissions, which are checked again for each host.
 	if action.executes() {
 		ro.Author = waves.Author
 	}
 
+	// The Runner creates a row for each id in Selected, and counts Unlisted down as it does.
 	ro.Active = true
 	ro.Unlisted = len(ids)
 	if ro.Selected, err = state.PutContent(tx, ro.OrgID, model.ToJSON(ids)); err != nil {
-		return found, err
+		return preview, err
 	}
 
 	if tx.IsDryRun() {
-		found = w.preview(tx, ro, hosts)
+		preview = w.preview(tx, ro, hosts)
 	}
 
-	return found, state.Put(tx, ro)
+	return preview, state.Put(tx, ro)
 }
 
 // try runs a rollout's action in a dry run, so that a mistake in the request is reported once rather than as a failure
-// on every host. If there is a canary, the action must work on that host. Otherwise try stops at the first host that
-// neither skips the action nor rejects it as invalid or not found. If it finds no such host within maxRefused
-// rejections, it returns the first rejection as an Invalid error.
+// on every host. If there is a canary (a host that goes first, on its own), the action must work on that host.
+// Otherwise try stops at the first host that neither skips the action nor rejects it as invalid or not found. If it
+// finds no such host within maxRefused rejections, it returns the first rejection as an Invalid error.
 func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary string) error {
-	trial := state.DryRun(tx.Before(), tx.Actor())
+	dryRun := state.DryRun(tx.Before(), tx.Actor())
 	if canary != "" {
 		if !slices.Contains(ids, canary) {
 			return model.Errorf(model.Invalid, "canary: that host is not selected: name one that is")
 		}
 
-		_, err := w.runAction(trial, ro, canary)
+		_, err := w.runAction(dryRun, ro, canary)
 		if isSkip(err) {
 			return model.Errorf(model.Invalid, "canary: that host would be skipped, as %s: name another", err)
 		}
@@ -145,9 +155,10 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 
 	var refused []error
 	for _, id := range ids {
-		switch _, err := w.runAction(trial, ro, id); {
+		switch _, err := w.runAction(dryRun, ro, id); {
 		case isSkip(err):
 		case model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.NotFound:
+			// The action works, or fails for a reason that is specific to this host.
 			return nil
 		default:
 			refused = append(refused, err)
@@ -171,15 +182,15 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow) model.Plan {
 	out := model.Plan{Description: ro.Title}
 	tried := 0
-	for _, h := range hosts {
-		name := environmentName(tx, h.EnvID()) + "/" + h.Name
+	for _, host := range hosts {
+		name := environmentName(tx, host.EnvID()) + "/" + host.Name
 		out.Selected = append(out.Selected, name)
 		if tried >= maxTried && !actionOf(ro).executes() { // a command renders nothing
 			out.LeftOut++
 			continue
 		}
 
-		_, err := w.runAction(tx, ro, h.ID)
+		_, err := w.runAction(tx, ro, host.ID)
 		if isSkip(err) {
 			out.Skipped = addToGroup(out.Skipped, err.Error(), name)
 			continue
@@ -207,7 +218,7 @@ func addToGroup(groups []model.PlanGroup, reason, host string) []model.PlanGroup
 	return groups
 }
 
-// ParseAction returns the action with a name and arguments. Error: Invalid.
+// ParseAction returns the action with a name and arguments. It can fail with an Invalid error.
 func ParseAction(name string, arguments map[string]json.RawMessage) (model.HostAction, error) {
 	def, err := ActionNamed(name)
 	if err == nil {
@@ -246,44 +257,46 @@ func (a Action) checkNames(arguments map[string]json.RawMessage) error {
 // describe validates the arguments of an action against its definition, and returns the title for its rollout. The
 // title never contains the value of a setting, which may be secret. It returns an Invalid error for an unknown action,
 // and for an argument that is unknown, missing, or not one of the allowed values.
-func describe(a *model.HostAction) (string, error) {
-	def, err := ActionNamed(a.Action)
+func describe(action *model.HostAction) (string, error) {
+	def, err := ActionNamed(action.Action)
 	if err != nil {
 		return "", err
 	}
 
-	var given map[string]json.RawMessage
-	if err := json.Unmarshal(model.ToJSON(a), &given); err != nil {
-		return "", fmt.Errorf("read the arguments of action %s: %w", a.Action, err)
+	// Encoding omits empty fields, so the keys are the arguments that the request specified.
+	var specified map[string]json.RawMessage
+	if err := json.Unmarshal(model.ToJSON(action), &specified); err != nil {
+		return "", fmt.Errorf("read the arguments of action %s: %w", action.Action, err)
 	}
 
-	delete(given, "action")
-	if err := def.checkNames(given); err != nil {
+	delete(specified, "action")
+	if err := def.checkNames(specified); err != nil {
 		return "", err
 	}
 
-	pairs := []string{"{labels}", describeLabels(a.Labels), "{program}", a.Program()}
+	// def.title has placeholders such as {application}.
+	replacements := []string{"{labels}", describeLabels(action.Labels), "{program}", action.Program()}
 	for _, arg := range def.Arguments {
 		var value string
-		_ = json.Unmarshal(given[arg.Name], &value) // titles have only strings
+		_ = json.Unmarshal(specified[arg.Name], &value) // only string arguments appear in titles, so others stay empty
 		switch {
-		case arg.Values != nil && (arg.Required || given[arg.Name] != nil) && !slices.Contains(arg.Values, value):
+		case arg.Values != nil && (arg.Required || specified[arg.Name] != nil) && !slices.Contains(arg.Values, value):
 			return "", model.Errorf(model.Invalid, "%s is %.40q: specify one of %s",
 				arg.Name, value, strings.Join(arg.Values, ", "))
-		case arg.Required && given[arg.Name] == nil:
-			return "", model.Errorf(model.Invalid, "%s is missing: the action %s needs it", arg.Name, a.Action)
+		case arg.Required && specified[arg.Name] == nil:
+			return "", model.Errorf(model.Invalid, "%s is missing: the action %s needs it", arg.Name, action.Action)
 		}
 
-		pairs = append(pairs, "{"+arg.Name+"}", value)
+		replacements = append(replacements, "{"+arg.Name+"}", value)
 	}
 
-	title := strings.NewReplacer(pairs...).Replace(def.title)
-	if a.Action == "patch" {
-		title = patchTitle(a)
+	title := strings.NewReplacer(replacements...).Replace(def.title)
+	if action.Action == "patch" {
+		title = patchTitle(action)
 	}
 
-	if a.Resource != "" {
-		title += ": " + a.Resource
+	if action.Resource != "" {
+		title += ": " + action.Resource
 	}
 
 	return model.PlainText(title), nil
@@ -315,38 +328,38 @@ func describeLabels(labels map[string]*string) string {
 
 // validate checks the parts of an action that do not depend on a host: its size, its settings, its command and reboot
 // arguments, and that the application and resource it names exist. It returns an Invalid error.
-func validate(r state.Reader, orgID string, a *model.HostAction) error {
-	if a.Action == ActionCommand {
-		if err := a.HostCommand.Validate(); err != nil {
+func validate(r state.Reader, orgID string, action *model.HostAction) error {
+	if action.Action == ActionCommand {
+		if err := action.HostCommand.Validate(); err != nil {
 			return err
 		}
 	}
 
 	// The action is stored in the rollout's row, except for its script.
-	inRow := *a
+	inRow := *action
 	inRow.Script = ""
 	switch {
-	case len(model.ToJSON(inRow)) > maxActionBytes && a.Action == ActionCommand:
+	case len(model.ToJSON(inRow)) > maxActionBytes && action.Action == ActionCommand:
 		return model.Errorf(model.Invalid, "the arguments are larger than %d bytes: send a script", maxActionBytes)
 	case len(model.ToJSON(inRow)) > maxActionBytes:
 		return model.Errorf(model.Invalid,
 			"the action is larger than %d bytes: set large values on the environment or a host group", maxActionBytes)
-	case slices.ContainsFunc(a.Settings, func(s model.Setting) bool { return s.Hosts != "" || s.Sealed != "" }):
+	case slices.ContainsFunc(action.Settings, func(s model.Setting) bool { return s.Hosts != "" || s.Sealed != "" }):
 		return model.Errorf(model.Invalid,
 			"settings: an action takes no list of hosts and no sealed value: set it at a role or an environment")
-	case slices.ContainsFunc(a.Settings, func(s model.Setting) bool { return s.Link != "" }):
+	case slices.ContainsFunc(action.Settings, func(s model.Setting) bool { return s.Link != "" }):
 		return model.Errorf(model.Invalid,
 			"settings: links cannot be set on a selection: set them on the environment or a host group")
 	}
 
-	if _, err := rebootArguments(a); err != nil {
+	if _, err := rebootArguments(action); err != nil {
 		return err
 	}
 
-	origin := model.Origin{Application: a.Application}
-	if a.Resource != "" {
+	origin := model.Origin{Application: action.Application}
+	if action.Resource != "" {
 		var err error
-		if origin, err = orchestrate.ParseResource(a.Resource); err != nil {
+		if origin, err = orchestrate.ParseResource(action.Resource); err != nil {
 			return err
 		}
 	}
@@ -361,8 +374,8 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 			origin.Application)
 	}
 
-	// The resources of a format 2 application depend on the host.
-	if a.Resource != "" && !app.Document.IsTemplate() && app.Document.Resource(origin.Type, origin.Name) == nil {
+	// If the application's fields are templates, its resources depend on the host and cannot be checked here.
+	if action.Resource != "" && !app.Document.IsTemplate() && app.Document.Resource(origin.Type, origin.Name) == nil {
 		return model.Errorf(model.Invalid, "application %q has no resource %.200q", app.Name, origin.Type+"/"+origin.Name)
 	}
 

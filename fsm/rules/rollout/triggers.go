@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// trigger is a setting that a write changes.
+// trigger is a setting that a write changes. reaches reports whether the change affects a host.
 type trigger struct {
 	key     string
 	reaches func(*model.HostRow) bool
@@ -29,8 +29,8 @@ func (w World) Trigger(
 		return nil, nil
 	}
 
-	for _, o := range triggerable(r, orgID) {
-		hosts, err := w.triggeredHosts(r, o, triggers, author)
+	for _, orch := range triggerable(r, orgID) {
+		hosts, err := w.triggeredHosts(r, orch, triggers, author)
 		if err != nil {
 			return nil, err
 		}
@@ -39,18 +39,19 @@ func (w World) Trigger(
 			continue
 		}
 
-		req := RunRequest{Orchestration: o, Author: author, Hosts: hosts, triggered: true}
+		req := RunRequest{Orchestration: orch, Author: author, Hosts: hosts, triggered: true}
 		if write != nil {
 			req.after = write.ID
 		}
 
-		ro, found, err := w.StartRun(tx, req)
+		ro, preview, err := w.StartRun(tx, req)
 		if err != nil {
 			return nil, err
 		}
 
-		for _, operations := range found.Operations {
-			operations.Step = o.Name
+		// Only a dry run has a preview. Attach it to the transaction, where TriggeredOperations finds it.
+		for _, operations := range preview.Operations {
+			operations.Step = orch.Name
 			tx.Note(operations)
 		}
 
@@ -70,18 +71,21 @@ func TriggeredOperations(tx *state.Tx) []model.PlanOperations {
 // nil.
 func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model.JobActor) []model.OrchestrationImpact {
 	all := []model.OrchestrationImpact{}
-	for _, o := range triggerable(r, owner.OrgID) {
-		impact := model.OrchestrationImpact{Orchestration: model.ImpactedOrchestration{Name: o.Name}}
+	for _, orch := range triggerable(r, owner.OrgID) {
+		impact := model.OrchestrationImpact{Orchestration: model.ImpactedOrchestration{Name: orch.Name}}
 
-		// The write would return the error.
-		hosts, _ := w.triggeredHosts(r, o, []trigger{{key, inheritsFrom(r, owner)}}, actor)
-		for _, h := range hosts {
-			if w.may(r, actor, h, model.RightOperate) {
-				impact.Hosts = append(impact.Hosts, model.ImpactedHost{Name: h.Name, Environment: environmentName(r, h.EnvID())})
+		// An error is ignored here, because the real write would report it.
+		hosts, _ := w.triggeredHosts(r, orch, []trigger{{key, inheritsFrom(r, owner)}}, actor)
+		for _, host := range hosts {
+			if w.may(r, actor, host, model.RightOperate) {
+				impact.Hosts = append(impact.Hosts, model.ImpactedHost{
+					Name:        host.Name,
+					Environment: environmentName(r, host.EnvID()),
+				})
 			}
 		}
 
-		for i, op := range o.Operations {
+		for i, op := range orch.Operations {
 			impact.Orchestration.Operations = append(impact.Orchestration.Operations,
 				op.Document(i, lookup.ApplicationName(r, op.AppID)))
 		}
@@ -167,7 +171,7 @@ func actionTriggers(tx *state.Tx, ro *model.RolloutRow) []trigger {
 	return []trigger{{ro.Action.Key, reaches}}
 }
 
-// needsNothing reports whether the action set or unset would leave a host as it is.
+// needsNothing reports whether a "set" or "unset" action would leave a host as it is.
 func (t *target) needsNothing() bool {
 	return (t.Application != "" && !t.hasApplication(t.Application)) || t.stillHas(&t.HostAction)
 }

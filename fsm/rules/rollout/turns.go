@@ -74,6 +74,7 @@ func cancelTurn(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) er
 // start when that rollout has succeeded or was deleted. It stops if the rollout failed, waits for the replacement if it
 // was replaced, and is canceled if it ended in another way.
 func afterTrigger(r state.Reader, ro model.RolloutRow) step {
+	// Modify a copy, because the stored row is shared. Clearing After ends the wait.
 	run := *ro.Orchestration
 	id := run.After
 	ro.Orchestration = &run
@@ -83,16 +84,16 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 		return step{rollout: &ro}
 	}
 
-	switch now := load(r, write).state(); {
-	case now.Open():
+	switch writeState := load(r, write).state(); {
+	case writeState.Open():
 		return step{}
-	case now == model.RolloutReplaced:
+	case writeState == model.RolloutReplaced:
 		run.After = write.ReplacedBy
-	case now == model.RolloutFailed:
+	case writeState == model.RolloutFailed:
 		ro.Halt = model.RolloutStopped
 		ro.Reason = "rollout " + id +
 			" of the setting that triggers it has failed: repair that and resume this one, or cancel it"
-	case now != model.RolloutSucceeded:
+	case writeState != model.RolloutSucceeded:
 		ro.Halt = model.RolloutCanceled
 		ro.Outcome = model.RolloutCanceled
 	}
@@ -113,7 +114,8 @@ func runWaitReason(ro *model.RolloutRow) string {
 	return ""
 }
 
-// operationWaitReason returns why the next operation of a host cannot begin, or "". A change waits by itself.
+// operationWaitReason returns why the next operation of a host cannot begin, or "". Only a command has to wait here,
+// because a change for a paused host waits in its queue.
 func operationWaitReason(r state.Reader, ro *model.RolloutRow, row *model.RolloutHostRow) string {
 	op := ro.Orchestration.Operations[len(row.Turn.Begun)]
 	if h, ok := state.Get[model.HostRow](r, cmp.Or(op.HostID, row.HostID)); ok && op.Executes() && h.Pause != nil {
@@ -138,7 +140,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 		}
 
 		row.Started = tx.Now()
-		if ro.Clearance.Approved { // remember the commands, so that operate notices if they change
+		if ro.Clearance.Approved { // the approval covers these commands, and operate fails if they change
 			turn.Commands = commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID)
 		}
 	}
@@ -152,6 +154,9 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 
 	markRunning(row, ro)
 	row.Check = ""
+
+	// If no operation is left to retry, the host had failed because of a broken service. It must not succeed while that
+	// service is still broken.
 	if broken := brokenServiceReason(tx, row); turn.Left == 0 && broken != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
 	}
@@ -167,15 +172,19 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	return w.operate(tx, ro, row)
 }
 
-// operate starts a host's next operation in an orchestration run, as a change or as an execution, and stores row.
-// Operations that have nothing to do on the host are recorded as skipped. If none is left, the host's turn ends: as
-// skipped if all operations were, and otherwise as succeeded. An operation that cannot start fails the host.
+// operate starts a host's next operation in an orchestration run, either as a change (a list of tasks) or as an
+// execution (a command), and stores row. Operations that have nothing to do on the host are recorded as skipped. If
+// none is left, the host's turn ends: as skipped if all operations were, and otherwise as succeeded. An operation that
+// cannot start fails the host.
 func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	for turn := row.Turn; turn.Left > 0; {
+		// The host that would run the command is paused. A later step tries again.
 		if operationWaitReason(tx, ro, row) != "" {
 			return state.Put(tx, row)
 		}
 
+		// Commands can contain the host's name, environment and labels. If the run was approved, they must still be the
+		// commands that the approver saw.
 		if turn.Commands != "" && turn.Commands != commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID) {
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
 				"its name, environment or labels make other commands than were approved: restore them and continue, "+
@@ -185,9 +194,9 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		op := ro.Orchestration.Operations[len(turn.Begun)]
 		turn.Begun = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()})
 		turn.Left--
-		a, err := w.runOperation(tx, ro, op, row.HostID)
+		action, err := w.runOperation(tx, ro, op, row.HostID)
 		if err == nil && op.Executes() {
-			err = startOperation(tx, row, op, a)
+			err = startOperation(tx, row, op, action)
 		}
 
 		switch last := turn.Last(); {
@@ -204,6 +213,7 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 				last.Changes = append(last.Changes, c.OrderNum)
 			}
 
+			// Only the new operation's changes decide the host's state, and enlistCaused lists them.
 			row.Changes = nil
 			return enlistCaused(tx, ro, row)
 		}
@@ -253,44 +263,45 @@ func enrolledHost(r state.Reader, orgID, hostID string) (*model.HostRow, error) 
 // prepare checks that an operation can run in a host's turn. It returns the equivalent action, with the host's values
 // substituted into a command, and the host that runs it, which is another one if the operation names one.
 //
-// The author's permissions are checked again, because they may have changed after the run started. The error is never a
-// skip: an operation that cannot run must fail the host.
+// The author's permissions are checked again, because they may have changed after the run started. The error never has
+// the type skip, because an operation that cannot run must fail the host.
 func (w World) prepare(
 	r state.Reader, ro *model.RolloutRow, op model.RunOperation, hostID string,
-) (a model.HostAction, on *model.HostRow, err error) {
-	h, err := enrolledHost(r, ro.OrgID, hostID)
+) (action model.HostAction, runsOn *model.HostRow, err error) {
+	host, err := enrolledHost(r, ro.OrgID, hostID)
 	if err != nil {
-		return a, nil, model.Errorf(model.Conflict, "%s", err.Error())
+		return action, nil, model.Errorf(model.Conflict, "%s", err.Error())
 	}
 
-	if on, err = enrolledHost(r, ro.OrgID, cmp.Or(op.HostID, hostID)); err != nil {
-		return a, nil, model.Errorf(model.Invalid, "host %s: %s", op.Host, err.Error())
+	// op.HostID is set only if the operation runs on another host, such as a load balancer.
+	if runsOn, err = enrolledHost(r, ro.OrgID, cmp.Or(op.HostID, hostID)); err != nil {
+		return action, nil, model.Errorf(model.Invalid, "host %s: %s", op.Host, err.Error())
 	}
 
 	author := ro.Orchestration.Author
 	switch {
-	case !w.may(r, author, h, model.RightOperate):
-		return a, nil, model.Errorf(model.Forbidden, "%s may no longer change the host", author.Name)
-	case op.Executes() && !w.mayExecute(r, author, on):
-		return a, nil, model.Errorf(model.Forbidden, "%s may no longer run commands on %s",
+	case !w.may(r, author, host, model.RightOperate):
+		return action, nil, model.Errorf(model.Forbidden, "%s may no longer change the host", author.Name)
+	case op.Executes() && !w.mayExecute(r, author, runsOn):
+		return action, nil, model.Errorf(model.Forbidden, "%s may no longer run commands on %s",
 			author.Name, cmp.Or(op.Host, "the host"))
 	}
 
-	a = actionOfOperation(r, op.OperationRow)
-	if op.AppID != "" && a.Application == "" {
-		return a, nil, model.Errorf(model.Conflict, "its application was deleted")
+	action = actionOfOperation(r, op.OperationRow)
+	if op.AppID != "" && action.Application == "" {
+		return action, nil, model.Errorf(model.Conflict, "its application was deleted")
 	}
 
-	a.Argv, err = interpolate(r, a.Argv, h)
-	return a, on, err
+	action.Argv, err = interpolate(r, action.Argv, host)
+	return action, runsOn, err
 }
 
 func (w World) may(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool {
 	return w.May != nil && w.May(r, actor, h, right)
 }
 
-// interpolate puts the values of a host into arguments. Labels that rules derive from facts are not among them. Error:
-// Invalid.
+// interpolate substitutes a host's name, environment and labels into the arguments of a command. Labels that are
+// derived from facts are not available. It returns an Invalid error if the host lacks a value.
 func interpolate(r state.Reader, argv []string, h *model.HostRow) ([]string, error) {
 	return model.Interpolate(argv, func(name string) (string, bool) {
 		switch name {
@@ -325,7 +336,8 @@ func actionOfOperation(r state.Reader, op model.OperationRow) model.HostAction {
 	return model.HostAction{Action: "handler", Application: lookup.ApplicationName(r, op.AppID), Handler: *op.Handler}
 }
 
-// runOperation is runAction for an operation. It returns its action, whose command is still to be started.
+// runOperation runs one operation of an orchestration on a host, and returns the equivalent action. For a command it
+// only runs the checks, and the caller starts the command.
 func (w World) runOperation(
 	tx *state.Tx, ro *model.RolloutRow, op model.RunOperation, hostID string,
 ) (model.HostAction, error) {
@@ -338,14 +350,15 @@ func (w World) runOperation(
 		return a, (&target{tx: tx, host: on}).mayRunCommand()
 	}
 
-	one := *ro
-	one.Action = &a
-	one.Orchestration = nil
-	if _, err = w.runAction(tx, &one, hostID); err == nil {
-		ro.Waves = one.Waves
-		ro.Environments = one.Environments
-		ro.Carries = one.Carries
-		ro.Author = one.Author
+	// Run the operation as if it were the rollout's only action, and then keep any waves that it inherited.
+	single := *ro
+	single.Action = &a
+	single.Orchestration = nil
+	if _, err = w.runAction(tx, &single, hostID); err == nil {
+		ro.Waves = single.Waves
+		ro.Environments = single.Environments
+		ro.Carries = single.Carries
+		ro.Author = single.Author
 	}
 
 	return a, err
@@ -353,7 +366,7 @@ func (w World) runOperation(
 
 // tryOperations simulates all operations of an orchestration on one host, and returns what each would do. tx must be a
 // dry run. It stops at the first operation that fails, which is the last in the result, and returns its error. The
-// error is a skip if the host has no agent or every operation would be skipped.
+// error has the type skip if the host has no agent or every operation would be skipped.
 func (w World) tryOperations(
 	tx *state.Tx, ro *model.RolloutRow, hostID string,
 ) (tried []model.OperationProgress, err error) {
@@ -367,7 +380,7 @@ func (w World) tryOperations(
 
 	var skipped []error
 	for i, op := range ro.Orchestration.Operations {
-		a, err := w.runOperation(tx, ro, op, hostID)
+		action, err := w.runOperation(tx, ro, op, hostID)
 		doc := model.OperationProgress{
 			Position: i,
 			Title:    op.Title,
@@ -384,12 +397,14 @@ func (w World) tryOperations(
 			doc.Error = err.Error()
 			return append(tried, doc), model.Errorf(model.CodeOf(err), "operation %d: %s", i+1, err.Error())
 		case op.Executes():
-			doc.Script = a.Script
-			if a.Script != "" {
-				a.Script = state.Digest([]byte(a.Script))
+			doc.Script = action.Script
+
+			// The command line shows a script by its digest, as in a real run.
+			if action.Script != "" {
+				action.Script = state.Digest([]byte(action.Script))
 			}
 
-			doc.Command = a.Line()
+			doc.Command = action.Line()
 		}
 
 		tried = append(tried, doc)

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// canaryWatch is how long a canary is watched after its change, since a service may start and then exit.
+// canaryWatch is how long a canary is watched after its change, because a service may start and then exit.
 const canaryWatch = 5 * time.Second
 
 // step is the next thing to do for a rollout. It is decided on a view, and then committed by apply. The zero value
@@ -47,9 +47,10 @@ func (w World) next(r state.Reader, s status) step {
 	return work
 }
 
-// nextWork decides the next step of a rollout, apart from starting health checks. It only reads. Hosts whose driver or
-// execution has finished come first, even if the rollout is paused. After that, it continues orchestrations, cleans up
-// after a restore or a cancellation, marks a finished rollout as inactive, or starts more hosts.
+// nextWork decides the next step of a rollout, apart from starting health checks. It only reads. Hosts whose platform
+// driver or execution (a command or health check) has finished come first, even if the rollout is paused. After that,
+// it continues orchestrations, cleans up after a restore or a cancellation, marks a finished rollout as inactive, or
+// starts more hosts.
 func (w World) nextWork(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	if rows := s.where(func(row *model.RolloutHostRow) bool { return isDriverDone(r, row) }); len(rows) > 0 {
@@ -85,6 +86,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 		return w.nextWave(r, s)
 	}
 
+	// Without waves, start every pending host that the maintenance windows and limits on concurrent hosts allow.
 	if rows := s.admitted(r, s.in(model.RolloutPending)); len(rows) > 0 && ro.Halt == "" {
 		return step{rollout: &ro, rows: rows, each: w.release}
 	}
@@ -97,7 +99,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 func (s status) cancellation(r state.Reader) step {
 	if successor, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, s.ReplacedBy)); ok &&
 		isPlanning(r, successor) {
-		return step{} // it takes over changes that would be withdrawn
+		return step{} // the successor may still take over the changes that would be withdrawn
 	}
 
 	ro := *s.RolloutRow
@@ -116,9 +118,10 @@ func (s status) cancellation(r state.Reader) step {
 
 func isUnsent(c *model.Change) bool { return !c.Done && c.Order == "" }
 
-// nextWave decides the next step of a rollout in waves. While hosts of the current wave are working, it only fills free
-// places in that wave. Once they are done, it checks their services, stops the rollout if too many hosts have failed,
-// watches a canary for a moment, and otherwise starts the next wave.
+// nextWave decides the next step of a rollout in waves, which are groups of hosts that change together. While hosts of
+// the current wave are working, it only fills free places in that wave. Once they are done, it checks their services,
+// stops the rollout if too many hosts have failed, watches a canary (a first wave of one host) for a moment, and
+// otherwise starts the next wave.
 func (w World) nextWave(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	wave := s.where(func(row *model.RolloutHostRow) bool { return row.Wave == ro.Wave && ro.Wave > 0 })
@@ -295,12 +298,13 @@ func (s status) isStalled(r state.Reader) bool {
 	})
 }
 
-// candidates returns up to n pending hosts that can start now, in order of name or of position in an orchestration.
-// Together with the hosts already in wave, they stay within the batch size of their environment or rollout, and the
-// gates admit them. If onlyRetries is set, only hosts that are to be retried qualify. A canary that has yet to run is
-// the only candidate.
+// candidates returns up to limit pending hosts that can join a wave of the rollout now, in order of name or of position
+// in an orchestration. Together with the hosts already in wave, they stay within the batch size of their environment or
+// rollout, and the gates (maintenance windows and limits on concurrent hosts) admit them. If onlyRetries is set, only
+// hosts that are to be retried qualify. If the canary, the host that goes first, has yet to run, it is the only
+// candidate.
 func (s status) candidates(
-	r state.Reader, onlyRetries bool, n int, wave []*model.RolloutHostRow,
+	r state.Reader, onlyRetries bool, limit int, wave []*model.RolloutHostRow,
 ) (rows []*model.RolloutHostRow) {
 	pending := s.queue(r, onlyRetries)
 
@@ -314,14 +318,15 @@ func (s status) candidates(
 	for _, row := range pending {
 		// In an orchestration no host may overtake another, so stop at the first one that cannot start.
 		if row.Turn != nil {
-			full := len(rows) == n || len(rows) == s.Waves.Size(len(s.rows))
+			full := len(rows) == limit || len(rows) == s.Waves.Size(len(s.rows))
 			if full || s.waitReason(r, row) != "" || gates.waitReason(row) != "" {
 				break
 			}
 		}
 
+		// An environment with its own waves is a separate group, with its own batch size.
 		group, waves := s.wavesOf(row)
-		hasRoom := len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group]))
+		hasRoom := len(rows) < limit && taken[group] < waves.Size(cmp.Or(working[group], all[group]))
 		if hasRoom && s.waitReason(r, row) == "" && gates.take(row) {
 			rows = append(rows, row)
 			taken[group]++
@@ -361,39 +366,43 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 }
 
 // waitReason returns why a host cannot work on the rollout now, or "" if it can. The host may be paused, its agent may
-// be unreachable, or an earlier change that another rollout holds back may be in the way. Gates are not considered: see
-// pacer.
+// be unreachable, or an earlier change that another rollout holds back may be in the way. Maintenance windows and
+// limits on concurrent hosts are not considered, because pacer handles them.
 func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
-	h, ok := state.Get[model.HostRow](r, row.HostID)
+	host, ok := state.Get[model.HostRow](r, row.HostID)
+
+	// A deleted host, or an action that does not involve the agent, has nothing to wait for. Follows means that the
+	// host has changes to deliver anyway.
 	if !ok || (s.action.noAgent && !row.Follows) {
 		return ""
 	}
 
 	// There is no agent to wait for, or it is expected to be offline.
-	if !hasMachine(r, h.ID) || instances.IsAgentless(r, h) || isRebooting(r, row) {
+	if !hasMachine(r, host.ID) || instances.IsAgentless(r, host) || isRebooting(r, row) {
 		return ""
 	}
 
 	switch {
-	case s.action.executes() && h.Pause != nil: // it is skipped
+	case s.action.executes() && host.Pause != nil: // a command skips a paused host instead of waiting
 		return ""
 	case s.action.executes():
-		return agents.HostWaitReason(r, h.ID)
-	case h.Pause != nil:
-		return h.Pause.String()
+		// A command does not queue behind the host's changes.
+		return agents.HostWaitReason(r, host.ID)
+	case host.Pause != nil:
+		return host.Pause.String()
 	}
 
-	for _, c := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(h.ID))) {
-		if c.Rollout == s.Key() {
+	for _, change := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(host.ID))) {
+		if change.Rollout == s.Key() {
 			break
 		}
 
 		// A change that the action is going to replace is not in its way.
-		replaced := row.State == model.RolloutPending && !row.Follows && s.Action.Replaces(c.Keys)
-		if why := agents.WithheldReason(r, c); why != "" && isUnsent(c) && !replaced {
-			return fmt.Sprintf("behind change %d: %s", c.OrderNum, why)
+		replaced := row.State == model.RolloutPending && !row.Follows && s.Action.Replaces(change.Keys)
+		if why := agents.WithheldReason(r, change); why != "" && isUnsent(change) && !replaced {
+			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
 		}
 	}
 
-	return agents.HostWaitReason(r, h.ID)
+	return agents.HostWaitReason(r, host.ID)
 }
