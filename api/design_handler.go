@@ -125,6 +125,7 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 		}
 	})
 
+	// auditSecretRead writes to the log of the organization in c.at.
 	c.at = at
 
 	// systemRecord sets showsSecret. The read is audited even if the view failed, because the error may quote documents.
@@ -211,7 +212,7 @@ func systemRecord(c *call, r state.Reader, at scope, h *model.HostRow) (doc view
 	}
 
 	// Go from oldest to newest, so that updated_at and last_error end up with the latest values.
-	slices.SortFunc(rows, func(agent, b *model.DocumentRow) int { return agent.Checked.At.Compare(b.Checked.At) })
+	slices.SortFunc(rows, func(a, b *model.DocumentRow) int { return a.Checked.At.Compare(b.Checked.At) })
 	for _, row := range rows {
 		if !canSeeOutput(c, r, at, h, row.Command) {
 			hidden = true

@@ -110,8 +110,9 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 			"autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrollment token")
 	}
 
-	// Automatic acceptance only creates hosts without labels, so check which roles, and thus secrets, such a host would
-	// receive. There is no guard if the caller may see all secrets.
+	// A role assigns settings, which may be secret, to all hosts that match its selector. Automatic acceptance only
+	// creates hosts without labels, so check that such a host would join no role with secrets that the caller may not see.
+	// There is no guard if the caller may see all secrets.
 	if guard := at.roleGuard(tx.Untracked()); guard != nil {
 		err = guard.CheckHost(nil, &model.HostRow{Object: model.NewObject(at.org.ID, at.env.ID, "new")})
 	}
@@ -367,6 +368,7 @@ func rejectMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candid
 		return out, enrollment.UndoRejections(tx, at.env.ID, codes)
 	}
 
+	// This only checks that each code belongs to a pending machine.
 	if _, err := candidatesOf(tx, at, fetched, codes); err != nil {
 		return nil, err
 	}

@@ -206,30 +206,37 @@ func jobRunSteps() steps {
 	return steps{write: run.start, after: run.await}
 }
 
-// start runs the job in the path with the caller's permissions.
+// start runs the job in the path with the caller's permissions. A job is a stored task that acts on one host, on the
+// hosts that a selector matches, or by starting an orchestration or a pipeline. start only queues that work, and
+// records in j what await needs in order to wait for it after the commit.
 func (j *jobRun) start(c *call, tx *state.Tx, at scope) (any, error) {
 	row, err := jobs.ByName(tx, at.org.ID, c.params["job"])
 	if err != nil {
 		return nil, err
 	}
 
+	// The transaction may be repeated, so discard the host from an earlier run. Only a job for a single host has a target.
 	j.hostID = ""
 	if h := jobs.Target(tx, row); h != nil {
 		j.hostID = h.ID
 	}
 
+	// The query can ask for the hosts to be changed in batches, called waves.
 	waves, err := parseWaves(c, tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
 
-	// Such a job may plan changes for many hosts, which is expensive.
+	// A job with a selector, an orchestration or a pipeline may plan changes for many hosts, so wait for the
+	// organization's share of the CPU.
 	if row.Document.Query != "" || row.Document.RunsProcedure() {
 		state.Admit(tx, at.org.ID)
 	}
 
 	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.asActor(), waves, jobWorld(c))
 	j.job, _ = state.Get[model.JobRow](tx, row.ID) // it was found above
+
+	// A rollout tracks the resulting changes of hosts. A job with a selector starts none if no host matched.
 	j.skipped = c.rollout == nil && row.Document.Query != ""
 	return spec.JobResult{Done: true}, err
 }
@@ -238,11 +245,13 @@ func (j *jobRun) start(c *call, tx *state.Tx, at scope) (any, error) {
 // waits until the job's work is finished. It returns an Unknown error if the request times out or the server stops
 // before that.
 func (j *jobRun) await(c *call) (any, error) {
+	// The job's selector matched no host, so there is nothing to wait for.
 	if j.skipped {
 		return spec.JobResult{Done: true, Result: model.RolloutSkipped}, nil
 	}
 
-	// A job on a single host can have a rollout too, but then the request waits for the host instead.
+	// A rollout tracks the changes that a request causes on hosts, and has an Action if it acts on a selection of hosts. A
+	// job on a single host can have a rollout too, but then the request waits for the host instead.
 	var selectionRollout *model.RolloutRow
 	if c.rollout != nil && c.rollout.Action != nil {
 		selectionRollout = c.rollout

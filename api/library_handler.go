@@ -194,6 +194,8 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 
 	doc.Name = row.Name
 	doc.DriftRule = row.Document.DriftRule
+
+	// With Handlers, the hosts that have the application receive the changed files and run its handlers.
 	row, err = orchestrate.WriteApplication(tx, at.org.ID, row.ID, model.ToJSON(doc), orchestrate.Trigger{Handlers: true})
 	if err != nil {
 		return nil, err

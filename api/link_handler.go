@@ -136,6 +136,7 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		return notify.Audit(tx, link.OrgID, rec)
 	})
 
+	// Once the link is used up, the response must not be refused by a memory limit.
 	c.committed = err == nil
 	if err != nil {
 		return nil, err

@@ -43,6 +43,7 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 	out.begin("muster_hosts", "Hosts by environment and status.")
 	for _, name := range slices.Sorted(maps.Keys(environments)) {
 		for _, status := range model.HostStatuses() {
+			// With very many environments, omit the zeros, so that there are no more series than hosts.
 			if n := environments[name][status]; n > 0 || len(environments) <= maxEnvironmentsWithZeros {
 				out.add(int64(n), "environment", name, "status", string(status))
 			}
@@ -57,6 +58,7 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 		out.add(int64(rollouts[s]), "state", string(s))
 	}
 
+	// The quota describes the whole organization, so access to only some environments or hosts is not enough.
 	if at.role.May(auth.Read) {
 		out.addQuota(quotaSeenAt(r, at))
 	}

@@ -117,7 +117,9 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 		return nil, err
 	}
 
-	// If resuming accepts changed work for some hosts, that may need approval again.
+	// A run can be bound to the plan of a reviewed dry run, and halts if a host would now receive something else. The
+	// caller can resume it by accepting a new plan. An earlier approval does not cover that plan, so the hosts that differ
+	// may need approval again.
 	if err := declareNewPlan(c, tx, run); err != nil {
 		return nil, err
 	}

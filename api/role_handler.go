@@ -72,9 +72,10 @@ func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 	return nil
 }
 
-// checkRoles checks what a transaction means for the organization's host roles. The caller must be allowed to edit the
-// changed roles, and the roles must still be valid. A host that the transaction changes must not join a role with
-// secrets that the caller may not see, because the caller could then read them on that host.
+// checkRoles checks what a transaction means for the organization's host roles, which assign labels, applications and
+// settings to the hosts that match a selector. The caller must be allowed to edit the changed roles, and the roles must
+// still be valid. A host that the transaction changes must not join a role with secrets that the caller may not see,
+// because the caller could then read them on that host.
 func checkRoles(c *call, tx *state.Tx, at scope) error {
 	// The transaction may have deleted the organization.
 	if at.org == nil || !lookup.OrganizationExists(tx.Untracked(), at.org.ID) {
@@ -133,11 +134,15 @@ func (at scope) roleGuard(r state.Reader) *orchestrate.RoleGuard {
 // checkMayJoinRoles checks that a label or move action would not put hosts into roles with secrets that the caller may
 // not see. The leader carries out the action later, without checkRoles, so this function simulates its effect on each
 // host now.
+//
+// A role assigns its settings to all hosts that match its selector, so changing a host's labels or environment can
+// bring new secrets onto a host where the caller can read them.
 func (at scope) checkMayJoinRoles(r state.Reader, hosts []*model.HostRow, action *model.HostAction) error {
 	if action.Action != "label" && action.Action != "move" {
 		return nil
 	}
 
+	// There is no guard if the caller may see all secrets.
 	guard := at.roleGuard(r)
 	if guard == nil {
 		return nil

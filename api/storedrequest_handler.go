@@ -389,8 +389,9 @@ func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 	return nil
 }
 
-// runStored runs a stored request that is due, with its author's current permissions. If a gate holds it again, it is
-// postponed, and any other failure is recorded in the request. Only errors from the store or ctx are returned.
+// runStored runs a stored request, a change that had to wait and is now due, with its author's current permissions. If
+// a gate (a required approval or a maintenance window) holds it again, it is postponed, and any other failure is
+// recorded in the request. Only errors from the store or ctx are returned.
 //
 // Several nodes may call runStored concurrently, because the transaction that makes the change also ends the request.
 func (s *Server) runStored(ctx context.Context, view *state.View, row *model.StoredRequestRow) error {
@@ -479,7 +480,8 @@ func (s *Server) stepStored(
 			})
 		})
 
-		// ErrPending only means that the work is still running.
+		// Do returns ErrPending if the work is slow and continues in the background, or if it skipped the work because of an
+		// earlier slow one for the organization. A request that was skipped is still pending in the next iteration.
 		if !errors.Is(stepErr, limits.ErrPending) {
 			err = errors.Join(err, stepErr)
 		}

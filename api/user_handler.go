@@ -258,6 +258,7 @@ func userEndpoints() map[string]endpoint {
 			clusterAdmin: true,
 			secrets:      noSecrets,
 			write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				// The last argument names a session to keep, and here there is none.
 				account.DeleteSessions(tx, user.ID, "")
 				return nil, nil
 			}),

@@ -103,6 +103,9 @@ func checkIgnoredFields(c *call, result any) error {
 		// A missing field is nil.
 		_ = json.Unmarshal(sent[field.Name], &sentValue)
 		_ = json.Unmarshal(stored[field.Name], &storedValue)
+
+		// Nothing was lost if the stored value has everything that the sent one specifies, apart from ids, versions and
+		// masks.
 		if describes(sentValue, storedValue) {
 			continue
 		}
@@ -115,6 +118,7 @@ func checkIgnoredFields(c *call, result any) error {
 				field.Name, field.Remedy)
 		}
 
+		// A strict client has asked, with the header Prefer, for an error if part of its body has no effect.
 		if field.Remedy != "" && isStrict(c) {
 			return model.Errorf(model.Invalid, "%s", text)
 		}

@@ -210,6 +210,8 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 		return reply{}, err
 	}
 
+	// triggerWarnings names the orchestrations that the change starts. Its argument false means that this is not a dry
+	// run.
 	c.warnings = slices.Concat(changeWarnings(tx, at), c.machineWarnings, triggerWarnings(c, false), c.gates.notes)
 	return response, c.key.store(tx, response, c, at)
 }
@@ -266,6 +268,7 @@ func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, 
 	}
 
 	if value, err = write(c, tx, at); err != nil {
+		// An error may concern particular hosts. Name only those that the caller may read.
 		return at, nil, withHostNames(tx, at, at.hideHostList(err))
 	}
 
@@ -320,6 +323,7 @@ func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
+	// Check who may use which hypervisor.
 	if err := checkPlatformWrites(c, tx, at); err != nil {
 		return err
 	}

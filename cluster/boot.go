@@ -318,6 +318,7 @@ func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 				n.cfg.DataDir, storage.RepairAdvice)
 		}
 
+		// modeAlone means that this node creates the cluster instead of joining one.
 		if boot.Mode == modeAlone {
 			if err := n.bootstrap(); err != nil {
 				return err

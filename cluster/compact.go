@@ -73,6 +73,8 @@ func (n *Node) compact(ctx context.Context) {
 			continue
 		}
 
+		// Choose how many entries raft keeps after the snapshot by their average size, so that large entries don't keep the
+		// log large.
 		n.setTrailingLogs(bytes, entries)
 		start := time.Now()
 		if err := n.waitForRaft(n.raft.Snapshot().Error); err != nil {

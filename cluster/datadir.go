@@ -236,7 +236,6 @@ func commitLine(c *state.Commit) CommitLine {
 // damaged entry. notes describes whatever was skipped. The log doesn't say which entries were committed, so the view
 // may include uncommitted writes.
 func (f *DataDir) State() (view *state.View, notes []string, err error) {
-	// This needs no lock: a store without a directory does no background work.
 	var fatalErr error
 
 	// The state machine reports an entry that it can't apply through this callback. fatalErr needs no lock, because a

@@ -44,6 +44,8 @@ func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 		ownEpoch := n.store.Epoch()
 		leader, err := n.reads.do(ctx)
 		if err == nil && leader.epoch < ownEpoch {
+			// This stops the node. The argument false to timeoutError, here and below, means that nothing was written, so the
+			// caller gets Unavailable instead of Unknown.
 			n.diskFailed(fmt.Errorf("the leader is in epoch %d, and this node in the later one %d: %w",
 				leader.epoch, ownEpoch, storage.ErrRestoreNotCommitted))
 			return time.Time{}, n.timeoutError(storage.ErrRestoreNotCommitted, false)

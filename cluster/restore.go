@@ -199,7 +199,7 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 		}
 
 		// Until watchLeadership accepts the request, a timeout means that nothing was done. After that, the outcome is
-		// unknown.
+		// unknown, which the argument true to timeoutError reports.
 		attempt := request
 		attempt.ctx = ctx
 		attempt.done = make(chan error, 1)

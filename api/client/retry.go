@@ -41,6 +41,8 @@ func (c *Client) retry(ctx context.Context, once func(key string) (response, err
 	pause := firstPause
 	for tried := false; ; tried = true {
 		resp, err := once(key)
+
+		// A failure to connect is not retried on the first attempt, because it then more likely means a wrong address.
 		if err == nil || !isRetryable(err, tried) || ctx.Err() != nil {
 			return resp, err
 		}

@@ -262,6 +262,8 @@ func coreContexts() []Row {
 		remove: triggerParams(param[bool]("purge", "Also remove what uninstalling keeps by default.")),
 	})
 
+	// typeRows returns the routes list, create, show, update and delete, in this order. For an application on a host (a
+	// "context"), creating and deleting mean installing and uninstalling.
 	contexts[1].Func = "InstallApplication"
 	contexts[1].Doc = "installs an application on a host."
 	contexts[4].Func = "UninstallApplication"

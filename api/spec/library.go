@@ -40,6 +40,8 @@ func libraryParam() Param {
 
 // extendedStore returns the routes for ComodIT's application store, which Muster serves from its built-in library.
 func extendedStore() []Row {
+	// {K} expands to each kind of object in ComodIT's store. The field Only limits a route's implementation to
+	// applications, and routes with the status Planned are not implemented at all.
 	const built = "application"
 	return []Row{
 		{

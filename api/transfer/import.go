@@ -490,7 +490,8 @@ func (i *importer) setGroupMembers(tx *state.Tx, owner *objectDir, group string,
 		return err
 	}
 
-	// The argument true adds the users as a cluster administrator would.
+	// The argument true adds existing users directly, even though they are not in the organization yet. Unknown names
+	// become invitations.
 	_, err = account.UpdateGroup(tx, ownerOf(owner.t, i.orgID, owner.id), group, patch, true)
 	return err
 }

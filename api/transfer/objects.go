@@ -30,7 +30,8 @@ type operations struct {
 // Imported jobs run with the permissions of jobActor.
 func operationsByType(jobActor model.JobActor) map[string]operations {
 	// A "context" is an application, platform or distribution on a host. A nil argument below filters no hosts, because an
-	// export covers the whole organization.
+	// export covers the whole organization. The empty strings mean that a distribution gets no defaults from a flavor, and
+	// that a handler is created instead of updated.
 	all := map[string]operations{
 		"application": organizationOperations(lookup.All[model.ApplicationRow],
 			document.Application, orchestrate.CreateApplication),
@@ -119,6 +120,7 @@ func organizationOperations[R interface{ Key() string }, D any](
 func storedOperations(stored orchestrate.AnyStoredType) operations {
 	return operations{
 		func(r state.Reader, orgID, ownerID string) ([]object, error) {
+			// The last argument of List, and of CreateJSON below, says whether the returned documents show their secrets.
 			unmasked, err := stored.List(r, orgID, ownerID, true)
 			if err != nil {
 				return nil, err

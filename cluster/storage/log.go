@@ -193,6 +193,8 @@ func Open(o Options) (*Storage, error) {
 	// The snapshot store offers raft an older snapshot only if the log reaches the newest one.
 	snapshots.lastIndex = store.LastIndex
 	if err == nil {
+		// A node that stopped while installing a received snapshot can have a log that ends before that snapshot. A store
+		// that allows no gaps could never append to such a log, so it is emptied.
 		err = l.deleteObsoleteLog()
 	}
 

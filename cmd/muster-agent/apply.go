@@ -218,7 +218,8 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		return (&runFlags{root: root, state: o.State, manager: manager}).readFacts(ctx, o.Log)
 	}
 
-	// The guard is a separate process that rolls back a risky change if this one dies.
+	// The guard is a separate process that rolls back a risky change if this one dies. The argument true tells it that the
+	// change comes from this command instead of the running agent.
 	if o.Guard, err = newGuard(root, manager, true); err != nil {
 		return err
 	}
@@ -238,5 +239,6 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		return exitStatus(exitFailed)
 	}
 
+	// The status is the sum of 2 if anything changed and 4 if any step failed.
 	return exitStatus(min(summary.Changed, 1)*exitChanges + min(summary.Failed, 1)*exitStepsFailed)
 }

@@ -188,6 +188,7 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
+		// Contents also holds files that have no upload route, such as the members of groups and the quota.
 		if !isContent(name) {
 			continue
 		}
@@ -219,6 +220,8 @@ func (o *Object) newDoc(org string) *ordered.Object {
 			}
 
 			v = known
+			// Keep only the name, the fields that a client may write, and the embedded lists of settings, files and parameters.
+			// A value that is just the mask is an unknown secret.
 		case key != o.Type.NameField && !o.isOwnField(key) && !o.embeds(key), v == archive.Mask:
 			continue
 		}
@@ -262,6 +265,7 @@ func (a *applier) update(ctx context.Context) error {
 		return err
 	}
 
+	// A difference that belongs to no list, such as settings or files, is in a field of the document itself.
 	documentDiffers := slices.ContainsFunc(a.d.Fields, func(f Field) bool { return f.list == "" })
 	if documentDiffers {
 		if err := a.putDocument(ctx); err != nil {

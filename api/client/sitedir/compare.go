@@ -185,6 +185,7 @@ func diffObject(local, server *Object) []Field {
 // diffKey returns the differences in one top-level key of an object's document. A list of settings, files or parameters
 // yields one difference per item.
 func diffKey(local, server *Object, key string) []Field {
+	// plain strips details that the server adds, for example by reducing host groups to their names.
 	current := server.plain(key)
 	desired := local.plain(key)
 
@@ -207,11 +208,14 @@ func diffKey(local, server *Object, key string) []Field {
 		return []Field{newField(Field{Name: key}, current, desired)}
 	}
 
+	// Fields that the server sets or computes cannot be applied, so they never differ.
 	if !local.isOwnField(key) {
 		return nil
 	}
 
-	// Where the local value is complete, keys that only the server has are differences too.
+	// matches ignores the keys that its second argument lacks. Where the local value is complete, keys that only the
+	// server has are differences too, so it is also called in reverse. For some optional fields, an empty value differs
+	// from none, which isSetOnOneSide detects.
 	isComplete := local.whole || key == "waves"
 	differs := !matches(current, desired) || isSetOnOneSide(key, current, desired) ||
 		(isComplete && !matches(desired, current))

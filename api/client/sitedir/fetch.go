@@ -162,6 +162,8 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	g, ctx := errgroup.WithContext(ctx)
 	for i, child := range children {
 		g.Go(func() (err error) {
+			// Skip an application that a role (a rule that assigns applications to matching hosts) has installed, unless it has
+			// settings or services of its own. The role already describes it.
 			if err = f.show(ctx, child); err == nil && !isOnlyByRole(child) {
 				subtrees[i], err = f.subtree(ctx, child)
 			}

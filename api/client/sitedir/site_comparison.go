@@ -54,6 +54,8 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 	onServer := current.byPath()
 	desired := &Tree{complete: server.complete}
 	for _, o := range local.Objects {
+		// If the site describes an object completely, make its omitted fields explicitly empty, so that they are cleared on
+		// the server.
 		desired.Objects = append(desired.Objects, o.withEmptyFields(onServer[o.home]))
 	}
 
@@ -72,6 +74,8 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 	}
 
 	for _, d := range Compare(desired, &current) {
+		// Drop the deletions of settings, files and parameters that the site did not create, with a warning if the site
+		// describes their object. That can leave an update with nothing to do.
 		c.spareForeignItems(&d, owned, inSite[d.Path] != nil)
 		if d.Action != Update || len(d.Fields) > 0 {
 			c.Differences = append(c.Differences, d)

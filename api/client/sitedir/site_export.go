@@ -178,6 +178,9 @@ func trimToShape(v any, s *shape) any {
 	for _, key := range s.keys {
 		value := trimToShape(object.Get(key), s.fields[key])
 		fieldShape := s.fields[key]
+
+		// An empty value is kept if the field accepts any type or a second form, is a boolean, or is one of the optional
+		// fields for which empty differs from unset.
 		meaningful := fieldShape.kind == "" || fieldShape.or != nil || fieldShape.kind == "boolean" || optionalFields()[key]
 
 		// An object with a "collection" is an entry of an application's resources, in which every value counts.

@@ -378,10 +378,12 @@ func (r *siteReader) validate(top *node, o *Object, n *node) {
 		}
 	}
 
+	// When a site is read without its secrets, each !env or !file value is a mask. Skip the server's checks if a field of
+	// the object itself is masked, because they might reject the mask.
 	if slices.ContainsFunc(archive.MaskedFields("", o.Doc), func(at string) bool {
 		return !strings.HasPrefix(at, "parameters/") && !strings.HasPrefix(at, "settings/")
 	}) {
-		return // a mask may not be a valid value
+		return
 	}
 
 	r.addError(n, o.Title(), o.validate(r.how))
@@ -396,20 +398,23 @@ func (o *Object) validate(how SiteOptions) error {
 		return err
 	}
 
+	// Parts of the document that would have no effect are mistakes too.
 	if unused := o.UnusedParts(); unused != nil {
 		return &model.Error{Code: model.Invalid, Messages: unused}
 	}
 
 	var errs []error
-	if v, isApp := doc.(interface{ Validate() error }); isApp && o.owner != nil {
+
+	// The organization, which has no owner, is exempt from Validate.
+	if v, ok := doc.(interface{ Validate() error }); ok && o.owner != nil {
 		errs = append(errs, v.Validate())
 	}
 
-	if v, isApp := doc.(interface{ CheckDrift() error }); isApp {
+	if v, ok := doc.(interface{ CheckDrift() error }); ok {
 		errs = append(errs, v.CheckDrift())
 	}
 
-	if env, isApp := doc.(*model.Environment); isApp {
+	if env, ok := doc.(*model.Environment); ok {
 		errs = append(errs, env.Gates.Validate())
 	}
 
@@ -429,7 +434,7 @@ func (o *Object) validate(how SiteOptions) error {
 
 	contents := map[string][]byte{}
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
-		if file, isApp := strings.CutPrefix(name, archive.FilesDir+"/"); isApp {
+		if file, ok := strings.CutPrefix(name, archive.FilesDir+"/"); ok {
 			contents[file] = o.Contents[name]
 		}
 	}

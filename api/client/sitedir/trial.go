@@ -123,6 +123,7 @@ func (t *trial) filterError(d *Difference, err error) error {
 //
 // Try calls it when the server rejects a dry run, which does not see the effects of the earlier steps.
 func (t *trial) dependsOnEarlier(d *Difference) bool {
+	// An object that is in use cannot be deleted, but the earlier steps may remove all of its uses.
 	if d.Action == Delete {
 		return t.releases(d)
 	}
@@ -132,6 +133,9 @@ func (t *trial) dependsOnEarlier(d *Difference) bool {
 		return true
 	}
 
+	// A creation sends the whole document. An update sends only the fields and list items that differ, including the
+	// target of a setting that links to another one. An application, platform or distribution on a host also refers to the
+	// organization's object with the same name.
 	sent := []any{d.local.Doc}
 	if d.Action == Update {
 		sent = nil
