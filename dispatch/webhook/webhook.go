@@ -290,6 +290,9 @@ func (d *Duty) deliver(ctx context.Context, m *notify.Message) {
 		tx.SetActor(actor)
 		return notify.RecordAttempt(tx, m, rec, jitter)
 	})
+
+	// If the commit fails, the message stays queued and is sent again. That is expected, and not logged, if this node is
+	// no longer the leader (ErrFenced) or the cluster is unavailable.
 	if err != nil && ctx.Err() == nil && !errors.Is(err, state.ErrFenced) && model.CodeOf(err) != model.Unavailable {
 		d.cfg.Log.Error("a delivery was not recorded and will be repeated", "message", m.ID, "error", err)
 	}

@@ -263,6 +263,7 @@ func (p *plan) fetchImage(ctx context.Context) error {
 	}
 
 	if err == nil {
+		// The marker is an empty volume. Its name also stores the label under which the image is listed.
 		return p.pool.touch(name + okInfix + url.QueryEscape(fmt.Sprintf("%.50s", label)))
 	}
 

@@ -179,8 +179,10 @@ func (g *guard) admit(packet []byte) []byte {
 	return packet
 }
 
-// admitStream is admit for a request that has both a reply and a data stream: a console, an upload, a download or a
-// screenshot. It returns the bytes to pass to go-libvirt, which may be none or two packets. The caller holds g.mu.
+// admitStream filters a packet from an untrusted hypervisor before the client library go-libvirt sees it. It handles
+// the requests that have both a reply and a data stream: a console, an upload, a download or a screenshot. g.expected
+// is the header that go-libvirt expects next, and is zero once the request is over. admitStream returns the bytes to
+// pass on, which may be zero, one or two packets. The caller holds g.mu.
 func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 	// Data can overtake the reply, but go-libvirt takes the first packet for the reply. It ignores the content, so an
 	// empty one stands in.
@@ -203,8 +205,9 @@ func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 		return append(admitted, packet...)
 	}
 
-	// go-libvirt does not finish what it receives, and libvirtd 9.0 can crash if the connection closes too early.
-	// So the call ends only with libvirtd's response to this packet.
+	// Once both the reply and all data have arrived, the client should confirm the end of the stream with an empty packet.
+	// go-libvirt does not, and libvirtd 9.0 can crash if the connection closes too early. So send that packet here.
+	// libvirtd's response is the stream's last packet, which ends the call.
 	if !wasFinished && g.replied && g.drained {
 		if _, err := g.Conn.Write(emptyPacket(g.expected)); err != nil {
 			g.Close()

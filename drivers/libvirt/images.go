@@ -141,8 +141,9 @@ func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string)
 		return p.clone(name, disk.format, disk)
 	})
 
-	// After a temporary failure the machine stays off, because the call will be repeated. ErrOperationInvalid is temporary
-	// too: it means that an earlier copy is still running.
+	// If libvirt rejected the copy, the error is final, and the machine is started again before it is returned. After a
+	// temporary failure, such as a lost connection, the machine stays off, because the call will be repeated. The
+	// rejection ErrOperationInvalid is temporary too: it means that an earlier copy is still running.
 	if isRefusal(copyErr) && !hasCode(copyErr, virt.ErrOperationInvalid) {
 		copyErr = drivers.Final(copyErr)
 	} else if copyErr != nil {

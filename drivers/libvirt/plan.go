@@ -39,7 +39,7 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 
 	// This session is never connected. It only parses the hypervisor's address, on which the remaining checks depend.
 	target := &session{call: c, settings: c.Settings}
-	if target.locate() != nil { // connect reports that
+	if target.locate() != nil { // the caller gets the same error when it connects
 		return p, err
 	}
 
@@ -57,11 +57,13 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 			drivers.Invalid(keyHandover, "a machine without an agent needs its user data: specify auto or seed"))
 	}
 
-	// Root in a container is root on the hypervisor, so a host's settings must not switch a platform to containers.
+	// c.Connection is the URL without the host's own settings. Root in a container is root on the hypervisor, so a host
+	// must not override a URL like qemu:///system with lxc:///system.
 	platform, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL))
 	switchesToLXC := target.endpoint.driver == driverLXC && platform.driver != driverLXC
 
-	// A machine with a handle has passed this check before, and an agent chooses the hypervisor itself.
+	// Two cases are exempt. A machine that has a handle (its stored location) has passed this check before. If the
+	// hypervisor is reached through the agent on it (c.Agent), that agent supplies the URL, and the settings do not.
 	if c.Handle == "" && c.Agent == nil && switchesToLXC {
 		err = errors.Join(err, drivers.Invalid(keyURL,
 			"only a platform or an organization may ask for containers: create a platform with this URL"))

@@ -84,6 +84,7 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 	s.rpc = virt.NewWithDialer(g)
 	s.tunnel = tunnel
 	if err = s.rpc.ConnectToURI(virt.ConnectURI(s.endpoint.driver + "://" + cmp.Or(s.endpoint.path, "/"))); err == nil {
+		// A local URL means a different hypervisor on each node, so check that this is the one that has the machine.
 		if err := s.identify(); err != nil {
 			s.close()
 			return nil, err
@@ -144,6 +145,8 @@ func (s *session) identify() error {
 // The handle is the JSON string by which the driver finds a machine again. It is empty for a new machine.
 func (s *session) locate() (err error) {
 	configured := cmp.Or(s.settings.text(keyURL), defaultURL)
+
+	// If the hypervisor is reached through the Muster agent that runs on it, that agent has reported the URL.
 	if s.call.Agent != nil {
 		configured = s.call.Agent.URI
 	}
@@ -166,9 +169,11 @@ func (s *session) locate() (err error) {
 		return err
 	}
 
+	// The SSH key always comes from the current settings. The user name belongs with that key, so take it from the
+	// configured URL too, as long as that URL still names the same hypervisor.
 	if current, err := parseEndpoint(configured); err == nil &&
 		current.host == s.endpoint.host && current.transport == viaSSH {
-		s.endpoint.user = current.user // a credential, like the key
+		s.endpoint.user = current.user
 	}
 
 	// libvirt's test driver has another name for its default pool.

@@ -132,8 +132,10 @@ func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 	doc.DriftRule = a.Document.DriftRule
 	doc.expanded = true
 
-	// A binding ties a resource to the "each" item that produced it. Bindings aren't encoded. Restore as much of them as
-	// Entry.Ref and Entry.IsData need. Any non-empty Each will do.
+	// An entry's binding records whether its templates were evaluated, and which "each" list produced it. Bindings aren't
+	// encoded, so restore the two facts that Entry.Ref and Entry.IsData need. Only format 2 has templates to evaluate. A
+	// name like "site[shop]" shows that the entry came from an "each" list, and since only that fact matters, "[]" stands
+	// in for the list.
 	for i := range doc.Entries {
 		e := &doc.Entries[i]
 		e.binding.Expanded = doc.Format == Format2
@@ -468,13 +470,17 @@ func (x *expander) resolveActions(h *Handler) error {
 	for _, do := range h.Do {
 		addresses, useAddresses := x.instances[do.Resource]
 
-		// Files in trees have no instances. Keep the action if the tree is in the output, and drop it otherwise.
+		// A file in a tree (a managed directory) is named TREE/PATH and is not in x.instances, so addresses is empty. If the
+		// tree's condition has excluded it from the output, use that empty list, which drops the action. Otherwise keep the
+		// action as it is written.
 		kind, name, _ := do.Target()
 		if tree, inTree := TreeOf(name); kind == "file" && inTree && x.from.Document.Tree(tree) != nil {
 			useAddresses = x.to.Document.Tree(tree) == nil
 		}
 
-		if !useAddresses { // Validate reports it unless it is a rendered name
+		// The target is not the name of a declaration. It may still be the name that a template evaluated to, so keep it. If
+		// no such resource exists, the later validation reports that.
+		if !useAddresses {
 			addresses = []string{do.Resource}
 		}
 

@@ -355,9 +355,12 @@ func (c *checker) declaration(p part) {
 	name := p.name()
 	switch {
 	case p.list == "handlers" && name == "", p.expands("name") && collection.IsTemplate(name):
-		// There is no name, or it isn't known until expansion.
+		// The handler has no name, or the name may be a template, as for a package, and is checked once it has been evaluated
+		// for a host.
 	case collection.IsTemplate(name):
 		c.fail("%s.name: this name cannot be a template: write a plain one; each adds the key of the item to it", p.place())
+		// With "each", files, directories and generic resources are named NAME[KEY] automatically. Other kinds are not, so a
+		// fixed name would be the same for every item.
 	case len(d.Each) > 0 && !hasInstances(p):
 		c.fail(`%s.name: with each, the name must depend on the item: write "${item}" or "${item.name}"`, p.place())
 	case strings.ContainsAny(name, "[]"):

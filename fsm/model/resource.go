@@ -160,6 +160,7 @@ func (s *Service) Switched(on bool) bool {
 // Apply implements Resource. If Enabled or Running leaves something unspecified, it is omitted from the attributes so
 // that the agent doesn't change it. The task's title names the combination, such as "Enable and start service nginx".
 func (s *Service) Apply() (string, map[string]any) {
+	// Runs returns Running if it is set, and otherwise Enabled. It is nil only if neither is set.
 	runs := s.Runs()
 	if runs == nil {
 		return "Keep service " + s.Name + " as it is", map[string]any{}
@@ -172,6 +173,7 @@ func (s *Service) Apply() (string, map[string]any) {
 	}
 
 	switch {
+	// Switched reports whether both "enabled" and "running" have the given value.
 	case s.Switched(true):
 		verb = "Enable and start"
 	case s.Switched(false):

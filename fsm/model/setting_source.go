@@ -79,7 +79,8 @@ func (p *Parameter) validateGenerate() error {
 // validateSource checks that the setting takes its value from only one source, and that a sealed value, host selector
 // or generated length is well formed.
 func (s *Setting) validateSource() error {
-	// A value conflicts only with generate. With the other sources, it is a default or the current result.
+	// The field "value" counts as a source only together with "generate". Next to any other source, it holds a default or
+	// the current result, and is allowed.
 	var sources []string
 	for _, source := range []struct {
 		name string
@@ -94,7 +95,8 @@ func (s *Setting) validateSource() error {
 		}
 	}
 
-	// If the list starts with link, it can only be link and property. ComodIT's API allows that and ignores both.
+	// Given the order above, several sources that start with "link" can only be "link" and "property". ComodIT's API
+	// allows that pair and ignores both, so it is accepted for compatibility.
 	switch {
 	case len(sources) > 1 && sources[0] != "link":
 		return Errorf(Invalid, "setting %q has %s: keep one", s.Key, strings.Join(sources, " and "))

@@ -18,13 +18,15 @@ func Join(a, b net.Conn) {
 	_ = b.Close()
 }
 
-// relay copies one direction of Join, and then passes on how it ended. A clean end only closes the write side of to, if
-// that is possible, so the other direction can continue. After an error, to is aborted, so that a truncated transfer
-// never looks complete.
+// relay copies one direction of Join, and then passes on how it ended. A clean end only closes the write side of the
+// destination, if that is possible, so the other direction can continue. After an error, the destination is aborted, so
+// that a truncated transfer never looks complete.
 func relay(to, from net.Conn) {
 	copied := make(chan struct{})
 	defer close(copied)
 
+	// The copy can block on a peer that reads nothing. closeAfter unblocks it by closing the destination once the source
+	// connection has ended.
 	if c, ok := from.(*Conn); ok {
 		go closeAfter(to, c, copied)
 	}
@@ -35,12 +37,14 @@ func relay(to, from net.Conn) {
 		return
 	}
 
+	// The destination may have ended already, either because it was closed locally (closed) or because its stream is over
+	// (done). Leave it alone then, so that the other direction can still deliver what it has received.
 	if c, ok := to.(*Conn); ok {
 		select {
 		case <-c.closed:
 			return
 		case <-c.done:
-			return // closeAfter of the other direction closes from, once the last data is there
+			return // the other direction's closeAfter closes our source after the last data
 		default:
 		}
 	}

@@ -80,9 +80,13 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 			return err
 		}
 
-		// A NotAppliedRow means that the last comparison found a difference, which this change may have fixed.
+		// A NotAppliedRow means that the last comparison found a difference, which this change may have fixed. So may a
+		// change that retries a failed one, whose id is in c.Retries.
 		_, behind := state.Get[model.NotAppliedRow](tx, c.HostID)
 		applied.Compare = applied.Compare || behind || late || c.Failed() || c.Retries != "" || len(c.Warnings) > 0
+
+		// The comparison runs now if it was requested and the host has no other open change. Otherwise the request stays in
+		// the row.
 		return compareIfIdle(tx, applied)
 	})
 }

@@ -29,6 +29,8 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	}
 
 	out := slices.Clone(c.Tasks)
+
+	// A task's Fail is the error from planning it on the server, such as a template that could not be rendered.
 	secretFailed := slices.ContainsFunc(out, func(t model.Task) bool { return t.Secret && t.Fail != "" })
 	for i := range out {
 		t := &out[i]

@@ -35,6 +35,8 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 		return nil
 	}
 
+	// Every path below ends in finishOrder, which notes that the agent has received the order, and also closes the order
+	// if its last argument is true.
 	c, ok := EditChange(tx, o.ChangeID)
 	if !ok { // the change was deleted
 		return finishOrder(tx, o, true)

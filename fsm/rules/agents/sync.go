@@ -130,7 +130,9 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 		return false, nil
 	}
 
-	// Only a complete report proves that an order which it does not list never ran.
+	// Only a complete report proves that an order which it does not list never ran. The agent's journal may have dropped
+	// finished orders up to s.Floor, so that must not reach into the requested range. The journal must also be the one
+	// that the cluster knows, and not a new one or an older copy.
 	complete := s.Complete && s.Floor <= s.Above && hasRecordedJournal(tx, a, syncRow, s)
 	if wrote, err := discardUnreceivedOrder(tx, a, s, complete); wrote || err != nil {
 		return wrote, err
@@ -249,9 +251,11 @@ func recordHeldOrder(tx *state.Tx, agent *model.Agent, syncRow *model.AgentSync,
 
 	c, known := EditChange(tx, held.ChangeID)
 	switch {
+	// The change belongs to another host, has already ended, or was sent with a different order.
 	case known && (c.HostID != agent.HostID || c.Done || c.Order != ""):
 		return false, nil
-	case !known && held.Sequence <= syncRow.LastSequence: // the change was done and deleted
+		// The snapshot had already issued this sequence number, so the change was not lost. It was finished and deleted.
+	case !known && held.Sequence <= syncRow.LastSequence:
 		return false, nil
 	case !known:
 		if c, err = restoredChange(tx, agent, held); err != nil {

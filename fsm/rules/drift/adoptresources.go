@@ -161,6 +161,9 @@ func without[T any, P interface {
 // running state, so that the edit never starts or stops a service. If only the boot setting has drifted, it returns an
 // error.
 func (p *Proposal) switchService(s *model.Service) error {
+	// ServiceOn returns the service with this host's override applied. Running is set only if the application declares it
+	// separately from Enabled, and the host has no override yet. An override has one value for both, so it would erase
+	// that distinction.
 	if plan.ServiceOn(p.ctx, s).Running != nil {
 		return errors.New("the service states running apart from enabled, which one host cannot override: " +
 			"edit the application, reapply or waive")
@@ -204,6 +207,7 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 		return nil
 	}
 
+	// Convert the report to the attributes that an entry declares, such as "ensure: absent" for a missing resource.
 	p.translateObserved(e.Collection)
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		if err := p.checkAttribute(e, attributes, name); err != nil {

@@ -97,7 +97,8 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 		Waiver:       model.Waiver{Until: until.UTC(), Reason: reason, Any: a.Any, By: tx.Actor(), Since: tx.Now().UTC()},
 	}
 
-	// Replacing a waiver does not count toward the limit. RecordAnswer closes the open question.
+	// An existing waiver is simply overwritten below, so it does not count toward the limit. For a new one, RecordAnswer
+	// closes the open question about the resource, if there is one, with the answer "waive".
 	if !agents.HasWaiver(tx, drifted) {
 		if len(state.Keys[model.WaiverRow](tx, model.ObjectsOf(h.ID))) >= maxPerHost {
 			return nil, model.Errorf(model.Conflict,

@@ -291,6 +291,8 @@ func enrollCandidate(tx *state.Tx, candidate Candidate, hostName, acceptedBy str
 				candidate.Code, candidate.Name)
 		}
 
+		// Bind the token to that host, and revoke the agent of its previous machine. This fails if that agent is still
+		// connected.
 		if err := releaseHost(tx, h, token); err != nil {
 			return nil, err
 		}

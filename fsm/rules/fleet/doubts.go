@@ -92,6 +92,9 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 	family, name, dotted := strings.Cut(t.Key, ".")
 	family = canonicalKey(family)
 	q.excludesLabel = q.excludesLabel || (q.excluding && family == keyLabel)
+
+	// A term has alternatives if it is part of an "or", or lists several values. Those are checked only in the caller's
+	// own selector, and not in the selector of a role that it refers to. Exclusions are checked in both.
 	hasAlternatives := q.alternative || len(t.Values) != 1
 	needsCheck := q.excluding || (q.isFromCaller() && hasAlternatives)
 	asksIfReported := family == keyDocument && !dotted // like -document:packages, where missing data is the point
@@ -105,7 +108,10 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 			text = t.Key + string(t.Operator) + value
 		}
 
-		// An exclusion that misses is the dangerous case, because it selects hosts that the user meant to spare.
+		// There are three levels: a plain warning, an unusual doubt (the term has no effect, but that may be intended), and
+		// an unsafe doubt (it is probably a mistake). An exclusion that misses is the dangerous case, because it selects
+		// hosts that the user meant to spare. It is unsafe if some host could be expected to have the value, as with a host
+		// name. It is only unusual for something like -role:web, which may well match no host at the moment.
 		switch freeText := slices.Contains([]string{"", keyName, keyID, keyAddress}, family); {
 		case !q.excluding && freeText:
 			q.doubt(unusual, fmt.Sprintf("%.80s matches no host", text))

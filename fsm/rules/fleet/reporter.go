@@ -280,6 +280,8 @@ func (r *Reporter) findPending(view *state.View) {
 	halt := haltsIn(view)
 	for orgID, progress := range r.orgs {
 		needsSample := sampleDue && !progress.sampled
+
+		// An organization that is still being reported on is marked again, so that it also learns that a sample is due.
 		if r.active[orgID] != nil || needsSample ||
 			(view.Position() != r.sweptAt && progress.last.isOutdated(changed, halt)) {
 			r.markPending(orgID, sampleDue)

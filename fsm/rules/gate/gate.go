@@ -89,7 +89,10 @@ func (v *Verdict) examineEnvironment(tx *state.Tx, req Request, envID string) {
 		v.Reasons = append(v.Reasons, prefix+"a second person must approve, since "+reason)
 	}
 
-	// A rollout waits for windows and free places on its own, so the request can commit and only gets a note.
+	// A host needs an open maintenance window and a free place, of which there is one for each host that may change
+	// concurrently. drivenHosts are the hosts on whose machines a platform's driver would start working, for example to
+	// stop them. Without any, all work goes through rollouts, which wait for windows and places on their own. The request
+	// can then commit, and only gets a note.
 	gates := v.effects.gates[envID]
 	capacity := NewPlaces(tx.Before(), req.OrgID, envID, gates)
 	drivenHosts := v.effects.atOnce[envID]
@@ -105,6 +108,8 @@ func (v *Verdict) examineEnvironment(tx *state.Tx, req Request, envID string) {
 	for _, hostID := range drivenHosts {
 		if reason := capacity.Take(hostID, false); reason != "" {
 			v.Reasons = append(v.Reasons, prefix+reason)
+
+			// Try again when the next window opens, but no sooner than after capRetry.
 			v.NotBefore = slices.MaxFunc([]time.Time{v.NotBefore, capacity.opens, tx.Now().Add(capRetry)}, time.Time.Compare)
 			break
 		}

@@ -87,10 +87,12 @@ func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 		switch {
 		case err != nil:
 			return patch.Updates{Error: "its document cannot be read: " + err.Error()}
+			// The machine's package index was too old at the requested time, so the list may lack updates.
 		case isOld(u.Refreshed, v.At, at):
 			u.Error = cmp.Or(u.Error, patch.OldIndex)
 		case v.Version == d.Latest.Version && !d.Checked.At.After(at) && d.Error != patch.OldIndex:
-			// The row holds only the error of the last check, which applies if that check ran by the time at.
+			// The row holds only the error of the last check, which applies if that check ran by the requested time. An error
+			// about an old index is not copied, because the previous case has judged the age for that time.
 			u.Error = cmp.Or(u.Error, d.Error)
 		}
 

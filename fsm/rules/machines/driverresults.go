@@ -168,8 +168,11 @@ func recordSuccess(tx *state.Tx, work *model.MachineWork, instance *model.Instan
 	booted := result.Booted || work.Installer == "done"
 	switch {
 	case work.Provisions() && !instance.Provisioning && result.Next != model.StepCall:
-		// The agent enrolled before the driver returned.
+		// Enrollment clears instance.Provisioning, so the agent has enrolled before the driver returned. Nothing is left to
+		// wait for, unless the driver asks to be called again (StepCall).
 		return finishProvisioning(tx, work, instance)
+		// The next step would be to wait for an agent, but this machine has none. It is ready if the driver says so, or if
+		// the machine has already reported that it is done.
 	case work.Provisions() && instance.Agentless && result.Next == model.StepEnroll && booted:
 		return finishWithoutAgent(tx, work, instance)
 	case result.Next != "":
@@ -293,6 +296,8 @@ func recordFailure(tx *state.Tx, work *model.MachineWork, instance *model.Instan
 	instance.Gone = instance.Gone || result.Gone
 	switch {
 	case !result.Final: // the state stays while the work is retried
+		// The machine no longer exists, was never completed, or did not start. After other failures, such as a failed stop,
+		// it keeps its state, or takes the one that the driver observed.
 	case result.Gone, work.Provisions() && instance.Provisioning, work.Do == model.ActionStart:
 		instance.State = model.InstanceError
 	case result.State != "":

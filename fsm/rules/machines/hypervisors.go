@@ -32,6 +32,9 @@ func GrantHypervisors(tx *state.Tx, manages Manages) error {
 
 	for _, change := range state.Changed[model.SettingRow](tx) {
 		row := cmp.Or(change.New, change.Old)
+
+		// Only a platform's own settings matter. A link whose path was rewritten because its target was renamed does not
+		// count as an edit of the platform.
 		if row.Owner.Level != model.LevelPlatform || IsMovedLink(change) {
 			continue
 		}
@@ -43,10 +46,13 @@ func GrantHypervisors(tx *state.Tx, manages Manages) error {
 
 	for _, id := range slices.Sorted(maps.Keys(repointed)) {
 		platform, ok := state.Get[model.PlatformRow](tx, id)
+
+		// Skip platforms that were deleted, and those that neither had nor need access to a host.
 		if !ok || (platform.Hypervisor == nil && !model.IsAgentDriver(platform.Document.Driver.ClassName)) {
 			continue
 		}
 
+		// This checks that the caller administers the platform's previous and new host, and stores the grant.
 		if err := grantHypervisor(tx, id, repointed[id], manages); err != nil {
 			return err
 		}
@@ -204,6 +210,8 @@ func HypervisorsToFollow(r state.Reader) (due []string) {
 // parameters and files, unless users have already created one. It returns the errors of orchestrate.CreatePlatform and
 // orchestrate.CheckQuota.
 func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter, files map[string][]byte) error {
+	// host is nil if it reports no hypervisor or is being deleted. offer is true if it has yet to be given a platform, and
+	// stale lists the platforms that still use an earlier name of the host.
 	host, offer, stale := hypervisorWork(tx, hostID)
 	if host == nil {
 		return nil
@@ -228,13 +236,15 @@ func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter,
 		return err
 	}
 
+	// A platform's grant names the host and the agent that its driver may use. A platform that users created before the
+	// host had an agent lacks the second, so complete its grant now.
 	existing := platformsOn(tx, host)
 	for _, platform := range existing {
 		if platform.Hypervisor.AgentID != "" {
 			continue
 		}
 
-		platform, _ = state.Edit[model.PlatformRow](tx, platform.ID) // it was created before the host had an agent
+		platform, _ = state.Edit[model.PlatformRow](tx, platform.ID)
 		platform.Hypervisor = GrantOf(tx, host)
 		if err := state.Put(tx, platform); err != nil {
 			return err

@@ -19,7 +19,9 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 		return err
 	}
 
-	// Ignore a "started" that arrives after "done". Otherwise the next network boot would run the installer again.
+	// work.Installer is the last report, and work.Boots is empty unless the machine boots from the network. Such a machine
+	// is served the installer until it is done, so ignore a "started" that arrives after "done". Otherwise its next boot
+	// would run the installer again.
 	delayed := work.Installer == "done" && report == "started" && len(work.Boots) > 0
 	if work.Installer == report || delayed {
 		return nil
@@ -28,6 +30,9 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	work.Installer = report
 	stage := stageInstall
 	who := "the installer"
+
+	// A machine without an agent uses the same reports to say that it is ready. Once the driver has finished creating it
+	// (StepCall is over), they come from its first boot.
 	if instance.Agentless && work.Step != model.StepCall {
 		stage = stageFirstBoot
 		who = "the first boot"
@@ -48,6 +53,7 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 		return restartWork(tx, work)
 	}
 
+	// The work is at its last step, which normally waits for the agent. Without an agent, this report ends the wait.
 	if report == "done" && instance.Agentless && work.Step == model.StepEnroll {
 		return finishWithoutAgent(tx, work, instance)
 	}

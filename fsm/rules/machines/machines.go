@@ -133,6 +133,9 @@ func beginProvisioning(
 	}
 
 	agentless, err := instances.CheckAgentSetting(tx, host)
+
+	// A new machine without an agent is ready when it reports "done", so its distribution needs a file that can send that
+	// report.
 	if err == nil && agentless && work.Do == model.ActionCreate {
 		err = checkCanReport(tx, host)
 	}
@@ -161,7 +164,9 @@ func beginProvisioning(
 		return err
 	}
 
-	// The token can always be derived, but it works only once it is stored. An agentless machine must not enroll.
+	// The enrollment token is computed from the organization's seed and the instance's id, so one exists for every
+	// machine. The cluster accepts it only once its row is stored. An agentless machine must not enroll, so it gets no
+	// row.
 	if !agentless {
 		if _, err := ensureMachineToken(tx, instance); err != nil {
 			return err
@@ -281,7 +286,10 @@ func restartWork(tx *state.Tx, work *model.MachineWork) error {
 	}
 
 	work.Since = time.Time{}
-	if work.Step != model.StepCheck { // the driver finds its next step by looking at the platform
+
+	// Work that failed in the initial check repeats that check. Any later step goes back to calling the driver, which
+	// looks at the platform to find out what is left to do.
+	if work.Step != model.StepCheck {
 		work.Step = model.StepCall
 	}
 
@@ -469,6 +477,8 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 		return err
 	}
 
+	// If the platform no longer has the machine but its agent is connected, it probably runs elsewhere on the same disk,
+	// which must not be deleted.
 	if err := checkNotMigrated(tx, host, instance); err != nil {
 		return err
 	}

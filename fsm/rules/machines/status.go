@@ -33,10 +33,14 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, status MachineSt
 
 	work, hasWork := state.Get[model.MachineWork](tx, instance.ID)
 	switch {
+	// Work (an operation of the driver) blocks unless it has failed or is only a cleanup. So the next two cases concern a
+	// failed provisioning and a failed start.
 	case instance.Version != seen.Version || (hasWork && work.Blocks()):
 		return model.Errorf(model.Conflict, "the instance has changed")
 	case hasWork && work.Provisions() && instance.Provisioning && (!status.Gone || work.Since.IsZero()):
-		return nil // keep the provisioning error; a machine that never started cannot be gone
+		// Keep showing the provisioning error, unless the machine was started (work.Since is set) and has since been deleted.
+		// A machine that was never started may be missing simply because it was never created.
+		return nil
 	case hasWork && work.Do == model.ActionStart && status.State == model.InstanceStopped:
 		return nil // the instance keeps saying why it did not start
 	case instance.State == status.State && instance.Gone == status.Gone:

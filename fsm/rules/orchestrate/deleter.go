@@ -139,9 +139,10 @@ type Deleter struct {
 // NewDeleter returns a Deleter for one term of leadership.
 func NewDeleter(s Store) *Deleter { return &Deleter{store: s, most: firstRows} }
 
-// Step makes one commit for each organization and environment that is marked as deleted. It reports whether it found
-// any, in which case it should be called again. The audit records name the user who asked for the deletion. It returns
-// an error only if the store fails.
+// Step continues the deletion of organizations and environments that are too large to delete in one commit, and were
+// therefore only marked as deleted. It makes one commit for each. It reports whether it found any, in which case it
+// should be called again. The audit records name the user who asked for the deletion. It returns an error only if the
+// store fails.
 func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 	view, err := d.store.View(ctx)
 	if err != nil {

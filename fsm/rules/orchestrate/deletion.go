@@ -111,8 +111,9 @@ func (d *deletion) step() bool {
 	return d.left >= 0
 }
 
-// row deletes a row after deleting its dependents. If the limit is reached first, the row itself remains, so that the
-// next transaction can find what is left below it.
+// row deletes a row after deleting its dependents, which d.below lists by table. One transaction may visit only a
+// limited number of rows: d.step counts one, and returns false once the limit is used up. If that happens first, the
+// row itself remains, so that the next transaction can find what is left below it.
 func (d *deletion) row(table, key string) {
 	// Some cleanup does not follow from ownership, and is therefore not in d.below.
 	switch model.Level(table) {
@@ -124,12 +125,15 @@ func (d *deletion) row(table, key string) {
 		}
 	case model.LevelEnvironment:
 		d.removeHostsFromHostgroups(key)
-	case model.LevelOrganization: // environments and roles that are being deleted are in this range only
+		// Roles and environments that are already marked as deleted are no longer listed among the organization's objects, so
+		// the loop below would miss them.
+	case model.LevelOrganization:
 		d.rows((*model.RoleRow)(nil).Table(), model.DeletingIn(key))
 		d.rows((*model.EnvironmentRow)(nil).Table(), model.DeletingIn(key))
 	}
 
 	for _, dependent := range d.below[table] {
+		// A keyed table has one row under its owner's key. Any other table has a range of rows for each owner.
 		if dependent.keyed {
 			d.row(dependent.table, key)
 		} else {
