@@ -164,9 +164,12 @@ func (a *Agent) reapply(ctx context.Context, c resource.Collection, r repair, wa
 		return
 	}
 
-	// Let the collection look up the desired states of its other resources. A correction has no order id and no steps.
+	// c is the code for this type of resource. Let it look up the desired states of its other resources through ctx. The
+	// "" and nil are the id and steps of an order from the orchestrator, which a correction does not have.
 	ctx = a.ledger.Change(a.collections, a.store.want, "", nil).WithPeers(ctx, r.collection)
 	var diff resource.Diff
+
+	// For some types, applying one resource also applies the others. Refuse if that would overwrite drift that must stay.
 	err := a.checkCoupled(ctx, c, r)
 	if err == nil {
 		err = a.runRepair(ctx, r, want, func(call caller) (err error) {

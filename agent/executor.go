@@ -112,7 +112,8 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks fun
 		return err
 	}
 
-	// An order that has started is always finished, however late it is.
+	// An order that has started is always finished, however late it is. Otherwise it must not run after its expiry, nor
+	// after the timeout of a reboot that it contains, because other hosts may be rebooting by then.
 	started := len(p.Ended) > 0 || p.Begun != nil
 	ex.expired = !started && (!a.clock.now().Before(p.Order.Expires) || ex.missedReboot())
 
@@ -170,8 +171,10 @@ func (ex *execution) resumeStep(
 	return ex.runStep(ctx, num)
 }
 
-// afterStep updates what the agent watches for the resource of a finished step, resumes its drift checks, and logs a
-// change or a failure. resumeChecks is the function that holdChecks returned.
+// afterStep runs after step num of an order (a change from the orchestrator). It updates the desired state against
+// which the step's resource is checked for drift, resumes those checks, and logs a change or a failure. resumeChecks
+// ends the suspension of one step's checks, and checks immediately if its second argument is true. afterStep does
+// nothing if the order's steps could not be loaded.
 func (ex *execution) afterStep(
 	ctx context.Context, num int, result wire.StepResult, resumeChecks func(i int, check bool),
 ) error {
@@ -182,8 +185,8 @@ func (ex *execution) afterStep(
 	s := ex.steps[num]
 	mayHaveChanged := result.Changed || result.Status == wire.StatusError
 
-	// The steps of a risky order, and a release whose replacement may still fail, can be reverted later. Their
-	// expectations change only when the order ends.
+	// A step may still be reverted if its order is risky and so runs as a trial, or if it removed a resource to make room
+	// for a replacement that may yet fail. The watched state then changes only when the order ends.
 	if ex.trial == nil && !s.awaitsSuccessor() {
 		if err := ex.a.updateWatch(ctx, s, result.Status); err != nil {
 			return err
@@ -573,7 +576,8 @@ func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 // A failure of the step goes into r. A returned error means that the step has no outcome, for example because the agent
 // is stopping or a write to the journal failed.
 func (ex *execution) dispatchStep(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
-	// Forgetting a resource is left to updateWatch, and a handler runs only if a change has notified it.
+	// A "forget" step only stops the drift checks of a resource, which updateWatch does later. A step with IfNotified is a
+	// handler, such as a reload, and runs only if a resource that notifies it has changed.
 	if s.Verb == wire.VerbForget || (s.IfNotified && begun == nil && !ex.a.isNotified(s.Handles)) {
 		return nil
 	}
@@ -645,6 +649,8 @@ func (ex *execution) dependencyChanged(s step) bool {
 // the machine is not drift. It returns an error only if the journal cannot be written.
 func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) error {
 	w := a.watches.get(s.Collection)
+
+	// s.Fail is set if the step's template could not be rendered, in which case it has no desired state to watch for.
 	if w == nil || status == wire.StatusSkipped || s.Fail != "" {
 		return nil
 	}

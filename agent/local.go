@@ -123,8 +123,8 @@ func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepRes
 
 		ex.record(r)
 
-		// Steps that changed nothing were not journaled, so they now count as canceled, which sets ex.failed. Reset it,
-		// because the interrupted step must still be checked.
+		// Earlier steps that changed nothing were not journaled, so runStep now reports them as canceled. That sets
+		// ex.failed, which skips all later steps. Reset it, because the interrupted step must still be checked.
 		ex.failed = false
 		if err := report(s.Step, r); err != nil {
 			return err

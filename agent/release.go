@@ -123,7 +123,8 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		r.Changed = r.Changed || err == nil
 	}
 
-	// The release may also have removed a resource that this order applied under another name.
+	// After a rename, the old and the new name may refer to the same thing on the machine. Removing the old one has then
+	// also removed what an earlier step applied, so apply that again.
 	if err == nil && r.Changed {
 		err = ex.repairSuccessors(ctx, call, s)
 	}
@@ -140,6 +141,8 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		r.Output = asJSON(resource.Output{Stdout: "stays: " + secrets.MaskText(plan.Detail)}, r)
 	}
 
+	// plan.Running means a service that keeps running. It needs a restart if this order changed its files, or if a restart
+	// is still pending from an earlier order.
 	if !plan.Running || (!ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))) {
 		return nil
 	}
@@ -254,13 +257,15 @@ func (p *predictor) plan(ctx context.Context, num int, s wire.Step) (resource.Pl
 		return p.change.Release(ctx, num)
 	}
 
-	// Only entries, the resource types of package collection and of plugins, are compared with the machine. A dry run is
-	// not audited, so it must not run their validation programs.
+	// Only entries are compared with the machine here. These are the resources whose type comes from a plugin or from the
+	// Go package "collection", such as mounts and lines in files. An entry can name a program that validates new content.
+	// A dry run is not audited, so it must not run that program.
 	isEntry := p.appliesEntry(s)
 	if isEntry {
 		s.Want = withoutValidator(s)
 	}
 
+	// A Previewer can tell, without changing anything, that applying would fail.
 	if previewer, ok := c.(resource.Previewer); ok && s.Verb == wire.VerbApply {
 		if err := resource.Preview(p.change.WithPeers(ctx, s.Collection), previewer, s.Resource, s.Want); err != nil {
 			return resource.Plan{}, err

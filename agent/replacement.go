@@ -124,10 +124,13 @@ func (ex *execution) hasDrifted(ctx context.Context, s step) bool {
 	return err == nil && !diff.Empty() && diff.Settle == 0
 }
 
-// repairSuccessors checks the resources of the same collection that the order applied before a release, and applies
-// them again if the release changed them. This happens when two names refer to the same thing on the machine, as after
-// a plugin's resource is renamed: removing the old name also removes the new one.
+// repairSuccessors runs after a release, a step that removes a resource which is no longer declared. It checks the
+// resources of the same type (collection) that earlier steps of the order applied, and applies them again if the
+// release changed them. This happens when two names refer to the same thing on the machine, as after a plugin's
+// resource is renamed: removing the old name also removes the new one.
 func (ex *execution) repairSuccessors(ctx context.Context, call caller, release step) error {
+	// A rename is an edit that drops the old name (Dropped). Only the resource types of plugins and of the Go package
+	// "collection" are examined, and only if the id is a name and not a path.
 	if !release.Dropped || !collection.Has(release.Collection) || path.IsAbs(release.Resource) {
 		return nil
 	}
@@ -141,6 +144,8 @@ func (ex *execution) repairSuccessors(ctx context.Context, call caller, release 
 			continue
 		}
 
+		// The state recorded as this resource's original really belonged to the old name. Record it again, so that an
+		// uninstall restores the right state.
 		ex.guard(ctx, func(ctx context.Context) { ex.owned.RecordAgain(ctx, s.num) })
 		err := ex.a.ledger.Sync()
 		if err == nil {

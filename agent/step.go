@@ -91,7 +91,8 @@ func (ex *execution) prepareApply(
 	diff, err := call.check(ctx, s.Resource, s.Want)
 	note.Changes = err != nil || !diff.Empty()
 	if !note.Changes && !needsRestart {
-		// Nothing has to change, but some resource types must still learn what this resource declares.
+		// Nothing has to change, but some resource types must still record that this resource declares an item, such as an
+		// SSH key, so that other resources do not remove it.
 		if err := call.claim(ctx, s.Resource, s.Want); err != nil {
 			fail(r, err)
 		}

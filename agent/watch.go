@@ -259,7 +259,8 @@ func (w *watch) check(ctx context.Context, id string) {
 	next := w.nextCheck(id)
 	gracePeriod := w.recordFailure(id, err)
 	if err != nil {
-		if !call.interruptible { // a slow check keeps its own interval
+		// Retry a failed check soon. An interruptible check is a slow one with a schedule of its own, which it keeps.
+		if !call.interruptible {
 			next = min(jitter(2*checkRetry), w.a.interval)
 		}
 

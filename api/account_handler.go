@@ -14,7 +14,11 @@ import (
 const sessionLife = 12 * time.Hour
 
 // accountEndpoints returns the endpoints with which users manage their own account: logins, sessions, one-time codes
-// (TOTP) and registration.
+// (TOTP) and registration. The keys are the names of routes.
+//
+// In each endpoint, "secrets" says whether the response can contain secrets, and auditsItself that the handler writes
+// its own audit record. takesCode accepts a one-time code along with the password. confirmPassword makes a caller with
+// a session send the password too, so that a stolen session cannot change how the account logs in.
 func accountEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"account.verify": {secrets: holdsSecrets, audit: auditsItself, takesCode: true, run: verifyAccount},

@@ -123,8 +123,8 @@ func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) 
 	change, isChange := result.(*model.Change)
 	switch action {
 	case "handler":
-		// The client compares the response with the keys of changes, so it has no quotes and no newline (contract section
-		// 2.1).
+		// ComodIT's client compares the raw response with the ids of changes, so it is plain text without quotes or a newline
+		// (contract section 2.1).
 		if change == nil {
 			return text("nothing-to-do"), nil
 		}
@@ -235,7 +235,8 @@ func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts
 	// Planning for many hosts is expensive, so wait for the organization's share of the CPU.
 	state.Admit(tx, at.org.ID)
 
-	// Actions are tried on the state before this transaction, so the application cannot be copied from the library here.
+	// The built-in library has applications that an organization must copy before it can install them. That copy cannot be
+	// made here, because the action is first tried on the state before this transaction, which would not have it.
 	if req.Action == "install" && isOnlyInLibrary(view, at, req.Application) {
 		return nil, model.Errorf(model.Invalid,
 			"only the library has the application %q: add it first, with muster application library add %[1]s", req.Application)

@@ -114,8 +114,8 @@ func readBody(c *call) error {
 
 	limit := kind.limit(&c.srv.cfg)
 
-	// An upload's form adds some bytes. A body whose Content-Length is too large is refused before it is sent: a client
-	// that waits for "100 Continue", as the published one does, reads the error.
+	// The extra 64 KiB leave room for the multipart form around an upload. A body whose Content-Length is too large is
+	// refused before it is sent, so that a client that waits for "100 Continue" reads the error.
 	if c.req.ContentLength > limit+64<<10 {
 		return model.Errorf(model.TooLarge, "the body is larger than %d bytes: it has %d", limit, c.req.ContentLength)
 	}
@@ -147,6 +147,8 @@ func readBody(c *call) error {
 		c.extendConnection(c.srv.cfg.Timeout + bodyGrace)
 	}
 
+	// Decoding a large document is expensive, so wait for a turn. Then check that a JSON body is an array or an object,
+	// whichever the endpoint takes.
 	switch err := admitDecoding(c); {
 	case err != nil || kind.isUpload() || kind == textBody:
 		return err

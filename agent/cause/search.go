@@ -208,10 +208,13 @@ func (s *search) belongsTo(pkg string) bool {
 	}
 
 	info := "/var/lib/dpkg/info/" + path.Base(pkg)
+
+	// A file that the package's installation script names was probably written by that script.
 	if _, words := split(strings.ReplaceAll(s.tail(info+".postinst", maxLog), "\n", " ")); slices.Contains(words, s.path) {
 		return true
 	}
 
+	// Many packages list the same directory, so the list proves nothing about a directory.
 	list := "\n" + s.tail(info+".list", maxLog)
 	return s.Collection != "directories" && slices.ContainsFunc(endings, func(e string) bool {
 		return strings.Contains(list, e)
@@ -345,18 +348,22 @@ func (s *search) bySession() string {
 	return cmp.Or(command, login)
 }
 
-// wasActive reports whether a session may have changed the resource at s.moment, even though its command does not name
-// the resource. A long session counts only if it is an interactive shell with recent activity.
+// wasActive reports whether a session (a login, or a command run with sudo or su) may have changed the resource at
+// s.moment, even though its command does not name the resource. It is used to guess who caused a drift. A session that
+// started more than maxIdle earlier counts only if it is an interactive shell with activity around that moment.
 func (s *search) wasActive(session session) bool {
 	program, args := split(session.command)
 	moment := period{s.moment, s.moment.Add(tick)}
 	switch {
 	case session.unverified, oneOf(fileTools, program) && (s.path != "" || oneOf("services packages", s.Collection)):
-		// An unverified line may be forged, and a tool such as cp changes only the files that it names.
+		// An unverified session comes from a log line that may be forged. A file tool such as cp changes only the files that
+		// it names, and this command does not name the resource.
 		return false
-	case oneOf(managers, program) && s.Collection == "packages": // each transaction is an event for all packages
+	case oneOf(managers, program) && s.Collection == "packages":
+		// Any run of apt or dnf counts as an event for every watched package, so the timing proves nothing about this one.
 		return false
-	case oneOf(killers, program): // a process may end after the command
+	case oneOf(killers, program):
+		// kill, pkill and killall can only affect a service, whose process may end up to eventDelay after the command.
 		return s.Collection == "services" && session.overlaps(period{s.moment.Add(-eventDelay), s.moment}) &&
 			session.overlaps(s.window)
 	case !session.overlaps(moment):
@@ -364,8 +371,9 @@ func (s *search) wasActive(session session) bool {
 	case s.moment.Sub(session.from) < maxIdle:
 		return true
 	case session.tty == "" || (program != "" && (!oneOf(shells, program) || len(args) > 1)):
+		// The session is old, and is not an interactive shell.
 		return false
-	case !session.to.IsZero():
+	case !session.to.IsZero(): // the shell has been closed, and counts if that happened soon after the change
 		return session.to.Sub(s.moment) < maxIdle
 	}
 

@@ -97,6 +97,7 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 			continue
 		}
 
+		// c.first maps each newly recorded resource to its first step, which is the only one that may refresh the record.
 		r, known := c.ledger.get(c.key(i))
 		if _, again := c.first[r.key]; again {
 			continue
@@ -113,7 +114,7 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 		case r.Undeclared: // for example a parent directory that the agent created, and that an application now declares
 			r.Undeclared = false
 			c.ledger.put(r)
-		case r.Order == c.order:
+		case r.Order == c.order: // the order is being resumed, so find the parent directories that it creates again
 			c.recordParents(ctx, r.Dir)
 		}
 	}
@@ -127,12 +128,15 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 // original.
 func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	r, known := c.ledger.get(c.key(step))
+
+	// Only the first step of a newly managed resource records it, and only if that step had not started before a restart.
 	if !c.Records(step) || step <= c.journaled {
 		return nil
 	}
 
-	// The first observation of an existing resource stands, unless it includes file content or may belong to a resource
-	// that this order releases.
+	// An existing resource is normally observed only once. Observe it again if the record has a copy of its content, which
+	// may have been edited since, or if it may take the place of something that this order removes. For example, when a
+	// file replaces a link, the first observation saw that link.
 	if r.Exists && r.Copy == "" && !c.mayReplace(r.key) {
 		return nil
 	}

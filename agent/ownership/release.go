@@ -64,6 +64,8 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 
 	plans := []resource.Plan{p}
 	also := p.Also // what else is removed, for the description
+
+	// A parent directory is removed only if its own plan says so. If planning fails, the directory just stays.
 	for _, parent := range c.parents[step] {
 		if !p.Effect.Gone() {
 			c.effects[parent] = resource.Stays
@@ -110,6 +112,8 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 		return resource.Plan{Effect: resource.Stays, Detail: "the agent has no record of having changed it"}, nil
 	}
 
+	// The same thing may still be declared under another name, the heir, such as /lib/x for /usr/lib/x. It then gets the
+	// heir's desired state instead of being restored.
 	if heir, want, ok := c.remainingAlias(ctx, k); ok {
 		if s.Action == wire.ActionStop {
 			want = nil // a step that only stops a service must not apply the other name's desired state

@@ -108,6 +108,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{Effect: resource.Removed, Do: do}, nil
 	}
 
+	// The resource existed before. Change the request to the values that Record found, and apply it if that differs from
+	// the current state.
 	d.resetAttributes(r.Attributes, old.Found, state, release)
 	diff := d.restoreDiff(r, old.Found, state, release)
 	if diff.Empty() {

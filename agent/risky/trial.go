@@ -206,8 +206,8 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 
 	c := t.m.Collections.Get(s.Collection)
 
-	// want only selects the attributes to record. For a service, that includes whether it runs, which even a restart can
-	// change.
+	// The variable "want" is never applied. It only selects the attributes to record. For a service, that includes whether
+	// it runs, which even a restart can change.
 	want := s.Want
 	if s.Collection == services {
 		want = json.RawMessage(`{"running":true}`)
@@ -277,7 +277,8 @@ func (t *Trial) setDeadline(limit time.Duration) error {
 // risky steps must pass, and so must reach, which tests the connection to the orchestrator and may be nil. If ctx ends
 // before the decision, the trial stays pending. End may be repeated after an error.
 func (t *Trial) End(ctx context.Context, failure string, reach func(context.Context) error) error {
-	if t.PID == 0 || !t.Ended.IsZero() { // no step has changed anything, or it is over
+	// t.PID is set when the first step is about to change something. Without it, there is nothing to keep or revert.
+	if t.PID == 0 || !t.Ended.IsZero() {
 		return nil
 	}
 

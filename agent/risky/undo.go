@@ -323,6 +323,8 @@ func (u *rollback) release(ctx context.Context, e entry, action string) (resourc
 // user, so if the resource does not match its previous desired state afterward, that state is applied too. The error
 // says why the resource is not as it was, with secrets masked.
 func (u *rollback) restore(ctx context.Context, e entry) error {
+	// This restores the snapshot, and p says what was done. The empty action means a full restore, and not just stopping a
+	// service.
 	p, err := u.release(ctx, e, "")
 	switch c := u.Collections.Get(e.Collection); {
 	case e.Previous != nil && !matches(ctx, c, e.Resource, e.Previous):
@@ -330,6 +332,8 @@ func (u *rollback) restore(ctx context.Context, e entry) error {
 	case e.Previous != nil && !e.Recorded: // there is no snapshot, but it matches its previous desired state
 		err = nil
 	case err != nil: // returned below
+		// In the remaining cases the restore returned no error, but the resource is still not as it was. e.Added means that
+		// it did not exist before the change.
 	case p.InUse:
 		err = errors.New(p.Detail)
 	case p.Effect == resource.Missing && !e.Added:

@@ -64,6 +64,7 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 		versions.MaskUnknownLines()
 	}
 
+	// The final true asks for what applying would change, from the machine's content to the desired one.
 	diff, _, note := versions.Diff(current.Data, missing, true)
 	if note != "" {
 		return "no diff: " + note

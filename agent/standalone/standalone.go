@@ -347,7 +347,8 @@ func (r *run) plan(ctx context.Context) error {
 
 		step := stepOf(task)
 		if task.Inputs != "" {
-			// The template prints the time, which is not in itself a reason to write the file again.
+			// task.Inputs is set if the template prints the time, so that its output differs on every run. If the other inputs
+			// are the same and the file still has the content from the last run, keep that content instead of rewriting it.
 			key := r.history.digest(task.Resource, task.Inputs)
 			step.Content = r.preferPreviousContent(ctx, step, r.history.Timed[key])
 			timed[key] = step.Content

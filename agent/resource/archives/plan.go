@@ -108,6 +108,8 @@ func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (
 		return owner, err
 	}
 
+	// No owner is declared, so use the directory's. That is only safe if root chose it: in a place such as /tmp, any user
+	// could have created the directory in order to receive the unpacked files.
 	if owner.UID < 0 {
 		owner.UID = int(dir.UID)
 		if err := ch.checkAssignedByRoot(name, dir.UID); err != nil {
@@ -115,7 +117,8 @@ func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (
 		}
 	}
 
-	// A destination that this archive created is exempt, because unpack transfers it to the new owner.
+	// A destination that this archive created earlier (it is a member and replaced no Original) is exempt, because unpack
+	// transfers it to the new owner.
 	if top := ch.have.Members[ch.want.Path]; dir.UID != 0 && owner.UID != int(dir.UID) &&
 		(top == nil || top.Original != nil) {
 		return owner, fmt.Errorf("the directory belongs to %s, who could replace the members: use the same owner for both",
@@ -282,6 +285,7 @@ func (ch *change) keepOriginal(ctx context.Context, name string, wantDir bool) (
 		return nil, nil
 	case err != nil, info.Type.IsDir():
 	case info.Type == fs.ModeSymlink && wantDir: // like /usr/local/man
+		// RealPath does not follow the last element of a path, so append a dummy one to resolve the link itself.
 		info.Type = fs.ModeDir
 		if top := path.Dir(ch.sys.RealPath(ch.want.Path + "/x")); !strings.HasPrefix(ch.sys.RealPath(name+"/x"), top+"/") {
 			err = fmt.Errorf("%s is a link that leads out of the directory: remove it, or exclude the member", name)

@@ -104,7 +104,8 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 		m.Type = fs.ModeSymlink
 		m.Perm = 0o777
 		m.Target = h.Linkname
-	// Copying first includes its entry number, so the content is written from that entry.
+	// A hard link has no content. Its member gets the entry number of the file that it refers to, so that it is later
+	// written from that entry.
 	case tar.TypeLink:
 		first := s.files[path.Clean(h.Linkname)]
 		if first == nil {

@@ -149,7 +149,7 @@ func (k hosts) Plan(ctx context.Context, id string, entry *collection.HostsEntry
 	switch {
 	// exclusive stays empty, so an absent host gives back all the aliases that it took.
 	case err != nil, entry.Ensure == resource.Absent:
-	case entry.Aliases == nil:
+	case entry.Aliases == nil: // no aliases are declared, so the lines of other hosts stay as they are
 		return diff, edit, nil
 	default:
 		aliases = entry.Aliases

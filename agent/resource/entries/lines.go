@@ -44,7 +44,7 @@ func (k lines) set(id string, want *collection.Line) (*lineSet, error) {
 		}
 	}
 
-	// A name may begin with ~, too.
+	// A plain name may also begin with ~. It is only a pattern if the resource declares "match", or declares no line.
 	if pattern, ok := strings.CutPrefix(name, "~"); ok && (want.Match != "" || want.Line == "") {
 		match, err := regexp.Compile(pattern)
 		if err != nil {
@@ -55,8 +55,8 @@ func (k lines) set(id string, want *collection.Line) (*lineSet, error) {
 		s.unique = true
 	}
 
-	// If the anchor starts a block, identify that block by its first line, so that equal lines in other blocks are not
-	// shared.
+	// The anchor may start a block, such as an INI section or a Match block of OpenSSH. Identify that block by its first
+	// line. Two resources that declare the same text in different blocks then own separate lines, instead of sharing one.
 	if s.region != nil {
 		all, err := k.editor.Lines(textfile.AllLines(file))
 		if err != nil {

@@ -129,9 +129,10 @@ func (s *lineSet) missing(old []string) []string {
 	return slices.DeleteFunc(slices.Clone(s.declared), func(line string) bool { return found[s.identity(line)] })
 }
 
-// rewrite returns the replacements for the set's current lines, in the form that Editor.Edit expects, where an empty
-// string deletes a line. Declared lines stay where they are. Missing lines take the places of lines that are removed,
-// and the rest are appended.
+// rewrite computes the new lines of a resource that manages some lines of a file. old holds the lines that it selects
+// now. The result has one replacement for each, where an empty string deletes the line, followed by the lines to add.
+// Declared lines stay where they are. Missing lines take the places of lines that are removed, and the rest are
+// appended.
 func (s *lineSet) rewrite(old []string) (lines []string) {
 	// Returning no replacements deletes all the lines.
 	if s.absent {
@@ -146,9 +147,9 @@ func (s *lineSet) rewrite(old []string) (lines []string) {
 		case !declared && len(missing) > 0:
 			line = missing[0]
 			missing = missing[1:]
-		case !declared, seen[i] && s.unique:
+		case !declared, seen[i] && s.unique: // the line is no longer wanted, or is a duplicate that this resource forbids
 			line = ""
-		case !s.same(s.declared[i], line):
+		case !s.same(s.declared[i], line): // the same entry in another form, such as an SSH key with other options
 			line = s.declared[i]
 		}
 
@@ -190,6 +191,8 @@ func (s *lineSet) compare(differs func(d *resource.Diff, old []string)) (old []s
 // A claim records in a private file that this resource owns a line, so that the line is removed once no resource
 // declares it.
 func (s *lineSet) apply(ctx context.Context, old []string) error {
+	// A claim is this resource's prefix (s.owner) followed by the digest of a line. s.mine has the digests that this
+	// resource already claims, and s.shared those that other resources claim.
 	var keptClaims, newClaims []string
 	missing := s.missing(old)
 	for _, line := range s.declared {
@@ -208,6 +211,7 @@ func (s *lineSet) apply(ctx context.Context, old []string) error {
 		}
 	}
 
+	// If the lines are inside a block, such as an INI section, one more claim names that block.
 	if s.mine[s.block] {
 		keptClaims = append(keptClaims, s.owner+s.block)
 	} else if s.block != "" {

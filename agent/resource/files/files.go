@@ -414,9 +414,12 @@ func (c *Collection) inheritedAttr(id string, declared posix.Declared, i sys.Inf
 		return attr
 	}
 
+	// The file belongs to a user who is not its declared owner. That user may have planted it if anyone can write to the
+	// directory, or if it is meant for root but lies in a user's directory. Then it inherits neither its owner nor any
+	// permission beyond 0755.
 	if i.UID != 0 && attr.UID != int(i.UID) {
 		dir, err := c.sys.Lstat(path.Dir(id) + "/.")
-		if err != nil || dir.Perm&0o002 != 0 || (dir.UID != 0 && attr.UID == 0) { // the user may have put the file there
+		if err != nil || dir.Perm&0o002 != 0 || (dir.UID != 0 && attr.UID == 0) {
 			attr = declared.Attr(i.Perm & 0o755)
 
 			// A negative UID or GID means that none is declared.

@@ -206,7 +206,9 @@ func (r *restoration) plan(ctx context.Context) (resource.Plan, error) {
 	switch {
 	case owner.Package != "":
 		return r.planPackageFile(ctx, owner), nil
-	case !r.present && (r.Added || r.recorded.Packaged): // its package was purged
+	case !r.present && (r.Added || r.recorded.Packaged):
+		// The recorded original came with a package, but now the file is gone and no package lists it. The package was
+		// purged, so its file must not come back.
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
 
@@ -326,7 +328,10 @@ func (r *restoration) planPackageFile(ctx context.Context, f dpkg.File) resource
 	goesWithPackage := !f.Conffile || r.Purge || f.Other != nil
 	if goesWithPackage && f.Removed(ctx, r.Change) {
 		p := resource.Plan{Effect: resource.Removed, Detail: "with package " + f.Package}
-		if r.Exists && r.present { // the package's scripts may need the file
+
+		// The package manager deletes the file later. Put the original back first, because the package's removal scripts may
+		// need it.
+		if r.Exists && r.present {
 			p.Do = r.planOriginal().Do
 		}
 
@@ -338,7 +343,8 @@ func (r *restoration) planPackageFile(ctx context.Context, f dpkg.File) resource
 		return r.planPackageVersion(f)
 	}
 
-	// Only apt can download a package again. With other managers, the package's version must be on the machine.
+	// Only apt can download a package again. With other managers, a copy of the package's version must still be on the
+	// machine. findPackaged returns the MD5 of that copy, or "" if there is none.
 	f.MD5 = r.findPackaged(*f.Other)
 	switch {
 	case f.MD5 != "":

@@ -101,7 +101,8 @@ func (c *Collection) update(ctx context.Context, ch *change) error {
 		return err
 	}
 
-	if ch.differs("owner") { // it is root's
+	// The current owner is root here, because Apply refuses to take a checkout away from any other user.
+	if ch.differs("owner") {
 		asNewOwner, err := c.open(ctx, ch.dir, ch.want.Owner)
 		if err != nil {
 			return err
@@ -261,7 +262,9 @@ func (co *checkout) switchCommands(to position, force, submodules bool) [][]stri
 		return commands
 	}
 
-	// --force also overwrites untracked files, so use it only when necessary. recover has already stashed any edits.
+	// --force also overwrites untracked files, so use it only if git would otherwise refuse: a file is edited, or git
+	// reports a file of a submodule as modified because of its line endings (misreported). Edits get this far only if
+	// force is declared or checkout.recover has stashed them.
 	update := []string{"submodule", "--quiet", "update", "--init", "--recursive", "--checkout"}
 	if force || len(co.edited) > 0 || co.misreported {
 		update = append(update, "--force")

@@ -123,7 +123,10 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 	}
 
 	command := []string{"fetch", "--quiet", "--no-recurse-submodules", "--update-shallow"}
-	if ch.want.Depth > 0 && (ch.Commit == "" || ch.hasMarker("shallow")) { // history that is there stays
+
+	// Limit the depth only for a new clone or one that is already shallow (.git/shallow exists), so that a full clone
+	// keeps its history.
+	if ch.want.Depth > 0 && (ch.Commit == "" || ch.hasMarker("shallow")) {
 		command = append(command, fmt.Sprint("--depth=", ch.want.Depth))
 	}
 

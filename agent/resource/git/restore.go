@@ -99,6 +99,8 @@ func (co *checkout) planReturn(ctx context.Context, old original) (resource.Plan
 		return resource.Unchanged(), nil
 	}
 
+	// Unpushed commits (co.ahead) always keep the checkout where it is. Modified files do so unless they may be the
+	// agent's own.
 	if work := co.localWork(); co.ahead || (len(work) > 0 && !co.hasMarker(writing)) {
 		return resource.InUse(fmt.Sprintf("it has local changes: %q", strings.Join(work, ", "))), nil
 	}
@@ -119,6 +121,7 @@ func (co *checkout) planReturn(ctx context.Context, old original) (resource.Plan
 				return err
 			}
 
+			// Don't force, so that untracked files are safe. Move the submodules along only if they are all up to date now.
 			return co.switchTo(ctx, to, false, len(co.submodules) > 0 && !co.outdated)
 		},
 	}, nil

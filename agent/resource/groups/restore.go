@@ -44,7 +44,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	// A removed group may have been recreated for a restored user, but without its members.
 	lacksMembers := group.GID == old.GID && !slices.Equal(group.Members, old.Members)
 	switch {
-	// Dropped means that an edit removed the declaration. Access that it revoked then stays revoked.
+	// The group existed originally, and the agent deleted it because it was declared absent. An uninstall brings it back.
+	// Merely editing that declaration out of the application (Dropped) does not, so that revoked access stays revoked.
 	case release.ShouldRecreate() && !release.Dropped && (!exists || lacksMembers):
 		return resource.Plan{
 			Effect: resource.Restored,

@@ -96,9 +96,11 @@ func (c *Collection) Restore(_ context.Context, id string, release resource.Rele
 	displaced := release.Exists && old.Symbolic == nil && aside.exists
 	plan := resource.Plan{Effect: resource.Restored}
 	switch {
+	// The path now holds neither a symbolic link nor a file with a second name, so deleting it would lose data.
 	case current.hasData() && !(current.Type.IsRegular() && current.Linked):
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a link is in its place"}, nil
-	// The link replaced something that appeared after the original was moved aside. Only a copy can bring that back.
+	// Only the first file that a link displaces is moved aside. old.Later means that this link replaced a later one, which
+	// can only be brought back from the copy that Record made.
 	case release.Undo && old.Later && release.Copy == "":
 		return resource.InUse("what the link has replaced was a directory, or too large for a copy"), nil
 	case release.Undo && old.Later:
@@ -115,6 +117,7 @@ func (c *Collection) Restore(_ context.Context, id string, release resource.Rele
 	case !release.Exists || release.Purge:
 		plan.Effect = resource.Removed
 		plan.Do = func(context.Context) error { return c.sys.Remove(id) }
+		// The original was itself a link, symbolic or hard, so make it again.
 	case old.Symbolic != nil && (current.target != string(old.Symbolic) || posix.AttrOf(c.sys, current.Info) != old.Attr):
 		plan.Detail = "the link to " + string(old.Symbolic)
 		plan.Do = func(context.Context) error { return c.sys.Symlink(string(old.Symbolic), id, old.Attr) }

@@ -313,13 +313,17 @@ func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff,
 		return resource.Diff{}, err
 	}
 
-	// The package to remove is not installed itself, but another package provides its name.
+	// The name to remove is not installed itself, but pkg is another package that provides it, as postfix provides
+	// mail-transport-agent. An empty Diff leaves that provider installed.
 	if name := m.canonical(db, id); w.removes() && pkg.name != name {
+		// A provider is removed only with apt, or when an application is uninstalled. Outside Debian, packages also provide
+		// the names of those that they have replaced, and declaring eject absent must not remove util-linux.
 		if !m.removesProviders(w) {
 			return resource.Diff{}, nil
 		}
 
-		// The agent installs a provider only if it is the only one, so it removes no other.
+		// When asked to install a virtual name, the agent installs its provider only if the index has exactly one. Removal
+		// mirrors that: if there are several, somebody else chose this one, so it stays.
 		if providers, err := m.providers(ctx, name); err != nil || !slices.Equal(providers, []string{pkg.name}) {
 			return resource.Diff{}, err
 		}

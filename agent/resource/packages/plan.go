@@ -30,7 +30,8 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 		return t, err
 	case w.removes() && slices.Contains(declared, pkg.name):
 		return t, errShared
-	// The application does not manage the hold, so somebody else has set it.
+	// The package is on hold (the package manager must not change it), but the application does not declare "hold". So
+	// somebody else has set it, and the agent respects that.
 	case db.isHeld(pkg.name) && w.Hold == nil:
 		return t, heldError(m.name, pkg.name)
 	case w.removes():
@@ -61,8 +62,10 @@ func (m manager) checkCollateral(ctx context.Context, db database, t transaction
 		return heldError(m.name, additional[i])
 	}
 
+	// roots are the packages whose automatically installed dependencies may go too. With apt, these are all that the
+	// change removes. The other managers remove only packages that depend on each other, so only this transaction's count.
 	roots := requested
-	if m.name != pkgname.Apt { // the other managers remove only packages that depend on each other
+	if m.name != pkgname.Apt {
 		roots = t.remove
 	}
 

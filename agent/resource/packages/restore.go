@@ -32,7 +32,8 @@ func (c *Collection) Record(
 	var recorded resource.Original
 	db, s, err := m.find(ctx, id)
 	if err == nil && s.present() {
-		// Replaced tells Restore that the declaration changes the installed package, so its version has to be restored.
+		// Replaced tells Restore that the declaration pins or removes the installed package, so its version has to be
+		// restored. If s is another package that merely provides the name id, only some package managers remove it.
 		removed := w.removes() && (m.removesProviders(w) || s.name == m.canonical(db, id))
 		recorded, err = resource.Found(original{
 			Version:  s.version,
@@ -101,12 +102,16 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
 
-	// If the shared simulation found a complication, simulate this package alone to see whether it is the cause.
+	// The shared simulation is not exact if it failed, removes other packages too, or removes one that is held or still
+	// declared. Simulate this package alone to see whether it is the cause. errShared means that another application
+	// declares it.
 	var removedAlong []string
 	if !combined.exact {
 		if removedAlong, err = m.removedWith(ctx, id, w); errors.Is(err, errShared) {
 			return resource.Plan{Effect: resource.Stays, Detail: err.Error()}, nil
-		} else if needed, ok := errors.AsType[*collateralError](err); ok && r.Dropped { // its successor may be one of them
+		} else if needed, ok := errors.AsType[*collateralError](err); ok && r.Dropped {
+			// Other packages depend on this one. If an edit dropped it from the application, the package that replaces it may be
+			// among them, so it stays instead of failing the change.
 			return resource.InUse("it is needed by " + needed.others), nil
 		} else if err != nil {
 			return plan, fmt.Errorf("package %s: %w", id, err)
@@ -240,11 +245,13 @@ func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*r
 	// If this simulation fails, nothing counts as unneeded and the dependencies stay.
 	unneeded, _ := m.simulate(ctx, transaction{remove: result.names, orphans: true})
 
-	// Keep the unneeded dependencies, except packages that are removed anyway or still declared.
+	// result.unused gets the dependencies that become unneeded, except those that are removed anyway, are still declared
+	// by an application, or are on hold.
 	result.unused = without(dependencies, slices.Concat(without(dependencies, unneeded), result.names, declared))
 	result.unused = slices.DeleteFunc(result.unused, db.isHeld)
 
-	// A declared package counts as unneeded if it came as a dependency. What that one needs must stay, too.
+	// Some packages stay although the package manager considers them unneeded, such as one that came as a dependency and
+	// is now declared by an application. Their own dependencies must stay too.
 	if others := without(unneeded, slices.Concat(result.names, result.unused)); len(others) > 0 {
 		dependencies, err = m.dependencies(ctx, others)
 		result.unused = without(result.unused, dependencies)

@@ -327,7 +327,9 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 	case old == "":
 		plan.Effect = resource.Removed
 		plan.Detail = ""
-	case len(notes(old, noteImported)) > 0: // its keys may have been deleted
+	case len(notes(old, noteImported)) > 0:
+		// Comments in the recorded entry say that the agent imported signing keys for it. They may have been deleted since,
+		// so add the repository from scratch, which imports them again.
 		plan.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(old), false) }
 	}
 

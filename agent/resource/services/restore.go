@@ -73,6 +73,10 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	// when it was recorded.
 	packageIsRemoved := r.Change.Effect(ctx, "packages", r.Package).Gone() ||
 		r.Change.Effect(ctx, "packages", old.Package).Gone()
+
+		// r.Added means that the service did not exist before the application's first change. It is the application's own if
+		// no package brought it, and either an earlier step created it (r.Exists) or the application declares whether it
+		// runs.
 	addedByApplication := r.Added && r.Package == "" && (r.Exists || r.Declares("running"))
 	goesAway := r.Purge || addedByApplication || packageIsRemoved
 	switch {
@@ -89,7 +93,9 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		// Keep the unit of a removed package enabled. Debian remembers that it was disabled, and would not start it when the
 		// package is installed again.
 		target = switches{Enabled: target.Enabled && packageIsRemoved && !r.Purge}
-	case !r.Declares("running"): // it was left alone, but may have failed because of the application's files
+	case !r.Declares("running"):
+		// The application never started or stopped the service, so it keeps its current state. But if it ran originally and
+		// has failed, perhaps because of the application's files, it is started again.
 		target = switches{Running: current.Running || (target.Running && service.failed), Enabled: current.Enabled}
 	}
 

@@ -228,7 +228,9 @@ func (p scripts) done(ctx context.Context, id string, a action, started time.Tim
 	switch {
 	case err != nil:
 		return false, err
-	case s.stopped() && a.onlyRunning: // the interrupted script may have stopped it, and a repetition would hide that
+	case s.stopped() && a.onlyRunning:
+		// The action skips a stopped service. If the interrupted restart is what stopped it, repeating the action would
+		// report success and leave the service down.
 		return false, resource.ErrOutcomeUnknown
 	case s.stopped():
 		return false, nil

@@ -126,7 +126,8 @@ func (k mounts) Plan(ctx context.Context, id string, want *collection.Mount) (re
 	rewrite := !fstabDiff.Empty()
 	wantMounted, err := shouldBeMounted(id, want, live != nil, rewrite)
 
-	// A missing resource is reported as just that, unless it is meant to be neither mounted nor in fstab.
+	// So far diff is non-empty only if there is neither a mount nor an entry in fstab. That is reported as "missing"
+	// without further details, unless exactly this state is declared.
 	if diff.Empty() || (!wantMounted && !rewrite) {
 		diff = fstabDiff
 		compare(&diff, "mounted", wantMounted, live != nil)

@@ -385,20 +385,23 @@ func (c *Collection[A]) planPart(
 ) (result restoration, err error) {
 	result.Part = p
 
-	// missing tells noteCreated whether the agent created the file or the section heading.
+	// result.missing says whether the file or its section heading was missing before the agent added to it. If other
+	// resources still use them after this release, that is noted, so that the last resource can delete them.
 	result.missing = saved
 	if result.before, err = c.editor.Get(p); err != nil {
 		return result, err
 	}
 
 	switch {
-	case release.Undo: // the change that is undone may have deleted the file or the heading
+	case release.Undo: // the rollback of a risky change, which may itself have deleted the file or the heading
 		result.missing, err = p.save(result.before)
 	case release.Purge && !c.options.Permanent:
 		// Restoring a record without lines removes the part. A shared file that existed before stays.
 		saved = savedPart{File: File{Exists: p.Select != nil && saved.File.Exists}, Heading: saved.Heading}
 		result.missing.File.Exists = saved.File.Exists || release.Copy == ""
 	case release.Dropped && (p.Revokes || (c.options.Access && isAbsent(release.Applied, r.Want))):
+		// The resource granted or revoked access, as SSH keys and sudoers rules do, and was edited out of the application.
+		// Original lines that it removed stay removed, so that nobody regains access.
 		old := saved
 		saved, err = p.withoutRevoked(result.before, saved)
 		result.revoked = len(saved.Lines) < len(old.Lines) || saved.File.Exists != old.File.Exists

@@ -87,15 +87,19 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 
 	indexes := p.Select(doc.lines)
 
-	// Nothing is to be done if the lines are still the original ones, unless an edit may have moved them.
+	// Nothing is to be done if the lines are still the original ones, unless an edit may have moved them. Extra copies of
+	// them are tolerated, because the agent never adds a copy.
 	mayHaveMoved := p.Moves && len(indexes) == len(original)
 	if isRepetition(doc.pick(indexes), original) && !mayHaveMoved {
 		return f, nil
 	}
 
+	// A line may be shared with other resources, like a line of /etc/hosts with several names. Take only this resource's
+	// share out of such lines, and also select what edits have left of the original ones.
+	indexes = p.withRemainders(doc, indexes, original)
+
 	// If lines were added, deleted or moved, try to put the originals back at their recorded positions. That only counts
 	// if the part selects them there. Otherwise replace the current lines in place.
-	indexes = p.withRemainders(doc, indexes, original)
 	needsPlacing := len(indexes) != len(original) || mayHaveMoved
 	placed := doc.without(indexes)
 	if needsPlacing && placed.reinsert(s.Lines) && len(p.Select(placed.lines)) == len(original) {

@@ -85,6 +85,7 @@ func (c *Collection[A]) CheckCorrection(
 			return err
 		}
 
+		// A Disposable file is deleted and recreated with its lines anyway, and a Complete one needs no other lines.
 		needsOtherLines := p.isShared() && r.Parts[i].File.Exists && !p.Disposable && !p.Complete
 		if _, info, err := c.editor.locate(p); err == nil && info == nil && needsOtherLines {
 			return fmt.Errorf("%s is missing, and the agent has not created it: "+
@@ -189,6 +190,8 @@ func (c created) inherit(p Part, s savedPart) savedPart {
 // restored, so that the last resource in it can remove it. The record is a note, a private file of the agent. missing
 // is the file's state before the agent added to it. A note with nothing left to remember is deleted.
 func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) error {
+	// A file that only one resource uses needs no note, and neither does a Disposable one, which is always deleted with
+	// its last line.
 	if !p.isShared() || p.Disposable {
 		return nil
 	}

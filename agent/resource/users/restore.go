@@ -87,7 +87,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	// recreate sets the password last, so an interrupted call leaves the account with a locked one.
 	halfRestored := current.UID == old.UID && current.Hash == "!" && old.Hash != "!"
 	switch {
-	// Dropped means that an edit removed the declaration. Access that it revoked then stays revoked.
+	// The user existed originally, and the agent deleted it because it was declared absent. An uninstall brings it back.
+	// Merely editing that declaration out of the application (Dropped) does not, so that revoked access stays revoked.
 	case release.ShouldRecreate() && !release.Dropped && (!exists || halfRestored):
 		return resource.Plan{
 			Effect: resource.Restored,
