@@ -95,7 +95,8 @@ func (c *LogCompactor) Compact(
 		retention := keep(log)
 		size, hasBound := known[log]
 		if hasBound && changed.Affects(Dependencies{changeKeyOf(changeMembers, tableLog, chunkRange+log)}) {
-			// Count each new chunk with the largest possible size instead of reading it.
+			// The log's set of chunks has changed. Count each new chunk with the largest possible size instead of reading it. If
+			// chunks have disappeared, or there were none before, give up the bound and measure again.
 			added := len(v.keys(tableLog, chunkRange+log)) - size.chunks
 			hasBound = size.chunks > 0 && added >= 0
 			size.chunks += added

@@ -292,8 +292,10 @@ func (t truncation) word(last, least int) ([]uint16, bool) {
 	return nil, false
 }
 
-// letter cuts at or before the index last, even inside a word. It drops trailing spaces, and trailing dots that would
-// run into the mark. If the cut falls at the end of a word, it appends a space to separate the mark.
+// letter returns the part of the string t.s that ?truncate keeps when it may cut inside a word. The caller appends the
+// mark, such as "[...]", which counts as t.mark units of the allowed length t.max. letter cuts at or before the index
+// last. It drops trailing spaces and, if the mark starts with a dot (t.dots), trailing dots that would run into it. If
+// the cut falls at the end of a word, it appends a space to separate the mark. It returns nil if nothing remains.
 func (t truncation) letter(last int) []uint16 {
 	if last == t.max-t.mark-1 && t.wordEnds(last) {
 		last-- // make room for the space
@@ -376,6 +378,7 @@ func (c *call) keep() *Value {
 		if !strings.HasSuffix(name, "_last") {
 			match = re.FindStringIndex(s)
 		} else if m := lastMatchPattern(re).FindStringSubmatchIndex(s); m != nil {
+			// lastMatchPattern wraps the expression so that its last match becomes group 1, whose offsets these are.
 			match = m[2:4]
 		}
 	} else {

@@ -204,6 +204,7 @@ func (e *exprParser) operand(op string, x expr) {
 		found = l.value.kindName()
 	}
 
+	// The literal is acceptable if its type, without the article, is mentioned in want.
 	if found != "" && !strings.Contains(want, strings.TrimPrefix(strings.TrimPrefix(found, "a "), "an ")) {
 		start, _ := x.span()
 		e.failAt(start, "%s needs %s, and here is %s", op, want, found)

@@ -98,10 +98,13 @@ func planFactsOf(ctx context.Context, s Store, hosts []string) error {
 func planFacts(tx *state.Tx, hostID string, failure error) error {
 	// No user asked for these changes.
 	tx.SetActor("")
+
+	// First queue what the host is still due from earlier writes that are being planned in the background.
 	if err := CatchUp(tx, hostID); err != nil {
 		return err
 	}
 
+	// Pending marks a host that is waiting for this function to run. Without it there is nothing to plan.
 	old, ok := state.Get[model.FactsRow](tx, hostID)
 	if !ok || !old.Pending {
 		return nil
@@ -154,8 +157,8 @@ func queueFactChanges(
 		previous := plan.FactsDigest(before, old.HostID, installed.ID)
 		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, previous), facts)
 
-		// Values has earlier machine properties that the application is holding. Try those again even if no fact
-		// changed.
+		// An application can also hold the earlier value of a machine property, such as an IP address, for the same reasons.
+		// The Values field lists those. Try to release them even if no fact changed.
 		if len(changed)+len(old.Held[installed.ID].Values) == 0 {
 			continue
 		}
@@ -222,6 +225,8 @@ func applyWithNewFacts(tx *state.Tx, installed *model.ContextRow) error {
 	}
 
 	before := tx.Snapshot()
+
+	// Every hold has a reason in its Why field. Without one, the application already uses the current facts.
 	row, ok := state.Edit[model.FactsRow](tx, installed.HostID)
 	if !ok || row.Held[installed.ID].Why == "" {
 		_, err := QueueChange(tx, installed.HostID, plan.Apply(tx, installed))
@@ -234,6 +239,8 @@ func applyWithNewFacts(tx *state.Tx, installed *model.ContextRow) error {
 	}
 
 	draft := plan.Reapply(before, tx, installed)
+
+	// If the application's templates fail with the new facts, remember the resources that they last produced.
 	if err := storeRetainedInputs(tx, installed, draft.Carryover); err != nil {
 		return err
 	}

@@ -51,11 +51,15 @@ func AffectedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]mo
 			hosts = append(hosts, c.HostID)
 		}
 
+		// A write to a role also affects the hosts that join or leave it. The ignored error says that two roles conflict on
+		// some host. The list is complete anyway, and the conflict is recorded on that host when the plan runs.
 		if deferred.Kind == model.DeferredRole {
-			outdated, _ := outdatedHosts(r, deferred) // a conflict becomes the problem of its host
+			outdated, _ := outdatedHosts(r, deferred)
 			hosts = append(hosts, outdated...)
 		}
 
+		// Concerns is false for a host without a provisioned machine. Passing true makes it also ignore settings whose
+		// effective value on the host stays the same.
 		for _, id := range union(hosts) {
 			if h, ok := state.Get[model.HostRow](r, id); ok && !envs[h.EnvID()].IsZero() && scope.Concerns(id, true) {
 				ids = append(ids, id)

@@ -17,8 +17,8 @@ import (
 // provides its value. The secrets are stored as host settings, so withGenerated finally plans any other contexts that
 // read them.
 func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() error) error {
-	// While a site (a set of YAML files) is being applied, a later write may still provide a shared value. Together
-	// generates what is missing at the end.
+	// While a site (a set of YAML files) is being applied, a later write may still provide a shared value. The function
+	// Together, which wraps all of the site's writes, generates what is still missing at the end.
 	if collectedBy(tx).active {
 		return queue()
 	}
@@ -54,7 +54,9 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 		return err
 	}
 
-	// A plan names its first owner directly, and any further ones in Settings.
+	// Queue changes for the other readers of the new settings, leaving out the contexts in planned, which queue has
+	// handled. A DeferredPlan describes the write: the first host's settings go in Owner and Keys, and the others in
+	// Settings.
 	return planChanges(tx, before, model.DeferredPlan{
 		Kind:     model.DeferredSettings,
 		OrgID:    written[0].Owner.OrgID,

@@ -113,8 +113,9 @@ func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow
 	}
 
 	for i, installed := range contexts {
-		// An application that keeps its earlier facts or resources must have them stored before anything else is
-		// planned for its host.
+		// If the write makes an application's templates fail, the application keeps the resources that they last produced. It
+		// may likewise keep the machine's earlier facts. Carryover has whatever is kept, which must be stored before anything
+		// else is planned for the host.
 		if err := storeRetainedInputs(tx, installed, drafts[i].Carryover); err != nil {
 			return err
 		}

@@ -113,7 +113,8 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 		old, existed := state.Get[model.SettingRow](tx.Before(), row.Key())
 		untouched := existed && old.Version == row.Version
 
-		// A list that the site neither wrote nor affected is left to the HostLister, even if its selector fails.
+		// A list that the site neither wrote nor affected must not fail the site, even if its selector is broken. It is left
+		// to the HostLister, the background task that keeps all lists up to date.
 		if untouched && (err != nil || !changesHostList(tx, row, value)) {
 			continue
 		}
@@ -307,6 +308,8 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	now := view.Now()
 	start := time.Now()
 	orgState.settled.Store(nil)
+
+	// orgState.next is the end of the pause that the previous check set below.
 	if now.Before(orgState.next) || !lookup.OrganizationExists(view, orgID) || isImporting(view, orgID) {
 		return nil
 	}
@@ -332,7 +335,7 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	orgState.differs = waiting
 
 	// Pause in proportion to the cost of the check, so that one organization takes only a small share of the leader's
-	// time.
+	// time. l.slow runs slow checks in the background. A HostLister without it never pauses.
 	if l.slow != nil {
 		orgState.next = now.Add(20 * time.Since(start))
 	}

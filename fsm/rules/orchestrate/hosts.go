@@ -39,7 +39,8 @@ func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostR
 		return nil, err
 	}
 
-	// Settings elsewhere may already link to the new host's path, and now get a value, so their handlers have to run.
+	// A setting can be a link, which takes its value from the setting at another path, even one that does not exist yet.
+	// Links to the new host's path now get a value, so the applications that read them have to run their handlers.
 	return host, withLinkHandlers(tx, lookup.OwnerOf(host), nil, func() error {
 		return fillHost(tx, host, doc)
 	}, lookup.Path(tx, host))

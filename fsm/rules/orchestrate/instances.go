@@ -24,8 +24,9 @@ func createInstance(tx *state.Tx, host *model.HostRow, props []model.Property) e
 		Created:    tx.Now(),
 	}
 
-	// Store the instance as provisioning first. Otherwise the new properties and roles would queue changes of their own
-	// ahead of the installation.
+	// Store the instance as provisioning first, because a machine in that state receives no changes. Otherwise the new
+	// properties and roles would queue changes of their own ahead of the installation. WithProperties runs the write, and
+	// then updates whatever reads the properties, which go from none (nil) to instance.Properties.
 	waiting := *instance
 	waiting.Provisioning = true
 	if err := WithProperties(tx, host, nil, instance.Properties, func() error {

@@ -264,7 +264,8 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 		return nil
 	}
 
-	// Earlier plans may change the membership, so compute it again after them.
+	// CatchUp applies to this host the earlier writes that are still being planned in the background. They may change the
+	// membership, so compute it again afterwards.
 	if err := CatchUp(tx, hostID); err != nil {
 		return err
 	}
@@ -272,6 +273,7 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 	old, next := memberships.next(host, cause)
 	inRequest := !cause.machine && (cause.plan == nil || cause.plan.Sequence == 0) // only stored plans have a sequence
 	if inRequest {
+		// Only a new problem fails the request. One that the host already had is not this request's doing.
 		if next.Problem != "" && next.Problem != old.Problem {
 			return errRoleConflict(tx, host, next.Problem)
 		}

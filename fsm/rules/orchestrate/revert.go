@@ -107,10 +107,10 @@ func describeEdit(tx *state.Tx, edit *model.Edit) string {
 }
 
 // fingerprint returns a digest of the current state of everything that an edit modified. RevertEdit uses it to detect
-// later edits. It ignores version numbers, so it matches again once the later edits are reverted.
-//
-// The digest also covers which parts of the values in before are secret now. If a parameter no longer hides them, a
-// revert would reveal them.
+// later edits. It ignores version numbers, so it matches again once the later edits are reverted. r is the current
+// state, and the reader named before is the state before the edit. The digest also covers the old values of the
+// settings, masked according to the current parameters. If a parameter has stopped marking an old value as secret, the
+// digest therefore changes, which blocks a revert that would reveal the value.
 func fingerprint(r, before state.Reader, edit *model.Edit) string {
 	var parts []any
 	declared := sync.OnceValue(func() map[string]lookup.Declared { return lookup.ParameterSchemas(r, edit.Owner) })
@@ -147,13 +147,15 @@ func fingerprint(r, before state.Reader, edit *model.Edit) string {
 // fail with a NotFound error, a Conflict error if the objects were edited again or are locked, or an Invalid error if
 // an old value is no longer allowed.
 func RevertEdit(tx *state.Tx, orgID string, edit *model.Edit) error {
-	// The undo record has the rows as they were before the edit.
+	// The undo record has the rows as they were before the edit. Laying it over the current state yields a view of the old
+	// one.
 	undo, _ := state.Content(tx, orgID, edit.Undo)
 	before, err := state.ViewWithUndo(tx.Before(), undo)
 	if err != nil {
 		return fmt.Errorf("read the desired state before the rollout: %w", err)
 	}
 
+	// edit.After is the fingerprint of the edited objects right after the edit, so a difference means a later edit.
 	if fingerprint(tx, before, edit) != edit.After {
 		return model.Errorf(model.Conflict,
 			"what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")

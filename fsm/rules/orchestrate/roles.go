@@ -205,7 +205,8 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, deferred mod
 		}
 	}
 
-	// List the hosts in the plan only while all plans of the transaction together stay small.
+	// The host ids would bloat the commit, so list them only while all plans of the transaction together stay small. With
+	// ManyHosts set instead, every host of the organization is assumed to be affected.
 	listed := len(hosts)
 	for _, earlier := range state.Created[model.DeferredPlan](tx) {
 		listed += len(earlier.HostIDs)

@@ -38,6 +38,8 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, waves model.Waves, several b
 	var defaults model.Waves
 	if org, ok := state.Get[model.OrganizationRow](r, ro.OrgID); ok && several {
 		defaults = org.Waves
+
+		// An environment's own waves apply to its hosts, unless the request sets the batch size or failure limit.
 		if waves.Batch == "" && waves.MaxFailures == 0 {
 			ro.Environments = environmentWaves(r, ro.OrgID)
 		}
@@ -48,7 +50,8 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, waves model.Waves, several b
 		defaults = replaced.Waves
 	}
 
-	// The canary is a first wave of one host. A state that was already running on the hosts does not need one.
+	// The canary is a first wave of one host. It is not inherited if all hosts are to change at once, or if restoresProven
+	// says that ro goes back to a state that was already running on the hosts.
 	if !restoresProven && waves.Batch != model.BatchAll {
 		waves.Canary = cmp.Or(waves.Canary, defaults.Canary)
 	}
@@ -157,7 +160,9 @@ func checkDefaultWaves(w model.Waves) error {
 // Invalid error if the canary is not affected, a Conflict error if the changes would carry a paused rollout's edit to
 // more hosts, and an Unavailable error if an earlier write is still being planned.
 func BeginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bool, error) {
-	// Keep running actions from overwriting what this transaction has written on their remaining hosts.
+	// An earlier rollout may still be running an action, such as "set port to 80", host by host. If this transaction has
+	// written the same thing on a host that is still waiting, make that action skip the host, so that the newer value
+	// wins.
 	if err := supersedeActions(tx, ro.OrgID); err != nil {
 		return false, err
 	}
@@ -187,6 +192,8 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bo
 		return false, err
 	}
 
+	// Changes are rendered from the latest desired state. An earlier write that is still being planned could therefore
+	// carry this one to hosts outside its waves, so checkNoLeak tells the user to try again.
 	if err := checkNoLeak(tx, ro); err != nil {
 		return false, err
 	}
@@ -226,21 +233,29 @@ func chooseWaves(
 ) error {
 	hosts := countHosts(changes, plans)
 
-	// The samples are this write's changes on hosts that other rollouts have not reached yet.
+	// The samples are this write's changes on hosts that other rollouts have not reached yet. They show which unfinished
+	// rollouts this write overlaps. If it corrects one of them, for example by setting the same key again,
+	// replaceCorrected marks that rollout as replaced by ro.
 	samples := sampleChanges(tx, ro.OrgID, changes, plans)
 	if err := replaceCorrected(tx, ro, samples); err != nil {
 		return err
 	}
 
+	// Applying a site (a set of YAML files) can create several deferred plans, which queue their changes later in the
+	// background. Remember which of them comes last.
 	if ro.Site != "" && len(plans) > 0 {
 		ro.LastPlan = plans[len(plans)-1].Key()
 	}
 
+	// Record in ro whether a maintenance window or a host limit may delay any host, which SetWaves needs to know.
 	if err := MarkPaced(tx, ro, hostsOf(changes), plans); err != nil {
 		return err
 	}
 
 	SetWaves(tx.Untracked(), ro, requested, hosts > 1)
+
+	// The last argument of inheritWaves says whether the request specified waves of its own. Those win if the write
+	// replaces the other rollout's edit completely.
 	for _, c := range samples {
 		if err := inheritWaves(tx.Untracked(), ro, c, hosts, requested != model.Waves{}); err != nil {
 			return err
@@ -373,7 +388,8 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (err error
 		return err
 	}
 
-	// The change is rendered from the latest desired state, so it also delivers edits that were canceled on this host.
+	// Canceling a rollout deletes its unsent changes, but leaves its edit in the desired state, from which this change is
+	// rendered. The change therefore delivers that edit too, so add it to Keys, which lists what the change delivers.
 	for _, w := range withdrawnIn(tx.Untracked(), &change) {
 		change.Keys = union(change.Keys, w.Keys)
 	}
@@ -386,7 +402,8 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (err error
 		row = NewRolloutHost(ro, h)
 		row.First = change.OrderNum
 
-		// An action reaches a host that it did not select only through a link.
+		// The hosts that an action selected already have rows. This one is affected only because one of its settings links to
+		// (takes its value from) a selected host. The Follows flag makes it receive the change without running the action.
 		row.Linked = isAction
 		row.Follows = isAction
 	}

@@ -242,7 +242,8 @@ func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 
 		rowKey := model.SettingKey(above.ID, key)
 
-		// If readAbove has listed the keys, avoid adding a read of a missing row to the commit.
+		// Every read is recorded in the commit, even if the row is missing. If p.above is set, it already has the sorted keys
+		// of each inherited owner's settings, so skip the read if the key is not among them.
 		if p.above != nil {
 			if _, exists := slices.BinarySearch(p.above[above.ID], rowKey); !exists {
 				continue

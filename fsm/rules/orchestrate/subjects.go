@@ -37,9 +37,10 @@ func Supersede(tx *state.Tx, rollouts []*model.RolloutRow, hostID string, subjec
 		}
 
 		switch {
-		case row == nil:
+		case row == nil: // the host is not waiting in this rollout
 			continue
-		case len(row.Changes) > 0: // the host still needs its turn, for changes that were already queued
+		case len(row.Changes) > 0:
+			// The rollout has already queued changes for the host. With Follows set, it delivers those but skips the action.
 			row.Follows = true
 			err = state.Put(tx, row)
 		default:

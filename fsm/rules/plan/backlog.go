@@ -48,7 +48,8 @@ func (p *planner) findBacklog(previous *model.Application, isLastChange bool) *b
 	current := &p.app.Document
 	failed := p.failedTasks()
 
-	// A NotAppliedRow records that the machine is known to be behind its desired state.
+	// A NotAppliedRow records that the machine is known to be behind its desired state. appliedUnknown means that the
+	// application's templates failed before the edit, so the previous document does not say what the machine has.
 	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
 	behind = behind || p.appliedUnknown
 	dropsResources := previous != current && len(declaredKeys(previous, current)) > len(declaredKeys(current))
@@ -67,10 +68,13 @@ func (p *planner) findBacklog(previous *model.Application, isLastChange bool) *b
 		work.keys[keyOfTask(task)] = true
 	}
 
+	// undeclared has the tasks for resources that neither document declares. The call also sets work.applied if the
+	// machine has an undeclared or failed resource that no unfinished task accounts for, as happens after a change was
+	// canceled.
 	undeclared := p.compareWithApplied(work, unfinished, declaredKeys(previous, current))
 
 	// If nothing has gone wrong, the open changes will probably succeed. Their tasks are repeated only if the edit drops a
-	// resource, because one of them may apply its successor.
+	// resource, because one of them may apply the resource that replaces it, such as the same file under a new path.
 	if len(failed) == 0 && work.applied == nil && !isLastChange && !p.appliedUnknown {
 		if dropsResources {
 			return work

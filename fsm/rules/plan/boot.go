@@ -364,9 +364,9 @@ func (m *machineData) prepare(re *Renderer, vars variables) {
 	re.data, re.err = dataOf(m.r, m.host, vars)
 }
 
-// newMachineRenderer returns the Renderer for the files of a host's platform or distribution, depending on which of the
-// two owner refers to. Templates receive its settings for this host, the built-in variables, the driver's variables
-// from boot, and the distribution's settings as _distribution.
+// newMachineRenderer returns the Renderer for the files of a host's platform or distribution. owner.Level selects one
+// of the two. Templates receive its settings for this host, the built-in variables, the driver's variables in
+// boot.Vars, and the distribution's settings as _distribution.
 //
 // It returns a NotFound error if the host has no platform or distribution as requested, and an Invalid error if a
 // setting cannot be rendered.
@@ -397,7 +397,8 @@ func newMachineRenderer(
 	}
 
 	// A path setting, such as the kernel's, has several accepted names (spellings). If the main one is not set, a value
-	// under another name belongs to an application. No driver has checked it, so drop it.
+	// under another name, such as "kernel", is an inherited setting that was meant for an application and merely has the
+	// same key. No driver has checked it as a path, so drop it.
 	for _, key := range model.PathKeys() {
 		if m.distribution.vars[key] == nil {
 			maps.DeleteFunc(m.distribution.vars, func(name string, _ json.RawMessage) bool {

@@ -293,6 +293,8 @@ func (p *planner) removeLeftovers() map[string][]int {
 		p.failed = nil
 		p.app.Name = name
 		p.app.ID = ids[name]
+
+		// Release only the leftovers, in the same way as when an edit drops them from the application.
 		removal := p.beginRemoval((&backlog{leftovers: byApp[name]}).withLeftovers(nil), edited)
 		removal.finish()
 		files[ids[name]] = removal.files
@@ -301,12 +303,14 @@ func (p *planner) removeLeftovers() map[string][]int {
 	return files
 }
 
-// findLeftovers returns the last task of each applied resource that no application declares and no open change
-// releases.
+// findLeftovers returns the resources that are still on a host's machine although no application declares them any
+// more, each with the last task that applied it. a is the record of what was applied to the machine. Resources that a
+// queued change is going to release (remove or restore) are omitted. It changes the planner's current application.
 func (p *planner) findLeftovers(a *model.AppliedRow) map[resourceKey]*model.Task {
 	left := lastTasks(p.r, a)
 	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
 		for _, t := range lookup.WithTasks(p.r, c).Tasks {
+			// A task with Monitor set to false releases its resource, so the removal is already queued.
 			if t.Monitor != nil && !*t.Monitor {
 				delete(left, keyOfTask(&t))
 			}
@@ -322,7 +326,8 @@ func (p *planner) findLeftovers(a *model.AppliedRow) map[resourceKey]*model.Task
 			delete(left, resourceKey{res.Ref().Type, res.Ref().Key})
 		}
 
-		if p.failed != nil { // a failed expansion must not release anything
+		// An application whose templates fail for this host appears to declare nothing. Its resources must stay.
+		if p.failed != nil {
 			maps.DeleteFunc(left, func(_ resourceKey, t *model.Task) bool { return p.owns(t) })
 		}
 	}

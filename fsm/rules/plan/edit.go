@@ -47,6 +47,7 @@ type edit struct {
 func (e edit) draft() Draft {
 	p := e.after
 	if p.failed != nil {
+		// The caller stores Carryover, which remembers the resources that the templates last produced.
 		d := p.failure(e.description, p.failed)
 		d.Carryover = keptExpansion(e.before, p)
 		return d
@@ -68,19 +69,26 @@ func (e edit) draft() Draft {
 	keys := withDependents(p.r, p.unexpanded, e.keys)
 	var before Draft
 	var skipped map[model.ResourceRef]bool
-	if !p.appliedUnknown && !e.all { // after a failed expansion the machine may have anything
+
+	// Leaving the old plan empty makes every task count as different. That is wanted if the edit asks to apply everything
+	// (e.all), or if the old templates failed, so that the machine may have anything.
+	if !p.appliedUnknown && !e.all {
 		skipped = e.unchangedFiles(keys, unfinished)
 		before = e.before.applyExcept(skipped)
 	}
 
 	after := p.applyExcept(skipped)
+
+	// Some tasks, such as those that read both a secret and a changed key, must be kept even if they render the same.
 	e.markForced(&before, &after, keys)
 	after.Description = e.description
 	p.difference(&e.before.app.Document, unfinished, before, after)
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
 		return !hasHandler(p.app, key) || !e.changes(key)
 	})
-	if e.before.failed != nil && !p.reachedMachine() { // this change is in effect the installation
+
+	// If the templates have failed ever since the application was installed, this change is its real installation.
+	if e.before.failed != nil && !p.reachedMachine() {
 		handled = []string{"_install"}
 	}
 
@@ -124,10 +132,13 @@ func (e edit) unchangedFiles(keys []string, o *backlog) map[model.ResourceRef]bo
 	return same
 }
 
-// markForced marks tasks in the old plan, before, so that planner.difference keeps their counterparts even if they
-// render the same. This applies to resources that read one of the changed keys or whose "each" list (over which the
-// resource is repeated) changed, if the edit is forced or the resource reads a secret. Whether such a resource renders
-// differently would tell the user something about the secret.
+// markForced makes sure that certain resources are applied again even if an edit leaves their rendering the same. It
+// alters their tasks in the old plan (the parameter named before), so that they differ from the new plan, cur.
+//
+// A resource qualifies if it reads one of the changed keys, or if the "each" list over which it is repeated has
+// changed. In addition, the edit must be forced, or the resource must read a secret. In the latter case, a user could
+// otherwise test a guess, by writing a template that compares the secret with a setting and watching whether a task
+// appears. No user is watching an edit that a machine's report caused (byMachine).
 func (e edit) markForced(before, cur *Draft, keys []string) {
 	if e.byMachine || (!e.force && len(before.Secrets)+len(cur.Secrets) == 0) {
 		return

@@ -116,7 +116,9 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		c.uses.Names[key] = true
 	}
 
-	// The facts that matter can be found by searching the text only if every access has the form _facts.NAME.
+	// Facts describe a machine, and the cache key should include only the ones that the templates read. namesFacts says
+	// that searching c.text finds them all. That requires every access to have the form _facts.NAME, with no dynamic
+	// lookups (uses.Any) and no backslash escapes that could disguise a name.
 	c.text = strings.Join(readFacts, "\n")
 	c.namesFacts = !c.uses.Any && strings.Count(c.text, FactsVariable) == len(namedFact.FindAllString(c.text, -1)) &&
 		!strings.Contains(c.text, `\`)

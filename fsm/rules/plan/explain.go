@@ -62,7 +62,8 @@ func explain(
 		}
 	}
 
-	// If a machine's new property would remove a resource, the application keeps using the earlier value.
+	// A setting can take its value from a property of the machine, such as its IP address. If a newly reported value would
+	// make the application drop a resource, the application keeps using ("holds") the earlier one.
 	if _, held := chain.heldValue(r, effective); held {
 		out.Problem = "the application keeps this earlier value of the property: see why the host is not applied"
 	}

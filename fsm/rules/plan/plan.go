@@ -410,8 +410,9 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 // that the task will get when it is added next. An empty result is put in want, the task's attributes, instead. It
 // returns the template's error.
 func (p *planner) content(file *model.File, task *model.Task, want map[string]any) error {
-	// The draft records what each file is rendered from, and an empty record means that it awaits its first upload.
-	// These files need no upload.
+	// noteTemplate records what a file is rendered from, for comparing plans later. A file without such a note is taken to
+	// be waiting for its content to be uploaded. A file that must be absent, or that keeps the content it has on the
+	// machine, needs no upload, so it gets the placeholder "none".
 	if file.Ensure == model.Absent || file.KeepContent {
 		p.draft.noteTemplate(task, "none")
 	}
@@ -425,7 +426,8 @@ func (p *planner) content(file *model.File, task *model.Task, want map[string]an
 		p.draft.noteTemplate(task, digest+start+end)
 	}
 
-	// A verbatim file is already stored in its final form, so it does not even have to be read.
+	// A verbatim file is not a template, so its stored content is final and does not even have to be read. An empty one,
+	// whose digest is state.Digest(nil), is handled below like any empty result.
 	if digest := p.app.Files[file.Name].Content; file.Verbatim() && digest != state.Digest(nil) {
 		task.Content = digest
 		return nil

@@ -144,7 +144,10 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 	sortForRelease(refs)
 
 	secondHalf := []string{model.TypeUsers, model.TypeGroups, model.TypeServices}
-	rm.reacted = why == edited // an edit adds its reactions at the end of the draft
+
+	// rm.react adds, at most once, the commands that the application's handlers run when these resources change. An edit
+	// adds those itself at the end of the draft, so in that case mark them as done already.
+	rm.reacted = why == edited
 	for len(refs) > 0 && !slices.Contains(secondHalf, refs[0].Type) {
 		// Run the handlers' commands while the packages that they may need are still installed.
 		if refs[0].Type == model.TypePackages {
@@ -187,11 +190,17 @@ func (m *removal) classify(
 
 		restarts[ref] = p.reactions().Restarts(res)
 		afterServices[ref] = placeOf(res) == model.AfterServices
-		if why != edited { // no handler will reload a service that outlives its application
+
+		// After an edit, the application's handlers may reload a service in place of a restart. After an uninstallation they
+		// are gone, so a service that stays on the machine has to be restarted by the default rule.
+		if why != edited {
 			restarts[ref] = RestartsServices(res)
 		}
 
-		// A leftover was dropped by an earlier edit, so it keeps the default reason, edited, and is not purged.
+		// The reason (an edit, an uninstallation or a purge) decides how a resource is released. A leftover is a resource
+		// that an earlier edit dropped but that is still on the machine. It gets no entry, which counts as an edit, so it is
+		// not purged. If the application's templates fail (p.failed), it may well still be declared, so it is treated like
+		// the rest.
 		if _, isLeftover := res.(leftover); !isLeftover || p.failed != nil {
 			m.reasons[ref] = why
 		}
@@ -307,7 +316,9 @@ func (m *removal) applyOther(other declaration, shared bool) {
 		p.setContext(other.ctx)
 	}
 
-	// Choose the tasks that restart the resource, if it is a service.
+	// p.apply makes a service restart if one of the tasks in p.files changes something. A service that is taken over
+	// restarts for every file that this removal touches. Any other service restarts only for the files that were written
+	// for its own application.
 	switch {
 	case other.Ref().Type != model.TypeServices:
 		p.files = nil

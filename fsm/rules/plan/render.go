@@ -68,8 +68,9 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 			secrecy := renderer.marks.of(renderer.chain, setting.Key, nil)
 			renderer.sources[setting.Key] = renderer.chain.sourceOf(setting, secrecy)
 
-			// Mask the value, unless it is an empty string in such an application: a condition must be able to ask
-			// whether an optional secret was specified.
+			// see.shown masks whatever the caller may not see. There is one exception, for format 2 (where renderer.defaults is
+			// not nil): an empty secret stays empty if the caller may see its owner's ordinary settings. A template must be able
+			// to test whether an optional secret was specified, and a mask would make it look set.
 			if renderer.defaults == nil || string(setting.Value) != `""` || !see.source(model.Source{Owner: setting.Owner}) {
 				setting = see.shown(setting, secrecy, renderer.sources[setting.Key])
 			}

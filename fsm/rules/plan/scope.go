@@ -385,7 +385,8 @@ func (s *Scope) Draft(r state.Reader, installed *model.ContextRow) Draft {
 		all:         s.Write.Force,
 	}.draft()
 
-	// An application that ignores the machine's newest facts may not need to any more, so compare again.
+	// An application with templated fields (format 2) keeps using a machine's earlier facts, such as its OS version, if
+	// the new ones would remove a resource. The edit may have removed that obstacle, so ask the caller to compare again.
 	draft.Compare = old.app.Document.Format == model.Format2 && cur.holdsFacts()
 	return draft
 }

@@ -116,6 +116,9 @@ func (s *Scope) settingsDraft(r state.Reader, installed *model.ContextRow) Draft
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	var candidates []model.Resource
 	unfinished := p.findBacklog(&p.app.Document, false)
+
+	// Readers lists the applications whose templates may read the written keys. The resources of any other application
+	// need a look only if earlier changes left work unfinished.
 	if slices.Contains(s.Write.Readers, installed.AppID) || !unfinished.empty() {
 		candidates = inOrder(&p.app.Document)
 	}
@@ -146,7 +149,8 @@ func (s *Scope) settingsDraft(r state.Reader, installed *model.ContextRow) Draft
 		strings.Join(slices.Compact(causes), ", ") + " changed"
 	p.draft.Warnings = p.conflicts()
 
-	// Keys lets a later write to the same settings take over this change. Too many keys are replaced by one wildcard.
+	// The Keys field says which settings this change delivers, so that a later write to the same settings can absorb the
+	// change if it has not been sent yet. Too many keys are replaced by one wildcard.
 	p.draft.Keys = keys
 	if len(keys) > maxEdited {
 		p.draft.Keys = []string{model.KeySettings}
@@ -173,13 +177,14 @@ func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []stri
 		return nil
 	}
 
-	// A resource that reads secrets is always applied. Whether it renders the same would tell the user something about
-	// them.
+	// p.plan adds the task, which is dropped again if it is the same as before and the write is not forced. A resource
+	// that reads secrets is always applied, because whether it renders the same would tell the user something about them.
 	if t := p.plan(res); !s.Write.Force && !t.Secret && old.plansSame(res, &t) {
 		p.dropLastTask()
 
-		// Only a deferred plan has a sequence number. The state that it reconstructs includes later requests, so the
-		// machine may have yet another version, and has to be compared.
+		// A sequence number means that the write is being planned in the background, some time after it was committed. Its
+		// old state is then reconstructed from the current one, and includes later requests. "The same as before" thus does
+		// not prove that the machine has this version, so ask the caller to compare.
 		p.draft.Compare = s.Write.Sequence > 0
 		return nil
 	}

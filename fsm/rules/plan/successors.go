@@ -189,6 +189,7 @@ func (a applyIndex) needing(release *model.Task, files map[string][]string) task
 		taking = taking.with(a.occupied[dir])
 	}
 
+	// Reduce the range to the first apply that needs the path, and then extend it to the first that shares a file.
 	if taking.found {
 		taking.last = taking.first
 		return taking.with(taskRange{sharing.first, sharing.first, sharing.found})
@@ -291,7 +292,9 @@ func listNeeds(tasks []model.Task) []taskRange {
 			needs[i] = starting
 			stop = starting
 		case stop.found && model.IsEntryType(task.Collection):
-			// An item of the "resources" list that was applied after the services must still be released before they stop.
+			// This item of the application's "resources" list comes before a service's stop, because it may need the service
+			// running. The stop moves ahead of certain applies, so the item has to move at least as far. The call to until
+			// extends the range to the last apply of the same type, which may be the item's replacement.
 			needs[i] = stop.with(index.needing(task, files)).until(sameType)
 		default:
 			// Release a file before the service that restarts for it, unless the service may still be running from a replaced

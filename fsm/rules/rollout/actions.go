@@ -180,6 +180,7 @@ func (t *target) runInRollout(def Action, ro *model.RolloutRow) error {
 // stillHas reports whether the host is still in the state that the action leaves it in. If it is not, someone has
 // edited it in the meantime, and reverting the action would overwrite that edit.
 func (t *target) stillHas(action *model.HostAction) bool {
+	// If the application is not on the host, only an action that removed it still has its effect.
 	if action.Application != "" && !t.hasApplication(action.Application) {
 		return action.Action == "remove"
 	}

@@ -103,7 +103,9 @@ func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutR
 			return nil, err
 		}
 
-		if exists && ro.Plan == "" { // the rollout is not bound to a plan
+		// A rollout that was started without a reviewed plan never checks what a host receives. When it is resumed, only the
+		// set of hosts matters, so they all get the same constant.
+		if exists && ro.Plan == "" {
 			out[id] = fixedWork
 		} else if digest := w.turnDigest(view, *ro, id); digest != "" {
 			out[id] = digest

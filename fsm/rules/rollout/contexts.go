@@ -198,7 +198,8 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	case last != nil && (last.State == model.RolloutRunning || last.State == model.RolloutFailed):
 		doc.Step = fmt.Sprintf("%d of %d: %s", begun, begun+row.Turn.Left, s.Orchestration.Operations[begun-1].Title)
 
-		// The reason describes a host that the caller may not see.
+		// An operation can run its command on another host, such as a load balancer, which execution.On names. The reason
+		// then describes that host, so drop it if the caller may not read the host.
 		if isAwaited && execution.On != "" && !v.mayAt(v.MayRead, execution.On) {
 			doc.Reason = ""
 		}

@@ -188,8 +188,11 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 		return step{}
 	}
 
+	// joinTime is how long unreachable hosts have to come back, and ro.Expires is the resulting deadline. If the
+	// organization was suspended and has been resumed since the countdown began, LimitStart moves its start to that
+	// moment.
 	joinTime := s.action.execution(ro.Action).Expires
-	if !ro.Expires.IsZero() { // the time starts over when a suspended organization is resumed
+	if !ro.Expires.IsZero() {
 		ro.Expires = lookup.LimitStart(r, ro.OrgID, ro.Expires.Add(-joinTime)).Add(joinTime)
 	}
 
@@ -217,6 +220,7 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 
 	switch {
 	case next.rollout != nil || !next.at.IsZero():
+		// There is something to commit, or a time to wait for.
 		return next
 	case ro.Expires.IsZero() && len(ready) == 0 && !(ro.InWaves() && s.has(model.RolloutRunning)):
 		// Only unreachable hosts remain, so start the countdown.

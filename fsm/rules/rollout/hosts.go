@@ -22,7 +22,8 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return nil
 	}
 
-	// If only the health check failed, report the work as done again, which makes the check due.
+	// If only the health check failed, the work is not repeated. Report it as done again: in a rollout with a check,
+	// EndRolloutHost then schedules the check instead of ending the host.
 	if decided.State == model.RolloutFailed && decided.Check == model.CheckFailed {
 		markRunning(decided, ro)
 		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
@@ -43,7 +44,8 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return w.execute(tx, ro, decided)
 	}
 
-	// Plan later requests for the host first. One of them may take over this turn, so read the row again.
+	// Large writes are planned in the background, and CatchUp queues what this host is still due from them. Such a write
+	// may absorb this rollout's change and end the host's turn, so read the row again.
 	if err := orchestrate.CatchUp(tx, decided.HostID); err != nil {
 		return err
 	}
@@ -72,12 +74,14 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 		err = tx.Atomic(func() error { return retryChanges(tx, row, agents.ChangesOf(tx, row)) })
 		held = orchestrate.OwnChanges(tx)
 	case row.Destroys != "":
-		// This is a retry of a destruction. The driver's work exists for as long as the machine does.
+		// This is a retry of destroying the machine whose id is in row.Destroys. The MachineWork row, which tells the driver
+		// to do that, is deleted once the machine is gone. Without it, there is nothing to retry.
 		if _, failed := state.Get[model.MachineWork](tx, row.Destroys); failed {
 			_, err = machines.RetryMachine(tx, row.OrgID, row.Destroys)
 		}
 	case ro.Action == nil || row.Follows:
-		// The changes are already queued, and only need to be released.
+		// The rollout delivers an edit, or the Follows flag exempts this host from the action. Either way, the changes are
+		// already queued, and only need to be released.
 	case row.State != model.RolloutPending || !hasMoved(tx, row):
 		// Run the action, unless the host has left the environment for which permissions were checked.
 		err = w.act(tx, ro, row)
@@ -86,8 +90,10 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 			"it has moved to another environment since it was selected")
 	}
 
-	// The action's changes may contain another rollout's edit, whose waves this rollout then inherits. End the current
-	// wave, and let the host's changes wait for one within the new limits. Follows keeps the action from running twice.
+	// Files are rendered from the newest desired state, so the action's changes may contain an edit that another rollout
+	// is still delivering in waves (a few hosts at a time). w.act then tightens the limits in ro to match. In that case
+	// end the current wave, and let the host's changes wait for one within the new limits. Setting Follows keeps the
+	// action from running twice.
 	if !sameLimits(ro, &before) && !actionOf(ro).driver {
 		ro.WaveSize = 0
 		row.State = model.RolloutPending
@@ -292,8 +298,10 @@ func isDriverDone(r state.Reader, row *model.RolloutHostRow) bool {
 	return (working && work.Failed) || (!working && !instance.Provisioning)
 }
 
-// endDriverWork ends the turn of a host for which isDriverDone is true. The host fails if the driver failed, or if a
-// machine that was created in this turn has failed tasks.
+// endDriverWork ends a host's turn in a rollout once the driver of its platform has finished creating, powering or
+// destroying its machine. The host fails if the driver failed, or if a machine that was created in this turn has failed
+// tasks. row.Destroys is the id of the machine that the turn destroys, if any, and a MachineWork row with that id
+// exists until the driver has succeeded.
 func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
 	instance, ok := state.Get[model.InstanceRow](tx, row.HostID)
 	switch work, destroying := state.Get[model.MachineWork](tx, row.Destroys); {
@@ -302,7 +310,7 @@ func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow)
 	case destroying:
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "its machine is still on the platform: "+work.Error)
 	case row.Destroys != "":
-		// The driver's work is gone, so the machine was destroyed.
+		// The driver's work is gone, so the machine was destroyed, and the host succeeds.
 	case !ok:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "its machine was deleted")
 	case instance.Error != "" || instance.State == model.InstanceError:

@@ -137,7 +137,8 @@ func (v Viewer) results(
 			Output:     execution.Output,
 		}
 
-		// An execution has no Token until its agent claims it.
+		// The host counts as offline if its turn starts with this execution, no agent has claimed it yet (which sets Token),
+		// and the host that should run it cannot be reached.
 		if !execution.Done {
 			group.Reason = agents.ExecutionWaitReason(v.State, execution)
 			group.Offline = execution.BeginsTurn && execution.Token == "" &&

@@ -445,7 +445,10 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 
 		stage := &doc.Stages[len(doc.Stages)-1]
 		stepDoc.Position = len(stage.Steps)
-		if stage.Status == model.RunStopped { // its earlier steps are done, so this one decides
+
+		// RunStopped is ComodIT's status for "done". If the stage's earlier steps are done, it takes on this step's progress,
+		// but keeps its start time and counts as running even if this step has yet to start.
+		if stage.Status == model.RunStopped {
 			started := stage.Started
 			stage.Progress = stepDoc.Progress
 			stage.Started = started

@@ -94,8 +94,9 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 	var uncertain []*model.RolloutRow // their commits returned an error, but may still have started a wave
 	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))
 
-	// Rollouts whose hosts have no rows yet go first, because they may supersede an earlier action on those hosts. The
-	// loop runs backward, so they are sorted last.
+	// Unlisted counts the selected hosts that a new rollout has yet to create rows for. Such rollouts go first, because
+	// creating a row also makes earlier actions that write the same thing skip that host. The loop runs backward, so they
+	// are sorted last.
 	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
 	for _, ro := range slices.Backward(active) {
 		mustWaitFor := func(other *model.RolloutRow) bool {

@@ -155,8 +155,8 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	markRunning(row, ro)
 	row.Check = ""
 
-	// If no operation is left to retry, the host had failed because of a broken service. It must not succeed while that
-	// service is still broken.
+	// A host that has completed all operations can still fail afterwards, if one of its services breaks. Its retry then
+	// has no operation left to run. It must not succeed while that service is still broken.
 	if broken := brokenServiceReason(tx, row); turn.Left == 0 && broken != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
 	}

@@ -61,6 +61,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 		return step{rollout: &ro, rows: rows, each: afterCheck}
 	}
 
+	// A step stores its rollout and calls its each function for its rows. The zero step means to wait.
 	if ro.Orchestration != nil {
 		if next, decided := w.nextOperation(r, s); decided {
 			return next
@@ -69,6 +70,8 @@ func (w World) nextWork(r state.Reader, s status) step {
 
 	switch {
 	case s.restoredExecutions(r):
+		// The cluster was restored from a backup. Hosts that were pending in it may have run the command since, and a command
+		// must not run twice, so they fail.
 		return s.nextAfterRestore(r)
 	case ro.Halt == model.RolloutCanceled:
 		return s.cancellation(r)
@@ -134,6 +137,8 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return w.fillWave(r, s, wave, onlyRetries)
 	}
 
+	// The canary and the hosts of the last two waves are still watched after they have succeeded. They fail after all if
+	// one of their services has broken since.
 	broken := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && brokenServiceReason(r, row) != "" })
 	if len(broken) > 0 {
 		return step{rollout: &ro, rows: broken, each: failForService}
@@ -371,8 +376,8 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 	host, ok := state.Get[model.HostRow](r, row.HostID)
 
-	// A deleted host, or an action that does not involve the agent, has nothing to wait for. Follows means that the
-	// host has changes to deliver anyway.
+	// A deleted host has nothing to wait for. Neither does an action that does not involve the agent, such as setting a
+	// label, unless row.Follows says that the host's turn delivers queued changes instead of running the action.
 	if !ok || (s.action.noAgent && !row.Follows) {
 		return ""
 	}
@@ -397,7 +402,8 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 			break
 		}
 
-		// A change that the action is going to replace is not in its way.
+		// A change that the action is going to replace is not in its way. For example, an action that sets a key absorbs an
+		// unsent change that delivers the same key.
 		replaced := row.State == model.RolloutPending && !row.Follows && s.Action.Replaces(change.Keys)
 		if why := agents.WithheldReason(r, change); why != "" && isUnsent(change) && !replaced {
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)

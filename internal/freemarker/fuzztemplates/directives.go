@@ -83,6 +83,7 @@ func (g *generator) define() {
 		return
 	}
 
+	// Listing each parameter twice makes expressions pick it more often. The false says that it is not a loop variable.
 	vars := g.vars
 	g.vars = append(dataVariables(), variable{"p", text, false}, variable{"p", text, false},
 		variable{"q", num, false}, variable{"q", num, false})
@@ -166,7 +167,9 @@ func (g *generator) wrapped() {
 	switch g.c.below(4) {
 	case 0:
 		g.tag("<#compress>")
-		g.line() // an empty block counts as nothing for the reference's white space
+
+		// Keep the block from being empty, because the real FreeMarker ignores an empty one when it strips white space.
+		g.line()
 		g.body()
 		g.tag("</#compress>")
 	case 1:

@@ -38,6 +38,8 @@ func (p *patch) add(h hunk) error {
 		taken := 0
 		switch {
 		case len(old.values) > 0 && !p.onlyDeletes:
+			// The old line contains the results of interpolations such as ${port}. Unless the whole edit only deletes lines, the
+			// new lines must still contain those values, so that the template can keep the interpolations.
 			if !h.tooLarge() {
 				taken = keepValues(old, added)
 			}
@@ -46,7 +48,9 @@ func (p *patch) add(h hunk) error {
 				return fmt.Errorf("line %d no longer has the value of %s, and no other value of a setting explains the text",
 					i+1, old.values[0].code)
 			}
-		case len(added) >= h.to-i: // a line stays inside the condition of the one that it replaces
+		case len(added) >= h.to-i:
+			// Enough new lines are left to pair one with each old line. It goes where the old line was in the template, and so
+			// stays inside the same <#if>.
 			taken = 1
 		}
 
