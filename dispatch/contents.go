@@ -68,7 +68,8 @@ func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 
 	view := d.cfg.Store.Local()
 	if d.mayBecomeKnown(agent.ID, fetch.Order) {
-		// After a restore, the order may still be recorded from the agent's sync state, so don't close it.
+		// The cluster was restored from a snapshot that lacks this order, and the agent has not yet reported which orders it
+		// has. That report may bring the order back, so send nothing and let the agent ask again.
 		return nil
 	}
 

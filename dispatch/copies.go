@@ -55,7 +55,8 @@ func addHeartbeat(all []connection, hb wire.Presence, interval time.Duration, no
 	}
 
 	// If the time between two arrivals differs from the time between sending them, these heartbeats were delayed on the
-	// way and don't prove that the connection is still in use.
+	// way and don't prove that the connection is still in use. c.steady is the start of the period without such delays,
+	// and only that period counts as an overlap, so start it again.
 	if late := now.Sub(c.last) - (hb.Age - c.age); late.Abs() > interval/2 {
 		c.steady = now
 	}

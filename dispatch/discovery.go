@@ -46,8 +46,9 @@ func (d *Dispatcher) onDiscovery(ctx context.Context, l *link, discovery *model.
 		return err
 	}
 
-	// A machine that trusts none of the organization's keys would reject its Welcome. Send it the public key instead of
-	// putting it on the waiting list.
+	// A machine only accepts a response that is signed with the organization key that it names in req.Trusted. If that is
+	// not one of this organization's keys, it would reject its Welcome. Send it the public key instead of putting it on
+	// the waiting list.
 	if keys.SigningKeyOf(view, model.OrgPublicKeys(req.Trusted)) == nil {
 		introduction, err := wire.SignIntroduction(keys.Signing, keys.Public.Generation)
 		if err == nil {
@@ -105,7 +106,8 @@ func (d *Dispatcher) admit(
 	case slices.Contains(discovery.Rejected, candidate.Code):
 		return nil, notYetError("this machine was rejected")
 	case req.Again:
-		// The machine only asks whether its old agent was deleted. Gone tells it to start over with new keys.
+		// With Again, a machine that was enrolled before only asks whether its agent was deleted. It was, because the lookup
+		// above found none. Gone tells the machine to start over with new keys.
 		return nil, model.Errorf(model.Gone, "this machine may ask to join")
 	}
 

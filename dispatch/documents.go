@@ -87,6 +87,7 @@ func (q *answerQueues) add(orgID string, response inventory.Answer) (backlog <-c
 	default:
 	}
 
+	// This channel is closed when the batch before the last one has been processed.
 	if len(batches) > 2 {
 		return batches[len(batches)-2].done
 	}
@@ -199,7 +200,8 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 	case !inventory.Native(doc.Command):
 		return model.Errorf(model.Invalid, "agent %s sent the document %.64q, which nobody requested", agent.ID, doc.Command)
 	case doc.Value == nil && lacksDocument(view, agent, doc.Command, doc.Digest):
-		// This is only the announcement of a change, so ask for the value.
+		// The agent has only announced the digest of a document, and the state does not have that version, so ask for the
+		// value.
 		d.requestNative(ctx, l, agent, doc.Command, doc.Digest)
 		return nil
 	// Drop the document if two machines run this agent, or if the agent exceeds its byte rate. Take returns a positive

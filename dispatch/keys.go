@@ -132,12 +132,15 @@ func (d *Dispatcher) exchangeKeys(
 		return ""
 	}
 
-	// Sealing keys are the ones that messages are encrypted with.
+	// Sealing keys are the ones that messages are encrypted with. Check that the agent's own and its copy of the
+	// organization's are well formed.
 	if wire.CheckSealingKey(reported.Sealing.Public) != nil || len(trusted.Sealing) != len(orgKey.Public.Sealing) {
 		return "its keys are damaged: run muster machine reenroll"
 	}
 
-	// The agent only accepts new keys that are signed with the one it trusts, so we must be able to derive that one.
+	// The agent only accepts new organization keys in a message that is signed with the key that it trusts now, which may
+	// be from before a rotation. SigningKeyOf derives that private key from the organization's stored secrets. If it
+	// returns nil, the key is not this organization's, and the agent would reject anything that we send.
 	if k, err := agents.KeysOf(view, agent.OrgID); err != nil || k.SigningKeyOf(view, trusted) == nil {
 		return foreignKeyProblem
 	}
@@ -147,7 +150,9 @@ func (d *Dispatcher) exchangeKeys(
 		return ""
 	}
 
-	// Size 0 takes a single place in the agent's work queue. If the queue is full, the next heartbeat tries again.
+	// confirmKeys waits for a commit, so run it in the agent's work queue instead of delaying other heartbeats. The 0 is
+	// the size of the message in bytes, of which there is none to hold. If the queue is full, the work is dropped and the
+	// next heartbeat tries again.
 	d.work.add(ctx, sender{agent.OrgID, agent.ID}, agent.ID, 0, func(done func()) {
 		defer done()
 		if err := d.confirmKeys(ctx, l, agent, reported); err != nil {

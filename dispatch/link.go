@@ -295,7 +295,9 @@ func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link
 		return false
 	}
 
-	// A stop message is acknowledged once it is recorded. If this leader loses its term before, the next one gets it.
+	// Most heartbeats are acknowledged right away. For the last one that an agent sends before it stops, later is true,
+	// and the callback acknowledges it once the stop is committed. If this node stops being the leader before that, the
+	// broker delivers it to the next one.
 	later, err := d.onPresence(ctx, l, m.Body, func() { d.settle(ctx, log, m, nil, noop) })
 	if !later {
 		d.settle(ctx, log, m, err, noop)
@@ -365,13 +367,16 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 		return false, err
 	}
 
-	// The agent may have replaced its key. signing is the key that it used: the recorded one or a proven successor.
+	// The agent may have replaced its key. signing is the key that it used: either the recorded one, or a new one that the
+	// message proves to be its successor.
 	signing, err := wire.OpenFromAgent(data, wire.KindPresence, agent.PublicKey, &beat)
 	if err != nil {
 		return false, fmt.Errorf("heartbeat of agent %s: %w", agent.ID, err)
 	}
 
-	if beat.Agent != agent.ID { // an agent can name any public key as its successor
+	// An agent can name any public key as its successor, including another agent's, and could then pass off that agent's
+	// heartbeat as its own. So check whose heartbeat this is.
+	if beat.Agent != agent.ID {
 		return false, fmt.Errorf("heartbeat of agent %s: it names another agent, %.40q", agent.ID, beat.Agent)
 	}
 
@@ -480,7 +485,8 @@ func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 		return err
 	}
 
-	// A repeat must not cause a commit, because each commit wakes the outbox.
+	// A result that is already recorded only needs its receipt again. Committing it would needlessly wake the loop that
+	// sends orders.
 	isRepeat := agents.ResultRecorded(d.cfg.Store.Local(), agent.ID, result.Order)
 	d.noteActivity(l, agent.ID)
 	if !isRepeat {
@@ -499,7 +505,8 @@ func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 		}
 	}
 
-	// After a restore, the order may not be known yet. Withhold the receipt so that the agent sends the result again.
+	// If the cluster was restored from a snapshot that lacks this order, the order is unknown until the agent has reported
+	// which orders it has. Withhold the receipt until then, so that the agent sends the result again.
 	if result.Order != "" && d.mayBecomeKnown(agent.ID, result.Order) {
 		return nil
 	}

@@ -301,6 +301,8 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 			continue // the other machine may have started the order
 		}
 
+		// No new work starts in a suspended organization. Cancellations, and orders to which the agent has already replied,
+		// are still sent.
 		if !order.Answered && !order.Cancel && lookup.Suspended(view, order.OrgID) {
 			delete(o.attempts, order.ID) // so that it is sent as soon as the organization is resumed
 			continue
@@ -398,7 +400,8 @@ func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Ord
 	}
 
 	if isRetry && !order.Cancel && o.d.work.pending(order.AgentID) > 0 {
-		// The result is probably waiting in our own work queue. A repeat would only make the agent send another.
+		// Messages from this agent are still waiting to be handled here, and the result is probably among them. Repeating the
+		// order would only make the agent send it again. A cancellation is repeated anyway.
 		return
 	}
 

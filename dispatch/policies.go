@@ -93,7 +93,8 @@ func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) ma
 		case changed, !agentHasIt && ps.repeats.Take(id, 1) == 0:
 			due[id] = *p
 		case agentHasIt && hb.Policy.Awaited && p.message.Digest != "":
-			// The agent has reconnected and only needs to hear that its rules are still current.
+			// Awaited means that the agent has received no policy on its current connection. It already has these rules, so
+			// confirm them by their digest alone. An empty policy, whose digest is "", needs no confirmation.
 			confirmation := *p
 			confirmation.message.Rules = nil
 			due[id] = confirmation

@@ -73,6 +73,7 @@ func Write(w io.Writer, c Config) error {
 		return err
 	}
 
+	// Each entry is a name, a mode, the owner's user ID and the content.
 	return writeTar(w, []entry{
 		{"manifest.json", 0o644, 0, manifest},
 		{configName, 0o644, 0, config},

@@ -134,8 +134,9 @@ func New(cfg Config) *Hub {
 		connections: limits.NewShares(l.Connections),
 		// These two rates are sized for the machines that share an enrollment token. conn.pace charges a single agent a
 		// multiple.
-		methods:    limits.NewRates(machinesPerToken*l.MessagesPerSecond, int(machinesPerToken*burst*l.MessagesPerSecond)),
-		bytes:      limits.NewRates(float64(machinesPerToken*l.BytesPerSecond), machinesPerToken*burst*l.BytesPerSecond),
+		methods: limits.NewRates(machinesPerToken*l.MessagesPerSecond, int(machinesPerToken*burst*l.MessagesPerSecond)),
+		bytes:   limits.NewRates(float64(machinesPerToken*l.BytesPerSecond), machinesPerToken*burst*l.BytesPerSecond),
+		// This rate allows one log message per minute for each user and limit that it reaches.
 		reports:    limits.NewRates(1./60, 1),
 		fromAgents: limits.NewShares(l.BrokerBytes),
 		toAgents:   limits.NewShares(l.BrokerBytes),
@@ -154,7 +155,7 @@ func New(cfg Config) *Hub {
 		"amq.fanout": kindFanout,
 		"amq.topic":  kindTopic,
 	} {
-		h.exchanges[name] = newExchange(name, kind, true, false)
+		h.exchanges[name] = newExchange(name, kind, true, false) // durable, and never deleted automatically
 	}
 
 	return h

@@ -169,6 +169,7 @@ func (d DriverQueries) checkSetting(tx *state.Tx, change state.RowChange[model.S
 	switch {
 	case isUnchanged(change):
 		// Writing the same value again is always allowed.
+		// The platform reaches its hypervisor through the agent on that machine, so an address setting would have no effect.
 	case row.Owner.Level == model.LevelPlatform && d.isUnusedAddress(tx.Untracked(), &row):
 		return model.Errorf(model.Invalid,
 			"setting %q: this platform is reached through the agent in %s, whose hypervisor: in agent.yaml is the address",
@@ -178,13 +179,15 @@ func (d DriverQueries) checkSetting(tx *state.Tx, change state.RowChange[model.S
 		return model.Errorf(model.Forbidden,
 			"setting %q names the server's own hypervisor, which equals root on that machine: "+
 				"only a cluster administrator may set that", row.Name)
+		// The value is an absolute path and is set for one host, whose machine could then use any file on the hypervisor.
 	case isPath && namesFile(tx.Untracked(), &row):
 		return model.Errorf(model.Forbidden,
 			"setting %q: only a distribution may name a path on the hypervisor: set it there, "+
 				"or give a URL or the name of a volume of the pool", row.Name)
 	}
 
-	// Only a plain value can be approved, because the target of a link could be changed later.
+	// A setting can also be a link to another setting. Only a plain value can be approved, because the target of a link
+	// could be changed later.
 	row.Approved = (isLocalAddress || isPath) && row.Kind() == model.SettingSimple &&
 		(admin || (isUnchanged(change) && change.Old.Approved))
 	if row.Approved == change.New.Approved {

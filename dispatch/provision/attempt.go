@@ -139,7 +139,8 @@ func (a *attempt) provision(ctx context.Context) (result, error) {
 	if a.hasWaited(limit) {
 		failure := a.timedOut(limit)
 
-		// The organization was suspended after the work began, which may be the cause.
+		// LimitStart moves a time forward to the end of the organization's last suspension. If it moves Begun, the
+		// organization was suspended after the work began, which may be the cause.
 		if lookup.LimitStart(a.view, a.w.OrgID, a.w.Begun).After(a.w.Begun) {
 			failure.Error += ".\nThe organization was suspended meanwhile: " +
 				"if the machine has missed its installer, provision the host again"
@@ -152,6 +153,7 @@ func (a *attempt) provision(ctx context.Context) (result, error) {
 		return failure, nil
 	}
 
+	// If the machine was paused during provisioning and a user has asked to resume it, do that first.
 	if err := a.resumeIfAsked(ctx); err != nil {
 		return result{}, err
 	}
@@ -256,6 +258,9 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 	// The next attempt compares against this, to tell whether the driver has made progress.
 	a.previous = machine
 	res := resultOf(machine)
+
+	// Booted only matters for a machine without an agent. It makes the host ready without waiting for the machine to
+	// report the end of its first boot, which an attached machine has long finished.
 	res.Booted = machine.Booted || a.w.Do == model.ActionAttach
 	switch machine.State {
 	case drivers.Preparing:
@@ -298,6 +303,8 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 		hint = withReason("the machine is paused", machine) + " (muster machine resume HOST)"
 	case drivers.Running:
 		res.Next = model.StepEnroll
+
+		// An attached machine existed before, so if it gets no agent, there is no report of a first boot to wait for.
 		res.Booted = a.w.Do == model.ActionAttach
 
 		// With neither an address nor console output for a long time, show the driver's guess at the cause.
@@ -445,6 +452,8 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 			res.Final = true
 		}
 	case res.State == wanted:
+		// The action is complete, which an empty res.Next signals. If the machine is now stopped, the volumes that carried
+		// its enrollment token can be removed.
 		a.cleanUpAfterStop(ctx, wanted)
 	case a.hasWaited(limit):
 		res.Error = fmt.Sprintf("%s: the machine is %s after %s, not %s", a.w.Do, res.State, limit, wanted)

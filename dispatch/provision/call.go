@@ -68,6 +68,9 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 
 	// The class names the driver. Work that has stored one keeps it, whatever the platform says now.
 	class := cmp.Or(w.Class, platform.Document.Driver.ClassName)
+
+	// explicit holds the keys that a setting defines. On a server that simulates platforms, choose returns the simulation
+	// unless one of them is the platform's address.
 	driver, ok := d.choose(class, explicit)
 	if !ok {
 		return nil, call, model.Errorf(model.Conflict, "this server has no driver %s", class)

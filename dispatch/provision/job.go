@@ -135,6 +135,9 @@ func (j *job) step(ctx context.Context, platformID string) {
 		result.Console = j.cfg.ConsoleTail(j.id)
 	}
 
+	// Commit only a new step, error, handle or property. If the step is repeated after a commit, pause briefly. If there
+	// was nothing to commit and the driver reports no progress, wait. In all other cases, the next call follows
+	// immediately.
 	if changesState(view, work, result) {
 		j.commit(ctx, func(tx *state.Tx) error { return machines.RecordDriverResult(tx, j.id, j.mark, result) })
 		if result.Next == work.Step && work.Error == "" && before.Step == j.previous.Step {

@@ -153,6 +153,9 @@ func (d DriverQueries) Test(
 
 	// Drop the keys that have no value, such as parameters without a default.
 	maps.DeleteFunc(call.Settings, func(_ string, value json.RawMessage) bool { return len(value) == 0 })
+
+	// On a server that simulates platforms, choose returns the simulation unless explicit contains the key of the
+	// platform's address.
 	driver, ok := d.choose(doc.Driver.ClassName, explicit)
 
 	// A missing external driver program is an error. Any other class without a driver leaves driver nil, and is accepted

@@ -35,7 +35,8 @@ func (a *attempt) checkQuestion() (failure result, overdue bool) {
 	// A question that the installer has reported is stored in the work, and takes precedence over the console.
 	asked := prompt{a.w.Question, a.w.Asked}
 
-	// Before the machine is started again, its console still ends with the question of the previous attempt.
+	// Otherwise use the console's question, once it has stayed there for promptAfter. Since is zero until the machine has
+	// been started, and before that, its console still ends with the question of the previous attempt.
 	if asked.question == "" && !a.w.Since.IsZero() && time.Since(a.prompt.since) >= promptAfter {
 		asked = a.prompt
 		if asked.question != "" {

@@ -61,6 +61,7 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 				key, ok = d.placeOf(view, instance)
 			}
 
+			// The machine's driver cannot be determined right now, so try again in the next round.
 			if !ok {
 				continue
 			}
@@ -310,7 +311,8 @@ func (p *place) refresh(ctx context.Context, id, hostID string) error {
 
 	machine, err := driver.Status(ctx, call)
 
-	// Retrying with a wrong password could lock the account, so wait for the driver's next periodic listing.
+	// A final error, such as a wrong password, does not go away by retrying, and retries could lock the account. If this
+	// driver's machines are listed periodically (ListEvery), leave the next try to that listing.
 	if drivers.IsFinal(err) && driver.Describe().ListEvery > 0 {
 		return errAwaitsList
 	}

@@ -124,7 +124,7 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 		}
 
 		r.mu.Lock()
-		hasReader := time.Since(rec.read) < wordPause
+		hasReader := time.Since(rec.read) < wordPause // a user has read the console in the last few seconds
 		r.mu.Unlock()
 		attempt++
 
@@ -146,7 +146,9 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 			attempt = 0
 		}
 
-		if attempt > eagerAttempts && !working { // other errors are normal for a machine that starts
+		// working means that the machine is being created, started or otherwise changed. Errors are normal then, and during
+		// the first attempts, so they are not shown to readers.
+		if attempt > eagerAttempts && !working {
 			r.setError(rec, err)
 		}
 	}

@@ -221,6 +221,7 @@ func (s *session) selectionRequest(action string, complete actionFunc) (client.O
 		return op, nil, err
 	}
 
+	// complete copies the arguments of this particular action, such as the application to install, into the request.
 	if complete != nil {
 		if err := complete(s, &req.HostAction); err != nil {
 			return op, nil, err

@@ -179,6 +179,8 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 	var chosen backup.Object
 	var newestReadable string // name of the newest backup that keys can decrypt
 	for _, object := range all {
+		// object.Key is the ID of the key that encrypts the backup. A later backup of the same cluster is chosen even if its
+		// key is missing, so that the switch below reports that.
 		if keys.Has(object.Key) {
 			chosen = object
 			newestReadable = object.Name

@@ -19,6 +19,8 @@ few others have lists of their own in the application. All others, and plugins, 
 
 Entries are applied in this order. Strings in attributes are templates, unless the entry has "verbatim: true".`
 
+// collectionCommand declares "muster application collection". A collection is a kind of resource that an application
+// can declare, such as links or firewall.
 func collectionCommand() command {
 	return command{
 		use:     "collection",

@@ -108,6 +108,8 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 	}
 
 	c.addRolloutFlags(cmd)
+
+	// c.without lists flags of a parent command that mean nothing here.
 	for _, name := range c.without {
 		refuseFlag(cmd.PersistentFlags(), name)
 	}
@@ -124,12 +126,14 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 			}
 
 			if !isScopeParam(param) {
-				// This cannot fail, because pathFlag has just defined the flag.
+				// Mark the flag as required, so that generated examples include it. This cannot fail, because pathFlag has just
+				// defined the flag.
 				_ = cmd.PersistentFlags().SetAnnotation(typeOfParam(param).Command.Noun, flagNeeded, []string{})
 			}
 		}
 	}
 
+	// c.in lists path parameters, such as "org", that need a flag although no route of the command has them.
 	for _, param := range c.in {
 		if top {
 			pathFlag(cmd.PersistentFlags(), param)
@@ -256,7 +260,9 @@ func (c command) execute(s *session) error {
 
 	s.noteWaves()
 	if s.cl != nil && s.cl.UsedPlan() {
-		s.text("plan") // marks the flag as used
+		// A request was accepted with the ID in --plan. Reading the flag marks it as used, so that noteUnusedFlags does not
+		// warn that it had no effect.
+		s.text("plan")
 	}
 
 	if c.shouldWaitForRollout(s, hasSelector) && isSuccess(err) {
@@ -269,6 +275,8 @@ func (c command) execute(s *session) error {
 		s.noteUnusedFlags()
 	}
 
+	// Each of these handles one kind of error and passes the others on: an unknown host gets a suggestion, and a plan or a
+	// stored request is printed.
 	return s.reportStored(s.printPlan(s.suggestHost(host, err)))
 }
 
@@ -446,6 +454,9 @@ func (c command) operation(s *session) (op client.Op, err error) {
 // the same name, if the route has one. Secrets are masked unless --show-secrets is set.
 func (s *session) fill(op *client.Op, args []string) error {
 	route := routeNamed(op.Name, op.Level)
+
+	// Some operations have one route for each level, such as organization, environment and host. This one has none for the
+	// level that the flags select.
 	if route.Name == "" {
 		return usagef("this is not available for a single %s: omit --%s", op.Level, op.Level)
 	}
@@ -470,6 +481,7 @@ func (s *session) fill(op *client.Op, args []string) error {
 		}
 	}
 
+	// Let the server copy an application from Muster's built-in library if the organization does not have it yet.
 	if route.HasQuery("library") {
 		op.Query.Set("library", "true")
 	}

@@ -33,6 +33,8 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 
+		// Let the shell complete local file names. In a command with an API route, FILE is not local but names a file on the
+		// server.
 		if c.access == offline || slices.Contains([]string{"PATH", "DIR"}, words[len(args)]) ||
 			(c.route == "" && words[len(args)] == "FILE") {
 			return nil, cobra.ShellCompDirectiveDefault
@@ -49,6 +51,8 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 				op.Level, _ = c.level(s) // without a level there are no names
 			}
 
+			// The argument is part of the path, so list the objects at that point of the path. c.extra counts the trailing
+			// arguments that are not in it.
 			return s.namesBefore(op, len(words)-c.extra)
 		})
 	}

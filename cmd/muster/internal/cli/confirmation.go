@@ -40,11 +40,13 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 	text := pastTense(verb) + " " + object
 	verb = cmp.Or(map[string]string{"off": "turn off", "image": "create an image of"}[verb], verb)
 	switch {
+	// The response is a change (a numbered list of tasks) that was queued for the host's agent.
 	case later && doc.OrderNum != nil:
 		_, host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
 		text = fmt.Sprintf("change %d of %s: %s", *doc.OrderNum, host, doc.Description)
 	case later && doc.Done:
 		text = "nothing to change: " + verb + " " + object
+		// The command has already waited for the work to finish.
 	case c.waits == waitsItself && s.on("wait"):
 		text = "done: " + verb + " " + object
 	case later || route.Status == http.StatusAccepted || verb == "destroy":
@@ -85,6 +87,8 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 			parts = append(parts, strings.TrimSpace(singular(word)+" "+name))
 		case displayNames[word] != "":
 			parts = append(parts, displayNames[word])
+			// The last two cases keep a final word that names a thing. They skip words that name an action, such as "lock" or
+			// one that starts with an underscore, because the caller supplies the verb.
 		case last && route.Method == spec.POST && word != "lock" &&
 			word != "unlock" && word != "properties" && word[0] != '_':
 			parts = append(parts, singular(word))

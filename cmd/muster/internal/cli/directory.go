@@ -183,6 +183,7 @@ func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
 
 	tree = tree.Only(s.list("only")...)
 	for _, o := range tree.Objects {
+		// Refuse parts of a document that would silently have no effect, such as misspelled fields.
 		if unused := o.UnusedParts(); unused != nil {
 			return nil, usagef("%s in %s: %s", o.Title(), dir, strings.Join(unused, "; "))
 		}
@@ -410,6 +411,8 @@ func applyDirectory(s *session) error {
 		return err
 	}
 
+	// An export writes a mask (a placeholder) for each secret, which stands for the value on the server. c.missing lists
+	// the secrets for which the server has no value either.
 	if c.missing != nil {
 		return model.Errorf(model.Conflict,
 			"the directory has masks for secrets that the server does not show there: %s; "+

@@ -314,6 +314,9 @@ func (s *session) proposeAdoption(op client.Op) (string, error) {
 	}
 
 	var b strings.Builder
+
+	// Tables show the proposal, and CSV and -o name only its ID. JSON and YAML print the whole plan, unless --yes is set,
+	// which accepts the proposal right away.
 	switch id := plan.Adoption.Proposal; {
 	case s.tabular():
 		writePlanHosts(&b, &plan)

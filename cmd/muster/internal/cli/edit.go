@@ -68,6 +68,7 @@ func (n noun) edit(s *session) error {
 		}
 
 		switch {
+		// The user left the rejected text unchanged, which means giving up.
 		case bytes.Equal(bytes.TrimSpace(edited), bytes.TrimSpace(text)) && sendErr != nil:
 			return fmt.Errorf("%w; your text is kept in %s", sendErr, path)
 		case bytes.Equal(bytes.TrimSpace(edited), bytes.TrimSpace(text)), len(bytes.TrimSpace(edited)) == 0:
@@ -81,6 +82,7 @@ func (n noun) edit(s *session) error {
 		// A PlanError carries the result of a dry run, so it counts as success.
 		case sendErr == nil, errors.As(sendErr, &plan):
 			return errors.Join(sendErr, os.RemoveAll(dir))
+			// Editing again can only fix invalid text, not a conflict or an unreachable server.
 		case exitStatus(sendErr) != exitUsage && model.CodeOf(sendErr) != model.Invalid:
 			return fmt.Errorf("%w; your text is kept in %s", sendErr, path)
 		}

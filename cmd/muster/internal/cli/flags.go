@@ -101,6 +101,7 @@ func (s *session) checkInput() (err error) {
 			i--
 		}
 
+		// Only the argument VALUE may be empty, because the empty string is a valid value for a setting.
 		isEmpty := i >= 0 && i < len(s.args) && s.args[i] == ""
 		if err == nil && isEmpty && word != "VALUE" {
 			err = usagef("%s is empty: specify a value", strings.TrimSuffix(word, "..."))

@@ -221,6 +221,8 @@ func listFleetDrift(s *session) error {
 	}
 
 	by := s.text("by")
+
+	// These formats default to no grouping, which has one row for each drifted resource of each host.
 	if s.form == formCSV || s.form == formWide {
 		by = cmp.Or(by, "none")
 	}

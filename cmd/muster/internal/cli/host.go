@@ -197,6 +197,8 @@ func showHost(s *session, op client.Op) error {
 		return err
 	}
 
+	// Tables and CSV have a STATUS column. The host's document lacks that value, so withStatus fetches it from the list of
+	// hosts. JSON and YAML print the document unchanged.
 	if !s.whole() && s.form != "name" {
 		var err error
 		if doc, err = s.withStatus(op, field(parse(doc), "uuid"), doc); err != nil {

@@ -45,6 +45,7 @@ func hostSessionCommand() command {
 						op.Query.Set("host", s.args[0])
 					}
 
+					// requestNewest sets the limit and the order, but this list is always sorted newest first.
 					defer op.Query.Del("order")
 					return requestNewest(s, op)
 				},
@@ -184,6 +185,8 @@ func (f *screenFilter) pass(text string) string {
 			break
 		}
 
+		// text now starts with a control character. If that begins a harmless sequence, such as a color or a cursor movement,
+		// copy it. Then skip the whole sequence, or just the character if it begins none that is known.
 		sequence := drawing.FindString(text)
 		out.WriteString(sequence)
 		_, size := utf8.DecodeRuneInString(text)

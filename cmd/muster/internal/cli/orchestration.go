@@ -152,6 +152,8 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 	var selectors []string
 	for _, step := range slices.DeleteFunc(steps, func(step model.Step) bool { return step.Orchestration == "" }) {
 		o, err := s.cl.GetOrchestration(s.ctx, org, step.Orchestration, client.WithObfuscate(true))
+
+		// Skip orchestrations that install no updates. One that cannot be read is left to the request that starts the run.
 		if err != nil || !slices.ContainsFunc(o.Operations, func(op model.Operation) bool {
 			return op.Action == model.OperationPatch
 		}) {

@@ -183,6 +183,8 @@ func (f *runFollower) follow() error {
 		line := newStatusLine(f.s.cmd.ErrOrStderr())
 		defer line.clear()
 		for tick := time.Tick(pollInterval); ; {
+			// The error code Unknown means that the server could not determine the request's outcome (HTTP 504), so it is
+			// retried too.
 			run, steps, err := f.fetch(ctx)
 			if err == nil {
 				line.clear()

@@ -27,6 +27,8 @@ func (s *session) printPlan(err error) error {
 
 	var b strings.Builder
 	switch {
+	// For an action with a selector, -o name lists all selected hosts. For other requests, it lists the hosts that would
+	// change.
 	case s.form == "name" && dryRun.Plan.Selected != nil:
 		for _, name := range dryRun.Plan.Selected {
 			fmt.Fprintln(&b, oneLine(name))
@@ -125,6 +127,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	}
 
 	for _, h := range p.Hosts {
+		// h.Machine lists the files of the host's platform and distribution that would be rendered to create its machine.
 		if len(h.Machine) > 0 {
 			fmt.Fprintf(b, "\n%s/%s: for its machine, before there is one\n", oneLine(h.Environment), oneLine(h.Host))
 		}

@@ -169,8 +169,12 @@ type resultBatch struct {
 	printAt time.Time
 }
 
-// handleOutput adds the response of one poll to batch, and prints the batch if it is due. If stop is true, following is
-// over and err is its result.
+// handleOutput processes one poll of a command that runs on many hosts. The response groups the hosts that have the
+// same result. Finished groups are collected in batch for groupDelay before they are printed, so that hosts that finish
+// at about the same time with the same output are shown together. They are printed immediately when streaming, or when
+// the wait is over. Unfinished groups are shown as progress.
+//
+// If stop is true, following is over and err is its result.
 func (f *outputFollower) handleOutput(
 	ctx context.Context, out model.RolloutOutput, batch *resultBatch,
 ) (stop bool, err error) {
@@ -437,6 +441,7 @@ func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGr
 	switch {
 	case progress.Counts.Failed > 0:
 		return failedError(progress.Counts.Failed, "host")
+		// Nothing has failed, but we stopped waiting for hosts that are offline.
 	case len(unfinished) > 0 && (progress.State == model.RolloutRunning || progress.State == model.RolloutSucceeded):
 		return &statusError{
 			status: exitWaitOver,

@@ -321,6 +321,7 @@ func (s *session) finishRun(progress spec.RunProgress, answers []spec.RunAnswer)
 		return err
 	}
 
+	// The second argument of waitingNames selects the offline hosts (true) or the connected ones (false).
 	if names := waitingNames(progress, false); names != "" {
 		s.note("%d without a response: %s", progress.Hosts-progress.Answered-progress.Offline, names)
 	}

@@ -308,6 +308,8 @@ func sendSetting(s *session, op client.Op) error {
 	}
 
 	after := s.shownSetting(op)
+
+	// The value was already stored, so this request caused no changes on hosts that --wait could follow.
 	if before == after && !s.rollout.HasChanges() {
 		s.expectDesiredState(op) // make --wait check the hosts, where this value may have failed before
 	}
@@ -325,6 +327,8 @@ func sendSetting(s *session, op client.Op) error {
 
 	org, place := objectOf(routeNamed(op.Name, op.Level), op.Params, "")
 	s.note("%s", oneLine(org+"setting "+s.args[0]+strings.TrimPrefix(place, "settings")+": "+change))
+
+	// The setting is new. If nothing uses it, its key may be misspelled.
 	if before == noSetting {
 		s.warnUnused(op)
 	}

@@ -283,7 +283,9 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 			c.local.Organization)
 	}
 
-	// The transaction runs inside the organization, so that must be created separately.
+	// The transaction runs inside the organization, so that must be created separately. createSiteOrganization returns a
+	// new comparison. initial keeps the differences from before, to return if creating the organization was all there was
+	// to do.
 	var initial []sitedir.Difference
 	if c.newOrganization && !s.on("dry-run") {
 		initial = c.all

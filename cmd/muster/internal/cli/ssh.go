@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
+// sshCommand declares "muster ssh", which reaches a host's machine through its agent instead of an open port.
 func sshCommand() command {
 	return command{
 		use:   "ssh [DESTINATION] [flags] [-- ARGUMENT...]",

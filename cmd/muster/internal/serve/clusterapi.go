@@ -80,7 +80,8 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 
 	out.CA = spec.ClusterCA{Nodes: st.CA.Nodes, Created: timeText(st.CA.Since), Phase: st.CA.Phase, Waiting: st.CA.Waiting}
 
-	// Agents pin the bus CA only when they connect to the embedded hubs.
+	// Without --bus, agents connect to the brokers embedded in the nodes (hubs), and trust only the cluster's own CA for
+	// them. Report that CA, and the number of agents that still trust an older one.
 	if c.m.cfg.Bus == "" {
 		out.CA.Bus = st.CA.Bus
 		out.CA.Agents = agents.AgentsWithOldCA(c.n.Local(), cluster.BusCA(c.n.Local()))
@@ -285,7 +286,8 @@ func (c clusterAPI) Join(ctx context.Context, address, token string) error {
 		return err
 	}
 
-	// An Unauthorized of the other cluster concerns the join token, not the caller.
+	// Report every other failure as Invalid. If the other cluster rejected the join token, passing on its Unauthorized
+	// error would suggest that the caller's own login is wrong.
 	return model.Errorf(model.Invalid, "this server did not join, and continues as before: %s", err)
 }
 

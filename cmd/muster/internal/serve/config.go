@@ -121,6 +121,9 @@ func (c *config) define(s *settings) {
 		"on a member; with --bootstrap-expect, the shared secret")
 	s.StringVar(&c.RaftStore, "raft-store", "",
 		"storage of the Raft log: wal or boltdb (default: wal for a new data directory, otherwise the store already in use)")
+
+	// The three values after the name in s.number and s.duration are the default, the minimum and the maximum. A maximum
+	// of 0 means no limit.
 	s.number(&c.RaftMultiplier, "raft-multiplier", cluster.DefaultMultiplier, 1, 10,
 		"multiplies the timeouts between nodes: lower values detect a dead node sooner, but cause needless elections when "+
 			"CPUs are busy; higher values suit slow networks; use the same value on all nodes")
@@ -204,6 +207,9 @@ func (c *config) defineWeb(s *settings) {
 // provisioning. The current leader's values apply, so they should be the same on all nodes.
 func (c *config) defineDuties(s *settings) {
 	s.BoolVar(&c.RemoveDead, "autopilot-cleanup", true, "remove dead members while enough voters remain")
+
+	// The three values after the name in s.duration and s.number are the default, the minimum and the maximum. A maximum
+	// of 0 means no limit.
 	s.duration(&c.Autopilot.DeadAfter, "autopilot-dead-after", 10*time.Minute, time.Millisecond,
 		0, "a member that is unreachable for this long is dead")
 	s.duration(&c.Autopilot.LastContact, "autopilot-last-contact", time.Second, time.Millisecond, 0,

@@ -154,6 +154,7 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 	if err := os.Remove(infoFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	defer func() {
 		os.Remove(infoFile)
 		if ctx.Err() != nil {
@@ -462,6 +463,7 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 		tx.SetActor(adminName)
 		org, err := lookup.OrganizationByName(tx, info.Organization)
 		if model.CodeOf(err) == model.NotFound {
+			// false creates the organization without example content.
 			org, err = orchestrate.CreateOrganization(tx, model.Organization{Name: info.Organization}, adminID, false)
 		}
 

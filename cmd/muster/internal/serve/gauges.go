@@ -100,7 +100,8 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 
-	// Reading a row panics if this node lacks its key. That must not fail the whole scrape.
+	// Stored rows can be encrypted, and reading one panics if this node lacks the key. catchUnreadable turns that into an
+	// error, so that it does not fail the whole scrape.
 	err := catchUnreadable(func() {
 		stats := node.Stats()
 		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"],

@@ -78,7 +78,8 @@ func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string,
 
 	installer := in.installer(r, address)
 
-	// muster dev usually has no packages, so offer a local simulated agent instead.
+	// cfg.scratch is the data directory of "muster dev", and is empty on a real server. That command usually has no agent
+	// packages, so offer a local simulated agent instead.
 	if in.cfg.scratch != "" && !installer.HasPackages() {
 		_, bus := in.addresses()
 		return scratchLine(in.cfg.scratch, bus, how), []string{

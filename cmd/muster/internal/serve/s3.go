@@ -35,6 +35,8 @@ func (c *s3Config) define(s *settings) {
 		"`file` with aws_access_key_id and aws_secret_access_key for --backup-url, like ~/.aws/credentials")
 	s.StringVar(&c.Region, "backup-region", "",
 		"region of the --backup-url bucket (default: from its host name or the server)")
+
+	// The three values after the name are the default, the minimum and the maximum. A maximum of 0 means no limit.
 	s.duration(&c.Every, "backup-every", defaults.Every, time.Second, 0, "interval of backups to S3")
 	s.number(&c.Keep, "backup-keep", defaults.Keep, 0, 0, "how many backups to keep in S3; 0 deletes none")
 	s.check(func() error {

@@ -99,6 +99,7 @@ func testDriver(
 	subject := drivertest.Subject{
 		Driver:  d.Full(),
 		Timeout: 10 * time.Minute,
+		// Don't expect the platform to remember destroyed machines, which it would need to refuse a late create call.
 		Forgets: true,
 		Salt:    rand.Text(),
 		Call: func(c drivers.Call) drivers.Call {
