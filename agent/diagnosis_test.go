@@ -139,7 +139,7 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		"proxy is down":  {func(s *setup) { s.Proxy = "http://u:s3cret@127.0.0.1:1" }, "TCP", "the proxy runs"},
 		"proxy password": {func(s *setup) { s.Proxy = "http://x:s3cret@" + s.proxy }, "proxy", "USER:PASSWORD"},
 		"proxy forbids":  {func(s *setup) { s.Proxy = "http://u:s3cret@" + s.proxy }, "proxy", "allows CONNECT"},
-		"proxy misspelt": {func(s *setup) { s.Proxy = "http://u:a@s3cret/x@" + s.proxy }, "error", "percent-encoded"},
+		"proxy misspelled": {func(s *setup) { s.Proxy = "http://u:a@s3cret/x@" + s.proxy }, "error", "percent-encoded"},
 		"HTTPS_PROXY": {func(s *setup) {
 			s.t.Setenv("HTTPS_PROXY", "http://u:s3cret@"+s.proxy)
 			s.t.Setenv("NO_PROXY", "other.invalid")

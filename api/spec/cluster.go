@@ -113,7 +113,7 @@ type ClusterMember struct {
 	SnapshotAge   int64  `json:"snapshotAgeMs,omitempty"` // of its newest snapshot
 	DiskFree      int64  `json:"diskFree,omitempty"`      // free space for its data
 	DiskTotal     int64  `json:"diskTotal,omitempty"`     // size of the disk with its data
-	// CertExpires is when the node's certificate for other nodes expires. The node renews it automatically.
+	// CertExpires is when the node's certificate for other nodes expires. The node replaces it automatically.
 	CertExpires string `json:"certificateExpires,omitempty"`
 	// APICertExpires is when the node's API certificate expires. It is absent without TLS.
 	APICertExpires string `json:"apiCertificateExpires,omitempty"`

@@ -226,12 +226,12 @@ func noKeysIn(t *testing.T, n *node, ring *seal.Keyring, caKey []byte) {
 		t.Fatal(err)
 	}
 
-	marshalled, err := json.Marshal(gossip)
+	marshaled, err := json.Marshal(gossip)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	secrets := [][]byte{gossip, bytes.Trim(marshalled, `"`), []byte(ring.Keys()[0].Text())}
+	secrets := [][]byte{gossip, bytes.Trim(marshaled, `"`), []byte(ring.Keys()[0].Text())}
 	if len(caKey) > 0 {
 		text, err := json.Marshal(caKey)
 		if err != nil {

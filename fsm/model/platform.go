@@ -10,7 +10,7 @@ type Driver struct {
 // FreeDriver is the class for existing machines.
 const FreeDriver = "com.guardis.cortex.server.driver.FreeDriver"
 
-// Platform is a place where machines can be created, such as a hypervisor or a cloud (contract section 3.4).
+// Platform is a place where machines can be created, such as a hypervisor or EC2 (contract section 3.4).
 type Platform struct {
 	UUID         string      `json:"uuid"`
 	Version      int         `json:"version"`

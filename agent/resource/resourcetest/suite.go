@@ -38,7 +38,7 @@ type Case struct {
 	Slow bool
 }
 
-// Run tests that a collection fulfils the contracts of resource.Collection, Watcher and Restorer. System calls are made
+// Run tests that a collection fulfills the contracts of resource.Collection, Watcher and Restorer. System calls are made
 // to fail with strace, on the goroutine that calls the collection.
 func Run(t *testing.T, col resource.Collection, c Case) { newSuite(col, c).run(t, true) }
 

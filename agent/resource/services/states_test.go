@@ -20,7 +20,7 @@ type stateRow struct {
 	name    string
 	setup   string
 	state   string // awaited after setup: a part of "unitFileState active/sub"
-	fulfils string // the values of the attribute that Check accepts
+	fulfills string // the values of the attribute that Check accepts
 	settles bool   // the other values get time to settle
 	steps   []stateStep
 }
@@ -43,8 +43,8 @@ func on(verify string) stateStep    { return stateStep{on: true, verify: verify}
 func off(verify string) stateStep   { return stateStep{verify: verify} }
 func refused(text string) stateStep { return stateStep{on: true, fails: text} }
 
-func row(name, setup, state, fulfils string, steps ...stateStep) stateRow {
-	return stateRow{name: name, setup: setup, state: state, fulfils: fulfils, steps: steps}
+func row(name, setup, state, fulfills string, steps ...stateStep) stateRow {
+	return stateRow{name: name, setup: setup, state: state, fulfills: fulfills, steps: steps}
 }
 
 func transitional(r stateRow) stateRow {
@@ -178,7 +178,7 @@ func (r stateRow) test(t *testing.T, c *services.Collection, attribute string) {
 
 	for _, value := range []string{"true", "false"} {
 		d, err := c.Check(t.Context(), r.name, fmt.Appendf(nil, `{%q:%s}`, attribute, value))
-		if err != nil || d.Empty() != strings.Contains(r.fulfils, value) || (!d.Empty() && (d.Settle > 0) != r.settles) {
+		if err != nil || d.Empty() != strings.Contains(r.fulfills, value) || (!d.Empty() && (d.Settle > 0) != r.settles) {
 			t.Errorf("Check(%s: %s) = %+v, %v", attribute, value, d, err)
 		}
 	}

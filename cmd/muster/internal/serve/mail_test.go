@@ -17,7 +17,7 @@ import (
 	"github.com/wneessen/go-mail/smtp"
 )
 
-// fakeSMTP is a mail server that accepts one mail and records the dialogue.
+// fakeSMTP is a mail server that accepts one mail and records the dialog.
 type fakeSMTP struct {
 	t      *testing.T
 	tls    *tls.Config
@@ -134,7 +134,7 @@ func (p *fakeSMTP) serve() {
 	}
 }
 
-// takes handles a line of the login. It returns false when the dialogue ends there.
+// takes handles a line of the login. It returns false when the dialog ends there.
 func (p *fakeSMTP) takes(line string, say func(string), hear func() (string, bool)) bool {
 	var got string
 	switch words := strings.Fields(line); words[1] {
