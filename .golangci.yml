@@ -26,10 +26,15 @@ linters:
   settings:
     gocognit:
       min-complexity: 20
+    gocritic:
+      # These checks mostly report correct code, such as strings.Contains("+-", op).
+      disabled-checks: [appendAssign, argOrder, exitAfterDefer]
     lll:
       line-length: 120
     misspell:
       locale: US
+      # Typos that tests enter on purpose, and a flag of virsh.
+      ignore-rules: [descriptoin, descripton, enforse, instal, lenght, tunnelled]
     nolintlint:
       require-explanation: true
       require-specific: true

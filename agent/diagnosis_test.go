@@ -131,14 +131,14 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		cause       func(s *setup)
 		stage, text string
 	}{
-		"enrolled":       {func(*setup) {}, "", ""},
-		"not enrolled":   {func(s *setup) { s.Identity = nil }, "", ""},
-		"unknown name":   {func(s *setup) { s.URLs[0] = "amqps://no..name" }, "name", "resolv.conf"},
-		"closed port":    {func(s *setup) { s.URLs[0] = "amqps://127.0.0.1:1" }, "TCP", "the bus runs"},
-		"no route":       {func(s *setup) { s.URLs[0] = "amqps://224.0.0.1" }, "TCP", "firewalls"},
-		"proxy is down":  {func(s *setup) { s.Proxy = "http://u:s3cret@127.0.0.1:1" }, "TCP", "the proxy runs"},
-		"proxy password": {func(s *setup) { s.Proxy = "http://x:s3cret@" + s.proxy }, "proxy", "USER:PASSWORD"},
-		"proxy forbids":  {func(s *setup) { s.Proxy = "http://u:s3cret@" + s.proxy }, "proxy", "allows CONNECT"},
+		"enrolled":         {func(*setup) {}, "", ""},
+		"not enrolled":     {func(s *setup) { s.Identity = nil }, "", ""},
+		"unknown name":     {func(s *setup) { s.URLs[0] = "amqps://no..name" }, "name", "resolv.conf"},
+		"closed port":      {func(s *setup) { s.URLs[0] = "amqps://127.0.0.1:1" }, "TCP", "the bus runs"},
+		"no route":         {func(s *setup) { s.URLs[0] = "amqps://224.0.0.1" }, "TCP", "firewalls"},
+		"proxy is down":    {func(s *setup) { s.Proxy = "http://u:s3cret@127.0.0.1:1" }, "TCP", "the proxy runs"},
+		"proxy password":   {func(s *setup) { s.Proxy = "http://x:s3cret@" + s.proxy }, "proxy", "USER:PASSWORD"},
+		"proxy forbids":    {func(s *setup) { s.Proxy = "http://u:s3cret@" + s.proxy }, "proxy", "allows CONNECT"},
 		"proxy misspelled": {func(s *setup) { s.Proxy = "http://u:a@s3cret/x@" + s.proxy }, "error", "percent-encoded"},
 		"HTTPS_PROXY": {func(s *setup) {
 			s.t.Setenv("HTTPS_PROXY", "http://u:s3cret@"+s.proxy)

@@ -253,6 +253,7 @@ func TestOnlyMembersAreServed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer func() { _ = s.Close() }()
 
 	if err := leader.Remove(t.Context(), c.Node(removed).Name(), false); err != nil {

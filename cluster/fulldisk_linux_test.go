@@ -48,6 +48,7 @@ func fill(t *testing.T, dir string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer func() { _ = f.Close() }()
 
 	for chunk := make([]byte, 4096); err == nil; {

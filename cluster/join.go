@@ -425,6 +425,7 @@ func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinR
 	if err != nil {
 		return nil, err
 	}
+
 	defer func() { _ = c.Close() }()
 
 	resp, err := exchangeJoin(ctx, cfg, c, req)

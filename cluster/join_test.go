@@ -139,6 +139,7 @@ func TestHubConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer func() { _ = conn.Close() }()
 
 	s, err := c.Node(1).HubListener().Accept()

@@ -134,6 +134,7 @@ func ImportKeys(dataDir string, keys *seal.Keyring) (added []string, err error) 
 	if err != nil {
 		return nil, err
 	}
+
 	defer func() { err = errors.Join(err, lock.Close()) }()
 
 	k, err := loadKeys(dataDir)

@@ -145,6 +145,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		_ = ln.Close()
 		return err
 	}
+
 	defer func() {
 		// Delete an identity that this start created, so that the next start may join another cluster.
 		if err != nil && ident.fresh {

@@ -84,6 +84,7 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	defer func() { err = errors.Join(err, disk.Close()) }()
 
 	options := state.Options{

@@ -85,6 +85,7 @@ func TestRestoreKeepsConcurrentClusterRows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer func() { _ = f.Close() }()
 
 	holes := 0

@@ -242,6 +242,7 @@ func (s *search) ask(ctx context.Context, addr string) (resp *joinResponse, prov
 	if err != nil {
 		return nil, false, err
 	}
+
 	defer func() { _ = c.Close() }()
 
 	clientProof, serverProof, err := s.secret.proofs(c)

@@ -179,6 +179,7 @@ func TestAttackerCanNeitherRelayNorObtainProofOfJoinSecret(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer func() { _ = ln.Close() }()
 
 	own := freeAddr(t)
@@ -187,6 +188,7 @@ func TestAttackerCanNeitherRelayNorObtainProofOfJoinSecret(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer func() { _ = c.Close() }()
 
 	var request map[string]any
@@ -219,6 +221,7 @@ func fieldsOfJoinAnswer(t *testing.T, addr string, request any) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer func() { _ = c.Close() }()
 
 	var answer map[string]any

@@ -110,7 +110,7 @@ func putBusAuthorities(tx *state.Tx, s site, seed []byte, all pki.Authorities) e
 
 	s.Pin = all[0].Fingerprint()
 	s.Cert = all[0].Cert().Raw
-	s.Version = s.Version + 1
+	s.Version++
 	return errors.Join(state.Put(tx, &s), state.Put(tx, &busAuthority{
 		CertPEM: all[0].CertPEM(),
 		KeyPEM:  key,

@@ -49,6 +49,7 @@ func shake(server, client *tls.Config) error {
 	if err != nil {
 		return err
 	}
+
 	defer func() { _ = ln.Close() }()
 
 	go func() {
@@ -62,6 +63,7 @@ func shake(server, client *tls.Config) error {
 	if err != nil {
 		return err
 	}
+
 	defer func() { _ = c.Close() }()
 	return tls.Client(c, client).Handshake()
 }

@@ -41,6 +41,7 @@ func readLog(t *testing.T, dir, store string) error {
 		if err != nil {
 			return err
 		}
+
 		defer func() { _ = s.Close() }()
 		for i := range uint64(entriesInLog) {
 			if err := s.GetLog(i+1, new(raft.Log)); err != nil {

@@ -82,6 +82,7 @@ func Unlocked(dir string) error {
 	if err != nil {
 		return nil //nolint:nilerr // a copy of a directory has no lock
 	}
+
 	defer func() { _ = f.Close() }()
 	if err := lockFile(f); err != nil {
 		return fmt.Errorf("a server runs on %s: stop it first, or use a copy of the directory: %w", dir, err)

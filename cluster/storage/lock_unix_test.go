@@ -20,6 +20,7 @@ func TestUnlockedDirectoryCanBeLockedDuringProcessStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer func() { _ = unix.Close(inherited) }()
 
 	if err := lock.Close(); err != nil {

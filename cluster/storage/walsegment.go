@@ -94,6 +94,7 @@ func (f *tailFiler) entries(info types.SegmentInfo) (entries []types.LogEntry, e
 	if err != nil {
 		return nil, err
 	}
+
 	defer func() { err = errors.Join(err, r.Close()) }()
 
 	last := r.LastIndex()

@@ -47,6 +47,7 @@ func splice(a net.Conn, fromA io.Reader, addr string) {
 	if err != nil {
 		return
 	}
+
 	defer func() { _ = b.Close() }()
 	go func() { _, _ = io.Copy(b, fromA) }()
 	_, _ = io.Copy(a, b)

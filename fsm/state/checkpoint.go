@@ -265,6 +265,7 @@ func readCheckpoint(
 	if err != nil {
 		return nil, damagedFile(err)
 	}
+
 	defer func() { _ = r.Close() }() // it was only read
 	err = l.read(bufio.NewReaderSize(r, 64<<10), checkpointMagic, func(tag byte, payload []byte) error {
 		if tag != tagFile {

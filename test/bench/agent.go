@@ -60,6 +60,7 @@ func runAgent(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, s.Stop()) }()
 
 	h, err := startHost(ctx, r, s, "idle", 200, 1)

@@ -78,6 +78,7 @@ func runAgents(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		states = r.dir
 	}
+
 	defer func() { err = errors.Join(err, os.RemoveAll(states)) }()
 
 	c.site, err = site.Start(ctx, site.Config{

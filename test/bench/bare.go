@@ -45,6 +45,7 @@ func newBare(_ context.Context, raw json.RawMessage) (_ part, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, store.Close())

@@ -103,6 +103,7 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 		if err := hog.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		defer func() {
 			_ = hog.Process.Kill()
 			_ = hog.Wait()

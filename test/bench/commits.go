@@ -33,12 +33,14 @@ func runCommits(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, bare.stop()) }()
 
 	own, err := startCluster(ctx, r)
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, own.stop()) }()
 
 	type sides struct{ muster, baseline []loadResult }

@@ -78,6 +78,7 @@ func runConverge(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, s.Stop()) }()
 
 	small, err := startHost(ctx, r, s, toolREST, count, 2)

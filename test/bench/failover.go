@@ -34,6 +34,7 @@ func runFailover(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, p.stop()) }()
 
 	var musterTimes, etcdTimes []float64
@@ -77,6 +78,7 @@ func failOver(ctx context.Context, load string, sys Peer) (elapsed time.Duration
 	if err != nil {
 		return 0, err
 	}
+
 	defer func() { err = errors.Join(err, probe.end()) }()
 
 	// Wait until the cluster has handled writes for a second.

@@ -98,6 +98,7 @@ func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error
 	}); err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, l.Stop()) }()
 
 	l.node = l.Nodes[0]
@@ -186,6 +187,7 @@ func (r *run) age(ctx context.Context, l lone, a aging) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, store.Close()) }()
 
 	aged, err := fleetseed.NewAged(ctx, store, fleetOrg, a.hosts, a.planned)

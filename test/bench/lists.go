@@ -94,6 +94,7 @@ func runLists(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, s.Stop()) }()
 
 	admin, err := seedSite(ctx, r, s, hosts-connected)
@@ -106,6 +107,7 @@ func runLists(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, agents.stop()) }()
 
 	if err := waitUntilSettled(ctx, admin, hosts, connected); err != nil {

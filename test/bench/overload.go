@@ -92,6 +92,7 @@ func (c *crowd) starve(ctx context.Context, victim *site.Node) (agentCounts, err
 		if err := loop.Start(); err != nil {
 			return agentCounts{}, fmt.Errorf("start a busy loop: %w", err)
 		}
+
 		defer func() {
 			_ = loop.Process.Kill()
 			_ = loop.Wait()

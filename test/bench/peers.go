@@ -238,6 +238,7 @@ func (p *Etcd) call(ctx context.Context, node int, path, body string, out any) e
 	if err != nil {
 		return fmt.Errorf("call etcd: %w", err)
 	}
+
 	defer func() { _ = resp.Body.Close() }()
 
 	b, err := io.ReadAll(resp.Body)

@@ -64,6 +64,7 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, s.Stop()) }()
 
 	f := &fleet{site: s, bin: r.bin, hosts: hosts}

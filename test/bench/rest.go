@@ -75,6 +75,7 @@ func runREST(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, p.stop()) }()
 	for _, c := range []struct {
 		row, op string

@@ -102,6 +102,7 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, l.site.Stop()) }()
 
 	fmt.Fprintln(out, "Writing a Debian image with the agent (the first run builds it, which takes about a minute)")

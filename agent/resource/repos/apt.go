@@ -93,6 +93,7 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 	if err := p.sys.WriteFile(hiddenFile, render(source), readable); err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, removeFile(p.sys, hiddenFile)) }()
 
 	aptOptions := []string{"-o", "Dir::Etc::sourcelist=" + hiddenFile}

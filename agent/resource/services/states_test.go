@@ -17,12 +17,12 @@ import (
 
 // stateRow is a row of the table of states. Its scripts have the unit's name in $U, and the definitions of prelude.
 type stateRow struct {
-	name    string
-	setup   string
-	state   string // awaited after setup: a part of "unitFileState active/sub"
+	name     string
+	setup    string
+	state    string // awaited after setup: a part of "unitFileState active/sub"
 	fulfills string // the values of the attribute that Check accepts
-	settles bool   // the other values get time to settle
-	steps   []stateStep
+	settles  bool   // the other values get time to settle
+	steps    []stateStep
 }
 
 // stateStep applies enabled and running with one value.

@@ -330,6 +330,7 @@ func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (er
 	if err != nil {
 		return err
 	}
+
 	defer func() {
 		if err != nil {
 			for _, name := range missing {

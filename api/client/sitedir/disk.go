@@ -31,6 +31,7 @@ func Read(dir string) (*Tree, error) {
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "the directory cannot be read: %s", err)
 	}
+
 	defer func() { _ = root.Close() }()
 
 	r := &reader{

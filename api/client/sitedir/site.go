@@ -40,6 +40,7 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "the directory cannot be read: %s", err)
 	}
+
 	defer func() { _ = root.Close() }()
 
 	r := &siteReader{

@@ -153,6 +153,7 @@ func writeDir(
 	if err != nil {
 		return fmt.Errorf("open the directory: %w", err)
 	}
+
 	defer func() { _ = root.Close() }()
 
 	if err := clearDir(root, replace); err != nil {

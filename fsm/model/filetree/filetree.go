@@ -127,6 +127,7 @@ func (b *builder) read(name string, open func() (io.ReadCloser, error)) (string,
 	if err != nil {
 		return "", unreadable(name, err)
 	}
+
 	defer func() { _ = r.Close() }()
 
 	content, err := io.ReadAll(io.LimitReader(r, maxFile+1))

@@ -63,6 +63,7 @@ func fuzz(ctx context.Context, o options, out io.Writer) (found int, err error) 
 	if err != nil {
 		return 0, err
 	}
+
 	defer func() { err = errors.Join(err, engine.Close()) }()
 
 	printLine(out, "templates from seed %d on, for %s", o.seed, o.time)

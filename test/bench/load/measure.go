@@ -90,6 +90,7 @@ func measure(ctx context.Context, c config, open func(string) (store, error)) (r
 		if err != nil {
 			return result{}, err
 		}
+
 		defer func() { _ = s.close() }()
 		clients[i] = &client{store: s, last: make([]int, c.keys), versions: make([]int64, c.keys)}
 		for k := range c.keys {

@@ -94,6 +94,7 @@ func debugLog(s *session) (err error) {
 	if err = errors.Join(fromErr, toErr, err); err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, dataDir.Close()) }()
 
 	damaged := false
@@ -164,6 +165,7 @@ func debugState(s *session) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, dataDir.Close()) }()
 
 	view, damageNotes, err := dataDir.State()

@@ -56,6 +56,7 @@ func (p *fakeSMTP) serve() {
 	if err != nil {
 		return
 	}
+
 	defer func() { conn.Close() }()
 
 	if p.direct {
