@@ -52,12 +52,12 @@ func (c *Client) GetOrganization(ctx context.Context, org string, opts ...Option
 	return result[model.Organization](ctx, c.request("organizations.show", "", opts, org))
 }
 
-// UpdateOrganization replaces the fields of one organization that the body has. It ignores settings, which have their own routes.
+// UpdateOrganization updates one organization. Fields that the body omits stay unchanged. It ignores settings, which have their own routes.
 //
 //	PUT /organizations/{org}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateOrganization(ctx context.Context, org string, body model.Organization, opts ...Option) (model.Organization, error) {
 	return result[model.Organization](ctx, c.request("organizations.update", "", opts, org).json(body))
 }
@@ -100,7 +100,7 @@ func (c *Client) GetOrganizationGroup(ctx context.Context, org string, group str
 //	PUT /organizations/{org}/groups/{group}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateOrganizationGroup(ctx context.Context, org string, group string, body model.Group, opts ...Option) (model.Group, error) {
 	return result[model.Group](ctx, c.request("groups.update", "", opts, org, group).json(body))
 }
@@ -136,7 +136,7 @@ func (c *Client) GetEnvironmentGroup(ctx context.Context, org string, env string
 //	PUT /organizations/{org}/environments/{env}/groups/{group}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateEnvironmentGroup(ctx context.Context, org string, env string, group string, body model.Group, opts ...Option) (model.Group, error) {
 	return result[model.Group](ctx, c.request("environment.groups.update", "", opts, org, env, group).json(body))
 }
@@ -172,7 +172,7 @@ func (c *Client) GetHostGroup(ctx context.Context, org string, env string, host 
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/groups/{group}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateHostGroup(ctx context.Context, org string, env string, host string, group string, body model.Group, opts ...Option) (model.Group, error) {
 	return result[model.Group](ctx, c.request("host.groups.update", "", opts, org, env, host, group).json(body))
 }
@@ -184,7 +184,7 @@ func (c *Client) GetHostGroupTree(ctx context.Context, org string, env string, h
 	return result[model.GroupTree](ctx, c.request("host.groups.tree.show", "", opts, org, env, host))
 }
 
-// ListApplicationKeys returns every application key that the caller may see.
+// ListApplicationKeys returns every API key that the caller may see.
 //
 //	GET /organizations/{org}/applicationkeys
 //
@@ -196,14 +196,14 @@ func (c *Client) ListApplicationKeys(ctx context.Context, org string, opts ...Op
 	return items[model.ApplicationKey](ctx, c.request("applicationkeys.list", "", opts, org))
 }
 
-// CreateApplicationKey creates the application key in the body.
+// CreateApplicationKey creates the API key in the body.
 //
 //	POST /organizations/{org}/applicationkeys
 func (c *Client) CreateApplicationKey(ctx context.Context, org string, body model.ApplicationKey, opts ...Option) (model.ApplicationKey, error) {
 	return result[model.ApplicationKey](ctx, c.request("applicationkeys.create", "", opts, org).json(body))
 }
 
-// GetApplicationKey returns one application key.
+// GetApplicationKey returns one API key.
 //
 //	GET /organizations/{org}/applicationkeys/{key}
 //
@@ -215,25 +215,25 @@ func (c *Client) GetApplicationKey(ctx context.Context, org string, key string, 
 	return result[model.ApplicationKey](ctx, c.request("applicationkeys.show", "", opts, org, key))
 }
 
-// UpdateApplicationKey replaces the fields of one application key that the body has.
+// UpdateApplicationKey updates one API key. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/applicationkeys/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateApplicationKey(ctx context.Context, org string, key string, body model.ApplicationKey, opts ...Option) (model.ApplicationKey, error) {
 	return result[model.ApplicationKey](ctx, c.request("applicationkeys.update", "", opts, org, key).json(body))
 }
 
-// ResetApplicationKey replaces the credentials of an application key.
+// ResetApplicationKey replaces the credentials of an API key.
 //
 //	PUT /organizations/{org}/applicationkeys/{key}/_reset
 func (c *Client) ResetApplicationKey(ctx context.Context, org string, key string, opts ...Option) (model.ApplicationKey, error) {
 	return result[model.ApplicationKey](ctx, c.request("applicationkeys.reset", "", opts, org, key))
 }
 
-// DeleteApplicationKey deletes one application key.
+// DeleteApplicationKey deletes one API key.
 //
 //	DELETE /organizations/{org}/applicationkeys/{key}
 func (c *Client) DeleteApplicationKey(ctx context.Context, org string, key string, opts ...Option) error {
@@ -569,7 +569,7 @@ func (c *Client) GetRoleSetting(ctx context.Context, org string, role string, ke
 //	PUT /organizations/{org}/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateOrganizationSetting(ctx context.Context, org string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -581,7 +581,7 @@ func (c *Client) UpdateOrganizationSetting(ctx context.Context, org string, key 
 //	PUT /organizations/{org}/distributions/{dist}/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateDistributionSetting(ctx context.Context, org string, dist string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -593,7 +593,7 @@ func (c *Client) UpdateDistributionSetting(ctx context.Context, org string, dist
 //	PUT /organizations/{org}/platforms/{plat}/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdatePlatformSetting(ctx context.Context, org string, plat string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -605,7 +605,7 @@ func (c *Client) UpdatePlatformSetting(ctx context.Context, org string, plat str
 //	PUT /organizations/{org}/environments/{env}/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateEnvironmentSetting(ctx context.Context, org string, env string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -617,7 +617,7 @@ func (c *Client) UpdateEnvironmentSetting(ctx context.Context, org string, env s
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateHostSetting(ctx context.Context, org string, env string, host string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -629,7 +629,7 @@ func (c *Client) UpdateHostSetting(ctx context.Context, org string, env string, 
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/applications/{app}/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateApplicationContextSetting(ctx context.Context, org string, env string, host string, app string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -641,7 +641,7 @@ func (c *Client) UpdateApplicationContextSetting(ctx context.Context, org string
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/platform/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdatePlatformContextSetting(ctx context.Context, org string, env string, host string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -653,7 +653,7 @@ func (c *Client) UpdatePlatformContextSetting(ctx context.Context, org string, e
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/distribution/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateDistributionContextSetting(ctx context.Context, org string, env string, host string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -665,7 +665,7 @@ func (c *Client) UpdateDistributionContextSetting(ctx context.Context, org strin
 //	PUT /organizations/{org}/roles/{role}/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateRoleSetting(ctx context.Context, org string, role string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -771,129 +771,129 @@ func (c *Client) DeleteRoleSetting(ctx context.Context, org string, role string,
 	return c.request("settings.delete", "role", opts, org, role, key).run(ctx)
 }
 
-// SetOrganizationSettings replaces the settings of the organization in one write, and returns them.
+// SetOrganizationSettings replaces the settings of the organization in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetOrganizationSettings(ctx context.Context, org string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "organization", opts, org).json(body))
 }
 
-// SetDistributionSettings replaces the settings of the distribution in one write, and returns them.
+// SetDistributionSettings replaces the settings of the distribution in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/distributions/{dist}/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetDistributionSettings(ctx context.Context, org string, dist string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "distribution", opts, org, dist).json(body))
 }
 
-// SetPlatformSettings replaces the settings of the platform in one write, and returns them.
+// SetPlatformSettings replaces the settings of the platform in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/platforms/{plat}/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetPlatformSettings(ctx context.Context, org string, plat string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "platform", opts, org, plat).json(body))
 }
 
-// SetEnvironmentSettings replaces the settings of the environment in one write, and returns them.
+// SetEnvironmentSettings replaces the settings of the environment in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/environments/{env}/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetEnvironmentSettings(ctx context.Context, org string, env string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "environment", opts, org, env).json(body))
 }
 
-// SetHostSettings replaces the settings of the host in one write, and returns them.
+// SetHostSettings replaces the settings of the host in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetHostSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "host", opts, org, env, host).json(body))
 }
 
-// SetApplicationContextSettings replaces the settings of the application on host in one write, and returns them.
+// SetApplicationContextSettings replaces the settings of the application on host in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/applications/{app}/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetApplicationContextSettings(ctx context.Context, org string, env string, host string, app string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "context", opts, org, env, host, app).json(body))
 }
 
-// SetPlatformContextSettings replaces the settings of the platform of host in one write, and returns them.
+// SetPlatformContextSettings replaces the settings of the platform of host in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/platform/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetPlatformContextSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "platformcontext", opts, org, env, host).json(body))
 }
 
-// SetDistributionContextSettings replaces the settings of the distribution of host in one write, and returns them.
+// SetDistributionContextSettings replaces the settings of the distribution of host in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/distribution/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetDistributionContextSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "distributioncontext", opts, org, env, host).json(body))
 }
 
-// SetRoleSettings replaces the settings of the role in one write, and returns them.
+// SetRoleSettings replaces the settings of the role in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/roles/{role}/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetRoleSettings(ctx context.Context, org string, role string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "role", opts, org, role).json(body))
 }
 
-// GetOrganizationSettingImpact returns the hosts and handlers that a change of a setting of the organization would reach.
+// GetOrganizationSettingImpact returns the hosts and handlers that would be affected by changing a setting of the organization.
 //
 //	GET /organizations/{org}/settings/{key}/impact
 func (c *Client) GetOrganizationSettingImpact(ctx context.Context, org string, key string, opts ...Option) (model.SettingImpact, error) {
 	return result[model.SettingImpact](ctx, c.request("settings.impact.show", "organization", opts, org, key))
 }
 
-// GetEnvironmentSettingImpact returns the hosts and handlers that a change of a setting of the environment would reach.
+// GetEnvironmentSettingImpact returns the hosts and handlers that would be affected by changing a setting of the environment.
 //
 //	GET /organizations/{org}/environments/{env}/settings/{key}/impact
 func (c *Client) GetEnvironmentSettingImpact(ctx context.Context, org string, env string, key string, opts ...Option) (model.SettingImpact, error) {
 	return result[model.SettingImpact](ctx, c.request("settings.impact.show", "environment", opts, org, env, key))
 }
 
-// GetHostSettingImpact returns the hosts and handlers that a change of a setting of the host would reach.
+// GetHostSettingImpact returns the hosts and handlers that would be affected by changing a setting of the host.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/settings/{key}/impact
 func (c *Client) GetHostSettingImpact(ctx context.Context, org string, env string, host string, key string, opts ...Option) (model.SettingImpact, error) {
@@ -954,12 +954,12 @@ func (c *Client) GetEnvironment(ctx context.Context, org string, env string, opt
 	return result[model.Environment](ctx, c.request("environments.show", "", opts, org, env))
 }
 
-// UpdateEnvironment replaces the fields of one environment that the body has. It ignores settings, which have their own routes.
+// UpdateEnvironment updates one environment. Fields that the body omits stay unchanged. It ignores settings, which have their own routes.
 //
 //	PUT /organizations/{org}/environments/{env}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateEnvironment(ctx context.Context, org string, env string, body model.Environment, opts ...Option) (model.Environment, error) {
 	return result[model.Environment](ctx, c.request("environments.update", "", opts, org, env).json(body))
 }
@@ -1010,12 +1010,12 @@ func (c *Client) GetHost(ctx context.Context, org string, env string, host strin
 	return result[model.Host](ctx, c.request("hosts.show", "", opts, org, env, host))
 }
 
-// UpdateHost replaces the fields of one host that the body has. It ignores settings, which have their own routes.
+// UpdateHost updates one host. Fields that the body omits stay unchanged. It ignores settings, which have their own routes.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateHost(ctx context.Context, org string, env string, host string, body model.Host, opts ...Option) (model.Host, error) {
 	return result[model.Host](ctx, c.request("hosts.update", "", opts, org, env, host).json(body))
 }
@@ -1068,12 +1068,12 @@ func (c *Client) GetApplicationContext(ctx context.Context, org string, env stri
 	return result[model.ApplicationContext](ctx, c.request("host.applications.show", "", opts, org, env, host, app))
 }
 
-// UpdateApplicationContext replaces the fields of one application on host that the body has. It ignores settings, which have their own routes.
+// UpdateApplicationContext updates one application on host. Fields that the body omits stay unchanged. It ignores settings, which have their own routes.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/applications/{app}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateApplicationContext(ctx context.Context, org string, env string, host string, app string, body model.ApplicationContext, opts ...Option) (model.ApplicationContext, error) {
 	return result[model.ApplicationContext](ctx, c.request("host.applications.update", "", opts, org, env, host, app).json(body))
 }
@@ -1168,7 +1168,7 @@ func (c *Client) RenderDistributionFile(ctx context.Context, org string, env str
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/applications/{app}/files/{file}/link
 //
 // Options:
-//   - [WithShort]: Leave the name of the file out of the URL.
+//   - [WithShort]: Omit the file name from the URL.
 func (c *Client) LinkApplicationFile(ctx context.Context, org string, env string, host string, app string, file string, opts ...Option) (spec.FileLink, error) {
 	return result[spec.FileLink](ctx, c.request("host.applications.files.link.show", "", opts, org, env, host, app, file))
 }
@@ -1178,7 +1178,7 @@ func (c *Client) LinkApplicationFile(ctx context.Context, org string, env string
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/platform/files/{file}/link
 //
 // Options:
-//   - [WithShort]: Leave the name of the file out of the URL.
+//   - [WithShort]: Omit the file name from the URL.
 func (c *Client) LinkPlatformFile(ctx context.Context, org string, env string, host string, file string, opts ...Option) (spec.FileLink, error) {
 	return result[spec.FileLink](ctx, c.request("host.platform.files.link.show", "", opts, org, env, host, file))
 }
@@ -1188,7 +1188,7 @@ func (c *Client) LinkPlatformFile(ctx context.Context, org string, env string, h
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/distribution/files/{file}/link
 //
 // Options:
-//   - [WithShort]: Leave the name of the file out of the URL.
+//   - [WithShort]: Omit the file name from the URL.
 func (c *Client) LinkDistributionFile(ctx context.Context, org string, env string, host string, file string, opts ...Option) (spec.FileLink, error) {
 	return result[spec.FileLink](ctx, c.request("host.distribution.files.link.show", "", opts, org, env, host, file))
 }
@@ -1216,7 +1216,7 @@ func (c *Client) RestartService(ctx context.Context, org string, env string, hos
 	return result[model.ChangeView](ctx, c.request("host.applications.services.restart", "", opts, org, env, host, app, svc))
 }
 
-// ReapplyService queues a change that puts a service of a host in its described state.
+// ReapplyService queues a change that puts a host's service in its desired state.
 // If there is nothing to do, the change is done and has no tasks.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/applications/{app}/services/{svc}/_update
@@ -1365,7 +1365,7 @@ func (c *Client) LockMachine(ctx context.Context, org string, env string, host s
 	return c.request("host.instance.lock", "", opts, org, env, host).run(ctx)
 }
 
-// UnlockMachine ends the protection of a machine.
+// UnlockMachine removes a machine's protection from being destroyed.
 //
 //	POST /organizations/{org}/environments/{env}/hosts/{host}/instance/unlock
 func (c *Client) UnlockMachine(ctx context.Context, org string, env string, host string, opts ...Option) error {
@@ -1379,7 +1379,7 @@ func (c *Client) CreateImage(ctx context.Context, org string, env string, host s
 	return c.request("host.instance.create_image", "", opts, org, env, host).json(body).run(ctx)
 }
 
-// ListAlerts returns the monitoring alerts of a machine. The list is empty, since nothing raises alerts yet.
+// ListAlerts returns the monitoring alerts of a machine. The list is empty, because nothing raises alerts yet.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/instance/alerts
 func (c *Client) ListAlerts(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.MonitoringAlert, error) {
@@ -1393,7 +1393,7 @@ func (c *Client) DeleteAlerts(ctx context.Context, org string, env string, host 
 	return c.request("host.instance.alerts.clear", "", opts, org, env, host).run(ctx)
 }
 
-// ListChanges returns the changes of a host, the oldest first.
+// ListChanges returns the changes of a host, oldest first.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/changes
 //
@@ -1410,7 +1410,7 @@ func (c *Client) ListChanges(ctx context.Context, org string, env string, host s
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/changes/{num}
 //
 // Options:
-//   - [WithDiff]: Include the differences that it made to files.
+//   - [WithDiff]: Include diffs of the files that it changed.
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
@@ -1425,7 +1425,7 @@ func (c *Client) DeleteChange(ctx context.Context, org string, env string, host 
 	return c.request("host.changes.delete", "", opts, org, env, host, num).run(ctx)
 }
 
-// DeleteChanges deletes the changes of a host that are done.
+// DeleteChanges deletes a host's processed changes.
 //
 //	DELETE /organizations/{org}/environments/{env}/hosts/{host}/changes
 //
@@ -1454,14 +1454,14 @@ func (c *Client) GetDrift(ctx context.Context, org string, env string, host stri
 	return result[model.ComplianceError](ctx, c.request("host.compliance.show", "", opts, org, env, host, app, collection, id))
 }
 
-// DeleteDrift deletes the report of a resource's drift, and leaves the machine as it is.
+// DeleteDrift deletes a resource's drift report, without changing the host.
 //
 //	DELETE /organizations/{org}/environments/{env}/hosts/{host}/compliance/applications/{app}/{type}/{id}
 func (c *Client) DeleteDrift(ctx context.Context, org string, env string, host string, app string, collection string, id string, opts ...Option) error {
 	return c.request("host.compliance.delete", "", opts, org, env, host, app, collection, id).run(ctx)
 }
 
-// DeleteAllDrift deletes all reports of a host's drift, and leaves the machine as it is.
+// DeleteAllDrift deletes all drift reports of a host, without changing the host.
 //
 //	DELETE /organizations/{org}/environments/{env}/hosts/{host}/compliance
 func (c *Client) DeleteAllDrift(ctx context.Context, org string, env string, host string, opts ...Option) error {
@@ -1487,7 +1487,7 @@ func (c *Client) RebuildHost(ctx context.Context, org string, env string, host s
 //   - [WithKind]: Only records of this kind of actor.
 //   - [WithAction]: Only records of this operation, such as settings.update.
 //   - [WithObject]: Only records about the object with this path.
-//   - [WithRead]: With true, only reads of secrets; with false, only writes.
+//   - [WithRead]: With true, only reads of secrets; with false, only changes.
 //   - [WithText]: Only entries that contain this string, in any case.
 //   - [WithCursor]: Continue after the record or response that has this cursor.
 //   - [WithSince]: Start of the period: a time such as 2026-01-31T12:00:00Z, a day, or an age such as 24h.
@@ -1526,7 +1526,7 @@ func (c *Client) ListOrganizationAgentLog(ctx context.Context, org string, opts 
 	return result[spec.LogList](ctx, c.request("agent.list", "", opts, org))
 }
 
-// ListOrganizationOtherLog returns the remaining log entries of an organization.
+// ListOrganizationOtherLog returns an organization's log entries that belong to none of its other logs.
 //
 //	GET /organizations/{org}/other
 //
@@ -1552,7 +1552,7 @@ func (c *Client) ListOrganizationOtherLog(ctx context.Context, org string, opts 
 //   - [WithKind]: Only records of this kind of actor.
 //   - [WithAction]: Only records of this operation, such as settings.update.
 //   - [WithObject]: Only records about the object with this path.
-//   - [WithRead]: With true, only reads of secrets; with false, only writes.
+//   - [WithRead]: With true, only reads of secrets; with false, only changes.
 //   - [WithText]: Only entries that contain this string, in any case.
 //   - [WithCursor]: Continue after the record or response that has this cursor.
 //   - [WithSince]: Start of the period: a time such as 2026-01-31T12:00:00Z, a day, or an age such as 24h.
@@ -1591,7 +1591,7 @@ func (c *Client) ListEnvironmentAgentLog(ctx context.Context, org string, env st
 	return result[spec.LogList](ctx, c.request("environment.agent.list", "", opts, org, env))
 }
 
-// ListEnvironmentOtherLog returns the remaining log entries of an environment.
+// ListEnvironmentOtherLog returns an environment's log entries that belong to none of its other logs.
 //
 //	GET /organizations/{org}/environments/{env}/other
 //
@@ -1617,7 +1617,7 @@ func (c *Client) ListEnvironmentOtherLog(ctx context.Context, org string, env st
 //   - [WithKind]: Only records of this kind of actor.
 //   - [WithAction]: Only records of this operation, such as settings.update.
 //   - [WithObject]: Only records about the object with this path.
-//   - [WithRead]: With true, only reads of secrets; with false, only writes.
+//   - [WithRead]: With true, only reads of secrets; with false, only changes.
 //   - [WithText]: Only entries that contain this string, in any case.
 //   - [WithCursor]: Continue after the record or response that has this cursor.
 //   - [WithSince]: Start of the period: a time such as 2026-01-31T12:00:00Z, a day, or an age such as 24h.
@@ -1641,7 +1641,7 @@ func (c *Client) ListHostNotices(ctx context.Context, org string, env string, ho
 	return result[spec.LogList](ctx, c.request("host.notification.list", "", opts, org, env, host))
 }
 
-// ListHostOtherLog returns the remaining log entries of a host.
+// ListHostOtherLog returns a host's log entries that belong to none of its other logs.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/other
 //
@@ -1691,12 +1691,12 @@ func (c *Client) GetPlatform(ctx context.Context, org string, plat string, opts 
 	return result[model.Platform](ctx, c.request("platforms.show", "", opts, org, plat))
 }
 
-// UpdatePlatform replaces the fields of one platform that the body has. It ignores settings, which have their own routes.
+// UpdatePlatform updates one platform. Fields that the body omits stay unchanged. It ignores settings, which have their own routes.
 //
 //	PUT /organizations/{org}/platforms/{plat}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdatePlatform(ctx context.Context, org string, plat string, body model.Platform, opts ...Option) (model.Platform, error) {
 	return result[model.Platform](ctx, c.request("platforms.update", "", opts, org, plat).json(body))
 }
@@ -1747,7 +1747,7 @@ func (c *Client) ListDistributions(ctx context.Context, org string, opts ...Opti
 //
 // Options:
 //   - [WithFlavor]: Flavor whose parameters it gets.
-//   - [WithDefault]: With false, leave out the files and settings of the flavor.
+//   - [WithDefault]: With false, omit the files and settings of the flavor.
 func (c *Client) CreateDistribution(ctx context.Context, org string, body model.Distribution, opts ...Option) (model.Distribution, error) {
 	return result[model.Distribution](ctx, c.request("distributions.create", "", opts, org).json(body))
 }
@@ -1764,12 +1764,12 @@ func (c *Client) GetDistribution(ctx context.Context, org string, dist string, o
 	return result[model.Distribution](ctx, c.request("distributions.show", "", opts, org, dist))
 }
 
-// UpdateDistribution replaces the fields of one distribution that the body has. It ignores settings, which have their own routes.
+// UpdateDistribution updates one distribution. Fields that the body omits stay unchanged. It ignores settings, which have their own routes.
 //
 //	PUT /organizations/{org}/distributions/{dist}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateDistribution(ctx context.Context, org string, dist string, body model.Distribution, opts ...Option) (model.Distribution, error) {
 	return result[model.Distribution](ctx, c.request("distributions.update", "", opts, org, dist).json(body))
 }
@@ -1788,14 +1788,14 @@ func (c *Client) CloneDistribution(ctx context.Context, org string, dist string,
 	return result[model.Distribution](ctx, c.request("distributions.clone", "", opts, org, dist, name))
 }
 
-// LockDistribution protects a distribution from changes.
+// LockDistribution locks a distribution against changes.
 //
 //	POST /organizations/{org}/distributions/{dist}/lock
 func (c *Client) LockDistribution(ctx context.Context, org string, dist string, opts ...Option) error {
 	return c.request("distributions.lock", "", opts, org, dist).run(ctx)
 }
 
-// UnlockDistribution ends the protection of a distribution.
+// UnlockDistribution unlocks a distribution, so that it can be changed.
 //
 //	POST /organizations/{org}/distributions/{dist}/unlock
 func (c *Client) UnlockDistribution(ctx context.Context, org string, dist string, opts ...Option) error {
@@ -1845,7 +1845,7 @@ func (c *Client) CreateApplication(ctx context.Context, org string, body model.A
 //	GET /organizations/{org}/applications/{app}
 //
 // Options:
-//   - [WithContents]: With format 2, add the content to each file, if it is text. Up to 512 KiB are added.
+//   - [WithContents]: Include the content of text files, up to 512 KiB in total. Not for applications in ComodIT's format.
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
@@ -1853,13 +1853,13 @@ func (c *Client) GetApplication(ctx context.Context, org string, app string, opt
 	return result[model.Application](ctx, c.request("applications.show", "", opts, org, app))
 }
 
-// UpdateApplication replaces the fields of one application that the body has.
+// UpdateApplication updates one application. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/applications/{app}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
-//   - [WithParts]: Also write files, their contents and parameters, as one change. A body with format 2 and a name is then the whole application.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
+//   - [WithParts]: Also write files, their contents and parameters, as one change. A body with a name then replaces the whole application, unless it is in ComodIT's format.
 func (c *Client) UpdateApplication(ctx context.Context, org string, app string, body model.Application, opts ...Option) (model.Application, error) {
 	return result[model.Application](ctx, c.request("applications.update", "", opts, org, app).json(body))
 }
@@ -1878,14 +1878,14 @@ func (c *Client) CloneApplication(ctx context.Context, org string, app string, n
 	return result[model.Application](ctx, c.request("applications.clone", "", opts, org, app, name))
 }
 
-// LockApplication protects an application from changes.
+// LockApplication locks an application against changes.
 //
 //	POST /organizations/{org}/applications/{app}/lock
 func (c *Client) LockApplication(ctx context.Context, org string, app string, opts ...Option) error {
 	return c.request("applications.lock", "", opts, org, app).run(ctx)
 }
 
-// UnlockApplication ends the protection of an application.
+// UnlockApplication unlocks an application, so that it can be changed.
 //
 //	POST /organizations/{org}/applications/{app}/unlock
 func (c *Client) UnlockApplication(ctx context.Context, org string, app string, opts ...Option) error {
@@ -1985,32 +1985,32 @@ func (c *Client) GetPlatformFile(ctx context.Context, org string, plat string, f
 	return result[model.File](ctx, c.request("files.show", "platform", opts, org, plat, file))
 }
 
-// UpdateApplicationFile replaces the fields of one file of the application that the body has.
+// UpdateApplicationFile updates one file of the application. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/applications/{app}/files/{file}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateApplicationFile(ctx context.Context, org string, app string, file string, body model.File, opts ...Option) (model.File, error) {
 	return result[model.File](ctx, c.request("files.update", "application", opts, org, app, file).json(body))
 }
 
-// UpdateDistributionFile replaces the fields of one file of the distribution that the body has.
+// UpdateDistributionFile updates one file of the distribution. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/distributions/{dist}/files/{file}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateDistributionFile(ctx context.Context, org string, dist string, file string, body model.File, opts ...Option) (model.File, error) {
 	return result[model.File](ctx, c.request("files.update", "distribution", opts, org, dist, file).json(body))
 }
 
-// UpdatePlatformFile replaces the fields of one file of the platform that the body has.
+// UpdatePlatformFile updates one file of the platform. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/platforms/{plat}/files/{file}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdatePlatformFile(ctx context.Context, org string, plat string, file string, body model.File, opts ...Option) (model.File, error) {
 	return result[model.File](ctx, c.request("files.update", "platform", opts, org, plat, file).json(body))
 }
@@ -2171,32 +2171,32 @@ func (c *Client) GetPlatformParameter(ctx context.Context, org string, plat stri
 	return result[model.Parameter](ctx, c.request("parameters.show", "platform", opts, org, plat, param))
 }
 
-// UpdateApplicationParameter replaces the fields of one parameter of the application that the body has.
+// UpdateApplicationParameter updates one parameter of the application. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/applications/{app}/parameters/{param}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateApplicationParameter(ctx context.Context, org string, app string, param string, body model.Parameter, opts ...Option) (model.Parameter, error) {
 	return result[model.Parameter](ctx, c.request("parameters.update", "application", opts, org, app, param).json(body))
 }
 
-// UpdateDistributionParameter replaces the fields of one parameter of the distribution that the body has.
+// UpdateDistributionParameter updates one parameter of the distribution. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/distributions/{dist}/parameters/{param}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateDistributionParameter(ctx context.Context, org string, dist string, param string, body model.Parameter, opts ...Option) (model.Parameter, error) {
 	return result[model.Parameter](ctx, c.request("parameters.update", "distribution", opts, org, dist, param).json(body))
 }
 
-// UpdatePlatformParameter replaces the fields of one parameter of the platform that the body has.
+// UpdatePlatformParameter updates one parameter of the platform. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/platforms/{plat}/parameters/{param}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdatePlatformParameter(ctx context.Context, org string, plat string, param string, body model.Parameter, opts ...Option) (model.Parameter, error) {
 	return result[model.Parameter](ctx, c.request("parameters.update", "platform", opts, org, plat, param).json(body))
 }
@@ -2287,12 +2287,12 @@ func (c *Client) GetJob(ctx context.Context, org string, job string, opts ...Opt
 	return result[model.Job](ctx, c.request("jobs.show", "", opts, org, job))
 }
 
-// UpdateJob replaces the fields of one job that the body has.
+// UpdateJob updates one job. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/jobs/{job}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateJob(ctx context.Context, org string, job string, body model.Job, opts ...Option) (model.Job, error) {
 	return result[model.Job](ctx, c.request("jobs.update", "", opts, org, job).json(body))
@@ -2311,10 +2311,10 @@ func (c *Client) DeleteJob(ctx context.Context, org string, job string, opts ...
 //
 // Options:
 //   - [WithWait]: Respond when the job's work is finished.
-//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
-//   - [WithCanary]: Host that gets the change first, and alone.
-//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) RunJob(ctx context.Context, org string, job string, opts ...Option) (spec.JobResult, error) {
 	return result[spec.JobResult](ctx, c.request("jobs.run", "", opts, org, job))
@@ -2351,12 +2351,12 @@ func (c *Client) GetHostgroup(ctx context.Context, org string, hg string, opts .
 	return result[model.Hostgroup](ctx, c.request("hostgroups.show", "", opts, org, hg))
 }
 
-// UpdateHostgroup replaces the fields of one host group that the body has. It ignores settings, which have their own routes.
+// UpdateHostgroup updates one host group. Fields that the body omits stay unchanged. It ignores settings, which have their own routes.
 //
 //	PUT /organizations/{org}/hostgroups/{hg}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateHostgroup(ctx context.Context, org string, hg string, body model.Hostgroup, opts ...Option) (model.Hostgroup, error) {
 	return result[model.Hostgroup](ctx, c.request("hostgroups.update", "", opts, org, hg).json(body))
 }
@@ -2409,7 +2409,7 @@ func (c *Client) GetHostgroupSetting(ctx context.Context, org string, hg string,
 //	PUT /organizations/{org}/hostgroups/{hg}/settings/{key}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateHostgroupSetting(ctx context.Context, org string, hg string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
@@ -2427,12 +2427,12 @@ func (c *Client) DeleteHostgroupSetting(ctx context.Context, org string, hg stri
 	return c.request("hostgroups.settings.delete", "", opts, org, hg, key).run(ctx)
 }
 
-// SetHostgroupSettings replaces the settings of a host group in one write, and returns them.
+// SetHostgroupSettings replaces the settings of a host group in one transaction, and returns them.
 //
 //	PUT /organizations/{org}/hostgroups/{hg}/settings
 //
 // Options:
-//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
 //   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetHostgroupSettings(ctx context.Context, org string, hg string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
@@ -2470,12 +2470,12 @@ func (c *Client) GetRpmModule(ctx context.Context, org string, app string, mod s
 	return result[model.RpmModule](ctx, c.request("applications.rpmmodules.show", "", opts, org, app, mod))
 }
 
-// UpdateRpmModule replaces the fields of one rpm module that the body has.
+// UpdateRpmModule updates one rpm module. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/applications/{app}/rpmmodules/{mod}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateRpmModule(ctx context.Context, org string, app string, mod string, body model.RpmModule, opts ...Option) (model.RpmModule, error) {
 	return result[model.RpmModule](ctx, c.request("applications.rpmmodules.update", "", opts, org, app, mod).json(body))
 }
@@ -2518,12 +2518,12 @@ func (c *Client) GetGit(ctx context.Context, org string, app string, git string,
 	return result[model.Git](ctx, c.request("applications.gits.show", "", opts, org, app, git))
 }
 
-// UpdateGit replaces the fields of one git repository that the body has.
+// UpdateGit updates one git repository. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/applications/{app}/gits/{git}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateGit(ctx context.Context, org string, app string, git string, body model.Git, opts ...Option) (model.Git, error) {
 	return result[model.Git](ctx, c.request("applications.gits.update", "", opts, org, app, git).json(body))
@@ -2567,12 +2567,12 @@ func (c *Client) GetOrchestration(ctx context.Context, org string, orch string, 
 	return result[model.Orchestration](ctx, c.request("orchestrations.show", "", opts, org, orch))
 }
 
-// UpdateOrchestration replaces the fields of one orchestration that the body has.
+// UpdateOrchestration updates one orchestration. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateOrchestration(ctx context.Context, org string, orch string, body model.Orchestration, opts ...Option) (model.Orchestration, error) {
 	return result[model.Orchestration](ctx, c.request("orchestrations.update", "", opts, org, orch).json(body))
 }
@@ -2596,51 +2596,51 @@ func (c *Client) CloneOrchestration(ctx context.Context, org string, orch string
 //	PUT /organizations/{org}/orchestrations/{orch}/_run
 //
 // Options:
-//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
-//   - [WithCanary]: Host that gets the change first, and alone.
-//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) RunOrchestration(ctx context.Context, org string, orch string, opts ...Option) (model.OrchestrationContext, error) {
 	return result[model.OrchestrationContext](ctx, c.request("orchestrations.run", "", opts, org, orch))
 }
 
-// ListOrchestrationContexts returns the last 100 runs of an orchestration, the newest first.
+// ListOrchestrationContexts returns the last 100 runs of an orchestration, newest first.
 //
 //	GET /organizations/{org}/orchestrations/{orch}/contexts
 func (c *Client) ListOrchestrationContexts(ctx context.Context, org string, orch string, opts ...Option) ([]model.OrchestrationContext, error) {
 	return items[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.list", "", opts, org, orch))
 }
 
-// GetOrchestrationContext returns how far a run of an orchestration is.
+// GetOrchestrationContext returns the progress of a run of an orchestration.
 //
 //	GET /organizations/{org}/orchestrations/{orch}/contexts/{ctx}
 func (c *Client) GetOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
 	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.show", "", opts, org, orch, id))
 }
 
-// PauseOrchestrationContext keeps a run of an orchestration from beginning further operations.
+// PauseOrchestrationContext pauses a run of an orchestration, so that it starts no more operations.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_pause
 func (c *Client) PauseOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
 	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.pause", "", opts, org, orch, id))
 }
 
-// CancelOrchestrationContext ends a run of an orchestration after the operations that have begun.
+// CancelOrchestrationContext ends a run of an orchestration after the operations that have already started.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_cancel
 func (c *Client) CancelOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
 	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.cancel", "", opts, org, orch, id))
 }
 
-// ResumeOrchestrationContext continues a run of an orchestration that is paused.
+// ResumeOrchestrationContext resumes a paused run of an orchestration.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_resume
 func (c *Client) ResumeOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
 	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.resume", "", opts, org, orch, id))
 }
 
-// RestartOrchestrationContext continues a run of an orchestration at what has failed, or without it.
+// RestartOrchestrationContext continues a run of an orchestration after a failure, by retrying or skipping what failed.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_restart
 func (c *Client) RestartOrchestrationContext(ctx context.Context, org string, orch string, id string, body model.RestartRequest, opts ...Option) (model.OrchestrationContext, error) {
@@ -2678,12 +2678,12 @@ func (c *Client) GetOrchestrationHandler(ctx context.Context, org string, orch s
 	return result[model.OrchestrationHandler](ctx, c.request("orchestrations.handlers.show", "", opts, org, orch, handler))
 }
 
-// UpdateOrchestrationHandler replaces the fields of one handler that the body has.
+// UpdateOrchestrationHandler updates one handler. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/handlers/{handler}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateOrchestrationHandler(ctx context.Context, org string, orch string, handler string, body model.OrchestrationHandler, opts ...Option) (model.OrchestrationHandler, error) {
 	return result[model.OrchestrationHandler](ctx, c.request("orchestrations.handlers.update", "", opts, org, orch, handler).json(body))
 }
@@ -2710,10 +2710,10 @@ func (c *Client) ListHostOrchestrations(ctx context.Context, org string, env str
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/orchestrations/{orch}/_run
 //
 // Options:
-//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
-//   - [WithCanary]: Host that gets the change first, and alone.
-//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) RunHostOrchestration(ctx context.Context, org string, env string, host string, orch string, opts ...Option) (model.OrchestrationContext, error) {
 	return result[model.OrchestrationContext](ctx, c.request("host.orchestrations.run", "", opts, org, env, host, orch))
@@ -2750,12 +2750,12 @@ func (c *Client) GetPipeline(ctx context.Context, org string, pipe string, opts 
 	return result[model.Pipeline](ctx, c.request("pipelines.show", "", opts, org, pipe))
 }
 
-// UpdatePipeline replaces the fields of one pipeline that the body has.
+// UpdatePipeline updates one pipeline. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdatePipeline(ctx context.Context, org string, pipe string, body model.Pipeline, opts ...Option) (model.Pipeline, error) {
 	return result[model.Pipeline](ctx, c.request("pipelines.update", "", opts, org, pipe).json(body))
 }
@@ -2781,42 +2781,42 @@ func (c *Client) RunPipeline(ctx context.Context, org string, pipe string, opts 
 	return result[model.PipelineContext](ctx, c.request("pipelines.run", "", opts, org, pipe))
 }
 
-// ListPipelineContexts returns the last 100 runs of a pipeline, the newest first.
+// ListPipelineContexts returns the last 100 runs of a pipeline, newest first.
 //
 //	GET /organizations/{org}/pipelines/{pipe}/contexts
 func (c *Client) ListPipelineContexts(ctx context.Context, org string, pipe string, opts ...Option) ([]model.PipelineContext, error) {
 	return items[model.PipelineContext](ctx, c.request("pipelines.contexts.list", "", opts, org, pipe))
 }
 
-// GetPipelineContext returns how far a run of a pipeline is.
+// GetPipelineContext returns the progress of a run of a pipeline.
 //
 //	GET /organizations/{org}/pipelines/{pipe}/contexts/{ctx}
 func (c *Client) GetPipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
 	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.show", "", opts, org, pipe, id))
 }
 
-// PausePipelineContext keeps a run of a pipeline from beginning further operations.
+// PausePipelineContext pauses a run of a pipeline, so that it starts no more operations.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_pause
 func (c *Client) PausePipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
 	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.pause", "", opts, org, pipe, id))
 }
 
-// CancelPipelineContext ends a run of a pipeline after the operations that have begun.
+// CancelPipelineContext ends a run of a pipeline after the operations that have already started.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_cancel
 func (c *Client) CancelPipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
 	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.cancel", "", opts, org, pipe, id))
 }
 
-// ResumePipelineContext continues a run of a pipeline that is paused.
+// ResumePipelineContext resumes a paused run of a pipeline.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_resume
 func (c *Client) ResumePipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
 	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.resume", "", opts, org, pipe, id))
 }
 
-// RestartPipelineContext continues a run of a pipeline at what has failed, or without it.
+// RestartPipelineContext continues a run of a pipeline after a failure, by retrying or skipping what failed.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_restart
 func (c *Client) RestartPipelineContext(ctx context.Context, org string, pipe string, id string, body model.RestartRequest, opts ...Option) (model.PipelineContext, error) {
@@ -2854,12 +2854,12 @@ func (c *Client) GetStage(ctx context.Context, org string, pipe string, stage st
 	return result[model.Stage](ctx, c.request("pipelines.stages.show", "", opts, org, pipe, stage))
 }
 
-// UpdateStage replaces the fields of one stage that the body has.
+// UpdateStage updates one stage. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/stages/{stage}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateStage(ctx context.Context, org string, pipe string, stage string, body model.Stage, opts ...Option) (model.Stage, error) {
 	return result[model.Stage](ctx, c.request("pipelines.stages.update", "", opts, org, pipe, stage).json(body))
 }
@@ -2902,12 +2902,12 @@ func (c *Client) GetStep(ctx context.Context, org string, pipe string, stage str
 	return result[model.Step](ctx, c.request("pipelines.stages.steps.show", "", opts, org, pipe, stage, step))
 }
 
-// UpdateStep replaces the fields of one step that the body has.
+// UpdateStep updates one step. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/stages/{stage}/steps/{step}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateStep(ctx context.Context, org string, pipe string, stage string, step string, body model.Step, opts ...Option) (model.Step, error) {
 	return result[model.Step](ctx, c.request("pipelines.stages.steps.update", "", opts, org, pipe, stage, step).json(body))
 }
@@ -2950,12 +2950,12 @@ func (c *Client) GetWebhook(ctx context.Context, org string, hook string, opts .
 	return result[model.Webhook](ctx, c.request("webhooks.show", "", opts, org, hook))
 }
 
-// UpdateWebhook replaces the fields of one webhook that the body has.
+// UpdateWebhook updates one webhook. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/webhooks/{hook}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateWebhook(ctx context.Context, org string, hook string, body model.Webhook, opts ...Option) (model.Webhook, error) {
 	return result[model.Webhook](ctx, c.request("webhooks.update", "", opts, org, hook).json(body))
@@ -3006,12 +3006,12 @@ func (c *Client) GetNotificationChannel(ctx context.Context, org string, channel
 	return result[model.NotificationChannel](ctx, c.request("notifications.show", "", opts, org, channel))
 }
 
-// UpdateNotificationChannel replaces the fields of one notification channel that the body has.
+// UpdateNotificationChannel updates one notification channel. Fields that the body omits stay unchanged.
 //
 //	PUT /organizations/{org}/notifications/{chan}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateNotificationChannel(ctx context.Context, org string, channel string, body model.NotificationChannel, opts ...Option) (model.NotificationChannel, error) {
 	return result[model.NotificationChannel](ctx, c.request("notifications.update", "", opts, org, channel).json(body))
@@ -3024,7 +3024,7 @@ func (c *Client) DeleteNotificationChannel(ctx context.Context, org string, chan
 	return c.request("notifications.delete", "", opts, org, channel).run(ctx)
 }
 
-// TestNotificationChannel sends a test notice to a channel.
+// TestNotificationChannel sends a test notification to a channel.
 //
 //	PUT /organizations/{org}/notifications/{chan}/_run
 func (c *Client) TestNotificationChannel(ctx context.Context, org string, channel string, opts ...Option) error {
@@ -3036,7 +3036,7 @@ func (c *Client) TestNotificationChannel(ctx context.Context, org string, channe
 //	GET /store/applications
 //
 // Options:
-//   - [WithFilter]: Which to list; none is private.
+//   - [WithFilter]: Which applications to list. There are no private ones.
 func (c *Client) ListLibrary(ctx context.Context, opts ...Option) ([]spec.Published, error) {
 	return items[spec.Published](ctx, c.request("store.list", "application", opts))
 }
@@ -3076,7 +3076,7 @@ func (c *Client) UpdateLibraryCopy(ctx context.Context, org string, uuid string,
 	return result[spec.Purchased](ctx, c.request("purchased.update", "application", opts, org, uuid).json(body))
 }
 
-// ListUsers returns the users of the site.
+// ListUsers returns all users in the cluster.
 //
 //	GET /users
 func (c *Client) ListUsers(ctx context.Context, opts ...Option) ([]model.User, error) {
@@ -3097,7 +3097,7 @@ func (c *Client) GetUser(ctx context.Context, name string, opts ...Option) (mode
 	return result[model.User](ctx, c.request("users.show", "", opts, name))
 }
 
-// UpdateUser replaces the fields of a user that the body has.
+// UpdateUser updates a user. Fields that the body omits stay unchanged.
 //
 //	PUT /users/{name}
 func (c *Client) UpdateUser(ctx context.Context, name string, body model.User, opts ...Option) (model.User, error) {
@@ -3146,7 +3146,7 @@ func (c *Client) ListEnrollTokens(ctx context.Context, org string, env string, o
 	return items[spec.EnrollToken](ctx, c.request("enrolltokens.list", "", opts, org, env))
 }
 
-// CreateEnrollToken creates an enrollment token. Only this response has its secret.
+// CreateEnrollToken creates an enrollment token. Its secret is only returned once.
 //
 //	POST /organizations/{org}/environments/{env}/enrolltokens
 func (c *Client) CreateEnrollToken(ctx context.Context, org string, env string, body spec.EnrollTokenRequest, opts ...Option) (spec.EnrollToken, error) {
@@ -3160,14 +3160,14 @@ func (c *Client) DeleteEnrollToken(ctx context.Context, org string, env string, 
 	return c.request("enrolltokens.delete", "", opts, org, env, id).run(ctx)
 }
 
-// GetDiscovery returns whether machines without a token may ask to join an environment, and the line that installs them.
+// GetDiscovery returns whether machines may ask to join an environment without a token, and the install command.
 //
 //	GET /organizations/{org}/environments/{env}/discovery
 func (c *Client) GetDiscovery(ctx context.Context, org string, env string, opts ...Option) (spec.Discovery, error) {
 	return result[spec.Discovery](ctx, c.request("discovery.show", "", opts, org, env))
 }
 
-// UpdateDiscovery turns discovery on or off, and sets the networks whose machines are accepted without a person.
+// UpdateDiscovery turns discovery on or off, and sets the networks whose machines are accepted automatically.
 //
 //	PUT /organizations/{org}/environments/{env}/discovery
 func (c *Client) UpdateDiscovery(ctx context.Context, org string, env string, body spec.DiscoveryRequest, opts ...Option) (spec.Discovery, error) {
@@ -3184,14 +3184,14 @@ func (c *Client) ListPendingMachines(ctx context.Context, org string, opts ...Op
 	return items[spec.PendingMachine](ctx, c.request("discovery.machines.list", "", opts, org))
 }
 
-// AcceptMachines makes pending machines hosts. Their agents connect when they ask next.
+// AcceptMachines accepts pending machines as hosts. Their agents connect on their next attempt.
 //
 //	POST /organizations/{org}/environments/{env}/discovery/_accept
 func (c *Client) AcceptMachines(ctx context.Context, org string, env string, body spec.AcceptRequest, opts ...Option) (spec.Decisions, error) {
 	return result[spec.Decisions](ctx, c.request("discovery.accept", "", opts, org, env).json(body))
 }
 
-// RejectMachines keeps pending machines out of the waiting list, or undoes that.
+// RejectMachines rejects pending machines, or undoes a rejection.
 //
 //	POST /organizations/{org}/environments/{env}/discovery/_reject
 func (c *Client) RejectMachines(ctx context.Context, org string, env string, body spec.RejectRequest, opts ...Option) (spec.Decisions, error) {
@@ -3209,28 +3209,28 @@ func (c *Client) UpgradeAgent(ctx context.Context, org string, env string, host 
 	return result[model.ChangeView](ctx, c.request("host.machine.upgrade_agent", "", opts, org, env, host))
 }
 
-// ReenrollMachine revokes the keys of a machine's agent, and returns a token with which it enrolls again. Only this response has the secret.
+// ReenrollMachine revokes the keys of a machine's agent, and returns a token with which it enrolls again. The secret is only returned once.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/machine/_reenroll
 func (c *Client) ReenrollMachine(ctx context.Context, org string, env string, host string, opts ...Option) (spec.EnrollToken, error) {
 	return result[spec.EnrollToken](ctx, c.request("host.machine.reenroll", "", opts, org, env, host))
 }
 
-// SeparateMachine revokes keys that two machines share, and returns a token for the one that keeps the host. Only this response has the secret.
+// SeparateMachine revokes keys that two machines share, and returns a token for the one that keeps the host. The secret is only returned once.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/machine/_separate
 func (c *Client) SeparateMachine(ctx context.Context, org string, env string, host string, opts ...Option) (spec.EnrollToken, error) {
 	return result[spec.EnrollToken](ctx, c.request("host.machine.separate", "", opts, org, env, host))
 }
 
-// GetSyncStatus returns whether the machine of a host matches its description, for each resource that does not.
+// GetSyncStatus returns whether a host matches its desired state, and lists the resources that differ.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/sync
 func (c *Client) GetSyncStatus(ctx context.Context, org string, env string, host string, opts ...Option) (model.SyncStatus, error) {
 	return result[model.SyncStatus](ctx, c.request("host.sync.show", "", opts, org, env, host))
 }
 
-// DiffMachineFile compares a file of a machine with its description.
+// DiffMachineFile compares a file on a host with its desired content.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/applications/{app}/files/{file}/diff
 func (c *Client) DiffMachineFile(ctx context.Context, org string, env string, host string, app string, file string, opts ...Option) (spec.FileDiff, error) {
@@ -3244,35 +3244,35 @@ func (c *Client) GetMachineToken(ctx context.Context, org string, env string, ho
 	return result[spec.EnrollToken](ctx, c.request("host.machine.token", "", opts, org, env, host))
 }
 
-// RebootMachine reboots a machine through its platform. The work ends when its agent is back.
+// RebootMachine reboots a machine through its platform. The operation finishes when its agent reconnects.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/machine/_reboot
 func (c *Client) RebootMachine(ctx context.Context, org string, env string, host string, opts ...Option) error {
 	return c.request("host.machine.reboot", "", opts, org, env, host).run(ctx)
 }
 
-// AdoptMachine gives a host an orphaned machine of its platform.
+// AdoptMachine attaches an orphaned machine on a host's platform to that host.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/machine/_adopt
 func (c *Client) AdoptMachine(ctx context.Context, org string, env string, host string, machine string, opts ...Option) (model.Instance, error) {
 	return result[model.Instance](ctx, c.request("host.machine.adopt", "", opts, org, env, host, machine))
 }
 
-// ListMachineTimeline returns the steps and events of a machine, the oldest first.
+// ListMachineTimeline returns the steps and events of a machine, oldest first.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/machine/timeline
 func (c *Client) ListMachineTimeline(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.MachineEntry, error) {
 	return items[model.MachineEntry](ctx, c.request("host.machine.timeline.show", "", opts, org, env, host))
 }
 
-// ListPlatformObjects returns the machines and disks on a platform, and whom they belong to.
+// ListPlatformObjects returns the machines and disks on a platform, and their owners.
 //
 //	GET /organizations/{org}/platforms/{plat}/machines
 func (c *Client) ListPlatformObjects(ctx context.Context, org string, plat string, opts ...Option) ([]model.PlatformObject, error) {
 	return items[model.PlatformObject](ctx, c.request("platforms.machines.list", "", opts, org, plat))
 }
 
-// GetDHCPConfig returns the lines with which a DHCP server sends the machines of a PXE platform to the cluster.
+// GetDHCPConfig returns the DHCP configuration that makes a PXE platform's machines boot from the cluster.
 //
 //	GET /organizations/{org}/platforms/{plat}/dhcp
 func (c *Client) GetDHCPConfig(ctx context.Context, org string, plat string, opts ...Option) (model.DHCPConfig, error) {
@@ -3286,21 +3286,21 @@ func (c *Client) DeleteOrphan(ctx context.Context, org string, plat string, id s
 	return c.request("platforms.machines.delete", "", opts, org, plat, id).run(ctx)
 }
 
-// ListMachineWork returns the pending work of drivers.
+// ListMachineWork returns the pending operations on machines.
 //
 //	GET /organizations/{org}/machines
 func (c *Client) ListMachineWork(ctx context.Context, org string, opts ...Option) ([]model.Machine, error) {
 	return items[model.Machine](ctx, c.request("machines.list", "", opts, org))
 }
 
-// RetryMachineWork starts failed work on a machine again.
+// RetryMachineWork retries a failed operation on a machine.
 //
 //	PUT /organizations/{org}/machines/{id}/_retry
 func (c *Client) RetryMachineWork(ctx context.Context, org string, id string, opts ...Option) (model.Machine, error) {
 	return result[model.Machine](ctx, c.request("machines.retry", "", opts, org, id))
 }
 
-// DeleteMachineWork gives up the work on a machine, and leaves the machine as it is.
+// DeleteMachineWork abandons the operation on a machine, without changing the machine.
 //
 //	DELETE /organizations/{org}/machines/{id}
 func (c *Client) DeleteMachineWork(ctx context.Context, org string, id string, opts ...Option) error {
@@ -3318,14 +3318,14 @@ func (c *Client) ReadConsole(ctx context.Context, org string, env string, host s
 	return result[spec.ConsoleOutput](ctx, c.request("host.machine.console.show", "", opts, org, env, host))
 }
 
-// GetScreenshot returns a picture of a machine's screen.
+// GetScreenshot returns a screenshot of a machine.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/machine/screen
 func (c *Client) GetScreenshot(ctx context.Context, org string, env string, host string, opts ...Option) ([]byte, error) {
 	return result[[]byte](ctx, c.request("host.machine.screen.show", "", opts, org, env, host))
 }
 
-// ExportOrganization returns an organization as one file. A file that was cut off cannot be imported.
+// ExportOrganization returns an organization as one file. A truncated file cannot be imported.
 //
 //	POST /organizations/{org}/_export
 func (c *Client) ExportOrganization(ctx context.Context, org string, body spec.ExportRequest, w io.Writer, opts ...Option) error {
@@ -3337,7 +3337,7 @@ func (c *Client) ExportOrganization(ctx context.Context, org string, body spec.E
 //	POST /organizations/_import
 //
 // Options:
-//   - [WithName]: Name of the new organization; by default that in the file.
+//   - [WithName]: Name of the new organization; by default the name in the file.
 func (c *Client) ImportOrganization(ctx context.Context, body io.Reader, size int64, opts ...Option) (spec.ImportResult, error) {
 	return result[spec.ImportResult](ctx, c.request("organizations.import", "", opts).stream(body, size))
 }
@@ -3349,7 +3349,7 @@ func (c *Client) DownloadTree(ctx context.Context, org string, app string, tree 
 	return result[[]byte](ctx, c.request("trees.content.show", "", opts, org, app, tree))
 }
 
-// UploadTree replaces the files of a tree with those of a tar, tar.gz or zip archive.
+// UploadTree replaces the files of a tree with the contents of a tar, tar.gz or zip archive.
 //
 //	POST /organizations/{org}/applications/{app}/trees/{tree}/content
 func (c *Client) UploadTree(ctx context.Context, org string, app string, tree string, content []byte, opts ...Option) error {
@@ -3459,7 +3459,7 @@ func (c *Client) ExplainRoleSettings(ctx context.Context, org string, role strin
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithCheckUse]: Also report whether nothing uses the key.
+//   - [WithCheckUse]: Also report whether the key is unused.
 func (c *Client) ExplainOrganizationSetting(ctx context.Context, org string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "organization", opts, org, key))
 }
@@ -3470,7 +3470,7 @@ func (c *Client) ExplainOrganizationSetting(ctx context.Context, org string, key
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithCheckUse]: Also report whether nothing uses the key.
+//   - [WithCheckUse]: Also report whether the key is unused.
 func (c *Client) ExplainDistributionSetting(ctx context.Context, org string, dist string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "distribution", opts, org, dist, key))
 }
@@ -3481,7 +3481,7 @@ func (c *Client) ExplainDistributionSetting(ctx context.Context, org string, dis
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithCheckUse]: Also report whether nothing uses the key.
+//   - [WithCheckUse]: Also report whether the key is unused.
 func (c *Client) ExplainPlatformSetting(ctx context.Context, org string, plat string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "platform", opts, org, plat, key))
 }
@@ -3492,7 +3492,7 @@ func (c *Client) ExplainPlatformSetting(ctx context.Context, org string, plat st
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithCheckUse]: Also report whether nothing uses the key.
+//   - [WithCheckUse]: Also report whether the key is unused.
 func (c *Client) ExplainEnvironmentSetting(ctx context.Context, org string, env string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "environment", opts, org, env, key))
 }
@@ -3503,7 +3503,7 @@ func (c *Client) ExplainEnvironmentSetting(ctx context.Context, org string, env 
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithCheckUse]: Also report whether nothing uses the key.
+//   - [WithCheckUse]: Also report whether the key is unused.
 func (c *Client) ExplainHostSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "host", opts, org, env, host, key))
 }
@@ -3514,7 +3514,7 @@ func (c *Client) ExplainHostSetting(ctx context.Context, org string, env string,
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithCheckUse]: Also report whether nothing uses the key.
+//   - [WithCheckUse]: Also report whether the key is unused.
 func (c *Client) ExplainApplicationContextSetting(ctx context.Context, org string, env string, host string, app string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "context", opts, org, env, host, app, key))
 }
@@ -3525,7 +3525,7 @@ func (c *Client) ExplainApplicationContextSetting(ctx context.Context, org strin
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithCheckUse]: Also report whether nothing uses the key.
+//   - [WithCheckUse]: Also report whether the key is unused.
 func (c *Client) ExplainPlatformContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "platformcontext", opts, org, env, host, key))
 }
@@ -3536,7 +3536,7 @@ func (c *Client) ExplainPlatformContextSetting(ctx context.Context, org string, 
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithCheckUse]: Also report whether nothing uses the key.
+//   - [WithCheckUse]: Also report whether the key is unused.
 func (c *Client) ExplainDistributionContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "distributioncontext", opts, org, env, host, key))
 }
@@ -3547,19 +3547,19 @@ func (c *Client) ExplainDistributionContextSetting(ctx context.Context, org stri
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithCheckUse]: Also report whether nothing uses the key.
+//   - [WithCheckUse]: Also report whether the key is unused.
 func (c *Client) ExplainRoleSetting(ctx context.Context, org string, role string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "role", opts, org, role, key))
 }
 
-// ListPendingRollouts returns the writes whose changes are being planned.
+// ListPendingRollouts returns the rollouts whose changes are still being planned.
 //
 //	GET /organizations/{org}/rollouts/pending
 func (c *Client) ListPendingRollouts(ctx context.Context, org string, opts ...Option) ([]model.PendingRollout, error) {
 	return items[model.PendingRollout](ctx, c.request("rollouts.pending.list", "", opts, org))
 }
 
-// GetRollout returns the progress of the changes that a write caused.
+// GetRollout returns the progress of a rollout, which is the set of host changes that one request caused.
 //
 //	GET /organizations/{org}/rollouts/{rollout}
 func (c *Client) GetRollout(ctx context.Context, org string, rollout string, opts ...Option) (model.RolloutProgress, error) {
@@ -3580,29 +3580,29 @@ func (c *Client) CancelChange(ctx context.Context, org string, env string, host 
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/changes/{num}/_retry
 //
 // Options:
-//   - [WithSkipInterrupted]: Leave out the tasks that were interrupted.
+//   - [WithSkipInterrupted]: Skip the tasks that were interrupted.
 func (c *Client) RetryChange(ctx context.Context, org string, env string, host string, num int, opts ...Option) (model.ChangeView, error) {
 	return result[model.ChangeView](ctx, c.request("host.changes.retry", "", opts, org, env, host, num))
 }
 
-// ListSiteEvents returns the events of all organizations, the oldest first. It streams them to a client that accepts text/event-stream.
+// ListSiteEvents returns the events of all organizations, oldest first. It streams them to a client that accepts text/event-stream.
 //
 //	GET /events
 //
 // Options:
-//   - [WithAfter]: Cursor of an event or of a response, or "now". Without it, a list starts with the oldest event. A cursor that is too old gets 410.
+//   - [WithAfter]: Cursor of an event or of a response, or "now". Without it, a list starts with the oldest event. A cursor that is too old fails with status 410.
 //   - [WithWait]: If there is no event, wait up to this long for one.
 //   - [WithLimit]: Return at most this many events.
 func (c *Client) ListSiteEvents(ctx context.Context, opts ...Option) (spec.EventList, error) {
 	return result[spec.EventList](ctx, c.request("events.list", "", opts))
 }
 
-// ListEvents returns the events of an organization, the oldest first. It streams them to a client that accepts text/event-stream.
+// ListEvents returns the events of an organization, oldest first. It streams them to a client that accepts text/event-stream.
 //
 //	GET /organizations/{org}/events
 //
 // Options:
-//   - [WithAfter]: Cursor of an event or of a response, or "now". Without it, a list starts with the oldest event. A cursor that is too old gets 410.
+//   - [WithAfter]: Cursor of an event or of a response, or "now". Without it, a list starts with the oldest event. A cursor that is too old fails with status 410.
 //   - [WithWait]: If there is no event, wait up to this long for one.
 //   - [WithLimit]: Return at most this many events.
 func (c *Client) ListEvents(ctx context.Context, org string, opts ...Option) (spec.EventList, error) {
@@ -3639,7 +3639,7 @@ func (c *Client) ListNotificationDeliveries(ctx context.Context, org string, cha
 	return result[spec.DeliveryList](ctx, c.request("notifications.deliveries.list", "", opts, org, channel))
 }
 
-// ListSiteAudit returns the audit log of the site.
+// ListSiteAudit returns the cluster's audit log.
 //
 //	GET /audit
 //
@@ -3650,7 +3650,7 @@ func (c *Client) ListNotificationDeliveries(ctx context.Context, org string, cha
 //   - [WithKind]: Only records of this kind of actor.
 //   - [WithAction]: Only records of this operation, such as settings.update.
 //   - [WithObject]: Only records about the object with this path.
-//   - [WithRead]: With true, only reads of secrets; with false, only writes.
+//   - [WithRead]: With true, only reads of secrets; with false, only changes.
 //   - [WithText]: Only entries that contain this string, in any case.
 //   - [WithCursor]: Continue after the record or response that has this cursor.
 //   - [WithSince]: Start of the period: a time such as 2026-01-31T12:00:00Z, a day, or an age such as 24h.
@@ -3659,7 +3659,7 @@ func (c *Client) ListSiteAudit(ctx context.Context, opts ...Option) (spec.AuditL
 	return result[spec.AuditList](ctx, c.request("site.audit.list", "", opts))
 }
 
-// ExportSiteAudit returns the audit log of the site, one AuditLog in each line.
+// ExportSiteAudit returns the cluster's audit log, one AuditLog per line.
 //
 //	GET /audit/_export
 //
@@ -3668,7 +3668,7 @@ func (c *Client) ListSiteAudit(ctx context.Context, opts ...Option) (spec.AuditL
 //   - [WithKind]: Only records of this kind of actor.
 //   - [WithAction]: Only records of this operation, such as settings.update.
 //   - [WithObject]: Only records about the object with this path.
-//   - [WithRead]: With true, only reads of secrets; with false, only writes.
+//   - [WithRead]: With true, only reads of secrets; with false, only changes.
 //   - [WithText]: Only entries that contain this string, in any case.
 //   - [WithCursor]: Continue after the record or response that has this cursor.
 //   - [WithSince]: Start of the period: a time such as 2026-01-31T12:00:00Z, a day, or an age such as 24h.
@@ -3677,7 +3677,7 @@ func (c *Client) ExportSiteAudit(ctx context.Context, w io.Writer, opts ...Optio
 	return c.request("site.audit.export", "", opts).copyTo(ctx, w)
 }
 
-// ExportOrganizationAudit returns the audit log of an organization, one AuditLog in each line.
+// ExportOrganizationAudit returns the audit log of an organization, one AuditLog per line.
 //
 //	GET /organizations/{org}/audit/_export
 //
@@ -3686,7 +3686,7 @@ func (c *Client) ExportSiteAudit(ctx context.Context, w io.Writer, opts ...Optio
 //   - [WithKind]: Only records of this kind of actor.
 //   - [WithAction]: Only records of this operation, such as settings.update.
 //   - [WithObject]: Only records about the object with this path.
-//   - [WithRead]: With true, only reads of secrets; with false, only writes.
+//   - [WithRead]: With true, only reads of secrets; with false, only changes.
 //   - [WithText]: Only entries that contain this string, in any case.
 //   - [WithCursor]: Continue after the record or response that has this cursor.
 //   - [WithSince]: Start of the period: a time such as 2026-01-31T12:00:00Z, a day, or an age such as 24h.
@@ -3719,7 +3719,7 @@ func (c *Client) RotateSealKey(ctx context.Context, org string, opts ...Option) 
 	return result[model.SealKey](ctx, c.request("organizations.key.rotate", "", opts, org))
 }
 
-// ListRollouts returns the writes that changed hosts, the newest first.
+// ListRollouts returns an organization's rollouts, newest first.
 //
 //	GET /organizations/{org}/rollouts
 //
@@ -3744,13 +3744,13 @@ func (c *Client) ListRolloutHosts(ctx context.Context, org string, rollout strin
 	return items[model.RolloutHost](ctx, c.request("rollouts.hosts.list", "", opts, org, rollout))
 }
 
-// GetRolloutOutput returns what the commands of a rollout have printed, with equal results in one group.
+// GetRolloutOutput returns the output of a rollout's commands. Hosts with identical results are grouped.
 //
 //	GET /organizations/{org}/rollouts/{rollout}/output
 //
 // Options:
 //   - [WithHost]: Only this host.
-//   - [WithAfter]: Leave out the hosts that had ended at this index of an earlier response.
+//   - [WithAfter]: Omit the hosts that had already finished at this index, which comes from an earlier response.
 func (c *Client) GetRolloutOutput(ctx context.Context, org string, rollout string, opts ...Option) (model.RolloutOutput, error) {
 	return result[model.RolloutOutput](ctx, c.request("rollouts.output.show", "", opts, org, rollout))
 }
@@ -3765,14 +3765,14 @@ func (c *Client) GetLiveOutput(ctx context.Context, org string, rollout string, 
 	return result[model.LiveOutput](ctx, c.request("rollouts.live.show", "", opts, org, rollout))
 }
 
-// PauseRollout keeps a rollout from starting further hosts.
+// PauseRollout pauses a rollout, so that it starts on no more hosts.
 //
 //	PUT /organizations/{org}/rollouts/{rollout}/_pause
 func (c *Client) PauseRollout(ctx context.Context, org string, rollout string, opts ...Option) (model.Rollout, error) {
 	return result[model.Rollout](ctx, c.request("rollouts.pause", "", opts, org, rollout))
 }
 
-// ResumeRollout continues a rollout that is paused or has stopped.
+// ResumeRollout resumes a paused or stopped rollout.
 //
 //	PUT /organizations/{org}/rollouts/{rollout}/_resume
 func (c *Client) ResumeRollout(ctx context.Context, org string, rollout string, opts ...Option) (model.Rollout, error) {
@@ -3789,7 +3789,7 @@ func (c *Client) CancelRollout(ctx context.Context, org string, rollout string, 
 	return result[model.Rollout](ctx, c.request("rollouts.cancel", "", opts, org, rollout))
 }
 
-// RetryRollout tries the failed hosts of a rollout again.
+// RetryRollout retries a rollout on its failed hosts.
 //
 //	PUT /organizations/{org}/rollouts/{rollout}/_retry
 //
@@ -3804,10 +3804,10 @@ func (c *Client) RetryRollout(ctx context.Context, org string, rollout string, o
 //	PUT /organizations/{org}/rollouts/{rollout}/_revert
 //
 // Options:
-//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
-//   - [WithCanary]: Host that gets the change first, and alone.
-//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) RevertRollout(ctx context.Context, org string, rollout string, opts ...Option) (model.Rollout, error) {
 	return result[model.Rollout](ctx, c.request("rollouts.revert", "", opts, org, rollout))
@@ -3818,30 +3818,30 @@ func (c *Client) RevertRollout(ctx context.Context, org string, rollout string, 
 //	POST /organizations/{org}/rollouts/_start
 //
 // Options:
-//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
-//   - [WithCanary]: Host that gets the change first, and alone.
-//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) StartRollout(ctx context.Context, org string, body model.ActionRequest, opts ...Option) (model.Rollout, error) {
 	return result[model.Rollout](ctx, c.request("rollouts.start", "", opts, org).json(body))
 }
 
-// ApplySite runs the writes of a site folder as one transaction, with one rollout and one change for each host.
+// ApplySite applies a site's requests in one transaction, with one rollout and one change per host.
 //
 //	POST /organizations/{org}/_apply
 //
 // Options:
-//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
-//   - [WithCanary]: Host that gets the change first, and alone.
-//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) ApplySite(ctx context.Context, org string, body model.SiteWrites, opts ...Option) (model.Site, error) {
 	return result[model.Site](ctx, c.request("sites.apply", "", opts, org).json(body))
 }
 
-// ListSites returns what the writes of each site folder have created.
+// ListSites returns the objects that each site has created.
 //
 //	GET /organizations/{org}/sites
 func (c *Client) ListSites(ctx context.Context, org string, opts ...Option) ([]model.Site, error) {
@@ -3862,7 +3862,7 @@ func (c *Client) RunCommand(ctx context.Context, org string, env string, host st
 	return result[model.Rollout](ctx, c.request("hosts.run", "", opts, org, env, host).json(body))
 }
 
-// PatchHost queues a change that installs the updates that a host has last reported. It reads security, reboot, restart and for.
+// PatchHost queues a change that installs the updates that a host has last reported. It uses security, reboot, restart and for.
 // If there is nothing to do, the change is done and has no tasks.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/_patch
@@ -3870,7 +3870,7 @@ func (c *Client) PatchHost(ctx context.Context, org string, env string, host str
 	return result[model.ChangeView](ctx, c.request("hosts.patch", "", opts, org, env, host).json(body))
 }
 
-// RebootHost queues a change that reboots a host through its agent, and ends when the host is back. It reads for.
+// RebootHost queues a reboot through the agent, which finishes when the host is back. It uses the field for.
 // If there is nothing to do, the change is done and has no tasks.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/_reboot
@@ -3878,7 +3878,7 @@ func (c *Client) RebootHost(ctx context.Context, org string, env string, host st
 	return result[model.ChangeView](ctx, c.request("hosts.reboot", "", opts, org, env, host).json(body))
 }
 
-// PauseHost holds back changes and enforcement on a host for a time. It reads for and reason.
+// PauseHost pauses changes and enforcement on a host temporarily. It uses the fields for and reason.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/_pause
 func (c *Client) PauseHost(ctx context.Context, org string, env string, host string, body model.HostAction, opts ...Option) (model.Pause, error) {
@@ -3890,12 +3890,12 @@ func (c *Client) PauseHost(ctx context.Context, org string, env string, host str
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/enforcement
 //
 // Options:
-//   - [WithResources]: With false, leave out the list of resources.
+//   - [WithResources]: With false, omit the list of resources.
 func (c *Client) GetEnforcement(ctx context.Context, org string, env string, host string, opts ...Option) (model.Enforcement, error) {
 	return result[model.Enforcement](ctx, c.request("host.enforcement.show", "", opts, org, env, host))
 }
 
-// ResumeHost ends the pause of a host.
+// ResumeHost resumes a paused host.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/_resume
 func (c *Client) ResumeHost(ctx context.Context, org string, env string, host string, opts ...Option) error {
@@ -3920,7 +3920,7 @@ func (c *Client) ReapplyResource(ctx context.Context, org string, env string, ho
 	return result[model.ChangeView](ctx, c.request("host.drift.resource.reapply", "", opts, org, env, host, app, collection, file))
 }
 
-// GetTimeline returns the newest entries about what happened to a host, the oldest first.
+// GetTimeline returns the latest entries in a host's timeline, oldest first.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/timeline
 //
@@ -3933,7 +3933,7 @@ func (c *Client) GetTimeline(ctx context.Context, org string, env string, host s
 	return result[spec.Timeline](ctx, c.request("host.timeline.show", "", opts, org, env, host))
 }
 
-// ListStoredRequests returns the writes that were stored to run later, the newest first.
+// ListStoredRequests returns the requests that were stored to run later, newest first.
 //
 //	GET /organizations/{org}/requests
 //
@@ -3943,73 +3943,73 @@ func (c *Client) ListStoredRequests(ctx context.Context, org string, opts ...Opt
 	return items[model.StoredRequest](ctx, c.request("requests.list", "", opts, org))
 }
 
-// GetStoredRequest returns a stored write, and its plan if the caller could make it.
+// GetStoredRequest returns a stored request. It includes the plan if the caller could make the same request.
 //
 //	GET /organizations/{org}/requests/{request}
 func (c *Client) GetStoredRequest(ctx context.Context, org string, request string, opts ...Option) (model.StoredRequest, error) {
 	return result[model.StoredRequest](ctx, c.request("requests.show", "", opts, org, request))
 }
 
-// ApproveStoredRequest approves the write of another person, and runs it if it is due. The state of the result says whether it has run.
+// ApproveStoredRequest approves another user's request, and runs it if it is due. The returned state says whether it ran.
 //
 //	PUT /organizations/{org}/requests/{request}/_approve
 func (c *Client) ApproveStoredRequest(ctx context.Context, org string, request string, opts ...Option) (model.StoredRequest, error) {
 	return result[model.StoredRequest](ctx, c.request("requests.approve", "", opts, org, request))
 }
 
-// RejectStoredRequest ends a stored write without running it.
+// RejectStoredRequest rejects a stored request, so that it never runs.
 //
 //	PUT /organizations/{org}/requests/{request}/_reject
 //
 // Options:
-//   - [WithReason]: Why, for the person who made the request.
+//   - [WithReason]: Reason to show to the person who made the request.
 func (c *Client) RejectStoredRequest(ctx context.Context, org string, request string, opts ...Option) (model.StoredRequest, error) {
 	return result[model.StoredRequest](ctx, c.request("requests.reject", "", opts, org, request))
 }
 
-// WithdrawStoredRequest ends a stored write of the caller without running it.
+// WithdrawStoredRequest withdraws one of the caller's stored requests, so that it never runs.
 //
 //	PUT /organizations/{org}/requests/{request}/_withdraw
 func (c *Client) WithdrawStoredRequest(ctx context.Context, org string, request string, opts ...Option) (model.StoredRequest, error) {
 	return result[model.StoredRequest](ctx, c.request("requests.withdraw", "", opts, org, request))
 }
 
-// RequestSessions asks for an hour of sessions on a host whose environment needs approval for them.
+// RequestSessions requests an hour of SSH access to a host whose environment requires approval for it.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/ssh/_request
 func (c *Client) RequestSessions(ctx context.Context, org string, env string, host string, opts ...Option) (spec.SessionGrant, error) {
 	return result[spec.SessionGrant](ctx, c.request("host.ssh.request", "", opts, org, env, host))
 }
 
-// AdoptDrift changes the description to match a drifted resource. A dry run returns the proposal that the body must name.
+// AdoptDrift changes the desired state to match a drifted resource. A dry run returns the proposal to send.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/drift/_adopt
 //
 // Options:
-//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
-//   - [WithCanary]: Host that gets the change first, and alone.
-//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) AdoptDrift(ctx context.Context, org string, env string, host string, body model.AdoptRequest, opts ...Option) (model.Adoption, error) {
 	return result[model.Adoption](ctx, c.request("host.drift.adopt", "", opts, org, env, host).json(body))
 }
 
-// WaiveDrift accepts the drift of a resource for a time. It reads resource, reason, any, and until or for.
+// WaiveDrift accepts the drift of a resource temporarily. It uses the fields resource, reason, any, and until or for.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/drift/_waive
 func (c *Client) WaiveDrift(ctx context.Context, org string, env string, host string, body model.HostAction, opts ...Option) (model.HostWaiver, error) {
 	return result[model.HostWaiver](ctx, c.request("host.drift.waive", "", opts, org, env, host).json(body))
 }
 
-// RevokeWaiver ends the waiver for a resource. It reads only resource.
+// RevokeWaiver ends the waiver for a resource. It only uses the field resource.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/drift/_revoke
 func (c *Client) RevokeWaiver(ctx context.Context, org string, env string, host string, body model.HostAction, opts ...Option) (model.HostWaiver, error) {
 	return result[model.HostWaiver](ctx, c.request("host.drift.revoke", "", opts, org, env, host).json(body))
 }
 
-// AskAboutDrift asks a person about the drift of a resource. It reads resource, to, message and remind.
+// AskAboutDrift asks a person about the drift of a resource. It uses the fields resource, to, message and remind.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/drift/_ask
 func (c *Client) AskAboutDrift(ctx context.Context, org string, env string, host string, body model.HostAction, opts ...Option) (model.HostQuestion, error) {
@@ -4084,7 +4084,7 @@ func (c *Client) ListPrometheusTargets(ctx context.Context, org string, opts ...
 	return result[[]spec.PrometheusTarget](ctx, c.request("fleet.prometheus", "", opts, org))
 }
 
-// GetAnsibleInventory returns the hosts that a selector matches as an inventory of Ansible.
+// GetAnsibleInventory returns the hosts that a selector matches as an Ansible inventory.
 //
 //	GET /organizations/{org}/hosts/_ansible
 //
@@ -4110,7 +4110,7 @@ func (c *Client) SelectDrift(ctx context.Context, org string, opts ...Option) (m
 	return result[model.DriftList](ctx, c.request("fleet.drift.list", "", opts, org))
 }
 
-// Search returns the objects of an organization that match a search, the best first.
+// Search returns the objects of an organization that match a search, best match first.
 //
 //	GET /organizations/{org}/_search
 //
@@ -4153,12 +4153,12 @@ func (c *Client) GetRole(ctx context.Context, org string, role string, opts ...O
 	return result[model.Role](ctx, c.request("roles.show", "", opts, org, role))
 }
 
-// UpdateRole replaces the fields of one role that the body has. It ignores settings, which have their own routes.
+// UpdateRole updates one role. Fields that the body omits stay unchanged. It ignores settings, which have their own routes.
 //
 //	PUT /organizations/{org}/roles/{role}
 //
 // Options:
-//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 func (c *Client) UpdateRole(ctx context.Context, org string, role string, body model.Role, opts ...Option) (model.Role, error) {
 	return result[model.Role](ctx, c.request("roles.update", "", opts, org, role).json(body))
 }
@@ -4281,7 +4281,7 @@ func (c *Client) ListDesigns(ctx context.Context, org string, opts ...Option) ([
 	return items[spec.Design](ctx, c.request("inventory.designs.list", "", opts, org))
 }
 
-// LoadDesigns stores design documents, which replace those of the same names.
+// LoadDesigns stores design documents, replacing any that have the same names.
 //
 //	PUT /organizations/{org}/inventory/designs
 func (c *Client) LoadDesigns(ctx context.Context, org string, body spec.Designs, opts ...Option) ([]spec.Design, error) {
@@ -4313,7 +4313,7 @@ func (c *Client) QueryView(ctx context.Context, org string, design string, view 
 	return result[spec.ViewResult](ctx, c.request("inventory.designs.views.show", "", opts, org, design, view))
 }
 
-// GetSSHHostKey returns the key with which a machine identifies itself in sessions.
+// GetSSHHostKey returns a host's SSH host key.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/ssh/key
 func (c *Client) GetSSHHostKey(ctx context.Context, org string, env string, host string, opts ...Option) (spec.SSHHostKey, error) {
@@ -4357,21 +4357,21 @@ func (c *Client) GetSchedule(ctx context.Context, org string, opts ...Option) (s
 	return result[spec.Schedule](ctx, c.request("schedule.show", "", opts, org))
 }
 
-// GetOwnQuota returns the quota of an organization and its use, to its members.
+// GetOwnQuota returns the quota of an organization and its usage. It is for members of the organization.
 //
 //	GET /organizations/{org}/quota
 func (c *Client) GetOwnQuota(ctx context.Context, org string, opts ...Option) (model.QuotaUse, error) {
 	return result[model.QuotaUse](ctx, c.request("quota.show", "", opts, org))
 }
 
-// ListQuotas returns the quotas of all organizations and their use.
+// ListQuotas returns the quotas of all organizations and their usage.
 //
 //	GET /quotas
 func (c *Client) ListQuotas(ctx context.Context, opts ...Option) ([]model.QuotaUse, error) {
 	return items[model.QuotaUse](ctx, c.request("quotas.list", "", opts))
 }
 
-// GetQuota returns the quota of an organization and its use, to administrators of the site.
+// GetQuota returns the quota of an organization and its usage. It is for cluster administrators.
 //
 //	GET /quotas/{name}
 func (c *Client) GetQuota(ctx context.Context, name string, opts ...Option) (model.QuotaUse, error) {
@@ -4385,7 +4385,7 @@ func (c *Client) UpdateQuota(ctx context.Context, name string, body model.Quota,
 	return result[model.QuotaUse](ctx, c.request("quotas.update", "", opts, name).json(body))
 }
 
-// DeleteQuota gives an organization the default quota.
+// DeleteQuota resets an organization's quota to the default.
 //
 //	DELETE /quotas/{name}
 func (c *Client) DeleteQuota(ctx context.Context, name string, opts ...Option) error {
@@ -4429,7 +4429,7 @@ func (c *Client) ListUsage(ctx context.Context, org string, opts ...Option) ([]m
 	return items[model.Usage](ctx, c.request("organizations.usage.list", "", opts, org))
 }
 
-// GetMetrics returns gauges of the hosts, changes, rollouts and quota of an organization, in the text format of Prometheus.
+// GetMetrics returns Prometheus metrics for the hosts, changes, rollouts and quota of an organization.
 //
 //	GET /organizations/{org}/metrics
 func (c *Client) GetMetrics(ctx context.Context, org string, opts ...Option) ([]byte, error) {
@@ -4443,14 +4443,14 @@ func (c *Client) GetOpenAPI(ctx context.Context, opts ...Option) ([]byte, error)
 	return result[[]byte](ctx, c.request("openapi.show", "", opts))
 }
 
-// ListCollections returns the built-in kinds of resources.
+// ListCollections returns the built-in resource types.
 //
 //	GET /collections
 func (c *Client) ListCollections(ctx context.Context, opts ...Option) ([]spec.Collection, error) {
 	return items[spec.Collection](ctx, c.request("collections.list", "", opts))
 }
 
-// GetCollection returns a built-in kind of resource, with the schema of its attributes.
+// GetCollection returns a built-in resource type, with the schema of its attributes.
 //
 //	GET /collections/{name}
 func (c *Client) GetCollection(ctx context.Context, name string, opts ...Option) (spec.Collection, error) {
@@ -4464,7 +4464,7 @@ func (c *Client) GetClusterStatus(ctx context.Context, opts ...Option) (spec.Clu
 	return result[spec.ClusterStatus](ctx, c.request("cluster.show", "", opts))
 }
 
-// CreateJoinToken creates a token with which nodes join. Only this response has its secret.
+// CreateJoinToken creates a token with which nodes join. Its secret is only returned once.
 //
 //	POST /cluster/tokens
 func (c *Client) CreateJoinToken(ctx context.Context, body spec.JoinTokenRequest, opts ...Option) (spec.JoinToken, error) {
@@ -4485,7 +4485,7 @@ func (c *Client) DeleteJoinToken(ctx context.Context, id string, opts ...Option)
 	return c.request("cluster.tokens.delete", "", opts, id).run(ctx)
 }
 
-// TransferLeadership hands leadership to another voter.
+// TransferLeadership transfers leadership to another voter.
 //
 //	POST /cluster/leader
 func (c *Client) TransferLeadership(ctx context.Context, body spec.LeaderRequest, opts ...Option) error {
@@ -4543,26 +4543,26 @@ func (c *Client) JoinCluster(ctx context.Context, body spec.JoinRequest, opts ..
 	return c.request("cluster.join", "", opts).json(body).run(ctx)
 }
 
-// ListLogLevels returns the log level of each node. It needs no leader.
+// ListLogLevels returns the log level of each node. It works without a leader.
 //
 //	GET /cluster/loglevel
 func (c *Client) ListLogLevels(ctx context.Context, opts ...Option) ([]spec.LogLevel, error) {
 	return items[spec.LogLevel](ctx, c.request("cluster.loglevel.list", "", opts))
 }
 
-// SetLogLevel changes the log level of all nodes that respond, for a time. It needs no leader.
+// SetLogLevel changes the log level of all nodes that respond, temporarily. It works without a leader.
 //
 //	PUT /cluster/loglevel
 func (c *Client) SetLogLevel(ctx context.Context, body spec.LogLevelRequest, opts ...Option) ([]spec.LogLevel, error) {
 	return items[spec.LogLevel](ctx, c.request("cluster.loglevel.set", "", opts).json(body))
 }
 
-// SaveDebugBundle returns a tar.gz with the status, and the settings, recent log, metrics and profiles of each node that responds. It needs no leader.
+// SaveDebugBundle returns a tar.gz with the status, and the settings, recent log, metrics and profiles of each node that responds. It works without a leader.
 //
 //	GET /cluster/bundle
 //
 // Options:
-//   - [WithSeconds]: Duration of the CPU profiles, up to 20; default 5. With 0 there are none.
+//   - [WithSeconds]: Duration of the CPU profiles, up to 20; default 5. Use 0 to skip them.
 func (c *Client) SaveDebugBundle(ctx context.Context, w io.Writer, opts ...Option) error {
 	return c.request("cluster.debug.bundle", "", opts).copyTo(ctx, w)
 }
@@ -4584,7 +4584,7 @@ func (c *Client) RestoreSnapshot(ctx context.Context, cluster string, body io.Re
 	return result[spec.Restored](ctx, c.request("cluster.snapshot.restore", "", opts, cluster).stream(body, size))
 }
 
-// GetAccount returns the caller's account and rights.
+// GetAccount returns the caller's account and permissions.
 //
 //	GET /account
 func (c *Client) GetAccount(ctx context.Context, opts ...Option) (spec.Account, error) {
@@ -4598,49 +4598,49 @@ func (c *Client) ListSessions(ctx context.Context, opts ...Option) ([]model.Sess
 	return items[model.Session](ctx, c.request("account.sessions.list", "", opts))
 }
 
-// CreateSession opens a session. Only this response has its token, which a browser gets as a cookie.
+// CreateSession creates a session. Its token is only returned once, as a cookie for browsers.
 //
 //	POST /account/sessions
 func (c *Client) CreateSession(ctx context.Context, body spec.SessionRequest, opts ...Option) (model.Session, error) {
 	return result[model.Session](ctx, c.request("account.sessions.create", "", opts).json(body))
 }
 
-// DeleteSession ends a session of the caller. The ID current stands for that of the request.
+// DeleteSession ends one of the caller's sessions. Use the ID current for the session that sent the request.
 //
 //	DELETE /account/sessions/{id}
 func (c *Client) DeleteSession(ctx context.Context, id string, opts ...Option) error {
 	return c.request("account.sessions.delete", "", opts, id).run(ctx)
 }
 
-// BeginTOTP creates a secret for one-time codes. Only this response has it. A session must send the password.
+// BeginTOTP creates a secret for one-time codes. It is only returned once. A session must also send the password.
 //
 //	POST /account/totp
 func (c *Client) BeginTOTP(ctx context.Context, opts ...Option) (spec.TOTPSecret, error) {
 	return result[spec.TOTPSecret](ctx, c.request("account.totp.begin", "", opts))
 }
 
-// ConfirmTOTP turns one-time codes on, given a first valid code.
+// ConfirmTOTP enables one-time codes. The body must contain a valid code.
 //
 //	PUT /account/totp/_confirm
 func (c *Client) ConfirmTOTP(ctx context.Context, body spec.TOTPCode, opts ...Option) error {
 	return c.request("account.totp.confirm", "", opts).json(body).run(ctx)
 }
 
-// DeleteTOTP turns the caller's one-time codes off. It needs a current code, and the password.
+// DeleteTOTP disables the caller's one-time codes. It requires a current code and the password.
 //
 //	DELETE /account/totp
 func (c *Client) DeleteTOTP(ctx context.Context, opts ...Option) error {
 	return c.request("account.totp.delete", "", opts).run(ctx)
 }
 
-// Register asks for an account, and sends a confirmation by mail.
+// Register registers an account and sends a confirmation email.
 //
 //	POST /account/_register
 func (c *Client) Register(ctx context.Context, body spec.UserAccount, opts ...Option) error {
 	return c.request("account.register", "", opts).json(body).run(ctx)
 }
 
-// ConfirmRegistration activates an account with the token from the mail.
+// ConfirmRegistration activates an account with the token from the confirmation email.
 //
 //	POST /account/_confirm
 func (c *Client) ConfirmRegistration(ctx context.Context, body spec.Confirmation, opts ...Option) (model.User, error) {
@@ -4661,14 +4661,14 @@ func (c *Client) DeleteIdentity(ctx context.Context, id string, opts ...Option) 
 	return c.request("account.identities.delete", "", opts, id).run(ctx)
 }
 
-// CreateSignInCode creates a code that signs a browser in. Only this response has it.
+// CreateSignInCode creates a code that signs a browser in. The code is only returned once.
 //
 //	POST /account/_signin_code
 func (c *Client) CreateSignInCode(ctx context.Context, opts ...Option) (spec.SignInCode, error) {
 	return result[spec.SignInCode](ctx, c.request("account.signin_code", "", opts))
 }
 
-// GetLoginMethods returns what the server offers besides passwords.
+// GetLoginMethods returns the login methods that the server offers besides passwords.
 //
 //	GET /login
 func (c *Client) GetLoginMethods(ctx context.Context, opts ...Option) (spec.LoginMethods, error) {
