@@ -9,8 +9,8 @@ import (
 
 const module = "github.com/muster-hq/muster/"
 
-// dependencies returns, for each package of the module, those of the module that it depends on. The paths are relative
-// to the module.
+// dependencies returns, for each package of the module, the module's packages that it depends on. The paths are
+// relative to the module.
 func dependencies(t *testing.T) map[string][]string {
 	t.Helper()
 	out, err := exec.Command("go", "list", "-f", `{{.ImportPath}} {{join .Deps " "}}`, module+"...").Output()
@@ -109,7 +109,7 @@ func rules() []rule {
 		{[]string{"api/spec"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "shapes on the wire"},
 		{[]string{"api/auth"}, nil, []string{
 			"fsm/model", "api/spec", "internal/limits", "fsm/model/ordered",
-		}, "the rules of rights are pure"},
+		}, "permission rules are pure"},
 		{[]string{"api/client"}, nil, []string{
 			"fsm/model", "api/spec", "api/archive", "fsm/model/ordered", "library",
 		}, "the client carries no server code"},
@@ -134,7 +134,7 @@ func rules() []rule {
 			"fsm/rules/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "fsm/model/ordered",
 		}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
 		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "internal/jsonschema"},
-			"plugins have schemas like those of settings"},
+			"plugins use the same schemas as settings"},
 		{[]string{"agent"}, []string{"agent/agenttest", "agent/plugin", "agent/standalone"},
 			[]string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
 		{[]string{"cmd/muster/internal/cli"}, nil, []string{

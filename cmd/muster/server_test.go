@@ -159,6 +159,9 @@ func TestThreeNodesJoin(t *testing.T) {
 
 	first.start().waitLogin(pw)
 
+	// A node may leave only if the others form a majority, so the leader must be in contact with n1 again.
+	poll.Until(t, "n1 to be back", func() bool { return nodes[1].status(pw).Healthy })
+
 	testLeave(t, nodes[2], nodes[1], pw)
 }
 

@@ -203,7 +203,7 @@ func TestDefinitionsAreChecked(t *testing.T) {
 			ServerName:           "h",
 			Port:                 &port,
 		}).Validate(),
-		"no line breaks": (&model.Webhook{
+		"cannot contain line breaks": (&model.Webhook{
 			Name:                 "w",
 			Method:               "GET",
 			Protocol:             "HTTP",

@@ -130,7 +130,7 @@ func TestPackageActionsCannotContradictTheApplication(t *testing.T) {
 	w.Do(func(tx *state.Tx) error {
 		for _, name := range []string{"fixed", "gone"} {
 			if _, err := orchestrate.RunPackageAction(tx, w.Org, h, "a", name, "update", ""); err == nil ||
-				!strings.Contains(err.Error(), "states") {
+				!strings.Contains(err.Error(), "declares") {
 				t.Errorf("update of %s: %v", name, err)
 			}
 		}

@@ -51,7 +51,7 @@ func TestEdit(t *testing.T) {
 		`2; sed -i 's/^oops$/description: fixed/; s/^name: .*/name: Dev/' "$1"
 else sed -i 's/^description: .*/oops/' "$1"; fi`)
 	sh.ok("environment edit Dev")
-	if got := sh.ok("environment show Dev"); !strings.Contains(got, "mended") {
+	if got := sh.ok("environment show Dev"); !strings.Contains(got, "fixed") {
 		t.Errorf("after the fix: %s", got)
 	}
 
