@@ -35,16 +35,15 @@ func auditEndpoints() map[string]endpoint {
 		})
 	}
 
-	audit := func(c *call, r state.Reader, at scope) (any, error) { return listAudit(c, r, at) }
 	all := map[string]endpoint{
-		"site.audit.list":   {clusterAdmin: true, secrets: marksSecrets, read: audit},
+		"site.audit.list":   {clusterAdmin: true, secrets: marksSecrets, read: listAudit},
 		"site.audit.export": {clusterAdmin: true, secrets: marksSecrets, run: exportAudit},
 		"audit.export":      {need: auth.Read, secrets: marksSecrets, run: exportAudit},
 	}
 
 	all["webhooks.deliveries.list"] = reading(auth.Read, noSecrets, listDeliveries)
 	for _, level := range []string{"", "environment.", "host."} {
-		all[level+"audit.list"] = reading(auth.Read, marksSecrets, audit)
+		all[level+"audit.list"] = reading(auth.Read, marksSecrets, listAudit)
 		all[level+"notification.list"] = logEndpoint(model.NotificationLogOf)
 		all[level+"agent.list"] = logEndpoint(model.AgentLogOf)
 		all[level+"other.list"] = logEndpoint(model.OtherLogOf)
@@ -231,7 +230,7 @@ func listAudit(c *call, r state.Reader, at scope) (any, error) {
 	reversed := !q.limited && !q.newest && c.query.Get("cursor") == ""
 	q.newest = q.newest || reversed
 	out := spec.AuditList{Items: []spec.AuditLog{}}
-	filter := newAuditFilter(c, r, at)
+	filter := newAuditFilter(r, at)
 	var decodeErr error
 	out.Cursor = q.scan(r, auditLog(at), maxLogScanned, func(l state.LogRecord) bool {
 		rec, err := model.DecodeAudit(l.Data)
@@ -305,7 +304,7 @@ func newLogFilter(at scope) logFilter {
 
 // newAuditFilter is newLogFilter for audit records. A host's records include requests that edited something else and
 // thereby changed the host, such as a setting of its environment.
-func newAuditFilter(c *call, r state.Reader, at scope) logFilter {
+func newAuditFilter(r state.Reader, at scope) logFilter {
 	f := newLogFilter(at)
 	if at.host != nil {
 		f.caused = map[string]bool{}
@@ -448,7 +447,7 @@ func exportAudit(c *call, view *state.View, at scope) (any, error) {
 			"order, limit: an export always has all records, oldest first: omit these parameters")
 	}
 
-	filter := newAuditFilter(c, view, at)
+	filter := newAuditFilter(view, at)
 	c.setStateHeaders(view.Epoch(), view.Index())
 	c.header.Set("Content-Type", "application/x-ndjson")
 	c.header.Set("Content-Disposition", `attachment; filename="audit.jsonl"`)

@@ -122,6 +122,7 @@ func (o objects[T, D, P]) writeHandler(t model.Type, change objectChange[T]) wri
 // objectChange changes the object with an id. It returns the row for the response, or nil for an empty response.
 type objectChange[T any] = func(c *call, tx *state.Tx, at scope, id string) (*T, error)
 
+//nolint:unparam // it is an objectChange, and a deletion has no row to return
 func (o objects[T, D, P]) deleteByID(_ *call, tx *state.Tx, at scope, id string) (*T, error) {
 	return nil, o.remove(tx, at.org.ID, id)
 }

@@ -71,7 +71,8 @@ func TestUpdateReturnsClosureErrors(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1)
 	mine := errors.New("mine")
-	if err := c.Node(0).Update(t.Context(), func(*state.Tx) error { return mine }); err != mine {
+	err := c.Node(0).Update(t.Context(), func(*state.Tx) error { return mine })
+	if err != mine { //nolint:errorlint // the error must come back unwrapped
 		t.Errorf("got %v", err)
 	}
 

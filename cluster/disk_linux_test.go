@@ -269,7 +269,7 @@ func testLostLogIsRefused(t *testing.T, store string) {
 	})
 
 	for i, how := range []func(string) error{
-		func(raft string) error { return os.RemoveAll(raft) },
+		os.RemoveAll,
 		func(raft string) error { return os.Truncate(logFile(t, filepath.Dir(raft), store), 0) },
 	} { // the node that created the cluster, and one that joined
 		c.Kill(i)

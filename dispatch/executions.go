@@ -162,6 +162,7 @@ func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []
 				d.answerClaim(ctx, sender{orgID, r.agentID}, *r.claim, granted[i])
 			}
 		}
+
 	// There is no leader, or the outcome is unknown, so splitting would not help.
 	case affectsAllHosts(ctx, err):
 		d.log.Debug("reports about executions not recorded yet", "error", err)

@@ -24,6 +24,7 @@ func TestMain(m *testing.M) {
 		if Supervise(context.Background(), os.Stdin, os.Stdout) != nil {
 			os.Exit(1)
 		}
+
 	case "reserve": // as the runtimes of Java and Node.js do
 		if _, err := syscall.Mmap(-1, 0, 1<<30, syscall.PROT_WRITE,
 			syscall.MAP_ANON|syscall.MAP_PRIVATE|syscall.MAP_NORESERVE); err == nil {

@@ -217,7 +217,7 @@ func (u *rollback) undoAll(ctx context.Context) {
 func (u *rollback) restoreResources(ctx context.Context) {
 	// A resource may need one that is restored later, as a directory needs its owner, so failures get a second attempt.
 	var failed []entry
-	firstAttempt := func(ctx context.Context, e entry) error {
+	firstAttempt := func(ctx context.Context, e entry) error { //nolint:unparam // try needs this signature
 		if u.restore(ctx, e) != nil {
 			failed = append(failed, e)
 		}

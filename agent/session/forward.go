@@ -49,6 +49,7 @@ func (s *server) forward(c ssh.NewChannel) {
 		_ = c.Reject(ssh.ConnectionFailed, err.Error())
 		return
 	}
+
 	defer target.Close()
 	defer context.AfterFunc(s.ctx, func() { _ = target.Close() })()
 

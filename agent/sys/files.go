@@ -379,6 +379,7 @@ func (w writer) keepAttributes(f *os.File) error {
 	} else if err != nil {
 		return err
 	}
+
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
 
 	var old, st unix.Stat_t

@@ -16,6 +16,7 @@ func (m *Machine) IsOpenForWriting(name string) (bool, error) {
 	} else if err != nil {
 		return false, err
 	}
+
 	defer f.Close()
 
 	// The kernel refuses a read lease while there is a writer. The signal of a broken lease is ignored by the runtime.

@@ -241,5 +241,6 @@ func ExampleClient_ListSiteEvents() {
 			fmt.Println(e.Kind, e.Actor)
 		}
 	}
+
 	// Output: organization.created admin
 }

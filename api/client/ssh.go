@@ -45,6 +45,7 @@ func (c *Client) RelaySSH(
 	} else if err != nil {
 		return "", c.connectionError(ctx, req, err)
 	}
+
 	defer socket.CloseNow() //nolint:errcheck // it may be closed
 
 	// Messages are streamed to out, so their size needs no limit.

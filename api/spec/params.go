@@ -78,6 +78,7 @@ func (r Route) Params() []Param {
 		if r.Response.List && !r.Response.Unpaged {
 			common = pageParams(common...)
 		}
+
 	// A request within an organization can change hosts in batches, and can be scheduled or need an approval.
 	case !r.NoTransaction && strings.HasPrefix(r.Pattern, orgPath):
 		common = waveParams(param[time.Duration]("wait",

@@ -85,6 +85,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if hasTerminal(r.URL.EscapedPath()) {
 			header.Set("Content-Security-Policy", terminalPolicy())
 		}
+
 	case r.URL.Path == "/ui/boot.js": // unversioned, so that it loads from any node during an upgrade
 		found = b.files["boot.js"]
 	case !strings.HasPrefix(r.URL.Path, "/ui/"):

@@ -80,7 +80,7 @@ func (l dirLock) Close() error { return errors.Join(unlockFile(l.File), l.File.C
 func Unlocked(dir string) error {
 	f, err := os.Open(filepath.Join(dir, "lock"))
 	if err != nil {
-		return nil //nolint:nilerr // a copy of a directory has no lock
+		return nil // a copy of a directory has no lock
 	}
 
 	defer func() { _ = f.Close() }()

@@ -16,6 +16,7 @@ func DiskSpace(dir string) (free, total int64, err error) {
 		return 0, 0, fmt.Errorf("asking for the free space of %s: %w", dir, err)
 	}
 
+	//nolint:unconvert // the types of these fields differ between platforms
 	return int64(st.Bavail) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize), nil
 }
 

@@ -64,6 +64,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 			if err := validateDocument(filepath.Join(sites, b.Page), b.Text); err != nil {
 				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
 			}
+
 		case "ini", "haproxy": // test/e2e TestPrintedConfigurationsStart, which needs to know each file
 			if b.File == "" {
 				t.Errorf("%s: the first line does not name the file, like # /etc/muster/server.yaml", b)

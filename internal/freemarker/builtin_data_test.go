@@ -44,7 +44,7 @@ func TestDataBuiltinsStopAtTheLimits(t *testing.T) {
 	const doubled = `<#assign l = [], o = {}><#list 1..60 as i><#assign l = [l, l], o = {"a": o, "b": o}></#list>`
 	for _, use := range []string{`l?to_json`, `o?to_yaml`, `l?flatten`, `l?unique`, `o?merge(o)`} {
 		_, err := renderText(t, doubled+"${"+use+"}", "{}", Options{Limits: Limits{Steps: 5000}})
-		if e, ok := err.(*Error); !ok || e.Kind != Limit {
+		if e, ok := err.(*Error); !ok || e.Kind != Limit { //nolint:errorlint // rendering returns the *Error itself
 			t.Errorf("%s: %v", use, err)
 		}
 	}

@@ -263,10 +263,9 @@ func (c *call) matches() *Value {
 	flags := c.textArgOr(1, "")
 	re := c.pattern(c.textArg(0), flags, "r")
 	whole := c.pattern("^(?:"+c.textArg(0)+")$", flags, "r")
-	groups := func(m []string) *Value { return textList(m) }
 	out := &Value{kind: kindMatch, extra: textList(nil)}
 	if m := whole.FindStringSubmatch(s); m != nil {
-		out.extra = groups(m)
+		out.extra = textList(m)
 		out.flag = true
 	}
 
@@ -274,7 +273,7 @@ func (c *call) matches() *Value {
 	found := re.FindAllStringSubmatch(s, c.maxCount(each))
 	c.r.charge(c.x.start, each*len(found))
 	for _, m := range found {
-		out.items = append(out.items, &Value{kind: kindGroups, text: m[0], extra: groups(m)})
+		out.items = append(out.items, &Value{kind: kindGroups, text: m[0], extra: textList(m)})
 	}
 
 	c.r.chargeSlots(c.x.start, int64(len(out.items)))

@@ -2,8 +2,8 @@ package freemarker
 
 // exec defines the macro and writes nothing. Macros are also defined before rendering starts, so a call may precede the
 // definition.
-func (n *macroNode) exec(r *renderer) signal {
-	r.main.Set(n.name, &Value{kind: kindMacro, extra: n})
+func (m *macroNode) exec(r *renderer) signal {
+	r.main.Set(m.name, &Value{kind: kindMacro, extra: m})
 	return sigNone
 }
 

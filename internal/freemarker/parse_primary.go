@@ -138,7 +138,7 @@ func (p *parser) textLiteral(t *token) expr {
 }
 
 // textParts splits a quoted string into literal parts and the expressions of its interpolations. plain is true if there
-// are no interpolations.
+// aren't any interpolations.
 func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 	text := t.text
 	at := t.start

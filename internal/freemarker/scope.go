@@ -96,6 +96,7 @@ func (r *renderer) lookup(name string) *Value {
 			if v := s.frame.locals.get(name); v != nil {
 				return v
 			}
+
 		// The variable of an #escape stands for an expression, which is evaluated outside the #escape's scope.
 		case s.name == name && s.lazy != nil:
 			return r.within(s.parent, s.lazy)

@@ -223,6 +223,7 @@ func TestServerAcceptsSettingsOfChart(t *testing.T) {
 	if err := node.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	defer node.Kill()
 	poll.Until(t, "the node to look for the other pods", func() bool {
 		if !node.Running() {

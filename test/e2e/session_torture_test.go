@@ -102,6 +102,7 @@ func TestSessionOnSlowLinkDoesNotDelayOrders(t *testing.T) {
 	if err := copying.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	defer copying.Process.Signal(os.Interrupt) //nolint:errcheck // it may have ended
 
 	waitForMore := func() {

@@ -59,6 +59,7 @@ func (c *Collection) identify(
 	} else if err != nil {
 		return "", stamp{}, fmt.Errorf("source: %w", err)
 	}
+
 	defer f.Close()
 
 	info, err := sys.Stat(f)

@@ -48,6 +48,7 @@ func (c *Collection) inspect(name string, consume func(io.Reader) error) (versio
 	} else if err != nil {
 		return version{}, err
 	}
+
 	defer f.Close()
 
 	i, err := sys.Stat(f) // not by name: a user could exchange the file, and become the owner of somebody else's content

@@ -89,6 +89,7 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 		if ch.hasRepository() || isEmptyDirectory {
 			ch.diff.Add("present", false, true)
 		}
+
 	case !ch.present || ch.hasMarker(writing): // an interrupted checkout counts as missing
 		ch.diff.Add("present", true, false)
 	default:

@@ -251,6 +251,7 @@ func Lines(f Files, name string, each func(line string)) error {
 	} else if err != nil {
 		return err
 	}
+
 	defer file.Close()
 
 	var text io.Reader = file

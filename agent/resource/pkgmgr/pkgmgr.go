@@ -221,6 +221,7 @@ func ReadFile(f Files, name string) (string, error) {
 	} else if err != nil {
 		return "", err
 	}
+
 	defer file.Close()
 
 	text, err := io.ReadAll(io.LimitReader(file, limit))

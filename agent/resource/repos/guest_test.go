@@ -142,6 +142,7 @@ func ownSources(t *testing.T, c *repos.Collection) {
 	if err := os.WriteFile(own, []byte(stanza+"Enabled: no\n\n"+stanza), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	defer os.Remove(own)
 
 	if _, err := c.Apply(t.Context(), "debian", json.RawMessage(want(signed))); err == nil ||

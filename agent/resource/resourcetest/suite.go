@@ -38,8 +38,8 @@ type Case struct {
 	Slow bool
 }
 
-// Run tests that a collection fulfills the contracts of resource.Collection, Watcher and Restorer. System calls are made
-// to fail with strace, on the goroutine that calls the collection.
+// Run tests that a collection fulfills the contracts of resource.Collection, Watcher and Restorer. System calls are
+// made to fail with strace, on the goroutine that calls the collection.
 func Run(t *testing.T, col resource.Collection, c Case) { newSuite(col, c).run(t, true) }
 
 // RunWithoutFaults runs the parts of Run that need no strace.

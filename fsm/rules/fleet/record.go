@@ -269,6 +269,7 @@ func (rec *record) readStatus(r state.Reader) {
 				summary.Status = model.StatusNotApplied
 			}
 		}
+
 	// host.Failed holds the numbers of the failed changes. Report the latest.
 	case len(host.Failed) > 0:
 		summary.Status = model.StatusFailed
@@ -276,6 +277,7 @@ func (rec *record) readStatus(r state.Reader) {
 			summary.Reason = failedStep(r, c) + " failed"
 			since = c.Created
 		}
+
 	// The error concerns the machine or its agent. On an idle host, the same state stands for drift, which follows below.
 	case host.State == model.HostError && !rec.idle:
 		summary.Status = model.StatusFailed

@@ -86,6 +86,7 @@ func (w World) runOnInput(
 		if input.Handler == "" {
 			err = model.Errorf(model.Conflict, "input names no handler: let it end in /applications/APP/handlers/NAME")
 		}
+
 	// Deleting a host also destroys its machine, if it has one.
 	case model.JobDeleteHost:
 		if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {

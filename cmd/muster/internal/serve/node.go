@@ -282,7 +282,7 @@ func (c config) prepareDataDir() error {
 	}
 
 	if _, err := os.Stat(c.preJoinDir()); err != nil {
-		return nil
+		return nil //nolint:nilerr // without the directory, there is nothing to do
 	}
 
 	if c.isMember() {

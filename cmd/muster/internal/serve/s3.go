@@ -205,6 +205,7 @@ func (d *duties) upload(ctx context.Context, n *cluster.Node) (backup.Object, er
 	if err = errors.Join(credentialsErr, keyErr, err); err != nil {
 		return backup.Object{}, err
 	}
+
 	defer bucket.Close()
 
 	stored, err := bucket.Upload(ctx, n.ClusterID(), time.Now(), key, func(w io.Writer) error {
