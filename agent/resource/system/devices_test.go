@@ -35,14 +35,14 @@ func testMounts(t *testing.T, h host) {
 	installed := h.Install(t, "mounts", "x", tmpfs+`"options":"size=1m"}`)
 	expect(t, `findmnt -sno OPTIONS '/mnt/a b'; findmnt -no VFS-OPTIONS,SIZE -r '/mnt/a b'`, "size=1m\nrw,relatime 1M")
 	before := sh(t, state)
-	h.Refuse(t, "mounts", tmpfs+`"options":"nonsense"}`, "mount ended")
+	h.Refuse(t, "mounts", tmpfs+`"options":"nonsense"}`, "mount exited")
 	h.Refuse(t, "mounts", at+`"device":"/dev/gone","fstype":"ext4","options":"nofail"}`, "nothing is mounted")
 	sh(t, `mkdir /mnt/empty`)
 	h.Refuse(t, "mounts",
-		`{"path":"/mnt/empty/a/b","device":"tmpfs","fstype":"tmpfs","options":"nonsense"}`, "mount ended")
+		`{"path":"/mnt/empty/a/b","device":"tmpfs","fstype":"tmpfs","options":"nonsense"}`, "mount exited")
 	h.Refuse(t, "mounts", `{"path":"/mnt/empty/c","device":"/dev/gone","fstype":"ext4","options":"nofail"}`,
 		"nothing is mounted")
-	h.Refuse(t, "mounts", `{"path":"/mnt/empty","device":"tmpfs","fstype":"tmpfs","options":"nonsense"}`, "mount ended")
+	h.Refuse(t, "mounts", `{"path":"/mnt/empty","device":"tmpfs","fstype":"tmpfs","options":"nonsense"}`, "mount exited")
 	expect(t, `ls -A /mnt/empty`, "")
 	sh(t, `mkdir /mnt/private; ln -s /home/app/m /mnt/via; setpriv --reuid app ln -s /mnt/private /home/app/m`)
 	h.Refuse(t, "mounts", `{"path":"/mnt/via","device":"tmpfs","fstype":"tmpfs"}`, "unsafe path")
