@@ -154,6 +154,19 @@ func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) 
 		return done{true}, nil
 	}
 
+	// An action that writes the desired state gets its change only when the request is delivered.
+	if isChange && change == nil && action == "service" {
+		return afterDelivery(func() (any, error) {
+			for _, planned := range orchestrate.PlannedChanges(tx) {
+				if planned.HostID == at.host.ID {
+					change = planned
+				}
+			}
+
+			return queuedChangeResponse(c, tx, at, change, nil)
+		}), nil
+	}
+
 	if isChange {
 		return queuedChangeResponse(c, tx, at, change, nil)
 	}

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -65,11 +64,8 @@ func (c *call) rolloutViewer(r state.Reader, at scope) rollout.Viewer {
 		MayExecute: func(envID, hostID string) bool { return at.mayExecute(r, envID, hostID) },
 		Uniform:    top == auth.Admin || (top.May(auth.Read) && len(at.grants.groups) == 1),
 		MayEdit: func(e *model.Edit) bool {
-			if e.AppID != "" {
-				return top.May(auth.Design) && (len(e.Keys) == 0 || at.roleAt(r, e.Owner).May(auth.Operate))
-			}
-
-			return at.roleAt(r, e.Owner).May(auth.Operate)
+			isForbidden := func(owner model.Owner) bool { return !at.roleAt(r, owner).May(auth.Operate) }
+			return (!e.Applications || top.May(auth.Design)) && !slices.ContainsFunc(e.Owners, isForbidden)
 		},
 	}
 }
@@ -175,10 +171,8 @@ func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, er
 		field, name)
 }
 
-// beginRollout groups the changes that a transaction has queued for hosts into a rollout, which tracks them and
-// releases them in the waves (batches of hosts) that the query specifies. It sets c.rollout if there are such changes.
-// It does nothing if the handler has started a rollout itself, or if the call is one of the requests of "muster apply",
-// which share one rollout.
+// beginRollout records the revision of a request, and starts the rollout that delivers it and the request's other
+// changes. It does nothing if the handler has started a rollout itself.
 func beginRollout(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || c.rollout != nil || c.partOfSite {
 		return nil
@@ -189,30 +183,36 @@ func beginRollout(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
-	// A health check is a shell command, so the caller must be allowed to run commands on every changed host.
-	if waves.Check != "" {
-		var hosts []*model.HostRow
-		for _, change := range orchestrate.OwnChanges(tx) {
-			if h, ok := state.Get[model.HostRow](tx.Untracked(), change.HostID); ok {
-				hosts = append(hosts, h)
-			}
-		}
-
-		if err := checkMayRunHealthCheck(c, tx.Untracked(), at, waves, hosts); err != nil {
-			return err
-		}
-	}
-
 	ro := orchestrate.NewRollout(tx, at.org.ID)
-	ro.Title = cmp.Or(c.rolloutTitle, ro.Title)
+	ro.Title = c.rolloutTitle
 	ro.Site = c.site
 
+	// checkGates verifies the permission, and replaces the clearance.
+	ro.Clearance.Emergency = c.query.Get(spec.ParamEmergency) != ""
 	begun, err := orchestrate.BeginRollout(tx, ro, waves)
-	if begun {
-		c.rollout = ro
+	if !begun || err != nil {
+		return withHostNames(tx, at, err)
 	}
 
-	return err
+	c.rollout = ro
+	if waves.Check == "" {
+		return nil
+	}
+
+	// A health check is a shell command, so the caller must be allowed to run commands on every changed host.
+	ids, err := orchestrate.ListedHosts(tx.Untracked(), ro)
+	if err != nil {
+		return err
+	}
+
+	var hosts []*model.HostRow
+	for _, id := range ids {
+		if h, ok := state.Get[model.HostRow](tx.Untracked(), id); ok {
+			hosts = append(hosts, h)
+		}
+	}
+
+	return checkMayRunHealthCheck(c, tx.Untracked(), at, waves, hosts)
 }
 
 // rolloutToControl returns the rollout in the path, or Forbidden if the caller may not apply a verb to it.
@@ -414,9 +414,9 @@ func setRolloutHeader(c *call, id string) {
 		c.header.Set(spec.HeaderBatch, c.rollout.Waves.Batch)
 	}
 
-	if c.rollout != nil && c.rollout.InWaves() && c.rollout.Wave == 0 && len(c.rollout.Carries) > 0 {
+	if ro := c.rollout; ro != nil && ro.Wave == 0 && len(ro.Revisions) > 1 && ro.Outcome == "" {
 		c.header.Add(spec.HeaderWarning,
-			"hosts also get the edit of rollout "+c.rollout.Carries[0]+", which has not reached them, so its limits apply")
+			"this changes the same objects as an open rollout, so it has joined that rollout and keeps its limits")
 	}
 }
 

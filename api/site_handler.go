@@ -95,9 +95,8 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 		}
 	}
 
-	// Together plans the hosts' changes once, after the last request, so that no host receives an intermediate state.
 	var created []string
-	err := orchestrate.Together(tx, at.org.ID, doc.Site, func() (err error) {
+	err := orchestrate.ApplySite(tx, at.org.ID, func() (err error) {
 		created, err = runSiteCalls(c.req.Context(), tx, calls, doc.Writes)
 		return err
 	})

@@ -221,7 +221,7 @@ const maxWarnings = 3
 
 // changeWarnings returns the first warnings of the changes that a write has queued on hosts which the caller may read.
 func changeWarnings(tx *state.Tx, at scope) (all []string) {
-	for _, change := range state.Created[model.Change](tx) {
+	for _, change := range orchestrate.PlannedChanges(tx) {
 		if len(change.Warnings) == 0 || at.org == nil {
 			continue
 		}
@@ -285,6 +285,17 @@ func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, 
 		return at, nil, err
 	}
 
+	if build, ok := value.(afterDelivery); ok {
+		if value, err = build(); err != nil {
+			return at, nil, err
+		}
+	}
+
+	// The changes exist only now.
+	if err := checkQuota(c, tx); err != nil {
+		return at, nil, err
+	}
+
 	if err := triggerRuns(c, tx, at); err != nil {
 		return at, nil, err
 	}
@@ -294,7 +305,7 @@ func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, 
 	return at, value, checkGates(c, tx, at)
 }
 
-// checkWrittenRows enforces the permissions and quotas that depend on which rows a transaction has written rather than
+// checkWrittenRows enforces the permissions that depend on which rows a transaction has written rather than
 // on its route. It also records the caller as the editor of jobs, orchestrations and pipelines.
 func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 	// The first checks keep the caller from gaining access to secrets or hidden hosts by a detour.
@@ -324,16 +335,20 @@ func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 	}
 
 	// Check who may use which hypervisor.
-	if err := checkPlatformWrites(c, tx, at); err != nil {
-		return err
+	return checkPlatformWrites(c, tx, at)
+}
+
+// afterDelivery is a handler's result that depends on the changes of its hosts, or on the roles that they join. It
+// builds the response once those are planned.
+type afterDelivery func() (any, error)
+
+// checkQuota returns Forbidden if a request exceeds a quota. Endpoints that stop work are exempt.
+func checkQuota(c *call, tx *state.Tx) error {
+	if c.endpoint.overQuota {
+		return nil
 	}
 
-	// Endpoints that stop work are exempt from quotas.
-	if err := orchestrate.CheckQuota(tx); err != nil && !c.endpoint.overQuota {
-		return err
-	}
-
-	return nil
+	return orchestrate.CheckQuota(tx)
 }
 
 // maxNamed is how many hosts an error lists.

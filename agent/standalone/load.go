@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -286,7 +287,7 @@ func (d *description) addFacts(read func() (map[string]any, error)) error {
 // expanded returns the application with its templates rendered for this machine. As long as the settings stay the same,
 // the planner gets the same value, and so sees changes to it.
 func (d *description) expanded() *model.ApplicationRow {
-	app, _ := plan.ApplicationOn(d.rows, d.context) // load has added it
+	app, _ := plan.ApplicationOn(revision.ViewOf(d.rows, d.context.HostID), d.context) // load has added it
 	return app
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
@@ -147,7 +148,7 @@ const generatedFile = "generated.json"
 // earlier runs, so that they stay stable, and generates the others. If any are new, it sets r.generated for the caller
 // to store.
 func (r *run) addGenerated() error {
-	missing := plan.MissingSecrets(r.rows, r.context)
+	missing := plan.MissingSecrets(revision.ViewOf(r.rows, r.context.HostID), r.context)
 	if len(missing) == 0 {
 		return nil
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -323,7 +324,7 @@ func (r *run) plan(ctx context.Context) error {
 	}
 
 	triggers := r.history.attempt(&r.expanded().Document, plan.WithComputedDefaults(r.rows, r.context, settings))
-	draft := plan.Converge(r.rows, r.context, triggers)
+	draft := plan.Converge(revision.ViewOf(r.rows, r.context.HostID), r.context, triggers)
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
 	timed := map[string]string{}
 	for i, task := range draft.Tasks {

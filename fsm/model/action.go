@@ -85,12 +85,6 @@ func (a *HostAction) Subjects() (all []string) {
 	return all
 }
 
-// Replaces reports whether the action sets or unsets the one setting that keys, a Change.Keys list, consists of. It
-// returns false for a nil action.
-func (a *HostAction) Replaces(keys []string) bool {
-	return a != nil && a.Key != "" && slices.Equal(keys, []string{a.Key})
-}
-
 // ActionDefinition describes an action on a host.
 type ActionDefinition struct {
 	Name      string           `json:"name"`

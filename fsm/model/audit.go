@@ -19,6 +19,7 @@ const (
 	agentLogs        = "agent/"
 	otherLogs        = "other/"
 	deliveryLogs     = "delivery/"
+	revisionLogs     = "revision/"
 )
 
 // NotificationLogOf returns the name of the log of drift, failures and webhooks.
@@ -32,6 +33,10 @@ func OtherLogOf(orgID string) string { return otherLogs + orgID }
 
 // DeliveryLogOf returns the name of the log of the deliveries of a webhook or notification channel.
 func DeliveryLogOf(orgID, hookID string) string { return deliveryLogs + orgID + "/" + hookID }
+
+// RevisionLogOf returns the name of the log that numbers an organization's revisions. Each record is the ID of a
+// revision and nothing else, because logs are not encrypted.
+func RevisionLogOf(orgID string) string { return revisionLogs + orgID }
 
 // LogOwner splits the name of a log into its kind, organization and webhook, if any.
 func LogOwner(log string) (kind, orgID, hookID string) {

@@ -127,28 +127,27 @@ type Change struct {
 	Epoch       uint64       `json:"epoch,omitempty"` // epoch in which it was created
 	Done        bool         `json:"done,omitempty"`
 	Rollout     string       `json:"rollout,omitempty"`  // key of its rollout, or else of its deferred plan
-	Held        bool         `json:"held,omitempty"`     // it waits for its wave, and so do all later changes of the host
+	Held        bool         `json:"held,omitempty"`     // it waits for the host's turn, and so do the host's later changes
 	Retries     string       `json:"retries,omitempty"`  // id of the change whose failed tasks it repeats
 	Canceled    bool         `json:"canceled,omitempty"` // cancellation was requested; the agent may not know yet
 	// Secrets are the owners of the secrets that the host's files had read when the change was planned.
 	Secrets  []Owner  `json:"secrets,omitempty"`
 	Warnings []string `json:"warnings,omitempty"` // resources that other applications declare differently
-	// Keys lists what the originating request changed: setting keys, and resource names prefixed with KeyResource.
-	Keys    []string   `json:"keys,omitempty"`
-	Cause   Cause      `json:"cause,omitzero"`
-	Started time.Time  `json:"started,omitzero"` // when its order was created
-	Ended   time.Time  `json:"ended,omitzero"`
-	Times   []TaskTime `json:"times,omitempty"` // timing of the first tasks that changed something or failed
+	// Moves is set for a configuration change that has not been sent. It lists how the host's view has moved since its
+	// last order, the oldest move first, so that the change can be planned again from there.
+	Moves []Move `json:"moves,omitempty"`
+	// Installs has the IDs of the applications that it installs.
+	Installs []string `json:"installs,omitempty"`
+	// OtherRollouts has the keys of additional rollouts that wait for the change, because it was planned again for them.
+	OtherRollouts []string   `json:"otherRollouts,omitempty"`
+	Cause         Cause      `json:"cause,omitzero"`
+	Started       time.Time  `json:"started,omitzero"` // when its order was created
+	Ended         time.Time  `json:"ended,omitzero"`
+	Times         []TaskTime `json:"times,omitempty"` // timing of the first tasks that changed something or failed
 
 	// Tasks are the tasks with their results, or nil. They are not part of the row: see lookup.WithTasks.
 	Tasks []Task `json:"-"`
 }
-
-// Special entries of Change.Keys.
-const (
-	KeyResource = "*" // begins the name of an edited resource; alone, it stands for too many to name
-	KeySettings = "?" // stands for too many settings to name
-)
 
 // Cause identifies the request that caused a change, with the values from its audit record. It is empty for changes
 // that the cluster starts on its own.

@@ -121,3 +121,12 @@ type TaskView struct {
 	Diff        string     `json:"diff,omitempty"`    // if requested, a diff from the previously written file
 	Waiting     string     `json:"waiting,omitempty"` // while it is pending: why it is not done yet
 }
+
+// Rollouts returns the keys of all rollouts that wait for the change.
+func (c *Change) Rollouts() []string {
+	if c.Rollout == "" {
+		return slices.Clone(c.OtherRollouts)
+	}
+
+	return append([]string{c.Rollout}, c.OtherRollouts...)
+}

@@ -5,66 +5,29 @@ import (
 	"time"
 )
 
-// DeferredKind is the kind of a deferred plan.
-type DeferredKind string
-
-// The kinds of deferred plans.
-const (
-	// DeferredSettings means that settings changed. Files are rewritten and handlers run on the hosts whose effective
-	// values changed.
-	DeferredSettings    DeferredKind = "settings"
-	DeferredApplication DeferredKind = "application" // an application was edited: its hosts get the differences
-	DeferredRole        DeferredKind = "role"        // a role was written: hosts join and leave it
-	DeferredSite        DeferredKind = "site"        // a site wrote settings of any owners, and any applications
-)
-
-// DeferredPlan records a request that affects too many hosts to plan their changes in the request's own transaction.
-// The row is immutable. A background duty on the leader plans the changes in batches and then deletes it. Undo, or
-// Content, lets the duty reconstruct the state before the request.
+// DeferredPlan records a move of views that affects too many hosts to plan their changes in one transaction. The views
+// have already moved. The leader plans the changes in batches, and then deletes the row.
 type DeferredPlan struct {
-	OrgID     string       `json:"orgId"`
-	Sequence  uint64       `json:"sequence"` // number within the organization, from 1
-	Kind      DeferredKind `json:"kind"`
-	Created   time.Time    `json:"created"`
-	Actor     string       `json:"actor,omitempty"`
-	Cause     Cause        `json:"cause,omitzero"`
-	Rollout   string       `json:"rollout,omitempty"`   // key of the rollout
-	Owner     Owner        `json:"owner"`               // owner of the settings, or the role
-	Keys      []string     `json:"keys,omitempty"`      // keys that were written
-	Readers   []string     `json:"readers,omitempty"`   // ids of the applications whose templates may read the keys
-	Unsent    bool         `json:"unsent,omitempty"`    // hosts get no changes: what differs is not applied
-	ByMachine bool         `json:"byMachine,omitempty"` // properties of a machine changed, which must release nothing
-	AppID     string       `json:"appId,omitempty"`     // ID of the edited application
-	Force     bool         `json:"force,omitempty"`     // apply everything, even without a difference
-	Hosts     int          `json:"hosts,omitempty"`     // hosts with an instance that it may affect, for the quota
-	// Reselect is true if the role's selector changed, so that hosts that no longer match lose its applications.
-	Reselect bool `json:"reselect,omitempty"`
-	// HostIDs lists, in sorted order, the hosts whose roles were due to change when the role was saved.
-	HostIDs   []string `json:"hostIds,omitempty"`
-	ManyHosts bool     `json:"manyHosts,omitempty"` // they are too many to list
-	Undo      []byte   `json:"undo,omitempty"`
-	Content   string   `json:"content,omitempty"` // digest of the undo, if it is too long for a row
+	OrgID       string    `json:"orgId"`
+	Sequence    uint64    `json:"sequence"` // number within the organization, from 1
+	Created     time.Time `json:"created"`
+	Actor       string    `json:"actor,omitempty"`
+	Cause       Cause     `json:"cause,omitzero"`
+	Rollout     string    `json:"rollout,omitempty"` // key of the rollout
+	Description string    `json:"description"`
+	Hosts       int       `json:"hosts,omitempty"` // hosts with an instance that it may affect, for the quota
+	Delta       Delta     `json:"delta"`
 
-	Site     string      `json:"site,omitempty"`     // name of the site
-	Settings []OwnerKeys `json:"settings,omitempty"` // settings that the site changed
-	AppIDs   []string    `json:"appIds,omitempty"`   // IDs of the applications that the site edited
-	// Unused lists the IDs of applications to delete at the end, after earlier plans have uninstalled them.
-	Unused []string `json:"unused,omitempty"`
-}
-
-// OwnerKeys names settings of one owner.
-type OwnerKeys struct {
-	Owner Owner    `json:"owner"`
-	Keys  []string `json:"keys"`
-}
-
-// Edited returns the ids of the applications that the write edited.
-func (p *DeferredPlan) Edited() []string {
-	if p.Kind == DeferredApplication {
-		return []string{p.AppID}
-	}
-
-	return p.AppIDs
+	// Rows is the digest of the rows as the released state had them before the move.
+	Rows string `json:"rows"`
+	// Ahead has, by rollout ID, the digest of the rows that take precedence over Rows for the hosts that were ahead with
+	// that rollout.
+	Ahead map[string]string `json:"ahead,omitempty"`
+	// Released is the ID of the rollout whose release caused the move, if any. Hosts that had their turn in it have not
+	// moved.
+	Released string `json:"released,omitempty"`
+	// Except is the ID of a host that was already planned.
+	Except string `json:"except,omitempty"`
 }
 
 // Table names the table of deferred plans.

@@ -1,6 +1,10 @@
 package model
 
-import "encoding/json"
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+)
 
 // HostState is the state of a host (contract section 4.1). It is derived, never stored.
 type HostState string
@@ -106,7 +110,20 @@ type ContextRow struct {
 	ByRole   bool            `json:"byRole,omitempty"` // it was not installed by hand
 	Enabled  json.RawMessage `json:"enabled,omitempty"`
 	Services []ServiceSwitch `json:"services,omitempty"`
+	// Dormant is set while no role assigns the application to the host. The row then only keeps the installation's
+	// settings and overrides, and is not listed among the host's applications.
+	Dormant bool `json:"dormant,omitempty"`
 }
+
+// ContextID returns the ID of an application's installation on a host. It is always the same, so that the
+// installation's settings survive a change of roles.
+func ContextID(hostID, appID string) string {
+	sum := sha256.Sum256([]byte(hostID + "/" + appID))
+	return NewUUID(bytes.NewReader(sum[:]))
+}
+
+// DormantContextsOf returns the range of the dormant installations of a host or of an application.
+func DormantContextsOf(id string) string { return "dormant/" + id }
 
 // Table names the table of application contexts.
 func (*ContextRow) Table() string { return "context" }
@@ -116,6 +133,10 @@ func (c *ContextRow) Key() string { return c.ID }
 
 // Ranges lists the context under its host, under its application, and under the unique pair of both.
 func (c *ContextRow) Ranges() []string {
+	if c.Dormant {
+		return []string{DormantContextsOf(c.HostID), DormantContextsOf(c.AppID)}
+	}
+
 	return []string{ContextsOf(c.HostID), ContextsOfApplication(c.AppID), ContextOf(c.HostID, c.AppID)}
 }
 

@@ -59,19 +59,15 @@ type RoleRow struct {
 	Labels      Labels   `json:"labels,omitempty"`
 	AppIDs      []string `json:"applications,omitempty"`
 	Assigned    bool     `json:"assigned,omitempty"` // it gives applications or settings, so its hosts are stored
-	Deleting    bool     `json:"deleting,omitempty"` // its hosts are still leaving it, and only their settings find it
+	Anchors     Anchors  `json:"anchors,omitempty"`
 }
 
 // Table names the table of roles.
 func (*RoleRow) Table() string { return string(LevelRole) }
 
-// Ranges extends Object.Ranges with AssignedRolesOf if the role assigns anything. A role that is being deleted is
-// listed only among the deletions.
+// Ranges extends Object.Ranges with AssignedRolesOf if the role assigns anything.
 func (r *RoleRow) Ranges() []string {
-	switch {
-	case r.Deleting:
-		return []string{DeletingIn(r.OrgID)}
-	case r.Assigned:
+	if r.Assigned {
 		return append(r.Object.Ranges(), AssignedRolesOf(r.OrgID))
 	}
 

@@ -3,7 +3,6 @@ package model
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -44,8 +43,15 @@ type RolloutRow struct {
 	Cause    Cause     `json:"cause,omitzero"`
 	Waves    Waves     `json:"waves,omitzero"`
 	LastPlan string    `json:"lastPlan,omitempty"` // key of its last deferred plan
-	Edit     *Edit     `json:"edit,omitempty"`     // nil unless the request was an edit that can be reverted
-	Site     string    `json:"site,omitempty"`     // name of the site that it applies; each host then has one change
+	Edit     *Edit     `json:"edit,omitempty"`     // what its revisions change; nil for an action, or without a revision
+	Site     string    `json:"site,omitempty"`     // name of the site that it applies
+
+	// Revisions has the IDs of the revisions that it delivers, the oldest first.
+	Revisions []string `json:"revisions,omitempty"`
+	// Unreleased is set until its revisions are released or canceled, or another rollout takes them over.
+	Unreleased bool `json:"unreleased,omitempty"`
+	// Windows has the IDs of the environments whose maintenance window must open before the revisions are released.
+	Windows []string `json:"windows,omitempty"`
 
 	// Author is the actor who supplied the command or Waves.Check. Both run with the permissions that the author has when
 	// each host's turn comes.
@@ -69,10 +75,9 @@ type RolloutRow struct {
 
 	Orchestration *OrchestrationRun `json:"orchestration,omitempty"` // if its action is the run of one
 
-	Replaces   string   `json:"replaces,omitempty"` // id of the rollout that it corrects or reverts
-	Reverts    bool     `json:"reverts,omitempty"`
-	ReplacedBy string   `json:"replacedBy,omitempty"`
-	Carries    []string `json:"carries,omitempty"` // ids of other rollouts whose edits it takes to hosts
+	Replaces   string `json:"replaces,omitempty"` // id of the rollout that it corrects or reverts
+	Reverts    bool   `json:"reverts,omitempty"`
+	ReplacedBy string `json:"replacedBy,omitempty"`
 
 	Active   bool         `json:"active,omitempty"`   // the leader has work to do for it
 	Halt     RolloutState `json:"halt,omitempty"`     // paused, stopped, or canceled while hosts remain
@@ -145,30 +150,10 @@ const ActiveRollouts = "active"
 // ActiveRolloutsOf returns the range of an organization's active rollouts.
 func ActiveRolloutsOf(orgID string) string { return "active/" + orgID }
 
-// Edit names what a write changed: an application, or settings of one owner.
+// Edit says which objects revisions change, as far as permissions depend on it.
 type Edit struct {
-	AppID string   `json:"appId,omitempty"`
-	Owner Owner    `json:"owner,omitzero"`
-	Keys  []string `json:"keys,omitempty"`
-	Undo  string   `json:"undo"`  // digest of the undo record
-	After string   `json:"after"` // fingerprint of the result, which shows later edits
-
-	ContextID string `json:"contextId,omitempty"` // ID of the application context whose services were switched
-}
-
-// Overlaps reports whether two edits changed the same application or setting.
-func (e *Edit) Overlaps(other *Edit) bool {
-	if e == nil || other == nil {
-		return false
-	}
-
-	if e.AppID != other.AppID || e.Owner != other.Owner || e.ContextID != other.ContextID {
-		return false
-	}
-
-	return e.AppID != "" || e.ContextID != "" || slices.ContainsFunc(e.Keys, func(key string) bool {
-		return slices.Contains(other.Keys, key)
-	})
+	Applications bool    `json:"applications,omitempty"` // an application changes
+	Owners       []Owner `json:"owners,omitempty"`       // the owners of the other changed rows; an installation counts as its host
 }
 
 // RolloutHostRow is a host in a rollout. It outlives the host and its changes.
@@ -179,9 +164,9 @@ type RolloutHostRow struct {
 	EnvID   string       `json:"envId"`
 	Name    string       `json:"name"`
 	State   RolloutState `json:"state"`
-	First   int          `json:"first,omitempty"`   // number of its first change
-	Changes []int        `json:"changes,omitempty"` // numbers of the changes that decide its state
-	Wave    int          `json:"wave,omitempty"`
+
+	Changes []int `json:"changes,omitempty"` // numbers of the changes that decide its state
+	Wave    int   `json:"wave,omitempty"`
 	// Attempt is the value of RolloutRow.Attempt when the host failed. The host is retried once the rollout's value is
 	// higher.
 	Attempt int         `json:"attempt,omitempty"`
@@ -195,6 +180,11 @@ type RolloutHostRow struct {
 	Check    CheckState `json:"check,omitempty"`
 	SoakEnds time.Time  `json:"soakEnds,omitzero"` // zero before the soak
 
+	// Unreleased is set if the host was listed to receive unreleased revisions in its turn.
+	Unreleased bool `json:"unreleased,omitempty"`
+	// Failing says whether the host was failing unreleased revisions before its turn.
+	Failing Failing `json:"failing,omitempty"`
+
 	// Idle is true if the host had nothing to do when it was listed. Percentages of hosts don't include it.
 	Idle     bool   `json:"idle,omitempty"`
 	Linked   bool   `json:"linked,omitempty"`   // it was not selected, but its settings link to a selected host
@@ -202,6 +192,19 @@ type RolloutHostRow struct {
 	Destroys string `json:"destroys,omitempty"` // id of the instance whose machine its turn destroys
 	Turn     *Turn  `json:"turn,omitempty"`     // only in the run of an orchestration
 }
+
+// Failing describes the unreleased revisions that a host is failing, as seen from one rollout.
+type Failing string
+
+// The values of Failing.
+const (
+	// FailingThis means that the host has not passed a rollout that this one replaces. It goes first, and no other host
+	// gets a turn until it has passed.
+	FailingThis Failing = "this"
+	// FailingOther means that the host is failing an unrelated rollout. It goes last, and its failure does not stop this
+	// one.
+	FailingOther Failing = "other"
+)
 
 // Table names the table of hosts in rollouts.
 func (*RolloutHostRow) Table() string { return "rollouthost" }
@@ -216,12 +219,20 @@ func (h *RolloutHostRow) Ranges() []string {
 		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID), RunningIn(h.EnvID)}
 	}
 
+	if h.State.Open() && h.Unreleased && len(h.Changes) == 0 {
+		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID), AwaitedTurnsOf(h.HostID)}
+	}
+
 	if h.State.Open() {
 		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID)}
 	}
 
 	return []string{ObjectsOf(h.Rollout)}
 }
+
+// AwaitedTurnsOf returns the range of a host's rows that wait for a turn and have no change yet. It begins like
+// OpenRolloutHostsOf, which keeps it in memory.
+func AwaitedTurnsOf(hostID string) string { return "open/turn/" + hostID }
 
 // OpenRolloutHostsOf returns the range of the hosts that have not ended, in all rollouts of an organization.
 func OpenRolloutHostsOf(orgID string) string { return "open/" + orgID }
@@ -256,6 +267,9 @@ type Rollout struct {
 	Actions []string `json:"actions"`
 
 	Orchestration string `json:"orchestration,omitempty"` // name of the orchestration of which it is a run
+
+	Revisions []int `json:"revisions,omitempty"` // numbers of the revisions that it delivers
+	Released  bool  `json:"released,omitempty"`  // its revisions are the state for new hosts
 }
 
 // RolloutCounts counts hosts by state.

@@ -264,6 +264,10 @@ type SettingRow struct {
 	Sealed    string `json:"sealed,omitempty"`
 	Generated bool   `json:"generated,omitempty"`
 	Problem   string `json:"problem,omitempty"`
+
+	Anchors Anchors `json:"anchors,omitempty"`
+	// WasSecret is only set inside a revision. It keeps the value secret after the parameter that made it so is gone.
+	WasSecret bool `json:"wasSecret,omitempty"`
 }
 
 // Table names the table of settings.

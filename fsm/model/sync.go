@@ -54,21 +54,7 @@ type AppliedRow struct {
 	// Expansions has the digests of the last expansions of applications that cannot be expanded any more, by the id of
 	// their context.
 	Expansions map[string]string `json:"expansions,omitempty"`
-	// Withdrawn lists the edits that are part of the desired state, although their rollouts were canceled before they
-	// reached this host.
-	Withdrawn []Withdrawn `json:"withdrawn,omitempty"`
 }
-
-// Withdrawn is a canceled change of a rollout. A later change of the same application may contain its edit.
-type Withdrawn struct {
-	Rollout string   `json:"rollout"`        // ID of the rollout
-	AppID   string   `json:"appId"`          // "": unknown
-	Keys    []string `json:"keys,omitempty"` // see Change.Keys
-	Waves   Waves    `json:"waves"`
-}
-
-// WithdrawnOf returns the range of an organization's records that have withdrawn edits.
-func WithdrawnOf(orgID string) string { return "withdrawn/" + orgID }
 
 // Table names the table.
 func (*AppliedRow) Table() string { return "applied" }
@@ -76,14 +62,8 @@ func (*AppliedRow) Table() string { return "applied" }
 // Key returns the host's id.
 func (a *AppliedRow) Key() string { return a.HostID }
 
-// Ranges returns WithdrawnOf, or none.
-func (a *AppliedRow) Ranges() []string {
-	if len(a.Withdrawn) == 0 {
-		return nil
-	}
-
-	return []string{WithdrawnOf(a.OrgID)}
-}
+// Ranges returns none.
+func (*AppliedRow) Ranges() []string { return nil }
 
 // Parent returns the host.
 func (a *AppliedRow) Parent() (table, key string) { return "host", a.HostID }

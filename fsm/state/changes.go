@@ -181,15 +181,4 @@ func (c *EventCursor) Advance(v *View, f func(*Event)) bool {
 
 // Committed returns the view that a reader is based on. The view does not include a transaction's writes, and reading
 // it causes no conflicts. It returns nil for a Static.
-func Committed(r Reader) *View {
-	switch r := r.(type) {
-	case *View:
-		return r
-	case *Tx:
-		return r.base
-	case *txReader:
-		return r.tx.base
-	}
-
-	return nil
-}
+func Committed(r Reader) *View { return r.committed() }

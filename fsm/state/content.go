@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
+	"encoding"
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
@@ -351,7 +352,7 @@ func upload(ctx context.Context, u Updater, c newContent) error {
 // Content returns the domain's content with the given digest, or false if there is none. The caller may modify the
 // result.
 func Content(r Reader, domain, digest string) ([]byte, bool) {
-	if s, ok := r.(*Static); ok {
+	if s := r.static(); s != nil {
 		content, ok := s.contents[digest]
 		return slices.Clone(content), ok
 	}
@@ -395,7 +396,13 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	}
 
 	t := new(T)
-	if err := jsonv2.Unmarshal(content, t, asWritten()); err != nil {
+	if binary, ok := any(t).(encoding.BinaryUnmarshaler); ok {
+		err = binary.UnmarshalBinary(content)
+	} else {
+		err = jsonv2.Unmarshal(content, t, asWritten())
+	}
+
+	if err != nil {
 		return nil, fmt.Errorf("%w: the content does not read as %T: %w", ErrDecode, t, err)
 	}
 

@@ -61,6 +61,9 @@ type Reader interface {
 	peek(table, key string) *record // row, but the read is not recorded
 	store() *Store
 	admitted() Admission
+	transaction() *Tx // the transaction that is read, or nil
+	committed() *View // see Committed
+	static() *Static  // the Static that is read, or nil
 }
 
 // Get returns the row with a key, or false. All readers share the result: do not change it, use Edit instead.
@@ -75,7 +78,7 @@ func Get[T any, P rowPtr[T]](r Reader, key string) (*T, bool) {
 
 // GetRow is like Get, for a table that is known only by name.
 func GetRow(r Reader, table, key string) (Row, bool) {
-	if s, ok := r.(*Static); ok {
+	if s := r.static(); s != nil {
 		return s.get(table, key)
 	}
 

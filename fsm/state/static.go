@@ -85,3 +85,9 @@ func (s *Static) get(table, key string) (Row, bool) {
 
 	return (*rec.cache.Load()).(Row), true
 }
+
+func (*Static) transaction() *Tx { return nil }
+
+func (s *Static) static() *Static { return s }
+
+func (*Static) committed() *View { return nil }

@@ -74,6 +74,7 @@ type TableDef struct {
 	masked    []string
 	onDisk    bool
 	open      []string
+	finish    func(tx *Tx) error
 }
 
 // Define returns the definition of the table that holds rows of type T, for use with NewTables. T's Table method
@@ -128,12 +129,25 @@ func WithPaths(defs []TableDef, path func(row Row, readers ...Reader) string) []
 	return defs
 }
 
+// WithFinish makes every transaction call finish after its last write, just before it commits. If finish fails, so does
+// the transaction. Use it for a rule that no writer may forget.
+func WithFinish(defs []TableDef, finish func(tx *Tx) error) []TableDef {
+	for i := range defs {
+		defs[i].finish = finish
+	}
+
+	return defs
+}
+
 // Name returns the table's name.
 func (d TableDef) Name() string { return d.name }
 
 // Tables are the tables that rows can be put into. Only transactions need them: the state machine also applies rows of
 // unknown tables. Tables never change and may be shared.
-type Tables struct{ defs map[string]*TableDef }
+type Tables struct {
+	defs   map[string]*TableDef
+	finish func(tx *Tx) error // see WithFinish
+}
 
 // NewTables returns a set of tables. It fails if two have the same name or a name is invalid. Names that begin with an
 // underscore are reserved for the store.
@@ -152,6 +166,9 @@ func NewTables(defs ...TableDef) (*Tables, error) {
 		}
 
 		t.defs[d.name] = d
+		if d.finish != nil {
+			t.finish = d.finish
+		}
 	}
 
 	return t, nil

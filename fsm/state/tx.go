@@ -57,13 +57,12 @@ func newTx(v *View, o TxOptions) *Tx {
 // Cached returns the result of calling make, which it calls only once for each key in a transaction. The result must
 // depend on the key alone, as it is shared. With readers that belong to no transaction, Cached calls make every time.
 func Cached[K comparable, T any](r Reader, key K, make func() T) T {
-	tx, ok := r.(*Tx)
-	if of, derived := r.(*txReader); derived {
-		tx = of.tx
-		ok = true
+	var tx *Tx
+	if r != nil {
+		tx = r.transaction()
 	}
 
-	if !ok {
+	if tx == nil {
 		return make()
 	}
 
@@ -97,6 +96,9 @@ func (tx *Tx) AllowLarge() { tx.limit = MaxLargeCommit }
 
 // Schema returns the cluster's schema.
 func (tx *Tx) Schema() uint32 { return tx.base.pub.schema }
+
+// Term returns the Raft term in which a background task of the leader runs the transaction, or 0.
+func (tx *Tx) Term() uint64 { return tx.opts.Term }
 
 // SetActor sets who makes the change, for events and audit records.
 func (tx *Tx) SetActor(name string) { tx.opts.Actor = name }
@@ -190,11 +192,17 @@ func (tx *Tx) sorted(cond func(*pending) bool) []*pending {
 // changed reports whether the transaction changes the row.
 func (p *pending) changed() bool { return p.old != p.rec }
 
-// Commit returns a commit with a new ID, or nil if there is nothing to write. It fails with model.TooLarge beyond
-// MaxCommit.
+// Commit runs the function that was passed to WithFinish, and returns a commit with a new ID, or nil if there is
+// nothing to write. It fails with model.TooLarge beyond MaxCommit.
 func (tx *Tx) Commit() (*Commit, error) {
 	if tx.dryRun {
 		return nil, errDryRun
+	}
+
+	if finish := tx.base.st.tables.finish; finish != nil {
+		if err := finish(tx); err != nil {
+			return nil, err
+		}
 	}
 
 	return tx.assemble()

@@ -143,3 +143,9 @@ func (r *txReader) writtenIn(table, rng string) map[string]*pending {
 
 	return out
 }
+
+func (r *txReader) transaction() *Tx { return r.tx }
+
+func (*txReader) static() *Static { return nil }
+
+func (r *txReader) committed() *View { return r.tx.base }

@@ -126,3 +126,9 @@ func Exceeds[T any, P rowPtr[T]](v *View, rng string, n int) bool {
 
 	return len(v.firstKeys(table, rng, n+1)) > n
 }
+
+func (*View) transaction() *Tx { return nil }
+
+func (*View) static() *Static { return nil }
+
+func (v *View) committed() *View { return v }

@@ -114,6 +114,8 @@ func ValuesOf(node Node, key string) (values []Value) {
 type parser struct {
 	rest  string
 	terms int
+	// onValue, if set, is called for each value with the lengths of the unparsed text before and after it.
+	onValue func(key string, value Value, restBefore, restAfter int)
 }
 
 // take skips a prefix, and reports whether it was there.
@@ -286,6 +288,10 @@ func (p *parser) values(key string) ([]Value, error) {
 
 		if len(p.rest) == before {
 			return nil, fmt.Errorf(`a value is missing after %.60q: add one without a space before it, or * for any`, key)
+		}
+
+		if p.onValue != nil {
+			p.onValue(key, value, before, len(p.rest))
 		}
 
 		values = append(values, value)

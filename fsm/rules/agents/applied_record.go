@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -30,7 +29,7 @@ func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) err
 
 	a := *old
 	a.Catalogs = slices.Clone(a.Catalogs)
-	a.Withdrawn = slices.Clone(a.Withdrawn)
+
 	if err := edit(&a); err != nil || reflect.DeepEqual(&a, old) {
 		return err
 	}
@@ -168,15 +167,6 @@ func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
 	applied.Compare = false
 	differences := plan.NotApplied(tx, applied)
 
-	// A withdrawn edit is in the desired state, but its change was canceled. Forget it once its application no longer
-	// differs. An empty AppID means that the application is unknown, so any difference keeps the entry.
-	applied.Withdrawn = slices.DeleteFunc(applied.Withdrawn, func(w model.Withdrawn) bool {
-		name := lookup.ApplicationName(tx, w.AppID)
-		return !slices.ContainsFunc(differences, func(u plan.Unapplied) bool {
-			return w.AppID == "" || u.Origin.Application == name
-		})
-	})
-
 	if len(differences) == 0 {
 		// These are the last good results of applications whose templates fail to expand. If nothing differs, none is needed.
 		applied.Expansions = nil
@@ -190,40 +180,6 @@ func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
 	}
 
 	return state.Put(tx, &row)
-}
-
-// recordWithdrawn records that a change was canceled before it was sent. The edit behind it is still in the desired
-// state, so a later change could deliver it. The edited setting keys and the rollout's waves (its limits on how many
-// hosts change together) are therefore remembered until the application is fully applied, so that the later rollout can
-// inherit those limits.
-func recordWithdrawn(tx *state.Tx, c *model.Change) error {
-	return editApplied(tx, c.HostID, func(a *model.AppliedRow) error {
-		a.Compare = true
-		ro, ok := state.Get[model.RolloutRow](tx.Untracked(), c.Rollout)
-		if !ok || len(c.Keys) == 0 {
-			return nil
-		}
-
-		// If the host still exists, use the limits that apply in its environment.
-		w := model.Withdrawn{Rollout: ro.ID, Keys: c.Keys, Waves: ro.Waves}
-		if h, ok := state.Get[model.HostRow](tx.Untracked(), c.HostID); ok {
-			w.Waves = ro.WavesIn(h.EnvID())
-		}
-
-		// Drop the health check: it runs with its author's permissions, and this record has no author.
-		w.Waves.Check = ""
-		w.Waves.Soak = ""
-		if app, err := lookup.ByName[model.ApplicationRow](tx.Untracked(), c.OrgID,
-			lookup.WithTasks(tx, c).Tasks[0].Origin.Application); err == nil {
-			w.AppID = app.ID
-		}
-
-		// Replace an equivalent earlier entry, so that repeated cancellations don't grow the list.
-		a.Withdrawn = append(slices.DeleteFunc(a.Withdrawn, func(old model.Withdrawn) bool {
-			return old.AppID == w.AppID && old.Waves == w.Waves && slices.Equal(old.Keys, w.Keys)
-		}), w)
-		return nil
-	})
 }
 
 // markAppliedUnknown marks every applied resource of a host as possibly different from its desired state. It is used

@@ -35,6 +35,7 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 	}
 
 	if c.Done && c.Ended.IsZero() {
+		c.Moves = nil
 		c.Ended = tx.Now()
 	}
 

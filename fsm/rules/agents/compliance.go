@@ -14,12 +14,14 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // complianceRow returns a row with the key of a compliance error. If the agent's application was renamed, it is found
 // by the resource that it declares.
-func complianceRow(r state.Reader, h *model.HostRow, o model.Origin) *model.ComplianceRow {
+func complianceRow(latest state.Reader, h *model.HostRow, o model.Origin) *model.ComplianceRow {
+	r := revision.ViewOf(latest, h.ID)
 	row := &model.ComplianceRow{OrgID: h.OrgID, HostID: h.ID, Application: o.Application, Type: o.Type, Name: o.Name}
 	if ctx, _, err := lookup.ContextByName(r, h.OrgID, h.ID, o.Application); err == nil {
 		row.AppID = ctx.AppID
@@ -154,7 +156,8 @@ func isSameReport(a, b *model.ComplianceRow) bool {
 }
 
 // declaredKey returns the path or name on the machine of the resource of a compliance error.
-func declaredKey(r state.Reader, c *model.ComplianceRow) string {
+func declaredKey(latest state.Reader, c *model.ComplianceRow) string {
+	r := revision.ViewOf(latest, c.HostID)
 	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
 	if !ok {
 		return c.Name

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -32,7 +33,8 @@ func ResourceDrift(host model.EffectiveDrift, a *model.Application, res model.Re
 }
 
 // Applications returns the applications of a host, expanded for that host, in order of installation.
-func Applications(r state.Reader, hostID string) (out []*model.ApplicationRow) {
+func Applications(latest state.Reader, hostID string) (out []*model.ApplicationRow) {
+	r := revision.ViewOf(latest, hostID)
 	for _, ctx := range plan.ContextsByPosition(r, hostID) {
 		if a, ok := plan.ApplicationOn(r, ctx); ok {
 			out = append(out, a)

@@ -61,7 +61,12 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 
 	change.Order = id
 	change.Started = tx.Now()
+	change.Moves = nil
 	if err := state.Put(tx, change); err != nil {
+		return nil, false, err
+	}
+
+	if err := startInOtherRollouts(tx, change); err != nil {
 		return nil, false, err
 	}
 

@@ -44,16 +44,16 @@ func HeldBackReason(r state.Reader, c *model.Change) string {
 	return ""
 }
 
-// MaySend reports whether an order should be created for the first open change of an agent's host. A change of a
-// rollout waits for an agent that is offline: an order in the agent's queue could no longer be canceled or paused
-// before it begins.
+// MaySend reports whether an order should be created for the first open change of an agent's host. A configuration
+// change, or any change of a rollout, waits for an agent that is offline: an order in the agent's queue could no longer
+// be planned again, canceled or paused before it begins.
 func MaySend(r state.Reader, a *model.Agent) bool {
 	first := FirstOpen(r, a.HostID)
 	if first == nil || WithheldReason(r, first) != "" {
 		return false
 	}
 
-	return first.Rollout == "" || !IsOffline(r, a)
+	return (first.Rollout == "" && len(first.Moves) == 0) || !IsOffline(r, a)
 }
 
 // IsOffline reports whether an agent is known to be disconnected.
@@ -62,17 +62,23 @@ func IsOffline(r state.Reader, a *model.Agent) bool {
 	return known && !p.Up
 }
 
-// DeleteUnsent deletes an open change that was not sent. If the host has no other unfinished change in the rollout, the
-// host finishes there with result and reason.
+// DeleteUnsent deletes an open change that was not sent. If the host has no other unfinished change in one of the
+// change's rollouts, the host finishes there with result and reason.
 func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reason string) error {
-	if result == model.RolloutCanceled {
-		if err := recordWithdrawn(tx, c); err != nil {
+	state.Delete[model.Change](tx, c.ID)
+	for _, key := range c.Rollouts() {
+		if err := LeaveRollout(tx, c, key, result, reason); err != nil {
 			return err
 		}
 	}
 
-	state.Delete[model.Change](tx, c.ID)
-	row, ok := editRolloutHost(tx, c)
+	return nil
+}
+
+// LeaveRollout makes the rollout with a key stop waiting for a change. If the host has no other unfinished change
+// there, it finishes with result and reason.
+func LeaveRollout(tx *state.Tx, c *model.Change, key string, result model.RolloutState, reason string) error {
+	row, ok := editRolloutHost(tx, key, c)
 	if !ok {
 		return nil
 	}
@@ -81,23 +87,54 @@ func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reas
 	return settleRolloutHost(tx, row, result, reason)
 }
 
-// recordInRollout records that a change has ended.
-func recordInRollout(tx *state.Tx, c *model.Change) error {
-	row, ok := editRolloutHost(tx, c)
-	if !ok {
-		return nil
-	}
-
-	return settleRolloutHost(tx, row, model.RolloutSucceeded, "")
+// editRolloutHost returns the row of a change's host in a rollout, or false if the rollout doesn't wait for the change.
+func editRolloutHost(tx *state.Tx, key string, c *model.Change) (*model.RolloutHostRow, bool) {
+	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(key, c.HostID))
+	return row, ok && slices.Contains(row.Changes, c.OrderNum)
 }
 
-func editRolloutHost(tx *state.Tx, c *model.Change) (*model.RolloutHostRow, bool) {
-	if c.Rollout == "" {
-		return nil, false
+// startInOtherRollouts records that a change has been sent, in the rollouts that were still holding it back when
+// another one let it go.
+func startInOtherRollouts(tx *state.Tx, c *model.Change) error {
+	for _, key := range c.OtherRollouts {
+		row, ok := editRolloutHost(tx, key, c)
+		if !ok || row.State != model.RolloutPending || needsTurn(tx, row) {
+			continue
+		}
+
+		ro, _ := state.Get[model.RolloutRow](tx, key) // the row belongs to it
+		row.State = model.RolloutRunning
+		row.Started = tx.Now()
+		row.Wave = max(ro.Wave, 1)
+		if err := state.Put(tx, row); err != nil {
+			return err
+		}
 	}
 
-	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(c.Rollout, c.HostID))
-	return row, ok && slices.Contains(row.Changes, c.OrderNum)
+	return nil
+}
+
+// needsTurn reports whether a pending host has work in its rollout besides its changes: an action, or unreleased
+// revisions.
+func needsTurn(r state.Reader, row *model.RolloutHostRow) bool {
+	ro, ok := state.Get[model.RolloutRow](r, row.Rollout)
+	return ok && (ro.Unreleased || (ro.Action != nil && !row.Follows))
+}
+
+// recordInRollout records in all its rollouts that a change has ended.
+func recordInRollout(tx *state.Tx, c *model.Change) error {
+	for _, key := range c.Rollouts() {
+		row, ok := editRolloutHost(tx, key, c)
+		if !ok {
+			continue
+		}
+
+		if err := settleRolloutHost(tx, row, model.RolloutSucceeded, ""); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // settleRolloutHost stores a host's row in a rollout after one of its changes has ended or was deleted. If all its
@@ -116,11 +153,8 @@ func settleRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rol
 		}
 	}
 
-	if row.State == model.RolloutPending && !row.Follows {
-		// The action is still to be carried out.
-		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok && ro.Action != nil {
-			return state.Put(tx, row)
-		}
+	if row.State == model.RolloutPending && needsTurn(tx, row) {
+		return state.Put(tx, row)
 	}
 
 	return EndRolloutHost(tx, row, result, reason)

@@ -2,12 +2,12 @@ package document
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -46,8 +46,8 @@ func UpcomingPlans(r state.Reader, orgID, hostID string) []*model.DeferredPlan {
 func UpcomingChanges(r state.Reader, orgID, hostID string) []model.UpcomingChange {
 	out := []model.UpcomingChange{}
 	for _, p := range UpcomingPlans(r, orgID, hostID) {
-		if plan.NewScope(r, r, p).Affects(hostID, false) {
-			out = append(out, DescribeDeferred(r, p))
+		if !p.Delta.Unsent && IsUpcomingFor(r, p, plan.DeferredScope(r, p), hostID) {
+			out = append(out, DescribeDeferred(p))
 		}
 	}
 
@@ -68,39 +68,42 @@ func PendingRollouts(r state.Reader, orgID string) ([]model.PendingRollout, erro
 			progress = &model.DeferredProgress{}
 		}
 
-		out = append(out, model.PendingRollout{UpcomingChange: DescribeDeferred(r, p), Done: progress.Done})
+		out = append(out, model.PendingRollout{UpcomingChange: DescribeDeferred(p), Done: progress.Done})
 	}
 
 	return out, nil
 }
 
 // DescribeDeferred returns the API document of a deferred plan, which is a request whose changes the leader is still
-// creating host by host. Its Description says what the plan does: it applies an application, a site or a role, runs the
-// handlers of changed settings, or only finds out what is not applied.
-func DescribeDeferred(r state.Reader, p *model.DeferredPlan) model.UpcomingChange {
-	out := model.UpcomingChange{
-		Description: "Run handlers: " + strings.Join(p.Keys, ", ") + " changed",
-		Created:     model.FormatTime(p.Created),
-		Actor:       p.Actor,
+// creating host by host.
+func DescribeDeferred(p *model.DeferredPlan) model.UpcomingChange {
+	return model.UpcomingChange{Description: p.Description, Created: model.FormatTime(p.Created), Actor: p.Actor}
+}
+
+// IsUpcomingFor reports whether a deferred plan with the given scope may have work for a host that it has not reached.
+func IsUpcomingFor(r state.Reader, p *model.DeferredPlan, scope *plan.Scope, hostID string) bool {
+	hadTurn := p.Released != "" && slices.Contains(revision.PositionOf(r, hostID), p.Released)
+	return !hadTurn && hostID != p.Except && scope.Concerns(hostID)
+}
+
+// AwaitedRollout returns a rollout in which a host is waiting for its turn and has no change yet, or nil.
+func AwaitedRollout(r state.Reader, hostID string) *model.RolloutRow {
+	for _, row := range state.List[model.RolloutHostRow](r, model.AwaitedTurnsOf(hostID)) {
+		if ro, ok := state.Get[model.RolloutRow](r, row.Rollout); ok && ro.Outcome == "" {
+			return ro
+		}
 	}
 
-	if p.Unsent {
-		out.Description = "Find what is not applied: " + strings.Join(p.Keys, ", ") + " changed"
+	return nil
+}
+
+// TurnWaitReason says why the hosts that are waiting for their turn in a rollout don't have it yet.
+func TurnWaitReason(r state.Reader, ro *model.RolloutRow) string {
+	if halt := ro.HaltIn(r.Epoch()); halt != "" {
+		return "rollout " + ro.ID + " is " + string(halt)
 	}
 
-	if role, ok := state.Get[model.RoleRow](r, p.Owner.ID); ok && p.Kind == model.DeferredRole {
-		out.Description = "Apply role " + role.Name
-	}
-
-	if p.Kind == model.DeferredSite {
-		out.Description = "Apply site " + p.Site
-	}
-
-	if p.Kind == model.DeferredApplication {
-		out.Description = "Apply application " + lookup.ApplicationName(r, p.AppID)
-	}
-
-	return out
+	return "waits for its wave of rollout " + ro.ID
 }
 
 // isBeingDeleted reports whether a host's environment is being deleted, which deletes the host too.

@@ -73,7 +73,7 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 // has not been processed for that host yet.
 func awaitsComparison(r state.Reader, i *model.InstanceRow) bool {
 	return slices.ContainsFunc(UpcomingPlans(r, i.OrgID, i.HostID), func(p *model.DeferredPlan) bool {
-		return p.Unsent && plan.NewScope(r, r, p).Concerns(i.HostID, false)
+		return p.Delta.Unsent && IsUpcomingFor(r, p, plan.DeferredScope(r, p), i.HostID)
 	})
 }
 

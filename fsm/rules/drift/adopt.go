@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 )
@@ -75,6 +76,10 @@ func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 	appContext, app, err := lookup.ContextByName(tx, req.Host.OrgID, req.Host.ID,
 		lookup.ApplicationName(tx, req.Drift.AppID))
 	if err != nil {
+		return nil, err
+	}
+
+	if err := revision.CheckCurrent(tx, req.Host, state.NameOf(app)); err != nil {
 		return nil, err
 	}
 
@@ -173,7 +178,7 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 	}
 
 	// The expansion is the application with its templates evaluated for this host.
-	app, err := plan.Expansion(p.tx, p.ctx)
+	app, err := plan.Expansion(revision.ViewOf(p.tx, p.Host.ID), p.ctx)
 	if err != nil {
 		return errors.New("the application cannot be expanded on this host: correct that first")
 	}

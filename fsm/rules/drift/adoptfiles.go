@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
 	"github.com/muster-hq/muster/internal/freemarker/unrender"
@@ -114,7 +115,7 @@ func (p *Proposal) adoptedContent(f *model.File, old []byte) ([]byte, error) {
 }
 
 func (p *Proposal) templateOf(text string, o freemarker.Options, see plan.See) unrender.Template {
-	trial := plan.NewTrial(p.tx, p.Host, p.ctx, o, see)
+	trial := plan.NewTrial(revision.ViewOf(p.tx, p.Host.ID), p.Host, p.ctx, o, see)
 	return unrender.Template{Text: text, Options: o, Settings: trial.Public, Render: trial.Render}
 }
 

@@ -12,6 +12,8 @@ import (
 // deferred is a deferred plan: a request that affects many hosts, whose changes the leader is still creating host by
 // host. It alters the state that those hosts show before any of their rows is written.
 type deferred struct {
+	r         state.Reader
+	plan      *model.DeferredPlan
 	scope     *plan.Scope
 	owners    map[string]bool  // IDs of the owners of the settings that it affects
 	byProfile map[profile]bool // cached results of concerns, for hosts that own none of those settings
@@ -19,8 +21,8 @@ type deferred struct {
 
 func readDeferred(r state.Reader, orgID string) (all []deferred) {
 	for _, p := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
-		scope := plan.NewScope(r, r, p)
-		all = append(all, deferred{scope, scope.OwnerIDs(), map[profile]bool{}})
+		scope := plan.DeferredScope(r, p)
+		all = append(all, deferred{r, p, scope, scope.OwnerIDs(), map[profile]bool{}})
 	}
 
 	return all
@@ -28,14 +30,15 @@ func readDeferred(r state.Reader, orgID string) (all []deferred) {
 
 // concerns reports whether the write may affect an idle host. It reads the rows of only one host of each profile.
 func (d deferred) concerns(rec *record) bool {
-	if d.owners[rec.Row.ID] ||
+	// After a release, hosts with the same profile differ in whether they have had their turn.
+	if d.owners[rec.Row.ID] || d.plan.Released != "" || d.plan.Except != "" ||
 		slices.ContainsFunc(rec.contexts, func(c *model.ContextRow) bool { return d.owners[c.ID] }) {
-		return d.scope.Concerns(rec.Row.ID, false)
+		return document.IsUpcomingFor(d.r, d.plan, d.scope, rec.Row.ID)
 	}
 
 	concerns, known := d.byProfile[rec.profile]
 	if !known {
-		concerns = d.scope.Concerns(rec.Row.ID, false)
+		concerns = d.scope.Concerns(rec.Row.ID)
 		d.byProfile[rec.profile] = concerns
 	}
 
@@ -45,9 +48,9 @@ func (d deferred) concerns(rec *record) bool {
 // awaited returns the work that the deferred plans still have for a host.
 func awaited(rec *record, writes []deferred) (a document.Awaited) {
 	for _, d := range writes {
-		if write := d.scope.Write; rec.idle && write.Sequence > rec.planned && d.concerns(rec) {
-			a.Changes = a.Changes || !write.Unsent
-			a.Comparison = a.Comparison || write.Unsent
+		if write := d.plan; rec.idle && write.Sequence > rec.planned && d.concerns(rec) {
+			a.Changes = a.Changes || !write.Delta.Unsent
+			a.Comparison = a.Comparison || write.Delta.Unsent
 		}
 	}
 

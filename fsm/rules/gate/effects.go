@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -55,22 +56,33 @@ func Exempt(tx *state.Tx, ro *model.RolloutRow) { tx.Note(harmless(ro.Key())) }
 type effects struct {
 	gates    map[string]model.Gates     // by id of the environment, before the transaction
 	hosts    map[string]map[string]bool // ids of the changed hosts by environment id; empty if a rollout only resumes
+	future   map[string]bool            // ids of the environments whose future hosts it changes too
 	atOnce   map[string][]string        // ids of the hosts whose driver begins to work, which no rollout can hold back
 	weakened map[string]string          // how, by id of the environment
 }
 
 // effectsOf reads the effects from the rows that a transaction has written. Only its read of the gates is tracked.
 func effectsOf(tx *state.Tx, orgID string) (effects, error) {
-	e := effects{hosts: map[string]map[string]bool{}, atOnce: map[string][]string{}, weakened: map[string]string{}}
+	e := effects{
+		hosts:    map[string]map[string]bool{},
+		future:   map[string]bool{},
+		atOnce:   map[string][]string{},
+		weakened: map[string]string{},
+	}
+
 	orchestrate.GatesOf(tx, orgID)
 	e.gates = orchestrate.GatesOf(tx.Before(), orgID)
 	if len(e.gates) == 0 {
 		return e, nil
 	}
 
-	ids, err := changedHosts(tx, e.gates)
+	ids, err := changedHosts(tx)
 	for _, id := range ids {
 		e.add(tx, id)
+	}
+
+	for _, reach := range state.Notes[revision.Reach](tx) {
+		e.addReach(tx, reach)
 	}
 
 	for _, id := range drivenHosts(tx) {
@@ -90,6 +102,7 @@ func effectsOf(tx *state.Tx, orgID string) (effects, error) {
 	e.findWeakened(tx, orgID)
 	for _, other := range state.Notes[effects](tx) {
 		maps.Copy(e.weakened, other.weakened)
+		maps.Copy(e.future, other.future)
 		for envID, hosts := range other.hosts {
 			e.touch(envID)
 			maps.Copy(e.hosts[envID], hosts)
@@ -97,6 +110,25 @@ func effectsOf(tx *state.Tx, orgID string) (effects, error) {
 	}
 
 	return e, err
+}
+
+// addReach counts every host that a revision can affect, even if it gets no change today. Otherwise a condition that is
+// false for now, or a role that no host has yet, would carry a change past the gates.
+func (e effects) addReach(tx *state.Tx, reach revision.Reach) {
+	for id := range reach.Hosts {
+		e.add(tx, id)
+	}
+
+	for envID := range reach.Environments {
+		if !e.touch(envID) {
+			continue
+		}
+
+		e.future[envID] = true
+		for _, id := range state.Keys[model.HostRow](tx.Before(), model.ObjectsOf(envID)) {
+			e.add(tx, id)
+		}
+	}
 }
 
 func resumed(c state.RowChange[model.RolloutRow]) bool {
@@ -141,13 +173,10 @@ func inService(r state.Reader, hostID string) bool {
 	return !driven && changed && counter.Next > 0
 }
 
-// changedHosts returns the ids of the hosts whose description or machine a transaction changes, now or through a
-// rollout.
-func changedHosts(tx *state.Tx, gates map[string]model.Gates) ([]string, error) {
-	ids, err := orchestrate.AffectedHosts(tx, state.Created[model.DeferredPlan](tx), gates)
-	if err != nil {
-		return nil, err
-	}
+// changedHosts returns the IDs of the hosts that a transaction changes in ways that the reach of a revision does not
+// cover, such as actions, moves and renames.
+func changedHosts(tx *state.Tx) ([]string, error) {
+	ids := orchestrate.AffectedHosts(tx, state.Created[model.DeferredPlan](tx))
 
 	chosen, err := chosenHosts(tx)
 	ids = append(ids, chosen...)
@@ -155,15 +184,15 @@ func changedHosts(tx *state.Tx, gates map[string]model.Gates) ([]string, error) 
 	withdraws := false
 	earlier := func(key string) bool {
 		_, rollout := state.Get[model.RolloutRow](before, key)
-		_, deferred := state.Get[model.DeferredPlan](before, key)
-		return rollout || deferred
+		return rollout
 	}
 
 	for _, c := range state.Changed[model.Change](tx) {
 		withdraws = withdraws || c.Old != nil
-		if c.Old == nil && !earlier(c.New.Rollout) {
-			ids = append(ids, c.New.HostID)
-		}
+	}
+
+	for _, c := range orchestrate.OwnChanges(tx) {
+		ids = append(ids, c.HostID)
 	}
 
 	for _, row := range state.Created[model.RolloutHostRow](tx) {
@@ -172,7 +201,7 @@ func changedHosts(tx *state.Tx, gates map[string]model.Gates) ([]string, error) 
 		}
 	}
 
-	// An edit that sends nothing reaches the machine with the next change.
+	// A rename sends nothing, but reaches the machine with the next change.
 	for _, c := range state.Changed[model.NotAppliedRow](tx) {
 		if c.New != nil && !withdraws {
 			ids = append(ids, c.New.HostID)

@@ -122,7 +122,8 @@ func (v *Verdict) examineEnvironment(tx *state.Tx, req Request, envID string) {
 // approvalReason explains why a person needs approval for these effects in an environment, or returns "".
 func (e effects) approvalReason(tx *state.Tx, envID, person string) string {
 	limit := e.gates[envID].ApprovalAbove
-	if why := e.weakened[envID]; why != "" || limit == nil || len(e.hosts[envID]) == 0 {
+	changesNoHost := len(e.hosts[envID]) == 0 && !e.future[envID]
+	if why := e.weakened[envID]; why != "" || limit == nil || changesNoHost {
 		return why
 	}
 

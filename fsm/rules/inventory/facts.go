@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/allow"
 )
@@ -161,9 +162,10 @@ func markFactsPending(tx *state.Tx, d *model.DocumentRow, previous string) error
 	row, ok := state.Edit[model.FactsRow](tx, d.HostID)
 	if !ok {
 		row = &model.FactsRow{OrgID: d.OrgID, HostID: d.HostID, Digest: previous}
-		ok = slices.ContainsFunc(state.List[model.ContextRow](tx, model.ContextsOf(d.HostID)),
+		view := revision.ViewOf(tx, d.HostID)
+		ok = slices.ContainsFunc(state.List[model.ContextRow](view, model.ContextsOf(d.HostID)),
 			func(ctx *model.ContextRow) bool {
-				app, ok := state.Get[model.ApplicationRow](tx, ctx.AppID)
+				app, ok := state.Get[model.ApplicationRow](view, ctx.AppID)
 				return ok && app.Document.IsTemplate()
 			})
 	}

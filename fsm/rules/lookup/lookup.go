@@ -181,7 +181,11 @@ func ContextByName(r state.Reader, orgID, hostID, appName string) (*model.Contex
 // Contexts returns a host's contexts, sorted by application name.
 func Contexts(r state.Reader, orgID, hostID string) []*model.ContextRow {
 	cs := state.List[model.ContextRow](r, model.ContextsOf(hostID))
-	cs = slices.DeleteFunc(slices.Clone(cs), func(c *model.ContextRow) bool { return c.OrgID != orgID })
+	cs = slices.DeleteFunc(slices.Clone(cs), func(c *model.ContextRow) bool {
+		// A host keeps an installation from a role until its turn, even if the application is gone from the latest state.
+		return c.OrgID != orgID || ApplicationName(r, c.AppID) == ""
+	})
+
 	return SortedByName(cs, func(c *model.ContextRow) string { return ApplicationName(r, c.AppID) })
 }
 

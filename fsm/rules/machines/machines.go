@@ -158,9 +158,7 @@ func beginProvisioning(
 	}
 
 	// Settings can read the new properties, so their handlers have to run.
-	if err := orchestrate.WithProperties(tx, host, nil, props, func() error {
-		return state.Put(tx, instance)
-	}); err != nil {
+	if err := orchestrate.PutProperties(tx, instance); err != nil {
 		return err
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -123,9 +124,10 @@ func PowerSettings(r state.Reader, orgID, hostID string) (map[string]json.RawMes
 		}
 	}
 
-	chain := plan.ChainOf(r, owner)
-	address := plan.ActiveSetting(r, chain, model.PowerAddress)
-	password := plan.ActiveSetting(r, chain, model.PowerPassword)
+	view := revision.ViewOf(r, hostID)
+	chain := plan.ChainOf(view, owner)
+	address := plan.ActiveSetting(view, chain, model.PowerAddress)
+	password := plan.ActiveSetting(view, chain, model.PowerPassword)
 
 	// A nil password with a value comes from the default of the platform's parameter, which breadth ranks as broadest.
 	if address != nil && (password != nil || !isEmpty(out[model.PowerPassword])) && breadth(password) > breadth(address) {

@@ -140,6 +140,14 @@ func recordCause(tx *state.Tx, cause model.Cause) error {
 		}
 	}
 
+	for _, r := range state.Created[model.RevisionRow](tx) {
+		edit := *r
+		edit.Cause = cause
+		if err := state.Put(tx, &edit); err != nil {
+			return err
+		}
+	}
+
 	for _, p := range state.Created[model.DeferredPlan](tx) {
 		if edit, ok := state.Edit[model.DeferredPlan](tx, p.Key()); ok {
 			edit.Cause = cause

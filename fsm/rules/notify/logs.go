@@ -23,6 +23,7 @@ const (
 	linesAge        = 30 * 24 * time.Hour
 	deliveriesBytes = 256 << 10
 	deliveriesAge   = 14 * 24 * time.Hour
+	revisionsAge    = 100 * 365 * 24 * time.Hour
 )
 
 // RetentionOf returns a function that tells the log compactor how much of each log to keep, based on the state r. A
@@ -53,6 +54,9 @@ func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetenti
 				Author: auditAuthor,
 				Delete: deleted && r.Now().Sub(lastRecord(r, log)) > k.AuditAge,
 			}
+		case "revision":
+			// The log only numbers the revisions, so it must outlive their rows, which limit the history.
+			return state.LogRetention{Bytes: linesBytes, Age: revisionsAge, Delete: deleted}
 		case "delivery":
 			return state.LogRetention{Bytes: deliveriesBytes, Age: deliveriesAge, Delete: deleted}
 		}

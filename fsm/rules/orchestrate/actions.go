@@ -17,18 +17,25 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// provisionedContext looks up an application on a host and checks that the host has an agent to send changes to. It can
-// fail with a NotFound error, or a Conflict error if the host has no instance, or its agent has not enrolled.
+// provisionedContext looks up an application in a host's view, and checks that the host has an agent to send changes
+// to. It can fail with a NotFound error, or a Conflict error if the host has no instance, or its agent has not
+// enrolled.
 func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
-	ctx, app, err := plan.Installed(tx, orgID, hostID, appName)
+	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	view, err := currentView(tx, hostID)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	ctx, app, err := plan.Installed(view, orgID, hostID, appName)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -49,7 +56,7 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 		return nil, model.Errorf(model.NotFound, "application %q has no file %q", appName, file)
 	}
 
-	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, f))
+	return QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), ctx, f))
 }
 
 // RunServiceAction queues a change (a list of tasks for the host's agent) that runs an action on one service of an
@@ -69,11 +76,11 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 
 	switch verb {
 	case "restart":
-		return QueueChange(tx, hostID, plan.RestartService(tx, installed, svc))
+		return QueueChange(tx, hostID, plan.RestartService(revision.ViewOf(tx, hostID), installed, svc))
 	case "reload":
-		return QueueChange(tx, hostID, plan.ReloadService(tx, installed, svc))
+		return QueueChange(tx, hostID, plan.ReloadService(revision.ViewOf(tx, hostID), installed, svc))
 	case "start", "stop":
-		change, err := QueueChange(tx, hostID, plan.RunService(tx, installed, svc, verb == "start"))
+		change, err := QueueChange(tx, hostID, plan.RunService(revision.ViewOf(tx, hostID), installed, svc, verb == "start"))
 		if err != nil {
 			return nil, err
 		}
@@ -81,26 +88,26 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 		// Starting or stopping is not stored, so the machine may now differ from its desired state.
 		return change, agents.CompareApplied(tx, hostID)
 	case "update":
-		return QueueChange(tx, hostID, plan.ApplyResource(tx, installed, svc))
+		return QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), installed, svc))
 	case "enable", "disable":
-		installed, err := overrideService(tx, installed.ID, svc, verb == "enable")
-		if err != nil {
-			return nil, err
+		// A new override is a revision, which brings its own change.
+		if !plan.ServiceOn(installed, svc).Switched(verb == "enable") {
+			return nil, overrideService(tx, installed.ID, svc, verb == "enable")
 		}
 
-		return QueueChange(tx, hostID, plan.ApplyResource(tx, installed, svc))
+		return QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), installed, svc))
 	}
 
 	return nil, model.Errorf(model.Invalid,
 		"action %q on a service: use start, stop, restart, reload, update, enable or disable", verb)
 }
 
-// overrideService makes a context enable or disable a service, and returns the updated context. The override is dropped
-// if the application itself already declares that state.
-func overrideService(tx *state.Tx, contextID string, s *model.Service, enabled bool) (*model.ContextRow, error) {
-	ctx, _ := state.Edit[model.ContextRow](tx, contextID)
-	if plan.ServiceOn(ctx, s).Switched(enabled) {
-		return ctx, nil
+// overrideService makes an installation enable or disable a service. The override is dropped if the application itself
+// already declares that state.
+func overrideService(tx *state.Tx, contextID string, s *model.Service, enabled bool) error {
+	ctx, ok := state.Edit[model.ContextRow](tx, contextID)
+	if !ok {
+		return model.Errorf(model.Conflict, "an open rollout uninstalls this application: cancel that rollout first")
 	}
 
 	ctx.Services = slices.DeleteFunc(ctx.Services, func(o model.ServiceSwitch) bool { return o.Name == s.Name })
@@ -109,7 +116,7 @@ func overrideService(tx *state.Tx, contextID string, s *model.Service, enabled b
 	}
 
 	ctx.Version++
-	return ctx, state.Put(tx, ctx)
+	return state.Put(tx, ctx)
 }
 
 // RunPackageAction queues a change that installs or updates one package of an application on a host. The verb is
@@ -148,7 +155,7 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, version 
 			"application %q declares version %s of package %q: change the version there instead", appName, pkg.Version, name)
 	}
 
-	return QueueChange(tx, hostID, plan.InstallPackage(tx, installed, pkg, version, verb == "update"))
+	return QueueChange(tx, hostID, plan.InstallPackage(revision.ViewOf(tx, hostID), installed, pkg, version, verb == "update"))
 }
 
 // RunHandler queues the actions of a handler. The change is nil if the handler has none. It can fail with a NotFound
@@ -169,7 +176,7 @@ func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Ch
 		return nil, err
 	}
 
-	return QueueChange(tx, hostID, plan.RunHandler(tx, ctx, h))
+	return QueueChange(tx, hostID, plan.RunHandler(revision.ViewOf(tx, hostID), ctx, h))
 }
 
 // Rebuild queues a change that applies a host's entire desired state (contract section 4.4). The change is nil if the
@@ -184,7 +191,12 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 		return nil, err
 	}
 
-	return QueueChange(tx, hostID, plan.Rebuild(tx, hostID))
+	view, err := currentView(tx, hostID)
+	if err != nil {
+		return nil, err
+	}
+
+	return QueueChange(tx, hostID, plan.Rebuild(view, hostID))
 }
 
 // ParseResource parses a resource id of the form applications/APPLICATION/COLLECTION/NAME. It can fail with an Invalid
@@ -206,7 +218,12 @@ func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*
 		return nil, err
 	}
 
-	return QueueChange(tx, h.ID, plan.ApplyResources(tx, h, resources))
+	view, err := currentView(tx, h.ID)
+	if err != nil {
+		return nil, err
+	}
+
+	return QueueChange(tx, h.ID, plan.ApplyResources(view, h, resources))
 }
 
 // FixDrift queues a change that reapplies a host's drifted resources, or only the one with the given id. It skips
@@ -220,7 +237,12 @@ func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) 
 
 	var drifted []model.Origin
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(h.ID)) {
-		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(tx, c.AppID), c.Application), Type: c.Type, Name: c.Name}
+		o := model.Origin{
+			Application: cmp.Or(lookup.ApplicationName(revision.ViewOf(tx, h.ID), c.AppID), c.Application),
+			Type:        c.Type,
+			Name:        c.Name,
+		}
+
 		if (id != "" && id != o.ID()) || agents.HasWaiver(tx, c) {
 			continue
 		}

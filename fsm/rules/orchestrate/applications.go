@@ -6,6 +6,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -143,11 +144,14 @@ func patchedApplication(
 	return doc, err
 }
 
-// applyEdit runs edit, which modifies an application or its files, and queues the differences for each provisioned host
-// with the application. If force is set, it queues all resources instead.
+// applyEdit runs edit, which modifies an application or its files. If force is set, its hosts get all its resources
+// instead of only the differences.
 func applyEdit(tx *state.Tx, orgID, appID string, force bool, edit func() error) error {
-	return withChanges(tx,
-		model.DeferredPlan{OrgID: orgID, Kind: model.DeferredApplication, AppID: appID, Force: force}, edit)
+	if force {
+		noteOptions(tx, orgID, model.WriteOptions{ForcedApps: []string{appID}})
+	}
+
+	return edit()
 }
 
 // moveApplicationLinks updates the link settings and jobs that refer to a renamed application. A link is a setting that
@@ -181,10 +185,9 @@ func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
 	return nil
 }
 
-// DeleteApplication deletes an application that no host, role, orchestration or pipeline uses. A site is a set of YAML
-// files that is applied in one transaction. While one is being applied, the application may still be on hosts from
-// which a pending role change will uninstall it. The site's deferred plan, which the leader runs in the background,
-// then deletes it at its end. It can fail with a NotFound error, or a Conflict error if it is in use or locked.
+// DeleteApplication deletes an application that no role, orchestration or pipeline uses, and that is not installed by
+// hand. Hosts that still have it from a role lose it together with that role. It can fail with a NotFound error, or a
+// Conflict error if it is in use or locked.
 func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	app, err := editApplication(tx, orgID, appID)
 	if err != nil {
@@ -192,13 +195,9 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	}
 
 	var hosts []string
-	site := collectedBy(tx)
-	deleteLater := false
+	assignedErr := checkNotAssignedByRole(tx, app)
 	for _, installed := range state.List[model.ContextRow](tx, model.ContextsOfApplication(appID)) {
-		if site.active && installed.ByRole && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(orgID))) > 0 {
-			// If a role still assigns the application, checkNotAssignedByRole refuses the deletion below.
-			deleteLater = true
-		} else {
+		if !installed.ByRole || assignedErr != nil {
 			hosts = append(hosts, installed.HostID)
 		}
 	}
@@ -209,17 +208,12 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 		return err
 	}
 
-	if err := checkNotAssignedByRole(tx, app); err != nil {
-		return err
+	if assignedErr != nil {
+		return assignedErr
 	}
 
 	if err := checkNotOrchestrated(tx, appID, "application", app.Name); err != nil {
 		return err
-	}
-
-	if deleteLater {
-		site.plan.Unused = append(site.plan.Unused, appID)
-		return nil
 	}
 
 	deleteRow(tx, app)
@@ -232,6 +226,10 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 func CloneApplication(tx *state.Tx, orgID, appID, name string) (*model.ApplicationRow, error) {
 	from, err := lookup.ByID[model.ApplicationRow](tx, orgID, appID)
 	if err != nil {
+		return nil, err
+	}
+
+	if err := revision.CheckReleased(tx, orgID, from.ID); err != nil {
 		return nil, err
 	}
 
@@ -284,4 +282,19 @@ func renameInHandlers(doc *model.Application, oldName, newName string) {
 			}
 		}
 	}
+}
+
+// ReplaceApplication stores a modified copy of an application's row as its next version. The current row's lock and
+// picture are retained. It can fail with a NotFound or Invalid error, or a Conflict error if it is locked.
+func ReplaceApplication(tx *state.Tx, app model.ApplicationRow) error {
+	current, err := editApplication(tx, app.OrgID, app.ID)
+	if err != nil {
+		return err
+	}
+
+	app.Object = current.Object
+	app.Lock = current.Lock
+	app.Thumb = current.Thumb
+	app.LastFile = current.LastFile
+	return putTemplated(tx, &app)
 }

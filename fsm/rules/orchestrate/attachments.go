@@ -79,18 +79,15 @@ func attach[C, T any, CP attachment[C], TP namedRow[T]](
 		attached.Base().Version = CP(old).Base().Version + 1
 	}
 
-	// Settings elsewhere may link to the attachment's settings, so their handlers have to run.
-	return attached, withLinkHandlers(tx, lookup.OwnerOf(host), nil, func() error {
-		if had {
-			deleteRow(tx, CP(old))
-		}
+	if had {
+		deleteRow(tx, CP(old))
+	}
 
-		if err := state.Put[C, CP](tx, attached); err != nil {
-			return err
-		}
+	if err := state.Put[C, CP](tx, attached); err != nil {
+		return attached, err
+	}
 
-		return createSettings(tx, lookup.OwnerOf(attached), settings)
-	}, lookup.Path(tx, attached))
+	return attached, createSettings(tx, lookup.OwnerOf(attached), settings)
 }
 
 // checkReplaceable returns Conflict if a host has an instance, because the instance was created from the host's current
@@ -133,7 +130,8 @@ func detach(tx *state.Tx, hostID, what string, c state.Row) error {
 		}
 	}
 
-	return deleteLinked(tx, c)
+	deleteRow(tx, c)
+	return nil
 }
 
 // copyAttachments copies the platform and distribution of a host, with the settings of their contexts.

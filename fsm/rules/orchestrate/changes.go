@@ -12,19 +12,21 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// QueueChange stores a draft (a planned list of tasks) as the host's next change, which makes the host UPDATING. It
-// returns nil if the draft has no tasks or the host's agent has not enrolled. Change numbers start at 0 and are never
-// reused. It returns a TooLarge error if a rendered file or the change does not fit a commit.
+// QueueChange queues an action, such as a restart, as the host's next change, which makes the host UPDATING. draft
+// plans it from the host's view. QueueChange returns nil if the draft has no tasks or the host's agent has not
+// enrolled. Change numbers start at 0 and are never reused. It returns a TooLarge error if a rendered file or the
+// change does not fit a commit.
 func QueueChange(tx *state.Tx, hostID string, draft plan.Draft) (*model.Change, error) {
-	if len(draft.Tasks) == 0 {
-		return nil, nil
-	}
+	return queueChange(tx, hostID, draft, &model.Change{})
+}
 
-	// A host without an agent needs no changes: its whole desired state is installed when the agent enrolls.
-	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning {
+// queueChange is like QueueChange, but completes a change that the caller has begun.
+func queueChange(tx *state.Tx, hostID string, draft plan.Draft, change *model.Change) (*model.Change, error) {
+	if len(draft.Tasks) == 0 || !HasMachine(tx, hostID) {
 		return nil, nil
 	}
 
@@ -34,81 +36,75 @@ func QueueChange(tx *state.Tx, hostID string, draft plan.Draft) (*model.Change, 
 		return nil, err
 	}
 
-	// Changes that are queued while a deferred plan runs belong to that plan and its rollout.
-	if from := runningPlanOf(tx).plan; from != nil {
-		return queueFrom(tx, hostID, draft, from)
-	}
-
-	// This change belongs to no stored plan. The placeholder plan only supplies the actor.
-	change, err := queueNow(tx, hostID, draft, &model.DeferredPlan{Actor: tx.Actor()}, "")
-
-	// The size of a rendered file can depend on a secret. Returning the error would reveal that to the template's author,
-	// so queue a change that fails with the error instead.
-	if model.CodeOf(err) == model.TooLarge && len(draft.Secrets) > 0 {
-		return queueNow(tx, hostID, failedDraft(draft, err), &model.DeferredPlan{Actor: tx.Actor()}, "")
-	}
-
-	return change, err
-}
-
-// queueNow stores a draft (a planned list of tasks) as the host's next change. Unlike QueueChange, it does not first
-// run the deferred plans, which are large earlier writes that have yet to reach the host. It returns nil if the draft
-// has no tasks or the host no longer exists. The change takes its actor and cause from the plan from. planKey is the
-// key of the stored plan that the change belongs to, or "".
-func queueNow(
-	tx *state.Tx, hostID string, draft plan.Draft, from *model.DeferredPlan, planKey string,
-) (*model.Change, error) {
-	if len(draft.Tasks) == 0 {
-		return nil, nil
-	}
-
-	counter, ok := state.Edit[model.ChangeCounter](tx, hostID)
-	if !ok {
-		counter = &model.ChangeCounter{HostID: hostID}
-	}
-
 	host, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
 		return nil, nil
 	}
 
-	if err := storeContents(tx, host.OrgID, draft); err != nil {
+	change.Actor = tx.Actor()
+	err := storeDraft(tx, host, change, draft)
+
+	// The size of a rendered file can depend on a secret. Returning the error would reveal that to the template's author,
+	// so queue a change that fails with the error instead.
+	if model.CodeOf(err) == model.TooLarge && len(draft.Secrets) > 0 {
+		err = storeDraft(tx, host, change, failedDraft(draft, err))
+	}
+
+	if err != nil {
 		return nil, err
+	}
+
+	tx.Note(plannedChange{id: change.ID, isOwn: true})
+	return change, nil
+}
+
+// currentView catches a host up on all writes, and returns its view. Plan actions from it.
+func currentView(tx *state.Tx, hostID string) (revision.View, error) {
+	err := CatchUp(tx, hostID)
+	return revision.ViewOf(tx, hostID), err
+}
+
+// storeDraft stores a change with the tasks of a draft. A change without an ID becomes the host's next one.
+func storeDraft(tx *state.Tx, host *model.HostRow, change *model.Change, draft plan.Draft) error {
+	if err := storeContents(tx, host.OrgID, draft); err != nil {
+		return err
 	}
 
 	// Remember the host's secret values, so that they stay masked in its output after they change.
 	if len(draft.Secrets) > 0 {
 		if err := agents.RecordSecrets(tx, host); err != nil {
-			return nil, err
+			return err
 		}
+	}
+
+	counter, ok := state.Edit[model.ChangeCounter](tx, host.ID)
+	if !ok {
+		counter = &model.ChangeCounter{HostID: host.ID}
+	}
+
+	if change.ID == "" {
+		change.ID = model.NewID()
+		change.OrgID = host.OrgID
+		change.HostID = host.ID
+		change.OrderNum = counter.Next
+		change.Created = tx.Now()
+		change.Epoch = tx.Epoch()
+		counter.Next++
 	}
 
 	// The owners of secrets accumulate, so each change also lists the owners that the host's earlier changes used.
 	counter.Secrets = model.AddOwners(counter.Secrets, draft.Secrets)
-	change := &model.Change{
-		ID:          model.NewID(),
-		OrgID:       host.OrgID,
-		HostID:      hostID,
-		OrderNum:    counter.Next,
-		Description: draft.Description,
-		Created:     tx.Now(),
-		Actor:       from.Actor,
-		Cause:       from.Cause,
-		Tasks:       draft.Tasks,
-		Epoch:       tx.Epoch(),
-		Rollout:     planKey,
-		Retries:     draft.Retries,
-		Secrets:     counter.Secrets,
-		Warnings:    draft.Warnings,
-		Keys:        draft.Keys,
-	}
-
-	counter.Next++
+	change.Secrets = counter.Secrets
+	change.Description = draft.Description
+	change.Tasks = draft.Tasks
+	change.Retries = draft.Retries
+	change.Installs = draft.Installs
+	change.Warnings = draft.Warnings
 	if err := state.Put(tx, counter); err != nil {
-		return nil, err
+		return err
 	}
 
-	return change, agents.CreateChange(tx, change)
+	return agents.CreateChange(tx, change)
 }
 
 // storeContents stores the rendered files of a draft.
@@ -171,6 +167,10 @@ func Changes(r state.Reader, orgID, hostID string, filter ChangeFilter, see plan
 	}
 
 	slices.Reverse(out)
+	if filter.Last == 0 {
+		out = append(out, awaitedTurn(r, host)...)
+	}
+
 	return out, nil
 }
 
@@ -389,6 +389,7 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 	}
 
 	change.Canceled = true
+	change.Moves = nil
 
 	// An order is a change on its way to the agent. If there is one, only the agent can stop the change.
 	if order, ok := state.Edit[model.Order](tx, change.Order); ok && !order.Done {
@@ -422,14 +423,16 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 		return nil, model.Errorf(model.Conflict, "change %d is not processed yet: wait for it to end", num)
 	}
 
-	draft := plan.Retry(tx, host, lookup.WithTasks(tx, old), skipInterrupted)
+	view, err := currentView(tx, hostID)
+	if err != nil {
+		return nil, err
+	}
+
+	draft := plan.Retry(view, host, lookup.WithTasks(tx, old), skipInterrupted)
 	if len(draft.Tasks) == 0 {
 		return nil, model.Errorf(model.Conflict, "change %d has nothing to retry: all its tasks are done", num)
 	}
 
-	// Keys names the settings or resources that the original write changed. It lets a later write to one of them take
-	// over the retry.
-	draft.Keys = old.Keys
 	change, err := QueueChange(tx, hostID, draft)
 	if err != nil || change != nil {
 		return change, err
@@ -479,4 +482,37 @@ func markResolved(tx *state.Tx, hostID string, failed ...string) error {
 	}
 
 	return nil
+}
+
+// awaitedTurn returns a placeholder for the change that a host will get in its turn in an open rollout, or nothing.
+// ComodIT's client waits until a host has no pending changes, and would otherwise report success too early.
+func awaitedTurn(r state.Reader, host *model.HostRow) []model.ChangeView {
+	ro := document.AwaitedRollout(r, host.ID)
+	if ro == nil {
+		return nil
+	}
+
+	waiting := document.TurnWaitReason(r, ro)
+	doc := model.ChangeView{
+		UUID:         ro.ID,
+		Key:          ro.ID,
+		Description:  "Wait for a turn in rollout " + ro.ID,
+		Organization: lookup.OrganizationName(r, host.OrgID),
+		Host:         host.Name,
+		Created:      model.FormatTime(ro.Created),
+		Rollout:      ro.ID,
+		Actor:        ro.Actor,
+		Waiting:      waiting,
+	}
+
+	doc.Tasks = []model.TaskView{{Description: doc.Description, Status: model.TaskPending, Waiting: waiting}}
+	if counter, ok := state.Get[model.ChangeCounter](r, host.ID); ok {
+		doc.OrderNum = counter.Next
+	}
+
+	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
+		doc.Environment = env.Name
+	}
+
+	return []model.ChangeView{doc}
 }

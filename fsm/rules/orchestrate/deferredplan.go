@@ -5,191 +5,106 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxUndo is the size in bytes up to which an undo record is stored inside its deferred plan's row. A larger record is
-// stored separately, by digest.
-const maxUndo = 8 << 10
+// maxListedHosts is how many hosts that join or leave roles a deferred plan lists.
+const maxListedHosts = 1000
 
-// deferPlan stores a deferred plan, which stands for a write that affects too many hosts to plan in one commit. The
-// leader's Planner queues the resulting changes later, in the order of the plans' sequence numbers.
-//
-// The plan includes an undo record of what the transaction has written so far, from which the Planner reconstructs the
-// earlier state. deferPlan returns a TooLarge error if that record does not fit a commit.
-func deferPlan(tx *state.Tx, deferred model.DeferredPlan) error {
-	counter, ok := state.Edit[model.DeferredCounter](tx, deferred.OrgID)
+// deferPlan stores a move that affects too many hosts to plan in one commit. The leader's Planner queues the resulting
+// changes later.
+func deferPlan(tx *state.Tx, m *move) (err error) {
+	counter, ok := state.Edit[model.DeferredCounter](tx, m.orgID)
 	if !ok {
-		counter = &model.DeferredCounter{OrgID: deferred.OrgID}
+		counter = &model.DeferredCounter{OrgID: m.orgID}
 	}
 
 	counter.Last++
-
-	// A role's plan needs no undo record, because it does not compare two states.
-	var undo []byte
-	if deferred.Kind != model.DeferredRole {
-		// Omit changes and orders: they are large, and no setting's value depends on them.
-		undo = state.Undo(tx, (*model.Change)(nil).Table(), (*model.Order)(nil).Table())
-	}
-
 	if err := state.Put(tx, counter); err != nil {
 		return err
 	}
 
-	deferred.Hosts = affectedHosts(tx, &deferred)
-	deferred.Sequence = counter.Last
-	deferred.Created = tx.Now()
-	deferred.Actor = tx.Actor()
-
-	// A large record is stored outside the row. So is the record of an application, whose previous row refers to file
-	// content by digest: PutList keeps that content from being garbage collected.
-	deferred.Undo = undo
-	if len(undo) > maxUndo || (undo != nil && len(state.Changed[model.ApplicationRow](tx)) > 0) {
-		digest, err := state.PutList(tx, deferred.OrgID, undo)
-		if err != nil {
-			return err
-		}
-
-		deferred.Undo = nil
-		deferred.Content = digest
+	deferred := &model.DeferredPlan{
+		OrgID:       m.orgID,
+		Sequence:    counter.Last,
+		Created:     tx.Now(),
+		Actor:       tx.Actor(),
+		Description: m.describe(tx.Untracked()),
+		Delta:       m.delta,
+		Ahead:       map[string]string{},
+		Released:    m.released,
+		Except:      m.except,
 	}
 
-	return state.Put(tx, &deferred)
-}
-
-// allPlans is a sequence number above those assigned to deferred plans.
-const allPlans = ^uint64(0)
-
-// CatchUp queues the changes that a host has yet to receive from deferred plans, so that a later write never overtakes
-// an earlier one on the same host. Call it before you queue a change or add anything to a host.
-func CatchUp(tx *state.Tx, hostID string) error { return catchUpTo(tx, hostID, allPlans, nil) }
-
-// catchUpTo queues the changes that a host has yet to receive from deferred plans (large writes that are planned in the
-// background), up to the plan with the sequence number last. scopes caches each plan's comparison of states across
-// hosts, and may be nil.
-func catchUpTo(tx *state.Tx, hostID string, last uint64, scopes map[string]*plan.Scope) error {
-	// Running a plan calls CatchUp again. The host must finish that plan before it starts a later one.
-	h, ok := state.Get[model.HostRow](tx, hostID)
-	if !ok || slices.Contains(runningPlanOf(tx).hosts, hostID) {
-		return nil
-	}
-
-	for _, p := range document.UpcomingPlans(tx, h.OrgID, hostID) {
-		if p.Sequence > last {
-			break
-		}
-
-		scope, err := cachedScope(tx, p, scopes)
-		if err != nil {
-			return err
-		}
-
-		if err := queueDeferred(tx, scope, hostID); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// cachedScope returns the scope of a deferred plan, which compares the states before and after the plan's write. scopes
-// may be nil.
-func cachedScope(tx *state.Tx, p *model.DeferredPlan, scopes map[string]*plan.Scope) (*plan.Scope, error) {
-	if scope := scopes[p.Key()]; scope != nil {
-		return scope, nil
-	}
-
-	after := state.Reader(tx.Before())
-	if _, committed := state.Get[model.DeferredPlan](after, p.Key()); !committed {
-		after = tx // this transaction created the plan
-	}
-
-	scope, err := plan.DeferredScope(tx.Before(), after, p)
-	if err != nil {
-		return nil, err
-	}
-
-	if scopes != nil {
-		scopes[p.Key()] = scope
-	}
-
-	return scope, nil
-}
-
-// queueDeferred queues the changes of a host from a deferred plan.
-func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
-	from := scope.Write
-	if err := markPlanned(tx, hostID, from.Sequence); err != nil {
+	if deferred.Rows, err = storeRows(tx, m.orgID, m.rows); err != nil {
 		return err
 	}
 
-	running := runningPlanOf(tx)
-	defer func(outer runningPlan) { *running = outer }(*running)
-
-	*running = runningPlan{from, append(slices.Clone(running.hosts), hostID)}
-	if from.Kind == model.DeferredRole {
-		return assignRoles(tx, hostID, roleCause{plan: from})
-	}
-
-	contexts := plan.ContextsByPosition(tx, hostID)
-	return withGenerated(tx, contexts, func() error { return queueDrafts(tx, scope, hostID, contexts) })
-}
-
-// queueDrafts queues a change for each of a host's contexts that a deferred plan affects. It handles all kinds of plans
-// except role changes.
-func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*model.ContextRow) error {
-	// A host without an agent needs no changes: its whole desired state is installed when the agent enrolls.
-	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning {
-		return nil
-	}
-
-	compare := false
-	for _, ctx := range contexts {
-		d := scope.Draft(tx, ctx)
-		compare = compare || d.Compare
-		if err := storeRetainedInputs(tx, ctx, d.Carryover); err != nil {
-			return err
-		}
-
-		if _, err := queueFrom(tx, hostID, d, scope.Write); err != nil {
+	for id, rows := range m.ahead {
+		if deferred.Ahead[id], err = storeRows(tx, m.orgID, rows); err != nil {
 			return err
 		}
 	}
 
-	if !compare {
-		return nil
+	// The list only tells which hosts to show as updating. It is read untracked and may be stale, so the Planner finds the
+	// hosts again.
+	if m.delta.Roles {
+		state.Admit(tx, m.orgID)
+		outdated := outdatedHosts(tx.Untracked(), m)
+		deferred.Delta.AllHosts = len(outdated) > maxListedHosts
+		if !deferred.Delta.AllHosts {
+			deferred.Delta.HostIDs = model.Union(m.delta.HostIDs, outdated)
+		}
 	}
 
-	return agents.CompareApplied(tx, hostID)
+	deferred.Hosts = affectedHosts(tx, deferred)
+	return state.Put(tx, deferred)
 }
 
-// queueFrom queues a change that belongs to a deferred plan, and adds it to the plan's rollout if there is one.
-func queueFrom(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPlan) (*model.Change, error) {
-	c, err := queueNow(tx, hostID, d, from, from.Key())
-	if model.CodeOf(err) == model.TooLarge { // the request has ended, so the change reports the error
-		c, err = queueNow(tx, hostID, failedDraft(d, err), from, from.Key())
+// deferredMove returns the move that a deferred plan has stored. Within a transaction, all hosts share it.
+func deferredMove(r state.Reader, p *model.DeferredPlan) *move {
+	return state.Cached(r, p, func() *move {
+		m := &move{orgID: p.OrgID, delta: p.Delta, released: p.Released, except: p.Except, from: p}
+		m.rows = state.MustRowSet(r, p.OrgID, p.Rows)
+		m.ahead = map[string]*state.RowSet{}
+		for id, digest := range p.Ahead {
+			m.ahead[id] = state.MustRowSet(r, p.OrgID, digest)
+		}
+
+		return m
+	})
+}
+
+// deferredHosts returns the sorted IDs of the hosts that a deferred plan may affect.
+func deferredHosts(r state.Reader, p *model.DeferredPlan) []string {
+	m := deferredMove(r, p)
+	hosts := plan.DeferredScope(r, p).Hosts()
+	if p.Delta.Roles {
+		hosts = model.Union(hosts, outdatedHosts(r, m))
 	}
 
-	if ro, ok := state.Get[model.RolloutRow](tx, from.Rollout); ok && err == nil && c != nil {
-		err = enlist(tx, ro, c)
-	}
-
-	return c, err
+	return slices.DeleteFunc(hosts, func(id string) bool { return m.rowsFor(r, id) == nil })
 }
 
-// runningPlan tracks the deferred plan that a transaction is running. Role changes and generated secrets are applied
-// with the ordinary functions, such as InstallApplication, and this lets QueueChange attribute their changes to the
-// plan.
-type runningPlan struct {
-	plan  *model.DeferredPlan // nil if no plan is running
-	hosts []string            // hosts in the middle of a plan, which must not start later plans yet
-}
+// affectedBy returns the hosts with a machine whose desired state a deferred plan really changes. It renders nothing.
+func affectedBy(r state.Reader, p *model.DeferredPlan) []string {
+	m := deferredMove(r, p)
+	scope := plan.DeferredScope(r, p)
+	return slices.DeleteFunc(deferredHosts(r, p), func(id string) bool {
+		if !HasMachine(r, id) {
+			return true
+		}
 
-func runningPlanOf(tx *state.Tx) *runningPlan {
-	type key struct{}
-	return state.Cached(tx, key{}, func() *runningPlan { return new(runningPlan) })
+		is := revision.ViewOf(r, id)
+		was := is.Earlier(m.rowsFor(r, id)...)
+		if scope.Affects(was, is) {
+			return false
+		}
+
+		return isSameMembership(membershipAfter(was, is))
+	})
 }
 
 // failedDraft returns a draft whose only task fails with the reason why the change could not be planned.

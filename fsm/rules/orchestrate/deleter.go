@@ -109,7 +109,7 @@ func MarkEnvironmentDeleted(tx *state.Tx, orgID, envID string) error {
 
 	e, _ = state.Edit[model.EnvironmentRow](tx, envID)
 	e.Deleting = deletionMark(tx)
-	return withLinkHandlers(tx, lookup.OwnerOf(e), nil, func() error { return state.Put(tx, e) }, lookup.Path(tx, e))
+	return state.Put(tx, e)
 }
 
 func deletionMark(tx *state.Tx) *model.Deletion {

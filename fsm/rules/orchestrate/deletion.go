@@ -26,7 +26,8 @@ const maxHistoryRows = state.MaxLargeCommit / 32
 // isHistory reports whether the rows of a table pile up with time.
 func isHistory(table string) bool {
 	return slices.Contains([]string{
-		"change", "rollout", "rollouthost", "execution", "run", "runanswers", "documenthistory", "documentversion",
+		"change", "revision", "rollout", "rollouthost", "execution", "run",
+		"runanswers", "documenthistory", "documentversion",
 	}, table)
 }
 
@@ -93,11 +94,12 @@ func dependentsByTable() map[string][]dependents {
 	add(false, org, &model.DocumentHistory{})
 	add(false, (*model.DocumentHistory)(nil).Table(), &model.DocumentVersionRow{})
 	add(false, org, &model.MachineTimeline{}, &model.SiteRow{}, &model.HostSessionRow{}, &model.StoredRequestRow{})
+	add(false, org, &model.RevisionRow{}, &model.UnreleasedRow{}, &model.HostListRow{})
 	add(false, org, deferred, &model.RolloutRow{}, &model.PipelineRunRow{})
 	add(false, (*model.RolloutRow)(nil).Table(), &model.ExecutionRow{}, &model.RolloutHostRow{})
 	add(true, deferred.Table(), &model.DeferredProgress{})
 	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.MailRow{}, &model.OrgKey{})
-	add(true, host, &model.HostStateRow{}, &model.MembershipRow{})
+	add(true, host, &model.HostStateRow{}, &model.MembershipRow{}, &model.PositionRow{})
 	add(false, org, &model.HostCountsRow{})
 	return below
 }
@@ -123,12 +125,13 @@ func (d *deletion) row(table, key string) {
 			removeFromHostgroups(d.tx, func(id string) bool { return id == key },
 				state.Keys[model.HostgroupRow](d.tx, model.HostgroupsOfHost(key)))
 		}
+
+		d.rows(string(model.LevelContext), model.DormantContextsOf(key))
 	case model.LevelEnvironment:
 		d.removeHostsFromHostgroups(key)
-		// Roles and environments that are already marked as deleted are no longer listed among the organization's objects, so
-		// the loop below would miss them.
 	case model.LevelOrganization:
-		d.rows((*model.RoleRow)(nil).Table(), model.DeletingIn(key))
+		// Environments that are already marked as deleted are no longer listed among the organization's objects, so the loop
+		// below would miss them.
 		d.rows((*model.EnvironmentRow)(nil).Table(), model.DeletingIn(key))
 	}
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -25,6 +25,10 @@ const digestBatch = 50
 // a reviewed plan showed. A host that the write creates has a different id in every run, so it is keyed by its path
 // instead.
 func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
+	if err := Deliver(tx); err != nil {
+		return nil, err
+	}
+
 	ids, err := hostsInDryRun(ctx, tx)
 	if err != nil {
 		return nil, err
@@ -53,13 +57,13 @@ func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
 
 // digestDeferred runs all deferred plans for the given hosts, and then adds their digests.
 func digestDeferred(ctx context.Context, tx *state.Tx, ids []string, digests Digests) error {
-	scopes := map[string]*plan.Scope{}
+
 	for _, id := range ids {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 
-		if err := catchUpTo(tx, id, allPlans, scopes); err != nil {
+		if err := planAhead(tx, id); err != nil {
 			return err
 		}
 	}
@@ -136,18 +140,15 @@ func digestKey(tx *state.Tx, h *model.HostRow) string {
 // changesOfWrite returns the changes that a transaction has caused, by host. It omits changes that were queued only to
 // catch up on earlier writes.
 func changesOfWrite(tx *state.Tx) map[string][]*model.Change {
-	own := map[string]bool{"": true}
-	for _, p := range state.Created[model.DeferredPlan](tx) {
-		own[p.Key()] = true
+	isNew := func(key string) bool {
+		_, committed := state.Get[model.RolloutRow](tx.Before(), key)
+		return !committed
 	}
 
-	for _, ro := range state.Created[model.RolloutRow](tx) {
-		own[ro.Key()] = true
-	}
-
+	own := OwnChanges(tx)
 	byHost := map[string][]*model.Change{}
-	for _, c := range agents.ByNumber(state.Created[model.Change](tx)) {
-		if own[c.Rollout] {
+	for _, c := range PlannedChanges(tx) {
+		if slices.Contains(own, c) || slices.ContainsFunc(c.Rollouts(), isNew) {
 			byHost[c.HostID] = append(byHost[c.HostID], c)
 		}
 	}
@@ -187,9 +188,9 @@ func normalizeTasks(tx *state.Tx, host *model.HostRow, tasks []model.Task) []mod
 	for i := range tasks {
 		task := tasks[i].Planned()
 		if task.Secret || task.Inputs != "" {
-			inputs := plan.InputsDigest(tx, host, &task)
+			inputs := plan.InputsDigest(revision.ViewOf(tx, host.ID), host, &task)
 			if inputs == "" { // the write uninstalls it
-				inputs = plan.InputsDigest(tx.Before(), host, &task)
+				inputs = plan.InputsDigest(revision.ViewOf(tx.Before(), host.ID), host, &task)
 			}
 
 			task.Inputs = inputs

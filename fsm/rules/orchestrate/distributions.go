@@ -31,7 +31,7 @@ func CreateDistribution(
 		return nil, err
 	}
 
-	return d, createLinked(tx, d, settings)
+	return d, createWithSettings(tx, d, settings)
 }
 
 // withFlavorDefaults returns settings plus the flavor's defaults for the keys that settings lacks. It returns an
@@ -90,7 +90,8 @@ func DeleteDistribution(tx *state.Tx, orgID, id string) error {
 		return err
 	}
 
-	return deleteLinked(tx, d)
+	deleteRow(tx, d)
+	return nil
 }
 
 // CloneDistribution copies a distribution with its settings, parameters, picture and files. It can fail with a

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -11,9 +12,11 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -33,6 +36,10 @@ const (
 // DryRun writes to tx, and stops when ctx ends.
 func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
 	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
+	if err := Deliver(tx); err != nil {
+		return out, err
+	}
+
 	for _, d := range tx.WritesByKind() {
 		if isShownKind(d.Kind) {
 			out.Objects = append(out.Objects, model.PlanObjects{Kind: d.Kind, Count: d.Count})
@@ -68,10 +75,10 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 		return cmp.Or(cmp.Compare(a.env, b.env), cmp.Compare(a.host.Name, b.host.Name))
 	})
 
-	// A large write has only stored a deferred plan so far. Run it for the hosts that we show.
+	// The write may have left its hosts to a deferred plan, or to their turns. Plan the ones that we show.
 	shown := places[:min(len(places), maxDryRunHosts)]
 	for _, place := range shown {
-		if err := CatchUp(tx, place.host.ID); err != nil {
+		if err := planAhead(tx, place.host.ID); err != nil {
 			return out, err
 		}
 	}
@@ -140,7 +147,7 @@ func addKnownFailures(ctx context.Context, tx *state.Tx, out *model.Plan, places
 			return err
 		}
 
-		if err := CatchUp(tx, p.host.ID); err != nil {
+		if err := planAhead(tx, p.host.ID); err != nil {
 			return err
 		}
 
@@ -174,8 +181,8 @@ func distinctHostsFirst(r state.Reader, places []hostPlace) []hostPlace {
 // knownFailure describes the first step that a transaction has queued for a host and that is known to fail, or returns
 // "".
 func knownFailure(tx *state.Tx, hostID string, see plan.See) string {
-	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
-		if _, older := state.Get[model.Change](tx.Before(), c.ID); older {
+	for _, c := range PlannedChanges(tx) {
+		if c.HostID != hostID {
 			continue
 		}
 
@@ -197,7 +204,7 @@ func isShownKind(kind string) bool {
 		return false
 	}
 
-	return kind != "change.created" && kind != "rollout.created"
+	return kind != "change.created" && kind != "change.updated" && kind != "rollout.created"
 }
 
 // hostPlace is a host and the name of its environment.
@@ -210,7 +217,7 @@ type hostPlace struct {
 // differences in its files. A host on which nothing would change is omitted, and subtracted from out.Count.
 func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, see plan.See) error {
 	byHost := map[string][]*model.Change{}
-	for _, c := range state.Created[model.Change](tx) {
+	for _, c := range PlannedChanges(tx) {
 		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
 	}
 
@@ -222,8 +229,8 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 		}
 
 		hostPlan := plan.HostPlan{
-			Before:    tx.Before(),
-			After:     tx,
+			Before:    sentView(tx.Before(), place.host),
+			After:     revision.ViewOf(tx, place.host.ID),
 			Host:      place.host,
 			See:       see,
 			Budget:    &budget,
@@ -259,46 +266,75 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 	return nil
 }
 
-// hostsInDryRun returns the sorted ids of the hosts that a transaction affects: hosts with a new change, hosts whose
-// machine is about to be provisioned, and hosts that its deferred plans will reach. A deferred plan stands for a large
-// write whose changes are queued later.
+// hostsInDryRun returns the sorted IDs of the hosts that a transaction affects: hosts with a planned change, hosts
+// whose machine is about to be provisioned, and hosts that its deferred plans or the turns of its rollout will reach.
 func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
-	var ids []string
-	for _, c := range state.Created[model.Change](tx) {
-		ids = append(ids, c.HostID)
+	ids := slices.AppendSeq(hostsOf(PlannedChanges(tx)), maps.Keys(newMachines(tx)))
+	for _, deferred := range state.Created[model.DeferredPlan](tx) {
+		if !deferred.Delta.Unsent {
+			ids = append(ids, affectedBy(tx.Untracked(), deferred)...)
+		}
 	}
 
-	ids = slices.AppendSeq(ids, maps.Keys(newMachines(tx)))
-	for _, deferred := range state.Created[model.DeferredPlan](tx) {
-		scope, err := plan.DeferredScope(tx.Before(), tx, deferred)
+	for _, u := range state.Created[model.UnreleasedRow](tx) {
+		ro, _ := state.Get[model.RolloutRow](tx, u.Key())
+		listed, err := ListedHosts(tx, ro)
 		if err != nil {
 			return nil, err
 		}
 
-		if deferred.Kind == model.DeferredRole {
-			// The second result is a conflict between roles, which planRole has already checked for. Passing true to
-			// Affects counts a setting only if its effective value changes.
-			hosts, _ := outdatedHosts(tx.Untracked(), deferred)
-			ids = append(ids, slices.DeleteFunc(hosts, func(id string) bool { return !scope.Affects(id, true) })...)
-		}
+		ids = append(ids, listed...)
+	}
 
-		// A host's contexts are adjacent, so remembering the last host avoids checking it once per context.
-		last := ""
-		for _, c := range scope.Contexts() {
-			if err := ctx.Err(); err != nil {
-				return nil, err
-			}
+	return model.Union(ids), ctx.Err()
+}
 
-			if c.HostID != last && scope.Affects(c.HostID, true) {
-				ids = append(ids, c.HostID)
-			}
+// ListedHosts returns the IDs of all hosts of a rollout, including the ones that have no row yet.
+func ListedHosts(r state.Reader, ro *model.RolloutRow) (ids []string, err error) {
+	for _, row := range state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())) {
+		ids = append(ids, row.HostID)
+	}
 
-			last = c.HostID
+	if ro.Unlisted == 0 {
+		return ids, nil
+	}
+
+	selected, err := state.DecodedContent[[]string](r, ro.OrgID, ro.Selected)
+	if err != nil {
+		return nil, fmt.Errorf("read the hosts of rollout %s: %w", ro.ID, err)
+	}
+
+	return model.Union(ids, *selected), nil
+}
+
+// planAhead plans, in a dry run, what a host will receive from the transaction's deferred plans and in its turn.
+func planAhead(tx *state.Tx, hostID string) error {
+	for _, u := range state.Created[model.UnreleasedRow](tx) {
+		ro, _ := state.Get[model.RolloutRow](tx, u.Key())
+		retry := !ro.Reverts && FailingIn(tx, ro, hostID) == model.FailingThis
+		if _, err := takeTurn(tx, u, hostID, retry); err != nil {
+			return err
 		}
 	}
 
-	slices.Sort(ids)
-	return slices.Compact(ids), nil
+	return CatchUp(tx, hostID)
+}
+
+// sentView returns a host's view as it was when the host was last sent a configuration change.
+func sentView(r state.Reader, host *model.HostRow) revision.View {
+	var rows []*state.RowSet
+	for _, change := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(host.ID))) {
+		moves, _ := loadMoves(r, host.OrgID, change.Moves) // planning the host reports the error
+		for _, m := range moves {
+			rows = append(rows, m.rows)
+		}
+	}
+
+	for _, deferred := range document.UpcomingPlans(r, host.OrgID, host.ID) {
+		rows = append(rows, deferredMove(r, deferred).rowsFor(r, host.ID)...)
+	}
+
+	return revision.ViewOf(r, host.ID).Earlier(rows...)
 }
 
 // newMachines returns, by host id, the instances whose provisioning the transaction starts or retries.
@@ -334,8 +370,9 @@ func planInstallation(tx *state.Tx, host *model.HostRow, instance *model.Instanc
 	}
 
 	var out []*model.Change
-	for _, installed := range plan.ContextsByPosition(tx, host.ID) {
-		if draft := plan.Install(tx, installed); len(draft.Tasks) > 0 {
+	view := revision.ViewOf(tx, host.ID)
+	for _, installed := range plan.ContextsByPosition(view, host.ID) {
+		if draft := plan.Install(view, installed); len(draft.Tasks) > 0 {
 			out = append(out, &model.Change{
 				HostID:      host.ID,
 				OrderNum:    first + len(out),

@@ -12,7 +12,9 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -117,17 +119,21 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 	}
 
 	// Store the new facts without any holds first, so that each application is planned against them.
-	before := tx.Snapshot()
+	before := revision.ViewOf(tx.Snapshot(), hostID)
 	if err := state.Put(tx, &model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest}); err != nil {
 		return err
 	}
 
-	held, err := queueFactChanges(tx, before, old, facts, failure)
-	if err != nil {
+	draft, held := planNewFacts(before, revision.ViewOf(tx, hostID), old, facts, failure)
+	row := model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest, Held: held, Planned: tx.Now()}
+	if err := state.Put(tx, &row); err != nil {
 		return err
 	}
 
-	row := model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest, Held: held, Planned: tx.Now()}
+	if err := queueFactChange(tx, before, draft); err != nil {
+		return err
+	}
+
 	if len(row.Held)+len(old.Held) > 0 {
 		// Holds affect whether the host is in sync. The row is marked as pending during the comparison, so that
 		// CompareApplied does not request another plan.
@@ -145,17 +151,32 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 	return state.Put(tx, &row)
 }
 
-// queueFactChanges queues a change for each of a host's applications that the new facts affect. It returns, by context
+// queueFactChange queues the draft that follows from a host's new facts. before is the host's view with the old facts.
+func queueFactChange(tx *state.Tx, before revision.View, draft plan.Draft) error {
+	host, ok := state.Get[model.HostRow](tx, before.HostID())
+	if !ok || len(draft.Tasks) == 0 || !HasMachine(tx, host.ID) {
+		return nil
+	}
+
+	m := &move{orgID: host.OrgID, rows: &state.RowSet{}}
+	m.rows.Capture(before, state.NameOf(&model.FactsRow{HostID: host.ID}))
+	m.delta.AddKeys(lookup.OwnerOf(host), plan.FactsVariable)
+	p := hostPlanner{tx: tx, hostID: host.ID, host: host}
+	return p.queue(draft, []*move{m})
+}
+
+// planNewFacts plans each of a host's applications that the new facts affect. It also returns, by context
 // id, the applications that keep ("hold") their previous facts instead, because the new ones would remove a resource or
 // make the application fail. before is the state before the new facts were stored, and old is the host's facts row in
 // it. If failure is not nil, every application that would change holds its facts.
-func queueFactChanges(
-	tx *state.Tx, before state.Reader, old *model.FactsRow, facts map[string]json.RawMessage, failure error,
-) (map[string]model.HeldFacts, error) {
+func planNewFacts(
+	before, view revision.View, old *model.FactsRow, facts map[string]json.RawMessage, failure error,
+) (plan.Draft, map[string]model.HeldFacts) {
+	var drafts []plan.Draft
 	held := map[string]model.HeldFacts{}
-	for _, installed := range plan.ContextsByPosition(tx, old.HostID) {
+	for _, installed := range plan.ContextsByPosition(view, old.HostID) {
 		previous := plan.FactsDigest(before, old.HostID, installed.ID)
-		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, previous), facts)
+		changed := changedFacts(plan.DecodeFacts(view, old.OrgID, previous), facts)
 
 		// An application can also hold the earlier value of a machine property, such as an IP address, for the same reasons.
 		// The Values field lists those. Try to release them even if no fact changed.
@@ -163,7 +184,7 @@ func queueFactChanges(
 			continue
 		}
 
-		draft, holdReason := plan.FactsDraft(before, tx, installed, changed)
+		draft, holdReason := plan.FactsDraft(before, view, installed, changed)
 		if failure != nil && len(draft.Tasks) > 0 {
 			holdReason = "it keeps the earlier facts: " + failure.Error()
 		}
@@ -178,12 +199,10 @@ func queueFactChanges(
 			continue
 		}
 
-		if _, err := QueueChange(tx, old.HostID, draft); err != nil {
-			return nil, err
-		}
+		drafts = append(drafts, draft)
 	}
 
-	return held, nil
+	return plan.Join(drafts...), held
 }
 
 // mergedFacts returns a host's reported facts, plus the last values of facts that it no longer reports. If that exceeds
@@ -220,16 +239,23 @@ func changedFacts(old, updated map[string]json.RawMessage) (names []string) {
 // machine if the new ones would remove a resource. In that case this function switches to the current ones, and
 // resources that it no longer declares with them are removed.
 func applyWithNewFacts(tx *state.Tx, installed *model.ContextRow) error {
-	if err := CatchUp(tx, installed.HostID); err != nil {
+	view, err := currentView(tx, installed.HostID)
+	if err != nil {
 		return err
 	}
 
-	before := tx.Snapshot()
+	// The host may not have had its turn in the rollout that installs the application.
+	installed, ok := state.Find[model.ContextRow](view, model.ContextOf(installed.HostID, installed.AppID))
+	if !ok {
+		return nil
+	}
+
+	before := revision.ViewOf(tx.Snapshot(), installed.HostID)
 
 	// Every hold has a reason in its Why field. Without one, the application already uses the current facts.
 	row, ok := state.Edit[model.FactsRow](tx, installed.HostID)
 	if !ok || row.Held[installed.ID].Why == "" {
-		_, err := QueueChange(tx, installed.HostID, plan.Apply(tx, installed))
+		_, err := QueueChange(tx, installed.HostID, plan.Apply(view, installed))
 		return err
 	}
 
@@ -238,7 +264,7 @@ func applyWithNewFacts(tx *state.Tx, installed *model.ContextRow) error {
 		return err
 	}
 
-	draft := plan.Reapply(before, tx, installed)
+	draft := plan.Reapply(before, view, installed)
 
 	// If the application's templates fail with the new facts, remember the resources that they last produced.
 	if err := storeRetainedInputs(tx, installed, draft.Carryover); err != nil {

@@ -254,17 +254,11 @@ func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (mod
 	}
 
 	*object.ParameterList() = append(*object.ParameterList(), clearParameter(doc, 1))
-	if err := putParameters(tx, object, doc.Key); err != nil {
+	if err := putTemplated(tx, object); err != nil {
 		return model.Parameter{}, err
 	}
 
 	return document.Parameter(tx, orgID, ofID, doc.Name, lookup.Show{})
-}
-
-// putParameters stores a row whose parameters with the given keys changed, and runs the handlers.
-func putParameters(tx *state.Tx, k model.TemplatedRow, keys ...string) error {
-	all := model.Owner{Level: model.LevelOrganization, OrgID: k.Base().OrgID, ID: k.Base().OrgID}
-	return withHandlers(tx, all, keys, Trigger{Handlers: true}, func() error { return putTemplated(tx, k) })
 }
 
 // UpdateParameter applies a JSON patch to a parameter of the application, platform or distribution with the id ofID.
@@ -305,9 +299,8 @@ func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (mode
 	}
 
 	// If the key changes, values can change under both the old and the new key.
-	oldKey := param.Key
 	*param = clearParameter(doc, param.Version+1)
-	if err := putParameters(tx, object, oldKey, doc.Key); err != nil {
+	if err := putTemplated(tx, object); err != nil {
 		return model.Parameter{}, err
 	}
 
@@ -355,12 +348,11 @@ func DeleteParameter(tx *state.Tx, orgID, ofID, name string) error {
 		return err
 	}
 
-	p, err := document.FindParameter(k, name)
+	_, err = document.FindParameter(k, name)
 	if err != nil {
 		return err
 	}
 
-	key := p.Key
 	*k.ParameterList() = slices.DeleteFunc(*k.ParameterList(), func(o model.Parameter) bool { return o.Name == name })
-	return putParameters(tx, k, key)
+	return putTemplated(tx, k)
 }

@@ -1,10 +1,11 @@
 package orchestrate
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -35,63 +36,64 @@ func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	return doc.Gates, doc.Gates.Validate()
 }
 
-// AffectedHosts returns the ids of the hosts whose desired state the given deferred plans (large writes whose changes
-// are queued later) change. It considers only hosts in the environments that have gates, such as approvals or
-// maintenance windows, in envs. Its reads are untracked, so they cause no transaction conflicts.
-func AffectedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]model.Gates) (ids []string, err error) {
-	r := tx.Untracked()
+// AffectedHosts returns the IDs of the hosts with a machine whose desired state the given deferred plans change. Its
+// reads are untracked, so they cause no transaction conflicts.
+func AffectedHosts(tx *state.Tx, plans []*model.DeferredPlan) (ids []string) {
 	for _, deferred := range plans {
-		scope, err := plan.DeferredScope(tx.Before(), r, deferred)
-		if err != nil {
-			return nil, err
-		}
-
-		var hosts []string
-		for _, c := range scope.Contexts() {
-			hosts = append(hosts, c.HostID)
-		}
-
-		// A write to a role also affects the hosts that join or leave it. The ignored error says that two roles conflict on
-		// some host. The list is complete anyway, and the conflict is recorded on that host when the plan runs.
-		if deferred.Kind == model.DeferredRole {
-			outdated, _ := outdatedHosts(r, deferred)
-			hosts = append(hosts, outdated...)
-		}
-
-		// Concerns is false for a host without a provisioned machine. Passing true makes it also ignore settings whose
-		// effective value on the host stays the same.
-		for _, id := range union(hosts) {
-			if h, ok := state.Get[model.HostRow](r, id); ok && !envs[h.EnvID()].IsZero() && scope.Concerns(id, true) {
-				ids = append(ids, id)
-			}
-		}
+		ids = append(ids, affectedBy(tx.Untracked(), deferred)...)
 	}
 
-	return ids, nil
+	return model.Union(ids)
 }
 
-// MarkPaced sets ro.Paced if a maintenance window or a limit on concurrent hosts may delay one of the given hosts, or a
-// host that the plans reach. Call it before SetWaves.
-func MarkPaced(tx *state.Tx, ro *model.RolloutRow, hostIDs []string, plans []*model.DeferredPlan) error {
-	envs := map[string]model.Gates{}
-	for id, g := range GatesOf(tx, ro.OrgID) {
-		if g.MaxHosts != "" || (g.Paces() && !ro.Clearance.AnyTime) {
-			envs[id] = g
-		}
-	}
+// pacingGates returns the gates that can delay the hosts of a rollout, by environment ID.
+func pacingGates(r state.Reader, ro *model.RolloutRow) map[string]model.Gates {
+	gates := GatesOf(r, ro.OrgID)
+	maps.DeleteFunc(gates, func(_ string, g model.Gates) bool {
+		return g.MaxHosts == "" && (!g.Paces() || ro.Clearance.AnyTime)
+	})
+	return gates
+}
 
-	if len(envs) == 0 {
+// MarkPaced sets ro.Paced if a maintenance window or a limit on concurrent hosts may delay one of the given hosts. Call
+// it before SetWaves.
+func MarkPaced(tx *state.Tx, ro *model.RolloutRow, hostIDs []string) {
+	gates := pacingGates(tx, ro)
+	r := tx.Untracked()
+	ro.Paced = len(gates) > 0 && slices.ContainsFunc(hostIDs, func(id string) bool {
+		h, ok := state.Get[model.HostRow](r, id)
+		return ok && gates[h.EnvID()].Paces()
+	})
+}
+
+// closedWindows returns the sorted IDs of the environments within a revision's reach whose maintenance window is
+// closed.
+func closedWindows(tx *state.Tx, ro *model.RolloutRow, reach revision.Reach) (ids []string) {
+	if ro.Clearance.Emergency || ro.Clearance.AnyTime {
 		return nil
 	}
 
-	later, err := AffectedHosts(tx, plans, envs)
 	r := tx.Untracked()
-	ro.Paced = len(later) > 0 || slices.ContainsFunc(hostIDs, func(id string) bool {
-		h, ok := state.Get[model.HostRow](r, id)
-		return ok && envs[h.EnvID()].Paces()
-	})
+	reached := maps.Clone(reach.Environments)
+	for id := range reach.Hosts {
+		if h, ok := state.Get[model.HostRow](r, id); ok && HasMachine(r, id) {
+			reached[h.EnvID()] = true
+		}
+	}
 
-	return err
+	for id := range reached {
+		if IsWindowClosed(r, id) {
+			ids = append(ids, id)
+		}
+	}
+
+	return model.Union(ids)
+}
+
+// IsWindowClosed reports whether an environment has maintenance windows, none of which is open now.
+func IsWindowClosed(r state.Reader, envID string) bool {
+	env, ok := state.Get[model.EnvironmentRow](r, envID)
+	return ok && env.Gates.Opens(r.Now()).After(r.Now())
 }
 
 func hostsOf(changes []*model.Change) (ids []string) {

@@ -9,61 +9,31 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withGenerated generates the secrets that the given contexts lack, and then calls queue, which must plan those
-// contexts. A context is an application on a host, and it lacks a secret if a parameter has "generate" and no setting
-// provides its value. The secrets are stored as host settings, so withGenerated finally plans any other contexts that
-// read them.
-func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() error) error {
-	// While a site (a set of YAML files) is being applied, a later write may still provide a shared value. The function
-	// Together, which wraps all of the site's writes, generates what is still missing at the end.
-	if collectedBy(tx).active {
-		return queue()
-	}
-
-	var before state.Reader
-	var written []model.OwnerKeys
-	var planned []string
-	for _, installed := range contexts {
-		missing := plan.MissingSecrets(tx, installed)
-		if len(missing) == 0 || isImporting(tx, installed.OrgID) {
-			continue
-		}
-
-		// Remember the state before the first secret, so that planChanges can find the other readers.
-		if before == nil {
-			before = tx.Snapshot()
-		}
-
-		settings := model.OwnerKeys{Owner: model.Owner{Level: model.LevelHost, OrgID: installed.OrgID, ID: installed.HostID}}
-		for _, param := range missing {
-			if err := putGeneratedSetting(tx, settings.Owner, param.Key, param.Generate); err != nil {
-				return err
+// generateSecrets stores the secrets that the applications in a host's view lack. An application lacks a secret if a
+// parameter has "generate" and no setting provides its value. The secrets become host settings, and are not versioned.
+// They are added to earlier as absent rows.
+func generateSecrets(tx *state.Tx, view revision.View, earlier *state.RowSet) error {
+	for _, installed := range plan.ContextsByPosition(view, view.HostID()) {
+		owner := model.Owner{Level: model.LevelHost, OrgID: installed.OrgID, ID: installed.HostID}
+		for _, param := range plan.MissingSecrets(view, installed) {
+			// The latest state may have a value that the host has yet to receive, which must not be overwritten.
+			name := state.NameOf(&model.SettingRow{Owner: owner, Name: param.Key})
+			if _, exists := state.GetRow(tx, name.Table, name.Key); exists || isImporting(tx, owner.OrgID) {
+				continue
 			}
 
-			settings.Keys = append(settings.Keys, param.Key)
+			earlier.PutAbsent(name)
+			if err := putGeneratedSetting(tx, owner, param.Key, param.Generate); err != nil {
+				return err
+			}
 		}
-
-		written = append(written, settings)
-		planned = append(planned, installed.ID)
 	}
 
-	if err := queue(); err != nil || len(written) == 0 {
-		return err
-	}
-
-	// Queue changes for the other readers of the new settings, leaving out the contexts in planned, which queue has
-	// handled. A DeferredPlan describes the write: the first host's settings go in Owner and Keys, and the others in
-	// Settings.
-	return planChanges(tx, before, model.DeferredPlan{
-		Kind:     model.DeferredSettings,
-		OrgID:    written[0].Owner.OrgID,
-		Owner:    written[0].Owner,
-		Keys:     written[0].Keys,
-		Settings: append([]model.OwnerKeys(nil), written[1:]...),
-	}, planned...)
+	return nil
 }
 
 // putGeneratedSetting stores a setting whose value is a new secret of the given length.

@@ -26,12 +26,7 @@ func CreateHostgroup(
 	}
 
 	g := &model.HostgroupRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, Hosts: hosts}
-	var keys []string
-	for i := range doc.Settings {
-		keys = append(keys, doc.Settings[i].Key)
-	}
-
-	return g, createLinked(tx, g, doc.Settings, keys...)
+	return g, createWithSettings(tx, g, doc.Settings)
 }
 
 // groupedHosts resolves the hosts in a host group document to ids, ordered by position. mayAdd may be nil. A host that
@@ -110,10 +105,7 @@ func UpdateHostgroup(
 	group.Hosts = hosts
 	group.Version++
 
-	// Hosts that join or leave the group gain or lose its settings, so the handlers of all its keys may have to run.
-	return group, withLinkHandlers(tx, lookup.OwnerOf(group), settingKeys(tx, id), func() error {
-		return state.Put(tx, group)
-	}, lookup.Path(tx, group))
+	return group, state.Put(tx, group)
 }
 
 // DeleteHostgroup deletes a host group with its settings, but not its hosts. It can fail with a NotFound error, or a
@@ -128,7 +120,8 @@ func DeleteHostgroup(tx *state.Tx, orgID, id string) error {
 		return err
 	}
 
-	return deleteLinked(tx, g, settingKeys(tx, id)...)
+	deleteRow(tx, g)
+	return nil
 }
 
 // removeFromHostgroups removes the hosts for which leaves returns true from groups.

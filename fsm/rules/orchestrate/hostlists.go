@@ -62,7 +62,7 @@ func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *mode
 	}
 
 	switch {
-	case !collectedBy(tx).active && !isImporting(tx.Untracked(), orgID):
+	case !isApplyingSite(tx) && !isImporting(tx.Untracked(), orgID):
 		doc.Value, err = listHosts(tx.Untracked(), orgID, doc.Key, doc.Hosts)
 	case wasList:
 		doc.Value = old.Value
@@ -83,9 +83,7 @@ func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) e
 
 	row.Value = value
 	row.Version = old.Version + 1
-	return withHandlers(tx, row.Owner, []string{row.Name}, Trigger{Handlers: true}, func() error {
-		return state.Put(tx, &row)
-	})
+	return state.Put(tx, &row)
 }
 
 // HostListSettings returns an organization's host lists, except for lists whose owner is being deleted.
@@ -145,7 +143,7 @@ func changesHostList(tx *state.Tx, row *model.SettingRow, value json.RawMessage)
 // CheckHostLists returns Conflict if a change to a role, environment or application breaks the selector of an existing
 // host list, or lets machines choose whether they match it. Call it after the transaction's last write.
 func CheckHostLists(tx *state.Tx, orgID string) error {
-	if collectedBy(tx).active || len(state.Changed[model.RoleRow](tx))+len(state.Changed[model.EnvironmentRow](tx))+
+	if isApplyingSite(tx) || len(state.Changed[model.RoleRow](tx))+len(state.Changed[model.EnvironmentRow](tx))+
 		len(state.Changed[model.ApplicationRow](tx)) == 0 {
 		return nil
 	}

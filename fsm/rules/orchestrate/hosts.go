@@ -2,13 +2,13 @@ package orchestrate
 
 import (
 	"maps"
-	"slices"
 	"strconv"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -39,11 +39,7 @@ func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostR
 		return nil, err
 	}
 
-	// A setting can be a link, which takes its value from the setting at another path, even one that does not exist yet.
-	// Links to the new host's path now get a value, so the applications that read them have to run their handlers.
-	return host, withLinkHandlers(tx, lookup.OwnerOf(host), nil, func() error {
-		return fillHost(tx, host, doc)
-	}, lookup.Path(tx, host))
+	return host, fillHost(tx, host, doc)
 }
 
 // fillHost stores a new host, and then adds its settings, roles, platform, distribution and applications, in that
@@ -57,7 +53,7 @@ func fillHost(tx *state.Tx, host *model.HostRow, doc model.Host) error {
 		return err
 	}
 
-	if err := assignRoles(tx, host.ID, roleCause{}); err != nil {
+	if err := assignFirstRoles(tx, host.ID); err != nil {
 		return err
 	}
 
@@ -75,7 +71,7 @@ func fillHost(tx *state.Tx, host *model.HostRow, doc model.Host) error {
 	}
 
 	for _, app := range doc.Applications {
-		if _, err := install(tx, host.OrgID, host.ID, model.ApplicationContext{Application: app}); err != nil {
+		if _, err := InstallApplication(tx, host.OrgID, host.ID, model.ApplicationContext{Application: app}); err != nil {
 			return err
 		}
 	}
@@ -107,21 +103,18 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 
 	host.OwnerID = env.ID
 	host.Version++
-	switch {
-	case host.Name != old.Name || host.EnvID() != old.EnvID():
-		err = relocateHost(tx, old, host)
-	case !maps.Equal(host.Labels, old.Labels):
-		err = withRoles(tx, host.ID, func() error { return state.Put(tx, host) })
-	default:
-		err = state.Put(tx, host)
-	}
-
-	if err != nil {
-		return nil, err
-	}
 
 	// Templates can read the host's name and description through _host, so their files may now be out of date.
-	return host, hostVariableChanged(tx, lookup.OwnerOf(host))
+	isRelocated := host.Name != old.Name || host.EnvID() != old.EnvID()
+	if isRelocated || host.Description != old.Description {
+		hostVariableChanged(tx, lookup.OwnerOf(host))
+	}
+
+	if isRelocated {
+		return host, relocateHost(tx, old, host)
+	}
+
+	return host, state.Put(tx, host)
 }
 
 // patchHostFields applies the name, description, drift rule and labels in a patch to h. It can fail with an Invalid
@@ -178,36 +171,18 @@ func targetEnvironment(r state.Reader, h *model.HostRow, patch []byte) (*model.E
 	return target, nil
 }
 
-// relocateHost stores h, which has a different name or environment than old. It updates the host's roles, and runs the
-// handlers of all settings whose value may change as a result. It returns a Conflict error if the name is taken.
+// relocateHost stores h, which has a different name or environment than old, and updates its agent and the links to it.
+// It returns a Conflict error if the name is taken.
 func relocateHost(tx *state.Tx, old, h *model.HostRow) error {
 	if err := checkNameFree(tx, h); err != nil {
 		return err
 	}
 
-	// The host stops inheriting from its old environment, and starts inheriting from the new one.
-	var keys []string
-	moved := h.EnvID() != old.EnvID()
-	if moved {
-		keys = slices.Concat(settingKeys(tx, old.EnvID()), settingKeys(tx, h.EnvID()))
-	}
-
-	oldPath := lookup.Path(tx, old)
-	newPath := lookup.Path(tx, h)
-	return withRoles(tx, h.ID, func() error {
-		return withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error {
-			return moveHost(tx, h, moved, oldPath, newPath)
-		}, oldPath, newPath)
-	})
-}
-
-// moveHost stores a host with a new name or environment, and updates its agent and the links to it.
-func moveHost(tx *state.Tx, h *model.HostRow, moved bool, oldPath, newPath string) error {
 	if err := state.Put(tx, h); err != nil {
 		return err
 	}
 
-	if a, ok := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); ok && moved {
+	if a, ok := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); ok && h.EnvID() != old.EnvID() {
 		a, _ := state.Edit[model.Agent](tx, a.ID)
 		a.EnvID = h.EnvID()
 		if err := state.Put(tx, a); err != nil {
@@ -215,7 +190,7 @@ func moveHost(tx *state.Tx, h *model.HostRow, moved bool, oldPath, newPath strin
 		}
 	}
 
-	return moveLinks(tx, h.OrgID, oldPath, newPath)
+	return moveLinks(tx, h.OrgID, lookup.Path(tx, old), lookup.Path(tx, h))
 }
 
 // DeleteHost deletes a host with its dependents. It can fail with a NotFound error, or a Conflict error if it has an
@@ -230,7 +205,8 @@ func DeleteHost(tx *state.Tx, orgID, hostID string) error {
 		return model.Errorf(model.Conflict, "host %q has an instance: delete or forget it first", h.Name)
 	}
 
-	return deleteLinked(tx, h)
+	deleteRow(tx, h)
+	return nil
 }
 
 // CloneHost copies a host within its environment under a free name. It can fail with a NotFound error.
@@ -263,6 +239,10 @@ func freeHostName(r state.Reader, envID, base string) string {
 // copyHost copies a host into an environment under the given name, with its settings, platform, distribution and
 // applications. The copy has no instance, changes, drift or generated secrets (contract section 4.1).
 func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.HostRow, error) {
+	if err := revision.CheckCurrent(tx, from); err != nil {
+		return nil, err
+	}
+
 	to, err := CreateHost(tx, from.OrgID, envID, model.Host{
 		Name:        name,
 		Description: from.Description,
@@ -335,14 +315,15 @@ func AdoptEnrollingHost(
 			name, name, lookup.OrganizationName(tx, orgID), env.Name)
 	}
 
+	// The host's own rows are released while it has no machine.
+	if err := addDefaultLabels(tx, host.ID, labels); err != nil {
+		return nil, err
+	}
+
 	if report != nil {
 		if err := report(tx, host); err != nil {
 			return nil, err
 		}
-	}
-
-	if err := addDefaultLabels(tx, host.ID, labels); err != nil {
-		return nil, err
 	}
 
 	return host, createInstance(tx, host,
@@ -363,5 +344,5 @@ func addDefaultLabels(tx *state.Tx, hostID string, defaults model.Labels) error 
 
 	h.Labels = labels
 	h.Version++
-	return withRoles(tx, hostID, func() error { return state.Put(tx, h) })
+	return state.Put(tx, h)
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/instances"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -25,13 +25,10 @@ func createInstance(tx *state.Tx, host *model.HostRow, props []model.Property) e
 	}
 
 	// Store the instance as provisioning first, because a machine in that state receives no changes. Otherwise the new
-	// properties and roles would queue changes of their own ahead of the installation. WithProperties runs the write, and
-	// then updates whatever reads the properties, which go from none (nil) to instance.Properties.
+	// properties and roles would queue changes of their own ahead of the installation.
 	waiting := *instance
 	waiting.Provisioning = true
-	if err := WithProperties(tx, host, nil, instance.Properties, func() error {
-		return state.Put(tx, &waiting)
-	}); err != nil {
+	if err := PutProperties(tx, &waiting); err != nil {
 		return err
 	}
 
@@ -53,23 +50,66 @@ func PrepareInstallation(tx *state.Tx, h *model.HostRow) error {
 		return err
 	}
 
-	return followMachine(tx, h)
+	// A new machine starts on the released state, even if the host's previous machine was ahead.
+	if _, isAhead := state.Get[model.PositionRow](tx, h.ID); isAhead {
+		was := revision.ViewOf(tx, h.ID)
+		state.Delete[model.PositionRow](tx, h.ID)
+		if _, err := derive(tx, h, &model.Delta{Roles: true}, was, revision.ViewOf(tx, h.ID)); err != nil {
+			return err
+		}
+	}
+
+	return followMachine(tx, h.ID)
+}
+
+// PutProperties stores an instance whose properties have changed, and plans the hosts that read them. It is a delivery
+// of its own, because what a machine reports must never remove a resource.
+func PutProperties(tx *state.Tx, instance *model.InstanceRow) error {
+	if err := Deliver(tx); err != nil {
+		return err
+	}
+
+	if err := state.Put(tx, instance); err != nil {
+		return err
+	}
+
+	return Deliver(tx)
 }
 
 // InstallAll forgets what was applied to a host before, and queues the installation of all its applications.
 func InstallAll(tx *state.Tx, hostID string) error {
 	agents.DeleteApplied(tx, hostID)
 	agents.DeleteAnswers(tx, hostID, func(*model.HostResource) bool { return true })
-	contexts := plan.ContextsByPosition(tx, hostID)
-	return withGenerated(tx, contexts, func() error {
-		for _, ctx := range contexts {
-			if _, err := QueueChange(tx, hostID, plan.Install(tx, ctx)); err != nil {
-				return err
-			}
-		}
+	view, err := currentView(tx, hostID)
+	if err != nil {
+		return err
+	}
 
-		return nil
-	})
+	if err := generateSecrets(tx, view, &state.RowSet{}); err != nil {
+		return err
+	}
+
+	// The installation supersedes whatever was planned for an earlier machine. That includes the new secrets, so they are
+	// delivered to the hosts that link to them first.
+	if err := Deliver(tx); err != nil {
+		return err
+	}
+
+	for _, change := range unsentConfiguration(tx, hostID) {
+		if err := deleteUnsent(tx, change); err != nil {
+			return err
+		}
+	}
+
+	// Each application gets a change of its own, so that one failure doesn't keep the others from being installed.
+	for _, installed := range plan.ContextsByPosition(view, hostID) {
+		change := &model.Change{Moves: []model.Move{{Installs: installed.ID}}}
+		if _, err := queueChange(tx, hostID, plan.Install(view, installed), change); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // DeleteInstance makes a host forget its machine, without destroying the machine. It deletes the instance, the agent,
@@ -102,16 +142,8 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 		}
 	}
 
-	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
-	if err != nil {
-		return err
-	}
-
-	// Other hosts may link to settings that read this machine's properties, so their handlers have to run.
-	return WithProperties(tx, host, instance.Properties, nil, func() error {
-		instances.DeleteRows(tx, hostID)
-		return instances.CancelStage(tx, instance)
-	})
+	instances.DeleteRows(tx, hostID)
+	return instances.CancelStage(tx, instance)
 }
 
 // SetProperties merges props into the properties of a host's instance, which are values that describe its machine, such
@@ -133,20 +165,11 @@ func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 		return nil
 	}
 
-	host, err := lookup.ByID[model.HostRow](tx, instance.OrgID, hostID)
-	if err != nil {
+	instance.Properties = instances.MergeProperties(instance.Properties, props)
+	instance.Version++
+	if err := PutProperties(tx, instance); err != nil {
 		return err
 	}
 
-	merged := instances.MergeProperties(instance.Properties, props)
-	err = WithProperties(tx, host, instance.Properties, merged, func() error {
-		instance.Properties = merged
-		instance.Version++
-		return state.Put(tx, instance)
-	})
-	if err != nil {
-		return err
-	}
-
-	return followMachine(tx, host)
+	return followMachine(tx, hostID)
 }

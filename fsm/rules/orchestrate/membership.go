@@ -6,46 +6,75 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // roleCause says why a host's roles are being reevaluated. That matters because only a deliberate change may uninstall
-// a role's applications. The zero value stands for a user's write that removes the host from no role.
+// a role's applications. The zero value stands for a machine's report.
 type roleCause struct {
-	machine bool                   // the machine reported new facts or properties
-	before  map[string]fleet.Match // a user changed the host; these were its matches before, by role id
-	plan    *model.DeferredPlan    // a user changed the role that owns this plan
+	was    state.Reader           // the host's view before a user's write
+	before map[string]fleet.Match // the host's matches in that view, by role ID; nil if the host is new
+	isNew  bool                   // the host is not in that view
 }
 
 // removes reports whether a user's write is the reason why a host no longer matches a role.
 func (c roleCause) removes(role *model.RoleRow) bool {
-	if c.plan != nil {
-		return c.plan.Owner.ID == role.ID && (c.plan.Reselect || !role.Assigned)
+	if c.was == nil {
+		return false
 	}
 
-	return c.before[role.ID] != fleet.NoMatch
+	old, existed := state.Get[model.RoleRow](c.was, role.ID)
+	isEdited := !existed || !role.Assigned || old.Query != role.Query
+	return c.isNew || isEdited || c.before[role.ID] != fleet.NoMatch
 }
 
-// roleMatcher returns the matcher of an organization. A transaction compiles it again only after it has written a role
-// or an environment.
-func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
-	type key struct{ orgID, rows string }
-	k := key{orgID: orgID}
-	if roles := state.Keys[model.RoleRow](r, model.AssignedRolesOf(orgID)); len(roles) > 0 {
-		k.rows = string(model.ToJSON([]any{
-			state.List[model.RoleRow](r, model.ObjectsOf(orgID)),
-			state.List[model.EnvironmentRow](r, model.ObjectsOf(orgID)),
-		}))
+// membershipAfter returns a host's stored membership, and the one that it should have after a user's write has moved
+// its view from was to is.
+func membershipAfter(was, is revision.View) (old, next model.MembershipRow) {
+	host, ok := state.Get[model.HostRow](is, is.HostID())
+	if !ok {
+		return old, next
 	}
 
-	return state.Cached(r, k, func() *fleet.RoleMatcher { return fleet.NewRoleMatcher(r, orgID) })
+	return newMembershipPlanner(is, host.OrgID).next(host, causeOfWrite(was, host.ID))
+}
+
+func causeOfWrite(was state.Reader, hostID string) roleCause {
+	previous, existed := state.Get[model.HostRow](was, hostID)
+	if !existed {
+		return roleCause{was: was, isNew: true}
+	}
+
+	return roleCause{was: was, before: roleMatcher(was, previous.OrgID).Match(was, previous)}
+}
+
+func isSameMembership(a, b model.MembershipRow) bool { return reflect.DeepEqual(a, b) }
+
+// roleMatcher returns the matcher for the roles that r shows. A transaction compiles it once for each version of the
+// roles.
+func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
+	type key struct{ orgID, rows string }
+	var rows strings.Builder
+	if len(state.Keys[model.RoleRow](r, model.AssignedRolesOf(orgID))) > 0 {
+		for _, role := range state.List[model.RoleRow](r, model.ObjectsOf(orgID)) {
+			fmt.Fprintln(&rows, role.ID, role.Assigned, role.AppIDs, role.Labels,
+				strconv.Quote(role.Name), strconv.Quote(role.Query))
+		}
+
+		for _, env := range state.List[model.EnvironmentRow](r, model.ObjectsOf(orgID)) {
+			fmt.Fprintln(&rows, env.Name)
+		}
+	}
+
+	return state.Cached(r, key{orgID, rows.String()}, func() *fleet.RoleMatcher { return fleet.NewRoleMatcher(r, orgID) })
 }
 
 // membershipPlanner computes which roles hosts should have. It caches results, so it is valid only while the roles and
@@ -205,174 +234,99 @@ func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
 		conflict, lookup.HostPath(r, h))
 }
 
-// outdatedHosts returns the sorted ids of the hosts whose membership changes because of a write to a role. If that
-// causes a new conflict on any host, it also returns the first one.
-func outdatedHosts(r state.Reader, write *model.DeferredPlan) (ids []string, conflict error) {
-	p := newMembershipPlanner(r, write.OrgID)
-	for _, h := range state.List[model.HostRow](r, model.HostsOfOrganization(write.OrgID)) {
-		old, next := p.next(h, roleCause{plan: write})
-		if reflect.DeepEqual(old, next) {
+// outdatedHosts returns the sorted IDs of the hosts that a move makes join or leave roles.
+func outdatedHosts(r state.Reader, m *move) (ids []string) {
+	for _, id := range state.Keys[model.HostRow](r, model.HostsOfOrganization(m.orgID)) {
+		is := revision.ViewOf(r, id)
+		if !isSameMembership(membershipAfter(is.Earlier(m.rowsFor(r, id)...), is)) {
+			ids = append(ids, id)
+		}
+	}
+
+	return ids
+}
+
+// checkRoleConflicts returns a Conflict error if a write keeps a host out of a role that it matches, for example
+// because two roles would disagree about a setting. A problem that the host already had is not this write's doing.
+func checkRoleConflicts(tx *state.Tx, w *write) error {
+	// The hosts are read untracked, so that the write does not conflict with every change to a host. A conflict that is
+	// missed because of that is stored as the host's problem.
+	r := tx.Untracked()
+	if len(w.names) == 0 || len(state.Keys[model.RoleRow](r, model.AssignedRolesOf(w.orgID))) == 0 {
+		return nil
+	}
+
+	delta := revision.DeltaOf(w.earlier, r, w.orgID, w.names)
+	hosts := delta.HostIDs
+	if delta.Roles {
+		state.Admit(tx, w.orgID)
+		hosts = state.Keys[model.HostRow](r, model.HostsOfOrganization(w.orgID))
+	}
+
+	memberships := newMembershipPlanner(r, w.orgID)
+	earlier := tx.Before()
+	for _, id := range hosts {
+		host, ok := state.Get[model.HostRow](r, id)
+		if !ok {
 			continue
 		}
 
-		ids = append(ids, h.ID)
-		if conflict == nil && next.Problem != "" && next.Problem != old.Problem {
-			conflict = errRoleConflict(r, h, next.Problem)
+		_, next := memberships.next(host, causeOfWrite(earlier, id))
+		if next.Problem != "" && next.Problem != lookup.Membership(earlier, id).Problem {
+			return errRoleConflict(r, host, next.Problem)
 		}
 	}
 
-	slices.Sort(ids)
-	return ids, conflict
-}
-
-// withRoles runs write, in which a user changes a host's name, environment or labels, and then updates the host's
-// roles.
-func withRoles(tx *state.Tx, hostID string, write func() error) error {
-	h, _ := state.Get[model.HostRow](tx, hostID) // the callers have read it
-	before := roleMatcher(tx, h.OrgID).Match(tx, h)
-
-	// Run earlier plans before the write. Afterwards, they could not tell that a user removed the host from a role.
-	if before != nil {
-		if err := CatchUp(tx, hostID); err != nil {
-			return err
-		}
-	}
-
-	if err := write(); err != nil {
-		return err
-	}
-
-	return assignRoles(tx, hostID, roleCause{before: before})
+	return nil
 }
 
 // errReleases aborts a role change that was caused by a machine's report and would remove a resource.
 var errReleases = errors.New("its facts no longer fit its roles, but following them would remove resources: " +
 	"change a label of the host to confirm that")
 
-// assignRoles brings a host's roles up to date, which installs and uninstalls applications and runs handlers. If a
-// user's request is waiting for the result, a failure is returned: Conflict if two roles disagree, or an error from the
-// installation. For a machine's report or a deferred plan, which the leader runs in the background, the failure is
-// stored as the membership's problem instead.
-func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
-	host, ok := state.Get[model.HostRow](tx, hostID)
-	if !ok {
-		return nil
-	}
-
-	memberships := newMembershipPlanner(tx, host.OrgID)
-	if old, next := memberships.next(host, cause); reflect.DeepEqual(old, next) {
-		return nil
-	}
-
-	// CatchUp applies to this host the earlier writes that are still being planned in the background. They may change the
-	// membership, so compute it again afterwards.
-	if err := CatchUp(tx, hostID); err != nil {
-		return err
-	}
-
-	old, next := memberships.next(host, cause)
-	inRequest := !cause.machine && (cause.plan == nil || cause.plan.Sequence == 0) // only stored plans have a sequence
-	if inRequest {
-		// Only a new problem fails the request. One that the host already had is not this request's doing.
-		if next.Problem != "" && next.Problem != old.Problem {
-			return errRoleConflict(tx, host, next.Problem)
-		}
-
-		return changeMembership(tx, host, old, next, cause)
-	}
-
-	return tryChangeMembership(tx, host, old, next, cause)
+// assignFirstRoles gives a host that was just created its roles, so that the rest of the request can use them.
+func assignFirstRoles(tx *state.Tx, hostID string) error {
+	view := revision.ViewOf(tx, hostID)
+	old, next := membershipAfter(view, view)
+	return applyMembership(tx, view, &state.RowSet{}, old, next)
 }
 
-// tryChangeMembership moves a host from the roles in old to the roles in next when there is no request to report an
-// error to. If the move is refused, it is undone and the host keeps its old roles, with the reason stored as the
-// membership's problem. Unexpected errors are returned.
-func tryChangeMembership(tx *state.Tx, h *model.HostRow, old, next model.MembershipRow, cause roleCause) error {
-	before := tx.Snapshot()
-	err := tx.Atomic(func() error {
-		if err := changeMembership(tx, h, old, next, cause); err != nil {
-			return err
+// releasesResource reports whether a move removes a resource from any host.
+func releasesResource(tx *state.Tx, m *move) bool {
+	scope := m.scopeIn(tx)
+	m.delta.Readers = scope.Readers()
+	return slices.ContainsFunc(scope.Hosts(), func(id string) bool {
+		if !HasMachine(tx, id) {
+			return false
 		}
 
-		// A machine must not be able to remove resources just by reporting different facts.
-		if cause.machine && releasesResource(tx, before) {
-			return errReleases
-		}
-
-		return nil
+		is := revision.ViewOf(tx, id)
+		transition := scope.Between(is.Earlier(m.rows), is, false)
+		return transition.FirstRelease() != ""
 	})
-
-	switch code := model.CodeOf(err); {
-	case errors.Is(err, errReleases):
-		old.Problem = err.Error()
-	case err != nil && (code == model.Invalid || code == model.Conflict || code == model.TooLarge):
-		old.Problem = "its roles cannot be applied: change a label of the host to see why"
-	default:
-		return err
-	}
-
-	return putMembership(tx, old)
 }
 
-// releasesResource reports whether the writes since before remove a resource from any host, either directly or through
-// a deferred plan.
-func releasesResource(tx *state.Tx, before state.Reader) bool {
-	for _, c := range state.Created[model.Change](tx) {
-		_, earlier := state.Get[model.Change](before, c.ID)
-		if d := (plan.Draft{Tasks: lookup.WithTasks(tx, c).Tasks}); !earlier && c.Rollout == "" && d.FirstRelease() != "" {
-			return true
+// applyMembership moves a host from membership old to next, and creates or retires the installations that roles assign.
+// It adds the affected rows to earlier, as the host's view had them. It queues no changes.
+func applyMembership(tx *state.Tx, view revision.View, earlier *state.RowSet, old, next model.MembershipRow) error {
+	var outdated []string // IDs of applications
+	for _, appID := range appendNew(slices.Clone(next.AppIDs), old.AppIDs...) {
+		_, isInstalled := state.Find[model.ContextRow](view, model.ContextOf(next.HostID, appID))
+		if !isInstalled || slices.Contains(old.AppIDs, appID) != slices.Contains(next.AppIDs, appID) {
+			outdated = append(outdated, appID)
+			earlier.Capture(view, state.NameOf(&model.ContextRow{ID: model.ContextID(next.HostID, appID)}))
 		}
 	}
 
-	for _, p := range state.Created[model.DeferredPlan](tx) {
-		if _, earlier := state.Get[model.DeferredPlan](before, p.Key()); earlier {
-			continue
-		}
-
-		scope := plan.NewScope(before, tx, p)
-		for _, ctx := range scope.Contexts() {
-			if d := scope.Draft(tx, ctx); d.FirstRelease() != "" {
-				return true
-			}
-		}
-	}
-
-	return false
-}
-
-// changeMembership moves a host from membership old to next. A membership lists the host's roles and the applications
-// that they assign. The order of the steps matters: applications are uninstalled while the old roles' settings still
-// apply, and installed only once the new roles' settings do.
-func changeMembership(tx *state.Tx, host *model.HostRow, old, next model.MembershipRow, cause roleCause) error {
-	for _, current := range slices.Backward(plan.ContextsByPosition(tx, host.ID)) {
-		dropped := current.ByRole && slices.Contains(old.AppIDs, current.AppID) &&
-			!slices.Contains(next.AppIDs, current.AppID)
-		if !dropped {
-			continue
-		}
-
-		if err := uninstall(tx, current, Trigger{Handlers: true}); err != nil {
+	if !isSameMembership(old, next) {
+		earlier.Capture(view, state.NameOf(&next))
+		if err := putMembership(tx, next); err != nil {
 			return err
 		}
 	}
 
-	// Storing the membership switches the settings, so the remaining applications run their handlers here, unless the
-	// write asked to save values without sending them (Unsent).
-	keys := changedRoleKeys(tx, old.Roles, next.Roles)
-	trigger := Trigger{Handlers: cause.plan == nil || !cause.plan.Unsent}
-	if err := withHandlers(tx, lookup.OwnerOf(host), keys, trigger, func() error {
-		return putMembership(tx, next)
-	}); err != nil {
-		return err
-	}
-
-	for _, id := range next.AppIDs {
-		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(host.ID, id)); installed {
-			continue
-		}
-
-		doc := model.ApplicationContext{Application: lookup.ApplicationName(tx, id), ByRole: true}
-		if _, err := InstallApplication(tx, host.OrgID, host.ID, doc); err != nil {
+	for _, appID := range outdated {
+		if err := followMembership(tx, next, appID); err != nil {
 			return err
 		}
 	}
@@ -380,15 +334,23 @@ func changeMembership(tx *state.Tx, host *model.HostRow, old, next model.Members
 	return nil
 }
 
-// changedRoleKeys returns the setting keys of the roles that are in only one of the two lists.
-func changedRoleKeys(r state.Reader, oldRoles, newRoles []string) (keys []string) {
-	for _, id := range slices.Concat(oldRoles, newRoles) {
-		if slices.Contains(oldRoles, id) != slices.Contains(newRoles, id) {
-			keys = appendNew(keys, settingKeys(r, id)...)
-		}
+// followMembership installs or retires an application according to a host's roles, unless it was installed by hand. A
+// retired installation keeps its settings, because only a revision may delete them.
+func followMembership(tx *state.Tx, m model.MembershipRow, appID string) error {
+	isAssigned := slices.Contains(m.AppIDs, appID)
+	installed, ok := state.Edit[model.ContextRow](tx, model.ContextID(m.HostID, appID))
+	switch {
+	case !ok && isAssigned:
+		installed = newContext(tx, m.OrgID, m.HostID, appID)
+		installed.ByRole = true
+	case !ok || !installed.ByRole:
+		return nil
+	case isAssigned && installed.Dormant:
+		installed.Position = nextPosition(tx, m.HostID)
 	}
 
-	return keys
+	installed.Dormant = !isAssigned
+	return state.Put(tx, installed)
 }
 
 func putMembership(tx *state.Tx, m model.MembershipRow) error {
@@ -403,45 +365,81 @@ func putMembership(tx *state.Tx, m model.MembershipRow) error {
 	return nil
 }
 
-// checkNotOfRole returns Conflict if a role that the context's host matches assigns the context's application.
-func checkNotOfRole(r state.Reader, ctx *model.ContextRow) error {
-	m := lookup.Membership(r, ctx.HostID)
-	for _, role := range lookup.Roles(r, m.Roles) {
+// checkNotOfRole returns Conflict if a role that the context's host matches in the latest state assigns the context's
+// application.
+func checkNotOfRole(tx *state.Tx, ctx *model.ContextRow) error {
+	host, _ := state.Get[model.HostRow](tx, ctx.HostID)
+	_, m := newMembershipPlanner(tx, host.OrgID).next(host, causeOfWrite(tx.Before(), host.ID))
+	for _, role := range lookup.Roles(tx, m.Roles) {
 		if slices.Contains(role.AppIDs, ctx.AppID) && !slices.Contains(m.Kept, role.ID) {
 			return model.Errorf(model.Conflict,
 				"the role %q gives this host the application %q: take the host out of the role, or the application",
-				role.Name, lookup.ApplicationName(r, ctx.AppID))
+				role.Name, lookup.ApplicationName(tx, ctx.AppID))
 		}
 	}
 
 	return nil
 }
 
-// followMachine updates a host's roles after its machine's properties have changed.
-func followMachine(tx *state.Tx, h *model.HostRow) error {
-	if !roleMatcher(tx, h.OrgID).ReadsMachines() {
+// followMachine updates a host's roles after its machine has reported new facts or properties. A machine must not be
+// able to remove resources that way, so such an update is refused, and the reason is stored as the membership's
+// problem.
+func followMachine(tx *state.Tx, hostID string) error {
+	view, err := currentView(tx, hostID)
+	if err != nil {
+		return err
+	}
+
+	old, next := membershipForFacts(view)
+	if isSameMembership(old, next) {
 		return nil
 	}
 
-	return assignRoles(tx, h.ID, roleCause{machine: true})
+	err = tx.Atomic(func() error {
+		m := &move{orgID: next.OrgID, rows: &state.RowSet{}}
+		if err := applyMembership(tx, view, m.rows, old, next); err != nil {
+			return err
+		}
+
+		markDelivered(tx)
+		m.delta = revision.DeltaOf(view.Earlier(m.rows), view, m.orgID, m.rows.Names())
+		if releasesResource(tx, m) {
+			return errReleases
+		}
+
+		return planMove(tx, m)
+	})
+	if !errors.Is(err, errReleases) {
+		return err
+	}
+
+	old.Problem = err.Error()
+	return putMembership(tx, old)
+}
+
+// membershipForFacts returns a host's stored membership, and the one that its machine's latest report calls for.
+func membershipForFacts(view revision.View) (old, next model.MembershipRow) {
+	host, ok := state.Get[model.HostRow](view, view.HostID())
+	if !ok {
+		return old, next
+	}
+
+	memberships := newMembershipPlanner(view, host.OrgID)
+	if !memberships.matcher.ReadsMachines() {
+		return old, next
+	}
+
+	return memberships.next(host, roleCause{})
 }
 
 // FollowFacts updates the roles of hosts that have reported new facts. It starts a transaction only for hosts whose
 // membership is outdated in view. It returns an error only if the store fails.
-func FollowFacts(
-	ctx context.Context, store state.Updater, view *state.View, orgID string, hostIDs []string,
-) (err error) {
-	p := newMembershipPlanner(view, orgID)
+func FollowFacts(ctx context.Context, store state.Updater, view *state.View, _ string, hostIDs []string) (err error) {
+	// The dry run only caches the compiled roles.
+	r := state.DryRun(view, "").Untracked()
 	for _, id := range hostIDs {
-		h, ok := state.Get[model.HostRow](view, id)
-		if !ok || !p.matcher.ReadsMachines() {
-			continue
-		}
-
-		if old, next := p.next(h, roleCause{machine: true}); !reflect.DeepEqual(old, next) {
-			err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error {
-				return assignRoles(tx, id, roleCause{machine: true})
-			}))
+		if !isSameMembership(membershipForFacts(revision.ViewOf(r, id))) {
+			err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error { return followMachine(tx, id) }))
 		}
 	}
 

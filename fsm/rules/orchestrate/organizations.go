@@ -149,7 +149,8 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 	}
 
 	// Templates can read the organization's name through _host, so their files may now be out of date.
-	return org, hostVariableChanged(tx, lookup.OwnerOf(org))
+	hostVariableChanged(tx, lookup.OwnerOf(org))
+	return org, nil
 }
 
 // ResetAccess replaces the secret key of an organization. It can fail with a NotFound error.
@@ -212,7 +213,7 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 	}
 
 	// createLinked also checks the name, and runs the handlers of settings that already link to the new environment.
-	return env, createLinked(tx, env, doc.Settings)
+	return env, createWithSettings(tx, env, doc.Settings)
 }
 
 // UpdateEnvironment applies a JSON patch to an environment's name, description, drift rule, default waves (how many
@@ -239,26 +240,21 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 		return nil, err
 	}
 
-	// Links to the old path move along and keep their value. Links that already pointed at the new path now resolve, so
-	// their handlers have to run.
-	newPath := lookup.Path(tx, env)
-	err = withLinkHandlers(tx, lookup.OwnerOf(env), nil, func() error {
-		if err := state.Put(tx, env); err != nil {
-			return err
-		}
+	if err := state.Put(tx, env); err != nil {
+		return nil, err
+	}
 
-		if err := moveEnvironmentJobs(tx, orgID, old.Name, env.Name); err != nil {
-			return err
-		}
+	if err := moveEnvironmentJobs(tx, orgID, old.Name, env.Name); err != nil {
+		return nil, err
+	}
 
-		return moveLinks(tx, orgID, oldPath, newPath)
-	}, newPath)
-	if err != nil {
+	if err := renameInSelectors(tx, orgID, old.Name, env.Name); err != nil {
 		return nil, err
 	}
 
 	// Templates can read the environment's name through _host, so their files may now be out of date.
-	return env, hostVariableChanged(tx, lookup.OwnerOf(env))
+	hostVariableChanged(tx, lookup.OwnerOf(env))
+	return env, moveLinks(tx, orgID, oldPath, lookup.Path(tx, env))
 }
 
 // patchEnvironmentFields applies a JSON patch to an environment's name, description, drift rule, default waves (how
@@ -304,7 +300,8 @@ func DeleteEnvironment(tx *state.Tx, orgID, envID string) error {
 		return err
 	}
 
-	return deleteLinked(tx, e)
+	deleteRow(tx, e)
+	return nil
 }
 
 // CloneEnvironment copies an environment with its settings and hosts. The copied hosts have no machines (contract

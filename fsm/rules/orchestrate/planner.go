@@ -9,9 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/notify"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -49,27 +47,20 @@ type planCursor struct {
 
 // newPlanCursor lists the hosts of a deferred plan, and skips the ones that an earlier leader has already planned.
 func newPlanCursor(view *state.View, p *model.DeferredPlan) (*planCursor, error) {
-	scope, err := plan.DeferredScope(view, view, p)
-	if err != nil {
-		return nil, err
-	}
-
 	cursor := &planCursor{size: firstBatch, maxSize: maxBatch}
-	for _, c := range scope.Contexts() {
-		cursor.hosts = append(cursor.hosts, c.HostID)
-	}
 
-	cursor.hosts = slices.Compact(cursor.hosts)
-	if p.Kind == model.DeferredRole {
-		cursor.hosts, _ = outdatedHosts(view, p) // a conflict is later stored as its host's problem
-	}
+	// The dry run caches what the hosts share, and turns a damaged row into an error.
+	err := state.DryRun(view, "").Try(func(tx *state.Tx) error {
+		cursor.hosts = deferredHosts(tx.Untracked(), p)
+		return nil
+	})
 
 	if progress, ok := state.Get[model.DeferredProgress](view, p.Key()); ok {
 		// Appending a zero byte finds the first id that is greater than After.
 		cursor.next, _ = slices.BinarySearch(cursor.hosts, progress.After+"\x00")
 	}
 
-	return cursor, nil
+	return cursor, err
 }
 
 // advance moves past the hosts that a commit has planned, and adapts the batch size to the commit's size in bytes.
@@ -185,7 +176,6 @@ func planBatch(tx *state.Tx, deferred *model.DeferredPlan, hosts []string, isLas
 		progress = &model.DeferredProgress{Plan: deferred.Key()}
 	}
 
-	scopes := map[string]*plan.Scope{}
 	start := time.Now()
 	for _, id := range hosts {
 		if done > 0 && time.Since(start) > maxBatchTime {
@@ -198,13 +188,24 @@ func planBatch(tx *state.Tx, deferred *model.DeferredPlan, hosts []string, isLas
 			progress.Given++
 		}
 
-		if err := catchUpTo(tx, id, deferred.Sequence, scopes); err != nil {
+		if err := CatchUp(tx, id); err != nil {
 			return 0, err
 		}
 
 		done++
 		progress.Done++
 		progress.After = id
+	}
+
+	// Hosts that link to the planned ones belong to the same rollout.
+	if ro, ok := state.Edit[model.RolloutRow](tx, deferred.Rollout); ok && len(OwnChanges(tx))+len(ownPlans(tx)) > 0 {
+		if err := EnlistOwn(tx, ro); err != nil {
+			return 0, err
+		}
+
+		if err := state.Put(tx, ro); err != nil {
+			return 0, err
+		}
 	}
 
 	if isLastBatch && done == len(hosts) {
@@ -214,25 +215,11 @@ func planBatch(tx *state.Tx, deferred *model.DeferredPlan, hosts []string, isLas
 	return done, state.Put(tx, progress)
 }
 
-// finishPlan deletes a deferred plan that has reached all its hosts, together with the role and applications that were
-// waiting for that to be deleted, and logs the result.
+// finishPlan deletes a deferred plan that has reached all its hosts, and logs the result.
 func finishPlan(tx *state.Tx, p *model.DeferredPlan, hosts int) error {
 	state.Delete[model.DeferredProgress](tx, p.Key())
 	state.Delete[model.DeferredPlan](tx, p.Key())
-	line := fmt.Sprintf("plan: %s, asked by %s, is carried out for %d hosts",
-		document.DescribeDeferred(tx.Untracked(), p).Description, p.Actor, hosts)
-
-	role, ok := state.Get[model.RoleRow](tx, p.Owner.ID)
-	if ok && role.Deleting && len(state.Keys[model.MembershipRow](tx, model.MembersOf(role.ID))) == 0 {
-		deleteRow(tx, role)
-	}
-
-	for _, id := range p.Unused {
-		if err := DeleteApplication(tx, p.OrgID, id); err != nil && model.CodeOf(err) != model.NotFound {
-			line += "; an application was not pruned: " + err.Error()
-		}
-	}
-
+	line := fmt.Sprintf("plan: %s, asked by %s, is carried out for %d hosts", p.Description, p.Actor, hosts)
 	return notify.Log(tx, model.OtherLogOf(p.OrgID), "", "", line)
 }
 

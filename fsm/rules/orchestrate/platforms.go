@@ -23,7 +23,7 @@ func CreatePlatform(tx *state.Tx, orgID string, doc model.Platform) (*model.Plat
 		return nil, err
 	}
 
-	return p, createLinked(tx, p, settings)
+	return p, createWithSettings(tx, p, settings)
 }
 
 // UpdatePlatform changes a platform except its settings, files and parameters, which have their own routes (contract
@@ -77,7 +77,8 @@ func DeletePlatform(tx *state.Tx, orgID, id string) error {
 			"list the organization's machines, and delete from that list those that are to be kept", n, p.Name)
 	}
 
-	return deleteLinked(tx, p)
+	deleteRow(tx, p)
+	return nil
 }
 
 // ClonePlatform copies a platform with its settings, parameters and files. It can fail with a NotFound, Invalid or

@@ -1,6 +1,8 @@
 package orchestrate
 
 import (
+	"slices"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -89,32 +91,24 @@ func upcomingChanges(r state.Reader, orgID string) int {
 // counts the hosts only otherwise.
 func affectedHosts(tx *state.Tx, deferred *model.DeferredPlan) int {
 	// The write saves values without sending them, so it queues no changes.
-	if deferred.Unsent {
+	if deferred.Delta.Unsent {
 		return 0
-	}
-
-	if deferred.Kind == model.DeferredRole {
-		return deferred.Hosts // planRole has counted them
 	}
 
 	// An estimate is enough, so do not let these reads conflict with other writes.
 	r := tx.Untracked()
 	before := tx.Before()
-	scope := plan.NewScope(before, r, deferred)
-	bound := min(scope.Size(), len(state.Keys[model.InstanceRow](r, model.InstancesOf(deferred.OrgID))))
+	bound := len(state.Keys[model.InstanceRow](r, model.InstancesOf(deferred.OrgID)))
+	if !deferred.Delta.AllHosts {
+		bound = min(bound, plan.DeferredScope(r, deferred).Size()+len(deferred.Delta.HostIDs))
+	}
+
 	inFlightBound := len(state.Keys[model.Change](before, model.OpenChanges)) + upcomingChanges(before, deferred.OrgID)
-	if inFlightBound+bound <= QuotaOf(before, deferred.OrgID).ChangesInFlight {
+	if !deferred.Delta.Roles && inFlightBound+bound <= QuotaOf(before, deferred.OrgID).ChangesInFlight {
 		return bound
 	}
 
-	hosts := map[string]bool{}
-	for _, ctx := range scope.Contexts() {
-		if _, ok := state.Get[model.InstanceRow](r, ctx.HostID); ok {
-			hosts[ctx.HostID] = true
-		}
-	}
-
-	return len(hosts)
+	return len(slices.DeleteFunc(deferredHosts(r, deferred), func(id string) bool { return !HasMachine(r, id) }))
 }
 
 // CheckQuota returns Forbidden if the hosts, applications, changes or bytes that a transaction adds would exceed an

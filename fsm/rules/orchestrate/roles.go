@@ -6,15 +6,13 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// Limits of roles.
-const (
-	maxRoles       = 200  // of an organization
-	maxListedHosts = 1000 // host ids in all of a transaction's deferred plans for roles
-)
+// maxRoles is how many roles an organization may have.
+const maxRoles = 200
 
 // CreateRole creates a role with its settings, and assigns it to the hosts that match its selector. It can fail with an
 // Invalid or Conflict error, or a NotFound error if the organization does not exist.
@@ -33,11 +31,11 @@ func CreateRole(tx *state.Tx, orgID string, doc model.Role) (*model.RoleRow, err
 	}
 
 	role.Assigned = len(role.AppIDs)+len(doc.Settings) > 0
-	if err := createLinked(tx, role, doc.Settings); err != nil {
+	if err := createWithSettings(tx, role, doc.Settings); err != nil {
 		return nil, err
 	}
 
-	return role, planRole(tx, role, role.Assigned, model.DeferredPlan{})
+	return role, checkRoles(tx, orgID)
 }
 
 // fillRole validates a document, and copies everything except its name and settings to role.
@@ -99,11 +97,7 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 		return nil, err
 	}
 
-	// Memberships are stored only for roles that assign applications or settings (Assigned), so other roles change no
-	// host.
-	reselect := role.Query != old.Query
-	changed := (role.Assigned || old.Assigned) && (reselect || !slices.Equal(role.AppIDs, old.AppIDs))
-	return role, planRole(tx, role, changed, model.DeferredPlan{Reselect: reselect})
+	return role, checkRoles(tx, orgID)
 }
 
 // hasAssignments reports whether a role has applications or settings. Memberships are stored only for such roles.
@@ -111,113 +105,65 @@ func hasAssignments(r state.Reader, role *model.RoleRow) bool {
 	return len(role.AppIDs) > 0 || len(state.Keys[model.SettingRow](r, model.SettingsOf(role.ID))) > 0
 }
 
-// DeleteRole deletes a role with its settings, and uninstalls the applications that no other role assigns. In a large
-// organization, the role is only marked as deleted until a deferred plan has removed it from its hosts. It can fail
+// DeleteRole deletes a role with its settings. Its hosts lose the applications that no other role assigns. It can fail
 // with a NotFound or Conflict error.
 func DeleteRole(tx *state.Tx, orgID, id string) error {
-	old, err := lookup.ByID[model.RoleRow](tx, orgID, id)
+	role, err := lookup.ByID[model.RoleRow](tx, orgID, id)
 	if err != nil {
 		return err
 	}
 
-	// Hosts with a membership problem may be waiting for a conflict with this role to go away.
-	members := state.Keys[model.MembershipRow](tx, model.MembersOf(id))
-	blocked := state.Keys[model.MembershipRow](tx, model.MembershipProblemsOf(orgID))
-	if len(members)+len(blocked) > 0 {
-		// Keep the role for now, because its settings are needed to plan how hosts leave it.
-		role := *old
-		role.Deleting = true
-		if err := state.Put(tx, &role); err != nil {
-			return err
-		}
-
-		// If the hosts leave in the background, the deferred plan deletes the row when it ends.
-		if err := planRole(tx, &role, true, model.DeferredPlan{Reselect: true}); err != nil ||
-			!plansRolesDirectly(tx, orgID) {
-			return err
-		}
-	}
-
-	deleteRow(tx, old)
-	return nil
+	deleteRow(tx, role)
+	return checkRoles(tx, orgID)
 }
 
-// followRoleSettings updates memberships after a role's settings were written. The first or last setting can change
-// whether the role's members are stored at all, and any setting can resolve a conflict that kept hosts out of a role.
-func followRoleSettings(tx *state.Tx, id string, t Trigger) error {
+// followRoleSettings updates a role after its settings were written. The first or last setting can change whether the
+// role's members are stored at all.
+func followRoleSettings(tx *state.Tx, id string) error {
 	role, ok := state.Edit[model.RoleRow](tx, id)
 	if !ok {
 		return nil
 	}
 
-	changed := role.Assigned != hasAssignments(tx, role)
-	if changed {
+	if role.Assigned != hasAssignments(tx, role) {
 		role.Assigned = !role.Assigned
 		if err := state.Put(tx, role); err != nil {
 			return err
 		}
 	}
 
-	blocked := len(state.Keys[model.MembershipRow](tx, model.MembershipProblemsOf(role.OrgID))) > 0
-	return planRole(tx, role, changed || blocked, model.DeferredPlan{Unsent: changed && !t.Handlers})
+	return checkRoles(tx, role.OrgID)
 }
 
-func plansRolesDirectly(tx *state.Tx, orgID string) bool {
-	return !*deferring(tx) && len(state.Keys[model.HostRow](tx, model.HostsOfOrganization(orgID))) <= maxDirect
-}
-
-// planRole validates all roles after one was written. If changesHosts is set, it also updates the memberships of the
-// organization's hosts: immediately in a small organization, and otherwise by completing and storing the deferred plan,
-// which the leader runs in the background.
-func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, deferred model.DeferredPlan) error {
-	if err := checkRoles(tx, role.OrgID); err != nil || !changesHosts {
-		return err
-	}
-
-	deferred.OrgID = role.OrgID
-	deferred.Kind = model.DeferredRole
-	deferred.Owner = lookup.OwnerOf(role)
-	if plansRolesDirectly(tx, role.OrgID) {
-		for _, id := range state.Keys[model.HostRow](tx, model.HostsOfOrganization(role.OrgID)) {
-			if err := assignRoles(tx, id, roleCause{plan: &deferred}); err != nil {
-				return err
-			}
+// renameInSelectors makes the selectors of roles and host lists follow the rename of an environment.
+func renameInSelectors(tx *state.Tx, orgID, oldName, newName string) error {
+	for _, role := range lookup.All[model.RoleRow](tx, orgID) {
+		renamed := *role
+		renamed.Query = revision.RenameEnvironment(role.Query, oldName, newName)
+		renamed.Version++
+		if renamed.Query == role.Query {
+			continue
 		}
 
-		return nil
-	}
-
-	// Matching every host is expensive, so wait until the organization may start such work.
-	state.Admit(tx, role.OrgID)
-
-	// Read the hosts untracked, so that this write does not conflict with every change to a host. The result may
-	// therefore be stale, so the plan is stored even if no host seems affected. The Planner finds the hosts again.
-	r := tx.Untracked()
-	hosts, conflict := outdatedHosts(r, &deferred)
-	if conflict != nil {
-		return conflict
-	}
-
-	// Hosts with a machine count toward the quota of changes in flight.
-	for _, id := range hosts {
-		if _, ok := state.Get[model.InstanceRow](r, id); ok {
-			deferred.Hosts++
+		if err := state.Put(tx, &renamed); err != nil {
+			return err
 		}
 	}
 
-	// The host ids would bloat the commit, so list them only while all plans of the transaction together stay small. With
-	// ManyHosts set instead, every host of the organization is assumed to be affected.
-	listed := len(hosts)
-	for _, earlier := range state.Created[model.DeferredPlan](tx) {
-		listed += len(earlier.HostIDs)
+	for _, list := range HostListSettings(tx, orgID) {
+		renamed := *list
+		renamed.Hosts = revision.RenameEnvironment(list.Hosts, oldName, newName)
+		renamed.Version++
+		if renamed.Hosts == list.Hosts {
+			continue
+		}
+
+		if err := state.Put(tx, &renamed); err != nil {
+			return err
+		}
 	}
 
-	deferred.ManyHosts = listed > maxListedHosts
-	if !deferred.ManyHosts {
-		deferred.HostIDs = hosts
-	}
-
-	return deferPlan(tx, deferred)
+	return nil
 }
 
 // checkNotAssignedByRole returns Conflict if any role assigns the application.
@@ -232,7 +178,7 @@ func checkNotAssignedByRole(r state.Reader, app *model.ApplicationRow) error {
 	return nil
 }
 
-// fleetTables returns the tables of roles, and of what the leader records about the states of hosts.
+// fleetTables returns the tables of roles and revisions, and of what the leader records about the states of hosts.
 func fleetTables() []state.TableDef {
 	states := organizationOptions[model.HostStateRow](plaintext, state.AuditNothing,
 		func(h *model.HostStateRow) string { return h.OrgID })
@@ -243,6 +189,16 @@ func fleetTables() []state.TableDef {
 		objects[model.RoleRow](plaintext),
 		ofOrganization(plaintext, state.AuditNothing, func(m *model.MembershipRow) string { return m.OrgID }),
 		state.Define(states),
+		internal(sealed, onDisk(state.TableOptions[model.RevisionRow]{
+			Sealed: func(_ state.Reader, r *model.RevisionRow) string { return r.OrgID },
+		})),
+		internal(sealed, state.TableOptions[model.UnreleasedRow]{
+			Sealed: func(_ state.Reader, u *model.UnreleasedRow) string { return u.OrgID },
+		}),
+		internal(sealed, state.TableOptions[model.HostListRow]{
+			Sealed: func(_ state.Reader, l *model.HostListRow) string { return l.OrgID },
+		}),
+		internal(plaintext, state.TableOptions[model.PositionRow]{}),
 		internal(plaintext, state.TableOptions[model.HostCountsRow]{Unmetered: true}),
 	}
 }

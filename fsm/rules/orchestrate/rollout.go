@@ -2,15 +2,15 @@ package orchestrate
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -108,9 +108,7 @@ func needsWaves(ro *model.RolloutRow, w model.Waves) bool {
 	requested := w.Batch != model.BatchAll || w.Canary != "" || w.Verifies()
 	limitedByEnvironment := len(ro.Environments) > 0 || ro.Paced
 
-	// A site's changes are held until all of them are planned, so that they can be merged into one per host.
-	sitePending := ro.Site != "" && ro.LastPlan != ""
-	return requested || limitedByEnvironment || sitePending
+	return requested || limitedByEnvironment
 }
 
 // completeWaves fills in the defaults of the batch and of the limit of failures.
@@ -151,51 +149,53 @@ func checkDefaultWaves(w model.Waves) error {
 	return w.Validate()
 }
 
-// BeginRollout stores ro as the rollout that tracks a write across its hosts. The rollout takes the transaction's
-// changes, and its deferred plans, which queue changes later. If it has waves (groups of hosts that change together),
-// the changes are held until their wave starts. requested holds the request's wave options. Call BeginRollout after all
+// BeginRollout delivers a request: it records its revision, and stores ro as the rollout that takes the revision and
+// the transaction's other changes to the hosts. requested holds the request's wave options. Call BeginRollout after all
 // other writes.
 //
+// A revision without waves is released immediately. Otherwise it stays hidden from each host until the host's turn. If
+// it overlaps open rollouts, ro takes their place and delivers their revisions too.
+//
 // It returns false and stores no rollout if the transaction changes no host, unless ro is a revert. It returns an
-// Invalid error if the canary is not affected, a Conflict error if the changes would carry a paused rollout's edit to
-// more hosts, and an Unavailable error if an earlier write is still being planned.
+// Invalid error if the canary is not affected, and a Conflict error if roles disagree or an emergency would join a
+// rollout.
 func BeginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bool, error) {
-	// An earlier rollout may still be running an action, such as "set port to 80", host by host. If this transaction has
-	// written the same thing on a host that is still waiting, make that action skip the host, so that the newer value
-	// wins.
-	if err := supersedeActions(tx, ro.OrgID); err != nil {
-		return false, err
-	}
+	return takeWrite(tx, ro.OrgID).beginRollout(tx, ro, requested)
+}
 
-	changes := OwnChanges(tx)
-	plans := ownPlans(tx)
-	if len(changes)+len(plans) == 0 && !ro.Reverts {
+func (w *write) beginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bool, error) {
+	if org, ok := state.Get[model.OrganizationRow](tx.Untracked(), w.orgID); !ok || org.BeingDeleted() {
 		return false, nil
 	}
 
-	if requested.Canary != "" && !concerns(tx, changes, plans, requested.Canary) {
-		return false, model.Errorf(model.Invalid,
-			"canary: this write does not change that host: name one that a dry run lists")
-	}
-
-	// Record how to undo the write, so that the rollout can be reverted.
-	var err error
-	if ro.Edit, err = recordEdit(tx, ro.OrgID); err != nil {
+	// An earlier rollout may still be running an action, such as "set port to 80", host by host. If this transaction has
+	// written the same thing on a host that is still waiting, make that action skip the host, so that the newer value
+	// wins.
+	err := supersedeActions(tx, ro.OrgID)
+	if err != nil {
 		return false, err
 	}
 
-	if ro.Title == "" {
-		ro.Title = rolloutTitle(tx, ro.Edit, changes, plans)
+	if diff := w.diff(tx); diff.IsEmpty() && !ro.Reverts {
+		err = w.plan(tx)
+	} else {
+		err = w.deliverRevision(tx, ro, diff, requested)
 	}
 
-	if err := chooseWaves(tx, ro, requested, changes, plans); err != nil {
+	if err != nil || (ChangedHosts(tx) == 0 && !ro.Reverts && !ro.Unreleased) {
 		return false, err
 	}
 
-	// Changes are rendered from the latest desired state. An earlier write that is still being planned could therefore
-	// carry this one to hosts outside its waves, so checkNoLeak tells the user to try again.
-	if err := checkNoLeak(tx, ro); err != nil {
-		return false, err
+	if !ro.Unreleased {
+		if err := paceChanges(tx, ro, requested); err != nil {
+			return false, err
+		}
+	}
+
+	for _, id := range ro.Revisions {
+		if err := revision.Update(tx, ro.OrgID, id, func(row *model.RevisionRow) { row.Rollout = ro.ID }); err != nil {
+			return false, err
+		}
 	}
 
 	// The changes will refer to the stored rollout. EnlistOwn can also modify ro, so it is stored again afterwards.
@@ -210,59 +210,69 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bo
 	return true, state.Put(tx, ro)
 }
 
-// rolloutTitle returns the default title of a rollout. edit may be nil.
-func rolloutTitle(tx *state.Tx, edit *model.Edit, changes []*model.Change, plans []*model.DeferredPlan) string {
-	switch {
-	case edit != nil && edit.ContextID == "":
-		return describeEdit(tx, edit)
-	case len(plans) > 0:
-		return document.DescribeDeferred(tx, plans[0]).Description
-	case len(changes) > 0:
-		return changes[0].Description
+// paceChanges chooses the title and the waves of a rollout whose changes are already planned, or left to deferred
+// plans. They are actions, or follow from a released revision or from something that is not versioned.
+func paceChanges(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) error {
+	changes := OwnChanges(tx)
+	plans := ownPlans(tx)
+	if ro.Title == "" && len(plans) > 0 {
+		ro.Title = plans[0].Description
+	} else if ro.Title == "" {
+		ro.Title = changes[0].Description
 	}
 
-	return ""
+	hosts := hostsOf(changes)
+	if requested.Canary != "" || len(GatesOf(tx, ro.OrgID)) > 0 {
+		hosts = append(hosts, AffectedHosts(tx, plans)...)
+	}
+
+	if requested.Canary != "" && !slices.Contains(hosts, requested.Canary) {
+		return errCanaryUnaffected()
+	}
+
+	// A released revision gets no default waves, because deliverRevision has found that it needs none.
+	MarkPaced(tx, ro, hosts)
+	SetWaves(tx.Untracked(), ro, requested, len(ro.Revisions) == 0 && countHosts(changes, plans) > 1)
+	return nil
 }
 
-// chooseWaves decides in which waves (groups of hosts that change together) a new rollout proceeds, and stores them in
-// ro. It starts from the request's options and the defaults, and takes the environments' maintenance windows and host
-// limits into account. If the changes also deliver the edit of an unfinished rollout, ro inherits that rollout's
-// limits.
-func chooseWaves(
-	tx *state.Tx, ro *model.RolloutRow, requested model.Waves, changes []*model.Change, plans []*model.DeferredPlan,
-) error {
-	hosts := countHosts(changes, plans)
+func errCanaryUnaffected() error {
+	return model.Errorf(model.Invalid, "canary: this write does not change that host: name one that a dry run lists")
+}
 
-	// The samples are this write's changes on hosts that other rollouts have not reached yet. They show which unfinished
-	// rollouts this write overlaps. If it corrects one of them, for example by setting the same key again,
-	// replaceCorrected marks that rollout as replaced by ro.
-	samples := sampleChanges(tx, ro.OrgID, changes, plans)
-	if err := replaceCorrected(tx, ro, samples); err != nil {
-		return err
+// mayNeedWaves reports whether a revision could get waves: from the request, from a default, from the rollout that it
+// reverts, or from the gates of an environment.
+func mayNeedWaves(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) bool {
+	trial := *ro
+	SetWaves(tx.Untracked(), &trial, requested, true)
+	return trial.InWaves() || len(pacingGates(tx, ro)) > 0
+}
+
+// keepLimits makes a rollout keep the canary, the check and the smaller batch of another one, in each environment.
+// hosts is its number of hosts.
+func keepLimits(r state.Reader, ro, other *model.RolloutRow, hosts int) {
+	if ro.Waves.Check == "" && other.Waves.Check != "" {
+		ro.Author = other.Author
 	}
 
-	// Applying a site (a set of YAML files) can create several deferred plans, which queue their changes later in the
-	// background. Remember which of them comes last.
-	if ro.Site != "" && len(plans) > 0 {
-		ro.LastPlan = plans[len(plans)-1].Key()
+	own := map[string]model.Waves{}
+	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(ro.Environments)), maps.Keys(other.Environments)) {
+		there := min(hosts, len(state.Keys[model.HostRow](r, model.ObjectsOf(id))))
+		own[id] = stricter(ro.WavesIn(id), other.WavesIn(id), there)
 	}
 
-	// Record in ro whether a maintenance window or a host limit may delay any host, which SetWaves needs to know.
-	if err := MarkPaced(tx, ro, hostsOf(changes), plans); err != nil {
-		return err
+	ro.Waves = stricter(ro.Waves, other.Waves, hosts)
+	ro.Environments = own
+}
+
+// stricter is like Waves.Stricter, but a limit of failures that only comes from the default does not replace the
+// earlier one.
+func stricter(own, earlier model.Waves, hosts int) model.Waves {
+	if own.Batch == model.BatchAll && own.MaxFailures == 1 {
+		own.MaxFailures = earlier.MaxFailures
 	}
 
-	SetWaves(tx.Untracked(), ro, requested, hosts > 1)
-
-	// The last argument of inheritWaves says whether the request specified waves of its own. Those win if the write
-	// replaces the other rollout's edit completely.
-	for _, c := range samples {
-		if err := inheritWaves(tx.Untracked(), ro, c, hosts, requested != model.Waves{}); err != nil {
-			return err
-		}
-	}
-
-	return nil
+	return own.Stricter(earlier, hosts)
 }
 
 // countHosts returns how many hosts the changes and deferred plans may affect. Each plan counts as at least two hosts.
@@ -293,9 +303,11 @@ func EnlistOwn(tx *state.Tx, ro *model.RolloutRow) error {
 	}
 
 	for _, c := range OwnChanges(tx) {
-		if err := enlist(tx, ro, c); err != nil {
+		if err := Enlist(tx, ro, c.ID); err != nil {
 			return err
 		}
+
+		tx.Note(plannedChange{id: c.ID})
 	}
 
 	return nil
@@ -304,150 +316,133 @@ func EnlistOwn(tx *state.Tx, ro *model.RolloutRow) error {
 // ownPlans returns the deferred plans of a transaction that send changes and belong to no rollout yet.
 func ownPlans(tx *state.Tx) []*model.DeferredPlan {
 	return slices.DeleteFunc(state.Created[model.DeferredPlan](tx), func(p *model.DeferredPlan) bool {
-		return p.Unsent || p.Rollout != ""
+		return p.Delta.Unsent || p.Rollout != ""
 	})
 }
 
 // ChangedHosts returns how many hosts a transaction may change. If it has deferred plans, that is more than one.
 func ChangedHosts(tx *state.Tx) int { return countHosts(OwnChanges(tx), ownPlans(tx)) }
 
-// OwnChanges returns the changes that a transaction has caused and that do not belong to a rollout yet, ordered by
-// number. It omits changes that were queued only to catch up on earlier writes.
+// plannedChange is a note about a change that the transaction has queued or planned again. The last note for a change
+// counts.
+type plannedChange struct {
+	id    string
+	isOwn bool // the transaction has caused it, and has not added it to a rollout yet
+}
+
+// OwnChanges returns the changes that a transaction has caused and has not added to a rollout yet, ordered by number.
+// It omits changes that were planned only to catch up on earlier writes.
 func OwnChanges(tx *state.Tx) []*model.Change {
-	own := map[string]bool{"": true}
-	for _, p := range state.Created[model.DeferredPlan](tx) {
-		own[p.Key()] = true
-	}
-
-	return agents.ByNumber(slices.DeleteFunc(state.Created[model.Change](tx), func(c *model.Change) bool {
-		return !own[c.Rollout]
-	}))
+	return plannedChanges(tx, true)
 }
 
-// concerns reports whether one of the changes is for the host, or one of the deferred plans may queue a change for it.
-func concerns(tx *state.Tx, changes []*model.Change, plans []*model.DeferredPlan, hostID string) bool {
-	return slices.ContainsFunc(changes, func(c *model.Change) bool { return c.HostID == hostID }) ||
-		slices.ContainsFunc(plans, func(p *model.DeferredPlan) bool {
-			return plan.NewScope(tx.Before(), tx, p).Affects(hostID, true)
-		})
-}
+// PlannedChanges returns all changes that a transaction has queued or planned again, ordered by number.
+func PlannedChanges(tx *state.Tx) []*model.Change { return plannedChanges(tx, false) }
 
-// checkNoLeak refuses a write with waves while an earlier write with different waves, or none, is still being planned.
-// The earlier write's changes are rendered from the latest desired state, so they would carry this write to hosts
-// outside its waves.
-func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
-	if !ro.InWaves() || tx.IsDryRun() {
-		return nil
+func plannedChanges(tx *state.Tx, onlyOwn bool) (changes []*model.Change) {
+	isOwn := map[string]bool{}
+	for _, note := range state.Notes[plannedChange](tx) {
+		isOwn[note.id] = note.isOwn
 	}
 
-	for _, p := range state.List[model.DeferredPlan](tx, model.DeferredPlansOf(ro.OrgID)) {
-		if _, older := state.Get[model.DeferredPlan](tx.Before(), p.Key()); !older || p.Unsent {
-			continue
-		}
-
-		if earlier, ok := state.Get[model.RolloutRow](tx.Before(), p.Rollout); !ok || earlier.Waves != ro.Waves {
-			return model.Errorf(model.Unavailable,
-				"an earlier write is still being planned, and would take this one along: try again in a moment")
+	for _, id := range slices.Sorted(maps.Keys(isOwn)) {
+		if change, ok := state.Get[model.Change](tx, id); ok && (isOwn[id] || !onlyOwn) {
+			changes = append(changes, change)
 		}
 	}
 
-	return nil
+	return agents.ByNumber(changes)
 }
 
 // NewRolloutHost returns the row of a host that waits for its turn. It does not store it.
 func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRow {
 	return &model.RolloutHostRow{
-		Rollout: ro.Key(),
-		OrgID:   ro.OrgID,
-		HostID:  h.ID,
-		EnvID:   h.EnvID(),
-		Name:    h.Name,
-		State:   model.RolloutPending,
+		Rollout:    ro.Key(),
+		OrgID:      ro.OrgID,
+		HostID:     h.ID,
+		EnvID:      h.EnvID(),
+		Name:       h.Name,
+		State:      model.RolloutPending,
+		Unreleased: ro.Unreleased,
 	}
 }
 
-// enlist adds a newly queued change (a list of tasks for one host) to a rollout, which tracks one request across its
-// hosts. It first merges the host's outdated unsent changes into it. It then records the change in the host's row of
-// the rollout, and decides whether the change is held until the host's wave or can be sent now.
-func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (err error) {
-	change := *queued
-	change.Rollout = ro.Key()
-	change.Held = ro.InWaves()
-
-	needed := true  // false if the change only reverts something that never reached the host
-	merged := false // true if it became part of an earlier change of the same site
-
-	// A site is a set of YAML files that is applied as a whole. Its changes are merged into one for each host.
-	if ro.Site == "" {
-		needed, err = takeOver(tx, ro, &change)
-	} else {
-		merged, err = mergeForSite(tx, ro, &change)
+// Enlist adds an unsent change to a rollout, and decides whether it is held until the host's turn or can be sent now. A
+// configuration change that was planned again may already belong to other rollouts, which then keep waiting for it.
+func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
+	change, ok := state.Edit[model.Change](tx, changeID)
+	if !ok {
+		return nil
 	}
 
-	if err != nil || merged {
-		return err
+	if ro.Site != "" && len(change.Moves) > 0 {
+		change.Description = ro.Title
 	}
 
-	// Canceling a rollout deletes its unsent changes, but leaves its edit in the desired state, from which this change is
-	// rendered. The change therefore delivers that edit too, so add it to Keys, which lists what the change delivers.
-	for _, w := range withdrawnIn(tx.Untracked(), &change) {
-		change.Keys = union(change.Keys, w.Keys)
-	}
-
-	// An action, such as a reboot, runs on selected hosts. Other rollouts deliver an edit.
-	isAction := ro.Action != nil
 	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), change.HostID))
 	if !ok {
 		h, _ := state.Get[model.HostRow](tx, change.HostID) // it exists, because it has just received the change
 		row = NewRolloutHost(ro, h)
-		row.First = change.OrderNum
 
 		// The hosts that an action selected already have rows. This one is affected only because one of its settings links to
-		// (takes its value from) a selected host. The Follows flag makes it receive the change without running the action.
-		row.Linked = isAction
-		row.Follows = isAction
+		// a selected host. The Follows flag makes it receive the change without running the action.
+		row.Linked = ro.Action != nil
+		row.Follows = ro.Action != nil
 	}
 
-	// A host on which the action failed does not need the change either, because a retry renders its files again.
-	if !needed || (isAction && row.State == model.RolloutFailed) {
-		if err := agents.DeleteUnsent(tx, &change, model.RolloutCanceled, ""); err != nil {
-			return err
-		}
-
-		return agents.CompareApplied(tx, change.HostID)
+	// A host that has failed gets no further turn, but it still needs the change.
+	if row.State == model.RolloutFailed && len(change.Moves) > 0 && ro.Active {
+		return handOver(tx, ro, *change)
 	}
 
-	scheduleChange(row, &change, isAction, tx.Now())
+	hasTurn := ok && row.State == model.RolloutRunning
+	rollouts := model.Union(change.Rollouts(), []string{ro.Key()})
+	mustWait := ro.InWaves() || ro.Action != nil
+	if hasTurn || !isHeldByOther(tx, change, ro) {
+		change.Rollout = ro.Key()
+		change.Held = mustWait && !hasTurn
+	}
+
+	change.OtherRollouts = slices.DeleteFunc(rollouts, func(key string) bool { return key == change.Rollout })
+	scheduleHost(row, mustWait, tx.Now())
+	if !slices.Contains(row.Changes, change.OrderNum) {
+		row.Changes = append(row.Changes, change.OrderNum)
+	}
+
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
 
-	return state.Put(tx, &change)
+	return state.Put(tx, change)
 }
 
-// scheduleChange adds c to a host's row of a rollout, and updates the row's state and c.Held to match. isAction is set
-// if the rollout runs an action on selected hosts instead of delivering an edit.
-func scheduleChange(row *model.RolloutHostRow, c *model.Change, isAction bool, now time.Time) {
-	switch {
-	case isAction && row.State == model.RolloutRunning: // it is this host's turn
-		c.Held = false
-	case isAction && row.State != model.RolloutPending:
-		c.Held = true
-		requeueHost(row)
-	case isAction || c.Held:
-		c.Held = true
-		row.State = model.RolloutPending
-	default:
-		row.State = model.RolloutRunning
-		row.Started = now
+// isHeldByOther reports whether a change must keep waiting for a rollout other than ro. It need not if ro is an
+// emergency, or corrects the revisions that the change was waiting to deliver.
+func isHeldByOther(r state.Reader, change *model.Change, ro *model.RolloutRow) bool {
+	holder, ok := state.Get[model.RolloutRow](r, change.Rollout)
+	if !ok || holder.ID == ro.ID || ro.Clearance.Emergency || agents.HeldBackReason(r, change) == "" {
+		return false
 	}
 
-	row.Changes = append(row.Changes, c.OrderNum)
-	row.Idle = false
+	return !revision.AnyOverlap(r, ro.OrgID, holder.Revisions, ro.Revisions)
 }
 
-// requeueHost gives another turn to a host that has finished an action. That happens when the host links to a setting
-// that the action later changes on another host.
+// scheduleHost updates the row of a host that has received a change in a rollout. mustWait is set if the rollout gives
+// its hosts turns.
+func scheduleHost(row *model.RolloutHostRow, mustWait bool, now time.Time) {
+	row.Idle = false
+	switch {
+	case row.State == model.RolloutRunning:
+	case !mustWait:
+		row.State = model.RolloutRunning
+		row.Started = now
+	case row.State != model.RolloutPending && row.State != model.RolloutFailed:
+		requeueHost(row)
+	}
+}
+
+// requeueHost gives another turn to a host that has finished. That happens when the host links to a setting that the
+// rollout later changes on another host.
 func requeueHost(row *model.RolloutHostRow) {
 	row.State = model.RolloutPending
 	row.Follows = true
@@ -456,76 +451,55 @@ func requeueHost(row *model.RolloutHostRow) {
 	row.Ended = time.Time{}
 }
 
-// applicationsOf returns the names of the applications that a change's tasks belong to. The tasks must be loaded.
-func applicationsOf(c *model.Change) (names []string) {
-	for i := range c.Tasks {
-		if name := c.Tasks[i].Origin.Application; !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-
-	return names
-}
-
-// WithdrawChanges deletes the unsent changes that a rollout has queued for a host. It also deletes later changes to the
-// same applications, because they were rendered from a desired state that the host must not receive.
-func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
-	if err := CatchUp(tx, hostID); err != nil {
-		return err
-	}
-
-	var apps []string
-	for _, change := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
-		// Leave a change that was already sent, and the changes of the rollout that reverts this one.
-		if change.Order != "" ||
-			(ro.Outcome == model.RolloutReverted && change.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy)) {
-			continue
-		}
-
-		reason := ""
-		own := applicationsOf(lookup.WithTasks(tx, change))
+// DropChanges takes a host's unsent changes out of a rollout that will not deliver them. Actions are deleted. A
+// configuration change leads to the host's current view, so it moves to a rollout that delivers it with the same
+// limits.
+func DropChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	for _, change := range agents.ChangesOf(tx, row) {
+		var err error
 		switch {
-		case change.Rollout == ro.Key():
-			apps = append(apps, own...)
-		case slices.ContainsFunc(own, func(name string) bool { return slices.Contains(apps, name) }):
-			reason = "it depended on rollout " + ro.ID + ", which was canceled"
+		case change.Done || change.Order != "":
+		case len(change.Moves) == 0:
+			err = agents.DeleteUnsent(tx, change, model.RolloutCanceled, "")
 		default:
-			continue
+			err = handOver(tx, ro, *change)
 		}
 
-		if err := agents.DeleteUnsent(tx, change, model.RolloutCanceled, reason); err != nil {
+		if err != nil {
 			return err
 		}
 	}
 
-	return agents.CompareApplied(tx, hostID)
+	return agents.CompareApplied(tx, row.HostID)
 }
 
-// CheckNothingHeld returns Conflict if a later rollout is holding back a change to an application that row's rollout
-// changed on the host. A revert is rendered from the latest desired state, so it would deliver that change early.
-func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
-	for _, c := range state.List[model.Change](r, model.OpenChangesOf(row.HostID)) {
-		if c.Rollout == row.Rollout || c.OrderNum < row.First || c.Order != "" {
-			continue
-		}
-
-		later, ok := state.Get[model.RolloutRow](r, c.Rollout)
-		if !ok || later.Reverts || (!c.Held && later.HaltIn(r.Epoch()) != model.RolloutPaused) {
-			continue
-		}
-
-		var apps []string // none if the changes were deleted
-		for _, own := range agents.ChangesOf(r, row) {
-			apps = append(apps, applicationsOf(lookup.WithTasks(r, own))...)
-		}
-
-		if apps == nil || slices.ContainsFunc(applicationsOf(lookup.WithTasks(r, c)), func(name string) bool {
-			return slices.Contains(apps, name)
-		}) {
-			return model.Errorf(model.Conflict, "the revert would take the later rollout %s to hosts that it has not "+
-				"reached: revert that one first, or let it end", later.ID)
-		}
+// handOver moves an unsent configuration change from ro to a rollout that delivers what ro has left.
+func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
+	if err := agents.LeaveRollout(tx, &change, ro.Key(), model.RolloutCanceled, ""); err != nil {
+		return err
 	}
 
-	return nil
+	change.OtherRollouts = slices.DeleteFunc(change.Rollouts(), func(key string) bool { return key == ro.Key() })
+	if change.Rollout != ro.Key() && change.Rollout != "" {
+		change.OtherRollouts = slices.DeleteFunc(change.OtherRollouts, func(key string) bool { return key == change.Rollout })
+		return state.Put(tx, &change)
+	}
+
+	change.Rollout = ""
+	if err := state.Put(tx, &change); err != nil {
+		return err
+	}
+
+	rest := state.Cached(tx, ro.Key(), func() *model.RolloutRow { return NewRollout(tx, ro.OrgID) })
+	rest.Title = "Deliver released changes that rollout " + ro.ID + " has left"
+	rest.Cause = ro.Cause
+	rest.Clearance = ro.Clearance
+	rest.Environments = ro.Environments
+	rest.Waves = model.Waves{Batch: ro.Waves.Batch, MaxFailures: ro.Waves.MaxFailures}
+	rest.Active = rest.InWaves()
+	if err := state.Put(tx, rest); err != nil {
+		return err
+	}
+
+	return Enlist(tx, rest, change.ID)
 }

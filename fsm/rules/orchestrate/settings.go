@@ -210,12 +210,28 @@ func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *mode
 	return true, nil
 }
 
-// replaceSetting stores a setting, runs the handlers, and returns the new document.
+// writeSettings runs write, which modifies the given keys of an owner, and records the request's options for them. If
+// t.Handlers is false, hosts get no tasks, and the files that now render differently are marked as not applied
+// (contract section 4.2).
+func writeSettings(tx *state.Tx, o model.Owner, keys []string, t Trigger, write func() error) error {
+	if err := write(); err != nil || len(keys) == 0 {
+		return err
+	}
+
+	noteSettings(tx, o, keys, t)
+	if o.Level != model.LevelRole {
+		return nil
+	}
+
+	return followRoleSettings(tx, o.ID)
+}
+
+// replaceSetting stores a setting, and returns the new document.
 func replaceSetting(
 	tx *state.Tx, o model.Owner, doc model.Setting, old *model.SettingRow, t Trigger,
 ) (model.Setting, error) {
 	var row *model.SettingRow
-	err := withHandlers(tx, o, []string{doc.Key}, t, func() (err error) {
+	err := writeSettings(tx, o, []string{doc.Key}, t, func() (err error) {
 		writer := newSettingWriter(tx, o)
 		if row, err = writer.put(tx, doc, old); err != nil {
 			return err
@@ -347,7 +363,7 @@ func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
 		return model.Errorf(model.NotFound, "setting %q not found", key)
 	}
 
-	return withHandlers(tx, o, []string{key}, t, func() error {
+	return writeSettings(tx, o, []string{key}, t, func() error {
 		state.Delete[model.SettingRow](tx, model.SettingKey(o.ID, key))
 		return nil
 	})
@@ -379,7 +395,7 @@ func BulkSettings(tx *state.Tx, owner model.Owner, docs []model.Setting, noDelet
 		deleted = unlistedKeys(tx, owner.ID, listed)
 	}
 
-	return withHandlers(tx, owner, append(keys, deleted...), trigger, func() error {
+	return writeSettings(tx, owner, append(keys, deleted...), trigger, func() error {
 		for _, key := range deleted {
 			state.Delete[model.SettingRow](tx, model.SettingKey(owner.ID, key))
 		}

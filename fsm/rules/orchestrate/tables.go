@@ -23,7 +23,7 @@ const (
 // Tables returns the definitions of all tables in the replicated state. Settings and applications are always encrypted
 // as a whole, because a parameter may become secret later.
 func Tables() []state.TableDef {
-	return state.WithPaths(append(tables(), fleetTables()...), lookup.URLPath)
+	return state.WithFinish(state.WithPaths(append(tables(), fleetTables()...), lookup.URLPath), Deliver)
 }
 
 // tables lists the tables other than fleetTables. Each entry says whether its rows are encrypted, whether writing them

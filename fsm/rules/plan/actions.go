@@ -5,18 +5,18 @@ import (
 	"strconv"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 )
 
 // ApplyResource plans to apply one resource of an application on a host.
-func ApplyResource(r state.Reader, ctx *model.ContextRow, res model.Resource) Draft {
+func ApplyResource(r revision.View, ctx *model.ContextRow, res model.Resource) Draft {
 	return planTasks(r, ctx, "", func(p *planner) { p.reapply(res) })
 }
 
 // ApplyResources plans to apply the specified resources of a host again, followed by the handlers that react to them.
 // Resources that no application of the host declares are ignored.
-func ApplyResources(r state.Reader, host *model.HostRow, resources []model.Origin) Draft {
-	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+func ApplyResources(r revision.View, host *model.HostRow, resources []model.Origin) Draft {
+	p := &planner{r: r, next: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 	for _, installed := range ContextsByPosition(r, host.ID) {
 		// setContext makes the application the current one. It fails if the application was deleted.
 		if !p.setContext(installed) {
@@ -44,18 +44,18 @@ func ApplyResources(r state.Reader, host *model.HostRow, resources []model.Origi
 }
 
 // RestartService plans to restart one service of an application on a host.
-func RestartService(r state.Reader, ctx *model.ContextRow, s *model.Service) Draft {
+func RestartService(r revision.View, ctx *model.ContextRow, s *model.Service) Draft {
 	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "restart")) })
 }
 
 // ReloadService plans to reload one service of an application on a host.
-func ReloadService(r state.Reader, ctx *model.ContextRow, s *model.Service) Draft {
+func ReloadService(r revision.View, ctx *model.ContextRow, s *model.Service) Draft {
 	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "reload")) })
 }
 
 // RunService plans to start or stop a service without changing its desired state. The agent expects the new state until
 // the service is applied again, so enforcement does not undo it.
-func RunService(r state.Reader, ctx *model.ContextRow, s *model.Service, running bool) Draft {
+func RunService(r revision.View, ctx *model.ContextRow, s *model.Service, running bool) Draft {
 	wanted := ServiceOn(ctx, s)
 	wanted.Running = &running
 	what, want := wanted.Apply()
@@ -65,7 +65,7 @@ func RunService(r state.Reader, ctx *model.ContextRow, s *model.Service, running
 // InstallPackage plans to install or update one package of an application on a host. If version is empty, an
 // installation accepts any version and an update takes the latest. The version applies only to this task: afterwards
 // the agent watches the package as the application declares it.
-func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, version string, update bool) Draft {
+func InstallPackage(r revision.View, ctx *model.ContextRow, pkg *model.Package, version string, update bool) Draft {
 	description, want := pkg.Apply()
 
 	// Encode the declared state now, before want is modified for this one task.
@@ -91,13 +91,13 @@ func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, v
 }
 
 // RunHandler plans to run one handler of an application on a host.
-func RunHandler(r state.Reader, ctx *model.ContextRow, h *model.Handler) Draft {
+func RunHandler(r revision.View, ctx *model.ContextRow, h *model.Handler) Draft {
 	return planTasks(r, ctx, "Run handler "+h.Name, func(p *planner) { p.handler(h) })
 }
 
 // planTasks returns a draft with the tasks that add creates. If description is empty, the draft is named after its
 // first task.
-func planTasks(r state.Reader, ctx *model.ContextRow, description string, add func(p *planner)) Draft {
+func planTasks(r revision.View, ctx *model.ContextRow, description string, add func(p *planner)) Draft {
 	p := newPlanner(r, ctx)
 	if p == nil {
 		return Draft{}
@@ -118,11 +118,12 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 //
 // The desired state may have changed in the meantime. So files are rendered again, a resource that is declared again is
 // not released (removed or restored), and one that is no longer declared is not applied.
-func Retry(r state.Reader, host *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
+func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
 	draft := Draft{
 		Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")",
 		Contents:    map[int][]byte{},
 		Retries:     old.ID,
+		Installs:    old.Installs,
 	}
 
 	filter := newRetryFilter(r, host.ID, old, skipInterrupted)
@@ -174,7 +175,7 @@ type retryFilter struct {
 	skipInterrupted bool
 }
 
-func newRetryFilter(r state.Reader, hostID string, old *model.Change, skipInterrupted bool) retryFilter {
+func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInterrupted bool) retryFilter {
 	_, declared := declarations(r, hostID, "")
 	return retryFilter{
 		declared:        declared,
@@ -260,6 +261,7 @@ func restartOf(t model.Task, num int) model.Task {
 		Verb:        verbAct,
 		Action:      action,
 		Origin:      t.Origin,
+		AppID:       t.AppID,
 		Risky:       t.Risky,
 	}
 }
@@ -270,7 +272,7 @@ func restartOf(t model.Task, num int) model.Task {
 //
 // renderers caches one Renderer for each application on the host, so that its settings are resolved only once.
 func replan(
-	r state.Reader, host *model.HostRow, task *model.Task, renderers map[string]*Renderer,
+	r revision.View, host *model.HostRow, task *model.Task, renderers map[string]*Renderer,
 ) ([]byte, []model.Owner, bool) {
 	// Monitor is true for a task that applies a declared resource, which the agent watches afterwards.
 	if task.Verb != VerbApply || task.Monitor == nil || !*task.Monitor {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
 )
@@ -54,7 +55,8 @@ func textOf(value json.RawMessage) (text string) {
 
 // SoftwareOf returns the sorted names of the packages that a host's applications install and of the services that they
 // do not stop or disable. Templates of installers receive them as _applications.
-func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []string) {
+func SoftwareOf(latest state.Reader, host *model.HostRow) (packages, services []string) {
+	r := revision.ViewOf(latest, host.ID)
 	// The lists are not nil, so that templates receive [] instead of null.
 	packages = []string{}
 	services = []string{}
@@ -103,8 +105,9 @@ type level struct {
 // newMachineData resolves the settings of a host's platform and distribution, and renders the distribution's settings
 // that are templates. It returns an Invalid error if one cannot be rendered.
 func newMachineData(
-	ctx context.Context, r state.Reader, host *model.HostRow, see See, boot Boot,
+	ctx context.Context, latest state.Reader, host *model.HostRow, see See, boot Boot,
 ) (*machineData, error) {
+	r := revision.ViewOf(latest, host.ID)
 	m := &machineData{r: r, host: host, boot: boot, distribution: level{vars: variables{}}}
 	if c, _, err := lookup.PlatformOf(r, host.OrgID, host.ID); err == nil {
 		m.platform.Renderer, m.platform.vars = resolveVariables(r, lookup.OwnerOf(c), see)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 )
@@ -89,7 +90,8 @@ func (u Unapplied) Sentence() string {
 // Problems of whole applications, including conflicts between them, come first. They are followed by new and changed
 // resources, and then by resources that still have to be removed. A resource that several applications declare is
 // considered applied if it matches any of them.
-func NotApplied(r state.Reader, applied *model.AppliedRow) []Unapplied {
+func NotApplied(latest state.Reader, applied *model.AppliedRow) []Unapplied {
+	r := revision.ViewOf(latest, applied.HostID)
 	cmpState := comparison{
 		applied:  lastTasks(r, applied),
 		declared: map[resourceKey]bool{},
@@ -194,7 +196,7 @@ func (c *comparison) differences() (out []Unapplied) {
 
 // addConflicts appends the conflicts between a context's draft and the host's other applications to all, skipping any
 // that all already has.
-func addConflicts(all []Unapplied, r state.Reader, ctx *model.ContextRow, d Draft) []Unapplied {
+func addConflicts(all []Unapplied, r revision.View, ctx *model.ContextRow, d Draft) []Unapplied {
 	p := newPlanner(r, ctx)
 	if p == nil {
 		return all

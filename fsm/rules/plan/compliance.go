@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -16,7 +17,7 @@ import (
 // filled in from the desired state, because the ComodIT client prints nothing for a file without "present". If the
 // resource could not be checked, the current state contains only "error".
 func ComplianceStates(r state.Reader, drift *model.ComplianceRow) (expected, current json.RawMessage) {
-	want := desiredState(r, drift)
+	want := desiredState(revision.ViewOf(r, drift.HostID), drift)
 	var differs, observed map[string]json.RawMessage
 	if json.Unmarshal(drift.Observed, &observed) == nil && observed["error"] != nil {
 		return overlay(want, json.RawMessage(`{}`)), drift.Observed
@@ -80,7 +81,7 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 
 // desiredState returns the desired state of a drifted resource, in the API's format (contract section 3.6). It returns
 // nil if the resource is no longer declared. Nothing is rendered, so attributes that are templates are omitted.
-func desiredState(r state.Reader, drift *model.ComplianceRow) map[string]any {
+func desiredState(r revision.View, drift *model.ComplianceRow) map[string]any {
 	installed, ok := state.Find[model.ContextRow](r, model.ContextOf(drift.HostID, drift.AppID))
 	if !ok {
 		return nil

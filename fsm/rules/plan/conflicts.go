@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 )
@@ -52,8 +53,8 @@ func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
 // that each would undo the other. Its reads are untracked, because a warning is not worth retrying a transaction.
 func (p *planner) conflicts() []string {
 	r := p.r
-	if tx, ok := r.(*state.Tx); ok {
-		r = tx.Untracked()
+	if tx, ok := revision.Latest(r).(*state.Tx); ok {
+		r = revision.ViewOf(tx.Untracked(), p.host.ID)
 	}
 
 	var found conflictList

@@ -2,11 +2,11 @@ package plan
 
 import (
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 )
 
 // Converge plans to apply all resources of an application, and then to run its handlers for any of the keys.
-func Converge(r state.Reader, ctx *model.ContextRow, keys []string) Draft {
+func Converge(r revision.View, ctx *model.ContextRow, keys []string) Draft {
 	p := newPlanner(r, ctx)
 	if p == nil {
 		return Draft{}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
@@ -128,8 +129,8 @@ const maxFileDiff = 64 << 10
 
 // HostPlan describes the changes of one host for a dry run.
 type HostPlan struct {
-	Before     state.Reader // state before the write
-	After      state.Reader // state after the write
+	Before     revision.View // the view before the write
+	After      revision.View // the view after the write
 	Host       *model.HostRow
 	See        See                  // what the caller may see; files never show secrets
 	Budget     *int                 // remaining bytes for diffs
@@ -271,7 +272,7 @@ func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, existed, exists bo
 // text renders a task's file, or the attributes of an item in the application's "resources" list, as declared in state
 // r, with secrets masked. The boolean is false if r does not declare the resource or declares the file absent.
 // stateName ("before" or "after") identifies r in the cache of renderers.
-func (o *HostPlan) text(r state.Reader, stateName string, task *model.Task) ([]byte, bool, error) {
+func (o *HostPlan) text(r revision.View, stateName string, task *model.Task) ([]byte, bool, error) {
 	installed, app := o.context(r, task.Origin.Application)
 	if installed == nil {
 		return nil, false, nil
@@ -308,8 +309,8 @@ func (o *HostPlan) text(r state.Reader, stateName string, task *model.Task) ([]b
 }
 
 // context returns an application on the host by its name before or after the write.
-func (o *HostPlan) context(r state.Reader, name string) (*model.ContextRow, *model.ApplicationRow) {
-	for _, named := range []state.Reader{o.After, o.Before} {
+func (o *HostPlan) context(r revision.View, name string) (*model.ContextRow, *model.ApplicationRow) {
+	for _, named := range []revision.View{o.After, o.Before} {
 		a, err := lookup.ByName[model.ApplicationRow](named, o.Host.OrgID, name)
 		if err != nil {
 			continue

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -206,14 +207,13 @@ func changedDefaults(prev, cur *planner) (keys []string) {
 func (s *Scope) templateDraft(prev, cur *planner, keys []string) Draft {
 	description := "Update resources of application " + cur.app.Name + ": " + strings.Join(keys, ", ") + " changed"
 	var d Draft
-	if s.Write.ByMachine {
+	if s.Delta.ByMachine {
 		d = propertiesDraft(prev, cur, keys)
 	} else {
-		d = edit{before: prev, after: cur, description: description, keys: keys, force: s.Write.Force}.draft()
+		d = edit{before: prev, after: cur, description: description, keys: keys, force: len(s.Delta.ForcedKeys) > 0}.draft()
 	}
 
-	// The state before a deferred plan includes later writes, so the machine may have yet another state.
-	d.Compare = d.Compare || (s.Write.Sequence > 0 && len(d.Tasks) == 0) || cur.holdsFacts()
+	d.Compare = d.Compare || cur.holdsFacts()
 	return d
 }
 
@@ -234,7 +234,7 @@ func heldFactsReason(r state.Reader, ctx *model.ContextRow) string {
 //
 // A machine must not be able to uninstall anything by what it reports. So if the new values would release a resource or
 // make the expansion fail, FactsDraft returns an empty draft and the reason to keep the old values.
-func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []string) (d Draft, held string) {
+func FactsDraft(before, after revision.View, ctx *model.ContextRow, changed []string) (d Draft, held string) {
 	old := newPlanner(before, ctx)
 	cur := newPlanner(after, ctx)
 	if old == nil || cur == nil || cur.app.Document.Format != model.Format2 {
@@ -290,7 +290,7 @@ func firstDropped(prev, cur *planner) string {
 
 // Reapply plans to apply all resources of an application in the state after, and to release the ones that it only
 // declared in the state before.
-func Reapply(before, after state.Reader, ctx *model.ContextRow) Draft {
+func Reapply(before, after revision.View, ctx *model.ContextRow) Draft {
 	old := newPlanner(before, ctx)
 	cur := newPlanner(after, ctx)
 	if old == nil || cur == nil {
@@ -320,7 +320,7 @@ func (d *Draft) FirstRelease() (name string) {
 // resourcesOfFailedApps returns the resources that must stay on a machine because they belong to applications that
 // cannot be expanded at the moment. Such an application declares nothing, so its resources are reconstructed from what
 // was applied, what is queued, and its last successful expansion. The context with the ID exceptContext is ignored.
-func resourcesOfFailedApps(r state.Reader, hostID, exceptContext string) map[resourceKey]bool {
+func resourcesOfFailedApps(r revision.View, hostID, exceptContext string) map[resourceKey]bool {
 	failed := failedApplications(r, hostID, exceptContext)
 	if len(failed) == 0 {
 		return nil
@@ -346,7 +346,7 @@ func resourcesOfFailedApps(r state.Reader, hostID, exceptContext string) map[res
 }
 
 // failedApplications returns the IDs of a host's applications that cannot be expanded, ignoring one context.
-func failedApplications(r state.Reader, hostID, exceptContext string) map[string]bool {
+func failedApplications(r revision.View, hostID, exceptContext string) map[string]bool {
 	failed := map[string]bool{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
 		if ctx.ID == exceptContext {
@@ -377,7 +377,7 @@ func appliedAndOpenTasks(r state.Reader, hostID string) (tasks []model.Task) {
 }
 
 // expansionError returns why an application of a host cannot be expanded; nil if it can, or is not installed.
-func expansionError(r state.Reader, hostID, appID string) (err error) {
+func expansionError(r revision.View, hostID, appID string) (err error) {
 	if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, appID)); ok {
 		_, err = Expansion(r, ctx)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/freemarker"
@@ -312,7 +313,8 @@ func appendAttribute(out []byte, label string, value any) []byte {
 }
 
 // EntryID returns the id of a host's first entry with a name or an id, or false.
-func EntryID(r state.Reader, hostID, kind, nameOrID string) (string, bool) {
+func EntryID(latest state.Reader, hostID, kind, nameOrID string) (string, bool) {
+	r := revision.ViewOf(latest, hostID)
 	all, _ := declarations(r, hostID, "")
 	for _, d := range all {
 		if ref := d.Ref(); ref.Type == kind && (ref.Name == nameOrID || ref.Key == nameOrID) {

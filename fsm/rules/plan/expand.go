@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
 	"github.com/muster-hq/muster/internal/jsonschema"
@@ -248,7 +249,7 @@ func (c *compiled) checkDefaults(parameters []model.Parameter) error {
 // Expansion returns a context's application as it applies to its host, which for format 2 means expanded. If the
 // expansion fails, it returns the application without resources, and an Invalid error that names the application, field
 // and host. The row is nil if the application was deleted. It is shared, and must not be modified.
-func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, error) {
+func Expansion(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, error) {
 	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
 	if !ok || !app.Document.IsTemplate() {
 		return app, nil
@@ -275,7 +276,7 @@ func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, er
 // ApplicationOn is like Expansion, for callers that only inspect the result. If the application cannot be expanded, it
 // returns the last successful expansion, because that is what the machine still has. Do not render or apply its
 // resources. It returns false if the application was deleted.
-func ApplicationOn(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, bool) {
+func ApplicationOn(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, bool) {
 	app, err := Expansion(r, ctx)
 	if err != nil { // the error appears as a failing task when a change is planned
 		app = lastExpansion(r, ctx, app)
@@ -286,7 +287,7 @@ func ApplicationOn(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow
 
 // Installed finds an application on a host by name, and returns its context and its Expansion. It can fail with a
 // NotFound or Invalid error.
-func Installed(r state.Reader, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
+func Installed(r revision.View, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
 	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {
 		return nil, nil, err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -44,9 +45,10 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 		return nil
 	}
 
-	deleteUndeclared(r, i.HostID, left)
+	view := revision.ViewOf(r, i.HostID)
+	deleteUndeclared(view, i.HostID, left)
 	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
-		return f.appID != "" && expansionError(r, i.HostID, f.appID) == nil
+		return f.appID != "" && expansionError(view, i.HostID, f.appID) == nil
 	})
 
 	counter, ok := state.Get[model.ChangeCounter](r, i.HostID)
@@ -135,7 +137,7 @@ func resolveFailures(left map[[2]string]failure, c *model.Change) {
 }
 
 // deleteUndeclared removes failed executions of files that no application of the host declares.
-func deleteUndeclared(r state.Reader, hostID string, left map[[2]string]failure) {
+func deleteUndeclared(r revision.View, hostID string, left map[[2]string]failure) {
 	if !slices.ContainsFunc(slices.Collect(maps.Values(left)), func(f failure) bool { return f.exec != "" }) {
 		return
 	}

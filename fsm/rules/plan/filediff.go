@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -33,7 +34,8 @@ type version struct {
 // It returns a NotFound error if the file does not exist, and a Forbidden error if it reads settings that the
 // permission check see hides. It returns an Invalid error if the application cannot be expanded, or if the file cannot
 // be rendered and was never applied.
-func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*FileVersions, error) {
+func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see See) (*FileVersions, error) {
+	r := revision.ViewOf(latest, hostID)
 	installed, app, err := Installed(r, orgID, hostID, appName)
 	if err != nil {
 		return nil, err

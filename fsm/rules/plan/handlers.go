@@ -2,12 +2,10 @@ package plan
 
 import (
 	"cmp"
-	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/state"
 )
 
 // handlers adds the actions of the handlers for any of the keys, in order. Repeated tasks are added once; a restart or
@@ -165,22 +163,4 @@ func (p *planner) removeTask(num int) {
 	for i := range p.files {
 		p.files[i] = shift(p.files[i])
 	}
-}
-
-// SwitchServices plans to apply the services whose per-host override differs between two versions of a context.
-func SwitchServices(r state.Reader, prev, cur *model.ContextRow) Draft {
-	p := newPlanner(r, cur)
-	if p == nil {
-		return Draft{}
-	}
-
-	p.draft.Description = "Switch services of application " + p.app.Name
-	for i := range p.app.Document.Services {
-		s := &p.app.Document.Services[i]
-		if !reflect.DeepEqual(ServiceOn(prev, s), ServiceOn(cur, s)) {
-			p.apply(s)
-		}
-	}
-
-	return p.draft
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
 )
@@ -47,10 +48,10 @@ func Impact(r state.Reader, owner model.Owner, key string, see Visibility) (mode
 	}
 
 	// The first place is the setting itself. The others are the settings that may link to it.
-	places := placesOf(owner, []string{key}, r)
+	places := revision.Places(owner.OrgID, []model.OwnerKeys{{Owner: owner, Keys: []string{key}}}, r)
 	for _, p := range places {
-		if !slices.Contains(analysis.keys, p.key) {
-			analysis.keys = append(analysis.keys, p.key)
+		if !slices.Contains(analysis.keys, p.Key) {
+			analysis.keys = append(analysis.keys, p.Key)
 		}
 	}
 
@@ -140,21 +141,21 @@ func (x *impact) affectedKeys(o model.Owner) []string {
 }
 
 // links adds the settings that link to the changed one. Secret settings are omitted for callers who may not see them.
-func (x *impact) links(places []place) {
+func (x *impact) links(places []revision.Place) {
 	for _, p := range places {
-		row, ok := state.Get[model.SettingRow](x.r, model.SettingKey(p.owner.ID, p.key))
+		row, ok := state.Get[model.SettingRow](x.r, model.SettingKey(p.Owner.ID, p.Key))
 		if !ok || !x.hasTargetValue(row) {
 			continue
 		}
 
-		show, ok := x.see(x.hostOf(p.owner))
+		show, ok := x.see(x.hostOf(p.Owner))
 		if !ok {
 			x.out.NoAccessToAllResources = true
 			continue
 		}
 
-		if _, err := lookup.GetSetting(x.r, p.owner, p.key, show); err == nil {
-			x.out.OtherResources = append(x.out.OtherResources, lookup.OwnerPath(x.r, p.owner)+"/settings/"+p.key)
+		if _, err := lookup.GetSetting(x.r, p.Owner, p.Key, show); err == nil {
+			x.out.OtherResources = append(x.out.OtherResources, lookup.OwnerPath(x.r, p.Owner)+"/settings/"+p.Key)
 		}
 	}
 }
@@ -182,7 +183,7 @@ func (x *impact) hostOf(o model.Owner) model.Owner {
 
 func (x *impact) host(h *model.HostRow) {
 	if _, ok := state.Get[model.InstanceRow](x.r, h.ID); ok {
-		for _, ctx := range ContextsByPosition(x.r, h.ID) {
+		for _, ctx := range sortContexts(state.List[model.ContextRow](x.r, model.ContextsOf(h.ID))) {
 			x.context(h, ctx)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -12,7 +13,7 @@ import (
 // settings, facts and host attributes that those mention. A plan uses it to identify a task that reads secrets or the
 // clock. It renders nothing, so the digest does not depend on the time or on what a template does with a secret. It
 // returns "" if the application is not installed on the host.
-func InputsDigest(r state.Reader, host *model.HostRow, task *model.Task) string {
+func InputsDigest(r revision.View, host *model.HostRow, task *model.Task) string {
 	installation, installed := state.Find[model.ContextRow](r, model.ContextOf(host.ID, task.AppID))
 	app, exists := state.Get[model.ApplicationRow](r, task.AppID)
 	if !installed || !exists {

@@ -7,12 +7,13 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // MissingSecrets returns the parameters of a context's application that ask for a generated secret and have no setting
 // yet.
-func MissingSecrets(r state.Reader, ctx *model.ContextRow) (missing []model.Parameter) {
+func MissingSecrets(r revision.View, ctx *model.ContextRow) (missing []model.Parameter) {
 	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
 	if !ok || !app.Document.IsTemplate() { // in format 1, "generate" is only an unknown field
 		return nil

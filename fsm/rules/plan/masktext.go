@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -73,7 +74,11 @@ const maxFormerSecrets = 64
 
 // knownSecrets returns the former secret values of a host, the oldest first, and then the present ones.
 func knownSecrets(r state.Reader, h *model.HostRow) []string {
-	present := slices.Compact(slices.Sorted(slices.Values(secretTexts(r, h))))
+	present := model.Union(secretTexts(revision.ViewOf(r, h.ID), h))
+	if len(revision.ListUnreleased(r, h.OrgID)) > 0 {
+		present = model.Union(present, secretTexts(revision.Latest(r), h))
+	}
+
 	var former []string
 	if a, ok := state.Get[model.AppliedRow](r, h.ID); ok && a.Secrets != "" {
 		if data, _ := state.Content(r, h.OrgID, a.Secrets); json.Unmarshal(data, &former) != nil {

@@ -5,13 +5,15 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // PathOrigins reports, for each of model.PathKeys that is set for a host's distribution, who chose its value. Drivers
 // use this to decide whether to trust the path. If a key is set under several spellings, the least trusted origin is
 // returned. The result is nil if the host has no distribution.
-func PathOrigins(r state.Reader, host *model.HostRow) map[string]model.PathOrigin {
+func PathOrigins(latest state.Reader, host *model.HostRow) map[string]model.PathOrigin {
+	r := revision.ViewOf(latest, host.ID)
 	attachment, _, err := lookup.DistributionOf(r, host.OrgID, host.ID)
 	if err != nil {
 		return nil

@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 )
@@ -30,7 +31,7 @@ type Draft struct {
 	Contents    map[int][]byte // by orderNum; none for a verbatim file, whose content is stored already
 
 	Compare   bool              // the machine may still differ from its desired state after the tasks
-	Keys      []string          // see model.Change
+	Installs  []string          // IDs of the applications that it installs
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
 	Warnings  []string          // about resources that other applications describe differently
@@ -49,7 +50,7 @@ func (d *Draft) noteTemplate(t *model.Task, template string) {
 
 // Size estimates the size of the draft in a commit.
 func (d *Draft) Size() int {
-	n := 512 + 32*len(d.Keys)
+	n := 512
 	for i := range d.Tasks {
 		n += 256 + len(d.Tasks[i].Want) + len(d.Tasks[i].Args)
 	}
@@ -63,7 +64,7 @@ func (d *Draft) Size() int {
 
 // planner builds one draft for one host. It works on one application at a time, the current application.
 type planner struct {
-	r     state.Reader
+	r     revision.View
 	host  *model.HostRow
 	ctx   *model.ContextRow     // the installation of the current application
 	app   *model.ApplicationRow // the current application, expanded for the host
@@ -78,13 +79,18 @@ type planner struct {
 	// be consulted.
 	appliedUnknown bool
 
+	// next is the view that the host has after the draft. It differs from r while an application is uninstalled.
+	next revision.View
+	// arriving has the IDs of the installations that the same change installs.
+	arriving map[string]bool
+
 	former   Reactions  // the reactions before an edit
 	reacting []reacting // the format 2 applications that have resources in the draft
 }
 
 // newPlanner begins a draft for an application on a host. It returns nil if host or application was deleted.
-func newPlanner(r state.Reader, ctx *model.ContextRow) *planner {
-	p := &planner{r: r, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+func newPlanner(r revision.View, ctx *model.ContextRow) *planner {
+	p := &planner{r: r, next: r, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 	var ok bool
 	if p.host, ok = state.Get[model.HostRow](r, ctx.HostID); !ok {
 		return nil
@@ -118,13 +124,14 @@ func (p *planner) setContext(ctx *model.ContextRow) bool {
 }
 
 // Install plans the installation of an application on a host: its resources, then its _install handlers.
-func Install(r state.Reader, ctx *model.ContextRow) Draft {
+func Install(r revision.View, ctx *model.ContextRow) Draft {
 	p := newPlanner(r, ctx)
 	if p == nil {
 		return Draft{}
 	}
 
 	p.draft.Description = "Install application " + p.app.Name
+	p.draft.Installs = []string{p.app.ID}
 	if p.failed != nil {
 		return p.failure(p.draft.Description, p.failed)
 	}
@@ -140,7 +147,7 @@ func Install(r state.Reader, ctx *model.ContextRow) Draft {
 }
 
 // Apply plans to apply all resources of an application, without handlers.
-func Apply(r state.Reader, ctx *model.ContextRow) Draft {
+func Apply(r revision.View, ctx *model.ContextRow) Draft {
 	p := newPlanner(r, ctx)
 	if p == nil {
 		return Draft{}
@@ -181,13 +188,13 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 // (removes or restores) resources that are no longer declared but whose removal never reached the machine. An
 // application whose templates cannot be expanded becomes a failing task at the end. The draft is empty if the host does
 // not exist.
-func Rebuild(r state.Reader, hostID string) Draft {
+func Rebuild(r revision.View, hostID string) Draft {
 	host, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
 		return Draft{}
 	}
 
-	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+	p := &planner{r: r, next: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 	restartTriggers := p.removeLeftovers()
 	services := map[string]*model.Service{}
 	var failures []model.Task
@@ -235,9 +242,14 @@ func (p *planner) restartShared(first map[string]*model.Service) {
 	}
 }
 
-// ContextsByPosition lists the applications of a host in order of installation.
-func ContextsByPosition(r state.Reader, hostID string) []*model.ContextRow {
-	return sortContexts(state.List[model.ContextRow](r, model.ContextsOf(hostID)))
+// ContextsByPosition lists the applications in a host's view, in order of installation.
+func ContextsByPosition(r revision.View, hostID string) []*model.ContextRow {
+	// A new machine receives its own installations immediately, even if their application is not released yet.
+	return slices.DeleteFunc(sortContexts(state.List[model.ContextRow](r, model.ContextsOf(hostID))),
+		func(installed *model.ContextRow) bool {
+			_, exists := state.Get[model.ApplicationRow](r, installed.AppID)
+			return !exists
+		})
 }
 
 // resourceKey identifies a resource of a machine.

@@ -6,19 +6,15 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Uninstall plans to remove an application from a host. If runHandlers is true, its _uninstall handlers run first. Its
-// resources are then released: the agent restores what it found before it managed them, or with purge removes them even
-// if they existed before. A resource that another application also declares is applied according to that application
-// instead.
-func Uninstall(r state.Reader, installed *model.ContextRow, runHandlers, purge bool) Draft {
-	p := newPlanner(r, installed)
-	if p == nil {
-		return Draft{}
-	}
+// uninstall plans to remove the current application from the host. If runHandlers is true, its _uninstall handlers run
+// first. Its resources are then released: the agent restores what it found before it managed them, or with purge
+// removes them even if they existed before. A resource that another application also declares is applied according to
+// that application instead.
+func (p *planner) uninstall(runHandlers, purge bool) Draft {
 
 	p.draft.Description = "Uninstall application " + p.app.Name
 	if purge {
@@ -27,7 +23,7 @@ func Uninstall(r state.Reader, installed *model.ContextRow, runHandlers, purge b
 
 	// The application's templates fail for this host now, so use the resources that they last produced.
 	if p.failed != nil {
-		p.app = lastExpansion(r, installed, p.app)
+		p.app = lastExpansion(p.r, p.ctx, p.app)
 	}
 
 	if runHandlers {
@@ -66,7 +62,7 @@ type declaration struct {
 // declarations returns the resources of a host's applications in the order in which they are applied, and a map from
 // each resource to its index. The context with the ID exceptContext is skipped. If several applications declare a
 // resource, the first takes precedence, as in Rebuild.
-func declarations(r state.Reader, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
+func declarations(r revision.View, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
 	at = map[resourceKey]int{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
 		if ctx.ID == exceptContext {
@@ -178,10 +174,10 @@ func (m *removal) classify(
 ) (own []model.ResourceRef, restarts, afterServices map[model.ResourceRef]bool) {
 	p := m.p
 	var positions map[resourceKey]int
-	m.others, positions = declarations(p.r, p.host.ID, p.ctx.ID)
+	m.others, positions = declarations(p.next, p.host.ID, p.ctx.ID)
 	restarts = map[model.ResourceRef]bool{}
 	afterServices = map[model.ResourceRef]bool{}
-	ofFailedApps := resourcesOfFailedApps(p.r, p.host.ID, p.ctx.ID)
+	ofFailedApps := resourcesOfFailedApps(p.next, p.host.ID, p.ctx.ID)
 	for _, res := range slices.Backward(resources) {
 		ref := res.Ref()
 		if ofFailedApps[sharedKey(ref.Type, ref.Key)] {
@@ -291,13 +287,16 @@ func (m *removal) finish() {
 // unshared services of an application that took over files, so that they restart if those files changed.
 func (m *removal) handOver(services bool) {
 	p := m.p
-	defer func(ctx *model.ContextRow, app *model.ApplicationRow) {
+	defer func(view revision.View, ctx *model.ContextRow, app *model.ApplicationRow) {
+		p.r = view
 		p.setContext(ctx)
 		p.app = app // it may be the last successful expansion, which setContext does not restore
-	}(p.ctx, p.app)
+	}(p.r, p.ctx, p.app)
 
+	p.r = p.next
 	for i, d := range m.others {
-		if isService := d.Ref().Type == model.TypeServices; isService != services {
+		// An application that the same change installs applies all its resources itself.
+		if isService := d.Ref().Type == model.TypeServices; isService != services || p.arriving[d.ctx.ID] {
 			continue
 		}
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
 )
@@ -36,14 +38,14 @@ type Renderer struct {
 }
 
 // newRenderer returns a Renderer that masks what see hides.
-func newRenderer(r state.Reader, host *model.HostRow, owner model.Owner, see See) *Renderer {
+func newRenderer(r revision.View, host *model.HostRow, owner model.Owner, see See) *Renderer {
 	out, vars := resolveVariables(r, owner, see)
 	out.load(host, vars)
 	return out
 }
 
 // resolveVariables returns the settings of an owner, and a Renderer that knows their sources but has no data yet.
-func resolveVariables(r state.Reader, owner model.Owner, see See) (*Renderer, variables) {
+func resolveVariables(r revision.View, owner model.Owner, see See) (*Renderer, variables) {
 	return resolveChain(r, owner.OrgID, listedChain(r, owner), see)
 }
 
@@ -89,8 +91,9 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 // rendererFor returns the Renderer for any owner on a host. It returns an Invalid error if a setting of the
 // distribution cannot be rendered.
 func rendererFor(
-	ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot,
+	ctx context.Context, latest state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot,
 ) (*Renderer, error) {
+	r := revision.ViewOf(latest, host.ID)
 	if owner.Level == model.LevelPlatformContext || owner.Level == model.LevelDistributionContext {
 		return newMachineRenderer(ctx, r, host, owner, see, boot)
 	}
@@ -196,7 +199,8 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 // unchanged. Errors contain no values, but whether they occur may depend on values.
 func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.Source, error) {
 	if f.Verbatim() {
-		return storedContent(re.r, k, f.Name), nil, nil
+		content, err := loadContent(re.r, k, f.Name)
+		return content, nil, err
 	}
 
 	p := parsedFile(re.r, k, f)
@@ -229,8 +233,8 @@ func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
 	start, end := f.Marks()
 	return state.Cached(r,
 		parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, model.InstanceOf(f.Name), start, end}, func() (p parsed) {
-			p.content = storedContent(r, k, f.Name)
-			if isText(p.content) {
+			p.content, p.err = loadContent(r, k, f.Name)
+			if p.err == nil && isText(p.content) {
 				p.template, p.err = parseTemplate(f, p.content)
 			}
 
@@ -314,20 +318,32 @@ func checkEncoding(f *model.File, content []byte) error {
 		f.Name, line, column, offset+1, content[offset])
 }
 
-// storedContent returns the uploaded content of a file, or nil.
+// storedContent is like loadContent, for code that only analyzes a template. It returns nil after an error.
 func storedContent(r state.Reader, k model.TemplatedRow, name string) []byte {
+	content, _ := loadContent(r, k, name)
+	return content
+}
+
+// loadContent returns the uploaded content of a file, or nil if nothing was uploaded. Content that has gone missing is
+// an error, because it would otherwise be delivered as an empty file.
+func loadContent(r state.Reader, k model.TemplatedRow, name string) ([]byte, error) {
 	digest := k.State().Files[name].Content
-	if digest == "" {
-		return nil
+	if digest == "" || digest == state.Digest(nil) {
+		return nil, nil
 	}
 
-	content, _ := state.Content(r, k.Base().OrgID, digest)
-	return content
+	content, ok := state.Content(r, k.Base().OrgID, digest)
+	if !ok {
+		return nil, errors.New("its content is missing from the server: upload it again")
+	}
+
+	return content, nil
 }
 
 // RenderHostFile renders a file of an application for a host, with masks for what see hides. It can fail with a
 // NotFound error, or an Invalid error with line and column if the template fails.
-func RenderHostFile(r state.Reader, orgID, hostID, appName, file string, see See) ([]byte, error) {
+func RenderHostFile(latest state.Reader, orgID, hostID, appName, file string, see See) ([]byte, error) {
+	r := revision.ViewOf(latest, hostID)
 	ctx, app, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
@@ -369,8 +385,10 @@ func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See,
 // It also returns the sources of the settings that were read, even after an error, so that the caller can decide who
 // may see the result. It can fail with a NotFound or Invalid error.
 func RenderFor(
-	r state.Reader, object model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot,
+	latest state.Reader, object model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot,
 ) ([]byte, []model.Source, error) {
+	r := revision.ViewOf(latest, hostID)
+
 	// The files that an application declares can depend on the host, so use its expansion for this host.
 	if installed, ok := state.Get[model.ContextRow](r, owner.ID); ok && object.Key() == installed.AppID {
 		app, err := Expansion(r, installed)

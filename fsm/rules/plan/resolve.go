@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -142,6 +143,11 @@ func Resolve(r state.Reader, orgID, hostID, appID string) ([]Effective, error) {
 func ResolveAt(r state.Reader, o model.Owner) ([]Effective, error) {
 	if err := lookup.CheckOwnerExists(r, o); err != nil {
 		return nil, err
+	}
+
+	// These values go to a machine.
+	if hostID, ok := lookup.AttachedHost(r, o); ok {
+		r = revision.ViewOf(r, hostID)
 	}
 
 	return resolveOwner(r, o), nil

@@ -7,152 +7,110 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Scope determines what a request changes on hosts, by comparing the states before and after it. Small requests,
-// deferred plans and dry runs all use it.
+// Scope is the part of the desired state in which two views may differ. It finds the hosts to plan without rendering
+// anything, and then plans each of them (Between). Only Hosts, Size and Concerns are safe for concurrent use.
 type Scope struct {
-	Write         *model.DeferredPlan
-	before, after state.Reader
-	places        []place // the written settings, and those that link to them
+	Delta *model.Delta
+
+	orgID   string
+	states  []state.Reader                 // every version of the state that a host has or had; the first is the latest
+	places  []revision.Place               // the written settings, and the ones that link to them
+	readers map[*model.ApplicationRow]bool // results of reads
 }
 
-// place is a setting key of an owner.
-type place struct {
-	owner model.Owner
-	key   string
-}
-
-// NewScope compares two states. To determine only which hosts a write may affect, both may be the current state.
-func NewScope(before, after state.Reader, write *model.DeferredPlan) *Scope {
-	s := &Scope{Write: write, before: before, after: after}
-	if write.Kind == model.DeferredSettings {
-		s.places = placesOf(write.Owner, write.Keys, before, after)
-	}
-
-	for _, written := range write.Settings {
-		s.places = append(s.places, placesOf(written.Owner, written.Keys, before, after)...)
+// NewScope returns the scope of a delta. r is the state after it, and earlier has the rows as they were before.
+func NewScope(r state.Reader, orgID string, delta *model.Delta, earlier ...*state.RowSet) *Scope {
+	s := &Scope{Delta: delta, orgID: orgID, states: revision.Versions(r, orgID), readers: map[*model.ApplicationRow]bool{}}
+	s.places = revision.Places(orgID, slices.Concat(delta.Settings, delta.ForcedKeys), s.states...)
+	if len(earlier) > 0 {
+		s.states = append(s.states, state.Overlay(s.states[0], nil, earlier...))
 	}
 
 	return s
 }
 
-// DeferredScope returns the Scope of a deferred plan. The earlier state is reconstructed by applying the plan's undo to
-// base. after is either base or the transaction that created the plan.
-func DeferredScope(base *state.View, after state.Reader, p *model.DeferredPlan) (*Scope, error) {
-	if p.Kind == model.DeferredRole { // it has no undo
-		return NewScope(base, after, p), nil
+// DeferredScope returns the scope of a deferred plan.
+func DeferredScope(r state.Reader, p *model.DeferredPlan) *Scope {
+	s := NewScope(r, p.OrgID, &p.Delta, state.MustRowSet(r, p.OrgID, p.Rows))
+	for _, digest := range p.Ahead {
+		s.states = append(s.states, state.Overlay(s.states[0], nil, state.MustRowSet(r, p.OrgID, digest)))
 	}
 
-	undo := p.Undo
-	if p.Content != "" {
-		undo, _ = state.Content(after, p.OrgID, p.Content)
-	}
-
-	before, err := state.ViewWithUndo(base, undo)
-	if err != nil {
-		return nil, err
-	}
-
-	return NewScope(before, after, p), nil
+	return s
 }
 
-// placesOf returns the specified settings of an owner, followed by every setting that may link to one of them, directly
-// or indirectly, in any of the states. Links are matched by their target key alone, so the result can include links
-// that lead to another owner.
-func placesOf(owner model.Owner, keys []string, states ...state.Reader) []place {
-	var out []place
-	for _, k := range keys {
-		out = append(out, place{owner, k})
-	}
-
-	links := map[string][]place{} // by target key
-	for _, r := range states {
-		for _, link := range state.List[model.SettingRow](r, model.LinksOf(owner.OrgID)) {
-			if t, err := model.ParseLink(link.Link); err == nil {
-				links[t.Key] = append(links[t.Key], place{link.Owner, link.Name})
-			}
-		}
-	}
-
-	if len(links) == 0 {
-		return out
-	}
-
-	// out grows during the loop, so that links to links are found too.
-	seen := map[place]bool{}
-	for i := 0; i < len(out); i++ {
-		seen[out[i]] = true
-		for _, next := range links[out[i].key] {
-			if !seen[next] {
-				seen[next] = true
-				out = append(out, next)
-			}
-		}
-	}
-
-	return out
-}
-
-// OwnerIDs returns the ids of the owners of the written settings, of those that link to them, and of the hosts that a
-// role lists.
+// OwnerIDs returns the IDs of the owners of the written settings and of the settings that link to them, and the IDs of
+// the hosts whose roles or installations may differ.
 func (s *Scope) OwnerIDs() map[string]bool {
 	ids := map[string]bool{}
 	for _, p := range s.places {
-		ids[p.owner.ID] = true
+		ids[p.Owner.ID] = true
 	}
 
-	for _, id := range s.Write.HostIDs {
+	for _, id := range s.Delta.HostIDs {
 		ids[id] = true
 	}
 
 	return ids
 }
 
-// eachAffectedApp calls f for each owner of a place, with each application that may use one of its keys.
-func (s *Scope) eachAffectedApp(f func(o model.Owner, app *model.ApplicationRow)) {
+// eachAffectedApp calls f for each owner of a place, with the ID of each application that may use one of its keys.
+func (s *Scope) eachAffectedApp(f func(o model.Owner, appID string)) {
 	if len(s.places) == 0 {
 		return
 	}
 
 	keys := map[model.Owner][]string{}
-	var owners []model.Owner
 	for _, p := range s.places {
-		if keys[p.owner] == nil {
-			owners = append(owners, p.owner)
-		}
-
-		keys[p.owner] = append(keys[p.owner], p.key)
+		keys[p.Owner] = append(keys[p.Owner], p.Key)
 	}
 
-	apps := state.List[model.ApplicationRow](s.after, model.ObjectsOf(s.Write.OrgID))
-	for _, o := range owners {
+	var apps []*model.ApplicationRow
+	for _, r := range s.states {
+		apps = append(apps, state.List[model.ApplicationRow](r, model.ObjectsOf(s.orgID))...)
+	}
+
+	for owner, written := range keys {
+		done := map[string]bool{}
 		for _, app := range apps {
-			if slices.ContainsFunc(keys[o], func(key string) bool { return s.mayUse(app, key) }) {
-				f(o, app)
+			if !done[app.ID] && slices.ContainsFunc(written, func(key string) bool { return s.mayUse(app, key) }) {
+				done[app.ID] = true
+				f(owner, app.ID)
 			}
 		}
 	}
 }
 
-// mayUse reports whether a key may matter to an application: to its templates, or to handlers that the write runs.
+// mayUse reports whether a key may matter to an application: to its templates, or to handlers that the write runs. It
+// relies on Delta.Readers, and so parses nothing.
 func (s *Scope) mayUse(app *model.ApplicationRow, key string) bool {
-	return slices.Contains(s.Write.Readers, app.ID) || (!s.Write.Unsent && hasHandler(app, key))
+	return slices.Contains(s.Delta.Readers, app.ID) || s.runsHandler(app, key)
 }
 
-// Size returns an upper bound for the number of contexts that the write affects, without reading hosts.
+func (s *Scope) runsHandler(app *model.ApplicationRow, key string) bool {
+	return !s.Delta.Unsent && hasHandler(app, key)
+}
+
+// editedApps returns the IDs of the applications that differ, or that are to be applied again.
+func (s *Scope) editedApps() []string { return slices.Concat(s.Delta.AppIDs, s.Delta.ForcedApps) }
+
+// Size returns an upper bound for the number of installations that may change in the latest state, without reading
+// hosts. It does not count hosts that join or leave roles.
 func (s *Scope) Size() (n int) {
-	for _, id := range s.Write.Edited() {
-		n += len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(id)))
+	latest := s.states[0]
+	for _, id := range s.editedApps() {
+		n += len(state.Keys[model.ContextRow](latest, model.ContextsOfApplication(id)))
 	}
 
-	s.eachAffectedApp(func(o model.Owner, app *model.ApplicationRow) {
-		hosts, bounded := hostsBelow(s.after, o)
-		old, _ := hostsBelow(s.before, o)
-		below := max(len(hosts), len(old))
+	s.eachAffectedApp(func(o model.Owner, appID string) {
+		hosts, bounded := s.hostsBelow(o)
+		below := len(hosts)
 		if !bounded || below > 1 {
-			has := len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(app.ID)))
+			has := len(state.Keys[model.ContextRow](latest, model.ContextsOfApplication(appID)))
 			if !bounded || has < below {
 				below = has
 			}
@@ -162,6 +120,17 @@ func (s *Scope) Size() (n int) {
 	})
 
 	return n
+}
+
+// hostsBelow is like the function hostsBelow, for all versions of the state.
+func (s *Scope) hostsBelow(o model.Owner) (hosts []string, bounded bool) {
+	for _, r := range s.states {
+		var below []string
+		below, bounded = hostsBelow(r, o)
+		hosts = append(hosts, below...)
+	}
+
+	return model.Union(hosts), bounded
 }
 
 // hostsBelow returns the IDs of the hosts that an owner's settings may affect. It returns false for an organization,
@@ -185,22 +154,29 @@ func hostsBelow(r state.Reader, o model.Owner) ([]string, bool) {
 	return []string{o.ID}, true
 }
 
-// Contexts returns the contexts that the write may affect, by host and order of installation.
-func (s *Scope) Contexts() []*model.ContextRow {
-	var out []*model.ContextRow
-	for _, id := range s.Write.Edited() {
-		out = append(out, state.List[model.ContextRow](s.after, model.ContextsOfApplication(id))...)
+// Hosts returns the sorted IDs of the hosts that may be affected, except for hosts that only join or leave roles. It
+// includes hosts without a machine.
+func (s *Scope) Hosts() []string {
+	hosts := slices.Clone(s.Delta.HostIDs)
+	for _, r := range s.states {
+		for _, id := range s.editedApps() {
+			for _, installed := range state.List[model.ContextRow](r, model.ContextsOfApplication(id)) {
+				hosts = append(hosts, installed.HostID)
+			}
+		}
 	}
 
-	s.eachAffectedApp(func(o model.Owner, app *model.ApplicationRow) {
-		for _, ctx := range s.contextsFor(o, app.ID) {
-			if s.within(o, ctx) {
-				out = append(out, ctx)
+	s.eachAffectedApp(func(o model.Owner, appID string) {
+		for _, r := range s.states {
+			for _, installed := range s.contextsFor(r, o, appID) {
+				if isWithin(o, installed, s.states...) {
+					hosts = append(hosts, installed.HostID)
+				}
 			}
 		}
 	})
 
-	return slices.CompactFunc(sortContexts(out), func(a, b *model.ContextRow) bool { return a.ID == b.ID })
+	return model.Union(hosts)
 }
 
 // sortContexts returns the contexts sorted by host and order of installation.
@@ -211,34 +187,31 @@ func sortContexts(cs []*model.ContextRow) []*model.ContextRow {
 }
 
 // contextsFor returns candidates for the installations of an application that inherit settings from o. The caller must
-// still filter them with Scope.within. It goes through either the owner's hosts or the application's installations,
+// still filter them with isWithin. It goes through either the owner's hosts or the application's installations,
 // whichever are fewer, so that changing a small environment does not read a large organization.
-func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRow) {
+func (s *Scope) contextsFor(r state.Reader, o model.Owner, appID string) (out []*model.ContextRow) {
 	hosts := []string{o.ID}
 	switch o.Level {
 	case model.LevelHost:
 	case model.LevelContext:
-		if installed, ok := state.Get[model.ContextRow](s.after, o.ID); ok && installed.AppID == appID {
+		if installed, ok := state.Get[model.ContextRow](r, o.ID); ok && installed.AppID == appID {
 			out = append(out, installed)
 		}
 
 		return out
 	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
-		// bounded is false for an organization, whose hosts are not listed. A host may have joined or left the owner,
-		// so take both states.
-		cur, bounded := hostsBelow(s.after, o)
-		old, _ := hostsBelow(s.before, o)
-		hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(old, cur))))
-		if all := model.ContextsOfApplication(appID); !bounded ||
-			len(hosts) >= len(state.Keys[model.ContextRow](s.after, all)) {
-			return state.List[model.ContextRow](s.after, all)
+		// bounded is false for an organization, whose hosts are not listed.
+		var bounded bool
+		hosts, bounded = s.hostsBelow(o)
+		if all := model.ContextsOfApplication(appID); !bounded || len(hosts) >= len(state.Keys[model.ContextRow](r, all)) {
+			return state.List[model.ContextRow](r, all)
 		}
 	default:
 		return nil
 	}
 
 	for _, id := range hosts {
-		if installed, ok := state.Find[model.ContextRow](s.after, model.ContextOf(id, appID)); ok {
+		if installed, ok := state.Find[model.ContextRow](r, model.ContextOf(id, appID)); ok {
 			out = append(out, installed)
 		}
 	}
@@ -246,9 +219,9 @@ func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRo
 	return out
 }
 
-// within reports whether a context is within an owner, before or after the write.
-func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
-	in := func(r state.Reader) bool {
+// isWithin reports whether an installation inherits the settings of an owner in any of the states.
+func isWithin(o model.Owner, ctx *model.ContextRow, states ...state.Reader) bool {
+	return slices.ContainsFunc(states, func(r state.Reader) bool {
 		switch o.Level {
 		case model.LevelOrganization:
 			return ctx.OrgID == o.ID
@@ -265,50 +238,7 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 		}
 
 		return ctx.ID == o.ID
-	}
-
-	return in(s.after) || in(s.before)
-}
-
-// manyKeys is the number of changed settings up to which they are read one by one. That keeps the transaction from
-// conflicting with requests that change other settings.
-const manyKeys = 8
-
-// keys returns the sorted keys that the request may change for an application on a host, and that the application may
-// use. If onlyChanged is true, it returns only the keys whose effective value really changes, or that the request
-// forces. A value that is overridden closer to the host does not change.
-func (s *Scope) keys(installed *model.ContextRow, onlyChanged bool) []string {
-	app, ok := state.Get[model.ApplicationRow](s.after, installed.AppID)
-	if !ok {
-		return nil
-	}
-
-	// For many keys, read all of each owner's settings up front. For a few, single reads cause fewer transaction
-	// conflicts.
-	var old, cur Chain
-	owner := lookup.OwnerOf(installed)
-	if onlyChanged && len(s.places) > manyKeys {
-		old = listedChain(s.before, owner)
-		cur = listedChain(s.after, owner)
-	} else if onlyChanged {
-		old = ChainOf(s.before, owner)
-		cur = ChainOf(s.after, owner)
-	}
-
-	var keys []string
-	for _, written := range s.places {
-		if slices.Contains(keys, written.key) || !s.mayUse(app, written.key) || !s.within(written.owner, installed) {
-			continue
-		}
-
-		forced := s.Write.Force && written.owner == s.Write.Owner && slices.Contains(s.Write.Keys, written.key)
-		if !onlyChanged || forced || valueAt(s.before, old, written.key) != valueAt(s.after, cur, written.key) {
-			keys = append(keys, written.key)
-		}
-	}
-
-	slices.Sort(keys)
-	return keys
+	})
 }
 
 // valueAt returns the effective value as JSON, or "".
@@ -321,74 +251,32 @@ func valueAt(r state.Reader, c Chain, key string) string {
 	return string(e.Value)
 }
 
-// Affects reports whether the request may cause changes on a host, without planning them. It is false for a host
-// without a machine. If differ is true, a setting only counts if its effective value changes.
-func (s *Scope) Affects(hostID string, differ bool) bool {
-	return !s.Write.Unsent && s.Concerns(hostID, differ)
-}
-
-// Concerns is like Affects, but can also be true for a request that saves values without sending them.
-func (s *Scope) Concerns(hostID string, differ bool) bool {
-	if i, ok := state.Get[model.InstanceRow](s.after, hostID); !ok || i.Provisioning {
+// Concerns reports whether the scope may matter to a host, without comparing values or parsing templates. It is false
+// for a host without a machine.
+func (s *Scope) Concerns(hostID string) bool {
+	if i, ok := state.Get[model.InstanceRow](s.states[0], hostID); !ok || i.Provisioning {
 		return false
 	}
 
-	if _, listed := slices.BinarySearch(s.Write.HostIDs, hostID); listed || s.Write.ManyHosts {
+	if _, listed := slices.BinarySearch(s.Delta.HostIDs, hostID); listed || s.Delta.AllHosts {
 		return true
 	}
 
-	return slices.ContainsFunc(state.List[model.ContextRow](s.after, model.ContextsOf(hostID)),
-		func(ctx *model.ContextRow) bool {
-			return slices.Contains(s.Write.Edited(), ctx.AppID) || len(s.keys(ctx, differ)) > 0
-		})
+	return slices.ContainsFunc(s.states, func(r state.Reader) bool {
+		return slices.ContainsFunc(state.List[model.ContextRow](r, model.ContextsOf(hostID)),
+			func(installed *model.ContextRow) bool { return s.concernsInstallation(r, installed) })
+	})
 }
 
-// Draft plans the effect of the request on one application of a host. The draft has no tasks if nothing changes, or if
-// the request only saves values without sending them.
-//
-// The new state is read from r, which may include later requests. Installations and machines that are newer than the
-// request are skipped, because they received the current state when they were created.
-func (s *Scope) Draft(r state.Reader, installed *model.ContextRow) Draft {
-	_, wasInstalled := state.Get[model.ContextRow](s.before, installed.ID)
-	if _, hadMachine := state.Get[model.InstanceRow](s.before, installed.HostID); !wasInstalled || !hadMachine {
-		return Draft{}
+func (s *Scope) concernsInstallation(r state.Reader, installed *model.ContextRow) bool {
+	if slices.Contains(s.editedApps(), installed.AppID) {
+		return true
 	}
 
-	// Nothing is sent. Compare asks the caller to check whether the machine is now behind. If the values break the
-	// application's templates, its last working expansion has to be stored.
-	if s.Write.Unsent {
-		draft := Draft{Compare: len(s.keys(installed, false)) > 0}
-		if draft.Compare && expansionError(r, installed.HostID, installed.AppID) != nil {
-			draft.Carryover = keptExpansion(newPlanner(s.before, installed), newPlanner(r, installed))
-		}
-
-		return draft
-	}
-
-	// The application itself is unchanged, so only settings can matter.
-	if !slices.Contains(s.Write.Edited(), installed.AppID) {
-		return s.settingsDraft(r, installed)
-	}
-
-	old := newPlanner(s.before, installed)
-	cur := newPlanner(r, installed)
-	if old == nil || cur == nil {
-		return Draft{}
-	}
-
-	keys := slices.Compact(slices.Sorted(slices.Values(append(changedDefaults(old, cur), s.keys(installed, true)...))))
-	draft := edit{
-		before:      old,
-		after:       cur,
-		description: "Apply application " + cur.app.Name,
-		keys:        keys,
-		all:         s.Write.Force,
-	}.draft()
-
-	// An application with templated fields (format 2) keeps using a machine's earlier facts, such as its OS version, if
-	// the new ones would remove a resource. The edit may have removed that obstacle, so ask the caller to compare again.
-	draft.Compare = old.app.Document.Format == model.Format2 && cur.holdsFacts()
-	return draft
+	app, ok := state.Get[model.ApplicationRow](r, installed.AppID)
+	return ok && slices.ContainsFunc(s.places, func(written revision.Place) bool {
+		return s.mayUse(app, written.Key) && isWithin(written.Owner, installed, s.states...)
+	})
 }
 
 // difference adds to the planner's draft what is needed to get from the full plan before to the full plan after, and
@@ -433,7 +321,7 @@ func (p *planner) difference(oldDoc *model.Application, work *backlog, before, a
 	removal.finishEdit()
 	if len(out.Tasks) > 0 {
 		out.templates = after.templates
-		out.Keys = editedResources(out.Tasks, previous)
+
 		out.Warnings = p.conflicts()
 	}
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 )
@@ -65,12 +66,20 @@ type marks struct {
 // newMarks returns the marks of an organization. Its reads of parameters are untracked.
 func newMarks(r state.Reader, orgID string) marks {
 	return marks{r, sync.OnceValue(func() map[string]*model.Secrecy {
-		untracked := r
-		if tx, ok := r.(*state.Tx); ok {
+		untracked := revision.Latest(r)
+		if tx, ok := untracked.(*state.Tx); ok {
 			untracked = tx.Untracked()
 		}
 
-		return lookup.SecretParameters(untracked, orgID)
+		// A value is secret if any version of the desired state says so, whether the host has that version or not.
+		all := map[string]*model.Secrecy{}
+		for _, version := range revision.Versions(untracked, orgID) {
+			for key, secrecy := range lookup.SecretParameters(version, orgID) {
+				all[key] = all[key].Or(secrecy)
+			}
+		}
+
+		return all
 	})}
 }
 

@@ -11,26 +11,44 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Readers returns the IDs of the installed applications whose templates may read a changed setting, or a link to one.
-// The result is stored with the request, so that no template has to be parsed to tell whether a host is affected.
-func (s *Scope) Readers() []string {
-	var keys, apps []string
+// Readers returns the IDs of the installed applications whose templates may, in any version, read a changed setting or
+// a link to one. The result is the value for Delta.Readers.
+func (s *Scope) Readers() (readers []string) {
 	owners := map[model.Owner]bool{}
 	for _, p := range s.places {
-		keys = append(keys, p.key)
-		if !owners[p.owner] {
-			owners[p.owner] = true
-			apps = append(apps, installedBelow(s.after, p.owner)...)
+		owners[p.Owner] = true
+	}
+
+	for _, r := range s.states {
+		var apps []string
+		for owner := range owners {
+			apps = append(apps, installedBelow(r, owner)...)
+		}
+
+		for _, id := range model.Union(apps) {
+			if app, ok := state.Get[model.ApplicationRow](r, id); ok && s.reads(r, app) {
+				readers = append(readers, id)
+			}
 		}
 	}
 
-	slices.Sort(keys)
-	slices.Sort(apps)
-	keys = slices.Compact(keys)
-	return slices.DeleteFunc(slices.Compact(apps), func(id string) bool {
-		app, ok := state.Get[model.ApplicationRow](s.after, id)
-		return !ok || !readsAny(s.after, app, keys)
-	})
+	return model.Union(readers)
+}
+
+// reads reports whether the templates of one version of an application may read a key of the scope.
+func (s *Scope) reads(r state.Reader, app *model.ApplicationRow) bool {
+	reads, known := s.readers[app]
+	if known {
+		return reads
+	}
+
+	var keys []string
+	for _, p := range s.places {
+		keys = append(keys, p.Key)
+	}
+
+	s.readers[app] = readsAny(r, app, model.Union(keys))
+	return s.readers[app]
 }
 
 // readsAny reports whether the templates of an application may read any of the keys.
@@ -94,32 +112,28 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 // differently, then the handlers of the changed keys. The draft has no tasks if the settings change nothing there.
 // Format 2 applications, in which any field can be a template, are planned by templateDraft, because their settings can
 // also add and remove resources.
-func (s *Scope) settingsDraft(r state.Reader, installed *model.ContextRow) Draft {
-	keys := s.keys(installed, true)
+func (t *transition) settingsDraft(installed *model.ContextRow) Draft {
+	keys := t.changedKeys(installed)
 
 	// No value changes. But the application may be keeping an earlier value of a machine property, and the request may
 	// have removed the reason for that, so ask the caller to compare again.
 	if len(keys) == 0 {
-		return Draft{Compare: len(s.keys(installed, false)) > 0 && heldFactsReason(r, installed) != ""}
+		return Draft{Compare: len(t.writtenKeys(installed)) > 0 && heldFactsReason(t.is, installed) != ""}
 	}
 
-	p := newPlanner(r, installed)
-	old := newPlanner(s.before, installed)
-	if p == nil || old == nil {
-		return Draft{}
-	}
+	p := t.planner(t.is, installed)
+	old := t.planner(t.was, t.previous[installed.ID])
 
 	if p.app.Document.Format == model.Format2 {
-		return s.templateDraft(old, p, keys)
+		return t.templateDraft(old, p, keys)
 	}
 
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	var candidates []model.Resource
 	unfinished := p.findBacklog(&p.app.Document, false)
 
-	// Readers lists the applications whose templates may read the written keys. The resources of any other application
-	// need a look only if earlier changes left work unfinished.
-	if slices.Contains(s.Write.Readers, installed.AppID) || !unfinished.empty() {
+	// If no template reads the written keys, the resources need a look only if earlier changes left work unfinished.
+	if t.reads(t.is, p.unexpanded) || !unfinished.empty() {
 		candidates = inOrder(&p.app.Document)
 	}
 
@@ -128,7 +142,7 @@ func (s *Scope) settingsDraft(r state.Reader, installed *model.ContextRow) Draft
 	p.files = slices.Clone(removal.files)
 	causes := slices.Clone(handled) // the keys that cause a task
 	for _, res := range candidates {
-		causes = append(causes, s.applyIfAffected(old, p, res, keys, unfinished)...)
+		causes = append(causes, t.applyIfAffected(old, p, res, keys, unfinished)...)
 	}
 
 	if len(causes) == 0 { // unfinished work waits for an edit that changes something here
@@ -148,13 +162,6 @@ func (s *Scope) settingsDraft(r state.Reader, installed *model.ContextRow) Draft
 	p.draft.Description = what + " of application " + p.app.Name + ": " +
 		strings.Join(slices.Compact(causes), ", ") + " changed"
 	p.draft.Warnings = p.conflicts()
-
-	// The Keys field says which settings this change delivers, so that a later write to the same settings can absorb the
-	// change if it has not been sent yet. Too many keys are replaced by one wildcard.
-	p.draft.Keys = keys
-	if len(keys) > maxEdited {
-		p.draft.Keys = []string{model.KeySettings}
-	}
 
 	return p.draft
 }
@@ -179,13 +186,9 @@ func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []stri
 
 	// p.plan adds the task, which is dropped again if it is the same as before and the write is not forced. A resource
 	// that reads secrets is always applied, because whether it renders the same would tell the user something about them.
-	if t := p.plan(res); !s.Write.Force && !t.Secret && old.plansSame(res, &t) {
+	if t := p.plan(res); len(s.Delta.ForcedKeys) == 0 && !t.Secret && old.plansSame(res, &t) {
 		p.dropLastTask()
 
-		// A sequence number means that the write is being planned in the background, some time after it was committed. Its
-		// old state is then reconstructed from the current one, and includes later requests. "The same as before" thus does
-		// not prove that the machine has this version, so ask the caller to compare.
-		p.draft.Compare = s.Write.Sequence > 0
 		return nil
 	}
 
@@ -288,28 +291,4 @@ func (p *planner) inputs(declared *model.File) string {
 	}
 
 	return state.Digest(model.ToJSON(parts))
-}
-
-// maxEdited is how many edited settings or resources a change names.
-const maxEdited = 16
-
-// editedResources returns model.Change.Keys for an edit of an application: the resources that its tasks change, or a
-// single key for all resources if there are more than maxEdited. prev has the tasks from before the edit, by doneKey.
-func editedResources(tasks []model.Task, prev map[string]*model.Task) (keys []string) {
-	for i := range tasks {
-		t := &tasks[i]
-		old := prev[doneKey(t)]
-		key := model.KeyResource + t.Collection + "/" + t.Resource
-		unchanged := old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t)
-		if t.Verb == verbAct || unchanged || slices.Contains(keys, key) {
-			continue
-		}
-
-		keys = append(keys, key)
-		if len(keys) > maxEdited {
-			return []string{model.KeyResource}
-		}
-	}
-
-	return keys
 }

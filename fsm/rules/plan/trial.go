@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
 )
@@ -25,7 +26,7 @@ type Trial struct {
 }
 
 // NewTrial returns a Trial that masks what see hides.
-func NewTrial(r state.Reader, host *model.HostRow, ctx *model.ContextRow, o freemarker.Options, see See) Trial {
+func NewTrial(r revision.View, host *model.HostRow, ctx *model.ContextRow, o freemarker.Options, see See) Trial {
 	re, vars := resolveVariables(r, lookup.OwnerOf(ctx), see)
 	t := Trial{Public: map[string]json.RawMessage{}, r: r, host: host, vars: vars, options: o}
 	for key, value := range vars {

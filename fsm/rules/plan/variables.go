@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
 )
@@ -254,7 +255,8 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 
 // WithComputedDefaults returns the settings of a context, with each default that is a template replaced by its value.
 // The values may contain secrets.
-func WithComputedDefaults(r state.Reader, ctx *model.ContextRow, settings []Effective) []Effective {
+func WithComputedDefaults(latest state.Reader, ctx *model.ContextRow, settings []Effective) []Effective {
+	r := revision.ViewOf(latest, ctx.HostID)
 	p := newPlanner(r, ctx)
 	if p == nil || p.app.Document.Format != model.Format2 {
 		return settings
@@ -282,7 +284,7 @@ func defaultsOf(r state.Reader, context model.Owner, see See) func(key string) (
 				return nil, errors.New("it depends on the host")
 			}
 
-			re = newRenderer(r, host, context, public)
+			re = newRenderer(revision.ViewOf(r, host.ID), host, context, public)
 		}
 
 		read, evaluated := re.derived[key]

@@ -29,6 +29,8 @@ type World struct {
 	// Select returns the hosts of a selector that an actor may read, by name. If it is nil, no orchestration with a query
 	// runs.
 	Select func(r state.Reader, orgID string, actor model.JobActor, query string) ([]*model.HostRow, error)
+	// OrderTTL is how long an agent has to start the order that its host's turn creates. The default is a day.
+	OrderTTL time.Duration
 }
 
 // actionRevert is the internal action that runs, on each host, the undo that the reverted rollout recorded. Only Revert
@@ -89,9 +91,7 @@ func (w World) Do(tx *state.Tx, host *model.HostRow, action model.HostAction) (a
 // runAction runs a rollout's action, such as installing an application or rebooting, on one of its selected hosts, and
 // returns the action that would undo it, or nil. If the host has nothing to do, the error has the type skip. After any
 // error, nothing has been written.
-//
-// Files are rendered from the newest desired state, so the host may also receive the edit of another rollout. In that
-// case ro is updated to inherit that rollout's waves, which limit how many hosts change together.
+
 func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*model.HostAction, error) {
 	host, err := lookup.ByID[model.HostRow](tx, ro.OrgID, hostID)
 	if err != nil {
@@ -117,12 +117,10 @@ func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mo
 		return nil, skip(why)
 	}
 
-	updated := *ro // so that ro is unchanged after an error
-	if err := tx.Atomic(func() error { return t.runInRollout(def, &updated) }); err != nil {
+	if err := tx.Atomic(func() error { return t.runInRollout(def) }); err != nil {
 		return nil, err
 	}
 
-	*ro = updated
 	return t.undo, nil
 }
 
@@ -147,7 +145,7 @@ func (t *target) skipReason(def Action) string {
 	switch {
 	case (def.needsAgent() || t.Action == "install") && instances.IsAgentless(t.tx, t.host):
 		return model.NoAgent
-	case def.machine && !hasMachine(t.tx, t.host.ID):
+	case def.machine && !orchestrate.HasMachine(t.tx, t.host.ID):
 		return string(errNoMachine)
 	case t.Application != "" && t.Action != "install" && !t.hasApplication(t.Application):
 		return "the application is not installed"
@@ -158,8 +156,8 @@ func (t *target) skipReason(def Action) string {
 	return ""
 }
 
-// runInRollout runs the action def, and makes ro inherit the waves of other edits that the resulting changes deliver.
-func (t *target) runInRollout(def Action, ro *model.RolloutRow) error {
+// runInRollout runs the action def, and plans the changes that follow from what it has written.
+func (t *target) runInRollout(def Action) error {
 	err := def.run(t)
 	if def.absent != "" && model.CodeOf(err) == model.NotFound {
 		return skip(def.absent)
@@ -169,12 +167,7 @@ func (t *target) runInRollout(def Action, ro *model.RolloutRow) error {
 		return err
 	}
 
-	// A large change is left to a deferred plan, but the host needs it now to take its turn.
-	if err := orchestrate.CatchUp(t.tx, t.host.ID); err != nil {
-		return err
-	}
-
-	return orchestrate.InheritWaves(t.tx, ro)
+	return orchestrate.DeliverTurn(t.tx, t.host.OrgID, t.host.ID)
 }
 
 // stillHas reports whether the host is still in the state that the action leaves it in. If it is not, someone has
@@ -218,11 +211,6 @@ func (t *target) owner() model.Owner {
 	}
 
 	return lookup.OwnerOf(t.host)
-}
-
-func hasMachine(r state.Reader, hostID string) bool {
-	i, ok := state.Get[model.InstanceRow](r, hostID)
-	return ok && !i.Provisioning
 }
 
 // needsAgent reports whether an action is impossible on an agentless machine.
@@ -418,7 +406,9 @@ func (t *target) handler() error {
 }
 
 func (t *target) service() error {
-	return t.queued(orchestrate.RunServiceAction(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name, t.Verb))
+	change, err := orchestrate.RunServiceAction(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name, t.Verb)
+	t.result = change // nil if it stores an override, whose change is planned later
+	return err
 }
 
 func (t *target) installPackage() error {

@@ -84,7 +84,7 @@ func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutR
 	view := tx.Before()
 	out := orchestrate.Digests{}
 	old, exists := state.Get[model.RolloutRow](view, ro.Key())
-	if !exists && ro.Selected == "" { // a new edit, whose changes are already in the transaction
+	if !exists && ro.Action == nil { // DigestHosts covers a new revision
 		return out, nil
 	}
 
@@ -197,8 +197,7 @@ func commandsDigest(r state.Reader, run *model.OrchestrationRun, hostID string) 
 // Before each host's turn, the digest is computed again and compared.
 //
 // It only applies to an action that the transaction starts, or to an already bound action that it resumes. Other
-// rollouts need no binding: the changes of an edit are fixed when it is planned, and a command is stored in its
-// rollout.
+// rollouts need no binding: a turn delivers only the rollout's own revisions, and a command is stored in its rollout.
 func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	ro, ok := state.Edit[model.RolloutRow](tx, key)
 	if !ok || ro.Action == nil || actionOf(ro).executes() {

@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/allow"
 )
@@ -64,7 +65,7 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 		// A rollout has an Outcome once it is canceled, reverted or replaced.
 		row.Check = ""
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has done its work, but was not checked to the end")
-	case row.Check == model.CheckDue && !hasMachine(tx, host.ID):
+	case row.Check == model.CheckDue && !orchestrate.HasMachine(tx, host.ID):
 		row.Check = model.CheckSkipped
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded,
 			"it has no machine with an agent, so nothing was checked")

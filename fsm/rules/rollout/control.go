@@ -103,7 +103,7 @@ func (s status) has(want model.RolloutState) bool {
 // hosts have finished.
 func (s status) state() model.RolloutState {
 	running := s.has(model.RolloutRunning) || slices.ContainsFunc(s.rows, s.retries)
-	open := s.planning || running || s.has(model.RolloutPending)
+	open := s.planning || s.Unreleased || running || s.has(model.RolloutPending)
 	switch {
 	case open && (s.Halt == model.RolloutPaused || (s.Halt == model.RolloutStopped && !running)):
 		return s.Halt
@@ -192,11 +192,16 @@ func (s status) verbs(r state.Reader) []string {
 
 	add(VerbPause, current == model.RolloutRunning && s.Halt == "")
 	add(VerbResume, current.Open() && !canceling && (s.Halt != "" || s.isStalled(r)))
-	add(VerbCancel, current.Open() && !canceling)
-	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && current != model.RolloutPaused && !canceling &&
-		(s.Orchestration == nil || s.Outcome == ""))
-	add(VerbRevert, s.Outcome != model.RolloutReverted && ((s.Edit != nil && s.Edit.Undo != "") || s.action.reversible))
+	add(VerbCancel, current.Open() && !canceling && !s.isReleased())
+	isAbandoned := s.ReplacedBy != "" || canceling || (s.Orchestration != nil && s.Outcome != "")
+	add(VerbRetry, s.has(model.RolloutFailed) && current != model.RolloutPaused && !isAbandoned)
+	add(VerbRevert, s.ReplacedBy == "" && (s.Edit != nil || s.action.reversible))
 	return verbs
+}
+
+// isReleased reports whether the rollout delivers revisions that are the state for new hosts.
+func (s status) isReleased() bool {
+	return s.Edit != nil && !s.Unreleased && s.Outcome == ""
 }
 
 // check returns Conflict if a verb is not possible now.
@@ -208,8 +213,10 @@ func (s status) check(r state.Reader, verb string) error {
 
 	why := "its state is " + string(s.state())
 	switch {
-	case verb == VerbRevert && s.Outcome != model.RolloutReverted:
-		why = "no earlier configuration is kept for it; make the opposite change instead"
+	case verb == VerbRevert && s.ReplacedBy == "":
+		why = "it does not change the desired state"
+	case verb == VerbCancel && s.isReleased():
+		why = "its revisions are released"
 	case s.Halt == model.RolloutCanceled:
 		why = "it is being canceled"
 	case s.ReplacedBy != "":
@@ -257,6 +264,9 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		// Resuming a rollout that stopped by itself accepts the failed and unreachable hosts so far.
 		if ro.Halt != model.RolloutPaused {
 			ro.Accepted = ro.Wave
+			if err := current.stopWaitingForRecovery(tx); err != nil {
+				return nil, err
+			}
 		}
 
 		ro.Halt = ""
@@ -265,6 +275,9 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		ro.Halt = model.RolloutCanceled
 		ro.Outcome = model.RolloutCanceled
 		ro.Reason = ""
+		if err := orchestrate.CancelRevisions(tx, &ro); err != nil {
+			return nil, err
+		}
 	default:
 		// Only VerbRetry is left, because check has rejected unknown verbs.
 		if err := current.requestRetry(tx, &ro, hostID); err != nil {
@@ -273,6 +286,23 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	}
 
 	return &ro, state.Put(tx, &ro)
+}
+
+// stopWaitingForRecovery lets other hosts go before the unreachable ones that were failing the rollout's revisions.
+func (s status) stopWaitingForRecovery(tx *state.Tx) error {
+	for _, waiting := range s.recovering() {
+		row, ok := state.Edit[model.RolloutHostRow](tx, waiting.Key())
+		if !ok || row.State != model.RolloutPending || !isUnreachable(tx.Before(), row.HostID) {
+			continue
+		}
+
+		row.Failing = ""
+		if err := state.Put(tx, row); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // requestRetry marks the failed hosts of a rollout, or only the host with hostID, to be retried. A failed host is
@@ -350,8 +380,7 @@ func (w World) Revert(
 		return nil, preview, err
 	}
 
-	if current.planning ||
-		(original.Edit != nil && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(original.OrgID))) > 0) {
+	if current.planning && original.Action != nil {
 		return nil, preview, model.Errorf(model.Unavailable,
 			"a write is still being planned: pause rollout %s now, or try again in a moment", original.ID)
 	}
@@ -365,19 +394,7 @@ func (w World) Revert(
 	}
 
 	if original.Edit != nil {
-		// The revert is rendered from the newest desired state, so it must not deliver an edit that a later rollout is
-		// holding back.
-		for _, row := range current.rows {
-			if err := orchestrate.CheckNothingHeld(tx.Before(), row); err != nil {
-				return nil, preview, err
-			}
-		}
-
-		if err = orchestrate.RevertEdit(tx, original.OrgID, original.Edit); err == nil {
-			_, err = orchestrate.BeginRollout(tx, ro, waves)
-		}
-
-		return ro, preview, err
+		return ro, preview, orchestrate.RevertRevisions(tx, ro, original.Revisions, waves)
 	}
 
 	hosts, err := current.hostsWithUndo(tx.Before(), checkPermission)
@@ -387,8 +404,35 @@ func (w World) Revert(
 
 	ro.Action = &model.HostAction{Action: actionRevert}
 	ro.Subjects = original.Subjects
-	preview, err = w.start(tx, ro, hosts, waves)
-	return ro, preview, err
+	if preview, err = w.start(tx, ro, hosts, waves); err != nil {
+		return nil, preview, err
+	}
+
+	return ro, preview, orchestrate.MarkReverted(tx, ro, original.Revisions)
+}
+
+// RevertRevision reverts one revision, and returns the rollout that delivers the earlier values. If the revision is the
+// only one of its rollout, that is the same as Revert. Otherwise the rollout's other revisions stay, and an open
+// rollout is joined. The errors are the same as for Revert.
+func (w World) RevertRevision(
+	tx *state.Tx, row *model.RevisionRow, waves model.Waves, checkPermission func(*model.HostRow, *model.HostAction) error,
+) (*model.RolloutRow, model.Plan, error) {
+	original, ok := state.Get[model.RolloutRow](tx, model.RolloutKey(row.OrgID, row.Rollout))
+	switch {
+	case row.RevertedBy != "":
+		return nil, model.Plan{}, model.Errorf(model.Conflict, "this revision was already reverted")
+	case ok && len(original.Revisions) == 1 && original.ReplacedBy == "":
+		return w.Revert(tx, original, waves, checkPermission)
+	case row.Before == "":
+		return nil, model.Plan{}, model.Errorf(model.Conflict,
+			"the rollout of this revision has expired: make the opposite change instead")
+	}
+
+	ro := orchestrate.NewRollout(tx, row.OrgID)
+	ro.Replaces = row.Rollout
+	ro.Reverts = true
+	ro.Title = "Revert: " + strings.TrimPrefix(row.Title, "Revert: ")
+	return ro, model.Plan{}, orchestrate.RevertRevisions(tx, ro, []string{row.ID}, waves)
 }
 
 // markReverted stores a rollout as reverted by another one. The Runner then cancels its remaining hosts.
@@ -398,6 +442,10 @@ func markReverted(tx *state.Tx, ro model.RolloutRow, revertID string) error {
 	ro.Reason = ""
 	ro.Outcome = model.RolloutReverted
 	ro.ReplacedBy = revertID
+	if err := orchestrate.CancelRevisions(tx, &ro); err != nil {
+		return err
+	}
+
 	return state.Put(tx, &ro)
 }
 

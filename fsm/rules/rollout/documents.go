@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -111,12 +112,12 @@ func (v Viewer) visible(s status) (status, bool) {
 }
 
 // May reports whether the caller may apply a verb to a rollout. That requires permission to make the same edit, or to
-// change all of its hosts. Only the former allows reverting an edit.
+// change all of its hosts. Only the former allows canceling or reverting revisions, which changes the desired state.
 func (v Viewer) May(ro *model.RolloutRow, verb string) bool { return v.may(v.load(ro), verb) }
 
 func (v Viewer) may(s status, verb string) bool {
 	switch {
-	case s.Edit != nil && (v.MayEdit(s.Edit) || verb == VerbRevert):
+	case s.Edit != nil && (v.MayEdit(s.Edit) || verb == VerbRevert || verb == VerbCancel):
 		return v.MayEdit(s.Edit)
 	case len(s.rows) == 0 || (s.planning && s.Action == nil):
 		return v.MayOperate(s.Cause.EnvID, s.Cause.HostID)
@@ -156,6 +157,8 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 		Waves:       visible.Waves,
 		Wave:        visible.Wave,
 		ReplacedBy:  visible.ReplacedBy,
+		Revisions:   revision.Numbers(v.State, v.OrgID, visible.Revisions...),
+		Released:    all.isReleased(),
 		Actions:     slices.DeleteFunc(all.verbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
 
@@ -228,6 +231,8 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 		return "its failed hosts are repaired: resume it"
 	case current == model.RolloutStopped || current == model.RolloutPaused:
 		return s.Reason
+	case len(s.Windows) > 0 && !all.has(model.RolloutPending) && !all.has(model.RolloutRunning):
+		return "it is released when the next maintenance window opens"
 	case all.isStalled(v.State):
 		return "hosts became unreachable during their wave: wait for them, or resume without them"
 	}
@@ -241,9 +246,7 @@ func (v Viewer) title(s status) string {
 	switch {
 	case s.Action != nil:
 		return s.Title
-	case s.Edit != nil && s.Edit.ContextID != "" && len(s.rows) == 1:
-		return s.Title + " on " + s.rows[0].Name
-	case s.Edit != nil && (s.Edit.AppID != "" || v.See(s.Edit.Owner, false)):
+	case s.Edit != nil && !slices.ContainsFunc(s.Edit.Owners, func(o model.Owner) bool { return !v.See(o, false) }):
 		return s.Title
 	case s.Edit != nil || !v.MayRead(s.Cause.EnvID, s.Cause.HostID):
 		return "Change settings that you may not see"
@@ -300,7 +303,7 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 		s, visible := v.visible(all)
 
 		// A rollout that turned out to affect no host is not worth listing, unless it is a revert.
-		empty := len(s.rows) == 0 && !s.planning && !s.Reverts
+		empty := len(s.rows) == 0 && !s.planning && !s.Reverts && !s.InWaves()
 		if !visible || empty || !f.matchesState(s.state()) {
 			continue
 		}
@@ -442,7 +445,10 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	out.Failed = out.Counts.Failed
 	out.Pending = out.Counts.Pending + out.Counts.Running
 	out.Processed = out.Hosts - out.Pending
-	if visible.planning && visible.Action == nil { // more hosts may follow, so the rollout must not look finished
+
+	// More hosts may follow, so the rollout must not look finished.
+	awaitsRelease := visible.Unreleased && out.Pending == 0 && out.State != model.RolloutStopped
+	if awaitsRelease || (visible.planning && visible.Action == nil && visible.Unlisted == 0) {
 		out.Pending++
 	}
 

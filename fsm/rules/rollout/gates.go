@@ -166,9 +166,9 @@ func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, wa
 		return nil
 	}
 
-	if err := orchestrate.MarkPaced(tx, ro, ids, nil); err != nil || !editsDesiredState(ro) ||
-		len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
-		return err
+	orchestrate.MarkPaced(tx, ro, ids)
+	if !editsDesiredState(ro) || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
+		return nil
 	}
 
 	dryRun := state.DryRun(tx.Before(), tx.Actor())

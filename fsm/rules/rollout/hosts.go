@@ -56,6 +56,10 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	}
 
 	row.Check = ""
+	if ro.Unreleased && !slices.ContainsFunc(agents.ChangesOf(tx, row), (*model.Change).Failed) {
+		return w.giveTurn(tx, ro, row)
+	}
+
 	return w.releaseChanges(tx, ro, row)
 }
 
@@ -67,7 +71,6 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
 	var err error
-	before := *ro
 	switch {
 	case row.State == model.RolloutFailed && len(row.Changes) > 0:
 		// This is a retry of failed changes. The retries that it queues are the ones to release.
@@ -80,8 +83,8 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 			_, err = machines.RetryMachine(tx, row.OrgID, row.Destroys)
 		}
 	case ro.Action == nil || row.Follows:
-		// The rollout delivers an edit, or the Follows flag exempts this host from the action. Either way, the changes are
-		// already queued, and only need to be released.
+		// The rollout delivers something that is released, or the Follows flag exempts this host from the action. Either way,
+		// the changes are already queued, and only need to be released.
 	case row.State != model.RolloutPending || !hasMoved(tx, row):
 		// Run the action, unless the host has left the environment for which permissions were checked.
 		err = w.act(tx, ro, row)
@@ -90,25 +93,11 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 			"it has moved to another environment since it was selected")
 	}
 
-	// Files are rendered from the newest desired state, so the action's changes may contain an edit that another rollout
-	// is still delivering in waves (a few hosts at a time). w.act then tightens the limits in ro to match. In that case
-	// end the current wave, and let the host's changes wait for one within the new limits. Setting Follows keeps the
-	// action from running twice.
-	if !sameLimits(ro, &before) && !actionOf(ro).driver {
-		ro.WaveSize = 0
-		row.State = model.RolloutPending
-		row.Follows = true
-		return enlistCaused(tx, ro, row)
-	}
-
 	if isSkip(err) && len(held) == 0 {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 	}
 
 	markRunning(row, ro)
-
-	// releaseHeldChanges lists the changes of this attempt again.
-	row.Changes = nil
 	row.Started = tx.Now()
 	if err != nil && !isSkip(err) {
 		return failHost(tx, ro, row, err)
@@ -140,27 +129,22 @@ func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 	return nil
 }
 
-// sameLimits reports whether two versions of a rollout have the same waves and carry the edits of the same rollouts.
-// Carries only grows, so comparing its length is enough.
-func sameLimits(a, b *model.RolloutRow) bool {
-	return a.Waves == b.Waves && len(a.Carries) == len(b.Carries)
-}
-
 // releaseHeldChanges releases the held changes of a running host, so that they can be sent to its agent, and stores
 // row.
 func releaseHeldChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held []*model.Change) error {
-	for _, queued := range held {
-		c := *queued
-		c.Rollout = ro.Key()
-		c.Held = false
-		c.Cause = ro.Cause
-		if err := state.Put(tx, &c); err != nil {
-			return err
-		}
-
-		row.Changes = append(row.Changes, c.OrderNum)
+	// Enlist lists the changes of this attempt again.
+	row.Changes = nil
+	if err := state.Put(tx, row); err != nil {
+		return err
 	}
 
+	for _, change := range held {
+		if err := orchestrate.Enlist(tx, ro, change.ID); err != nil {
+			return err
+		}
+	}
+
+	row, _ = state.Edit[model.RolloutHostRow](tx, row.Key())
 	return enlistCaused(tx, ro, row)
 }
 
@@ -195,10 +179,11 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 // failHost ends the turn of a host that could not begin. It withdraws the host's held changes, because nothing would
 // ever release them.
 func failHost(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause error) error {
-	if err := orchestrate.WithdrawChanges(tx, ro, row.HostID); err != nil {
+	if err := orchestrate.DropChanges(tx, ro, row); err != nil {
 		return err
 	}
 
+	row.Changes = nil
 	row.Wave = ro.Wave
 	return agents.EndRolloutHost(tx, row, model.RolloutFailed, cause.Error())
 }
@@ -252,7 +237,9 @@ func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) err
 		row.Attempt = ro.Attempt
 		return state.Put(tx, row)
 	case slices.ContainsFunc(agents.ChangesOf(tx, row), isUnsent):
-		return orchestrate.WithdrawChanges(tx, ro, row.HostID)
+		return orchestrate.DropChanges(tx, ro, row)
+	case row.State == model.RolloutPending && ro.Outcome == model.RolloutReplaced:
+		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, "rollout "+ro.ReplacedBy+" took over")
 	case row.State == model.RolloutPending:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "")
 	}

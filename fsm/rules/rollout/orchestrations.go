@@ -273,7 +273,7 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 	for _, host := range hosts {
 		for i, op := range run.Operations {
 			// A host without a machine is skipped later, so its missing values do not matter.
-			if _, err := interpolate(r, op.Argv, host); err != nil && hasMachine(r, host.ID) {
+			if _, err := interpolate(r, op.Argv, host); err != nil && orchestrate.HasMachine(r, host.ID) {
 				return model.Errorf(model.Invalid, "operation %d of orchestration %q, for host %q: %s",
 					i+1, run.Name, host.Name, err.Error())
 			}

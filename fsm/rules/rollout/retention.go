@@ -3,30 +3,31 @@ package rollout
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // Retention limits for the finished rollouts of one organization.
 const (
-	maxAge        = 90 * 24 * time.Hour
-	maxRollouts   = 5000
-	maxHostRows   = 50_000              // host rows in all of those rollouts
-	maxUndoAge    = 14 * 24 * time.Hour // an undo keeps old files and secrets, which count against the quota
-	maxUndos      = 100
+	maxAge      = 90 * 24 * time.Hour
+	maxRollouts = 5000
+	maxHostRows = 50_000 // host rows in all of those rollouts
+
 	cleanInterval = 10 * time.Minute
 )
 
-// Cleaner deletes rollouts, undo data and output that are past their retention limits. To stay cheap, it only reads an
+// Cleaner deletes rollouts, revisions and output that are past their retention limits. To stay cheap, it only reads an
 // organization's rollouts again if they have changed or one has reached an age limit.
 //
 // The zero value is ready to use. A Cleaner is for one term of leadership, and is not safe for concurrent use.
 type Cleaner struct {
 	at        state.Position       // position of the state at the last call
-	due       map[string]time.Time // by organization: when the next rollout or undo expires
+	due       map[string]time.Time // by organization: when the next rollout or revision expires
 	outputDue time.Time
 }
 
@@ -51,7 +52,8 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 		orgDue, hasDue := c.due[orgID]
 		orgRange := model.ObjectsOf(orgID)
 		if (hasDue && !view.Now().Before(orgDue)) || state.RangeChanged[model.RolloutRow](changed, orgRange) ||
-			state.RangeChanged[model.PipelineRunRow](changed, orgRange) {
+			state.RangeChanged[model.PipelineRunRow](changed, orgRange) ||
+			state.RangeChanged[model.RevisionRow](changed, orgRange) {
 			var n int
 			n, orgDue, err = deleteOldOf(ctx, store, view, orgID)
 			deleted += n
@@ -70,9 +72,9 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 	return deleted, cleanInterval, nil
 }
 
-// deleteOldOf applies the retention limits to one organization. It deletes old pipeline runs and rollouts, and the undo
-// data (which a revert needs) of all but its recent edits. It returns the number of deleted rollouts, and the time at
-// which something else will be due for deletion, or the zero time.
+// deleteOldOf applies the retention limits to one organization. It deletes old revisions, pipeline runs and rollouts.
+// It returns the number of deleted rollouts, and the time at which something else will be due for deletion, or the zero
+// time.
 func deleteOldOf(
 	ctx context.Context, store orchestrate.Store, view *state.View, orgID string,
 ) (deleted int, due time.Time, err error) {
@@ -81,21 +83,23 @@ func deleteOldOf(
 	}
 
 	limits := retention{view: view, due: due}
+	if err := deleteOldRevisions(ctx, store, &limits, orgID); err != nil {
+		return 0, due, err
+	}
+
 	pipelineSteps := openPipelineSteps(view, orgID)
 	for ro := range newest(view, orgID, "") {
-		if limits.isUndoExpired(ro) {
-			if err := deleteUndo(ctx, store, ro.Key()); err != nil {
-				return deleted, limits.due, err
-			}
-		}
 
 		if !limits.isExpired(ro) {
 			continue
 		}
 
-		// An expired rollout stays while it is open, or while a pipeline or its replacement still needs it.
+		// An expired rollout stays while it is open, while a pipeline or its replacement still needs it, or while a host has
+		// its unreleased revisions.
+		_, isUnreleased := state.Get[model.UnreleasedRow](view, ro.Key())
 		successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy))
-		if pipelineSteps[ro.ID] || (replaced && successor.Active) || load(view, ro).state().Open() {
+		isNeeded := pipelineSteps[ro.ID] || isUnreleased || (replaced && successor.Active)
+		if isNeeded || load(view, ro).state().Open() {
 			limits.checkAgainAt(view.Now())
 			continue
 		}
@@ -113,30 +117,15 @@ func deleteOldOf(
 // retention decides which rollouts of an organization exceed the retention limits. Its methods count the rollouts that
 // they see, so each must be called once for each rollout, newest first.
 type retention struct {
-	view                   *state.View
-	rollouts, hosts, undos int       // counted so far
-	due                    time.Time // when the organization must be checked again, or zero
+	view            *state.View
+	rollouts, hosts int       // counted so far
+	due             time.Time // when the organization must be checked again, or zero
 }
 
 func (r *retention) checkAgainAt(t time.Time) {
 	if r.due.IsZero() || t.Before(r.due) {
 		r.due = t
 	}
-}
-
-// isUndoExpired reports whether a rollout has undo data that must be deleted.
-func (r *retention) isUndoExpired(ro *model.RolloutRow) bool {
-	if ro.Edit == nil || ro.Edit.Undo == "" || ro.Active {
-		return false
-	}
-
-	r.undos++
-	if r.undos > maxUndos || r.view.Now().Sub(ro.Created) >= maxUndoAge {
-		return true
-	}
-
-	r.checkAgainAt(ro.Created.Add(maxUndoAge))
-	return false
 }
 
 // isExpired reports whether a rollout is too old, or whether newer rollouts have used up the limits.
@@ -212,18 +201,42 @@ func deleteSome(tx *state.Tx, key string) bool {
 	return false
 }
 
-func deleteUndo(ctx context.Context, store orchestrate.Store, key string) error {
-	err := store.Update(ctx, func(tx *state.Tx) error {
-		ro, ok := state.Edit[model.RolloutRow](tx, key)
-		if !ok {
-			return nil
-		}
+// deleteOldRevisions deletes the revisions that exceed the same limits of age and number as rollouts. History counts
+// against the byte quota, so an organization that has nearly used up its quota also loses the older half of its
+// history. Unreleased revisions stay.
+func deleteOldRevisions(ctx context.Context, store orchestrate.Store, limits *retention, orgID string) error {
+	view := limits.view
+	keep := maxRollouts
+	if orchestrate.RemainingBytes(view, orgID) < int64(orchestrate.QuotaOf(view, orgID).Bytes/10) {
+		keep = min(keep, len(state.Keys[model.RevisionRow](view, model.ObjectsOf(orgID)))/2)
+	}
 
-		ro.Edit.Undo = ""
-		return state.Put(tx, ro)
-	})
-	if err != nil {
-		return fmt.Errorf("delete the undo of rollout %s: %w", key, err)
+	var unreleased, expired []string
+	for _, u := range revision.ListUnreleased(view, orgID) {
+		unreleased = append(unreleased, u.Revisions...)
+	}
+
+	for row := range state.InOrder[model.RevisionRow](view, model.ObjectsOf(orgID), model.RevisionsByAge(orgID), "") {
+		keep--
+		switch {
+		case keep >= 0 && view.Now().Sub(row.Created) < maxAge:
+			limits.checkAgainAt(row.Created.Add(maxAge))
+		case !slices.Contains(unreleased, row.ID):
+			expired = append(expired, row.Key())
+		}
+	}
+
+	for batch := range slices.Chunk(expired, commitRows) {
+		err := store.Update(ctx, func(tx *state.Tx) error {
+			for _, key := range batch {
+				state.Delete[model.RevisionRow](tx, key)
+			}
+
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("delete old revisions: %w", err)
+		}
 	}
 
 	return nil

@@ -81,7 +81,7 @@ func repeatSteps(
 // one commit. It returns how long to wait before the next call unless something in ws changes first.
 //
 // The errors of all rollouts are joined. An error delays only the rollout itself and the rollouts that take turns with
-// it because they deliver the same edit.
+// it because they run the same orchestration.
 func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
@@ -100,7 +100,7 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
 	for _, ro := range slices.Backward(active) {
 		mustWaitFor := func(other *model.RolloutRow) bool {
-			return ro.Halt == "" && ro.Unlisted == 0 && sharesEdit(ro, other)
+			return ro.Halt == "" && ro.Unlisted == 0 && sameOrchestration(ro, other)
 		}
 		if orgDone[ro.OrgID] || !lookup.IsOrganizationReady(view, ro.OrgID) || lookup.Suspended(view, ro.OrgID) ||
 			slices.ContainsFunc(uncertain, mustWaitFor) {
@@ -185,6 +185,8 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 
 	next := u.World.next(view, load(view, ro))
 	switch {
+	case next.finish != nil:
+		return u.finish(ctx, view, next)
 	case !next.at.IsZero():
 		// There is nothing to do yet. Wake up earlier if a maintenance window opens, because that changes no row.
 		return gate.UntilWindow(view, ro.OrgID, next.at.Sub(view.Now())), nil
@@ -218,6 +220,54 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 	return 0, u.Store.Update(ctx, commit)
 }
 
+// finish commits the step that releases a rollout's revisions, unless the rollout turns out to have more hosts or must
+// keep waiting. It returns how long to wait, like advance.
+func (u Runner) finish(ctx context.Context, view *state.View, next step) (time.Duration, error) {
+	// The dry run's reads are watched, so a host that enrolls later wakes the Runner.
+	var found []string
+	err := state.DryRun(view, "").Try(func(tx *state.Tx) (err error) {
+		if unreleased, ok := state.Get[model.UnreleasedRow](tx, next.rollout.Key()); ok {
+			found, err = orchestrate.FindHosts(tx, unreleased)
+		}
+
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	decide := next.finish(found)
+	if decide == nil {
+		return gate.UntilWindow(view, next.rollout.OrgID, maxIdle), nil
+	}
+
+	commit := func(tx *state.Tx) error {
+		ro, ok := editIfUnchanged[model.RolloutRow](tx, view, next.rollout.Key())
+
+		// A host that has reported in the meantime may have failed.
+		if !ok || state.RangeChanged[model.RolloutHostRow](tx.Before().DifferenceFrom(view.Position()),
+			model.ObjectsOf(ro.Key())) {
+			return nil
+		}
+
+		tx.SetActor(ro.Actor)
+		if err := decide(tx, ro); err != nil {
+			return err
+		}
+
+		return state.Put(tx, ro)
+	}
+
+	if err = u.Store.Update(ctx, commit); model.CodeOf(err) != model.TooLarge {
+		return 0, err
+	}
+
+	return 0, u.Store.Update(ctx, func(tx *state.Tx) error {
+		orchestrate.DeferChanges(tx)
+		return commit(tx)
+	})
+}
+
 // isOverLimit reports whether a commit was too large, or would have exceeded a quota.
 func isOverLimit(err error) bool {
 	return model.CodeOf(err) == model.TooLarge || model.CodeOf(err) == model.Forbidden
@@ -239,7 +289,7 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 	}
 
 	// Only a step that adds changes or settings can exceed the organization's quota.
-	if len(state.Created[model.Change](tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
+	if len(orchestrate.PlannedChanges(tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
 		if err := orchestrate.CheckQuota(tx); err != nil {
 			return err
 		}
@@ -262,7 +312,7 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 }
 
 // applyToHosts calls s.each for the step's hosts whose rows are unchanged. It stops early if the commit grows too large
-// or slow, or if a host changes the rollout's waves, on which the step was based.
+// or slow.
 func (s step) applyToHosts(tx *state.Tx, decided *state.View, ro *model.RolloutRow) error {
 	start := time.Now()
 	for _, found := range s.rows {
@@ -272,7 +322,7 @@ func (s step) applyToHosts(tx *state.Tx, decided *state.View, ro *model.RolloutR
 			}
 		}
 
-		if !sameLimits(ro, s.rollout) || tx.Size() > commitBytes || time.Since(start) > commitTime {
+		if tx.Size() > commitBytes || time.Since(start) > commitTime {
 			break
 		}
 	}
@@ -330,7 +380,8 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 		}
 
 		// A batch that is a percentage counts only the hosts that have something to do.
-		row.Idle = ro.Waves.IsShare() && w.isIdle(tx.Before(), *ro, host.ID)
+		row.Failing = orchestrate.FailingIn(tx.Before(), ro, host.ID)
+		row.Idle = ro.Action != nil && ro.Waves.IsShare() && w.isIdle(tx.Before(), *ro, host.ID)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}

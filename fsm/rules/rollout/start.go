@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -118,6 +119,17 @@ func (w World) start(
 	// A command runs with its author's permissions, which are checked again for each host.
 	if action.executes() {
 		ro.Author = waves.Author
+	}
+
+	// The action writes each host's rows in its turn, all under one revision.
+	if action.reversible || ro.Reverts {
+		row := revision.New(tx, ro.OrgID)
+		row.Title = ro.Title
+		row.Rollout = ro.ID
+		ro.Revisions = []string{row.ID}
+		if err := revision.Record(tx, row, revision.Diff{}); err != nil {
+			return preview, err
+		}
 	}
 
 	// The Runner creates a row for each id in Selected, and counts Unlisted down as it does.

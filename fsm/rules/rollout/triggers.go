@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -39,6 +40,10 @@ func (w World) Trigger(
 			continue
 		}
 
+		if hosts, err = absorbWaitingRuns(tx, orch, write, hosts); err != nil {
+			return nil, err
+		}
+
 		req := RunRequest{Orchestration: orch, Author: author, Hosts: hosts, triggered: true}
 		if write != nil {
 			req.after = write.ID
@@ -59,6 +64,45 @@ func (w World) Trigger(
 	}
 
 	return runs, nil
+}
+
+// absorbWaitingRuns cancels the runs of an orchestration that are waiting for a rollout that write has joined, and adds
+// their hosts to the given ones. The orchestration then runs once, after the joined rollout.
+func absorbWaitingRuns(
+	tx *state.Tx, orch *model.OrchestrationRow, write *model.RolloutRow, hosts []*model.HostRow,
+) ([]*model.HostRow, error) {
+	for _, waiting := range state.List[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(orch.OrgID)) {
+		run := waiting.Orchestration
+		if write == nil || run == nil || run.ID != orch.ID || waiting.Outcome != "" {
+			continue
+		}
+
+		if joined, ok := state.Get[model.RolloutRow](tx, model.RolloutKey(orch.OrgID, run.After)); !ok ||
+			joined.ReplacedBy != write.ID {
+			continue
+		}
+
+		ids, err := orchestrate.ListedHosts(tx.Before(), waiting)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, id := range ids {
+			host, ok := state.Get[model.HostRow](tx.Untracked(), id)
+			if ok && !slices.ContainsFunc(hosts, func(h *model.HostRow) bool { return h.ID == id }) {
+				hosts = append(hosts, host)
+			}
+		}
+
+		canceled := *waiting
+		canceled.Halt = model.RolloutCanceled
+		canceled.Outcome = model.RolloutCanceled
+		if err := state.Put(tx, &canceled); err != nil {
+			return nil, err
+		}
+	}
+
+	return hosts, nil
 }
 
 // TriggeredOperations returns what the runs would do that Trigger has started in a dry run.
@@ -118,7 +162,7 @@ func (w World) triggeredHosts(
 
 	hosts, err := w.HostsOf(r, o, actor)
 	return slices.DeleteFunc(hosts, func(h *model.HostRow) bool {
-		return !hasMachine(r, h.ID) || !slices.ContainsFunc(own, func(t trigger) bool { return t.reaches(h) })
+		return !orchestrate.HasMachine(r, h.ID) || !slices.ContainsFunc(own, func(t trigger) bool { return t.reaches(h) })
 	}), err
 }
 
@@ -128,6 +172,11 @@ func (w World) triggeredHosts(
 func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 	if write != nil && write.Action != nil {
 		return actionTriggers(tx, write)
+	}
+
+	// A cancel restores settings in the latest state, but changes them on no host.
+	if write != nil && write.Outcome == model.RolloutCanceled {
+		return nil
 	}
 
 	r := tx.Untracked()

@@ -253,7 +253,7 @@ func enrolledHost(r state.Reader, orgID, hostID string) (*model.HostRow, error) 
 		return nil, skip("the host was deleted")
 	case instances.IsAgentless(r, h):
 		return nil, skip(model.NoAgent)
-	case !hasMachine(r, hostID):
+	case !orchestrate.HasMachine(r, hostID):
 		return nil, errNoMachine
 	}
 
@@ -350,16 +350,11 @@ func (w World) runOperation(
 		return a, (&target{tx: tx, host: on}).mayRunCommand()
 	}
 
-	// Run the operation as if it were the rollout's only action, and then keep any waves that it inherited.
+	// Run the operation as if it were the rollout's only action.
 	single := *ro
 	single.Action = &a
 	single.Orchestration = nil
-	if _, err = w.runAction(tx, &single, hostID); err == nil {
-		ro.Waves = single.Waves
-		ro.Environments = single.Environments
-		ro.Carries = single.Carries
-		ro.Author = single.Author
-	}
+	_, err = w.runAction(tx, &single, hostID)
 
 	return a, err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/instances"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -24,6 +25,9 @@ type step struct {
 	rows []*model.RolloutHostRow
 	// each processes one host. It receives a copy of the row.
 	each func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error
+	// finish is set instead of each if an unreleased rollout has no host left that it could start. It receives the hosts
+	// that turn out to need a turn too, and returns what to commit, or nil to wait.
+	finish func(found []string) func(tx *state.Tx, ro *model.RolloutRow) error
 	// at is when to decide again even if nothing changes, or zero.
 	at time.Time
 }
@@ -83,6 +87,8 @@ func (w World) nextWork(r state.Reader, s status) step {
 		return step{rollout: &ro}
 	case ro.Halt == model.RolloutPaused:
 		return step{}
+	case ro.Unreleased:
+		return w.nextUnreleased(r, s)
 	case s.action.executes():
 		return w.nextExecutions(r, s)
 	case ro.InWaves():
@@ -100,10 +106,6 @@ func (w World) nextWork(r state.Reader, s status) step {
 // cancellation returns the step that withdraws the work of a canceled rollout that no agent has started. When none is
 // left, the step clears Halt, so that the rollout ends when its running hosts do.
 func (s status) cancellation(r state.Reader) step {
-	if successor, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, s.ReplacedBy)); ok &&
-		isPlanning(r, successor) {
-		return step{} // the successor may still take over the changes that would be withdrawn
-	}
 
 	ro := *s.RolloutRow
 	rows := s.where(func(row *model.RolloutHostRow) bool {
@@ -181,7 +183,7 @@ func (w World) fillWave(r state.Reader, s status, wave []*model.RolloutHostRow, 
 func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 	ro := *s.RolloutRow
 	rows := s.candidates(r, onlyRetries, len(s.rows), nil)
-	if len(rows) > 0 && s.needsCanary() {
+	if len(rows) > 0 && s.needsCanary(rows[0]) {
 		ro.Waves.Canary = rows[0].HostID
 		rows = rows[:1]
 	}
@@ -195,28 +197,12 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 	return step{rollout: &ro, rows: rows, each: w.release}
 }
 
-// sharesEdit reports whether two rollouts edit the same application or setting, take the same edit to hosts, or run the
-// same orchestration.
-func sharesEdit(a, b *model.RolloutRow) bool {
-	inB := func(id string) bool { return id == b.ID || slices.Contains(b.Carries, id) }
-	return a.Edit.Overlaps(b.Edit) || inB(a.ID) || slices.ContainsFunc(a.Carries, inB) || sameOrchestration(a, b)
-}
-
-// hasBusySibling reports whether another rollout that shares an edit with s has hosts working on a wave. Such rollouts
-// take turns, so that their batch sizes do not add up.
+// hasBusySibling reports whether another run of the same orchestration has hosts working on a wave. Such runs take
+// turns, so that their batch sizes do not add up.
 func (s status) hasBusySibling(r state.Reader) bool {
-	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)),
+	return s.Orchestration != nil && slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)),
 		func(ro *model.RolloutRow) bool {
-			if ro.ID == s.ID || ro.Wave == 0 || !sharesEdit(s.RolloutRow, ro) {
-				return false
-			}
-
-			other := load(r, ro)
-			return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
-				first := agents.FirstOpen(r, row.HostID)
-				return sameOrchestration(s.RolloutRow, ro) || checkWaitReason(row) != "" ||
-					(first != nil && (!isUnsent(first) || other.Halt == "") && other.waitReason(r, row) == "")
-			})
+			return ro.ID != s.ID && ro.Wave > 0 && sameOrchestration(s.RolloutRow, ro) && load(r, ro).has(model.RolloutRunning)
 		})
 }
 
@@ -226,9 +212,17 @@ func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
 	return s.retries(row) && s.waitReason(r, row) == ""
 }
 
-// needsCanary reports whether the next host must go alone. Another host stands in for a canary that had nothing to do.
-func (s status) needsCanary() bool {
-	return s.Waves.Canary != "" && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+// needsCanary reports whether the next host must go alone, as the canary. Another host stands in for a canary that had
+// nothing to do. A host that is failing the rollout's revisions goes before the canary without taking its place.
+func (s status) needsCanary(next *model.RolloutHostRow) bool {
+	canaryWaits := slices.ContainsFunc(s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
+		return row.HostID == s.Waves.Canary
+	})
+	if s.Waves.Canary == "" || (canaryWaits && next.HostID != s.Waves.Canary) {
+		return false
+	}
+
+	return !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		return row.Wave > 0 && row.State != model.RolloutCanceled
 	})
 }
@@ -237,13 +231,16 @@ func (s status) needsCanary() bool {
 // applies to the canary and the hosts of the last two waves.
 func (s status) watches(row *model.RolloutHostRow) bool {
 	recent := row.Wave >= s.Wave-1 || row.HostID == s.Waves.Canary
-	return row.State == model.RolloutSucceeded && row.Wave > s.Accepted && len(row.Changes) > 0 && recent
+	hasRevisions := len(row.Changes) > 0 || row.Failing == model.FailingThis
+	return row.State == model.RolloutSucceeded && row.Wave > s.Accepted && hasRevisions && recent
 }
 
 // brokenServiceReason returns what is wrong with a service that has drifted since a host's turn began, or "".
 func brokenServiceReason(r state.Reader, row *model.RolloutHostRow) string {
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(row.HostID)) {
-		if c.Type == model.TypeServices && c.Sync == model.SyncDrifted && !c.Since.Before(row.Started) {
+		// The service of a host that was already failing these revisions may have broken in an earlier turn.
+		isRecent := !c.Since.Before(row.Started) || row.Failing == model.FailingThis
+		if c.Type == model.TypeServices && c.Sync == model.SyncDrifted && isRecent {
 			return "after the change, " + c.Message
 		}
 	}
@@ -262,6 +259,14 @@ func (s status) stopReason(r state.Reader) string {
 
 	count := map[string]int{}
 	for _, row := range failed {
+		if row.Failing == model.FailingThis {
+			return "a host that had failed an earlier attempt has failed again"
+		}
+
+		if row.Failing == model.FailingOther {
+			continue
+		}
+
 		group, waves := s.wavesOf(row)
 		count[group]++
 		if count[group] >= waves.MaxFailures {
@@ -298,8 +303,19 @@ func (s status) isStalled(r state.Reader) bool {
 	}
 
 	rows := s.awaited(r)
+	if len(rows) == 0 {
+		rows = s.recovering()
+	}
+
 	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
-		return s.waitReason(r, row) == ""
+		return s.waitReason(r, row) == "" || (row.State == model.RolloutPending && !isUnreachable(r, row.HostID))
+	})
+}
+
+// recovering returns the hosts that were failing the rollout's revisions and have yet to finish their turn.
+func (s status) recovering() []*model.RolloutHostRow {
+	return s.where(func(row *model.RolloutHostRow) bool {
+		return row.Failing == model.FailingThis && row.State.Open() && (row.Wave == 0 || row.Wave > s.Accepted)
 	})
 }
 
@@ -341,11 +357,16 @@ func (s status) candidates(
 	return rows
 }
 
-// queue returns the hosts that are waiting for their turn, in order, or only the canary if it is among them.
+// queue returns the hosts that are waiting for their turn, in order. Hosts that were failing the rollout's revisions go
+// first and by themselves, and then the canary does. Hosts that are failing another rollout go last.
 func (s status) queue(r state.Reader, onlyRetries bool) []*model.RolloutHostRow {
 	pending := s.in(model.RolloutPending)
 	if onlyRetries {
 		pending = s.where(s.retries)
+	}
+
+	if len(s.recovering()) > 0 {
+		pending = slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool { return row.Failing != model.FailingThis })
 	}
 
 	goesFirst := func(row *model.RolloutHostRow) bool {
@@ -356,7 +377,9 @@ func (s status) queue(r state.Reader, onlyRetries bool) []*model.RolloutHostRow 
 	}
 
 	slices.SortStableFunc(pending, inTurnOrder)
-	return pending
+	goesLast := func(row *model.RolloutHostRow) bool { return row.Failing == model.FailingOther }
+	last := slices.DeleteFunc(slices.Clone(pending), func(row *model.RolloutHostRow) bool { return !goesLast(row) })
+	return append(slices.DeleteFunc(pending, goesLast), last...)
 }
 
 // countByWaves counts hosts by the groups of wavesOf.
@@ -383,7 +406,7 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 	}
 
 	// There is no agent to wait for, or it is expected to be offline.
-	if !hasMachine(r, host.ID) || instances.IsAgentless(r, host) || isRebooting(r, row) {
+	if !orchestrate.HasMachine(r, host.ID) || instances.IsAgentless(r, host) || isRebooting(r, row) {
 		return ""
 	}
 
@@ -397,18 +420,26 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 		return host.Pause.String()
 	}
 
-	for _, change := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(host.ID))) {
-		if change.Rollout == s.Key() {
-			break
-		}
+	return cmp.Or(s.queueWaitReason(r, row), agents.HostWaitReason(r, host.ID))
+}
 
-		// A change that the action is going to replace is not in its way. For example, an action that sets a key absorbs an
-		// unsent change that delivers the same key.
-		replaced := row.State == model.RolloutPending && !row.Follows && s.Action.Replaces(change.Keys)
-		if why := agents.WithheldReason(r, change); why != "" && isUnsent(change) && !replaced {
+// queueWaitReason returns which of a host's changes is in the way of the rollout, or "".
+func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) string {
+	for _, change := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(row.HostID))) {
+		why := agents.WithheldReason(r, change)
+		isHeld := why != "" && isUnsent(change)
+		switch takesTurn := s.Unreleased && row.State != model.RolloutRunning; {
+		case takesTurn && isHeld && len(change.Moves) > 0:
+			return "" // the turn plans that change again
+		case takesTurn:
+			// The turn creates the order, so the host must be free.
+			return fmt.Sprintf("behind change %d: %s", change.OrderNum, agents.ChangeWaitReason(r, nil, change))
+		case slices.Contains(change.Rollouts(), s.Key()):
+			return ""
+		case isHeld && (len(change.Moves) == 0 || !s.action.reversible):
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
 		}
 	}
 
-	return agents.HostWaitReason(r, host.ID)
+	return ""
 }

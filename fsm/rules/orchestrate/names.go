@@ -1,7 +1,6 @@
 package orchestrate
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -9,41 +8,18 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withLinkHandlers runs write, which creates, deletes or moves the objects at the given paths. It then runs the
-// handlers for the owner's given keys, and for all settings that link to something below those paths. During an import
-// it only runs write, because no host has a machine yet.
-func withLinkHandlers(tx *state.Tx, o model.Owner, keys []string, write func() error, paths ...string) error {
-	if isImporting(tx, o.OrgID) {
-		return write()
-	}
-
-	return withHandlers(tx, o, slices.Concat(keys, linkedKeys(tx, o.OrgID, paths...)), Trigger{Handlers: true}, write)
-}
-
-// createLinked stores a new object with its settings. It runs the handlers for the given keys, and for settings that
-// already linked to the object's path. It can fail with an Invalid error, or a Conflict error if the name is taken.
-func createLinked[T any, P namedRow[T]](tx *state.Tx, row *T, settings []model.Setting, keys ...string) error {
+// createWithSettings stores a new object with its settings. It can fail with an Invalid error, or a Conflict error if
+// the name is taken.
+func createWithSettings[T any, P namedRow[T]](tx *state.Tx, row *T, settings []model.Setting) error {
 	if err := checkNameFree(tx, P(row)); err != nil {
 		return err
 	}
 
-	o := lookup.OwnerOf(P(row))
-	return withLinkHandlers(tx, o, keys, func() error {
-		if err := state.Put[T, P](tx, row); err != nil {
-			return err
-		}
+	if err := state.Put[T, P](tx, row); err != nil {
+		return err
+	}
 
-		return createSettings(tx, o, settings)
-	}, lookup.Path(tx, P(row)))
-}
-
-// deleteLinked deletes a row with its dependents. It runs the handlers for the given keys, and for settings that link
-// to the row's path.
-func deleteLinked(tx *state.Tx, row state.Row, keys ...string) error {
-	return withLinkHandlers(tx, lookup.OwnerOf(row), keys, func() error {
-		deleteRow(tx, row)
-		return nil
-	}, lookup.Path(tx, row))
+	return createSettings(tx, lookup.OwnerOf(P(row)), settings)
 }
 
 // object is the row of an object with a name.
@@ -77,65 +53,6 @@ func checkNameFree(tx *state.Tx, o object) error {
 
 	t, _ := model.TypeNamed(o.Table())
 	return model.NameTaken(t.Title, base.Name)
-}
-
-// linkedKeys returns the sorted keys of the settings below the given paths that are the target of a link.
-func linkedKeys(r state.Reader, orgID string, paths ...string) []string {
-	var keys []string
-	for _, l := range state.List[model.SettingRow](r, model.LinksOf(orgID)) {
-		if !slices.ContainsFunc(paths, func(p string) bool { return strings.HasPrefix(l.Link, p+"/") }) {
-			continue
-		}
-
-		if t, err := model.ParseLink(l.Link); err == nil {
-			keys = append(keys, t.Key)
-		}
-	}
-
-	slices.Sort(keys)
-	return slices.Compact(keys)
-}
-
-// propertyKeys returns the sorted keys of the settings that read a property which differs between old and updated.
-func propertyKeys(r state.Reader, orgID string, old, updated []model.Property) []string {
-	var keys []string
-	for _, s := range state.List[model.SettingRow](r, model.PropertiesOf(orgID)) {
-		oldValue, had := propertyValue(old, s.Property)
-		newValue, has := propertyValue(updated, s.Property)
-		if had != has || oldValue != newValue {
-			keys = append(keys, s.Name)
-		}
-	}
-
-	slices.Sort(keys)
-	return slices.Compact(keys)
-}
-
-func propertyValue(props []model.Property, key string) (value string, ok bool) {
-	for _, p := range props {
-		if p.Key == key {
-			return p.Value, true
-		}
-	}
-
-	return "", false
-}
-
-// WithProperties runs write, which changes the properties of a host's machine from old to updated. It then runs the
-// handlers of the settings that read a changed property.
-func WithProperties(tx *state.Tx, h *model.HostRow, old, updated []model.Property, write func() error) error {
-	keys := propertyKeys(tx, h.OrgID, old, updated)
-	if len(keys) == 0 {
-		return write()
-	}
-
-	return withChanges(tx, model.DeferredPlan{
-		OrgID:     h.OrgID,
-		Kind:      model.DeferredSettings,
-		Owner:     lookup.OwnerOf(h),
-		Keys:      keys,
-		ByMachine: true,
-	}, write)
 }
 
 // moveJobInputs updates the jobs whose input is at or below a path that has changed.

@@ -1,0 +1,557 @@
+package orchestrate
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// withdrawn is a note with the key of a canceled rollout that the transaction's revision takes off the hosts.
+type withdrawn string
+
+// deliverRevision records a diff as a revision of ro. It either releases the revision immediately, or holds it back and
+// lists the hosts that will get a turn.
+func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revision.Diff, waves model.Waves) error {
+	others := revision.Overlapping(tx, diff)
+	for _, key := range state.Notes[withdrawn](tx) {
+		if u, ok := state.Get[model.UnreleasedRow](tx, string(key)); ok && !slices.Contains(others, u) {
+			others = append(others, u)
+		}
+	}
+
+	if err := checkMayJoin(tx, ro, others); err != nil {
+		return err
+	}
+
+	if ro.Title == "" {
+		ro.Title = diff.Title(tx.Untracked())
+	}
+
+	row, err := recordRevision(tx, diff, ro.Title)
+	if err != nil {
+		return err
+	}
+
+	ro.Revisions = []string{row.ID}
+	ro.Edit = &row.Edit
+	if err := checkRoleConflicts(tx, w); err != nil {
+		return err
+	}
+
+	// Joining restarts the other rollouts, so the gates must judge their revisions again.
+	var reach revision.Reach
+	if len(GatesOf(tx, w.orgID)) > 0 {
+		reach = reachOf(tx.Untracked(), diff, others)
+		tx.Note(reach)
+	}
+
+	// A new machine needs its own rows, and there is nothing to protect on it yet.
+	held := diff
+	if len(others) == 0 {
+		held = diff.Only(tx, func(name state.RowName) bool {
+			hostID := diff.HostOf(tx.Untracked(), name)
+			return hostID == "" || HasMachine(tx, hostID)
+		})
+	}
+
+	if len(others) == 0 && !mayNeedWaves(tx, ro, waves) {
+		return w.planRows(tx, w.names, w.writeOptions())
+	}
+
+	unheld := *ro
+	ro.Windows = closedWindows(tx, ro, reach)
+	err = tx.Atomic(func() error { return hold(tx, ro, held, others, waves, w.writeOptions()) })
+	if errors.Is(err, errNothingToHold) {
+		*ro = unheld
+		return w.planRows(tx, w.names, w.writeOptions())
+	}
+
+	if err != nil {
+		return err
+	}
+
+	// The rest of the write takes effect now. A host's row has both held and live fields.
+	live := slices.DeleteFunc(slices.Clone(w.names), func(name state.RowName) bool {
+		return held.Before.Has(name) && name.Table != string(model.LevelHost)
+	})
+	return w.planRows(tx, live, model.WriteOptions{})
+}
+
+// reachOf returns the reach of a diff together with the rollouts that it replaces.
+func reachOf(r state.Reader, diff revision.Diff, others []*model.UnreleasedRow) revision.Reach {
+	reach := revision.ReachOf(r, revision.Joined(r, diff, others))
+	for _, u := range others {
+		for _, hostID := range state.Keys[model.PositionRow](r, model.AheadWith(u.Rollout)) {
+			reach.Hosts[hostID] = true
+		}
+	}
+
+	return reach
+}
+
+// checkMayJoin returns a Conflict error if ro is an emergency and would join an open rollout. It would take that
+// rollout's revisions past their gates.
+func checkMayJoin(r state.Reader, ro *model.RolloutRow, others []*model.UnreleasedRow) error {
+	i := slices.IndexFunc(others, func(u *model.UnreleasedRow) bool { return u.Open })
+	if !ro.Clearance.Emergency || i < 0 {
+		return nil
+	}
+
+	return model.Errorf(model.Conflict, "an emergency cannot change the same objects as %s, which is not released yet: "+
+		"cancel it with muster rollout cancel %s, and then repeat the emergency", describeUnreleased(r, others[i]),
+		others[i].Rollout)
+}
+
+// describeUnreleased names a rollout and its revisions, as in "rollout 1a2b (revision 41, 42)".
+func describeUnreleased(r state.Reader, u *model.UnreleasedRow) string {
+	var numbers []string
+	for _, number := range revision.Numbers(r, u.OrgID, u.Revisions...) {
+		numbers = append(numbers, strconv.Itoa(number))
+	}
+
+	return "rollout " + u.Rollout + " (revision " + strings.Join(numbers, ", ") + ")"
+}
+
+// errNothingToHold means that a revision can be released in its own commit.
+var errNothingToHold = errors.New("the revision needs no waves")
+
+// hold hides a diff from all hosts, makes ro replace the other rollouts, and lists the hosts that will get a turn. It
+// returns errNothingToHold if it turns out that ro needs no waves.
+func hold(
+	tx *state.Tx, ro *model.RolloutRow, diff revision.Diff, others []*model.UnreleasedRow, waves model.Waves,
+	options model.WriteOptions,
+) error {
+	u := &model.UnreleasedRow{OrgID: ro.OrgID, Rollout: ro.ID, Revisions: ro.Revisions, Options: options}
+	if err := revision.Hold(tx, u, diff, others); err != nil {
+		return err
+	}
+
+	hosts, err := FindHosts(tx, u)
+	if err != nil {
+		return err
+	}
+
+	if len(hosts) > 0 && waves.Canary != "" && !slices.Contains(hosts, waves.Canary) {
+		return errCanaryUnaffected()
+	}
+
+	MarkPaced(tx, ro, hosts)
+	ro.Paced = ro.Paced || len(ro.Windows) > 0 || len(others) > 0
+	SetWaves(tx.Untracked(), ro, waves, len(hosts) > 1)
+	if len(others) == 0 && (!ro.InWaves() || len(hosts)+len(ro.Windows) == 0) {
+		return errNothingToHold
+	}
+
+	edit := revision.LoadDiff(tx, u.OrgID, u.Before, u.After).Edit(tx.Untracked())
+	if edit.Applications || len(edit.Owners) > 0 {
+		ro.Edit = &edit
+	}
+
+	ro.Revisions = u.Revisions
+	ro.Unreleased = true
+	for _, other := range others {
+		if err := replaceRollout(tx, ro, other, len(hosts)); err != nil {
+			return err
+		}
+	}
+
+	return ListHosts(tx, ro, hosts)
+}
+
+// replaceRollout makes ro keep the limits of the rollout of other, and take its place if it is open.
+func replaceRollout(tx *state.Tx, ro *model.RolloutRow, other *model.UnreleasedRow, hosts int) error {
+	old, ok := state.Edit[model.RolloutRow](tx, other.Key())
+	if !ok {
+		return nil
+	}
+
+	// Going back from a canceled revision restores a proven state, and an emergency must not wait for a check.
+	if other.Open || (!ro.Reverts && !ro.Clearance.Emergency) {
+		keepLimits(tx.Untracked(), ro, old, hosts)
+	}
+
+	if !other.Open {
+		return nil
+	}
+
+	if old.HaltIn(tx.Epoch()) == model.RolloutPaused {
+		ro.Halt = model.RolloutPaused
+	}
+
+	if ro.Replaces == "" {
+		ro.Replaces = old.ID
+	}
+
+	old.Unreleased = false
+	old.Windows = nil
+	old.ReplacedBy = ro.ID
+	old.Outcome = model.RolloutReplaced
+	old.Halt = model.RolloutCanceled
+	old.Reason = ""
+	return state.Put(tx, old)
+}
+
+// ListHosts adds hosts to a rollout as waiting for their turn, and stores ro. The Runner creates the rows if there are
+// too many for one commit.
+func ListHosts(tx *state.Tx, ro *model.RolloutRow, hosts []string) (err error) {
+	if len(hosts) > maxDirect {
+		ro.Unlisted = len(hosts)
+		if ro.Selected, err = state.PutContent(tx, ro.OrgID, model.ToJSON(hosts)); err != nil {
+			return err
+		}
+
+		hosts = nil
+	}
+
+	if err := state.Put(tx, ro); err != nil {
+		return err
+	}
+
+	for _, id := range hosts {
+		host, ok := state.Get[model.HostRow](tx, id)
+		if !ok {
+			continue
+		}
+
+		row := NewRolloutHost(ro, host)
+		row.Failing = FailingIn(tx.Untracked(), ro, id)
+		if err := state.Put(tx, row); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// FailingIn returns which unreleased revisions a host is failing, as seen from ro. It goes by the revisions that the
+// host has, because the rollout that delivered them may have been replaced several times since.
+func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing model.Failing) {
+	own, ok := state.Get[model.UnreleasedRow](r, ro.Key())
+	if !ok {
+		return ""
+	}
+
+	for _, id := range revision.PositionOf(r, hostID) {
+		key := model.RolloutKey(ro.OrgID, id)
+		_, isUnreleased := state.Get[model.UnreleasedRow](r, key)
+		row, hadTurn := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(key, hostID))
+		if !isUnreleased || !hadTurn || id == ro.ID {
+			continue
+		}
+
+		// A host that is still working on a replaced rollout has not passed it either.
+		hasPassed := row.State == model.RolloutSucceeded || row.State == model.RolloutSkipped
+		if slices.Contains(own.Replaces, id) && !hasPassed {
+			return model.FailingThis
+		}
+
+		if row.State == model.RolloutFailed {
+			failing = model.FailingOther
+		}
+	}
+
+	return failing
+}
+
+// FindHosts returns the sorted IDs of the hosts that need a turn in an open rollout and have no row in it yet. It
+// writes nothing. If there are few, it plans them to omit the ones for which nothing changes.
+func FindHosts(tx *state.Tx, u *model.UnreleasedRow) ([]string, error) {
+	r := tx.Untracked()
+	ro := &model.RolloutRow{OrgID: u.OrgID, ID: u.Rollout}
+	var failing, affected []string
+	for _, id := range candidatesFor(tx, u) {
+		_, listed := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(u.Key(), id))
+		switch {
+		case listed || !HasMachine(r, id):
+		case FailingIn(r, ro, id) == model.FailingThis:
+			failing = append(failing, id)
+		case Affects(r, u, id):
+			affected = append(affected, id)
+		}
+	}
+
+	if len(affected) > maxDirect {
+		return model.Union(failing, affected), nil
+	}
+
+	for _, id := range affected {
+		err := runAndDiscard(tx, func() error {
+			change, err := takeTurn(tx, u, id, false)
+			if change != nil {
+				failing = append(failing, id)
+			}
+
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	return model.Union(failing), nil
+}
+
+// candidatesFor returns the hosts whose turn in an open rollout may change something.
+func candidatesFor(tx *state.Tx, u *model.UnreleasedRow) []string {
+	r := tx.Untracked()
+	delta := revision.DeltaOf(revision.At(r, u.OrgID), revision.At(r, u.OrgID, u.Rollout), u.OrgID, revision.RowsOf(r, u))
+	delta.WriteOptions = u.Options
+	if delta.Roles {
+		// Matching every host is expensive, so wait until the organization may start such work.
+		state.Admit(tx, u.OrgID)
+		return state.Keys[model.HostRow](r, model.HostsOfOrganization(u.OrgID))
+	}
+
+	scope := plan.NewScope(r, u.OrgID, &delta)
+	delta.Readers = scope.Readers()
+	hosts := scope.Hosts()
+	for _, id := range u.Replaces {
+		hosts = append(hosts, state.Keys[model.PositionRow](r, model.AheadWith(id))...)
+	}
+
+	return model.Union(hosts)
+}
+
+// Affects reports whether a host's turn in an open rollout may change anything on it. It renders nothing.
+func Affects(r state.Reader, u *model.UnreleasedRow, hostID string) bool {
+	if slices.Contains(revision.PositionOf(r, hostID), u.Rollout) {
+		return false
+	}
+
+	m := turnMove(r, u, hostID)
+	was := revision.ViewOf(r, hostID)
+	is := revision.Next(r, hostID, u)
+	if _, listed := slices.BinarySearch(m.delta.HostIDs, hostID); listed || m.delta.Roles {
+		if old, next := membershipAfter(was, is); !isSameMembership(old, next) {
+			return true
+		}
+	}
+
+	return m.scope.Affects(was, is)
+}
+
+// turnMove returns the move of a host's turn in an open rollout. Within a transaction, the hosts with the same position
+// share it.
+func turnMove(r state.Reader, u *model.UnreleasedRow, hostID string) *move {
+	type key struct {
+		r                 state.Reader
+		rollout, position string
+	}
+
+	position := slices.DeleteFunc(slices.Clone(revision.PositionOf(r, hostID)), func(id string) bool {
+		_, ok := state.Get[model.UnreleasedRow](r, model.RolloutKey(u.OrgID, id))
+		return !ok
+	})
+
+	return state.Cached(r, key{r, u.Rollout, strings.Join(position, " ")}, func() *move {
+		names := revision.RowsOf(r, u)
+		was := revision.ViewOf(r, hostID)
+		m := &move{orgID: u.OrgID, rows: &state.RowSet{}}
+		m.rows.Capture(was, names...)
+		m.delta = revision.DeltaOf(was, revision.Next(r, hostID, u), u.OrgID, names)
+		m.delta.WriteOptions = u.Options
+		m.scope = plan.NewScope(r, u.OrgID, &m.delta)
+		return m
+	})
+}
+
+// TakeTurn moves a host's view to include the revisions of an open rollout, and plans its change. If retry is set, the
+// change also finishes what has failed on the host. OwnChanges returns the change, if there is one.
+func TakeTurn(tx *state.Tx, ro *model.RolloutRow, hostID string, retry bool) error {
+	u, ok := state.Get[model.UnreleasedRow](tx, ro.Key())
+	if !ok || !u.Open {
+		return nil
+	}
+
+	_, err := takeTurn(tx, u, hostID, retry)
+	return err
+}
+
+func takeTurn(tx *state.Tx, u *model.UnreleasedRow, hostID string, retry bool) (*model.Change, error) {
+	// Deferred plans depend on the host's position, so they go first.
+	if err := CatchUp(tx, hostID); err != nil {
+		return nil, err
+	}
+
+	if slices.Contains(revision.PositionOf(tx, hostID), u.Rollout) {
+		return nil, nil
+	}
+
+	m := turnMove(tx, u, hostID)
+	if err := revision.Advance(tx, hostID, u); err != nil {
+		return nil, err
+	}
+
+	p := hostPlanner{tx: tx, hostID: hostID, retry: retry}
+	err := p.plan(m)
+	return p.change, err
+}
+
+// Release makes the revisions of ro the state for new hosts. Hosts that have missed their turn get a change that waits
+// for one. The caller stores ro.
+func Release(tx *state.Tx, ro *model.RolloutRow) error {
+	ro.Unreleased = false
+	u, ok := state.Get[model.UnreleasedRow](tx, ro.Key())
+	if !ok {
+		return nil
+	}
+
+	earlier := tx.Snapshot()
+	names := revision.RowsOf(tx, u)
+	revision.Release(tx, u)
+	m := moveSince(tx, earlier, ro.OrgID, names)
+	m.released = ro.ID
+	m.delta.WriteOptions = u.Options
+	if err := state.Put(tx, ro); err != nil {
+		return err
+	}
+
+	if err := planMove(tx, m); err != nil {
+		return err
+	}
+
+	return EnlistOwn(tx, ro)
+}
+
+func restorer() revision.Restorer { return revision.Restorer{Delete: deleteRow} }
+
+// CancelRevisions removes the revisions of an unreleased rollout from the desired state, without changing any machine.
+// It does nothing for any other rollout. The caller stores ro.
+func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
+	u, ok := state.Get[model.UnreleasedRow](tx, ro.Key())
+	if !ok || !u.Open {
+		return nil
+	}
+
+	if err := Deliver(tx); err != nil {
+		return err
+	}
+
+	ro.Unreleased = false
+	ro.Windows = nil
+	if err := revision.Cancel(tx, u, restorer()); err != nil {
+		return err
+	}
+
+	// The rows have changed in the latest state, but in no view.
+	markDelivered(tx)
+	return nil
+}
+
+// RevertRevisions writes back the rows from before the given revisions, which are ordered from the oldest, and begins
+// ro to deliver them. For a canceled revision, it takes the revision off the hosts that have it. It returns a Conflict
+// error if a row was edited again, and a NotFound error if a revision has expired.
+func RevertRevisions(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
+
+	for _, id := range slices.Backward(ids) {
+		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(ro.OrgID, id))
+		if !ok {
+			return model.Errorf(model.NotFound, "the revision has expired: make the opposite change instead")
+		}
+
+		if err := revertRevision(tx, row); err != nil {
+			return err
+		}
+
+	}
+
+	if _, err := BeginRollout(tx, ro, waves); err != nil {
+		return err
+	}
+
+	return MarkReverted(tx, ro, ids)
+}
+
+// MarkReverted records that the last revision of ro reverts the revisions with the given IDs.
+func MarkReverted(tx *state.Tx, ro *model.RolloutRow, ids []string) error {
+	own := ro.Revisions[len(ro.Revisions)-1]
+	for _, id := range ids {
+		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(ro.OrgID, id))
+		if !ok || row.RevertedBy != "" {
+			continue
+		}
+
+		err := errors.Join(
+			revision.Update(tx, ro.OrgID, row.Reverts, func(original *model.RevisionRow) { original.RevertedBy = "" }),
+			revision.Update(tx, ro.OrgID, row.ID, func(row *model.RevisionRow) { row.RevertedBy = own }),
+			revision.Update(tx, ro.OrgID, own, func(revert *model.RevisionRow) { revert.Reverts = row.ID }))
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func revertRevision(tx *state.Tx, row *model.RevisionRow) error {
+	if row.RevertedBy != "" {
+		return nil
+	}
+
+	if row.Canceled {
+		for _, u := range revision.ListUnreleased(tx, row.OrgID) {
+			if !u.Open && slices.Contains(u.Revisions, row.ID) {
+				tx.Note(withdrawn(u.Key()))
+			}
+		}
+
+		return nil
+	}
+
+	diff := revision.LoadDiff(tx, row.OrgID, row.Before, row.After)
+	if err := restorer().Revert(tx, diff); err != nil {
+		return err
+	}
+
+	return checkRestored(tx, diff)
+}
+
+// checkRestored validates the rows that a revert has restored against everything that has changed since.
+func checkRestored(tx *state.Tx, diff revision.Diff) error {
+	for _, name := range diff.Names() {
+		row, _ := state.GetRow(tx, name.Table, name.Key)
+		if setting, ok := row.(*model.SettingRow); ok {
+			writer := newSettingWriter(tx, setting.Owner)
+			if err := errors.Join(writer.checkNotFinal(tx, setting.Name), checkLinkCycle(tx, setting)); err != nil {
+				return err
+			}
+		}
+
+		if old, ok := diff.After.Row(tx, name).(*model.ApplicationRow); ok && row == nil {
+			if err := checkNotOrchestrated(tx, old.ID, "application", old.Name); err != nil {
+				return err
+			}
+		}
+	}
+
+	return checkRoles(tx, diff.OrgID)
+}
+
+// DeliverTurn delivers what an action on a selection has written in one host's turn. The action has a single revision
+// for all its hosts, so nothing is recorded. It returns a Conflict error if the write overlaps an unreleased revision,
+// because one host's turn cannot join another rollout.
+func DeliverTurn(tx *state.Tx, orgID, hostID string) error {
+	w := takeWrite(tx, orgID)
+	diff := w.diff(tx)
+	if !diff.IsEmpty() && len(GatesOf(tx, orgID)) > 0 {
+		tx.Note(revision.ReachOf(tx.Untracked(), diff))
+	}
+
+	if others := revision.Overlapping(tx, diff); len(others) > 0 {
+		return model.Errorf(model.Conflict, "%s changes the same thing and is not released: finish or revert it, "+
+			"and then retry this host", describeUnreleased(tx, others[0]))
+	}
+
+	if err := w.plan(tx); err != nil {
+		return err
+	}
+
+	// A large change is left to a deferred plan, but the host needs it now.
+	return CatchUp(tx, hostID)
+}

@@ -1,0 +1,116 @@
+package revision
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// footprint is what decides whether two diffs can be delivered independently. Besides rows, it contains the names of
+// objects, as a table with a unique range for its key.
+type footprint struct {
+	writes  map[state.RowName]bool // rows that the diff changes
+	defines map[state.RowName]bool // objects and names that it creates or deletes
+	refers  map[state.RowName]bool // objects and names that its rows depend on
+}
+
+func footprintOf(r state.Reader, diff Diff) footprint {
+	f := footprint{map[state.RowName]bool{}, map[state.RowName]bool{}, map[state.RowName]bool{}}
+	for _, name := range diff.Names() {
+		old := diff.Before.Row(r, name)
+		current := diff.After.Row(r, name)
+		f.writes[name] = true
+		if (old == nil) != (current == nil) || name.Table == tableContext {
+			f.defines[name] = true
+		}
+
+		// A name is unique only if nobody takes it while another rollout frees it.
+		if oldName, newName := objectName(old), objectName(current); oldName != newName {
+			for _, objectName := range []state.RowName{oldName, newName} {
+				f.defines[objectName] = objectName.Table != ""
+				f.writes[objectName] = objectName.Table != ""
+			}
+		}
+
+		f.addReferences(diff.OrgID, old)
+		f.addReferences(diff.OrgID, current)
+	}
+
+	return f
+}
+
+// objectName returns the name of an application, role or host group as an entry of a footprint, or the zero value.
+func objectName(row state.Row) state.RowName {
+	object, ok := row.(interface{ Base() *model.Object })
+	if !ok || row.Table() == tableHost {
+		return state.RowName{}
+	}
+
+	return state.RowName{Table: row.Table(), Key: model.ObjectNamed(object.Base().OrgID, object.Base().Name)}
+}
+
+func (f footprint) addReferences(orgID string, row state.Row) {
+	refer := func(table, key string) { f.refers[state.RowName{Table: table, Key: key}] = true }
+	switch row := row.(type) {
+	case *model.RoleRow:
+		for _, id := range row.AppIDs {
+			refer(tableApplication, id)
+		}
+	case *model.ContextRow:
+		refer(tableApplication, row.AppID)
+	case *model.SettingRow:
+		refer(row.Parent())
+		if target, err := model.ParseLink(row.Link); err == nil {
+			refer(tableApplication, model.ObjectNamed(orgID, target.Application))
+			refer(tableHostgroup, model.ObjectNamed(orgID, target.Hostgroup))
+		}
+	}
+}
+
+func (f footprint) overlaps(other footprint) bool {
+	return intersect(f.writes, other.writes) || intersect(f.refers, other.defines) || intersect(f.defines, other.refers)
+}
+
+func intersect(a, b map[state.RowName]bool) bool {
+	for name, in := range a {
+		if in && b[name] {
+			return true
+		}
+	}
+
+	return false
+}
+
+// Overlapping returns the unreleased revisions that a diff overlaps, whether their rollouts are open or not.
+func Overlapping(r state.Reader, diff Diff) (overlapping []*model.UnreleasedRow) {
+	unreleased := ListUnreleased(r, diff.OrgID)
+	if len(unreleased) == 0 {
+		return nil
+	}
+
+	own := footprintOf(r, diff)
+	for _, u := range unreleased {
+		if own.overlaps(footprintOf(r, LoadDiff(r, u.OrgID, u.Before, u.After))) {
+			overlapping = append(overlapping, u)
+		}
+	}
+
+	return overlapping
+}
+
+// AnyOverlap reports whether one of the revisions with the IDs in a overlaps one of the revisions in b.
+func AnyOverlap(r state.Reader, orgID string, a, b []string) bool {
+	footprints := func(ids []string) (all []footprint) {
+		for _, id := range ids {
+			if row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(orgID, id)); ok && row.Before != "" {
+				all = append(all, footprintOf(r, LoadDiff(r, orgID, row.Before, row.After)))
+			}
+		}
+
+		return all
+	}
+
+	others := footprints(b)
+	return slices.ContainsFunc(footprints(a), func(f footprint) bool { return slices.ContainsFunc(others, f.overlaps) })
+}

@@ -1,0 +1,228 @@
+package revision
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/selector"
+)
+
+// Reach is the set of hosts that a revision can affect, now or later. Nothing outside it renders differently.
+type Reach struct {
+	Hosts        map[string]bool // by ID
+	Environments map[string]bool // by ID; includes all their hosts, also the future ones
+}
+
+// ReachOf returns the reach of a diff whose rows are in the latest state r. It considers every version of the state
+// that some host has. It never evaluates templates, conditions or labels, because those can change without this
+// revision.
+func ReachOf(r state.Reader, diff Diff) Reach {
+	before, _ := diff.States(r)
+	b := reachBuilder{
+		Reach:  Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}},
+		orgID:  diff.OrgID,
+		latest: r,
+		states: append(Versions(r, diff.OrgID), before),
+	}
+
+	names := diff.Names()
+	delta := DeltaOf(before, r, diff.OrgID, names)
+	for _, id := range delta.AppIDs {
+		b.addApplication(id)
+	}
+
+	for _, name := range names {
+		switch name.Table {
+		case tableRole:
+			delta.Settings = append(delta.Settings, b.addEditedRole(before, name.Key)...)
+		case tableHost, tableContext:
+			hostID := diff.HostOf(r, name)
+			b.Hosts[hostID] = true
+			delta.Settings = append(delta.Settings, b.roleSettings(name.Table == tableHost)...)
+		}
+	}
+
+	delta.Settings = append(delta.Settings, b.affectedHostLists(diff)...)
+	for _, place := range Places(diff.OrgID, delta.Settings, b.states...) {
+		b.addOwner(place.Owner)
+	}
+
+	return b.Reach
+}
+
+type reachBuilder struct {
+	Reach
+	orgID  string
+	latest state.Reader
+	states []state.Reader
+	owners map[model.Owner]bool // already added
+}
+
+// addOwner adds the hosts that inherit, or may come to inherit, the settings of an owner.
+func (b *reachBuilder) addOwner(owner model.Owner) {
+	if b.owners[owner] {
+		return
+	}
+
+	if b.owners == nil {
+		b.owners = map[model.Owner]bool{}
+	}
+
+	b.owners[owner] = true
+	switch owner.Level {
+	case model.LevelOrganization:
+		b.addEnvironments("")
+	case model.LevelEnvironment:
+		b.Environments[owner.ID] = true
+	case model.LevelHost, model.LevelContext:
+		b.Hosts[hostOfOwner(owner, b.states...)] = true
+	case model.LevelRole:
+		b.addRole(owner.ID)
+	case model.LevelHostgroup:
+		for _, r := range b.states {
+			if group, ok := state.Get[model.HostgroupRow](r, owner.ID); ok {
+				b.addHosts(group.Hosts)
+			}
+		}
+	}
+}
+
+func (b *reachBuilder) addHosts(ids []string) {
+	for _, id := range ids {
+		b.Hosts[id] = true
+	}
+}
+
+// addEnvironments adds the environments in which a selector can match.
+func (b *reachBuilder) addEnvironments(text string) {
+	for _, env := range lookup.All[model.EnvironmentRow](b.latest, b.orgID) {
+		if canMatchIn(text, env.Name) {
+			b.Environments[env.ID] = true
+		}
+	}
+}
+
+// canMatchIn reports whether a selector can match some host of an environment.
+func canMatchIn(text, environment string) bool {
+	tree, err := selector.Parse(text)
+	return err != nil || selector.CanMatch(tree, func(term selector.Term) (matches, known bool) {
+		if !isEnvironmentKey(term.Key) || term.Operator != selector.Equal {
+			return false, false
+		}
+
+		return slices.ContainsFunc(term.Values, func(value selector.Value) bool {
+			return strings.EqualFold(value.Text, environment) ||
+				(value.Pattern && selector.Match(strings.ToLower(value.Text), strings.ToLower(environment)))
+		}), true
+	})
+}
+
+// addRole adds the hosts that have a role, and the environments in which any version of it can match.
+func (b *reachBuilder) addRole(id string) {
+	b.addHosts(state.Keys[model.MembershipRow](b.latest, model.MembersOf(id)))
+	for _, r := range b.states {
+		if role, ok := state.Get[model.RoleRow](r, id); ok && role.Assigned {
+			b.addEnvironments(role.Query)
+		}
+	}
+}
+
+// addEditedRole adds the reach of an edit to a role, and returns the role's settings as targets of links.
+func (b *reachBuilder) addEditedRole(before state.Reader, id string) []model.OwnerKeys {
+	if !DeltaOf(before, b.latest, b.orgID, []state.RowName{{Table: tableRole, Key: id}}).Roles {
+		return nil
+	}
+
+	b.addRole(id)
+	return b.roleSettings(true)
+}
+
+// roleSettings returns the keys of all role settings as targets of links, if membershipsMayChange is set. A link to a
+// host yields another value when that host joins or leaves a role.
+func (b *reachBuilder) roleSettings(membershipsMayChange bool) []model.OwnerKeys {
+	if !membershipsMayChange {
+		return nil
+	}
+
+	targets := model.OwnerKeys{Owner: model.Owner{OrgID: b.orgID}}
+	for _, r := range b.states {
+		for _, role := range lookup.AssignedRoles(r, b.orgID) {
+			for _, setting := range lookup.SettingRows(r, role.ID) {
+				targets.Keys = append(targets.Keys, setting.Name)
+			}
+		}
+	}
+
+	return []model.OwnerKeys{targets}
+}
+
+func (b *reachBuilder) addApplication(id string) {
+	for _, r := range b.states {
+		for _, installed := range state.List[model.ContextRow](r, model.ContextsOfApplication(id)) {
+			b.Hosts[installed.HostID] = true
+		}
+
+		for _, role := range lookup.AssignedRoles(r, b.orgID) {
+			if slices.Contains(role.AppIDs, id) {
+				b.addEnvironments(role.Query)
+			}
+		}
+	}
+}
+
+// affectedHostLists returns the host lists whose members the diff can change.
+func (b *reachBuilder) affectedHostLists(diff Diff) (lists []model.OwnerKeys) {
+	for _, r := range b.states {
+		for _, list := range state.List[model.SettingRow](r, model.HostListsOf(b.orgID)) {
+			canChange := func(name state.RowName) bool { return b.canChangeList(diff, name, list.Hosts) }
+			if slices.ContainsFunc(diff.Names(), canChange) {
+				lists = append(lists, model.OwnerKeys{Owner: list.Owner, Keys: []string{list.Name}})
+			}
+		}
+	}
+
+	return lists
+}
+
+// canChangeList reports whether a row of the diff can change which hosts match the selector of a host list. Such a
+// selector can read only environments, labels, roles and applications.
+func (b *reachBuilder) canChangeList(diff Diff, name state.RowName, text string) bool {
+	text = strings.ToLower(text)
+	readsApps := strings.Contains(text, "app")
+	readsRoles := readsApps || strings.Contains(text, "role")
+	switch name.Table {
+	case tableRole:
+		old, current, _ := versions[model.RoleRow](diff.Before.Row(b.latest, name), diff.After.Row(b.latest, name))
+		return old != nil && current != nil &&
+			(readsRoles && (old.Query != current.Query || !slices.Equal(old.AppIDs, current.AppIDs)))
+	case tableContext:
+		return readsApps && b.canList(diff.HostOf(b.latest, name), text)
+	case tableHost:
+		old, current, _ := versions[model.HostRow](diff.Before.Row(b.latest, name), diff.After.Row(b.latest, name))
+		readsChangedLabel := func(key string) bool {
+			oldValue, had := old.Labels[key]
+			value, has := current.Labels[key]
+			return (had != has || oldValue != value) && (readsRoles || strings.Contains(text, strings.ToLower(key)))
+		}
+
+		keys := slices.AppendSeq(slices.Collect(maps.Keys(old.Labels)), maps.Keys(current.Labels))
+		return slices.ContainsFunc(keys, readsChangedLabel) && b.canList(name.Key, text)
+	}
+
+	return false
+}
+
+// canList reports whether the selector of a host list allows the environment of a host.
+func (b *reachBuilder) canList(hostID, text string) bool {
+	host, ok := state.Get[model.HostRow](b.latest, hostID)
+	if !ok {
+		return false
+	}
+
+	env, ok := state.Get[model.EnvironmentRow](b.latest, host.EnvID())
+	return ok && canMatchIn(text, env.Name)
+}

@@ -1,0 +1,159 @@
+package revision
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// maxUnreleased limits the open rollouts of an organization, plus the canceled ones that some host still has. Every
+// view is built from all of them.
+const maxUnreleased = 200
+
+// ListUnreleased returns an organization's unreleased revisions, grouped by rollout. Do not change them.
+func ListUnreleased(r state.Reader, orgID string) []*model.UnreleasedRow {
+	return state.List[model.UnreleasedRow](r, model.ObjectsOf(orgID))
+}
+
+// Joined returns the diff that a rollout delivers if it starts with diff and joins the open rollouts among others.
+func Joined(r state.Reader, diff Diff, others []*model.UnreleasedRow) Diff {
+	for _, u := range others {
+		if u.Open {
+			diff = LoadDiff(r, u.OrgID, u.Before, u.After).then(diff)
+		}
+	}
+
+	return diff
+}
+
+// Hold hides the rows of a diff, which the transaction has already written, from every host until it has had its turn
+// in the rollout of u. The caller sets the rollout, revision and options in u.
+//
+// The rollout replaces others, which must include everything that the diff overlaps. It takes over the revisions of the
+// open ones. Hold returns a Conflict error if the organization has too many unreleased revisions.
+func Hold(tx *state.Tx, u *model.UnreleasedRow, diff Diff, others []*model.UnreleasedRow) (err error) {
+	u.Open = true
+	u.Created = tx.Now()
+	if u.Before, u.After, err = Joined(tx, diff, others).store(tx); err != nil {
+		return err
+	}
+
+	others = slices.SortedFunc(slices.Values(others), func(a, b *model.UnreleasedRow) int {
+		return b.Created.Compare(a.Created)
+	})
+	for _, other := range others {
+		u.Replaces = model.Union(u.Replaces, []string{other.Rollout})
+		if !other.Open {
+			continue
+		}
+
+		u.Replaces = model.Union(u.Replaces, other.Replaces)
+		u.Revisions = slices.Concat(other.Revisions, u.Revisions)
+		u.Options.Add(other.Options)
+		if err := closeRollout(tx, *other); err != nil {
+			return err
+		}
+	}
+
+	if deleteUnused(tx, u.OrgID) >= maxUnreleased {
+		return model.Errorf(model.Conflict, "%d rollouts are open, or were canceled after they had reached a host, "+
+			"which is the maximum: finish or revert some of them", maxUnreleased)
+	}
+
+	u.Replaces = slices.DeleteFunc(u.Replaces, func(id string) bool { return !isUnreleased(tx, u.OrgID, id) })
+	return state.Put(tx, u)
+}
+
+// closeRollout ends a rollout's claim on the latest state. The hosts that had their turn keep its rows.
+func closeRollout(tx *state.Tx, u model.UnreleasedRow) error {
+	u.Open = false
+	return state.Put(tx, &u)
+}
+
+func isUnreleased(r state.Reader, orgID, rolloutID string) bool {
+	_, ok := state.Get[model.UnreleasedRow](r, model.RolloutKey(orgID, rolloutID))
+	return ok
+}
+
+// deleteUnused deletes the closed rollouts that no host has, and returns the number of remaining rows.
+func deleteUnused(tx *state.Tx, orgID string) (remaining int) {
+	for _, u := range ListUnreleased(tx, orgID) {
+		if !u.Open && len(state.FirstKeys(tx, (*model.PositionRow)(nil).Table(), model.AheadWith(u.Rollout), 1)) == 0 {
+			state.Delete[model.UnreleasedRow](tx, u.Key())
+			continue
+		}
+
+		remaining++
+	}
+
+	return remaining
+}
+
+// Advance moves a host's view in its turn: the host gains the revisions of u, and gives up the ones that u replaces.
+func Advance(tx *state.Tx, hostID string, u *model.UnreleasedRow) error {
+	ahead := slices.DeleteFunc(advanced(PositionOf(tx, hostID), u), func(id string) bool {
+		return !isUnreleased(tx, u.OrgID, id)
+	})
+	return state.Put(tx, &model.PositionRow{HostID: hostID, Ahead: ahead})
+}
+
+// RowsOf returns the names of the rows that can differ for a host before and after its turn in the rollout of u.
+func RowsOf(r state.Reader, u *model.UnreleasedRow) []state.RowName {
+	var all state.RowSet
+	all.Merge(state.MustRowSet(r, u.OrgID, u.Before))
+	for _, id := range u.Replaces {
+		if replaced, ok := state.Get[model.UnreleasedRow](r, model.RolloutKey(u.OrgID, id)); ok {
+			all.Merge(state.MustRowSet(r, u.OrgID, replaced.After))
+		}
+	}
+
+	return all.Names()
+}
+
+// Release makes the revisions of an open rollout part of the released state. That moves the view of every host that has
+// not had its turn, so the caller must plan those hosts.
+func Release(tx *state.Tx, u *model.UnreleasedRow) {
+	state.Delete[model.UnreleasedRow](tx, u.Key())
+	for _, id := range u.Replaces {
+		state.Delete[model.UnreleasedRow](tx, model.RolloutKey(u.OrgID, id))
+	}
+}
+
+// Cancel removes the revisions of an open rollout from the latest state. No host's view moves: the hosts that had their
+// turn keep the revisions. restorer writes the earlier rows.
+func Cancel(tx *state.Tx, u *model.UnreleasedRow, restorer Restorer) error {
+	if err := restorer.restore(tx, LoadDiff(tx, u.OrgID, u.Before, u.After)); err != nil {
+		return err
+	}
+
+	for _, id := range u.Revisions {
+		if err := Update(tx, u.OrgID, id, func(row *model.RevisionRow) { row.Canceled = true }); err != nil {
+			return err
+		}
+	}
+
+	if err := closeRollout(tx, *u); err != nil {
+		return err
+	}
+
+	deleteUnused(tx, u.OrgID)
+	return nil
+}
+
+// CheckReleased returns a Conflict error if an open rollout changes the object with an ID, or its settings. A copy of
+// the object would keep those changes even if the rollout were canceled.
+func CheckReleased(r state.Reader, orgID, objectID string) error {
+	for _, u := range ListUnreleased(r, orgID) {
+		diff := LoadDiff(r, orgID, u.Before, u.After)
+		for _, name := range diff.Names() {
+			if u.Open && strings.HasPrefix(name.Key+"/", objectID+"/") {
+				return model.Errorf(model.Conflict, "rollout %s changes %s and is not released yet: finish or cancel it first",
+					u.Rollout, diff.Describe(r, name))
+			}
+		}
+	}
+
+	return nil
+}

@@ -1,0 +1,150 @@
+// Package revision keeps the history of an organization's desired state, and decides which version of it each host
+// sees.
+//
+// The tables always hold the latest state. A View hides the revisions that a host has not received, by laying their
+// earlier rows over the tables. Everything that renders a host reads its View. DESIGN.md explains the model.
+package revision
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// reader lets View embed a state.Reader in an unexported field, so that only this package can create a View.
+type reader = state.Reader
+
+// View is the desired state of one host: the released state, plus the unreleased revisions that the host has received.
+// A view of a transaction sees the transaction's later writes, but not a later move of the host.
+type View struct {
+	reader
+	latest state.Reader
+	hostID string
+}
+
+// ViewOf returns a host's view of the state r. If r is already a view of that host, it is returned unchanged.
+func ViewOf(r state.Reader, hostID string) View {
+	if view, ok := r.(View); ok && view.hostID == hostID {
+		return view
+	}
+
+	latest := Latest(r)
+	view := View{reader: latest, latest: latest, hostID: hostID}
+	host, ok := state.Get[model.HostRow](latest, hostID)
+	if !ok {
+		return view
+	}
+
+	if unreleased := ListUnreleased(latest, host.OrgID); len(unreleased) > 0 {
+		view.reader = overlay(latest, unreleased, PositionOf(latest, hostID))
+	}
+
+	return view
+}
+
+// HostID returns the ID of the host that the view belongs to.
+func (v View) HostID() string { return v.hostID }
+
+// Earlier returns the view as it was when it had the given rows. The first set takes precedence.
+func (v View) Earlier(rows ...*state.RowSet) View {
+	v.reader = state.Overlay(v.reader, nil, rows...)
+	return v
+}
+
+// Next returns the view that a host would have after its turn in an open rollout.
+func Next(r state.Reader, hostID string, u *model.UnreleasedRow) View {
+	latest := Latest(r)
+	ahead := advanced(PositionOf(latest, hostID), u)
+	return View{reader: overlay(latest, ListUnreleased(latest, u.OrgID), ahead), latest: latest, hostID: hostID}
+}
+
+// Latest returns the state from which a view was made. It returns any other reader unchanged.
+func Latest(r state.Reader) state.Reader {
+	if view, ok := r.(View); ok {
+		return view.latest
+	}
+
+	return r
+}
+
+// At returns the state that a host would see if it were ahead with the given rollouts. Without any, that is the
+// released state.
+func At(r state.Reader, orgID string, ahead ...string) state.Reader {
+	return overlay(r, ListUnreleased(r, orgID), ahead)
+}
+
+// Versions returns readers that together show every version of each row that a host has or can get. The first is the
+// latest state, which is usually the only one.
+func Versions(r state.Reader, orgID string) []state.Reader {
+	r = Latest(r)
+	versions := []state.Reader{r}
+	unreleased := ListUnreleased(r, orgID)
+	if len(unreleased) == 0 {
+		return versions
+	}
+
+	versions = append(versions, overlay(r, unreleased, nil))
+	for _, u := range unreleased {
+		if !u.Open {
+			versions = append(versions, overlay(r, unreleased, []string{u.Rollout}))
+		}
+	}
+
+	return versions
+}
+
+// overlay returns the state of a host that is ahead with the given rollouts.
+func overlay(latest state.Reader, unreleased []*model.UnreleasedRow, ahead []string) state.Reader {
+	var kept, hidden []*state.RowSet
+	for _, u := range unreleased {
+		switch has := slices.Contains(ahead, u.Rollout); {
+		case u.Open && !has:
+			hidden = append(hidden, state.MustRowSet(latest, u.OrgID, u.Before))
+		case !u.Open && has:
+			kept = append(kept, state.MustRowSet(latest, u.OrgID, u.After))
+		}
+	}
+
+	// A host that has kept a canceled or joined value has it in place of the released one.
+	return state.Overlay(latest, withLiveParts, append(kept, hidden...)...)
+}
+
+// PositionOf returns the IDs of the rollouts in which a host has had its turn. It may include rollouts that have been
+// released since. Do not change the result.
+func PositionOf(r state.Reader, hostID string) []string {
+	if position, ok := state.Get[model.PositionRow](r, hostID); ok {
+		return position.Ahead
+	}
+
+	return nil
+}
+
+// CheckCurrent returns a Conflict error if a host's view differs from the latest state in its own rows or in the named
+// ones. Copying from the host or its drift to the latest state would otherwise mix two versions.
+func CheckCurrent(r state.Reader, host *model.HostRow, names ...state.RowName) error {
+	position := PositionOf(r, host.ID)
+	for _, u := range ListUnreleased(r, host.OrgID) {
+		if u.Open == slices.Contains(position, u.Rollout) {
+			continue
+		}
+
+		diff := LoadDiff(r, u.OrgID, u.Before, u.After)
+		for _, name := range diff.Names() {
+			if slices.Contains(names, name) || diff.HostOf(r, name) == host.ID {
+				return model.Errorf(model.Conflict, "host %q has another version of %s than the latest one, "+
+					"because of rollout %s: finish or revert that rollout first", host.Name, diff.Describe(r, name), u.Rollout)
+			}
+		}
+	}
+
+	return nil
+}
+
+// advanced returns a position after a turn in the rollout of u.
+func advanced(position []string, u *model.UnreleasedRow) []string {
+	position = slices.DeleteFunc(slices.Clone(position), func(id string) bool {
+		return id == u.Rollout || slices.Contains(u.Replaces, id)
+	})
+	return append(position, u.Rollout)
+}

@@ -1,0 +1,162 @@
+package rollout
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// nextUnreleased decides the next step of a rollout whose revisions are not released yet. It proceeds in waves until no
+// reachable host is left, and then releases the revisions.
+func (w World) nextUnreleased(r state.Reader, s status) step {
+	ro := *s.RolloutRow
+	ro.Windows = slices.DeleteFunc(slices.Clone(ro.Windows), func(id string) bool {
+		return !orchestrate.IsWindowClosed(r, id)
+	})
+	if len(ro.Windows) < len(s.Windows) {
+		return step{rollout: &ro}
+	}
+
+	if next := w.nextWave(r, s); next.rollout != nil || !next.at.IsZero() {
+		return next
+	}
+
+	isReachable := func(row *model.RolloutHostRow) bool { return !isUnreachable(r, row.HostID) }
+	hasWork := len(s.awaited(r))+len(s.recovering()) > 0 || slices.ContainsFunc(s.in(model.RolloutPending), isReachable)
+	if ro.Halt != "" || hasWork {
+		return step{}
+	}
+
+	return step{rollout: &ro, finish: s.finish}
+}
+
+// finish is step.finish for a rollout that has no host left that it could start.
+func (s status) finish(found []string) func(*state.Tx, *model.RolloutRow) error {
+	// Somebody must have tried the revisions, unless they change no host at all.
+	isUntried := s.has(model.RolloutPending) || s.has(model.RolloutRunning)
+	switch {
+	case len(found) > 0:
+		return func(tx *state.Tx, ro *model.RolloutRow) error { return orchestrate.ListHosts(tx, ro, found) }
+	case len(s.Windows) > 0:
+		return nil
+	case s.has(model.RolloutSucceeded):
+		return orchestrate.Release
+	case s.has(model.RolloutFailed) && !isUntried:
+		return stopWithoutSuccess
+	case isUntried:
+		return nil
+	}
+
+	return orchestrate.Release
+}
+
+func stopWithoutSuccess(tx *state.Tx, ro *model.RolloutRow) error {
+	ro.Halt = model.RolloutStopped
+	ro.Reason = "no host has succeeded"
+	return notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, ro.Title+" has stopped: "+ro.Reason)
+}
+
+// isUnreachable reports whether a host is paused, or its agent is gone or takes no orders. A release does not wait for
+// such a host.
+func isUnreachable(r state.Reader, hostID string) bool {
+	host, exists := state.Get[model.HostRow](r, hostID)
+	if !exists || !orchestrate.HasMachine(r, hostID) {
+		return false // its turn ends immediately
+	}
+
+	agent, enrolled := state.Find[model.Agent](r, model.AgentOfHost(hostID))
+	if host.Pause != nil || !enrolled {
+		return true
+	}
+
+	presence, known := state.Get[model.Presence](r, agent.ID)
+	return !known || !presence.Up || agents.BlockedReason(r, hostID) != ""
+}
+
+const defaultOrderTTL = 24 * time.Hour
+
+// errNoOrder aborts a turn whose change cannot be sent.
+var errNoOrder = errors.New("its agent takes no orders at the moment: retry it")
+
+// giveTurn moves a host's view to include the revisions of ro, plans its change and creates the order, all in one
+// commit. If the order came later, a host that went offline in between could receive a revision that was canceled by
+// then.
+func (w World) giveTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	// The host may have gone offline, or received another change, after the step was decided.
+	if (status{RolloutRow: ro}).waitReason(tx, row) != "" {
+		return nil
+	}
+
+	if !orchestrate.HasMachine(tx, row.HostID) {
+		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, string(errNoMachine))
+	}
+
+	if row.Failing != model.FailingThis && orchestrate.FailingIn(tx, ro, row.HostID) == model.FailingOther {
+		row.Failing = model.FailingOther
+	}
+
+	next := *ro // so that ro is unchanged after an error
+	err := tx.Atomic(func() error { return w.startTurn(tx, &next, *row) })
+	if err != nil {
+		return failHost(tx, ro, row, err)
+	}
+
+	*ro = next
+	return nil
+}
+
+func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHostRow) error {
+	// A host that has been here before gets another turn for a retry, or because it links to a later host.
+	isRepeated := row.State == model.RolloutFailed || row.Follows
+	mustRecover := row.Failing == model.FailingThis
+	held := slices.DeleteFunc(agents.ChangesOf(tx, &row), func(c *model.Change) bool { return !isUnsent(c) })
+	if err := orchestrate.TakeTurn(tx, ro, row.HostID, mustRecover && !ro.Reverts); err != nil {
+		return err
+	}
+
+	held = append(held, slices.DeleteFunc(orchestrate.OwnChanges(tx), func(c *model.Change) bool {
+		return c.HostID != row.HostID
+	})...)
+	switch {
+	case len(held) > 0:
+	case ((mustRecover && !ro.Reverts) || row.State == model.RolloutFailed) && hasFailures(tx, row.HostID):
+		return errors.New("it still has failed tasks, and nothing in this rollout repairs them: see muster host show")
+	case !mustRecover && !isRepeated:
+		if err := agents.EndRolloutHost(tx, &row, model.RolloutSkipped, "nothing changes there"); err != nil {
+			return err
+		}
+
+		return orchestrate.EnlistOwn(tx, ro)
+	}
+
+	markRunning(&row, ro)
+	row.Started = tx.Now()
+	if err := releaseHeldChanges(tx, ro, &row, held); err != nil {
+		return err
+	}
+
+	if first := agents.FirstOpen(tx, row.HostID); first == nil || !slices.Contains(first.Rollouts(), ro.Key()) {
+		return nil
+	}
+
+	_, created, err := agents.NextOrder(tx, row.HostID, rand.Text(), tx.Term(), cmp.Or(w.OrderTTL, defaultOrderTTL))
+	if err == nil && !created {
+		return errNoOrder
+	}
+
+	return err
+}
+
+func hasFailures(r state.Reader, hostID string) bool {
+	instance, ok := state.Get[model.InstanceRow](r, hostID)
+	return ok && len(plan.Failures(r, instance)) > 0
+}
