@@ -55,6 +55,8 @@ func rules() []rule {
 		{[]string{"internal/jsonschema"}, nil, nil, "checking values imports nothing of ours"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
 		{[]string{"fsm/rules/lookup"}, nil, []string{"fsm/model", "fsm/state"}, "finding objects needs no rules of writes"},
+		{[]string{"fsm/rules/revision"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
+			"views are below planning"},
 		{[]string{"fsm/rules/plan"}, nil, []string{
 			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "internal/freemarker",
 		}, "planning is pure"},
@@ -69,12 +71,12 @@ func rules() []rule {
 			"fsm/rules/notify", "internal/freemarker",
 		}, "what agents report needs no rules of other writes"},
 		{[]string{"fsm/rules/fleet"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
-			"fsm/rules/agents", "fsm/rules/document", "fsm/rules/inventory", "internal/freemarker",
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
+			"fsm/rules/notify", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/inventory", "internal/freemarker",
 		}, "questions about hosts need no rules of writes"},
 		{[]string{"fsm/rules/document"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
-			"fsm/rules/agents", "internal/freemarker",
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
+			"fsm/rules/notify", "fsm/rules/agents", "internal/freemarker",
 		}, "documents are read, not written"},
 		{[]string{"fsm/rules/orchestrate"}, nil, []string{
 			"fsm/rules/agents", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/document", "fsm/model",
@@ -82,23 +84,26 @@ func rules() []rule {
 			"fsm/rules/notify", "fsm/rules/instances", "internal/freemarker",
 		}, "writes are functions over a Tx"},
 		{[]string{"fsm/rules/instances"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
-			"fsm/rules/agents", "fsm/rules/document", "internal/freemarker",
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
+			"fsm/rules/notify", "fsm/rules/agents", "fsm/rules/document", "internal/freemarker",
 		}, "instances are shared by orchestrate, machines and enrollment"},
 		{[]string{"fsm/rules/machines"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
+			"fsm/rules/notify",
 			"fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/instances",
 			"fsm/rules/orchestrate", "internal/jsonschema", "internal/freemarker",
 		}, "enrollment builds on provisioning, not the other way around"},
 		{[]string{"fsm/rules/enrollment"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
+			"fsm/rules/notify",
 			"fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/instances",
 			"fsm/rules/orchestrate", "fsm/rules/machines", "internal/jsonschema", "internal/freemarker",
 		}, "enrollment is a function over a Tx"},
 		{[]string{"fsm/rules/rulestest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"},
 			"rules are tested without API, cluster or bus"},
 		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
+			"fsm/rules/notify",
 			"fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory",
 			"fsm/rules/gate", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate",
 			"fsm/rules/instances", "fsm/rules/machines", "fsm/rules/enrollment",

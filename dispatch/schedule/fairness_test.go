@@ -60,7 +60,12 @@ func TestDutiesThatRenderDoNotWaitForOneOrganization(t *testing.T) {
 					return state.Put(tx, &model.RolloutRow{OrgID: w.org, ID: "r", Active: true, Unlisted: 1})
 				})
 				w.do(func(tx *state.Tx) error {
-					return state.Put(tx, &model.DeferredPlan{OrgID: w.org, Sequence: 1, Undo: state.Undo(tx)})
+					rows, err := state.PutList(tx, w.org, new(state.RowSet).Encode())
+					if err != nil {
+						return err
+					}
+
+					return state.Put(tx, &model.DeferredPlan{OrgID: w.org, Sequence: 1, Rows: rows})
 				})
 			}
 

@@ -94,18 +94,13 @@ func TestReadersOfTransactionSeeRightRanges(t *testing.T) {
 			}
 
 			checkRanges(t, "snapshot", middle, atMiddle)
-			undo = state.Undo(tx)
+			undo = earlierRows(tx)
 			return nil
 		}); err != nil {
 			t.Fatal(err)
 		}
 
 		checkRanges(t, "view", db.Local(), now)
-		past, err := state.ViewWithUndo(db.Local(), undo)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		checkRanges(t, "undo", past, before)
+		checkRanges(t, "overlay", overlayOf(t, db.Local(), undo), before)
 	}
 }

@@ -151,13 +151,10 @@ func TestUninstallKeepsWhatIsShared(t *testing.T) {
 		})
 	}
 
-	view := w.DB.Local()
-	ctx, _, err := lookup.ContextByName(view, w.Org, h, "full")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	without := plan.Uninstall(view, ctx, false, false)
+	dryRun := state.DryRun(w.DB.Local(), "")
+	w.Must(orchestrate.UninstallApplication(dryRun, w.Org, h, "full", orchestrate.Trigger{}))
+	w.Must(orchestrate.Deliver(dryRun))
+	without := lookup.WithTasks(dryRun, orchestrate.OwnChanges(dryRun)[0])
 	uninstall(true)
 	const rest = "release services off stop, apply users u, apply packages p, apply files /b, release files /run.sh, " +
 		"release files /a, " +

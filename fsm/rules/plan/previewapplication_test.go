@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -34,7 +35,7 @@ func TestPreviewMasksThePasswordOfAUser(t *testing.T) {
 	}
 
 	ctx, _ := state.Find[model.ContextRow](w.DB.Local(), model.ContextsOf(w.HostID))
-	app, err := plan.Expansion(w.DB.Local(), ctx)
+	app, err := plan.Expansion(revision.ViewOf(w.DB.Local(), ctx.HostID), ctx)
 	w.Must(err)
 	if text := string(model.ToJSON(app.Document)); !strings.Contains(text, "hush") {
 		t.Errorf("the preview changed what the host gets: %s", text)

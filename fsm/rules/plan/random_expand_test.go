@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/testenv"
@@ -184,7 +185,7 @@ func (x *expanding) writeSomething() {
 // expansion failed.
 func (x *expanding) check(byMachine bool) {
 	x.T.Helper()
-	view := x.DB.Local()
+	view := revision.ViewOf(x.DB.Local(), x.HostID)
 	declared := map[string]map[string]bool{}
 	failed := map[string]bool{}
 	for _, ctx := range plan.ContextsByPosition(view, x.HostID) {

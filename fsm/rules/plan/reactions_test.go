@@ -6,7 +6,6 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -83,15 +82,18 @@ func TestHandlerOfSettingAndResourceRunsOnceAndAlways(t *testing.T) {
 	t.Parallel()
 	w := newAdapting(t, strings.Replace(reactingNginx, `["file://site"]`, `["file://site", "file://main", "workers"]`, 1))
 	w.expectAfter("workers", `2`, "apply files /main, act services nginx reload")
-	always := w.Open(w.HostID)[0].Tasks
+
 	w.expectAfter("sites", `["a", "b"]`, "apply files /b, act services nginx reload if notified")
-	if got := rulestest.TaskLine(t, plan.MergeTasks(always, w.Open(w.HostID)[0].Tasks)); got !=
+
+	// A second write plans the unsent change again.
+	w.Do(w.PutSetting(w.Owner(model.LevelHost, w.HostID), "workers", `3`))
+	if got := rulestest.TaskLine(t, w.Change(w.HostID).Tasks); got !=
 		"apply files /main, apply files /b, act services nginx reload" {
-		t.Errorf("merged: %s", got)
+		t.Errorf("planned again: %s", got)
 	}
 }
 
-func TestPlacedAndAbsentResourcesKeepTheirOrderWhenMerged(t *testing.T) {
+func TestPlacedAndAbsentResourcesAreAppliedInOrder(t *testing.T) {
 	t.Parallel()
 	w := newAdapting(t, `{"format": 2, "name": "a", "packages": [{"name": "p"}], "services": [{"name": "s"}],
 		"groups": [{"name": "old", "ensure": "absent"}, {"name": "new"}], "users": [{"name": "old", "ensure": "absent", "password": "x"}],
@@ -103,11 +105,8 @@ func TestPlacedAndAbsentResourcesKeepTheirOrderWhenMerged(t *testing.T) {
 	const want = "groups new, users old, groups old, directories /e, files /e/f, links /l, packages p, files /o/i/f, " +
 		"directories /o/i, directories /o, " +
 		"services s restart[4 5 7], files /late"
-	tasks := w.Open(w.HostID)[0].Tasks
-	for _, list := range [][]model.Task{tasks, plan.MergeTasks(tasks)} {
-		if got := strings.ReplaceAll(rulestest.TaskLine(t, list), "apply ", ""); got != want {
-			t.Errorf("\n got %s\nwant %s", got, want)
-		}
+	if got := strings.ReplaceAll(rulestest.TaskLine(t, w.Open(w.HostID)[0].Tasks), "apply ", ""); got != want {
+		t.Errorf("\n got %s\nwant %s", got, want)
 	}
 }
 

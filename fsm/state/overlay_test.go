@@ -53,15 +53,12 @@ func TestViewWithUndoRevertsOneTransaction(t *testing.T) {
 			return err
 		}
 
-		undo = state.Undo(tx)
+		undo = earlierRows(tx)
 		return nil
 	})
 
 	run(func(tx *state.Tx) error { return put(tx, "4", "four") })
-	past, err := state.ViewWithUndo(db.Local(), undo)
-	if err != nil {
-		t.Fatal(err)
-	}
+	past := overlayOf(t, db.Local(), undo)
 
 	if got := organizationsOf(past); got != "four one two " {
 		t.Errorf("the past is %q", got)
@@ -76,30 +73,36 @@ func TestViewWithUndoRevertsOneTransaction(t *testing.T) {
 	}
 }
 
-func FuzzViewWithUndo(f *testing.F) {
-	db := statetest.New(f, orchestrate.Tables()...)
+func FuzzRowSet(f *testing.F) {
 	f.Add([]byte{1, 0})
 	f.Add([]byte("\x01\x01\x05table\x03key\x01\x01\x01r\x02{}"))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		r, err := state.ViewWithUndo(db.Local(), b)
-		if (r == nil) == (err == nil) {
-			t.Errorf("%v %v", r, err)
+	f.Fuzz(func(t *testing.T, encoded []byte) {
+		var set, again state.RowSet
+		if set.UnmarshalBinary(encoded) != nil {
+			return
+		}
+
+		if err := again.UnmarshalBinary(set.Encode()); err != nil || !bytes.Equal(again.Encode(), set.Encode()) {
+			t.Errorf("the set does not survive encoding: %v", err)
 		}
 	})
 }
 
-func TestUndoOfNothing(t *testing.T) {
-	db := statetest.New(t, orchestrate.Tables()...)
-	err := db.Inject(func(tx *state.Tx) error {
-		if u := state.Undo(tx); !bytes.Equal(u, []byte{1, 0}) {
-			t.Errorf("%x", u)
-		}
+// earlierRows encodes the rows that a transaction has written, as they were before it.
+func earlierRows(tx *state.Tx) []byte {
+	var rows state.RowSet
+	rows.Capture(tx.Before(), state.WrittenSince(tx, tx.Before(), func(table string) bool { return table[0] != '_' })...)
+	return rows.Encode()
+}
 
-		return nil
-	})
-	if err != nil {
+func overlayOf(t *testing.T, base state.Reader, encoded []byte) state.Reader {
+	t.Helper()
+	var rows state.RowSet
+	if err := rows.UnmarshalBinary(encoded); err != nil {
 		t.Fatal(err)
 	}
+
+	return state.Overlay(base, nil, &rows)
 }
 
 func TestAtomicDiscardsOnlyTheWritesThatFailed(t *testing.T) {
