@@ -115,6 +115,11 @@ func (o objects[T, D, P]) writeHandler(t model.Type, change objectChange[T]) wri
 			return nil, err
 		}
 
+		// A host's document lists the applications of its roles, which its new labels may change.
+		if _, isHost := any(row).(*model.HostRow); isHost {
+			return afterDelivery(func() (any, error) { return o.doc(c, tx, at, row), nil }), nil
+		}
+
 		return o.doc(c, tx, at, row), nil
 	}
 }

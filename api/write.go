@@ -272,37 +272,41 @@ func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, 
 		return at, nil, withHostNames(tx, at, at.hideHostList(err))
 	}
 
-	if err := checkIgnoredFields(c, value); err != nil {
-		return at, nil, err
-	}
-
 	if err := checkWrittenRows(c, tx, at); err != nil {
 		return at, nil, err
 	}
 
-	// Group the resulting changes of hosts, and start the orchestrations that changed settings trigger.
+	value, err = deliverWrite(c, tx, at, value)
+	return at, value, err
+}
+
+// deliverWrite starts everything that follows from a handler's writes, and returns the value for the response.
+func deliverWrite(c *call, tx *state.Tx, at scope, value any) (_ any, err error) {
 	if err := beginRollout(c, tx, at); err != nil {
-		return at, nil, err
+		return nil, err
 	}
 
 	if build, ok := value.(afterDelivery); ok {
 		if value, err = build(); err != nil {
-			return at, nil, err
+			return nil, err
 		}
 	}
 
-	// The changes exist only now.
+	if err := checkIgnoredFields(c, value); err != nil {
+		return nil, err
+	}
+
 	if err := checkQuota(c, tx); err != nil {
-		return at, nil, err
+		return nil, err
 	}
 
 	if err := triggerRuns(c, tx, at); err != nil {
-		return at, nil, err
+		return nil, err
 	}
 
 	// Gates (required approvals and maintenance windows) come last, because they judge everything that the transaction has
 	// caused.
-	return at, value, checkGates(c, tx, at)
+	return value, checkGates(c, tx, at)
 }
 
 // checkWrittenRows enforces the permissions that depend on which rows a transaction has written rather than
@@ -344,7 +348,7 @@ type afterDelivery func() (any, error)
 
 // checkQuota returns Forbidden if a request exceeds a quota. Endpoints that stop work are exempt.
 func checkQuota(c *call, tx *state.Tx) error {
-	if c.endpoint.overQuota {
+	if c.endpoint.overQuota || c.partOfSite {
 		return nil
 	}
 

@@ -23,10 +23,12 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // Export writes a consistent archive of an organization to w, from a single view of the state.
+// The archive has the released state, without the revisions of open rollouts.
 //
 // Secrets are masked in all documents. If seal has a passphrase or recipients, the archive also contains a second,
 // encrypted archive with the unmasked versions of those documents.
@@ -47,7 +49,7 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 	// An export only lists objects, so it needs no actor for creating jobs.
 	e := &exporter{
 		ctx:        ctx,
-		r:          view,
+		r:          revision.At(view, orgID),
 		org:        org,
 		layout:     archive.NewLayout(),
 		operations: operationsByType(model.JobActor{}),
@@ -79,7 +81,7 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 // exporter writes an organization in the order of creation.
 type exporter struct {
 	ctx        context.Context
-	r          *state.View
+	r          state.Reader
 	org        *model.OrganizationRow
 	layout     archive.Layout
 	operations map[string]operations

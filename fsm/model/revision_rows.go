@@ -235,8 +235,8 @@ func (*HostListRow) Table() string { return "hostlist" }
 // Key returns HostListKey.
 func (l *HostListRow) Key() string { return HostListKey(l.OrgID, l.Selector) }
 
-// Ranges lists the row under its organization.
-func (l *HostListRow) Ranges() []string { return []string{ObjectsOf(l.OrgID)} }
+// Ranges lists the row under its organization, and among all host lists.
+func (l *HostListRow) Ranges() []string { return []string{ObjectsOf(l.OrgID), AllHostLists} }
 
 // Parent returns the organization.
 func (l *HostListRow) Parent() (table, key string) { return "organization", l.OrgID }

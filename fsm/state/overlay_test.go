@@ -21,8 +21,8 @@ func organizationsOf(r state.Reader) string {
 	return names
 }
 
-// TestViewWithUndoRevertsOneTransaction checks that changes of later transactions are kept.
-func TestViewWithUndoRevertsOneTransaction(t *testing.T) {
+// TestOverlayShowsEarlierRowsOverLaterState checks that changes of later transactions are kept.
+func TestOverlayShowsEarlierRowsOverLaterState(t *testing.T) {
 	db := statetest.New(t, orchestrate.Tables()...)
 	put := func(tx *state.Tx, id, name string) error {
 		return state.Put(tx, &model.OrganizationRow{ID: id, Name: name})

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/selector"
 )
@@ -125,21 +126,22 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 	return matches(with) != matches(without) || q.work < 0
 }
 
-// Hosts returns the hosts that match the list's selector, sorted by name and environment. Hosts without an IP address
-// are omitted. It returns an error if the list exceeds maxListHosts or maxListBytes, or if evaluating the selector
-// takes too much work.
-func (l *HostList) Hosts() ([]model.ListedHost, error) {
-	r := l.query.own
-	all := []model.ListedHost{}
+// ListHosts returns the members of a host list, by name. Each host is matched against its own view, so it is listed
+// with the labels and roles that it really has. It fails if the selector is not allowed in any version of the state, or
+// if the list is too large.
+func ListHosts(r state.Reader, orgID, text string) ([]model.ListedHost, error) {
+	// Scanning all hosts is expensive, so wait until the organization may start such work.
+	state.Admit(r, orgID)
+	lists, err := newListsByView(r, orgID, text)
+	if err != nil {
+		return nil, err
+	}
 
-	// Scanning all hosts is expensive, so wait until the organization may start such work. Then give the selector a fresh
-	// work budget, which is negative afterwards if it ran out.
-	state.Admit(r, l.query.orgID)
-	l.query.work = maxWork
-	appName := memoize(func(id string) string { return lookup.ApplicationName(r, id) })
-	for _, env := range lookup.All[model.EnvironmentRow](r, l.query.orgID) {
+	all := []model.ListedHost{}
+	for _, env := range lookup.All[model.EnvironmentRow](r, orgID) {
 		for _, row := range state.List[model.HostRow](r, model.ObjectsOf(env.ID)) {
-			if listed, ok := l.entryFor(env, row, appName); ok {
+			listed, ok := lists.entryFor(env, row)
+			if ok {
 				all = append(all, listed)
 			}
 
@@ -149,7 +151,7 @@ func (l *HostList) Hosts() ([]model.ListedHost, error) {
 		}
 	}
 
-	if l.query.work < 0 || len(model.ToJSON(all)) > maxListBytes {
+	if lists.work < 0 || len(model.ToJSON(all)) > maxListBytes {
 		return nil, errors.New("it takes too much work or space: use fewer patterns, or select fewer hosts")
 	}
 
@@ -159,12 +161,72 @@ func (l *HostList) Hosts() ([]model.ListedHost, error) {
 	return all, nil
 }
 
+// listsByView compiles the selector of a host list once for each version of the state that hosts have.
+type listsByView struct {
+	r           state.Reader
+	orgID, text string
+	hasVersions bool                 // some revisions are not released
+	lists       map[string]*HostList // by revision.PositionKey; nil if the selector names something that the view lacks
+	work        int                  // the remaining budget for all of them
+}
+
+func newListsByView(r state.Reader, orgID, text string) (*listsByView, error) {
+	versions := revision.Versions(r, orgID)
+	v := &listsByView{
+		r:           r,
+		orgID:       orgID,
+		text:        text,
+		hasVersions: len(versions) > 1,
+		lists:       map[string]*HostList{},
+		work:        maxWork,
+	}
+
+	latest, err := NewHostList(r, orgID, text)
+	if !v.hasVersions {
+		v.lists[""] = latest
+	}
+
+	isValid := func(version state.Reader) bool {
+		_, err := NewHostList(version, orgID, text)
+		return err == nil
+	}
+	if err != nil && !slices.ContainsFunc(versions[1:], isValid) {
+		return nil, err
+	}
+
+	return v, nil
+}
+
+func (v *listsByView) entryFor(env *model.EnvironmentRow, row *model.HostRow) (model.ListedHost, bool) {
+	position := ""
+	if v.hasVersions {
+		position = revision.PositionKey(v.r, v.orgID, row.ID)
+	}
+
+	list, compiled := v.lists[position]
+	if !compiled {
+		list, _ = NewHostList(revision.At(v.r, v.orgID, revision.PositionOf(v.r, row.ID)...), v.orgID, v.text)
+		v.lists[position] = list
+	}
+
+	if list == nil {
+		return model.ListedHost{}, false
+	}
+
+	if v.hasVersions {
+		row, _ = state.Get[model.HostRow](list.query.own, row.ID) // views differ in labels, not in hosts
+	}
+
+	list.query.work = v.work
+	listed, ok := list.entryFor(env, row)
+	v.work = list.query.work
+	return listed, ok
+}
+
 // entryFor evaluates the selector for one host in the environment env, and returns the host's entry in the list, with
-// its preferred IP address. It returns false if the host does not match or has no IP address. appName returns the name
-// of the application with a given ID. The host's facts are read only after it has matched.
-func (l *HostList) entryFor(
-	env *model.EnvironmentRow, row *model.HostRow, appName func(id string) string,
-) (model.ListedHost, bool) {
+// its preferred IP address. It returns false if the host does not match or has no IP address. The host's facts are read
+// only after it has matched.
+func (l *HostList) entryFor(env *model.EnvironmentRow, row *model.HostRow) (model.ListedHost, bool) {
 	// Fill in only what the selector of a list is allowed to read.
 	r := l.query.own
 	h := &Host{record: &record{
@@ -177,7 +239,7 @@ func (l *HostList) entryFor(
 	// Read the host's applications only if the selector uses them. A context row is one application on one host.
 	if l.apps {
 		for _, appContext := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
-			h.Summary.Applications = append(h.Summary.Applications, appName(appContext.AppID))
+			h.Summary.Applications = append(h.Summary.Applications, lookup.ApplicationName(r, appContext.AppID))
 		}
 	}
 

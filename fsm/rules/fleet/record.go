@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -63,8 +64,10 @@ type profile struct {
 // readRecord reads everything that selectors and summaries need from the rows of one host, which must exist. It stores
 // only the IDs of shared objects such as environments and applications, and the summarizer adds their names later.
 func readRecord(r state.Reader, id string) *record {
-	// The caller took id from the same state, so the row exists.
-	row, _ := state.Get[model.HostRow](r, id)
+	// Commands select hosts by the labels and applications that the hosts really have. The caller took id from the same
+	// state, so the row exists.
+	view := revision.ViewOf(r, id)
+	row, _ := state.Get[model.HostRow](view, id)
 	rec := &record{
 		Row: row,
 		base: model.HostSummary{
@@ -74,7 +77,7 @@ func readRecord(r state.Reader, id string) *record {
 			Labels:      row.Labels,
 			Agent:       agentNone,
 		},
-		contexts:  state.List[model.ContextRow](r, model.ContextsOf(id)),
+		contexts:  state.List[model.ContextRow](view, model.ContextsOf(id)),
 		settings:  state.List[model.SettingRow](r, model.SettingsOf(id)),
 		drift:     document.UnwaivedDrift(r, id),
 		documents: state.List[model.DocumentRow](r, model.ObjectsOf(id)),

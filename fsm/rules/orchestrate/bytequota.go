@@ -8,6 +8,10 @@ import (
 // checkByteQuota returns Forbidden if a transaction would exceed the byte quota of an organization. Concurrent
 // transactions may together exceed it by what they add. While the disk of a node is nearly full, it refuses all growth.
 func checkByteQuota(tx *state.Tx) error {
+	if len(state.Notes[historyOnly](tx)) > 0 {
+		return nil
+	}
+
 	for org, more := range state.StorageGrowth(tx) {
 		if more <= 0 {
 			continue
@@ -35,4 +39,15 @@ func RemainingBytes(r state.Reader, org string) int64 {
 	}
 
 	return int64(QuotaOf(r, org).Bytes) - state.StoredBytes(r, org)
+}
+
+// historyOnly is the note of a transaction that deletes, cancels or reverts something. It adds nothing but history and
+// the changes that undo things on hosts, so the byte quota must not refuse it.
+type historyOnly struct{}
+
+// exemptIfShrinking notes historyOnly if the transaction has so far only reduced what an organization stores.
+func exemptIfShrinking(tx *state.Tx, orgID string) {
+	if state.StorageGrowth(tx)[orgID] < 0 {
+		tx.Note(historyOnly{})
+	}
 }

@@ -132,8 +132,7 @@ func organizationOf(name state.RowName, states ...state.Reader) string {
 			return row.OrgID
 		case *model.InstanceRow:
 			return row.OrgID
-		case *model.HostListRow:
-			return row.OrgID
+
 		default:
 			return lookup.OwnerOf(row).OrgID
 		}
@@ -210,6 +209,7 @@ func DescribeRevision(tx *state.Tx, source model.RevisionSource) { tx.Note(sourc
 
 // recordRevision stores a diff as the next revision.
 func recordRevision(tx *state.Tx, diff revision.Diff, title string) (*model.RevisionRow, error) {
+	exemptIfShrinking(tx, diff.OrgID)
 	row := revision.New(tx, diff.OrgID)
 	row.Title = title
 	for _, source := range state.Notes[model.RevisionSource](tx) {
@@ -363,7 +363,7 @@ func moveSince(tx *state.Tx, earlier state.Reader, orgID string, names []state.R
 	m.rows.Capture(before, names...)
 	for _, u := range revision.ListUnreleased(earlier, orgID) {
 		rows := state.MustRowSet(r, orgID, u.After)
-		if !slices.ContainsFunc(names, func(name state.RowName) bool { return rows.Has(name) || isHostList(name) }) {
+		if !slices.ContainsFunc(names, rows.Has) {
 			continue
 		}
 
@@ -381,8 +381,6 @@ func moveSince(tx *state.Tx, earlier state.Reader, orgID string, names []state.R
 
 	return m
 }
-
-func isHostList(name state.RowName) bool { return name.Table == (*model.HostListRow)(nil).Table() }
 
 // scopeIn returns the scope of the move in a transaction.
 func (m *move) scopeIn(tx *state.Tx) *plan.Scope {

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -33,11 +34,7 @@ var ErrHostList = errors.New("the list of hosts cannot be made")
 // listHosts evaluates the selector of a host list, and returns the list's value. Pass an untracked reader: if a
 // concurrent write makes the result stale, the HostLister corrects it.
 func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error) {
-	var hosts []model.ListedHost
-	l, err := fleet.NewHostList(r, orgID, text)
-	if err == nil {
-		hosts, err = l.Hosts()
-	}
+	hosts, err := fleet.ListHosts(r, orgID, text)
 
 	if err != nil {
 		return nil, &model.Error{
@@ -129,6 +126,31 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 	return nil
 }
 
+// matchListsAgainstViews computes the host lists that a transaction has written again, now that its revision is hidden
+// from the hosts. A host enters or leaves a list only when it has the labels or roles that cause that.
+func matchListsAgainstViews(tx *state.Tx, orgID string) error {
+	for _, written := range state.Changed[model.SettingRow](tx) {
+		if written.New == nil || written.New.Hosts == "" {
+			continue
+		}
+
+		value, err := listHosts(tx.Untracked(), orgID, written.New.Name, written.New.Hosts)
+		if err != nil {
+			return err
+		}
+
+		list := *written.New
+		list.Value = value
+		if err := state.Put(tx, &list); err != nil {
+			return err
+		}
+	}
+
+	// The caller plans these rows with the rest of the write.
+	markDelivered(tx)
+	return nil
+}
+
 // changesHostList reports whether the transaction is the reason why a host list should have a new value. A list that
 // was already out of date is left to the HostLister, because the site's author may not have permission to change it.
 func changesHostList(tx *state.Tx, row *model.SettingRow, value json.RawMessage) bool {
@@ -174,7 +196,8 @@ func checkHostLists(tx *state.Tx, orgID string) error {
 
 // HasHostLists reports whether a HostLister has anything to do. Use it with a watched view.
 func HasHostLists(r state.Reader) bool {
-	return len(state.Keys[model.SettingRow](r, model.AllHostLists)) > 0
+	return len(state.Keys[model.SettingRow](r, model.AllHostLists))+
+		len(state.Keys[model.HostListRow](r, model.AllHostLists)) > 0
 }
 
 // HostLister is the leader's background task that keeps host lists up to date. Its only state is how long each list has
@@ -188,7 +211,7 @@ type HostLister struct {
 // listerState is a HostLister's state for one organization.
 type listerState struct {
 	next    time.Time                    // earliest time of the next check
-	differs map[string]listChange        // new values that are not due yet, by setting id
+	differs map[string]listChange        // new values that are not due yet, by the key of their row
 	settled atomic.Pointer[settledLists] // set by a check that has found nothing to do; Step owns it from then on
 }
 
@@ -224,8 +247,8 @@ func (c listChange) isDue(now time.Time) bool {
 }
 
 // observe returns the pending change of a list, given that its selector yields value at time now.
-func (s *listerState) observe(settingID string, value json.RawMessage, now time.Time) listChange {
-	change, known := s.differs[settingID]
+func (s *listerState) observe(key string, value json.RawMessage, now time.Time) listChange {
+	change, known := s.differs[key]
 	if !known {
 		change.first = now
 	}
@@ -270,6 +293,10 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 	orgs := map[string]bool{}
 	for _, row := range state.List[model.SettingRow](view, model.AllHostLists) {
 		orgs[row.Owner.OrgID] = true
+	}
+
+	for _, row := range state.List[model.HostListRow](view, model.AllHostLists) {
+		orgs[row.OrgID] = true
 	}
 
 	// Forget organizations that no longer have lists.
@@ -323,10 +350,10 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	var due []string
 	waiting := map[string]listChange{}
 	for _, list := range outdated {
-		if change := orgState.observe(list.row.ID, list.value, now); change.isDue(now) {
-			due = append(due, list.row.Key())
+		if change := orgState.observe(list.key, list.value, now); change.isDue(now) {
+			due = append(due, list.key)
 		} else {
-			waiting[list.row.ID] = change
+			waiting[list.key] = change
 		}
 	}
 
@@ -349,7 +376,7 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 
 // outdatedList is a stored host list together with the value that its selector yields now.
 type outdatedList struct {
-	row   *model.SettingRow
+	key   string          // of its SettingRow or HostListRow
 	value json.RawMessage // nil if the selector fails
 }
 
@@ -364,7 +391,15 @@ func outdatedHostLists(r state.Reader, orgID string) (outdated []outdatedList) {
 		}
 
 		if !bytes.Equal(value, row.Value) || row.Problem != "" {
-			outdated = append(outdated, outdatedList{row, value})
+			outdated = append(outdated, outdatedList{row.Key(), value})
+		}
+	}
+
+	for _, row := range state.List[model.HostListRow](r, model.ObjectsOf(orgID)) {
+		value, err := listHosts(r, orgID, "", row.Selector)
+		isUnused := len(revision.SettingsWithSelector(r, orgID, row.Selector)) == 0
+		if isUnused || (err == nil && !bytes.Equal(value, row.Members)) {
+			outdated = append(outdated, outdatedList{row.Key(), value})
 		}
 	}
 
@@ -390,7 +425,7 @@ func (l *HostLister) update(ctx context.Context, key string) error {
 
 	switch model.CodeOf(err) {
 	case model.Unavailable, model.NotFound:
-		// An earlier write is still being planned, or the list's owner is gone. A later check retries if necessary.
+		// The cluster is busy, or the list's owner is gone. A later check retries if necessary.
 		return nil
 	case model.Invalid, model.Conflict, model.TooLarge:
 		problem := agents.Truncate(err.Error(), agents.MaxError)
@@ -403,6 +438,10 @@ func (l *HostLister) update(ctx context.Context, key string) error {
 // refreshHostList stores the current value of a host list, and starts a rollout that ignores maintenance windows.
 func refreshHostList(tx *state.Tx, key string) error {
 	tx.SetActor("")
+	if older, ok := state.Edit[model.HostListRow](tx, key); ok {
+		return refreshOlderList(tx, older)
+	}
+
 	row, ok := state.Get[model.SettingRow](tx, key)
 	if !ok || row.Hosts == "" {
 		return nil
@@ -420,6 +459,34 @@ func refreshHostList(tx *state.Tx, key string) error {
 	ro := NewRollout(tx, row.Owner.OrgID)
 	ro.Clearance.AnyTime = true
 	_, err = BeginRollout(tx, ro, model.Waves{})
+	return err
+}
+
+// refreshOlderList is like refreshHostList, for a selector that only some hosts have. It deletes the row once no host
+// has the selector.
+func refreshOlderList(tx *state.Tx, row *model.HostListRow) (err error) {
+	w := &write{
+		orgID:   row.OrgID,
+		earlier: tx.Snapshot(),
+		names:   revision.SettingsWithSelector(tx, row.OrgID, row.Selector),
+	}
+
+	if len(w.names) == 0 {
+		state.Delete[model.HostListRow](tx, row.Key())
+		return nil
+	}
+
+	if row.Members, err = listHosts(tx.Untracked(), row.OrgID, "", row.Selector); err != nil {
+		return err
+	}
+
+	if err := state.Put(tx, row); err != nil {
+		return err
+	}
+
+	ro := NewRollout(tx, row.OrgID)
+	ro.Clearance.AnyTime = true
+	_, err = w.beginRollout(tx, ro, model.Waves{})
 	return err
 }
 

@@ -132,6 +132,10 @@ func hold(
 		return err
 	}
 
+	if err := matchListsAgainstViews(tx, ro.OrgID); err != nil {
+		return err
+	}
+
 	hosts, err := FindHosts(tx, u)
 	if err != nil {
 		return err
@@ -344,12 +348,7 @@ func turnMove(r state.Reader, u *model.UnreleasedRow, hostID string) *move {
 		rollout, position string
 	}
 
-	position := slices.DeleteFunc(slices.Clone(revision.PositionOf(r, hostID)), func(id string) bool {
-		_, ok := state.Get[model.UnreleasedRow](r, model.RolloutKey(u.OrgID, id))
-		return !ok
-	})
-
-	return state.Cached(r, key{r, u.Rollout, strings.Join(position, " ")}, func() *move {
+	return state.Cached(r, key{r, u.Rollout, revision.PositionKey(r, u.OrgID, hostID)}, func() *move {
 		names := revision.RowsOf(r, u)
 		was := revision.ViewOf(r, hostID)
 		m := &move{orgID: u.OrgID, rows: &state.RowSet{}}
@@ -435,6 +434,7 @@ func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
 
 	ro.Unreleased = false
 	ro.Windows = nil
+	tx.Note(historyOnly{})
 	if err := revision.Cancel(tx, u, restorer()); err != nil {
 		return err
 	}
@@ -449,6 +449,7 @@ func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
 // error if a row was edited again, and a NotFound error if a revision has expired.
 func RevertRevisions(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
 
+	tx.Note(historyOnly{})
 	for _, id := range slices.Backward(ids) {
 		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(ro.OrgID, id))
 		if !ok {

@@ -21,7 +21,7 @@ func IsInput(table string) bool {
 		return true
 	}
 
-	return slices.Contains([]string{tableApplication, tableSetting, "membership", "machine", "hostlist"}, table)
+	return slices.Contains([]string{tableApplication, tableSetting, "membership", "machine"}, table)
 }
 
 // DeltaOf returns where two states may differ for hosts, given the names of the rows that differ. It leaves Readers and
@@ -107,8 +107,7 @@ func (b *deltaBuilder) addRow(old, current state.Row) {
 		b.addPaths(old, current)
 	case *model.PlatformContextRow, *model.DistributionContextRow:
 		b.addAttachment(row)
-	case *model.HostListRow:
-		b.addHostList(versions[model.HostListRow](old, current))
+
 	}
 }
 
@@ -251,17 +250,6 @@ func (b *deltaBuilder) addAttachment(row state.Row) {
 	_, hostID := row.Parent()
 	b.addPathBelow(hostID, "/"+model.LinkPlatform)
 	b.addPathBelow(hostID, "/"+model.LinkDistribution)
-}
-
-// addHostList adds the settings that have the list's selector in any version.
-func (b *deltaBuilder) addHostList(_, _, row *model.HostListRow) {
-	for _, r := range Versions(b.after, b.orgID) {
-		for _, setting := range state.List[model.SettingRow](r, model.HostListsOf(b.orgID)) {
-			if setting.Hosts == row.Selector {
-				b.addKeys(setting.Owner, setting.Name)
-			}
-		}
-	}
 }
 
 // addPaths notes the paths of an object that was created, deleted, renamed or moved.

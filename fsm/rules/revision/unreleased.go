@@ -40,6 +40,10 @@ func Hold(tx *state.Tx, u *model.UnreleasedRow, diff Diff, others []*model.Unrel
 		return err
 	}
 
+	if err := keepHostLists(tx, u.OrgID, diff.Names()); err != nil {
+		return err
+	}
+
 	others = slices.SortedFunc(slices.Values(others), func(a, b *model.UnreleasedRow) int {
 		return b.Created.Compare(a.Created)
 	})
@@ -68,8 +72,49 @@ func Hold(tx *state.Tx, u *model.UnreleasedRow, diff Diff, others []*model.Unrel
 
 // closeRollout ends a rollout's claim on the latest state. The hosts that had their turn keep its rows.
 func closeRollout(tx *state.Tx, u model.UnreleasedRow) error {
+	if err := keepHostLists(tx, u.OrgID, state.MustRowSet(tx, u.OrgID, u.After).Names()); err != nil {
+		return err
+	}
+
 	u.Open = false
 	return state.Put(tx, &u)
+}
+
+// keepHostLists stores the members of the named host lists whose selector the transaction takes out of the latest
+// state. Some hosts still have that selector, and must keep getting its members.
+func keepHostLists(tx *state.Tx, orgID string, names []state.RowName) error {
+	for _, name := range names {
+		if name.Table != tableSetting {
+			continue
+		}
+
+		old, ok := state.Get[model.SettingRow](tx.Before(), name.Key)
+		if current, exists := state.Get[model.SettingRow](tx, name.Key); !ok || old.Hosts == "" ||
+			(exists && current.Hosts == old.Hosts) {
+			continue
+		}
+
+		if err := state.Put(tx, &model.HostListRow{OrgID: orgID, Selector: old.Hosts, Members: old.Value}); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// SettingsWithSelector returns the names of the host lists that have a selector in some view, but not in the latest
+// state.
+func SettingsWithSelector(r state.Reader, orgID, selector string) (names []state.RowName) {
+	for _, version := range Versions(r, orgID)[1:] {
+		for _, list := range state.List[model.SettingRow](version, model.HostListsOf(orgID)) {
+			current, ok := state.Get[model.SettingRow](r, list.Key())
+			if list.Hosts == selector && (!ok || current.Hosts != selector) {
+				names = append(names, state.NameOf(list))
+			}
+		}
+	}
+
+	return names
 }
 
 func isUnreleased(r state.Reader, orgID, rolloutID string) bool {

@@ -7,6 +7,7 @@ package revision
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -139,6 +140,13 @@ func CheckCurrent(r state.Reader, host *model.HostRow, names ...state.RowName) e
 	}
 
 	return nil
+}
+
+// PositionKey returns a string that is the same for the hosts of an organization that have the same revisions.
+func PositionKey(r state.Reader, orgID, hostID string) string {
+	return strings.Join(slices.DeleteFunc(slices.Clone(PositionOf(r, hostID)), func(id string) bool {
+		return !isUnreleased(r, orgID, id)
+	}), " ")
 }
 
 // advanced returns a position after a turn in the rollout of u.

@@ -104,7 +104,10 @@ func (s *Site) Work() bool {
 	s.T.Helper()
 	n := 0
 	for _, name := range s.Names {
-		if a, ok := state.Get[model.Agent](s.DB.Local(), name); ok && agents.MaySend(s.DB.Local(), a) {
+		view := s.DB.Local()
+		_, hasOrder := state.Find[model.Order](view, model.OpenOrderOf(s.IDs[name]))
+		if a, ok := state.Get[model.Agent](view, name); ok &&
+			(agents.MaySend(view, a) || (hasOrder && !agents.IsOffline(view, a))) {
 			s.Do(func(tx *state.Tx) error { return s.carryOut(tx, name) })
 			n++
 		}
@@ -120,10 +123,12 @@ func (s *Site) Work() bool {
 // carryOut simulates the named host's agent: it takes the next order, remembers the files in it, and reports success.
 // The last task fails if the host is in s.Failing or a file contains "broken".
 func (s *Site) carryOut(tx *state.Tx, name string) error {
-	o, _, err := agents.NextOrder(tx, s.IDs[name], model.NewID(), 1, time.Hour)
-	if err != nil {
+	// A turn in a rollout has already created the order.
+	if _, _, err := agents.NextOrder(tx, s.IDs[name], model.NewID(), 1, time.Hour); err != nil {
 		return err
 	}
+
+	o, _ := state.Find[model.Order](tx, model.OpenOrderOf(s.IDs[name]))
 
 	c, _ := agents.EditChange(tx, o.ChangeID)
 	fails := slices.Contains(s.Failing, name)
