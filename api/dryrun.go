@@ -104,6 +104,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 
 		plan, err = orchestrate.DryRun(c.req.Context(), tx, mayRead, c.sees(tx, at))
 		plan.ID = id
+		plan.SiteWarnings = c.siteWarnings
 		return err
 	})
 	if err != nil {

@@ -227,5 +227,6 @@ func endpoints() map[string]endpoint {
 
 	// Mark the endpoints that "muster apply" may combine into one transaction.
 	allowInSites(all)
+	warnOfSiteEdits(all)
 	return all
 }

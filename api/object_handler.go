@@ -70,11 +70,21 @@ func (o objects[T, D, P]) ownerID(at scope) string {
 	return at.org.ID
 }
 
+// document returns the API document of a row, marked with the site that owns the object.
+func (o objects[T, D, P]) document(c *call, r state.Reader, at scope, row *T) D {
+	doc := o.doc(c, r, at, row)
+	if mark, ok := any(&doc).(interface{ SetSite(name string) }); ok {
+		mark.SetSite(lookup.SiteOf(r, at.org.ID, P(row).Key()))
+	}
+
+	return doc
+}
+
 func (o objects[T, D, P]) handleList(c *call, r state.Reader, at scope) (any, error) {
 	docs := []D{}
 	for _, row := range lookup.All[T, P](r, o.ownerID(at)) {
 		if o.sees == nil || o.sees(at, row) {
-			docs = append(docs, o.doc(c, r, at, row))
+			docs = append(docs, o.document(c, r, at, row))
 		}
 	}
 
@@ -88,7 +98,7 @@ func (o objects[T, D, P]) showHandler(t model.Type) readFunc {
 			return nil, err
 		}
 
-		return o.doc(c, r, at, row), nil
+		return o.document(c, r, at, row), nil
 	}
 }
 
@@ -98,7 +108,7 @@ func (o objects[T, D, P]) handleCreate(c *call, tx *state.Tx, at scope, doc D) (
 		return nil, err
 	}
 
-	return o.doc(c, tx, at, row), nil
+	return o.document(c, tx, at, row), nil
 }
 
 // writeHandler returns a handler that calls change with the id of the object in the path. If change returns a row, the
@@ -117,10 +127,10 @@ func (o objects[T, D, P]) writeHandler(t model.Type, change objectChange[T]) wri
 
 		// A host's document lists the applications of its roles, which its new labels may change.
 		if _, isHost := any(row).(*model.HostRow); isHost {
-			return afterDelivery(func() (any, error) { return o.doc(c, tx, at, row), nil }), nil
+			return afterDelivery(func() (any, error) { return o.document(c, tx, at, row), nil }), nil
 		}
 
-		return o.doc(c, tx, at, row), nil
+		return o.document(c, tx, at, row), nil
 	}
 }
 

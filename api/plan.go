@@ -177,8 +177,8 @@ func plannedBody(c *call) []byte {
 			site.Writes[i].IfMatch = ""
 		}
 
-		site.Forget = nil
-		return model.ToJSON(site)
+		// The commit is not part of the plan, because a merge applies another commit than the one that was reviewed.
+		return model.ToJSON(model.SiteWrites{Site: site.Site, Writes: site.Writes})
 	}
 
 	var fields map[string]json.RawMessage

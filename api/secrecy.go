@@ -18,26 +18,19 @@ import (
 )
 
 // checkSecrecy refuses a transaction that would let its caller read a secret afterward. There are two ways: making a
-// secret parameter public while settings still have its key, and linking a visible setting to a hidden one. A caller
-// who may see secrets only receives a warning about the parameter.
+// secret parameter public while settings still have its key, and linking a visible setting to a hidden one. For a
+// caller who may see secrets, the settings of such a parameter are marked as secret instead.
 func checkSecrecy(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil {
 		return nil
 	}
 
-	// Empty ids ask for the role at the organization itself.
-	orgRole := at.grants.role("", "")
-	if key := orchestrate.ExposedSetting(tx, at.org.ID); key != "" {
-		if !orgRole.May(auth.ReadSecret) {
-			return model.Errorf(model.Forbidden,
-				"%s would no longer be secret, and you may not see secrets: ask an administrator of the organization", key)
-		}
-
-		c.addWarnings([]string{key +
-			" stops being secret, like other settings with this key: delete them, or give them a schema with \"secret\": true"})
+	if err := keepExposedSettingsSecret(c, tx, at); err != nil {
+		return err
 	}
 
 	// A link reveals nothing to a caller with the same role everywhere, and a clone only copies what its caller can read.
+	orgRole := at.grants.role("", "")
 	_, hasOrgGroup := at.grants.groups[at.org.ID]
 	hasUniformRole := orgRole == auth.Admin || (hasOrgGroup && len(at.grants.groups) == 1)
 	if hasUniformRole || c.endpoint.copies {
@@ -45,6 +38,26 @@ func checkSecrecy(c *call, tx *state.Tx, at scope) error {
 	}
 
 	return checkAddedLinks(c, tx, at)
+}
+
+// keepExposedSettingsSecret marks the settings as secret whose parameter no longer does, and warns about it. That edits
+// secrets, so it returns Forbidden for a caller who may not see them.
+func keepExposedSettingsSecret(c *call, tx *state.Tx, at scope) error {
+	exposed := orchestrate.ExposedSettings(tx, at.org.ID)
+	if len(exposed) == 0 {
+		return nil
+	}
+
+	// Empty ids ask for the role at the organization itself.
+	path := lookup.Path(tx.Untracked(), exposed[0])
+	if !at.grants.role("", "").May(auth.ReadSecret) {
+		return model.Errorf(model.Forbidden,
+			"%s would no longer be secret, and you may not see secrets: ask an administrator of the organization", path)
+	}
+
+	c.addWarnings([]string{path + " stays secret, like other settings with this key, although no parameter says so: " +
+		"delete it, or to make it public, set it again with another schema"})
+	return orchestrate.KeepSecret(tx, exposed)
 }
 
 // checkAddedLinks returns Forbidden if a transaction links a setting to a target that is less visible to the caller

@@ -278,7 +278,7 @@ func TestPasswordOfABMCGoesToNoAddressOfAUserWhoMayNotSeeIt(t *testing.T) {
 	}
 }
 
-func TestWriteThatMakesSecretsPlainWarns(t *testing.T) {
+func TestSettingStaysSecretWithoutItsParameter(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	const vault = "/organizations/acme/applications/vault"
@@ -298,8 +298,15 @@ func TestWriteThatMakesSecretsPlainWarns(t *testing.T) {
 	} {
 		a := s.raw(c.method, c.path, c.body)
 		if got := a.header.Get(spec.HeaderWarning); a.status >= 300 ||
-			strings.Contains(got, "settings/pw stops being secret") != c.warns {
+			strings.Contains(got, "settings/pw stays secret") != c.warns {
 			t.Errorf("%s %s: %d, warning %q", c.method, c.path, a.status, got)
 		}
 	}
+
+	s.user("rita", "readonly", "acme")
+	if a := s.act("rita", "GET", inAcme+"/settings/", ""); a.status != 200 || strings.Contains(a.body, "s3cret") {
+		t.Errorf("a reader sees the secret: %d %s", a.status, a.body)
+	}
+
+	s.play([]exchange{{"GET", inAcme + "/settings/pw", "", 200, "s3cret"}})
 }

@@ -190,7 +190,7 @@ func (c *call) showOptions(role auth.Role) lookup.Show {
 		SecretOnly: c.flag("secret_only", false),
 		NoSecret:   c.flag("no_secret", false),
 		Obfuscate:  c.maskSecrets || c.flag("obfuscate", false),
-		Key:        "",
+		WithSite:   true,
 		Clear:      &c.showsSecret,
 	}
 

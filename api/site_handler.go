@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/sites"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -33,12 +34,12 @@ func siteEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"sites.apply": {need: auth.Operate, secrets: noSecrets, body: largeBody, write: withBody(applySite)},
 		"sites.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
-			var sites []model.Site
+			var docs []model.Site
 			for _, row := range state.List[model.SiteRow](r, model.ObjectsOf(at.org.ID)) {
-				sites = append(sites, row.Site)
+				docs = append(docs, row.Site)
 			}
 
-			return list(sites), nil
+			return list(docs), nil
 		}),
 	}
 }
@@ -77,7 +78,8 @@ func allowInSites(all map[string]endpoint) {
 // into a list of ordinary API requests. Each runs through its own endpoint, with its permissions and checks, but all
 // share one transaction and one rollout. The response describes the site's record.
 func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, error) {
-	if err := model.CheckName("site", doc.Site); err != nil {
+	// This comes first, because the writes of the slower of two concurrent applies would fail with a vaguer error.
+	if err := sites.CheckRequest(tx, at.org.ID, doc); err != nil {
 		return nil, err
 	}
 
@@ -95,8 +97,13 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 		}
 	}
 
+	claimed, err := sites.ResolveClaims(tx, at.org.ID, doc, permittedClaims(c, at, doc.Claims))
+	if err != nil {
+		return nil, err
+	}
+
 	var created []string
-	err := orchestrate.ApplySite(tx, at.org.ID, func() (err error) {
+	err = orchestrate.ApplySite(tx, at.org.ID, func() (err error) {
 		created, err = runSiteCalls(c.req.Context(), tx, calls, doc.Writes)
 		return err
 	})
@@ -108,9 +115,55 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 	c.rolloutTitle = "Apply site " + doc.Site
 	c.summary = "applied site " + doc.Site
 
-	// The record lists what the site has created, because it may later prune only those objects. doc.Forget has the ids
-	// that no longer exist.
-	return orchestrate.RecordSite(tx, at.org.ID, doc.Site, created, doc.Forget)
+	return sites.Record(tx, at.org.ID, doc, slices.Concat(claimed, created))
+}
+
+// permittedClaims returns the claims on the types of objects that the caller may change, and warns about the others. A
+// site prunes what it owns, so a caller could otherwise have an administrator's next apply delete any object.
+func permittedClaims(c *call, at scope, claims []model.SiteClaim) (permitted []model.SiteClaim) {
+	mayClaim := map[string]bool{}
+	for _, t := range model.Types() {
+		update := c.srv.endpoints[t.Route+".update"]
+		mayClaim[t.Name] = !t.Local && !t.Embedded && at.role.May(update.need)
+	}
+
+	for _, claim := range claims {
+		// Changing settings requires the same permission as applying a site.
+		if claim.Setting != "" || mayClaim[claim.Type] {
+			permitted = append(permitted, claim)
+			continue
+		}
+
+		c.addWarnings([]string{fmt.Sprintf(
+			"the site does not become the owner of existing objects of type %.40q, because you may not change them",
+			claim.Type)})
+	}
+
+	return permitted
+}
+
+// warnOfSiteEdits makes the endpoints that change what a site can declare warn if a site owns the changed object
+// or setting. allowInSites must have marked the endpoints.
+func warnOfSiteEdits(all map[string]endpoint) {
+	for name, e := range all {
+		editsOwned := e.inSite != notInSite || strings.HasSuffix(name, "settings.update") || name == "host.drift.adopt"
+		if !editsOwned || e.write == nil {
+			continue
+		}
+
+		write := e.write
+		e.write = func(c *call, tx *state.Tx, at scope) (any, error) {
+			value, err := write(c, tx, at)
+			if err == nil && !c.partOfSite {
+				c.siteWarnings = sites.EditWarnings(tx, at.org.ID, at.owner)
+				c.addWarnings(c.siteWarnings)
+			}
+
+			return value, err
+		}
+
+		all[name] = e
+	}
 }
 
 // runSiteCalls runs the calls for a site's requests in order, and returns the ids of the objects that they created.
@@ -223,7 +276,7 @@ func setSiteBody(sub *call, w model.SiteWrite) error {
 // that the site can record them as its own. Indirect effects, such as the applications that a role installs on hosts,
 // do not count. result is the value of the request's response.
 //
-// A site is a directory of configuration files, and may only prune what it has created.
+// A site is a directory of configuration files, and may only prune what it owns.
 func createdIDs(c *call, tx *state.Tx, at scope, result any) (ids []string) {
 	type keyed struct{ Key string }
 	var doc struct {

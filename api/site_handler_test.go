@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 )
@@ -51,4 +52,51 @@ func TestWritesOfASiteStayWithinOrganizationAndRights(t *testing.T) {
 		{"GET", inAcme + "/sites/", "", 200, `"name":"s"`},
 		{"GET", "/organizations/other/sites/", "", 200, `"count":0`},
 	})
+}
+
+func TestSlowerOfTwoAppliesIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	apply := func(id, base, env string) string {
+		return `{"site": "s", "id": "` + id + `", "base": "` + base + `", "writes": [
+			{"method": "POST", "path": "/organizations/acme/environments/", "body": {"name": "` + env + `"}}]}`
+	}
+
+	s.play([]exchange{
+		{"POST", inAcme + "/_apply", apply("apply001", "none", "A"), 200, `"lastApply":{"id":"apply001"`},
+		{"POST", inAcme + "/_apply", apply("apply002", "none", "B"), 409, "admin applied site s in the meantime"},
+		{"POST", inAcme + "/_apply", apply("apply003", "apply001", "C"), 200, ""},
+		{"POST", inAcme + "/_apply", apply("apply004", "apply001", "B"), 409, "in the meantime"},
+		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [], "commit": "--help"}`, 400, "full hash"},
+		{"GET", inAcme + "/environments/B", "", 404, ""},
+		{"GET", inAcme + "/environments/C", "", 200, `"site":"s"`},
+		{"PUT", inAcme + "/environments/C?dry_run=true", `{"description": "x"}`, 200,
+			`"siteWarnings":["site s owns environments/C`},
+	})
+}
+
+// A site prunes what it owns, so a claim must not reach further than the caller's own permissions.
+func TestSiteClaimsOnlyWhatCallerMayChange(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	s.user("otto", "auditors", "acme")
+	s.play([]exchange{{"POST", "/organizations/", `{"name": "other"}`, 201, ""}})
+	idOf := func(a answer) string {
+		var doc struct{ UUID string }
+		if err := json.Unmarshal([]byte(a.body), &doc); err != nil || doc.UUID == "" {
+			t.Fatalf("the response has no id: %d %s", a.status, a.body)
+		}
+
+		return doc.UUID
+	}
+
+	app := idOf(s.raw("GET", inAcme+"/applications/web", ""))
+	org := idOf(s.raw("GET", inAcme, ""))
+	foreign := idOf(s.raw("POST", "/organizations/other/applications/", `{"name": "web"}`))
+	a := s.act("otto", "POST", inAcme+"/_apply", `{"site": "s", "writes": [], "claims": [
+		{"type": "application", "id": "`+app+`"}, {"type": "organization", "id": "`+org+`"},
+		{"type": "application", "id": "`+org+`"}, {"type": "application", "id": "`+foreign+`"}, {"type": "x", "id": "y"}]}`)
+	if !strings.Contains(a.body, `"objects":["`+app+`"]`) {
+		t.Errorf("the site owns more or less than the application: %d %s", a.status, a.body)
+	}
 }

@@ -36,6 +36,8 @@ type writeState struct {
 
 	site       string // name of the site that the request applies
 	partOfSite bool   // the call is one of a site's changes, so it has no rollout of its own
+
+	siteWarnings []string // about the changed objects and settings that a site owns
 }
 
 // runWrite serves a request that changes the state: it reads the body, prepares the endpoint, commits its transaction

@@ -64,6 +64,8 @@ func rules() []rule {
 			"reports know neither plans nor the writes that cause them"},
 		{[]string{"fsm/rules/account"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
 			"accounts are not part of orchestration"},
+		{[]string{"fsm/rules/sites"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
+			"a site's record needs no rules of writes"},
 		{[]string{"fsm/rules/usage"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
 			"usage is counted by the rules that cause it"},
 		{[]string{"fsm/rules/agents"}, nil, []string{
@@ -106,7 +108,7 @@ func rules() []rule {
 			"fsm/rules/notify",
 			"fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory",
 			"fsm/rules/gate", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate",
-			"fsm/rules/instances", "fsm/rules/machines", "fsm/rules/enrollment",
+			"fsm/rules/instances", "fsm/rules/machines", "fsm/rules/enrollment", "fsm/rules/sites",
 			"internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library",
 		}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},

@@ -15,6 +15,7 @@ func rollouts() []Section {
 			Query: pageParams(periodParams(
 				param[string]("state", "Only rollouts in this state.", "open", "running", "paused", "stopped",
 					"succeeded", "failed", "canceled", "reverted", "replaced"),
+				param[string]("environment", "Only rollouts that have a host in this environment."),
 				param[string]("actor", "Only rollouts of this user or key."))...),
 			Func: "ListRollouts",
 			Doc:  "returns an organization's rollouts, newest first.",
@@ -131,7 +132,7 @@ func rollouts() []Section {
 			Status:   200,
 			Response: unpagedListOf[model.Site](),
 			Func:     "ListSites",
-			Doc:      "returns the objects that each site has created.",
+			Doc:      "returns each site with the objects that it owns and its last apply.",
 		},
 		{
 			Name:     "actions.list",

@@ -38,6 +38,7 @@ type Application struct {
 	// CopyOf is the library application that this one was copied from, with a digest of the copied version
 	CopyOf string `json:"copyOf,omitempty"`
 	Handling
+	SiteMark
 
 	expanded bool // it is the result of Expand
 	canPull  bool // the library has another version
@@ -111,7 +112,8 @@ func (a *Application) ClearServerFields() {
 	a.Version = 0
 	a.Organization = ""
 	a.Locked = false
-	a.drop("uuid", "version", "organization", "locked", "canPull", "canPush", "publishedAs", "purchasedAs")
+	a.Site = ""
+	a.drop("site", "uuid", "version", "organization", "locked", "canPull", "canPush", "publishedAs", "purchasedAs")
 	clearParts(a.Files, a.Parameters)
 }
 

@@ -44,6 +44,7 @@ type Host struct {
 	Failed []int  `json:"failedChanges,omitempty" readonly:"true"`
 	Pause  *Pause `json:"pause,omitempty" readonly:"true"`
 	DriftRule
+	SiteMark
 }
 
 // HostRow is the row of a host.

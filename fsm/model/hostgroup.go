@@ -18,6 +18,7 @@ type Hostgroup struct {
 	Organization string        `json:"organization"`
 	Hosts        []GroupedHost `json:"hosts"` // the hosts in the group
 	Settings     []Setting     `json:"settings" createonly:"muster setting"`
+	SiteMark
 }
 
 // HostgroupRow is the row of a host group.

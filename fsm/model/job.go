@@ -62,6 +62,7 @@ type Job struct {
 	// LastResult is the state of the last run's rollout. It is failed if the rollout could not start, and skipped if no
 	// host matched.
 	LastResult RolloutState `json:"lastResult,omitempty" readonly:"true"`
+	SiteMark
 
 	preserved
 }
@@ -101,6 +102,7 @@ func (j *Job) Normalize() {
 	j.UUID = ""
 	j.Version = 0
 	j.Organization = ""
+	j.Site = ""
 	j.Next = ""
 	j.LastRun = ""
 	j.LastError = ""

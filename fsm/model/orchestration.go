@@ -23,6 +23,7 @@ type Orchestration struct {
 	// Waves controls how many hosts run concurrently. By default, hosts run one at a time and the first failure stops the
 	// run.
 	Waves Waves `json:"waves,omitzero"`
+	SiteMark
 }
 
 // OrderedHostgroup is a host group of an orchestration. In requests only the name of the group is needed.

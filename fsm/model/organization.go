@@ -120,6 +120,7 @@ type Environment struct {
 	// replaces all three.
 	Gates Gates `json:"gates,omitzero"`
 	DriftRule
+	SiteMark
 }
 
 // EnvironmentRow is the row of an environment.

@@ -14,6 +14,7 @@ type Pipeline struct {
 	Description  string  `json:"description"`
 	Organization string  `json:"organization"`
 	Stages       []Stage `json:"stages"` // the stages, sorted by order
+	SiteMark
 }
 
 // Stage is a part of a pipeline.

@@ -27,6 +27,8 @@ type Plan struct {
 	ByEnvironment bool `json:"byEnvironment,omitempty"`
 	// Gates says why the write, or its hosts, would have to wait.
 	Gates []string `json:"gates,omitempty"`
+	// SiteWarnings names the changed objects and settings that a site owns. The site's next apply undoes the change.
+	SiteWarnings []string `json:"siteWarnings,omitempty"`
 	// Adoption is the proposal, for a request to adopt drift.
 	Adoption *Adoption `json:"adoption,omitempty"`
 

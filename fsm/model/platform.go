@@ -21,6 +21,7 @@ type Platform struct {
 	Settings     []Setting   `json:"settings" createonly:"muster setting"`
 	Parameters   []Parameter `json:"parameters" createonly:"muster parameter"` // the settings that its hosts can have
 	Files        []File      `json:"files" createonly:"muster file"`           // the platform's file templates
+	SiteMark
 
 	preserved
 }
@@ -41,7 +42,8 @@ func (p *Platform) ClearServerFields() {
 	p.Organization = ""
 	p.Driver.Name = ""
 	p.Driver.Description = ""
-	p.drop("uuid", "version", "organization")
+	p.Site = ""
+	p.drop("site", "uuid", "version", "organization")
 	clearParts(p.Files, p.Parameters)
 }
 
@@ -95,6 +97,7 @@ type Distribution struct {
 	Settings     []Setting   `json:"settings" createonly:"muster setting"`
 	Parameters   []Parameter `json:"parameters" createonly:"muster parameter"` // the settings that its hosts can have
 	Files        []File      `json:"files" createonly:"muster file"`           // the distribution's file templates
+	SiteMark
 
 	preserved // url, documentation, license, price and others
 }
@@ -122,7 +125,8 @@ func (d *Distribution) ClearServerFields() {
 	d.Version = 0
 	d.Organization = ""
 	d.Locked = false
-	d.drop("uuid", "version", "organization", "locked", "canPull", "canPush", "publishedAs", "purchasedAs")
+	d.Site = ""
+	d.drop("site", "uuid", "version", "organization", "locked", "canPull", "canPush", "publishedAs", "purchasedAs")
 	clearParts(d.Files, d.Parameters)
 }
 

@@ -24,6 +24,7 @@ type Role struct {
 	// Settings are the settings for matching hosts. They override the environment's settings, and host groups override
 	// them.
 	Settings []Setting `json:"settings" createonly:"muster setting"`
+	SiteMark
 }
 
 // Validate returns an Invalid error for a bad name, label or list of applications, and for a query that is empty or too

@@ -27,6 +27,8 @@ type Setting struct {
 	Generate  int    `json:"generate,omitempty"`
 	Generated bool   `json:"generated,omitempty" readonly:"true"` // Muster made the value for a parameter with generate
 	Problem   string `json:"problem,omitempty" readonly:"true"`   // why the list of hosts is out of date
+	// Site is the name of the site that owns the setting. The site's next apply undoes manual edits.
+	Site string `json:"site,omitempty" readonly:"true"`
 }
 
 // SettingBulk is the body of a bulk change. An empty list deletes all settings, a missing one is an error.

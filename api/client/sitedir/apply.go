@@ -1,6 +1,7 @@
 package sitedir
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -76,6 +77,11 @@ func (a *applier) apply(ctx context.Context) error {
 		return err
 	}
 
+	// The server evaluates a site's conditions before its first request, when the new path does not exist yet.
+	if a.d.server != nil && a.d.server.beforeRename != nil {
+		a.tag = ""
+	}
+
 	switch a.d.Action {
 	case Create:
 		return a.create(ctx, a.d.local)
@@ -102,6 +108,7 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 		return nil
 	}
 
+	compared = cmp.Or(compared.beforeRename, compared)
 	current := newObject(compared.Type, compared.owner, compared.name)
 
 	// Fetch the object with or without secrets as before, so that the two versions are comparable.
@@ -124,6 +131,21 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 
 	a.tag = current.tag
 	return nil
+}
+
+// rename sends the request that renames the object, if that is one of its differences.
+func (a *applier) rename(ctx context.Context) error {
+	if !a.d.renames() {
+		return nil
+	}
+
+	if err := a.checkUnchanged(ctx); err != nil {
+		return err
+	}
+
+	op := a.d.server.beforeRename.op(a.d.server.Type.Route+".update", a.org)
+	op.IfMatch = a.tag
+	return a.call(ctx, op, map[string]string{"name": a.d.server.name})
 }
 
 // call sends or records a request with a JSON body. A successful dry run returns nil.

@@ -85,6 +85,12 @@ func (f *fetcher) show(ctx context.Context, o *Object) error {
 		return fmt.Errorf("read %s: %w", o.Title(), err)
 	}
 
+	// Ownership is not configuration, so it is neither exported nor compared.
+	o.Doc.RemoveValueForKey("site")
+	for _, setting := range items(o.Doc, "settings") {
+		setting.RemoveValueForKey("site")
+	}
+
 	o.hasSecrets = f.how.Secrets
 	if o.owner == nil {
 		o.Doc.RemoveValueForKey("access") // credentials of agents and boot media are not exported

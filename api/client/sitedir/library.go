@@ -27,6 +27,7 @@ func (r *siteReader) addLibrary(top *node) {
 		doc, _ := app.Document() // parse has already reported any error
 		n.set("copyOf", &node{kind: "string", scalar: doc.CopyOf})
 		n.moveTo(item)
+		n.fromLibrary = true
 		r.addObject(top, "applications", app.Name, n)
 	}
 }

@@ -37,6 +37,8 @@ type node struct {
 	fields map[string]*node
 	// dir is the directory with the files and trees of the object that this node describes, or "".
 	dir string
+	// fromLibrary means that the node describes an application that the site only names under "library".
+	fromLibrary bool
 }
 
 // at returns the position for messages.

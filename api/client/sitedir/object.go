@@ -30,6 +30,11 @@ type Object struct {
 	source     string // file and line in a site
 	// whole means that Doc is complete, so fields that it omits are cleared on the server.
 	whole bool
+	// onlyNamed means that a site declares none of the object's own fields, although it may declare settings and children.
+	onlyNamed bool
+
+	renamedFrom  string  // the earlier name that a site specifies, or ""
+	beforeRename *Object // for a server's object whose path a rename changes, the object with its current path
 }
 
 // newObject returns an object without a document. owner is nil for the organization.
@@ -115,6 +120,7 @@ func collection(owner *Object, t model.Type) string { return owner.home + "/" + 
 type Tree struct {
 	Organization string
 	Site         string          // name of the site that it is from, or ""
+	Dir          string          // directory of that site
 	Renamed      bool            // Rename replaced the organization's original name
 	Objects      []*Object       // in the order of creation
 	ignored      []string        // files in the directory that describe nothing
@@ -151,6 +157,7 @@ func (t *Tree) Only(paths ...string) *Tree {
 	out := &Tree{
 		Organization: t.Organization,
 		Site:         t.Site,
+		Dir:          t.Dir,
 		Renamed:      t.Renamed,
 		whole:        t.all(),
 		complete:     maps.Clone(t.complete),

@@ -129,6 +129,13 @@ func objectShape(t model.Type) *shape {
 		s.simplifyProcedure()
 	}
 
+	if isRenamable(t) {
+		s.set(keyRenamedFrom, &shape{
+			kind: "string",
+			doc:  "The earlier name. The " + t.Title + " is renamed instead of being deleted and created again.",
+		})
+	}
+
 	// The API calls a role's selector "q", and a site calls it "hosts".
 	if t.Name == "role" {
 		s.set("hosts", s.fields["q"])
@@ -167,7 +174,7 @@ func siteShape() *shape {
 	host, _ := model.TypeNamed("host")
 	s := objectShape(archive.NewLayout().Organization())
 	s.remove("name")
-	s.set("site", &shape{kind: "string", doc: "Name of the site. Only what it has created is pruned."})
+	s.set("site", &shape{kind: "string", doc: "Name of the site, which owns what it declares. Only that is pruned."})
 	s.set("organization", &shape{kind: "string", doc: "Name of the organization."})
 	s.set("library", &shape{
 		kind: "array",

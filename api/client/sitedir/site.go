@@ -45,7 +45,8 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 
 	r := &siteReader{
 		how:    how,
-		reader: reader{root: root, dir: dir, layout: archive.NewLayout(), tree: &Tree{complete: map[string]bool{}}},
+		nodes:  map[*Object]*node{},
+		reader: reader{root: root, dir: dir, layout: archive.NewLayout(), tree: &Tree{Dir: dir, complete: map[string]bool{}}},
 	}
 
 	top, err := r.assemble()
@@ -83,7 +84,8 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 type siteReader struct {
 	reader
 	mistakes
-	how SiteOptions
+	how   SiteOptions
+	nodes map[*Object]*node // where each translated object is described
 }
 
 // document reads a YAML file.

@@ -20,47 +20,62 @@ type SiteComparison struct {
 	Differences []Difference
 	// Warnings describes what exists only on the server and would survive --prune.
 	Warnings []string
-	// Added holds the IDs of the settings in Warnings that are not secret.
+	// Added holds the IDs of the settings in Warnings that are not secret and that no site owns.
 	Added []string
-	// forget holds the IDs of things that the site created and that no longer exist.
+	// Claims lists what the site declares and the server has, but does not record as the site's yet.
+	Claims []model.SiteClaim
+	// Refusal is the reason why the site must not be applied, or nil.
+	Refusal error
+
+	// forget holds the IDs of things that the site owns and that no longer exist.
 	forget []string
-	site   string
+	// released holds the IDs of the hosts with machines that the site no longer declares. Pruning only gives them up.
+	released []string
+	site     string
+}
+
+// Owners says which objects and settings the sites of an organization own, by ID.
+type Owners struct {
+	Site   []string // what the compared site owns
+	Others []string // what all other sites own
+	// Exported is what the directory declared when it was exported. It counts as the site's unless another site owns it.
+	Exported []string
 }
 
 // CompareSite is like Compare for a site, a directory of YAML files that may describe only part of an organization. It
-// only deletes what the site created, and created holds the IDs of those objects and settings. Even among these, it
-// spares hosts with machines and objects that contain something that must stay. server is nil if the organization does
-// not exist.
-func CompareSite(local, server *Tree, created []string) SiteComparison {
+// only deletes what the site owns. Even among those objects, it spares hosts with machines and objects that contain
+// something that must stay. server is nil if the organization does not exist, and should come from WithRenames.
+func CompareSite(local, server *Tree, owners Owners) SiteComparison {
 	c := SiteComparison{site: local.Site}
 	if server == nil {
 		c.Differences = Compare(local, nil)
 		return c
 	}
 
-	owned := ownership{}
-	for _, id := range created {
-		owned[id] = true
-	}
+	recorded := newOwnership(owners.Site)
+	foreign := newOwnership(owners.Others)
+	owned := newOwnership(slices.Concat(owners.Site, slices.DeleteFunc(slices.Clone(owners.Exported), foreign.hasID)))
 
 	// The server can drop these ids from its record of the site.
-	c.forget = owned.missingIn(server.all())
+	c.forget = recorded.missingIn(server.all())
 
 	// Applications that roles installed follow from those roles, so they are not compared.
 	current := *server
 	current.Objects = slices.DeleteFunc(slices.Clone(server.Objects), isByRole)
 
-	inSite := local.byPath()
-	onServer := current.byPath()
 	desired := &Tree{complete: server.complete}
+	onServer := current.byPath()
 	for _, o := range local.Objects {
-		// If the site describes an object completely, make its omitted fields explicitly empty, so that they are cleared on
-		// the server.
-		desired.Objects = append(desired.Objects, o.withEmptyFields(onServer[o.home]))
+		desired.Objects = append(desired.Objects, o.desiredFor(onServer[o.home], foreign))
+	}
+
+	inSite := local.byPath()
+	for _, o := range current.Objects {
+		c.claim(o, inSite[o.home], owned, recorded, foreign)
 	}
 
 	// Compare deletes every object that desired lacks, so add a placeholder for each one that must stay.
-	protected := owned.protectedObjects(current.Objects)
+	protected := owned.protectedObjects(current.Objects, foreign)
 	for _, o := range current.Objects {
 		if inSite[o.home] != nil || protected[o] == nil {
 			continue
@@ -68,15 +83,14 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 
 		desired.Objects = append(desired.Objects, o.withoutContent())
 		if owned.has(o) {
-			c.Warnings = append(c.Warnings,
-				fmt.Sprintf("%s is no longer in the site, but is not pruned: %s", o.Title(), protectedReason(protected[o])))
+			c.spare(o, protected)
 		}
 	}
 
-	for _, d := range Compare(desired, &current) {
-		// Drop the deletions of settings, files and parameters that the site did not create, with a warning if the site
+	for _, d := range withRenameFields(Compare(desired, &current), desired, onServer) {
+		// Drop the deletions of settings, files and parameters that the site does not own, with a warning if the site
 		// describes their object. That can leave an update with nothing to do.
-		c.spareForeignItems(&d, owned, inSite[d.Path] != nil)
+		c.spareForeignItems(&d, owned, foreign, inSite[d.Path] != nil)
 		if d.Action != Update || len(d.Fields) > 0 {
 			c.Differences = append(c.Differences, d)
 		}
@@ -85,15 +99,86 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 	return c
 }
 
-// spareForeignItems removes from d the deletions of settings, files and parameters that the site did not create. If
-// warn is set, it adds a warning for each, except for settings that the server generated.
-func (c *SiteComparison) spareForeignItems(d *Difference, own ownership, warn bool) {
+// desiredFor returns the site's object o in the form in which it is compared with the server's object, which may be
+// nil. foreign is what other sites own.
+func (o *Object) desiredFor(server *Object, foreign ownership) *Object {
+	if !o.refersTo(server, foreign) {
+		// If the site describes an object completely, make its omitted fields explicitly empty, so that they are cleared on
+		// the server.
+		return o.withEmptyFields(server)
+	}
+
+	reference := o.withoutContent()
+	reference.source = o.source
+	if o.Type.Settings {
+		reference.Doc.SetValueForKey("settings", o.Doc.Get("settings"))
+	}
+
+	return reference
+}
+
+// refersTo reports whether the site's object o only names an object that another site owns. A site must name the
+// environments of its hosts and the applications of its roles, so two sites could not share any without this rule.
+func (o *Object) refersTo(server *Object, foreign ownership) bool {
+	return server != nil && o.onlyNamed && o.renamedFrom == "" && foreign.has(server)
+}
+
+// claim adds claims for a server's object and for its settings, as far as the site declares or owns them and the server
+// has not recorded that. local is the site's version of the object, or nil.
+func (c *SiteComparison) claim(server, local *Object, owned, recorded, foreign ownership) {
+	if server.Type.Embedded {
+		return
+	}
+
+	// Every site names the organization, which makes none of them its owner.
+	declared := local != nil && !local.refersTo(server, foreign) && (local.owner != nil || !local.onlyNamed)
+	object := model.SiteClaim{Type: server.Type.Name, ID: idIn(server.Doc)}
+	if (declared || owned.has(server)) && !recorded.has(server) {
+		c.Claims = append(c.Claims, object)
+	}
+
+	var declaredSettings map[string]*ordered.Object
+	if local != nil {
+		declaredSettings = items(local.Doc, "settings")
+	}
+
+	settings := items(server.Doc, "settings")
+	for _, key := range itemNames(server.Doc, "settings") {
+		if id := idIn(settings[key]); (declaredSettings[key] != nil || owned[id]) && !recorded[id] {
+			c.Claims = append(c.Claims, model.SiteClaim{Type: object.Type, ID: object.ID, Setting: key})
+		}
+	}
+}
+
+// spare records why an object that the site owns and no longer declares is not pruned. protected is the result of
+// protectedObjects.
+func (c *SiteComparison) spare(o *Object, protected map[*Object]*Object) {
+	cause := protected[o]
+	if o.Type.Name == "environment" && cause != o {
+		// The hosts would lose the environment's settings, and the roles that select them by its name.
+		c.Refusal = model.Errorf(model.Conflict, "%s is no longer in the site, but %s; nothing was done: "+
+			"to rename the environment, add \"%s: %s\" to the new one; to remove it, move or delete its hosts first",
+			o.Title(), protectedReason(cause), keyRenamedFrom, o.name)
+		return
+	}
+
+	if o.Instance != nil {
+		c.released = append(c.released, idIn(o.Doc))
+	}
+
+	c.Warnings = append(c.Warnings,
+		fmt.Sprintf("%s is no longer in the site, but is not pruned: %s", o.Title(), protectedReason(cause)))
+}
+
+// spareForeignItems removes from d the deletions of settings, files and parameters that the site does not own. If
+// warn is set, it adds a warning for each, except for settings that the server generated or that another site owns.
+func (c *SiteComparison) spareForeignItems(d *Difference, own, foreign ownership, warn bool) {
 	d.Fields = slices.DeleteFunc(d.Fields, func(f Field) bool {
 		if !f.extra {
 			return false
 		}
 
-		// Ownership is tracked for each setting. Files and parameters belong to whoever created their object.
+		// Ownership is tracked for each setting. Files and parameters belong to the owner of their object.
 		item := items(d.server.Doc, f.list)[f.item]
 		isSetting := f.list == "settings"
 		if (isSetting && own[idIn(item)]) || (!isSetting && own.has(d.server)) {
@@ -101,9 +186,9 @@ func (c *SiteComparison) spareForeignItems(d *Difference, own ownership, warn bo
 		}
 
 		isGenerated := isSetting && item.Get("generated") == true
-		if warn && !isGenerated {
+		if warn && !isGenerated && !foreign[idIn(item)] {
 			c.Warnings = append(c.Warnings,
-				fmt.Sprintf("%s of %s is not in the site, which did not create it, so it stays", f.Name, d.Title()))
+				fmt.Sprintf("%s of %s is not in the site, which does not own it, so it stays", f.Name, d.Title()))
 			if isSetting && !holdsSecret(item) {
 				c.Added = append(c.Added, idIn(item))
 			}
@@ -116,8 +201,30 @@ func (c *SiteComparison) spareForeignItems(d *Difference, own ownership, warn bo
 // isByRole reports whether an object is an application that a host has only because of its roles.
 func isByRole(o *Object) bool { return o.Doc.Get("byRole") == true }
 
-// ownership has the ids of what a site has created.
+// ownership has the ids of the objects and settings that one or more sites own.
 type ownership map[string]bool
+
+func newOwnership(ids []string) ownership {
+	own := ownership{}
+	for _, id := range ids {
+		own[id] = true
+	}
+
+	return own
+}
+
+func (own ownership) hasID(id string) bool { return own[id] }
+
+// hasSettingOf reports whether any setting of an object is owned.
+func (own ownership) hasSettingOf(o *Object) bool {
+	for _, setting := range items(o.Doc, "settings") {
+		if own[idIn(setting)] {
+			return true
+		}
+	}
+
+	return false
+}
 
 func idIn(doc *ordered.Object) string {
 	id, _ := doc.Get("uuid").(string)
@@ -145,13 +252,20 @@ func (own ownership) missingIn(t *Tree) []string {
 	return slices.Sorted(maps.Keys(left))
 }
 
-// protectedObjects returns the objects that must not be deleted: hosts with machines, objects that the site did not
-// create, and the ancestors of both. Each maps to the object that is the reason.
-func (own ownership) protectedObjects(objects []*Object) map[*Object]*Object {
+// protectedObjects returns the objects that must not be deleted: hosts with machines, objects that the site does not
+// own or in which another site has settings, and the ancestors of these. Each maps to the object that is the reason,
+// which for an environment is one of its hosts if possible. foreign is what other sites own.
+func (own ownership) protectedObjects(objects []*Object, foreign ownership) map[*Object]*Object {
 	kept := map[*Object]*Object{}
 	for _, o := range objects {
-		for at := o; at != nil && kept[at] == nil && (o.Instance != nil || !own.has(o)); at = at.owner {
-			kept[at] = o
+		if o.Instance == nil && own.has(o) && !foreign.hasSettingOf(o) {
+			continue
+		}
+
+		for at := o; at != nil; at = at.owner {
+			if kept[at] == nil || (kept[at] == at && at.Type.Name == "environment") {
+				kept[at] = o
+			}
 		}
 	}
 
@@ -163,7 +277,7 @@ func protectedReason(cause *Object) string {
 		return cause.Title() + " has a machine"
 	}
 
-	return "the site did not create " + cause.Title()
+	return "the site does not own " + cause.Title() + " or one of its settings"
 }
 
 // withoutContent returns a placeholder for o that has only its name and an empty list of settings.
@@ -229,14 +343,31 @@ func (c *SiteComparison) Select(prune bool) (secrets []string) {
 	}
 
 	c.Differences = out
+	if !prune {
+		c.released = nil
+	}
+
 	return secrets
 }
+
+// ChangesOwnership reports whether applying the site would change what it owns, even if nothing differs.
+func (c *SiteComparison) ChangesOwnership() bool { return len(c.Claims)+len(c.released) > 0 }
 
 // Writes returns the request that applies all differences as one transaction. It writes nothing. The organization must
 // exist. It returns a Conflict error if an object has changed since the comparison.
 func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org string) (model.SiteWrites, error) {
-	out := model.SiteWrites{Site: c.site, Forget: c.forget}
+	out := model.SiteWrites{Site: c.site, Claims: c.Claims, Forget: slices.Concat(c.forget, c.released)}
 	all := slices.Clone(c.Differences)
+
+	// Renames come first, because all other requests use the new names.
+	for i := range all {
+		a := applier{c: cl, org: org, d: &all[i], writes: &out.Writes}
+		if err := a.rename(ctx); err != nil {
+			return out, fmt.Errorf("%s: %w", a.d.Title(), err)
+		}
+	}
+
+	all = withoutRenameFields(all)
 
 	// Write applications first, so that settings are checked against their new parameters.
 	rank := func(d Difference) int {

@@ -66,6 +66,30 @@ func (t *Tree) WriteSite(dir, site string) error {
 	})
 }
 
+// DeclaredIDs returns the IDs of the objects and settings in the server's tree t that a site declares.
+func (t *Tree) DeclaredIDs(site *Tree) (ids []string) {
+	onServer := t.byPath()
+	for _, o := range site.Objects {
+		server := onServer[o.home]
+		if server == nil || o.Type.Embedded {
+			continue
+		}
+
+		if o.owner != nil {
+			ids = append(ids, idIn(server.Doc))
+		}
+
+		for key, setting := range items(server.Doc, "settings") {
+			if slices.Contains(itemNames(o.Doc, "settings"), key) {
+				ids = append(ids, idIn(setting))
+			}
+		}
+	}
+
+	slices.Sort(ids)
+	return ids
+}
+
 // nestDocuments converts each object to its site form and nests it in its owner's document. The organization's fields
 // go into top, and hosts go into hosts. It returns all documents, and the objects that have files, which are not nested
 // because they are written separately.

@@ -93,7 +93,7 @@ func FuzzReadSite(f *testing.F) {
 			return
 		}
 
-		if got := CompareSite(tree, tree, nil).Differences; len(got) > 0 {
+		if got := CompareSite(tree, tree, Owners{}).Differences; len(got) > 0 {
 			t.Fatalf("a site differs from itself: %+v", got)
 		}
 	})

@@ -52,7 +52,12 @@ func (r *siteReader) translate(top *node) error {
 	organization.keys = slices.DeleteFunc(slices.Clone(top.keys), func(key string) bool {
 		return slices.Contains([]string{"site", "organization", "library", "hosts"}, key)
 	})
-	return r.addTranslated(top, nil, r.layout.Organization(), r.tree.Organization, &organization)
+	if err := r.addTranslated(top, nil, r.layout.Organization(), r.tree.Organization, &organization); err != nil {
+		return err
+	}
+
+	r.checkRenames()
+	return nil
 }
 
 // chooseOrAdd proposes the object that was meant, or to add one.
@@ -79,6 +84,9 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 	// A site describes these types completely, so a field that it omits is cleared on the server.
 	o.whole = isProcedure(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
 	o.Doc = r.ownFields(t, name, n)
+	o.onlyNamed = n.fromLibrary || len(o.Doc.Keys()) == 1
+	o.renamedFrom = n.get(keyRenamedFrom).text()
+	r.nodes[o] = n
 	if isProcedure(t) {
 		r.checkProcedure(top, n)
 
@@ -122,7 +130,7 @@ func (r *siteReader) ownFields(t model.Type, name string, n *node) *ordered.Obje
 		value := n.get(key)
 		isChild := slices.ContainsFunc(r.layout.Children(t), func(child model.Type) bool { return child.Path == key })
 		switch {
-		case value == nil, isChild, key == "settings" && t.Settings, t.Single && key == "name":
+		case value == nil, isChild, key == keyRenamedFrom, key == "settings" && t.Settings, t.Single && key == "name":
 			continue
 		case key == t.NameField && value.text() != name:
 			r.add(value, "%s is %.80q, but its key or file says %q: remove it, or make them agree", key, value.text(), name)

@@ -7,7 +7,7 @@ export const isFormat2 = (doc) => doc?.format === 2;
 /** Reports whether a value is a string that computes something. */
 export const isTemplate = (value) => typeof value === "string" && /\$\{|<#/.test(value);
 
-const SET_BY_SERVER = ["uuid", "version", "organization", "locked", "canPull", "canPush", "publishedAs", "purchasedAs"];
+const SET_BY_SERVER = ["uuid", "version", "organization", "site", "locked", "canPull", "canPush", "publishedAs", "purchasedAs"];
 const LISTS = "parameters repositories packages groups users directories files trees resources services handlers".split(" ");
 const FIRST = "format collection key name description compatibility when each on path".split(" ");
 const LAST = [...LISTS, "do", "attributes", "content"];

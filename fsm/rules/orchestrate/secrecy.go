@@ -4,18 +4,26 @@ import (
 	"encoding/json"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// ExposedSetting returns the path of a setting whose value would no longer be secret after the transaction, or "" if
-// there is none. A setting can be secret only because a parameter with the same key says so. Renaming or deleting that
-// parameter, or changing its schema, would then reveal the value. The API calls it before committing, so that it can
-// refuse such a write. Its reads cause no transaction conflicts.
-func ExposedSetting(tx *state.Tx, orgID string) string {
+// ExposedSettings returns the settings whose values would no longer be secret after the transaction. A setting can be
+// secret only because a parameter with the same key says so. Renaming or deleting that parameter, or changing its
+// schema, would then reveal the value. Its reads cause no transaction conflicts.
+func ExposedSettings(tx *state.Tx, orgID string) (exposed []*model.SettingRow) {
 	r := tx.Untracked()
+	collect := func(ownerIDs []string, key string, secrecy *model.Secrecy) {
+		for _, id := range ownerIDs {
+			row, ok := state.Get[model.SettingRow](r, model.SettingKey(id, key))
+			if ok && len(row.Value) > 0 && !model.ParseSecrecy(row.Schema).Covers(secrecy) {
+				exposed = append(exposed, row)
+			}
+		}
+	}
 
 	// lost has, by key, the parts of a value that an edited parameter no longer marks as secret. Settings on the edited
 	// object, and on its use by a host, depend on that object's parameters alone.
@@ -23,30 +31,38 @@ func ExposedSetting(tx *state.Tx, orgID string) string {
 	for _, edit := range parameterEdits(tx) {
 		for key, secrecy := range lostSecrets(edit.old, edit.updated) {
 			lost[key] = lost[key].Or(secrecy)
-			if path := exposedBelow(r, edit.old.Base().ID, key, secrecy); edit.updated != nil && path != "" {
-				return path
-			}
+			collect(ownersBelow(r, edit.old.Base().ID), key, secrecy)
 		}
-	}
-
-	if len(lost) == 0 {
-		return ""
 	}
 
 	// All other settings stay secret as long as any parameter in the organization marks their key as secret.
-	owners := organizationOwners(r, orgID)
 	for key, secrecy := range lost {
-		if lookup.ParameterSchema(r, lookup.OwnerOfOrganizationID(orgID), key).Secrecy.Covers(secrecy) {
-			continue
-		}
-
-		i := slices.IndexFunc(owners, func(o model.Owner) bool { return hasPlainSetting(r, o.ID, key, secrecy) })
-		if i >= 0 {
-			return lookup.OwnerPath(r, owners[i]) + "/settings/" + key
+		if !lookup.ParameterSchema(r, lookup.OwnerOfOrganizationID(orgID), key).Secrecy.Covers(secrecy) {
+			collect(organizationOwners(r, orgID), key, secrecy)
 		}
 	}
 
-	return ""
+	slices.SortFunc(exposed, func(a, b *model.SettingRow) int { return strings.Compare(a.Key(), b.Key()) })
+	return exposed
+}
+
+// KeepSecret marks settings from ExposedSettings as secret in their own schemas. The whole value becomes secret, even
+// if the parameter marked only a part of it.
+func KeepSecret(tx *state.Tx, exposed []*model.SettingRow) error {
+	for _, setting := range exposed {
+		row, ok := state.Edit[model.SettingRow](tx, setting.Key())
+		if !ok {
+			continue
+		}
+
+		row.Schema = model.SecretSchema(row.Schema)
+		row.Version++
+		if err := state.Put(tx, row); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // parameterEdit is an application, platform or distribution before and after a transaction. updated is nil if the
@@ -107,60 +123,22 @@ func lostSecrets(old, updated model.TemplatedRow) map[string]*model.Secrecy {
 	return out
 }
 
-// exposedBelow returns the path of a plain setting with the key at an application, platform or distribution, or at one
-// of its contexts.
-func exposedBelow(r state.Reader, ofID, key string, secrecy *model.Secrecy) string {
-	if hasPlainSetting(r, ofID, key, secrecy) {
-		return "settings/" + key
-	}
-
-	for _, c := range state.List[model.ContextRow](r, model.ContextsOfApplication(ofID)) {
-		if hasPlainSetting(r, c.ID, key, secrecy) {
-			return lookup.OwnerPath(r, lookup.OwnerOf(c)) + "/settings/" + key
-		}
-	}
-
-	for _, c := range state.List[model.PlatformContextRow](r, model.AttachmentsOf(ofID)) {
-		if hasPlainSetting(r, c.ID, key, secrecy) {
-			return lookup.OwnerPath(r, lookup.OwnerOf(c)) + "/settings/" + key
-		}
-	}
-
-	for _, c := range state.List[model.DistributionContextRow](r, model.AttachmentsOf(ofID)) {
-		if hasPlainSetting(r, c.ID, key, secrecy) {
-			return lookup.OwnerPath(r, lookup.OwnerOf(c)) + "/settings/" + key
-		}
-	}
-
-	return ""
+// ownersBelow returns the IDs of an application, platform or distribution and of its contexts.
+func ownersBelow(r state.Reader, ofID string) []string {
+	return slices.Concat([]string{ofID},
+		state.Keys[model.ContextRow](r, model.ContextsOfApplication(ofID)),
+		state.Keys[model.PlatformContextRow](r, model.AttachmentsOf(ofID)),
+		state.Keys[model.DistributionContextRow](r, model.AttachmentsOf(ofID)))
 }
 
-// organizationOwners returns the owners whose settings apply to all applications, platforms and distributions.
-func organizationOwners(r state.Reader, orgID string) []model.Owner {
-	out := []model.Owner{lookup.OwnerOfOrganizationID(orgID)}
-	for _, g := range lookup.All[model.HostgroupRow](r, orgID) {
-		out = append(out, lookup.OwnerOf(g))
-	}
-
-	for _, role := range lookup.AssignedRoles(r, orgID) {
-		out = append(out, lookup.OwnerOf(role))
-	}
-
-	for _, e := range lookup.All[model.EnvironmentRow](r, orgID) {
-		out = append(out, lookup.OwnerOf(e))
-		for _, h := range lookup.Hosts(r, orgID, e.ID) {
-			out = append(out, lookup.OwnerOf(h))
-		}
-	}
-
-	return out
-}
-
-// hasPlainSetting reports whether an owner has a setting with this key whose own schema does not provide the given
-// secrecy.
-func hasPlainSetting(r state.Reader, ownerID, key string, secrecy *model.Secrecy) bool {
-	row, ok := state.Get[model.SettingRow](r, model.SettingKey(ownerID, key))
-	return ok && len(row.Value) > 0 && !model.ParseSecrecy(row.Schema).Covers(secrecy)
+// organizationOwners returns the IDs of the owners whose settings apply to all applications, platforms and
+// distributions.
+func organizationOwners(r state.Reader, orgID string) []string {
+	return slices.Concat([]string{orgID},
+		state.Keys[model.HostgroupRow](r, model.ObjectsOf(orgID)),
+		state.Keys[model.RoleRow](r, model.ObjectsOf(orgID)),
+		state.Keys[model.EnvironmentRow](r, model.ObjectsOf(orgID)),
+		state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)))
 }
 
 // sameJSON reports whether two documents are equal as JSON. Two empty ones are equal.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -38,7 +39,10 @@ func TestExposedSetting(t *testing.T) {
 				return err
 			}
 
-			opened = orchestrate.ExposedSetting(tx, w.Org)
+			if exposed := orchestrate.ExposedSettings(tx, w.Org); len(exposed) > 0 {
+				opened = lookup.Path(tx, exposed[0])
+			}
+
 			return model.Errorf(model.Conflict, "only looked at")
 		})
 		if model.CodeOf(err) != model.Conflict {

@@ -12,6 +12,7 @@ import { List } from "./list.js";
 import { Menu, MenuItems } from "./menu.js";
 import { addNamed, namedActions } from "./named.js";
 import { EmptyState, Page, Tabs } from "./page.js";
+import { siteColumn, SiteTag } from "./site.js";
 import { openScreenDialog, Screen } from "./screen.js";
 import { Thumbnail } from "./thumbnail.js";
 import { confirmWrite } from "./write.js";
@@ -36,6 +37,7 @@ export function DefinitionList({ org, kind, purpose, columns, adding, onAdd }) {
     { title: "Name", value: (row) => row.name, cell: nameCell, class: "truncate", width: "22%" },
     { title: "Description", value: (row) => row.description ?? "", class: "muted truncate optional" },
     ...columns,
+    siteColumn(source.data?.items),
     {
       title: "Hosts",
       value: hosts,
@@ -106,7 +108,7 @@ export function DefinitionPage({ org, kind, name, tab, tabs, Note }) {
     : command(kind, ["images", "machines"].includes(current) ? current : "show", name, { org });
   const note = html`
     ${doc?.driver?.name && html`<span class="tag">${doc.driver.name}</span>`} ${doc?.locked && html`<span class="tag">Locked</span>`}
-    ${doc && Note && html`<${Note} ...${props} />`}
+    <${SiteTag} site=${doc?.site} /> ${doc && Note && html`<${Note} ...${props} />`}
   `;
   return html`
     <${Page} title=${name} note=${note} siblings=${html`<${Siblings} ...${props} />`}

@@ -8,6 +8,7 @@ import { List } from "./list.js";
 import { EmptyState } from "./page.js";
 import { openScreenDialog, Screen } from "./screen.js";
 import { closed, onSettings } from "./setting-origin.js";
+import { siteColumn } from "./site.js";
 
 /** Returns what a setting or a candidate holds, for a table cell. */
 export const settingText = (setting) =>
@@ -51,6 +52,7 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
   const columns = [
     { title: "Key", value: (row) => row.key, cell: keyCell, class: "truncate", width: "24%" },
     { title: "Value", value: settingText, cell: valueCell, class: "truncate", width: "26%" },
+    siteColumn(rows),
     { title: "Description", value: (row) => about(parameters?.find(({ key }) => key === row.key)), class: "muted truncate optional" },
   ];
   const empty = html`

@@ -152,6 +152,7 @@ export function Plan({ plan }) {
   return html`
     <div class="plan">
       <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} ${effect}` : `no host ${effect}`}</strong></p>
+      ${plan.siteWarnings?.map((warning) => html`<p class="differs">${sentence(warning)}.</p>`)}
       ${plan.gates?.map((reason) => html`<p class="differs">This will wait: ${reason}</p>`)}
       ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
       ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.skipped?.map(exception("muted", "Skips"))}

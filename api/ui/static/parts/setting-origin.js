@@ -50,6 +50,7 @@ export function Origin({ level, setting, verb }) {
       <a href=${withQuery(level.url, { key: setting.key })}>${level.label.split(" (")[0].toLowerCase()} ${level.name}</a>
       <${Author} level=${level} name=${setting.key} />. ${mayReveal && html`<button type="button" class="link" onClick=${reveal}>Reveal</button>`}
     </p>
+    ${setting.site && html`<p class="origin">Site ${setting.site} owns this setting, and its next apply undoes edits that you make here.</p>`}
     ${setting.sealed && html`<p class="origin">It is sealed in a site folder. A new value ends that, and <code>muster apply</code> puts the sealed one back.</p>`}
     ${setting.generated && html`<p class="origin">Muster generated it for this host.</p>`}
     ${setting.hosts && setting.value?.length > 0 && html`<pre class="code boxed">${hostLines(setting.value)}</pre>`}

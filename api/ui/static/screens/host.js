@@ -13,6 +13,7 @@ import { ErrorMessage } from "../parts/error.js";
 import { Icon } from "../parts/icon.js";
 import { Menu, MenuItems } from "../parts/menu.js";
 import { Facts, Page, Tabs } from "../parts/page.js";
+import { SiteTag } from "../parts/site.js";
 import { openScreenDialog, Screen } from "../parts/screen.js";
 import { Status, StatusTag } from "../parts/status.js";
 import { Time } from "../parts/time.js";
@@ -180,6 +181,7 @@ export default function Host({ org, env, host, tab }) {
   const note = html`
     ${state && html`<span class="row" role="status"><${StatusTag} kind=${state.kind}>${state.word}<//></span>`}
     ${summary?.locked && html`<span class="tag"><${Icon} name="lock" />Locked</span>`}
+    <${SiteTag} site=${doc?.site} />
     ${summary?.status === "updating" && html`<span class="muted truncate grow">${sentence(summary.reason)}</span>`}
   `;
   const badge = summary?.drift > 0 && html`<span class="tag drift">${summary.drift}</span>`;

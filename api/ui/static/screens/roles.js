@@ -12,6 +12,7 @@ import { deletion, editDocument, openForm } from "../parts/admin-form.js";
 import { AddFromLibrary } from "../parts/library.js";
 import { List } from "../parts/list.js";
 import { EmptyState, Page } from "../parts/page.js";
+import { siteColumn } from "../parts/site.js";
 
 const lines = (pretty, description, items = {}) => ({ type: "array", items: { type: "string", ...items }, pretty, description });
 const fields = {
@@ -84,6 +85,7 @@ export default function Roles({ org }) {
     { title: "Settings", value: (role) => count(role.settings.length, "setting"), href: (role) => levelAt(org, "roles", role.name).url },
     { title: "Labels", value: (role) => labelsOf(role).join(", "), class: "truncate" },
     textColumn("Description", "description", { class: "muted truncate" }),
+    siteColumn(roles.data?.items),
     add && menuColumn((role) => actionsOf(org, role)),
   ];
   const example = command("host", "role", "create", "web", { q: "label.role:web", install: "nginx", org });

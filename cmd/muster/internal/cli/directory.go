@@ -98,6 +98,8 @@ be refused. Its last line has the id of the plan, for muster apply --prune --pla
 			example: "  muster diff ./acme\n  muster diff ./acme --detailed-exitcode || echo drifted\n" +
 				"  muster diff ./site -o markdown > comment.md",
 			flags: directoryFlags(func(f *pflag.FlagSet) {
+				f.Bool("take-over", false, "with -o markdown, plan as muster apply --take-over would")
+				f.IntSlice("override", nil, "with -o markdown, plan as muster apply --override `REVISION` would")
 				f.Bool("detailed-exitcode", false, "exit with 2 if there are differences, with 0 only if there are none")
 			}),
 		},
@@ -110,8 +112,14 @@ be refused. Its last line has the id of the plan, for muster apply --prune --pla
 			long: `Apply a site (see muster init) as one transaction: all of it is written or nothing, each host
 gets one change, and all are one rollout, in the waves of their environments. A step that is known to fail on a host
 refuses it, unless --force is given. --dry-run prints the plan and its id, and --plan ID applies exactly that plan
-or nothing (exit status 6). --prune deletes only what this site has created, never a host with a machine, and a
+or nothing (exit status 6). --prune deletes only what this site owns, never a host with a machine, and a
 secret only after a question.
+
+A site owns every object and setting that it declares. If another site owns one of them, pass --take-over.
+
+The server records the Git commit, its author and its subject, or --message. A checkout that does not contain the
+site's last applied commit is refused, because it would undo that commit. Outside Git, the file .muster/base records
+which applies the directory includes.
 
 A directory in the layout of muster export is applied one object after the other: create missing objects, and update
 those that differ. With --prune also delete objects that only the server has, in collections that have a directory,
@@ -130,12 +138,17 @@ have reached its hosts before the next is written. --batch all does not wait.
 If an object was changed or deleted on the server since the comparison, apply stops with a conflict (exit status 6):
 see muster diff, and apply again. It stops at the first error, which names the object; run it again to continue.`,
 			example: "  muster apply -f ./site --dry-run\n  muster apply -f ./site --prune --wait\n" +
+				"  muster apply -f ./site --message 'Raise the upload limit' --override 41\n" +
 				"  muster apply -f ./acme --prune\n  muster apply -f ./acme --only environments/Dev",
 			flags: directoryFlags(func(f *pflag.FlagSet) {
 				f.StringP("file", "f", "", "the directory")
 				f.Bool("force", false, "apply a site although steps are known to fail on hosts")
 				f.Bool("yes", false, "prune the secrets of a site without a question")
 				f.Bool("prune", false, "delete what only the server has")
+				f.StringP("message", "m", "", "reason for the change, instead of the subject of the site's Git commit")
+				f.Bool("take-over", false, "make this site the owner of the objects and settings that another site owns")
+				f.IntSlice("override", nil, "allow the site to restore the canceled or reverted `REVISION`; may be repeated")
+				f.String("base", "", "apply a site although it does not include the last apply, whose `ID` the error names")
 				f.Bool("detailed-exitcode", false, "exit with 2 if there were differences, with 0 only if there were none")
 			}),
 		},
@@ -198,7 +211,7 @@ type comparison struct {
 	all     []sitedir.Difference
 	missing []string // secrets whose values neither has
 
-	site            *sitedir.SiteComparison // nil unless the directory is a site
+	site            *siteComparison // nil unless the directory is a site
 	newOrganization bool
 }
 
@@ -220,9 +233,18 @@ func (s *session) compare(dir string, prepare ...func(local *sitedir.Tree)) (c c
 // newOrganization.
 func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err error) {
 	c.local = local
-	server, err := s.fetchTree(c.local.Organization, false)
+
+	// Read the records before the objects. An apply in between then makes the server refuse this one.
+	var records []model.Site
+	if local.Site != "" {
+		if records, err = s.siteRecords(local.Organization); err != nil {
+			return c, err
+		}
+	}
+
+	server, err := s.fetchComparable(local, false)
 	if err == nil && sitedir.NeedsSecrets(c.local, server) {
-		server, err = s.fetchTree(c.local.Organization, true)
+		server, err = s.fetchComparable(local, true)
 	}
 
 	switch {
@@ -246,11 +268,25 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 	// Site is set only for a directory with a muster.yaml, which has its own comparison rules.
 	if local.Site == "" {
 		c.all = sitedir.Compare(local, server)
-	} else if c.site, err = s.compareSite(local, server); err == nil {
-		c.all = c.site.Differences
+		return c, nil
 	}
 
-	return c, err
+	if c.site, err = s.compareSite(local, server, records); err != nil {
+		return c, err
+	}
+
+	c.all = c.site.Differences
+	return c, nil
+}
+
+// fetchComparable fetches the organization of a local tree. Objects that a site renames already have their new paths.
+func (s *session) fetchComparable(local *sitedir.Tree, secrets bool) (*sitedir.Tree, error) {
+	server, err := s.fetchTree(local.Organization, secrets)
+	if err != nil {
+		return nil, err
+	}
+
+	return server.WithRenames(local), nil
 }
 
 // checkOnly returns an error if a path in --only names nothing that the directory describes.
@@ -297,6 +333,10 @@ func exportDirectory(s *session) error {
 		return usagef("%s is a site, which Muster never rewrites: choose another directory", s.args[0])
 	}
 
+	if s.on("site") {
+		return s.exportSite(s.args[0], params["org"])
+	}
+
 	tree, err := s.fetchTree(params["org"], s.on("with-secrets"))
 	if err != nil {
 		return err
@@ -309,21 +349,18 @@ func exportDirectory(s *session) error {
 	}
 
 	tree = tree.Only(s.list("only")...)
-	if s.on("site") {
-		err = tree.WriteSite(s.args[0], params["org"])
-	} else {
-		err = tree.Write(s.args[0], s.on("force"), s.on("with-secrets"))
-	}
-
-	if err != nil {
+	if err := tree.Write(s.args[0], s.on("force"), s.on("with-secrets")); err != nil {
 		return err
 	}
 
+	s.noteOmittedSecrets(tree)
+	return nil
+}
+
+func (s *session) noteOmittedSecrets(tree *sitedir.Tree) {
 	for _, name := range tree.Masked() {
 		s.note("%s", oneLine("secret omitted: "+name))
 	}
-
-	return nil
 }
 
 // importDirectory implements "muster import". It creates the objects of an exported directory that the server lacks,
@@ -379,23 +416,37 @@ func (s *session) noteMissing(secrets []string) {
 	}
 }
 
+// diffDirectory implements "muster diff". With --detailed-exitcode, it returns errDifferences if anything differs.
 func diffDirectory(s *session) error {
 	c, err := s.compare(s.args[0])
-	if err == nil {
-		s.noteMissing(c.missing)
-		if s.form == formMarkdown {
-			err = s.printMarkdown(c)
-		} else {
-			err = s.printDifferences(c.all)
+	if err != nil {
+		return err
+	}
+
+	s.noteMissing(c.missing)
+	if s.form == formMarkdown {
+		err = s.printMarkdown(c)
+	} else {
+		err = s.printDifferences(c.all)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	differs := len(c.all) > 0
+	if c.site != nil {
+		differs = differs || len(c.site.Added) > 0 || c.site.Refusal != nil
+		if c.site.Refusal != nil {
+			s.note("warning: muster apply would be refused: %s", oneLine(c.site.Refusal.Error()))
 		}
 	}
 
-	differs := len(c.all) > 0 || (c.site != nil && len(c.site.Added) > 0)
-	if err == nil && s.on("detailed-exitcode") && differs {
+	if s.on("detailed-exitcode") && differs {
 		return errDifferences
 	}
 
-	return err
+	return nil
 }
 
 // applyDirectory implements "muster apply", which makes the server match a local directory. A site (a directory with a

@@ -188,7 +188,7 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 	for _, f := range slices.Concat([]string{
 		"uuid", "version", "organization", "state", "sync", "reason", "failedChanges", "pause", "created",
 		"creator", "canPull", "canPush", "publishedAs", "purchasedAs",
-		"locked", "accessKey", "secretKey", "lastUsed",
+		"locked", "site", "accessKey", "secretKey", "lastUsed",
 	}, n.elsewhere()) {
 		o.RemoveValueForKey(f)
 	}

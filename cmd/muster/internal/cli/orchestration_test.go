@@ -47,7 +47,7 @@ func TestSiteHasOrchestrationsAndPipelinesAsAWhole(t *testing.T) {
 		before := shown()
 		copied := exported{e.shell, t.TempDir()}
 		e.ok("export --site " + copied.folder)
-		copied.unchanged()
+		e.expect("diff --detailed-exitcode "+copied.folder, exitDone, "")
 		e.edit("muster.yaml", edit[0], edit[1])
 		e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
 		e.ok("apply -f " + e.folder)
@@ -99,12 +99,12 @@ func TestSiteSetsGatesAndNeedsApprovalToRemoveThem(t *testing.T) {
 	e.unchanged()
 	copied := exported{e.shell, t.TempDir()}
 	e.ok("export --site " + copied.folder)
-	copied.unchanged()
+	e.expect("diff --detailed-exitcode "+copied.folder, exitDone, "")
 	e.edit("muster.yaml", "maxHosts: 5", "maxHosts: some")
 	e.expect("validate "+e.folder, exitUsage, `muster.yaml:4: environment Dev: gates: maxHosts is "some"`)
 	e.writeSite("muster.yaml", "site: shop\nenvironments: {Dev: {description: x}}\n")
 	e.expect("apply -f "+e.folder, exitStored, "nothing has changed yet")
-	copied.unchanged()
+	e.expect("diff --detailed-exitcode "+copied.folder, exitDone, "")
 }
 
 func TestRollingUpgradeExampleAppliesAsItIs(t *testing.T) {

@@ -80,6 +80,8 @@ func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 		return nil
 	case p.form == formWide:
 		cols = withAllColumns(cols, items)
+	default:
+		cols = withSiteColumn(cols, items...)
 	}
 
 	rows := [][]string{{}}
@@ -109,6 +111,8 @@ func (p printer) printOne(doc json.RawMessage, cols []model.Column) error {
 		return p.printList([]json.RawMessage{doc}, cols)
 	case p.form == formWide:
 		cols = withAllColumns(cols, []json.RawMessage{doc})
+	default:
+		cols = withSiteColumn(cols, doc)
 	}
 
 	var rows [][]string
@@ -128,6 +132,21 @@ func (p printer) printValue(v any) error {
 	}
 
 	return p.printDocument(doc)
+}
+
+// withSiteColumn returns cols with the column SITE if a site owns any of the objects or settings in items. The last
+// column keeps its place, because only that column is wrapped.
+func withSiteColumn(cols []model.Column, items ...json.RawMessage) []model.Column {
+	isOwned := func(item json.RawMessage) bool {
+		var doc struct{ UUID, Site string }
+		return bytes.Contains(item, []byte(`"site"`)) && json.Unmarshal(item, &doc) == nil && doc.UUID != "" && doc.Site != ""
+	}
+
+	if len(cols) == 0 || !slices.ContainsFunc(items, isOwned) {
+		return cols
+	}
+
+	return slices.Insert(slices.Clone(cols), max(len(cols)-1, 1), model.Column{Title: "SITE", Field: "site"})
 }
 
 // withAllColumns returns cols plus a column for every other scalar field of items, for -o wide. The added columns keep

@@ -139,7 +139,13 @@ func (s *session) readValue() (string, error) {
 		err = usagef("there is no value on standard input: type it, or send it there; --json '\"-\"' sets a dash")
 	}
 
-	return strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r"), err
+	// The newline after a single line is not part of the value. A file with several lines keeps it, as with !file in a
+	// site, because programs such as OpenSSH reject a key without it.
+	if line := strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r"); !strings.Contains(line, "\n") {
+		return line, err
+	}
+
+	return text, err
 }
 
 // typedValue returns the value of setting set, as text or as what its JSON means.

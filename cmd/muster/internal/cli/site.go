@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -55,7 +56,7 @@ on hosts is checked by muster apply --dry-run.`,
 // siteTemplate is the muster.yaml of muster init, with the names of site and organization.
 const siteTemplate = `# yaml-language-server: $schema=.schema/site.json
 # Check: muster validate. See the plan: muster apply -f . --dry-run. Apply: muster apply -f . --wait.
-site: %s # apply --prune deletes only what this site has created
+site: %s # apply --prune deletes only what this site owns
 organization: %s
 
 # Values for all hosts. Environments, roles and hosts override them.
@@ -217,46 +218,133 @@ func checkTemplates(app *model.Application, contents map[string][]byte) error {
 	return nil
 }
 
+// siteComparison is a site compared with the server.
+type siteComparison struct {
+	sitedir.SiteComparison
+	checkout *sitedir.Checkout
+	last     model.SiteApply // the site's last apply; zero if there is none
+}
+
+// siteRecords returns the server's records of an organization's sites, or nil if the organization does not exist.
+func (s *session) siteRecords(org string) ([]model.Site, error) {
+	records, err := s.cl.ListSites(s.ctx, org)
+	if model.CodeOf(err) == model.NotFound {
+		return nil, nil
+	}
+
+	return records, err
+}
+
 // compareSite compares a site (a local directory with a muster.yaml) with the server's version of the organization,
-// which is nil if the organization does not exist. It asks the server which objects the site created earlier, because
-// only those may be pruned.
-func (s *session) compareSite(local, server *sitedir.Tree) (*sitedir.SiteComparison, error) {
-	var created, ofAnySite []string
-	if server != nil {
-		sites, err := client.List[model.Site](s.ctx, s.cl, client.Op{
-			Name:   "sites.list",
-			Params: map[string]string{"org": local.Organization},
-		})
-		if err != nil {
-			return nil, err
+// which is nil if the organization does not exist. records says what each site owns, and which apply came last.
+func (s *session) compareSite(local, server *sitedir.Tree, records []model.Site) (*siteComparison, error) {
+	checkout, err := sitedir.OpenCheckout(s.ctx, local.Dir)
+	if err != nil {
+		return nil, err
+	}
+
+	c := &siteComparison{checkout: checkout}
+	owners := sitedir.Owners{Exported: checkout.Exported()}
+	for _, record := range records {
+		if record.Name != local.Site {
+			owners.Others = append(owners.Others, record.Objects...)
+			continue
 		}
 
-		for _, site := range sites {
-			ofAnySite = append(ofAnySite, site.Objects...)
-			if site.Name == local.Site {
-				created = site.Objects
-			}
+		owners.Site = record.Objects
+		owners.Exported = nil // the first apply has claimed them
+		c.last = record.LastApply
+	}
+
+	c.SiteComparison = sitedir.CompareSite(local, server, owners)
+	s.noteWarnings(c.Warnings)
+
+	// A directory that equals the server undoes nothing, whatever its history is. That is the case after a rebase.
+	equalsServer := len(c.Differences) == 0 && len(s.list("only")) == 0
+	if s.text("base") == c.last.ID || equalsServer {
+		return c, nil
+	}
+
+	if err := checkout.CheckIncludes(s.ctx, local.Site, c.last); err != nil {
+		c.Refusal = err
+	}
+
+	return c, nil
+}
+
+// changesRecord reports whether the server must learn of an apply even if it has no writes.
+func (c *siteComparison) changesRecord() bool {
+	isNewCommit := c.checkout.Source.Commit != c.last.Commit || c.last.Dirty
+	return c.ChangesOwnership() || (c.checkout.IsCommitted() && isNewCommit)
+}
+
+// siteRequest returns the body of the request that applies the differences of a site.
+func (s *session) siteRequest(c comparison) (model.SiteWrites, error) {
+	doc, err := c.site.Writes(s.ctx, s.cl, c.local.Organization)
+	const idLength = 12
+	doc.ID = strings.ToLower(rand.Text()[:idLength])
+	doc.Base = cmp.Or(c.site.last.ID, model.NoSiteApply)
+	doc.SiteSource = c.site.checkout.Source
+	doc.Message = cmp.Or(s.text("message"), doc.Message)
+	doc.TakeOver = s.on("take-over")
+	doc.Override, _ = s.cmd.Flags().GetIntSlice("override") // the flag exists
+	return doc, err
+}
+
+func siteOp(org string, doc model.SiteWrites) client.Op {
+	return client.Op{Name: "sites.apply", Params: map[string]string{"org": org}, Body: doc, Strict: true}
+}
+
+// rememberApply records in a site's directory that it includes an apply. A commit needs no such record.
+func (s *session) rememberApply(checkout *sitedir.Checkout, id string) {
+	if checkout.IsCommitted() || s.on("dry-run") {
+		return
+	}
+
+	if err := checkout.AddBase(id); err != nil {
+		s.note("warning: the next apply may be refused, because this one cannot be recorded: %s", oneLine(err.Error()))
+	}
+}
+
+// exportSite implements "muster export --site".
+func (s *session) exportSite(dir, org string) error {
+	records, err := s.siteRecords(org)
+	if err != nil {
+		return err
+	}
+
+	tree, err := s.fetchTree(org, false)
+	if err != nil {
+		return err
+	}
+
+	if err := tree.WriteSite(dir, org); err != nil {
+		return err
+	}
+
+	s.noteOmittedSecrets(tree)
+	checkout, err := sitedir.OpenCheckout(s.ctx, dir)
+	if err != nil {
+		return err
+	}
+
+	for _, record := range records {
+		if err := checkout.AddBase(record.LastApply.ID); err != nil {
+			return err
 		}
 	}
 
-	c := sitedir.CompareSite(local, server, created)
-	c.Added = slices.DeleteFunc(c.Added, func(id string) bool { return slices.Contains(ofAnySite, id) })
-	s.noteWarnings(c.Warnings)
-	return &c, nil
+	// Read the site back, because an export omits some hosts and secrets, and those must never be pruned.
+	exported, err := sitedir.ReadSite(dir, sitedir.SiteOptions{})
+	if err != nil {
+		s.note("warning: the exported site needs corrections: %s", oneLine(err.Error()))
+		return nil
+	}
+
+	return checkout.SetExported(tree.DeclaredIDs(exported))
 }
 
-// siteOp returns the request that applies the differences of a site.
-func (s *session) siteOp(c comparison) (client.Op, error) {
-	writes, err := c.site.Writes(s.ctx, s.cl, c.local.Organization)
-	return client.Op{
-		Name:   "sites.apply",
-		Params: map[string]string{"org": c.local.Organization},
-		Body:   writes,
-		Strict: true,
-	}, err
-}
-
-// planSite returns what a request of siteOp would change on hosts.
+// planSite returns what a request to apply a site would change on hosts.
 func (s *session) planSite(op client.Op) (*model.Plan, error) {
 	err := s.cl.DryRun().Call(s.ctx, op, nil)
 	if tried, ok := errors.AsType[*client.PlanError](err); ok {
@@ -304,8 +392,14 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		}
 	}
 
+	if c.site.Refusal != nil {
+		return nil, c.site.Refusal
+	}
+
+	s.rememberApply(c.site.checkout, c.site.last.ID)
+
 	// With --plan, the server must check the ID even if nothing differs.
-	if len(all) == 0 && !hasPlanID {
+	if len(all) == 0 && !hasPlanID && !c.site.changesRecord() {
 		return initial, nil
 	}
 
@@ -315,7 +409,11 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		return all, nil
 	}
 
-	return s.sendSite(c, prunedSecrets)
+	if all, err := s.sendSite(c, prunedSecrets); err != nil || len(all) > 0 {
+		return all, err
+	}
+
+	return initial, nil
 }
 
 // createSiteOrganization creates the organization of a site, and compares the site with it.
@@ -332,16 +430,25 @@ func (s *session) createSiteOrganization(local *sitedir.Tree) (comparison, error
 // sendSite checks the plan for a site's differences, and then applies them unless this is a dry run.
 func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Difference, error) {
 	all := c.site.Differences
-	op, err := s.siteOp(c)
-	if err == nil {
-		err = s.checkPlan(op, prunedSecrets)
-	}
-
-	s.text("plan") // marks the flag as used: the dry run in checkPlan has compared the ID
-	if err != nil || s.on("dry-run") || len(all) == 0 {
+	doc, err := s.siteRequest(c)
+	if err != nil {
 		return all, err
 	}
 
+	if doc.Dirty {
+		s.note("warning: the site has changes that are not in commit %.7s: commit them, so that others can build on them",
+			doc.Commit)
+	}
+
+	op := siteOp(c.local.Organization, doc)
+	err = s.checkPlan(op, prunedSecrets)
+	s.text("plan") // marks the flag as used: the dry run in checkPlan has compared the ID
+	if err != nil || s.on("dry-run") || (len(all) == 0 && !c.site.changesRecord()) {
+		return all, err
+	}
+
+	// Record the apply first. It may take effect without this command: after an approval, or if the response is lost.
+	s.rememberApply(c.site.checkout, doc.ID)
 	if err := s.cl.Call(s.ctx, op, nil); err != nil {
 		return nil, err
 	}
@@ -448,9 +555,13 @@ func (s *session) printMarkdown(c comparison) error {
 // refused, or nil. A reviewer's lack of permission for the dry run is not such a reason.
 func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal error) {
 	var p *model.Plan
-	op, err := s.siteOp(c)
+	doc, err := s.siteRequest(c)
+	if c.site.Refusal != nil {
+		err = c.site.Refusal
+	}
+
 	if err == nil {
-		p, err = s.planSite(op)
+		p, err = s.planSite(siteOp(c.local.Organization, doc))
 	}
 
 	var hosts strings.Builder

@@ -222,7 +222,7 @@ func TestSiteThatTheServerRefusesChangesNothing(t *testing.T) {
 	e.refuses("", exitFailed, "muster.yaml:6: environment Dev: ")
 }
 
-func TestPruneDeletesOnlyWhatTheSiteCreated(t *testing.T) {
+func TestPruneDeletesOnlyWhatTheSiteOwns(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 1)
 	e.env["WORD"] = "planted"
@@ -242,17 +242,19 @@ func TestPruneDeletesOnlyWhatTheSiteCreated(t *testing.T) {
 	e.ok("host create manual -E Used")
 	e.remove("applications/old.yaml")
 	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0])
+	e.refuses("", exitConflict, "environment Used is no longer in the site, but the site does not own host Used/manual")
+	e.edit("muster.yaml", "  Dev:\n", "  Used:\n  Dev:\n")
 	if got := e.ok("apply -f " + e.folder); got != "" {
 		t.Errorf("without --prune: %s", got)
 	}
 
 	e.expect("apply --prune --dry-run -f "+e.folder, exitDone, "This deletes secrets: settings/")
 	e.expect("apply --prune --yes -f "+e.folder, exitDone,
-		"environment Used is no longer in the site, but is not pruned: the site did not create host Used/manual")
+		"host Dev/h00 is no longer in the site, but is not pruned: host Dev/h00 has a machine")
 	got := strings.Fields(e.ok("application list -o name") + e.ok("environment list -o name") +
 		e.ok("setting list -o name") + e.ok("setting list --host Dev/h00 -o name") +
 		e.ok("host application list Dev/h00 -o name"))
-	if want := "[manual web Dev Used greeting manual web]"; fmt.Sprint(got) != want {
+	if want := "[manual web Dev Used greeting manual]"; fmt.Sprint(got) != want {
 		t.Errorf("left are %v, want %s", got, want)
 	}
 
@@ -341,7 +343,13 @@ func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 
 	e.ok("apply -f " + e.folder)
 	e.unchanged()
-	e.folder = filepath.Join("..", "..", "..", "..", "examples", "shop")
+
+	// An apply may write into the directory, so use a copy.
+	e.folder = filepath.Join(sh.dir, "shop")
+	if err := os.CopyFS(e.folder, os.DirFS(filepath.Join("..", "..", "..", "..", "examples", "shop"))); err != nil {
+		t.Fatal(err)
+	}
+
 	e.ok("apply -O shop -f " + e.folder)
 	e.ok("diff -O shop --detailed-exitcode " + e.folder)
 }

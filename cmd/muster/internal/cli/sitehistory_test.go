@@ -1,0 +1,192 @@
+package cli
+
+import (
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// git runs git in the site's directory as the user alice.
+func (e exported) git(args ...string) string {
+	e.t.Helper()
+	if _, err := exec.LookPath("git"); err != nil {
+		e.t.Skip("git is not installed")
+	}
+
+	cmd := exec.Command("git", append([]string{"-c", "user.name=alice", "-c", "user.email=alice@example.org"}, args...)...)
+	cmd.Dir = e.folder
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "GIT_CONFIG_NOSYSTEM=1"}
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		e.t.Fatalf("git %s: %v: %s", args, err, out)
+	}
+
+	return strings.TrimSpace(string(out))
+}
+
+// commit commits all files, and returns the hash.
+func (e exported) commit(message string) string {
+	e.t.Helper()
+	e.git("add", ".")
+	e.git("commit", "-m", message)
+	return e.git("rev-parse", "HEAD")
+}
+
+// shopInGit returns the site shop after its first commit has been applied, and a colleague's clone of it.
+func shopInGit(t *testing.T) (own, clone exported) {
+	t.Helper()
+	own, _ = shop(t, 0)
+	own.git("init", "-b", "main")
+	own.commit("Add the site")
+	own.ok("apply -f " + own.folder)
+
+	clone = exported{own.shell, filepath.Join(own.dir, "clone")}
+	own.git("clone", ".", clone.folder)
+	return own, clone
+}
+
+// copyTo returns a copy of the site's directory.
+func (e exported) copyTo(name string) exported {
+	e.t.Helper()
+	other := exported{e.shell, filepath.Join(e.dir, name)}
+	if err := os.CopyFS(other.folder, os.DirFS(e.folder)); err != nil {
+		e.t.Fatal(err)
+	}
+
+	return other
+}
+
+func (sh *shell) lastApply() model.SiteApply {
+	sh.t.Helper()
+	org, _ := sh.ids()
+	return state.List[model.SiteRow](sh.db.Local(), model.ObjectsOf(org))[0].LastApply
+}
+
+func (sh *shell) expectGreeting(want string) {
+	sh.t.Helper()
+	var setting struct{ Value string }
+	if err := json.Unmarshal([]byte(sh.ok("setting show greeting -o json")), &setting); err != nil ||
+		setting.Value != want {
+		sh.t.Errorf("the greeting is %q, want %q: %v", setting.Value, want, err)
+	}
+}
+
+func TestApplyRecordsCommitAuthorAndMessage(t *testing.T) {
+	t.Parallel()
+	e, _ := shopInGit(t)
+	e.edit("muster.yaml", "hello", "hi")
+	want := model.SiteSource{Commit: e.commit("Shorten the greeting"), Author: "alice", Message: "Shorten the greeting"}
+	e.ok("apply -f " + e.folder)
+	if got := e.lastApply(); got.SiteSource != want || got.Actor != "admin" {
+		t.Errorf("the last apply is %+v, want %+v", got, want)
+	}
+
+	e.edit("muster.yaml", "port: 80", "port: 81")
+	e.expect("apply --message urgent -f "+e.folder, exitDone,
+		"the site has changes that are not in commit "+want.Commit[:7])
+	want.Dirty = true
+	want.Message = "urgent"
+	if got := e.lastApply().SiteSource; got != want {
+		t.Errorf("the last apply is %+v, want %+v", got, want)
+	}
+
+	if got := e.git("status", "--porcelain"); got != "M muster.yaml" {
+		t.Errorf("git sees other files: %s", got)
+	}
+}
+
+func TestApplyRefusesCheckoutWithoutLastAppliedCommit(t *testing.T) {
+	t.Parallel()
+	e, colleague := shopInGit(t)
+	colleague.edit("muster.yaml", "hello", "hotfix")
+	hotfix := colleague.commit("Fix the greeting")
+	e.ok("apply -f " + colleague.folder)
+
+	e.edit("applications/web.yaml", "v1", "v2")
+	e.commit("Edit the template")
+	e.refuses("", exitConflict, "from commit "+hotfix[:7]+" (Fix the greeting), which this checkout does not contain")
+	e.expect("diff "+e.folder, exitDone, "muster apply would be refused")
+	e.expect("diff -o markdown "+e.folder, exitConflict, "does not contain")
+
+	// Having fetched the commit is not enough.
+	e.git("fetch", colleague.folder, "main")
+	e.refuses("", exitConflict, "fetch that commit and merge it")
+	e.git("merge", "FETCH_HEAD")
+	e.ok("apply -f " + e.folder)
+	e.expectGreeting("hotfix")
+
+	// Neither is having applied it from this directory.
+	e.git("switch", "--detach", "HEAD^")
+	e.refuses(" --base other", exitConflict, "pass --base "+e.lastApply().ID)
+	e.ok("apply --base " + e.lastApply().ID + " -f " + e.folder)
+	e.expectGreeting("hello")
+}
+
+func TestApplyAcceptsRewrittenCommitWithSameContent(t *testing.T) {
+	t.Parallel()
+	e, _ := shopInGit(t)
+	e.git("commit", "--amend", "-m", "Add the shop")
+	e.ok("apply -f " + e.folder)
+	e.edit("muster.yaml", "hello", "hi")
+	e.commit("Shorten the greeting")
+	e.ok("apply -f " + e.folder)
+	e.expectGreeting("hi")
+}
+
+func TestApplyRefusesToUndoUncommittedChangesOfAnotherCheckout(t *testing.T) {
+	t.Parallel()
+	e, colleague := shopInGit(t)
+	colleague.edit("muster.yaml", "hello", "hotfix")
+	e.ok("apply -f " + colleague.folder)
+	e.refuses("", exitConflict, "with uncommitted changes")
+
+	colleague.edit("muster.yaml", "hotfix", "final")
+	colleague.commit("Fix the greeting")
+	e.ok("apply -f " + colleague.folder)
+	e.git("pull", colleague.folder, "main")
+	e.edit("muster.yaml", "final", "later")
+	e.ok("apply -f " + e.folder)
+	e.expectGreeting("later")
+}
+
+func TestApplyRefusesOldCopyOutsideGit(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0)
+	colleague := e.copyTo("copy")
+	colleague.edit("muster.yaml", "hello", "hotfix")
+	e.ok("apply -f " + colleague.folder)
+	e.refuses("", exitConflict, "from another directory")
+
+	// An apply without differences shows that the directory has caught up.
+	e.edit("muster.yaml", "hello", "hotfix")
+	e.unchanged()
+	e.edit("muster.yaml", "hotfix", "later")
+	e.ok("apply -f " + e.folder)
+	e.expectGreeting("later")
+}
+
+func TestExactlyOneOfTwoConcurrentAppliesSucceeds(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0)
+	other := e.copyTo("copy")
+	e.edit("muster.yaml", "hello", "hi")
+	other.edit("applications/web.yaml", "v1", "v2")
+
+	var codes [2]int
+	var wg sync.WaitGroup
+	for i, dir := range []string{e.folder, other.folder} {
+		wg.Go(func() { _, _, codes[i] = e.run("apply -f " + dir) })
+	}
+
+	wg.Wait()
+	if codes != [2]int{exitDone, exitConflict} && codes != [2]int{exitConflict, exitDone} {
+		t.Errorf("the exit statuses are %v", codes)
+	}
+}

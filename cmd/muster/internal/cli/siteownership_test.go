@@ -1,0 +1,155 @@
+package cli
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+)
+
+// secondSite writes a site with one file next to the site shop.
+func (sh *shell) secondSite(content string) exported {
+	e := exported{sh, sh.t.TempDir()}
+	path, _ := filepath.Rel(sh.dir, filepath.Join(e.folder, "muster.yaml"))
+	sh.file(path, "site: second\norganization: acme\n"+content)
+	return e
+}
+
+func (sh *shell) expectNames(line string, want ...string) {
+	sh.t.Helper()
+	if got := strings.Fields(sh.ok(line + " -o name")); !slices.Equal(got, want) {
+		sh.t.Errorf("muster %s lists %q, want %q", line, got, want)
+	}
+}
+
+func TestSiteOwnsWhatItDeclaresWhoeverCreatedIt(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0)
+	e.ok("host role create old -q label.a:b")
+	e.ok("setting set extra 1")
+	e.writeSite("roles.yaml", "old: {hosts: 'label.a:b'}", "muster.yaml",
+		strings.Replace(strings.Split(shopFile, "hosts:")[0], "  greeting", "  extra: 1\n  greeting", 1))
+	e.unchanged()
+
+	e.remove("roles.yaml")
+	e.edit("muster.yaml", "  extra: 1\n", "")
+	e.ok("apply --prune -f " + e.folder)
+	e.expectNames("host role list")
+	e.expectNames("setting list", "greeting")
+}
+
+func TestFirstApplyOfExportedSitePrunesWhatWasRemovedFromIt(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.ok("host role create old -q label.a:b")
+	sh.ok("setting create word" + sh.secretFile())
+	e := exported{sh, filepath.Join(sh.dir, "site")}
+	e.ok("export --site " + e.folder)
+	e.ok("host role create later -q label.a:b")
+	e.edit("muster.yaml", "roles:\n  old:\n    hosts: label.a:b\n", "")
+	if got := e.ok("diff " + e.folder); got != "- role old\n" {
+		t.Errorf("the differences are %q", got)
+	}
+
+	e.ok("apply -f " + e.folder)
+	e.ok("apply --prune -f " + e.folder)
+	e.expectNames("host role list", "later")
+	e.expectNames("setting list", "word")
+}
+
+func TestSecondSiteNeedsTakeOver(t *testing.T) {
+	t.Parallel()
+	const role = "all: {hosts: '*', applications: [web]}"
+	e, _ := shop(t, 0, "roles.yaml", role)
+	second := e.secondSite("applications: {web: {}}\nroles: {" + role + "}\nsettings: {greeting: other}")
+	second.refuses("", exitConflict, "site shop owns settings/greeting, site shop owns roles/all;")
+	second.ok("apply --take-over -f " + second.folder)
+	e.refuses("", exitConflict, "site second owns")
+
+	e.remove("roles.yaml")
+	e.edit("muster.yaml", "settings:\n  greeting: hello\n", "")
+	e.unchanged()
+	e.expectNames("host role list", "all")
+	e.expectGreeting("other")
+}
+
+func TestSiteMayNameObjectsOfAnotherSite(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0)
+	e.edit("muster.yaml", "  Dev:\n", "  Dev:\n    drift: enforce\n")
+	e.edit("muster.yaml", "settings:\n", "library: [nginx]\nsettings:\n")
+	e.ok("apply -f " + e.folder)
+
+	second := e.secondSite("library: [nginx]\napplications: {web: {}}\nenvironments: {Dev: {settings: {own: 1}}}")
+	second.ok("apply --prune -f " + second.folder)
+	second.unchanged()
+	e.unchanged()
+	e.expect("diff --detailed-exitcode "+e.folder, exitDone, "")
+	e.expectNames("setting list -E Dev", "own", "port")
+}
+
+func TestManualEditOfWhatASiteOwnsWarns(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0, "roles.yaml", "all: {hosts: '*'}")
+	for line, path := range map[string]string{
+		"setting set greeting edited":                       "settings/greeting",
+		"setting delete port -E Dev":                        "environments/Dev/settings/port",
+		"environment update Dev --drift enforce --dry-run":  "environments/Dev",
+		"host role update all --description edited":         "roles/all",
+		"file update motd --application web --owner nobody": "applications/web",
+	} {
+		e.expect(line, exitDone, "warning: site shop owns "+path+", and its next apply will undo this change")
+	}
+
+	for _, line := range []string{"setting set other 1", "setting set other 1 -E Dev", "apply -f " + e.folder} {
+		if _, errs, code := e.run(line); code != exitDone || strings.Contains(errs, "site shop owns") {
+			t.Errorf("muster %s: exit %d, %s", line, code, errs)
+		}
+	}
+}
+
+func TestListAndShowNameTheOwningSite(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0, "roles.yaml", "all: {hosts: '*'}")
+	for _, line := range []string{
+		"application list", "application show web", "environment list", "host role list", "host role show all",
+		"setting list", "setting show port -E Dev",
+	} {
+		if got := e.ok(line); !strings.Contains(got, "SITE") || !strings.Contains(got, "shop") {
+			t.Errorf("muster %s:\n%s", line, got)
+		}
+	}
+
+	// A client may send the field back, but it must not be stored.
+	e.ok("application update web -f " + e.file("web.json", `{"description": "edited", "site": "shop"}`))
+	org, _ := e.ids()
+	if app := lookup.All[model.ApplicationRow](e.db.Local(), org)[0]; strings.Contains(string(model.ToJSON(app)), "site") {
+		t.Errorf("the application is stored as %s", model.ToJSON(app))
+	}
+}
+
+func TestRenamingSecretParameterKeepsItsSettingSecret(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0, "applications/vault.yaml", "format: 2\nparameters: [{key: pw, schema: {secret: true}}]")
+	e.ok("setting set pw hunter2 -E Dev")
+	e.edit("applications/vault.yaml", "pw", "password")
+	e.expect("apply -f "+e.folder, exitDone, "settings/pw stays secret")
+
+	copied := exported{e.shell, filepath.Join(e.dir, "exported")}
+	e.expect("export --site "+copied.folder, exitDone, "secret omitted: environments/Dev settings/pw")
+	if got := e.ok("setting list -E Dev") + e.ok("diff "+e.folder); strings.Contains(got, "hunter2") {
+		t.Errorf("the secret is shown: %s", got)
+	}
+}
+
+func TestSealedKeyKeepsItsLastNewline(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	e.edit("muster.yaml", "hello", e.typing("BEGIN\nEND\n", "setting seal greeting"))
+	e.ok("apply -f " + e.folder)
+	site.Settle()
+	site.ExpectFiles("h00", "BEGIN\nEND\n v1 80")
+}

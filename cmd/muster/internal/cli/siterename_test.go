@@ -1,0 +1,115 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+)
+
+// shopWithRole returns the applied site shop, whose role web assigns the application extra to two hosts in Dev. The
+// installation on h00 has a secret that the site does not declare.
+func shopWithRole(t *testing.T) (exported, *rulestest.Site) {
+	t.Helper()
+	e, site := shop(t, 2)
+	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0],
+		"roles.yaml", "web: {hosts: 'env:Dev', applications: [extra], settings: {size: 1}}\n",
+		"applications/extra.yaml", `format: 2
+parameters: [{key: word, value: none}]
+files: [{name: x, path: /x, content: '${word} ${size} ${port}'}]
+services: [{name: extra, enabled: true}]
+handlers:
+  - {name: install, on: [_install], do: [{action: restart, resource: "service://extra"}]}
+  - {name: uninstall, on: [_uninstall], do: [{action: reload, resource: "service://extra"}]}
+`)
+	e.ok("apply -f " + e.folder)
+	site.Settle()
+	e.typing("hunter2\n", "setting set word --secret --host Dev/h00 --application extra")
+	site.Settle()
+	site.TakeWaves()
+	return e, site
+}
+
+// expectUntouched applies the site, and checks that no host receives anything and that h00 keeps its secret.
+func (e exported) expectUntouched(site *rulestest.Site, env, app string) {
+	e.t.Helper()
+	e.ok("apply --prune -f " + e.folder)
+	site.Settle()
+	site.ExpectWaves()
+	site.ExpectSync("h00", model.InSync)
+	if got := e.ok("host render " + env + "/h00 " + app + " x --show-secrets"); !strings.Contains(got, "hunter2 1 80") {
+		e.t.Errorf("the file is now %q", got)
+	}
+
+	e.unchanged()
+}
+
+func TestRenamedRoleKeepsItsIdentity(t *testing.T) {
+	t.Parallel()
+	e, site := shopWithRole(t)
+	e.ok("setting set manual 1 --role web")
+	e.edit("roles.yaml", "web: {", "front: {renamedFrom: web, ")
+	if got := e.ok("diff " + e.folder); got != "~ role front\n    name: \"web\" -> \"front\"\n" {
+		t.Errorf("the differences are %q", got)
+	}
+
+	e.expectUntouched(site, "Dev", "extra")
+	e.expectNames("setting list --role front", "manual", "size")
+}
+
+func TestRenamedApplicationIsNotInstalledAgain(t *testing.T) {
+	t.Parallel()
+	e, site := shopWithRole(t)
+	apps := filepath.Join(e.folder, "applications")
+	if err := os.Rename(filepath.Join(apps, "extra.yaml"), filepath.Join(apps, "more.yaml")); err != nil {
+		t.Fatal(err)
+	}
+
+	e.edit("applications/more.yaml", "format: 2", "format: 2\nrenamedFrom: extra\ndescription: edited, too")
+	e.edit("roles.yaml", "[extra]", "[more]")
+	e.expectUntouched(site, "Dev", "more")
+	e.expectNames("application list", "more", "web")
+}
+
+func TestRenamedEnvironmentKeepsItsHostsAndSettings(t *testing.T) {
+	t.Parallel()
+	e, site := shopWithRole(t)
+	e.edit("muster.yaml", "  Dev:\n", "  Live:\n")
+	e.edit("roles.yaml", "env:Dev", "env:Live")
+	for _, flags := range []string{"", " --prune"} {
+		e.refuses(flags, exitConflict, `has a machine; nothing was done: to rename the environment, add "renamedFrom: Dev"`)
+	}
+
+	e.edit("muster.yaml", "    settings: {port: 80}\n",
+		"    renamedFrom: Dev\n    settings: {port: 80, more: 1}\nhosts:\n  Live/h01: {settings: {own: 1}}\n")
+	e.expectUntouched(site, "Live", "extra")
+	e.expectNames("environment list", "Live")
+	e.expectNames("setting list --host Live/h01", "own")
+}
+
+func TestApplicationMovedToAnotherRoleIsNotInstalledAgain(t *testing.T) {
+	t.Parallel()
+	e, site := shopWithRole(t)
+	e.edit("roles.yaml", "web: {hosts: 'env:Dev', applications: [extra],",
+		"zall: {hosts: '*', applications: [extra]}\nweb: {hosts: 'env:Dev',")
+	e.expectUntouched(site, "Dev", "extra")
+}
+
+func TestSiteMustNotUseNameFromBeforeRename(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite()
+	const renamed = "environments: {Live: {renamedFrom: Dev}}\n"
+	for content, says := range map[string]string{
+		renamed + "roles: {web: {hosts: 'env:Dev'}}":                                               `role web still uses the name "Dev"`,
+		renamed + "settings: {all: !hosts 'env:Dev'}":                                              `still uses the name "Dev"`,
+		renamed + "settings: {a: !setting {link: organizations/acme/environments/Dev/settings/a}}": `still uses the name`,
+		"environments: {Live: {renamedFrom: Dev}, Dev: {}}":                                        "environment Dev still uses",
+		"environments: {A: {renamedFrom: Dev}, B: {renamedFrom: Dev}}":                             "is also renamed from",
+		"hostgroups: {a: {renamedFrom: b}}":                                                        "unknown key",
+	} {
+		e.expect("validate "+e.secondSite(content).folder, exitUsage, says)
+	}
+}

@@ -1,0 +1,125 @@
+package sites
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// maxNamed is how many objects an error or a list of warnings names.
+const maxNamed = 5
+
+// ResolveClaims returns the IDs of the objects and settings in claims, skipping those that don't exist. Unless
+// doc.TakeOver is set, it returns a Conflict error if another site owns any of them. Call it before the site's writes.
+func ResolveClaims(tx *state.Tx, orgID string, doc model.SiteWrites, claims []model.SiteClaim) ([]string, error) {
+	var ids, conflicts []string
+	all := state.List[model.SiteRow](tx, model.ObjectsOf(orgID))
+	for _, claim := range claims {
+		id, row, ok := claimedRow(tx.Untracked(), orgID, claim)
+		if !ok {
+			continue
+		}
+
+		ids = append(ids, id)
+		i := slices.IndexFunc(all, func(site *model.SiteRow) bool { return site.Owns(id) })
+		if i >= 0 && all[i].Name != doc.Site && !doc.TakeOver {
+			conflicts = append(conflicts, fmt.Sprintf("site %s owns %s", all[i].Name, title(tx.Untracked(), row)))
+		}
+	}
+
+	if len(conflicts) > maxNamed {
+		conflicts = append(conflicts[:maxNamed], fmt.Sprintf("and %d more", len(conflicts)-maxNamed))
+	}
+
+	if len(conflicts) > 0 {
+		return nil, model.Errorf(model.Conflict,
+			"%s; nothing was done: remove these from site %s, or pass --take-over to make it their owner",
+			strings.Join(conflicts, ", "), doc.Site)
+	}
+
+	return ids, nil
+}
+
+// claimedRow returns the ID and the row of what a claim names. ok is false if the organization has no such row.
+func claimedRow(r state.Reader, orgID string, claim model.SiteClaim) (id string, row state.Row, ok bool) {
+	if claim.Setting != "" {
+		setting, ok := state.Get[model.SettingRow](r, model.SettingKey(claim.ID, claim.Setting))
+		if !ok || setting.Owner.OrgID != orgID {
+			return "", nil, false
+		}
+
+		return setting.ID, setting, true
+	}
+
+	if row, ok = state.GetRow(r, claim.Type, claim.ID); !ok {
+		return "", nil, false
+	}
+
+	place, _ := lookup.PlaceOf(row, r)
+	return claim.ID, row, claim.ID == orgID || place.OrgID == orgID
+}
+
+// title names an object or setting by its path below the organization, such as "roles/web/settings/port".
+func title(r state.Reader, row state.Row) string {
+	if _, ok := row.(*model.OrganizationRow); ok {
+		return "the organization"
+	}
+
+	place, _ := lookup.PlaceOf(row, r)
+	return place.Path
+}
+
+// EditWarnings returns a warning for each of the first few objects and settings that a site owns and that the
+// transaction has changed or deleted. Of the settings, it only considers those of owner, because other settings change
+// only as a side effect, as a list of hosts does.
+func EditWarnings(tx *state.Tx, orgID string, owner model.Owner) (warnings []string) {
+	if len(state.Keys[model.SiteRow](tx.Untracked(), model.ObjectsOf(orgID))) == 0 {
+		return nil
+	}
+
+	warn := func(id string, row state.Row, undone string) {
+		if site := lookup.SiteOf(tx, orgID, id); site != "" && len(warnings) < maxNamed {
+			warnings = append(warnings, fmt.Sprintf("site %s owns %s, and its next apply will undo %s: edit the site instead",
+				site, title(tx.Before(), row), undone))
+		}
+	}
+
+	// A site describes these types completely.
+	for _, row := range slices.Concat(edited[model.ApplicationRow](tx), edited[model.EnvironmentRow](tx),
+		edited[model.RoleRow](tx), edited[model.OrchestrationRow](tx), edited[model.PipelineRow](tx)) {
+		warn(row.Key(), row, "this change")
+	}
+
+	for _, row := range slices.Concat(edited[model.OrganizationRow](tx), edited[model.HostRow](tx),
+		edited[model.ContextRow](tx), edited[model.HostgroupRow](tx), edited[model.PlatformRow](tx),
+		edited[model.DistributionRow](tx), edited[model.JobRow](tx), edited[model.WebhookRow](tx),
+		edited[model.NotificationRow](tx)) {
+		warn(row.Key(), row, "changes to what the site declares")
+	}
+
+	for _, change := range state.Changed[model.SettingRow](tx) {
+		if setting := change.Old; setting != nil && setting.Owner.ID == owner.ID {
+			warn(setting.ID, setting, "this change")
+		}
+	}
+
+	return warnings
+}
+
+// edited returns the earlier versions of the rows of a table that the transaction has changed or deleted.
+func edited[T any, P interface {
+	*T
+	state.Row
+}](tx *state.Tx) (rows []state.Row) {
+	for _, change := range state.Changed[T, P](tx) {
+		if change.Old != nil {
+			rows = append(rows, P(change.Old))
+		}
+	}
+
+	return rows
+}

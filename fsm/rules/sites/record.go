@@ -1,0 +1,142 @@
+// Package sites records what each site owns and which version of it was applied last. A site is a directory of YAML
+// files that a client turns into ordinary API requests, so this package changes no desired state.
+package sites
+
+import (
+	"cmp"
+	"crypto/rand"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of sites.
+const (
+	maxSites   = 100  // of an organization
+	maxAuthor  = 200  // bytes
+	maxMessage = 1000 // bytes
+)
+
+// CheckRequest validates the description of an apply, and compares its base with the site's last apply. It returns an
+// Invalid error, or a Conflict error if the site has been applied since the client read its record.
+//
+// Record writes the row that CheckRequest reads. Of two concurrent transactions, the slower one therefore runs again
+// and fails here.
+func CheckRequest(tx *state.Tx, orgID string, doc model.SiteWrites) error {
+	if err := validate(doc); err != nil {
+		return err
+	}
+
+	last := load(tx, orgID, doc.Site).LastApply
+	if doc.Base == "" || doc.Base == cmp.Or(last.ID, model.NoSiteApply) {
+		return nil
+	}
+
+	return model.Errorf(model.Conflict,
+		"%s applied site %s in the meantime; nothing was done: get their changes, and apply again",
+		cmp.Or(last.Actor, "someone"), doc.Site)
+}
+
+func validate(doc model.SiteWrites) error {
+	if err := model.CheckName("site", doc.Site); err != nil {
+		return err
+	}
+
+	// Clients pass the commit to git, and write the ID to a file.
+	switch {
+	case !regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})?$`).MatchString(doc.Commit):
+		return model.Errorf(model.Invalid, "commit: specify the full hash of a Git commit, in lowercase")
+	case !regexp.MustCompile(`^([0-9A-Za-z]{8,64})?$`).MatchString(doc.ID):
+		return model.Errorf(model.Invalid, "id: specify 8 to 64 letters and digits")
+	case len(doc.Author) > maxAuthor:
+		return model.Errorf(model.Invalid, "author: specify at most %d bytes", maxAuthor)
+	case len(doc.Message) > maxMessage:
+		return model.Errorf(model.Invalid, "message: specify at most %d bytes", maxMessage)
+	}
+
+	return nil
+}
+
+// load returns a copy of a site's row, or a new row if the site has never been applied.
+func load(tx *state.Tx, orgID, name string) *model.SiteRow {
+	row := &model.SiteRow{OrgID: orgID, Site: model.Site{Name: name}}
+	if stored, ok := state.Edit[model.SiteRow](tx, row.Key()); ok {
+		return stored
+	}
+
+	return row
+}
+
+// Record stores an apply as the site's last one, and makes the site the only owner of the objects and settings with the
+// given IDs. It returns a Conflict error if the organization has too many sites.
+func Record(tx *state.Tx, orgID string, doc model.SiteWrites, owned []string) (model.Site, error) {
+	row := load(tx, orgID, doc.Site)
+	if _, exists := state.Get[model.SiteRow](tx, row.Key()); !exists {
+		if err := makeRoom(tx, orgID); err != nil {
+			return model.Site{}, err
+		}
+	}
+
+	if err := takeFromOthers(tx, row, owned); err != nil {
+		return model.Site{}, err
+	}
+
+	row.Objects = without(slices.Concat(row.Objects, owned), doc.Forget)
+	slices.Sort(row.Objects)
+	row.Objects = slices.Compact(row.Objects)
+	row.LastApply = model.SiteApply{
+		ID:         cmp.Or(doc.ID, strings.ToLower(rand.Text())),
+		Time:       model.FormatTime(tx.Now()),
+		Actor:      tx.Actor(),
+		SiteSource: doc.SiteSource,
+	}
+
+	return row.Site, state.Put(tx, row)
+}
+
+// makeRoom ensures that an organization can have one more site. A site that owns nothing keeps its record, which still
+// protects it from an old checkout, until its place is needed.
+func makeRoom(tx *state.Tx, orgID string) error {
+	all := state.List[model.SiteRow](tx, model.ObjectsOf(orgID))
+	if len(all) < maxSites {
+		return nil
+	}
+
+	i := slices.IndexFunc(all, func(site *model.SiteRow) bool { return len(site.Objects) == 0 })
+	if i < 0 {
+		return model.Errorf(model.Conflict,
+			"this organization has %d sites, which is the maximum: prune all objects of one", maxSites)
+	}
+
+	state.Delete[model.SiteRow](tx, all[i].Key())
+	return nil
+}
+
+// takeFromOthers removes IDs from the records of all sites except owner.
+func takeFromOthers(tx *state.Tx, owner *model.SiteRow, ids []string) error {
+	for _, other := range state.List[model.SiteRow](tx, model.ObjectsOf(owner.OrgID)) {
+		if other.Name == owner.Name || !slices.ContainsFunc(ids, other.Owns) {
+			continue
+		}
+
+		updated := *other
+		updated.Objects = without(other.Objects, ids)
+		if err := state.Put(tx, &updated); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// without returns a copy of ids, which is never nil, without the IDs in removed.
+func without(ids, removed []string) []string {
+	removed = slices.Sorted(slices.Values(removed))
+	return slices.DeleteFunc(append([]string{}, ids...), func(id string) bool {
+		_, found := slices.BinarySearch(removed, id)
+		return found
+	})
+}
