@@ -375,6 +375,16 @@ func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
 		return nil, err
 	}
 
+	if name := c.query.Get("environment"); name != "" {
+		// The error is the same for a hidden environment as for a missing one.
+		env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, name)
+		if err != nil || !at.grants.role(env.ID, "").May(auth.SeeName) {
+			return nil, model.Errorf(model.NotFound, "environment %.80q not found", name)
+		}
+
+		f.EnvID = env.ID
+	}
+
 	if f.Since, err = timeParameter(c, r, "since"); err != nil {
 		return nil, err
 	}

@@ -277,6 +277,7 @@ const StateOpen model.RolloutState = "open"
 type Filter struct {
 	State        model.RolloutState
 	Actor        string
+	EnvID        string // only rollouts with a visible host in this environment
 	Since, Until time.Time
 }
 
@@ -304,7 +305,7 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 
 		// A rollout that turned out to affect no host is not worth listing, unless it is a revert.
 		empty := len(s.rows) == 0 && !s.planning && !s.Reverts && !s.InWaves()
-		if !visible || empty || !f.matchesState(s.state()) {
+		if !visible || empty || !f.matchesState(s.state()) || !v.isInEnvironment(s, f.EnvID) {
 			continue
 		}
 
@@ -317,6 +318,19 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 	}
 
 	return docs, ""
+}
+
+// isInEnvironment reports whether a rollout has a host in an environment, or envID is "". Until its hosts are known,
+// that depends on where the request was made.
+func (v Viewer) isInEnvironment(s status, envID string) bool {
+	if envID == "" || (len(s.rows) == 0 && s.Cause.EnvID == envID) {
+		return true
+	}
+
+	return slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		hostEnvID, _ := v.placeOf(row)
+		return hostEnvID == envID
+	})
 }
 
 func (f Filter) selectsOnlyOpen() bool {

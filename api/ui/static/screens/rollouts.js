@@ -2,7 +2,7 @@ import { html, useState } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
 import { changeKind, finished, hostsURL, inWords, onChanges, useOpenRollouts } from "../fleet.js";
 import { useData } from "../live.js";
-import { orgURL, param, urlWith } from "../router.js";
+import { orgURL, param, setParams, urlWith } from "../router.js";
 import { command, count, number, sentence } from "../text.js";
 import { List } from "../parts/list.js";
 import { EmptyState } from "../parts/page.js";
@@ -49,12 +49,27 @@ const columnsOf = (org) => [
   },
 ];
 
+/** EnvironmentChoice limits the list to the rollouts that have a host in one environment. */
+function EnvironmentChoice({ org, env }) {
+  const environments = useData(orgPath(org, "environments", ""), { on: ["environment"] }).data?.items ?? [];
+  return html`
+    <select class="in" aria-label="Environment of the hosts" onChange=${(event) => setParams({ env: event.target.value, cursor: "" })}>
+      <option value="">All environments</option>
+      ${environments.map(({ name }) => html`<option key=${name} value=${name} selected=${name === env}>${name}</option>`)}
+    </select>
+  `;
+}
+
 /** Rollouts lists what was written, by whom and with which result. Open rollouts come first. */
 export default function Rollouts({ org }) {
   const [limit, setLimit] = useState(100);
-  const query = { limit: param("q") ? maxLimit : limit, cursor: param("cursor") };
+  const env = param("env");
+  const query = { limit: param("q") ? maxLimit : limit, cursor: param("cursor"), environment: env };
   const source = useData(withQuery(orgPath(org, "rollouts", ""), query), { ...onChanges, keep: true });
-  const open = useOpenRollouts(org).data?.items ?? [];
+  const openQuery = { state: "open", environment: env };
+  const openInEnv = useData(env && withQuery(orgPath(org, "rollouts", ""), openQuery), onChanges);
+  const openAnywhere = useOpenRollouts(org);
+  const open = (env ? openInEnv : openAnywhere).data?.items ?? [];
   const rows = source.data && [...new Map([...open, ...source.data.items].map((rollout) => [rollout.id, rollout])).values()];
   const empty = html`
     <${EmptyState} title="No rollouts yet" text="A rollout is what one write does on all hosts that it affects."
@@ -67,7 +82,9 @@ export default function Rollouts({ org }) {
       ? html`<button class="more" onClick=${() => setLimit(maxLimit)}>Show older rollouts</button>`
       : html`<a class="more" href=${urlWith({ cursor: source.data?.cursor })}>Go to older rollouts</a>`;
   return html`
-    <${RolloutsPage} org=${org} tab="rollouts" note=${open.length > 0 && `${number(open.length)} open`} command=${command("rollout", "list", { org })} />
-    <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="rollout" empty=${empty}>${source.data?.cursor && older}<//>
+    <${RolloutsPage} org=${org} tab="rollouts" note=${open.length > 0 && `${number(open.length)} open`} command=${command("rollout", "list", { org, env })}>
+      <${EnvironmentChoice} org=${org} env=${env} />
+    <//>
+    <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="rollout" empty=${!env && empty}>${source.data?.cursor && older}<//>
   `;
 }

@@ -15,6 +15,7 @@ import { LevelSettings, SettingButtons, settingText } from "../parts/level-setti
 import { Menu } from "../parts/menu.js";
 import { addNamed, namedActions } from "../parts/named.js";
 import { Card, EmptyState, Page } from "../parts/page.js";
+import { SiteTag } from "../parts/site.js";
 import { onSettings } from "../parts/setting-origin.js";
 import { Table } from "../parts/table.js";
 import { wavesFields, wavesText } from "../parts/waves.js";
@@ -137,7 +138,8 @@ export default function Settings({ org }) {
     return html`<${Page} title="Settings" />${all.data && html`<${EmptyState} text="Open a host to see its settings." />`}`;
   }
   const { kind, name } = level;
-  const { hosts, waves, gates } = { environment: environments, hostgroup: groups }[kind]?.find((object) => object.name === name) ?? {};
+  const objects = { environment: environments, hostgroup: groups, role: roles }[kind];
+  const { hosts, waves, gates, site } = objects?.find((object) => object.name === name) ?? {};
   const typeName = kind === "environment" && hosts?.length > 10 ? name : "";
   const actions = namedActions({
     org,
@@ -152,6 +154,7 @@ export default function Settings({ org }) {
     actions.splice(2, 0, { label: "Gates", run: () => editGates(org, level), refused: "" });
   const note = html`
     <span class="muted">${level.label} ${name}</span>
+    <${SiteTag} site=${site} />
     ${hosts && html`<a class="link" href=${hostsURL(org, term(kind, name))}>${count(hosts.length, "host")}</a>`}
     ${waves && html`<span class="tag" title="How a write reaches the hosts of this environment">${wavesText(waves)}</span>`}
     ${gatesTexts(gates ?? {}).map((text) => html`<span class="tag">${text}</span>`)}

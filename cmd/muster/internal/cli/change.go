@@ -80,7 +80,7 @@ func changeCommands() []command {
 // --since the finished ones too. For tables and CSV, it adds a state of OK, PENDING or ERROR to each change.
 func listChanges(s *session) error {
 	if s.text("host") == "" {
-		return usagef("which host? pass --host; muster rollout list shows who changed what on all hosts")
+		return usagef("which host? pass --host; muster rollout list [-E ENVIRONMENT] shows who changed what on all hosts")
 	}
 
 	op := client.Op{Name: "host.changes.list"}

@@ -95,7 +95,7 @@ func rolloutCommand() command {
 				short:   "List the requests that changed hosts, the newest first",
 				run:     listRollouts,
 				flags:   rolloutFilterFlags,
-				example: "  muster rollout list --since yesterday --until today\n  muster rollout list --state open",
+				example: "  muster rollout list --since yesterday --until today\n  muster rollout list --state open -E Prod",
 			},
 			{
 				use:      "show [ID]",
@@ -146,6 +146,8 @@ func rolloutCommand() command {
 func rolloutFilterFlags(f *pflag.FlagSet) {
 	f.String("since", "", "from this time on: yesterday, 2026-01-31, 24h, 7d")
 	f.String("until", "", "before this time")
+	f.StringP("environment", "E", "", "only rollouts that have a host in this environment")
+	pathFlag(f, "env")
 	f.String("actor", "", "only rollouts started by this user or key")
 	f.String("state", "", "only open, running, paused, stopped, succeeded, failed, canceled, reverted or replaced")
 	f.Int("limit", 100, "how many; 0 lists all")

@@ -239,3 +239,24 @@ func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 		t.Errorf("%d writes, want %d: %s", len(writes), want, out)
 	}
 }
+
+func TestRolloutsCanBeListedByEnvironment(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.ok("environment create Prod")
+	e.ok("environment create Empty")
+	e.ok("host move Dev/h01 Prod")
+	site.Settle()
+	for _, line := range []string{"port 2 -E Dev", "port 3 -E Prod", "greeting hi"} {
+		e.ok("setting set " + line)
+		site.Settle()
+	}
+
+	got := e.ok("rollout list -E Prod -o wide")
+	if !strings.Contains(got, "greeting") || strings.Count(got, "port") != 1 || strings.Contains(got, "Dev") {
+		t.Errorf("the rollouts of Prod are:\n%s", got)
+	}
+
+	e.expectNames("rollout list -E Empty")
+	e.expect("rollout list -E None", exitFailed, `environment "None" not found`)
+}
