@@ -368,7 +368,7 @@ func (p rolloutPages) Page(after string, limit int) (page any, last string, more
 }
 
 func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
-	f := rollout.Filter{Actor: c.query.Get("actor")}
+	f := rollout.Filter{Actor: c.query.Get("actor"), UnfinishedSite: c.query.Get("unfinished_site")}
 	f.State, err = stateParameter(c, rollout.StateOpen, model.RolloutPaused, model.RolloutStopped,
 		model.RolloutReverted, model.RolloutReplaced)
 	if err != nil {

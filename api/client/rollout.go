@@ -72,7 +72,8 @@ func (f *Rollout) track(org, id string, inWaves bool) {
 
 // Progress adds up the progress of all tracked rollouts, counting only hosts that the caller may read. The result's
 // Rollout field describes a rollout that has stopped, if there is one, and otherwise the first that has not succeeded.
-// Progress returns the same errors as Client.Call.
+// A rollout that a later write has joined counts as the rollout that replaced it. Blocked is set if all unfinished
+// rollouts are blocked. Progress returns the same errors as Client.Call.
 //
 // A rollout is the set of changes that one write causes on hosts.
 func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
@@ -80,8 +81,9 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	writes := slices.Clone(f.writes)
 	f.mu.Unlock()
 	total := model.RolloutProgress{Failures: []model.RolloutFailure{}}
+	counted := map[string]bool{}
 	for _, write := range writes {
-		progress, err := f.progressOf(ctx, write)
+		progress, err := f.followReplacements(ctx, write)
 		if model.CodeOf(err) == model.NotFound {
 			// NotFound is only harmless if the organization still exists. If it was renamed, the outcome is unknown.
 			if _, err = f.c.GetOrganization(ctx, write.org, WithObfuscate(true)); err == nil {
@@ -93,9 +95,14 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 			return total, err
 		}
 
-		isReplaced := slices.ContainsFunc(writes, func(later trackedWrite) bool { return later.id == progress.ReplacedBy })
-		if isReplaced && progress.Pending == 0 {
-			continue // a later rollout took over its hosts, so don't count them twice
+		// Several writes may have joined the same rollout.
+		if counted[progress.ID] && progress.ID != "" {
+			continue
+		}
+
+		counted[progress.ID] = true
+		if isWaiting(progress) {
+			total.Blocked = progress.Blocked && (total.Blocked || !isWaiting(total))
 		}
 
 		if total.State == "" || total.State == model.RolloutSucceeded || progress.State == model.RolloutStopped {
@@ -107,9 +114,35 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 		total.Pending += progress.Pending
 		total.Failures = append(total.Failures, progress.Failures...)
 		total.Waiting = append(total.Waiting, progress.Waiting...)
+		total.Conflicts = append(total.Conflicts, progress.Conflicts...)
 	}
 
 	return total, nil
+}
+
+// isWaiting reports whether a rollout has work left. It can be blocked without a pending host, if it awaits a
+// maintenance window to release a change that only affects future hosts.
+func isWaiting(p model.RolloutProgress) bool { return p.Pending > 0 || p.Blocked }
+
+// followReplacements returns the progress of the rollout that now delivers a write. If a later write has joined the
+// write's own rollout, that is the rollout that replaced it.
+func (f *Rollout) followReplacements(ctx context.Context, write trackedWrite) (model.RolloutProgress, error) {
+	progress, err := f.progressOf(ctx, write)
+	for err == nil && progress.State == model.RolloutReplaced && progress.ReplacedBy != "" {
+		write.id = progress.ReplacedBy
+		next, err := f.progressOf(ctx, write)
+		if model.CodeOf(err) == model.NotFound {
+			break // the caller may not see the new rollout, so the outcome is unknown
+		}
+
+		if err != nil {
+			return next, err
+		}
+
+		progress = next
+	}
+
+	return progress, err
 }
 
 func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress model.RolloutProgress, err error) {
@@ -142,7 +175,7 @@ func (f *Rollout) Wait(
 				report(progress)
 			}
 
-			if progress.Pending == 0 || progress.State == model.RolloutStopped {
+			if !isWaiting(progress) || progress.State == model.RolloutStopped {
 				return progress, nil
 			}
 		case ctx.Err() == nil && !isTemporary(err):

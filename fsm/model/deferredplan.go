@@ -101,6 +101,12 @@ type RolloutProgress struct {
 	Failures  []RolloutFailure `json:"failures"`          // the changes that failed
 	Waiting   []RolloutWait    `json:"waiting,omitempty"` // the first of the pending hosts
 	Errors    []RolloutError   `json:"errors,omitempty"`  // the most frequent first
+	// Blocked is true if the rollout cannot advance for now: it is paused, or the hosts that it waits for are offline,
+	// paused or outside their maintenance window.
+	Blocked bool `json:"blocked,omitempty"`
+	// Conflicts lists the first hosts that ran their change but are not in their desired state, because two applications
+	// declare a resource differently. It is filled in once no host is pending.
+	Conflicts []RolloutFailure `json:"conflicts,omitempty"`
 	Rollout
 }
 

@@ -46,6 +46,11 @@ func (p *Places) closedReason() string {
 	return ""
 }
 
+// IsClosedFor reports whether a host has to wait for a maintenance window.
+func (p *Places) IsClosedFor(hostID string) bool {
+	return p.gates.Paces() && inService(p.r, hostID) && p.closedReason() != ""
+}
+
 // WaitReason explains why a host may not start a change now, or returns "" if it may. If anyTime is set, maintenance
 // windows are ignored.
 func (p *Places) WaitReason(hostID string, anyTime bool) string {

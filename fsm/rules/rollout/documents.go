@@ -279,13 +279,17 @@ type Filter struct {
 	Actor        string
 	EnvID        string // only rollouts with a visible host in this environment
 	Since, Until time.Time
+	// UnfinishedSite selects the rollouts that keep the site with this name from being fully applied.
+	UnfinishedSite string
 }
 
 // List returns up to limit visible rollouts that match f, newest first. after is "" for the first page. If there are
 // more results, last is the position to pass as after for the next page.
 func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, last string) {
 	rollouts := newest(v.State, v.OrgID, after)
-	if f.selectsOnlyOpen() { // avoid reading thousands of finished rollouts
+	if f.UnfinishedSite != "" {
+		rollouts = slices.Values(unfinishedOfSite(v.State, v.OrgID, f.UnfinishedSite))
+	} else if f.selectsOnlyOpen() { // avoid reading thousands of finished rollouts
 		rollouts = slices.Values(mayBeOpen(v.State, v.OrgID))
 	}
 
@@ -499,6 +503,11 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 
 	if len(waiting) == 0 {
 		waiting = visible.in(model.RolloutPending)
+	}
+
+	out.Blocked = v.isBlocked(visible, waiting)
+	if out.Pending == 0 {
+		out.Conflicts = v.conflicts(visible)
 	}
 
 	for _, host := range v.hosts(visible, waiting[:min(len(waiting), maxWaits)]) {

@@ -339,6 +339,11 @@ func (s *session) waitForAllHosts() error {
 		return err
 	}
 
+	// This comes second, because the command's own rollout may correct the earlier ones.
+	if err := s.waitForSite(); err != nil {
+		return err
+	}
+
 	return s.waitForExpected()
 }
 

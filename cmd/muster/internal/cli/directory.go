@@ -93,6 +93,8 @@ Secrets whose values are not in the directory are named, and not created.`,
 muster apply would create (+) and change (~), and what it would delete (-) with --prune. Missing fields, collections
 without a directory, and fields that only the server sets are ignored. Secrets are not shown.
 
+For a site, --detailed-exitcode also exits with 2 while one of its rollouts is unfinished or a host is failing it.
+
 -o markdown prints a comment for a pull request. For a site it also has the plan for hosts, and fails if apply would
 be refused. Its last line has the id of the plan, for muster apply --prune --plan ID.`,
 			example: "  muster diff ./acme\n  muster diff ./acme --detailed-exitcode || echo drifted\n" +
@@ -130,7 +132,8 @@ Before the first write, each step is tried, and nothing is done if one is known 
 not on the server. --dry-run shows the differences and how each would change hosts, and writes nothing. It cannot
 show the effect of a step that depends on an earlier one, like a host in an environment that does not exist yet.
 
-With --wait the exit status is 0 only if the hosts have what the directory says, even if there was nothing to write.
+With --wait, the exit status is 0 only if the hosts have applied the directory and passed their checks, even if there
+was nothing to write. It is 4 if the remaining hosts are offline, paused or outside their maintenance window.
 
 With --batch, --max-failures, --canary or a default of the organization (muster rollout default), each object must
 have reached its hosts before the next is written. --batch all does not wait.
@@ -442,8 +445,12 @@ func diffDirectory(s *session) error {
 		}
 	}
 
-	if s.on("detailed-exitcode") && differs {
+	switch {
+	case !s.on("detailed-exitcode"):
+	case differs:
 		return errDifferences
+	case c.site != nil:
+		return s.checkSiteApplied(c.local)
 	}
 
 	return nil
@@ -471,15 +478,7 @@ func applyDirectory(s *session) error {
 				"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
 	}
 
-	// Make --wait check every host that the directory concerns, even if there is nothing to write: an earlier apply may
-	// have failed on them.
-	s.expected = &expectation{
-		org:       c.local.Organization,
-		concerns:  c.local.Concerns,
-		roles:     c.local.AssigningRoles(),
-		withDrift: true,
-	}
-
+	s.expectDirectory(c.local)
 	apply := s.applyObjects
 	if c.site != nil {
 		apply = s.applySite

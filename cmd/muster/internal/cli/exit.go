@@ -15,7 +15,7 @@ const (
 	exitFailed      = 1
 	exitDifferences = 2  // success with differences, for --detailed-exitcode
 	exitTasksFailed = 3  // a task failed during a wait
-	exitWaitOver    = 4  // timeout of a wait; the work continues
+	exitWaitOver    = 4  // a wait timed out or is blocked; the work continues
 	exitConflict    = 6  // the name is taken, the object is in use or in the wrong state
 	exitStored      = 7  // the request waits for approval or for its time, and has changed nothing yet
 	exitUsage       = 64 // invalid command line or file

@@ -3,13 +3,14 @@ package cli
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/url"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -18,6 +19,7 @@ import (
 // on hosts causes no new changes, so waiting for the command's own changes would wrongly report success.
 type expectation struct {
 	org       string
+	site      string // name of a site whose rollouts must have succeeded, or ""
 	selector  string // "" for all hosts
 	concerns  func(h model.HostSummary) bool
 	roles     []string // their hosts are concerned, too
@@ -70,6 +72,76 @@ func (n noun) updateAndExpect(s *session, op client.Op) error {
 	return err
 }
 
+// expectDirectory makes --wait check every host that a directory concerns, even if there is nothing to write, because
+// an earlier apply may have failed on them.
+func (s *session) expectDirectory(local *sitedir.Tree) {
+	s.expected = &expectation{
+		org:       local.Organization,
+		site:      local.Site,
+		concerns:  local.Concerns,
+		roles:     local.AssigningRoles(),
+		withDrift: true,
+	}
+}
+
+// unfinishedRollouts returns the rollouts that keep the expected site from being fully applied.
+func (s *session) unfinishedRollouts() ([]model.Rollout, error) {
+	return client.List[model.Rollout](s.ctx, s.cl, client.Op{
+		Name:   "rollouts.list",
+		Params: map[string]string{"org": s.expected.org},
+		Query:  url.Values{"unfinished_site": {s.expected.site}},
+	})
+}
+
+// waitForSite waits for the rollouts of earlier applies of the expected site, and returns an error unless they succeed.
+func (s *session) waitForSite() error {
+	if s.expected == nil || s.expected.site == "" || s.on("dry-run") {
+		return nil
+	}
+
+	unfinished, err := s.unfinishedRollouts()
+	if err != nil || len(unfinished) == 0 {
+		return err
+	}
+
+	for _, ro := range unfinished {
+		s.rollout.Add(s.expected.org, ro.ID)
+	}
+
+	s.namedRollout = true
+	return s.waitForRollout()
+}
+
+// checkSiteApplied returns errDifferences, after printing the reason, unless the hosts have applied a site that equals
+// the server's desired state. It does not wait. Drift does not count, because it is not caused by the site.
+func (s *session) checkSiteApplied(local *sitedir.Tree) error {
+	s.expectDirectory(local)
+	s.expected.withDrift = false
+	unfinished, err := s.unfinishedRollouts()
+	if err != nil {
+		return err
+	}
+
+	hosts, err := s.surveyExpected(s.ctx, map[string]bool{})
+	if err != nil {
+		return err
+	}
+
+	for _, ro := range unfinished {
+		s.note("%s", oneLine("not all hosts have applied the site: rollout "+ro.ID+": "+progressText(ro)))
+	}
+
+	if len(hosts.behind) > 0 {
+		s.note("%s", oneLine("not all hosts are in their desired state: "+someHosts(hosts.behind)))
+	}
+
+	if len(unfinished)+len(hosts.behind) > 0 {
+		return errDifferences
+	}
+
+	return nil
+}
+
 // waitForExpected waits until no expected host is updating, and returns an error if one is not in its desired state.
 func (s *session) waitForExpected() error {
 	if s.expected == nil || s.on("dry-run") {
@@ -78,16 +150,15 @@ func (s *session) waitForExpected() error {
 
 	return s.wait(func(ctx context.Context) error {
 		inRoles := map[string]bool{}
+		var watch blockedWatch
 		for {
-			done, err := s.checkExpected(ctx, inRoles)
+			done, err := s.checkExpected(ctx, inRoles, &watch)
 			if done || (err != nil && ctx.Err() == nil && !isTransient(err)) {
 				return err
 			}
 
-			select {
-			case <-ctx.Done():
+			if !sleep(ctx, pollInterval) {
 				return context.Cause(ctx)
-			case <-time.After(pollInterval):
 			}
 		}
 	})
@@ -116,17 +187,24 @@ func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []m
 	}
 }
 
-// checkExpected checks the expected hosts once. done is false while one of them is still updating. Once done, it
-// returns an error if a host is not in its desired state. Offline hosts only cause a warning.
+// hostSurvey lists the expected hosts that are not known to be in their desired state.
+type hostSurvey struct {
+	updating map[string]bool // IDs of the hosts that have an open change
+	behind   []string        // descriptions of the hosts that have failed or lack a change
+	offline  []string        // names of the offline hosts without an open change
+}
+
+// surveyExpected reads the status of the expected hosts.
 //
 // inRoles caches the IDs of the hosts that have one of the expectation's roles. Each role is removed from the
 // expectation after it has been looked up, so later calls must pass the same map.
-func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (done bool, err error) {
+func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (hostSurvey, error) {
+	survey := hostSurvey{updating: map[string]bool{}}
 	expected := s.expected
 	for ; len(expected.roles) > 0; expected.roles = expected.roles[1:] {
 		hosts, err := s.expectedHosts(ctx, model.Term("role", expected.roles[0]))
 		if err != nil {
-			return false, err
+			return survey, err
 		}
 
 		for _, h := range hosts {
@@ -136,74 +214,109 @@ func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (d
 
 	hosts, err := s.expectedHosts(ctx, expected.selector)
 	if err != nil {
-		return false, err
+		return survey, err
 	}
 
-	var behind, offline []string
-	updating := map[string]bool{}
 	for _, h := range hosts {
 		name := h.Environment + "/" + h.Name
 		switch {
 		// Skip hosts that the command does not affect.
 		case !expected.concerns(h) && !inRoles[h.UUID]:
 		case h.Status == model.StatusUpdating || h.Sync == model.SyncPending:
-			updating[h.UUID] = true
+			survey.updating[h.UUID] = true
 		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied,
 			h.Status == model.StatusDrifted && expected.withDrift:
-			behind = append(behind, strings.TrimSuffix(fmt.Sprintf("%s is %s: %s", name, h.Status, h.Reason), ": "))
+			survey.behind = append(survey.behind,
+				strings.TrimSuffix(fmt.Sprintf("%s is %s: %s", name, h.Status, h.Reason), ": "))
 		case h.Status == model.StatusOffline:
-			offline = append(offline, name)
+			survey.offline = append(survey.offline, name)
 		}
 	}
 
-	if len(updating) > 0 {
-		return false, s.checkNotStopped(ctx, updating)
-	}
-
-	if offline != nil {
-		s.note("warning: offline, so known only from their last report: %s", someHosts(offline))
-	}
-
-	if behind != nil {
-		return true, &statusError{
-			status: exitTasksFailed,
-			err:    fmt.Errorf("not all hosts are in their desired state: %s; see muster host show", someHosts(behind)),
-		}
-	}
-
-	return true, nil
+	return survey, nil
 }
 
-// checkNotStopped returns an error if one of the hosts, given by ID, is pending in a stopped rollout. Such a host would
-// stay "updating" until someone resumes the rollout, so waiting for it is pointless.
-func (s *session) checkNotStopped(ctx context.Context, hosts map[string]bool) error {
-	op := client.Op{
-		Name:   "rollouts.list",
-		Params: map[string]string{"org": s.expected.org},
-		Query:  url.Values{"state": {string(model.RolloutStopped)}},
-	}
-
-	stopped, err := client.List[model.Rollout](ctx, s.cl, op)
+// checkExpected checks the expected hosts once. done is false while one of them is still updating. Once done, it
+// returns an error if a host is not in its desired state. An offline host that has applied everything only causes a
+// warning. inRoles and watch keep state between calls.
+func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool, watch *blockedWatch) (bool, error) {
+	hosts, err := s.surveyExpected(ctx, inRoles)
 	if err != nil {
-		return err
+		return false, err
 	}
 
-	for _, ro := range stopped {
-		rolloutHosts, err := s.cl.ListRolloutHosts(ctx, s.expected.org, ro.ID)
-		if err != nil {
-			return err
+	var blocked error
+	if len(hosts.updating) > 0 {
+		progress, err := s.blockingRollout(ctx, hosts.updating)
+		if err != nil || !watch.givesUp(progress.Blocked) {
+			return false, err
 		}
 
-		if slices.ContainsFunc(rolloutHosts, func(h model.RolloutHost) bool {
-			return h.State == model.RolloutPending && hosts[h.UUID]
-		}) {
+		s.noteRolloutEnd(progress, true)
+		blocked = blockedError(progress)
+	}
+
+	if hosts.offline != nil {
+		s.note("warning: offline, so known only from their last report: %s", someHosts(hosts.offline))
+	}
+
+	if hosts.behind != nil {
+		return true, &statusError{
+			status: exitTasksFailed,
+			err:    fmt.Errorf("not all hosts are in their desired state: %s; see muster host show", someHosts(hosts.behind)),
+		}
+	}
+
+	return true, blocked
+}
+
+// blockingRollout looks for the reason why hosts, given by ID, stay "updating". If all of them wait in blocked
+// rollouts, it returns the progress of one of those. If one of them is pending in a stopped rollout, it returns an
+// error, because waiting is pointless until someone resumes that rollout.
+func (s *session) blockingRollout(ctx context.Context, hosts map[string]bool) (model.RolloutProgress, error) {
+	var none, blocking model.RolloutProgress
+	org := s.expected.org
+	op := client.Op{Name: "rollouts.list", Params: map[string]string{"org": org}, Query: url.Values{"state": {"open"}}}
+	open, err := client.List[model.Rollout](ctx, s.cl, op)
+	if err != nil {
+		return none, err
+	}
+
+	unexplained := maps.Clone(hosts)
+	for _, ro := range open {
+		progress, err := s.cl.GetRollout(ctx, org, ro.ID)
+		if err != nil {
+			return none, err
+		}
+
+		if !progress.Blocked && progress.State != model.RolloutStopped {
+			continue
+		}
+
+		waiting, err := s.cl.ListRolloutHosts(ctx, org, ro.ID)
+		if err != nil {
+			return none, err
+		}
+
+		waiting = slices.DeleteFunc(waiting, func(h model.RolloutHost) bool { return !h.State.Open() || !hosts[h.UUID] })
+		isPending := func(h model.RolloutHost) bool { return h.State == model.RolloutPending }
+		if progress.State == model.RolloutStopped && slices.ContainsFunc(waiting, isPending) {
 			s.noteNextSteps(ro)
-			return &statusError{
+			return none, &statusError{
 				status: exitTasksFailed,
 				err:    fmt.Errorf("hosts wait for rollout %s: %s", ro.ID, progressText(ro)),
 			}
 		}
+
+		for _, h := range waiting {
+			delete(unexplained, h.UUID)
+			blocking = progress
+		}
 	}
 
-	return nil
+	if len(unexplained) > 0 {
+		return none, nil
+	}
+
+	return blocking, nil
 }

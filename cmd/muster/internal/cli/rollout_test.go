@@ -253,7 +253,7 @@ func TestRolloutsCanBeListedByEnvironment(t *testing.T) {
 	}
 
 	got := e.ok("rollout list -E Prod -o wide")
-	if !strings.Contains(got, "greeting") || strings.Count(got, "port") != 1 || strings.Contains(got, "Dev") {
+	if !strings.Contains(got, "greeting") || !strings.Contains(got, "Prod") || strings.Contains(got, "environment Dev") {
 		t.Errorf("the rollouts of Prod are:\n%s", got)
 	}
 

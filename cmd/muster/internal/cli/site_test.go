@@ -143,7 +143,7 @@ func TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected(t *testing.T) {
 			"applications/web.yaml", strings.Replace(webFile, "v1", "broken", 1))
 		e.ok("apply --canary h00 -f " + e.folder)
 		site.Settle()
-		e.expect("apply --wait -f "+e.folder, exitTasksFailed, "hosts wait for rollout")
+		e.expect("apply --wait -f "+e.folder, exitTasksFailed, "the canary failed")
 		site.ExpectFiles("h01")
 	}
 

@@ -40,7 +40,7 @@ func (e exported) expectUntouched(site *rulestest.Site, env, app string) {
 	site.Settle()
 	site.ExpectWaves()
 	site.ExpectSync("h00", model.InSync)
-	if got := e.ok("host render " + env + "/h00 " + app + " x --show-secrets"); !strings.Contains(got, "hunter2 1 80") {
+	if got := e.ok("host render " + env + "/h00 " + app + " x"); !strings.Contains(got, "hunter2 1 80") {
 		e.t.Errorf("the file is now %q", got)
 	}
 

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
@@ -56,7 +58,7 @@ func (s *session) waitForHost(host map[string]string, after int) error {
 			onPoll = progress.print
 		}
 
-		changes, err := s.cl.WaitChanges(ctx, host, after, pollInterval, onPoll)
+		changes, err := s.waitForChanges(ctx, host, after, onPoll)
 		if err != nil {
 			// The reason explains a timeout, so print it even without a terminal.
 			progress.printWaitReason(changes)
@@ -72,8 +74,130 @@ func (s *session) waitForHost(host map[string]string, after int) error {
 			return failedError(failed, "task")
 		}
 
-		return nil
+		return s.checkNoConflict(ctx, host["org"], changes)
 	})
+}
+
+// waitForChanges is Client.WaitChanges, but returns a blockedError if the first open change cannot advance.
+func (s *session) waitForChanges(
+	ctx context.Context, host map[string]string, after int, onPoll func([]model.ChangeView),
+) ([]model.ChangeView, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel(nil)
+
+	// The request for the changes blocks until they change, so their rollout is polled separately.
+	var rolloutID atomic.Value
+	watcher.Go(func() {
+		var watch blockedWatch
+		for sleep(ctx, 2*pollInterval) {
+			var progress model.RolloutProgress
+			if id, _ := rolloutID.Load().(string); id != "" {
+				progress, _ = s.cl.GetRollout(ctx, host["org"], id) // the other request reports errors
+			}
+
+			if watch.givesUp(progress.Blocked) {
+				cancel(blockedError(progress))
+			}
+		}
+	})
+
+	return s.cl.WaitChanges(ctx, host, after, pollInterval, func(changes []model.ChangeView) {
+		if i := slices.IndexFunc(changes, model.ChangeView.Pending); i >= 0 {
+			rolloutID.Store(changes[i].Rollout)
+		}
+
+		if onPoll != nil {
+			onPoll(changes)
+		}
+	})
+}
+
+// sleep waits for a duration, and returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// checkNoConflict returns an error if finished changes have left their host outside its desired state, because another
+// application declares one of their resources differently.
+func (s *session) checkNoConflict(ctx context.Context, org string, changes []model.ChangeView) error {
+	for _, change := range changes {
+		if len(change.Warnings) == 0 || change.Rollout == "" {
+			continue
+		}
+
+		progress, err := s.cl.GetRollout(ctx, org, change.Rollout)
+		if err != nil {
+			return err
+		}
+
+		if len(progress.Conflicts) > 0 {
+			return conflictError(progress.Conflicts)
+		}
+	}
+
+	return nil
+}
+
+func conflictError(conflicts []model.RolloutFailure) error {
+	var hosts []string
+	for _, c := range conflicts {
+		hosts = append(hosts, c.Environment+"/"+c.Host)
+	}
+
+	return &statusError{
+		status: exitTasksFailed,
+		err:    fmt.Errorf("not in the desired state: %s: %s", someHosts(hosts), oneLine(conflicts[0].Error)),
+	}
+}
+
+// blockedGrace is how long a rollout must stay blocked before a wait ends. Agents disconnect for a moment when they
+// restart or move to another node.
+const blockedGrace = 5 * time.Second
+
+// blockedWatch decides when to stop waiting for a rollout that cannot advance.
+type blockedWatch struct {
+	since time.Time // zero unless the last poll found it blocked
+}
+
+// givesUp takes the result of a poll, and reports whether all polls during blockedGrace found the rollout blocked.
+func (w *blockedWatch) givesUp(blocked bool) bool {
+	switch {
+	case !blocked:
+		w.since = time.Time{}
+	case w.since.IsZero():
+		w.since = time.Now()
+	}
+
+	return blocked && time.Since(w.since) >= blockedGrace
+}
+
+// blockedError ends the wait for a blocked rollout, and names the hosts that it waits for.
+func blockedError(p model.RolloutProgress) error {
+	var hosts []string
+	for _, w := range p.Waiting {
+		hosts = append(hosts, w.Environment+"/"+w.Host)
+	}
+
+	if more := p.Pending - len(hosts); more > 0 {
+		hosts = append(hosts, fmt.Sprintf("and %d more", more))
+	}
+
+	text := "not released yet: " + p.Reason
+	if len(hosts) > 0 {
+		text = "not applied yet on " + strings.Join(hosts, ", ")
+	}
+
+	return &statusError{
+		status: exitWaitOver,
+		err:    fmt.Errorf("%s; the work continues later: see muster rollout show %s", oneLine(text), p.ID),
+	}
 }
 
 // hostProgress prints the progress of a host's changes across several polls, without repeating itself.
@@ -164,7 +288,7 @@ func (s *session) waitForRollout() error {
 	return s.wait(func(ctx context.Context) error {
 		line := newStatusLine(s.cmd.ErrOrStderr())
 		last := model.Rollout{}
-		end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
+		end, err := s.waitUnlessBlocked(ctx, func(p model.RolloutProgress) {
 			text := progressText(p.Rollout)
 			if len(p.Waiting) > 0 {
 				text += "; " + planWait(p.Waiting[0])
@@ -182,11 +306,30 @@ func (s *session) waitForRollout() error {
 
 		line.clear()
 		s.noteRolloutEnd(end, err != nil)
-		if err != nil {
+
+		// A failure takes precedence over the hosts that will catch up later.
+		if err != nil && (!end.Blocked || end.Failed == 0) {
 			return err
 		}
 
 		return rolloutError(end, s.cmd.Name())
+	})
+}
+
+// waitUnlessBlocked waits for the command's rollouts, and calls report after each poll. It returns a blockedError if
+// they cannot advance.
+func (s *session) waitUnlessBlocked(
+	ctx context.Context, report func(model.RolloutProgress),
+) (model.RolloutProgress, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	var watch blockedWatch
+	return s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
+		report(p)
+		if watch.givesUp(p.Blocked) {
+			cancel(blockedError(p))
+		}
 	})
 }
 
@@ -217,7 +360,8 @@ func (s *session) noteRolloutEnd(end model.RolloutProgress, cutShort bool) {
 // rolloutError returns the outcome of a rollout as the error of the command with the given name. The command cancel
 // always succeeds, and retry is not blamed for hosts that the rollout never reached.
 func rolloutError(end model.RolloutProgress, commandName string) error {
-	incomplete := end.Counts.Canceled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced
+	unfinished := []model.RolloutState{model.RolloutStopped, model.RolloutReplaced, model.RolloutCanceled}
+	incomplete := end.Counts.Canceled > 0 || slices.Contains(unfinished, end.State)
 	switch {
 	case commandName == "cancel":
 		return nil
@@ -227,6 +371,8 @@ func rolloutError(end model.RolloutProgress, commandName string) error {
 		return &statusError{status: exitTasksFailed, err: errors.New(oneLine(end.Reason))}
 	case incomplete && commandName != "retry":
 		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
+	case len(end.Conflicts) > 0:
+		return conflictError(end.Conflicts)
 	}
 
 	return nil
@@ -302,7 +448,7 @@ func (s *session) paceWrites(org string, line *statusLine) func() error {
 // failed, a rollout has stopped, or hosts were canceled.
 func (s *session) waitBetweenWrites(maxFailures int, line *statusLine) error {
 	return s.wait(func(ctx context.Context) error {
-		end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
+		end, err := s.waitUnlessBlocked(ctx, func(p model.RolloutProgress) {
 			if len(p.Waiting) > 0 {
 				line.set(planWait(p.Waiting[0]))
 			}

@@ -1,0 +1,170 @@
+package cli
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
+)
+
+// expectWhile is like expect, but calls work repeatedly until the command has ended. It returns the standard error.
+func (sh *shell) expectWhile(work func(), line string, status int, says string) string {
+	sh.t.Helper()
+	var errs string
+	var code int
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_, errs, code = sh.run(line)
+	}()
+
+	poll.Until(sh.t, "the end of muster "+line, func() bool {
+		work()
+		select {
+		case <-done:
+			return true
+		default:
+			return false
+		}
+	})
+
+	if code != status || !strings.Contains(errs, says) {
+		sh.t.Errorf("muster %s: exit %d, %q; want %d, %q", line, code, errs, status, says)
+	}
+
+	return errs
+}
+
+// withChecks returns a function that settles the site, and ends the open health checks. They fail on the given hosts.
+func withChecks(site *rulestest.Site, failing ...string) func() {
+	return func() {
+		site.Settle()
+		for _, check := range state.List[model.ExecutionRow](site.DB.Local(), model.OpenExecutions) {
+			outcome := agents.ExecutionOutcome{AgentID: check.AgentID, ID: check.ID}
+			if slices.Contains(failing, check.AgentID) {
+				outcome.Failure = "exit status 1"
+			}
+
+			site.Do(func(tx *state.Tx) error {
+				return rulestest.Err(agents.ClaimExecution(tx, check.AgentID, check.ID, "t"))
+			})
+			site.Do(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{outcome}, 1<<20) })
+		}
+	}
+}
+
+func TestWaitNamesOfflineAndPausedHosts(t *testing.T) {
+	t.Parallel()
+	for name, flags := range map[string]string{"together": "", "in waves": " --batch 1"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			e, site := shop(t, 3)
+			site.SetOnline("h01", false)
+			e.ok("host pause Dev/h02")
+			e.edit("muster.yaml", "hello", "hi")
+			const says = "not applied yet on Dev/h01, Dev/h02"
+			e.expectWhile(site.Settle, "apply --wait -f "+e.folder+flags, exitWaitOver, says)
+			site.ExpectFiles("h00", "hi v1 80")
+
+			e.expectWhile(site.Settle, "apply --wait -f "+e.folder, exitWaitOver, says)
+			e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
+
+			site.SetOnline("h01", true)
+			e.ok("host resume Dev/h02")
+			e.expectWhile(site.Settle, "apply --wait -f "+e.folder, exitDone, "")
+			e.expect("diff --detailed-exitcode "+e.folder, exitDone, "")
+		})
+	}
+}
+
+func TestWaitForOneOfflineHostEnds(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1, "applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /x, content: x}]")
+	site.SetOnline("h00", false)
+	errs := e.expectWhile(site.Settle, "host install Dev/h00 extra --wait", exitWaitOver, "not applied yet on Dev/h00")
+	if !strings.Contains(errs, "agent offline") {
+		t.Errorf("the reason is missing: %s", errs)
+	}
+}
+
+func TestRepeatedEditWaitsForOfflineHostOnlyBriefly(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	site.SetOnline("h00", false)
+	e.ok("setting set greeting hi")
+	e.expectWhile(site.Settle, "setting set greeting hi --wait", exitWaitOver, "not applied yet on Dev/h00")
+}
+
+func TestWaitEndsAtClosedWindow(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	day := strings.ToLower(e.db.Local().Now().UTC().Add(72 * time.Hour).Weekday().String()[:3])
+	e.edit("muster.yaml", "  Dev:\n", "  Dev:\n    gates: {windows: ["+day+" 02:00-03:00]}\n")
+	e.ok("apply -f " + e.folder)
+	e.edit("muster.yaml", "hello", "hi")
+	e.expectWhile(site.Settle, "apply --wait -f "+e.folder, exitWaitOver, "the next window opens at")
+	site.ExpectFiles("h00")
+}
+
+func TestFailureTakesPrecedenceOverOfflineHost(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	site.SetOnline("h01", false)
+	e.expectWhile(site.Settle, "setting set greeting broken --wait", exitTasksFailed, "nginx does not start")
+}
+
+func TestWaitFollowsRolloutThatReplacesItsOwn(t *testing.T) {
+	t.Parallel()
+	for value, status := range map[string]int{"second": exitDone, "broken": exitTasksFailed} {
+		e, site := shop(t, 2)
+		e.ok("setting set greeting first --batch 1")
+		first := strings.Fields(e.ok("rollout list -o name"))[0]
+		e.ok("setting set greeting " + value)
+		e.expectWhile(site.Settle, "rollout show --wait "+first, status, "")
+	}
+}
+
+func TestRepeatedApplyFailsWhileHostFailsItsCheck(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		flags   string
+		failing []string
+	}{
+		{" --batch all", []string{"h00", "h01"}},
+		{" --batch 1 --max-failures 5", []string{"h01"}}, // this one is released
+	} {
+		e, site := shop(t, 2)
+		work := withChecks(site, c.failing...)
+		e.edit("muster.yaml", "hello", "hi")
+		e.expectWhile(work, "apply --wait --check false -f "+e.folder+c.flags, exitTasksFailed, "Dev/h01")
+		e.expectWhile(work, "apply --wait -f "+e.folder, exitTasksFailed, "Dev/h01")
+		e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
+
+		e.edit("muster.yaml", "greeting: hi", "greeting: corrected")
+		e.expectWhile(withChecks(site), "apply --wait -f "+e.folder, exitDone, "")
+		e.expect("diff --detailed-exitcode "+e.folder, exitDone, "")
+	}
+}
+
+func TestDiffFailsWhileHostHasFailed(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	e.edit("muster.yaml", "hello", "broken")
+	e.ok("apply -f " + e.folder)
+	site.Settle()
+	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "Dev/h00 is failed")
+}
+
+func TestWaitFailsIfTwoApplicationsDeclareOneFile(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2, "applications/rival.yaml", "format: 2\nfiles: [{name: motd, path: /etc/motd, content: other}]")
+	e.expectWhile(site.Settle, "host install Dev/h00 rival --wait", exitTasksFailed, "not in the desired state: Dev/h00")
+	e.expectWhile(site.Settle, "host install rival -q name:h01 --wait",
+		exitTasksFailed, "not in the desired state: Dev/h01")
+}

@@ -1,0 +1,137 @@
+package rollout
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// isBlocked reports whether a rollout cannot advance until a person acts, a host returns or a window opens. holders are
+// the hosts that it waits for.
+func (v Viewer) isBlocked(s status, holders []*model.RolloutHostRow) bool {
+	if s.planning || len(holders) == 0 {
+		return false
+	}
+
+	gates := newPacer(v.State, s.RolloutRow)
+	for _, row := range holders {
+		waitsForTurn := s.stateOf(row) == model.RolloutPending
+		switch {
+		case s.state() == model.RolloutPaused && v.shownState(s, row) == model.RolloutPending:
+		case waitsForTurn && gates.awaitsWindow(row):
+		case s.waitReason(v.State, row) != "" && isAway(v.State, row):
+		default:
+			return false
+		}
+	}
+
+	return true
+}
+
+// awaitsWindow reports whether a host cannot start until a maintenance window opens.
+func (p pacer) awaitsWindow(row *model.RolloutHostRow) bool {
+	places := p.placesOf(row)
+	return places != nil && !p.ro.Clearance.AnyTime && places.IsClosedFor(row.HostID)
+}
+
+// isAway reports whether a host is paused, or its agent has disconnected. A host that is in the middle of its work does
+// not count, because the work itself may disconnect the agent, as an upgrade does. Neither does a new machine whose
+// agent has yet to connect.
+func isAway(r state.Reader, row *model.RolloutHostRow) bool {
+	if first := agents.FirstOpen(r, row.HostID); first != nil {
+		if order, sent := state.Get[model.Order](r, first.Order); sent && order.Answered {
+			return false
+		}
+	}
+
+	if host, ok := state.Get[model.HostRow](r, row.HostID); ok && host.Pause != nil {
+		return true
+	}
+
+	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(row.HostID))
+	if !ok {
+		return false
+	}
+
+	presence, known := state.Get[model.Presence](r, agent.ID)
+	return known && !presence.Up
+}
+
+// conflicts returns the first hosts whose changes have succeeded but have left them outside their desired state,
+// because another application declares one of the resources differently.
+func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
+	for _, row := range s.in(model.RolloutSucceeded) {
+		if _, notApplied := state.Get[model.NotAppliedRow](v.State, row.HostID); !notApplied {
+			continue
+		}
+
+		changes := agents.ChangesOf(v.State, row)
+		i := slices.IndexFunc(changes, func(c *model.Change) bool { return len(c.Warnings) > 0 })
+		if i < 0 {
+			continue
+		}
+
+		envID, name := v.placeOf(row)
+		found = append(found, model.RolloutFailure{
+			Environment: environmentName(v.State, envID),
+			Host:        name,
+			OrderNum:    changes[i].OrderNum,
+			Description: v.title(s),
+			Error:       changes[i].Warnings[0],
+		})
+
+		if len(found) == maxFailures {
+			break
+		}
+	}
+
+	return found
+}
+
+// maxSiteHistory is how many of a site's finished rollouts are searched for failed health checks.
+const maxSiteHistory = 20
+
+// unfinishedOfSite returns the rollouts that keep a site from being fully applied, newest first. These are its open
+// rollouts, and those in which a host has failed its health check and has not passed a later rollout of the site. Other
+// failures need no such search, because they show in the host's status.
+func unfinishedOfSite(r state.Reader, orgID, site string) (unfinished []*model.RolloutRow) {
+	for _, ro := range mayBeOpen(r, orgID) {
+		if isOfSite(r, ro, site) && load(r, ro).state().Open() {
+			unfinished = append(unfinished, ro)
+		}
+	}
+
+	passed := map[string]bool{} // by host ID
+	searched := 0
+	for ro := range newest(r, orgID, "") {
+		if ro.Outcome != "" || !isOfSite(r, ro, site) {
+			continue
+		}
+
+		s := load(r, ro)
+		isFailing := func(row *model.RolloutHostRow) bool {
+			_, exists := state.Get[model.HostRow](r, row.HostID)
+			return exists && row.Check == model.CheckFailed && !passed[row.HostID]
+		}
+
+		if !s.state().Open() && slices.ContainsFunc(s.in(model.RolloutFailed), isFailing) {
+			unfinished = append(unfinished, ro)
+		}
+
+		for _, row := range s.in(model.RolloutSucceeded) {
+			passed[row.HostID] = true
+		}
+
+		searched++
+		if searched == maxSiteHistory {
+			break
+		}
+	}
+
+	return newestFirst(unfinished)
+}
+
+// isOfSite reports whether a rollout delivers an apply of the named site.
+func isOfSite(_ state.Reader, ro *model.RolloutRow, site string) bool { return ro.Site == site }
