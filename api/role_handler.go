@@ -86,7 +86,8 @@ func checkRoles(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
-	if len(state.Changed[model.RoleRow](tx)) > 0 {
+	// The selectors of a site are checked after its last write.
+	if len(state.Changed[model.RoleRow](tx)) > 0 && !c.partOfSite {
 		if err := c.fleet(tx, at).CheckRoles(tx, c.fleetAccess(tx, at)); err != nil {
 			return err
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/rules/sites"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -111,6 +112,16 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 		return nil, err
 	}
 
+	if err := revision.CheckNoUndo(tx, at.org.ID, doc.Override); err != nil {
+		return nil, err
+	}
+
+	source := model.RevisionSource{Site: doc.Site, Commit: doc.Commit, Author: doc.Author, Message: doc.Message}
+	if doc.Dirty {
+		source.Message = strings.TrimSpace(doc.Message + " (with uncommitted changes)")
+	}
+
+	orchestrate.DescribeRevision(tx, source)
 	c.site = doc.Site
 	c.rolloutTitle = "Apply site " + doc.Site
 	c.summary = "applied site " + doc.Site

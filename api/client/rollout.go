@@ -101,8 +101,8 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 		}
 
 		counted[progress.ID] = true
-		if isWaiting(progress) {
-			total.Blocked = progress.Blocked && (total.Blocked || !isWaiting(total))
+		if progress.Pending > 0 {
+			total.Blocked = progress.Blocked && (total.Blocked || total.Pending == 0)
 		}
 
 		if total.State == "" || total.State == model.RolloutSucceeded || progress.State == model.RolloutStopped {
@@ -119,10 +119,6 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 
 	return total, nil
 }
-
-// isWaiting reports whether a rollout has work left. It can be blocked without a pending host, if it awaits a
-// maintenance window to release a change that only affects future hosts.
-func isWaiting(p model.RolloutProgress) bool { return p.Pending > 0 || p.Blocked }
 
 // followReplacements returns the progress of the rollout that now delivers a write. If a later write has joined the
 // write's own rollout, that is the rollout that replaced it.
@@ -175,7 +171,7 @@ func (f *Rollout) Wait(
 				report(progress)
 			}
 
-			if !isWaiting(progress) || progress.State == model.RolloutStopped {
+			if progress.Pending == 0 || progress.State == model.RolloutStopped {
 				return progress, nil
 			}
 		case ctx.Err() == nil && !isTemporary(err):

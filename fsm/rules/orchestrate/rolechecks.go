@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -17,7 +18,7 @@ import (
 // write of every request, so that no route can bypass it. It can fail with an Invalid or Conflict error.
 func CheckRoles(tx *state.Tx, orgID string) error {
 	// There is nothing to check if the write was unrelated or deleted the organization, or if no role assigns anything.
-	if !mayAffectRoles(tx) || !lookup.OrganizationExists(tx.Untracked(), orgID) ||
+	if isApplyingSite(tx) || !mayAffectRoles(tx) || !lookup.OrganizationExists(tx.Untracked(), orgID) ||
 		len(state.Keys[model.RoleRow](tx, model.AssignedRolesOf(orgID))) == 0 {
 		return nil
 	}
@@ -31,7 +32,7 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 			continue
 		}
 
-		if err := checkRolesAfterRename(tx, orgID, env.New.ID); err != nil {
+		if err := checkRolesAfterRename(tx, env.Old, env.New); err != nil {
 			return err
 		}
 	}
@@ -47,14 +48,23 @@ func mayAffectRoles(tx *state.Tx) bool {
 		len(state.Changed[model.EnvironmentRow](tx)) > 0
 }
 
-// checkRolesAfterRename returns Conflict if renaming an environment changes which roles its hosts match.
-func checkRolesAfterRename(tx *state.Tx, orgID, envID string) error {
-	oldMatcher := fleet.NewRoleMatcher(tx.Before(), orgID)
-	newMatcher := roleMatcher(tx, orgID)
-	for _, h := range state.List[model.HostRow](tx.Before(), model.ObjectsOf(envID)) {
+// checkRolesAfterRename returns Conflict if renaming an environment changes which roles its hosts match. It ignores
+// roles that the same transaction creates or gives another selector.
+func checkRolesAfterRename(tx *state.Tx, old, renamed *model.EnvironmentRow) error {
+	oldMatcher := fleet.NewRoleMatcher(tx.Before(), old.OrgID)
+	newMatcher := roleMatcher(tx, old.OrgID)
+	var unedited []*model.RoleRow
+	for _, role := range newMatcher.Roles {
+		earlier, ok := state.Get[model.RoleRow](tx.Before(), role.ID)
+		if ok && earlier.Assigned && role.Query == revision.RenameEnvironment(earlier.Query, old.Name, renamed.Name) {
+			unedited = append(unedited, role.RoleRow)
+		}
+	}
+
+	for _, h := range state.List[model.HostRow](tx.Before(), model.ObjectsOf(old.ID)) {
 		before := oldMatcher.Match(tx.Before(), h)
 		after := newMatcher.Match(tx.Untracked(), h)
-		for _, role := range newMatcher.Roles {
+		for _, role := range unedited {
 			if before[role.ID] != after[role.ID] {
 				return model.Errorf(model.Conflict,
 					"the new name of the environment would change the hosts of the role %q: change its selector first", role.Name)
@@ -68,6 +78,10 @@ func checkRolesAfterRename(tx *state.Tx, orgID, envID string) error {
 // checkRoles validates all roles that assign applications or settings. Each selector must compile, and a role that
 // machines can select themselves into must not provide secrets. It can fail with an Invalid or Conflict error.
 func checkRoles(tx *state.Tx, orgID string) error {
+	if isApplyingSite(tx) {
+		return nil // ApplySite checks the final state
+	}
+
 	matcher := roleMatcher(tx, orgID)
 	for _, role := range matcher.Roles {
 		if role.Err != nil {

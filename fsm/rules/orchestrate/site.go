@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -18,7 +19,11 @@ func ApplySite(tx *state.Tx, orgID string, writes func() error) error {
 	}
 
 	tx.Note(applyingSite(false))
-	return nil
+	if len(state.Changed[model.RoleRow](tx)) == 0 {
+		return nil // CheckRoles covers the other writes
+	}
+
+	return checkRoles(tx, orgID)
 }
 
 // applyingSite is the note with which ApplySite marks the start and the end of a site's writes.

@@ -233,7 +233,40 @@ func (o *HostPlan) diff(task *model.Task) (diff, note string) {
 		note = "" // no mask can be hiding a difference
 	}
 
+	if task.Secret && existed && exists {
+		if keys := o.replacedSecrets(task); len(keys) > 0 {
+			note = "it gets a new value for the secret " + strings.Join(keys, ", ")
+		}
+	}
+
 	return diff, note
+}
+
+// replacedSecrets returns the keys of the secrets that a task's file reads and that the request rewrites or takes from
+// another setting. It compares the settings and not their values, or the result would confirm a guess.
+func (o *HostPlan) replacedSecrets(task *model.Task) (keys []string) {
+	installed, app := o.context(o.After, task.Origin.Application)
+	if installed == nil || task.Collection != model.TypeFiles || app.Document.File(task.Origin.Name) == nil {
+		return nil
+	}
+
+	uses := usesOf(o.After, app, app.Document.File(task.Origin.Name))
+	before := ChainOf(o.Before, lookup.OwnerOf(installed))
+	after := ChainOf(o.After, lookup.OwnerOf(installed))
+	marked := newMarks(o.After, o.Host.OrgID)
+	for _, setting := range after.resolve(o.After) {
+		if !uses.Reads(setting.Key) || marked.of(after, setting.Key, nil) == nil {
+			continue
+		}
+
+		old := ActiveSetting(o.Before, before, setting.Key)
+		current := ActiveSetting(o.After, after, setting.Key)
+		if current != nil && (old == nil || old.ID != current.ID || old.Version != current.Version) {
+			keys = append(keys, setting.Key)
+		}
+	}
+
+	return keys
 }
 
 // unifiedDiff returns the unified diff between two versions of a file, and subtracts its size from o.Budget. existed

@@ -8,11 +8,28 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// holdingUp returns the hosts that hold up a rollout: the running ones, or else those that must pass before any other
+// gets a turn, or else the pending ones.
+func (s status) holdingUp() []*model.RolloutHostRow {
+	canary := s.where(func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary && row.State.Open() })
+	for _, rows := range [][]*model.RolloutHostRow{s.in(model.RolloutRunning), s.recovering(), canary} {
+		if len(rows) > 0 {
+			return rows
+		}
+	}
+
+	return s.in(model.RolloutPending)
+}
+
 // isBlocked reports whether a rollout cannot advance until a person acts, a host returns or a window opens. holders are
 // the hosts that it waits for.
 func (v Viewer) isBlocked(s status, holders []*model.RolloutHostRow) bool {
-	if s.planning || len(holders) == 0 {
+	if s.planning {
 		return false
+	}
+
+	if len(holders) == 0 {
+		return s.Unreleased && (len(s.Windows) > 0 || s.Halt == model.RolloutPaused)
 	}
 
 	gates := newPacer(v.State, s.RolloutRow)
@@ -133,5 +150,10 @@ func unfinishedOfSite(r state.Reader, orgID, site string) (unfinished []*model.R
 	return newestFirst(unfinished)
 }
 
-// isOfSite reports whether a rollout delivers an apply of the named site.
-func isOfSite(_ state.Reader, ro *model.RolloutRow, site string) bool { return ro.Site == site }
+// isOfSite reports whether a rollout delivers an apply of the named site, which may have joined it.
+func isOfSite(r state.Reader, ro *model.RolloutRow, site string) bool {
+	return slices.ContainsFunc(ro.Revisions, func(id string) bool {
+		row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(ro.OrgID, id))
+		return ok && row.Source.Site == site
+	})
+}

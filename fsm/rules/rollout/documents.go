@@ -493,18 +493,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	})
 	out.Errors = out.Errors[:min(len(out.Errors), maxFailures)]
 
-	// Show the hosts that hold up the others: the running ones, or else the canary, or else the pending ones.
-	waiting := visible.in(model.RolloutRunning)
-	if len(waiting) == 0 {
-		waiting = visible.where(func(row *model.RolloutHostRow) bool {
-			return row.HostID == visible.Waves.Canary && row.State.Open()
-		})
-	}
-
-	if len(waiting) == 0 {
-		waiting = visible.in(model.RolloutPending)
-	}
-
+	waiting := visible.holdingUp()
 	out.Blocked = v.isBlocked(visible, waiting)
 	if out.Pending == 0 {
 		out.Conflicts = v.conflicts(visible)

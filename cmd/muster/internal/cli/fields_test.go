@@ -21,7 +21,7 @@ func fieldsWithoutEffect() map[string]string {
 	return map[string]string{
 		".uuid": exported, ".organization": exported, ".canonicalName": exported,
 		".driver.name": exported, ".driver.description": exported,
-		".settings.generated": exported, ".settings.problem": exported,
+		".settings.generated": exported, ".settings.problem": exported, ".settings.site": exported,
 		".position": "only the order counts", ".orderedHostGroup.hostGroup": "a reference, of which the name counts",
 		".orderedHostGroups.hostGroup": "a reference, of which the name counts",
 		".stages.pipeline":             exported, ".steps.stage": exported,

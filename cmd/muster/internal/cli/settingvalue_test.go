@@ -15,7 +15,8 @@ func TestSettingValueFromStandardInput(t *testing.T) {
 		code           int
 	}{
 		{"hunter2\n", "", "hunter2", exitDone},
-		{"-----BEGIN KEY-----\nab\n-----END KEY-----\r\n", "", "-----BEGIN KEY-----\nab\n-----END KEY-----", exitDone},
+		{"BEGIN KEY\nab\nEND KEY\n", "", "BEGIN KEY\nab\nEND KEY\n", exitDone},
+		{"one line\r\n", "", "one line", exitDone},
 		{"8080", "", "8080", exitDone},
 		{`"-"`, "--json", "-", exitDone},
 		{"", "", "-", exitUsage}, // changes nothing

@@ -5,6 +5,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -189,4 +191,34 @@ func TestExactlyOneOfTwoConcurrentAppliesSucceeds(t *testing.T) {
 	if codes != [2]int{exitDone, exitConflict} && codes != [2]int{exitConflict, exitDone} {
 		t.Errorf("the exit statuses are %v", codes)
 	}
+}
+
+func TestRevisionOfApplyNamesItsCommit(t *testing.T) {
+	t.Parallel()
+	e, _ := shopInGit(t)
+	e.edit("muster.yaml", "hello", "hi")
+	want := model.RevisionSource{Site: "shop", Commit: e.commit("Shorten it"), Author: "alice", Message: "Shorten it"}
+	e.ok("apply -f " + e.folder)
+	org, _ := e.ids()
+	revisions := state.List[model.RevisionRow](e.db.Local(), model.ObjectsOf(org))
+	if !slices.ContainsFunc(revisions, func(row *model.RevisionRow) bool { return row.Source == want }) {
+		t.Errorf("no revision has the source %+v: %s", want, model.ToJSON(revisions))
+	}
+}
+
+func TestApplyRestoresCanceledRevisionOnlyWithOverride(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 3)
+	e.edit("muster.yaml", "hello", "broken")
+	e.expectWhile(site.Settle, "apply --wait --canary h00 -f "+e.folder, exitTasksFailed, "the canary failed")
+	e.ok("rollout cancel")
+	site.Settle()
+	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
+	e.refuses("", exitConflict, "which was canceled")
+
+	_, errs, _ := e.run("apply -f " + e.folder)
+	override := regexp.MustCompile(`--override \d+`).FindString(errs)
+	e.refuses(" --override 999", exitConflict, override)
+	e.expectWhile(site.Settle, "apply --wait "+override+" -f "+e.folder, exitTasksFailed, "Dev/h00")
+	site.ExpectFiles("h01")
 }

@@ -153,3 +153,19 @@ func TestSealedKeyKeepsItsLastNewline(t *testing.T) {
 	site.Settle()
 	site.ExpectFiles("h00", "BEGIN\nEND\n v1 80")
 }
+
+func TestPlanSaysThatASecretChanges(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	e.edit("muster.yaml", "hello", "!setting {generate: 20}")
+	e.ok("apply -f " + e.folder)
+	site.Settle()
+
+	// The role's setting is a new secret, although the declaration has only moved.
+	e.edit("muster.yaml", "settings:\n  greeting: !setting {generate: 20}",
+		"roles:\n  all: {hosts: '*', settings: {greeting: !setting {generate: 20}}}")
+	if got := e.ok("apply --prune --dry-run -f " + e.folder); !strings.Contains(got,
+		"a new value for the secret greeting") {
+		t.Errorf("the plan is:\n%s", got)
+	}
+}

@@ -113,3 +113,22 @@ func TestSiteMustNotUseNameFromBeforeRename(t *testing.T) {
 		e.expect("validate "+e.secondSite(content).folder, exitUsage, says)
 	}
 }
+
+func TestOnlyFinalStateOfSiteIsValidated(t *testing.T) {
+	t.Parallel()
+	e, site := shopWithRole(t)
+	e.edit("roles.yaml", "web: {", "follower: {hosts: 'role:web', settings: {other: 1}}\nweb: {")
+	e.ok("apply -f " + e.folder)
+	site.Settle()
+
+	// After the renames alone, follower names a missing role.
+	e.edit("muster.yaml", "  Dev:\n", "  Live:\n    renamedFrom: Dev\n")
+	e.file("site/roles.yaml", `added: {hosts: 'env:Live', settings: {size: 1}}
+follower: {hosts: 'role:front', settings: {other: 1}}
+front: {renamedFrom: web, hosts: 'env:Live', applications: [extra]}
+`)
+	e.expectUntouched(site, "Live", "extra")
+
+	e.edit("roles.yaml", "role:front", "role:missing")
+	e.refuses("", exitFailed, "missing")
+}

@@ -185,11 +185,11 @@ func blockedError(p model.RolloutProgress) error {
 		hosts = append(hosts, w.Environment+"/"+w.Host)
 	}
 
-	if more := p.Pending - len(hosts); more > 0 {
+	if more := p.Pending - len(hosts); more > 0 && len(hosts) > 0 {
 		hosts = append(hosts, fmt.Sprintf("and %d more", more))
 	}
 
-	text := "not released yet: " + p.Reason
+	text := "not released yet: " + cmp.Or(p.Reason, "the rollout is "+string(p.State))
 	if len(hosts) > 0 {
 		text = "not applied yet on " + strings.Join(hosts, ", ")
 	}
