@@ -61,15 +61,8 @@ func Seed(ctx context.Context, store state.Updater, organization string, hosts i
 
 	err := store.Update(ctx, func(tx *state.Tx) error { return s.createShared(tx, organization) })
 	for first := 0; first < hosts && err == nil; first += hostsPerCommit {
-		err = store.Update(ctx, func(tx *state.Tx) error {
-			for i := first; i < min(first+hostsPerCommit, hosts); i++ {
-				if err := s.createHost(tx, i); err != nil {
-					return fmt.Errorf("create host %s: %w", Name(i), err)
-				}
-			}
-
-			return nil
-		})
+		end := min(first+hostsPerCommit, hosts)
+		err = store.Update(ctx, func(tx *state.Tx) error { return s.createHosts(tx, first, end) })
 	}
 
 	return err
@@ -124,14 +117,48 @@ func (s *seeder) createShared(tx *state.Tx, organization string) error {
 	return nil
 }
 
-// createHost writes the rows that host i would have after enrolling and installing its application. The remainder of i
-// decides whether the host has failed, has drifted or is offline.
-func (s *seeder) createHost(tx *state.Tx, i int) error {
-	h := &model.HostRow{
-		Object: model.NewObject(s.orgID, s.ids[Environment(i)], Name(i)),
-		Labels: model.Labels{"tier": role(i)},
+// createHosts creates the hosts with the numbers from first up to, but not including, end.
+func (s *seeder) createHosts(tx *state.Tx, first, end int) error {
+	var hosts []*model.HostRow
+	for i := first; i < end; i++ {
+		h := &model.HostRow{
+			Object: model.NewObject(s.orgID, s.ids[Environment(i)], Name(i)),
+			Labels: model.Labels{"tier": role(i)},
+		}
+
+		appID := s.ids[role(i)]
+		installed := &model.ContextRow{
+			ID:      model.ContextID(h.ID, appID),
+			OrgID:   s.orgID,
+			HostID:  h.ID,
+			AppID:   appID,
+			Version: 1,
+		}
+
+		if err := errors.Join(state.Put(tx, h), state.Put(tx, installed)); err != nil {
+			return fmt.Errorf("create host %s: %w", h.Name, err)
+		}
+
+		hosts = append(hosts, h)
 	}
 
+	// Deliver the installations while the hosts have no machines, so that no changes are queued for them.
+	if err := orchestrate.Deliver(tx); err != nil {
+		return err
+	}
+
+	for n, h := range hosts {
+		if err := s.createMachine(tx, h, first+n); err != nil {
+			return fmt.Errorf("create the machine of host %s: %w", h.Name, err)
+		}
+	}
+
+	return nil
+}
+
+// createMachine writes the rows that host i would have after enrolling and installing its application. The remainder of
+// i decides whether the host has failed, has drifted or is offline.
+func (s *seeder) createMachine(tx *state.Tx, h *model.HostRow, i int) error {
 	agent := &model.Agent{
 		ID:        model.NewID(),
 		OrgID:     s.orgID,
@@ -151,8 +178,6 @@ func (s *seeder) createHost(tx *state.Tx, i int) error {
 	}
 
 	err := errors.Join(
-		state.Put(tx, h),
-		state.Put(tx, &model.ContextRow{ID: model.NewID(), OrgID: s.orgID, HostID: h.ID, AppID: s.ids[role(i)], Version: 1}),
 		state.Put(tx, &model.InstanceRow{
 			ID:      model.NewID(),
 			OrgID:   s.orgID,

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -46,10 +47,19 @@ func Suspensions(r state.Reader, hostID string) []Suspension {
 	return out
 }
 
-// awaitsChanges reports whether a host has open changes, or may still get some from a deferred plan.
+// awaitsChanges reports whether a host has open changes, or may still get some from a deferred plan or in its turn in
+// a rollout.
 func awaitsChanges(r state.Reader, orgID, hostID string) bool {
+	// A large rollout creates the rows of its hosts in later commits.
+	isListingHosts := func(u *model.UnreleasedRow) bool {
+		ro, ok := state.Get[model.RolloutRow](r, u.Key())
+		return ok && ro.Unlisted > 0
+	}
+
 	return len(state.Keys[model.Change](r, model.OpenChangesOf(hostID))) > 0 ||
-		len(state.Keys[model.DeferredPlan](r, model.DeferredPlansOf(orgID))) > 0
+		len(state.Keys[model.DeferredPlan](r, model.DeferredPlansOf(orgID))) > 0 ||
+		len(state.Keys[model.RolloutHostRow](r, model.AwaitedTurnsOf(hostID))) > 0 ||
+		slices.ContainsFunc(revision.ListUnreleased(r, orgID), isListingHosts)
 }
 
 // ResourceOf returns the resource of a compliance error.

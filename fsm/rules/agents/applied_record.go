@@ -29,7 +29,6 @@ func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) err
 
 	a := *old
 	a.Catalogs = slices.Clone(a.Catalogs)
-
 	if err := edit(&a); err != nil || reflect.DeepEqual(&a, old) {
 		return err
 	}

@@ -60,7 +60,8 @@ func (a Awaited) AddTo(doc *model.Host) {
 
 // SetOwnState sets the State, Sync, Reason and Failed fields of a host's document from the host's own rows. It ignores
 // deferred plans (edits whose changes have yet to be computed for the host), which Awaited.AddTo adds. It reports
-// whether the host is idle, which means that it has a working machine with an agent and no open change.
+// whether the host is idle, which means that it has a working machine with an agent, no open change and no
+// turn to wait for.
 //
 // The checks go from the most fundamental condition to the least, and the first one that applies decides the state.
 func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
@@ -94,6 +95,17 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 		}
 
 		doc.Reason = fmt.Sprintf("change %d: %s", first.OrderNum, agents.ChangeWaitReason(r, nil, first))
+		return false
+	}
+
+	// The host gets its change only in its turn, but it is not in sync with the latest state until then.
+	if ro := AwaitedRollout(r, hostID); ro != nil {
+		doc.State = model.HostUpdating
+		doc.Reason = TurnWaitReason(r, ro)
+		if also := agents.BlockedReason(r, hostID); also != "" {
+			doc.Reason += "; " + also
+		}
+
 		return false
 	}
 

@@ -36,7 +36,7 @@ type record struct {
 	Row          *model.HostRow
 	base         model.HostSummary // without the names of shared objects
 	dependencies state.Dependencies
-	rollout      string             // key of the first open change's rollout, or ""
+	rollout      string             // key of the rollout that the host's next change belongs to, or ""
 	halt         model.RolloutState // the rollout's halted state, or ""
 
 	instance  *model.InstanceRow // nil without a machine
@@ -262,15 +262,21 @@ func (rec *record) readStatus(r state.Reader) {
 		summary.Status = model.StatusNotProvisioned
 	case host.State == model.HostUpdating || host.State == model.HostProvisioning:
 		summary.Status = model.StatusUpdating
+		halted := false
 		if c := agents.FirstOpen(r, summary.UUID); c != nil {
 			summary.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaitReason(r, nil, c))
 			since = c.Created
 			rec.rollout = c.Rollout
+			halted = isHalted(r, c)
+		} else if ro := document.AwaitedRollout(r, summary.UUID); ro != nil {
+			since = ro.Created
+			rec.rollout = ro.Key()
+			halted = ro.HaltIn(r.Epoch()) != ""
+		}
 
-			// The change will not run until a user resumes its rollout, so "updating" would be misleading.
-			if host.State == model.HostUpdating && isHalted(r, c) {
-				summary.Status = model.StatusNotApplied
-			}
+		// Nothing will run until a user resumes the rollout, so "updating" would be misleading.
+		if halted && host.State == model.HostUpdating {
+			summary.Status = model.StatusNotApplied
 		}
 
 	// host.Failed holds the numbers of the failed changes. Report the latest.

@@ -272,6 +272,16 @@ func TestFleetRolesAndRules(t *testing.T) {
 	f.expect(map[string]string{"label.size:big": "4589"})
 	f.Do(remove("a"))
 	f.Do(f.renameEnvironment("prod", "live"))
+	f.expect(map[string]string{"role:shop": "0158", "label.size:small": "01235678"})
+
+	spare := f.Environment("spare")
+	for _, name := range []string{"shop", "b"} {
+		f.Do(func(tx *state.Tx) error {
+			return rulestest.Err(orchestrate.UpdateRole(tx, f.Org, id(name), []byte(`{"q": "env:spare"}`)))
+		})
+	}
+
+	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, f.Org, spare) })
 	f.expect(map[string]string{"label:size": "", "-role:shop": `!role "shop": there is no environment`})
 	if warnings := f.selection("").Warnings; len(warnings) != 1 || !strings.Contains(warnings[0], `rule "b"`) {
 		t.Errorf("the warnings are %q", warnings)
