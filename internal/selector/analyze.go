@@ -43,23 +43,29 @@ func outcomes(node Node, decide func(Term) (matches, known bool)) (canMatch, can
 }
 
 // ReplaceValues returns a selector in which some values are replaced, and everything else is as it was written. replace
-// is called for each value that is not a pattern. It returns the new value, already quoted, or false to keep the old
-// one. An invalid selector is returned unchanged.
+// is called for each value of a key that is not a pattern. It returns the new value, already quoted, or false to keep
+// the old one. An invalid selector is returned unchanged.
 func ReplaceValues(text string, replace func(key, value string) (string, bool)) string {
+	if _, err := Parse(text); err != nil {
+		return text
+	}
+
 	var out strings.Builder
 	copied := 0
 	p := &parser{rest: strings.TrimLeft(text, spaces)}
 	p.onValue = func(key string, value Value, restBefore, restAfter int) {
-		if replacement, ok := replace(key, value.Text); ok && !value.Pattern {
+		if value.Pattern {
+			return
+		}
+
+		if replacement, ok := replace(key, value.Text); ok {
 			out.WriteString(text[copied : len(text)-restBefore])
 			out.WriteString(replacement)
 			copied = len(text) - restAfter
 		}
 	}
 
-	if _, err := p.alternatives(); err != nil {
-		return text
-	}
-
+	// Only an empty selector fails here, and it has no values.
+	_, _ = p.alternatives()
 	return out.String() + text[copied:]
 }

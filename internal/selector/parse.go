@@ -233,8 +233,9 @@ func (p *parser) term() (Node, error) {
 	operator, negated := p.operator()
 	if operator == "" {
 		// The word was not a key after all, so parse it again as a value.
-		p.rest = start
-		values, err := p.values(key.Text)
+		search := parser{rest: start} // without onValue, because search words have no key
+		values, err := search.values(key.Text)
+		p.rest = search.rest
 		return Term{Values: values}, err
 	}
 
