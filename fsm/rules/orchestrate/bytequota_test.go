@@ -26,7 +26,11 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 	do := func(f func(tx *state.Tx) error) (grown map[string]int64) {
 		t.Helper()
 		err := db.Update(t.Context(), func(tx *state.Tx) error {
-			err := f(tx)
+			if err := f(tx); err != nil {
+				return err
+			}
+
+			err := orchestrate.Deliver(tx)
 			grown = state.StorageGrowth(tx)
 			return err
 		})

@@ -160,7 +160,7 @@ func TestLaterWritesDoNotOvertake(t *testing.T) {
 	}
 }
 
-// Two large writes are worked off in their order, and what is installed meanwhile has what it needs.
+// Two large writes become one change, and what is installed meanwhile has what it needs.
 func TestTwoLargeWritesAndAHostInBetween(t *testing.T) {
 	t.Parallel()
 	w, app, hosts := newFleet(t, manyHosts)
@@ -190,7 +190,8 @@ func TestTwoLargeWritesAndAHostInBetween(t *testing.T) {
 	}
 
 	planAll(w)
-	if s := w.Steps(hosts[0]); s != "apply files /etc/conf, act services nginx restart\napply packages nginx" {
+	if s := w.Steps(hosts[0]); s != "apply packages nginx, apply files /etc/conf, apply services nginx restart[1], "+
+		"act services nginx restart" {
 		t.Errorf("a host has %s", s)
 	}
 

@@ -48,10 +48,16 @@ func hostVariableChanged(tx *state.Tx, owner model.Owner) {
 
 // deliveryNote passes something from a write to the delivery step. Exactly one field besides orgID is set.
 type deliveryNote struct {
-	orgID     string
-	options   *model.WriteOptions
-	renamed   model.Owner
-	delivered state.Reader // the transaction's state when everything in it had been delivered
+	orgID      string
+	options    *model.WriteOptions
+	renamed    model.Owner
+	delivered  state.Reader // the transaction's state when everything in it had been delivered
+	incomplete state.Reader // the transaction's state when markIncomplete was called
+}
+
+// markIncomplete records that the undelivered writes send nothing to hosts, unless the transaction writes more.
+func markIncomplete(tx *state.Tx, orgID string) {
+	tx.Note(deliveryNote{orgID: orgID, incomplete: tx.Snapshot()})
 }
 
 // markDelivered records that no host has to be planned for the rows that the transaction has written so far.
@@ -93,7 +99,12 @@ func pendingWrites(tx *state.Tx) map[string]*write {
 	}
 
 	for _, note := range notes {
-		writeIn(note.orgID).addNote(note)
+		switch {
+		case note.incomplete == nil:
+			writeIn(note.orgID).addNote(note)
+		case len(state.WrittenSince(tx, note.incomplete, revision.IsInput)) == 0:
+			writeIn(note.orgID).addNote(deliveryNote{options: &model.WriteOptions{Unsent: true}})
+		}
 	}
 
 	return writes
@@ -272,6 +283,11 @@ func planMove(tx *state.Tx, m *move) error {
 		return nil
 	}
 
+	// An edit of an application that is not sent has no effect on any host.
+	if m.delta.Unsent && !m.delta.Roles && len(m.delta.Settings)+len(m.delta.HostIDs) == 0 {
+		return nil
+	}
+
 	hosts, isSmall := directHosts(tx, m)
 	if !isSmall || (len(hosts) > 0 && isDeferring(tx)) {
 		return deferPlan(tx, m)
@@ -292,7 +308,12 @@ func planMove(tx *state.Tx, m *move) error {
 func planHosts(tx *state.Tx, m *move, hosts []string) error {
 	size := 0
 	for _, id := range hosts {
-		p := hostPlanner{tx: tx, hostID: id, maxBytes: maxDirectBytes - size}
+		// Deferring a single host would not make its commit any smaller.
+		p := hostPlanner{tx: tx, hostID: id}
+		if len(hosts) > 1 {
+			p.maxBytes = max(maxDirectBytes-size, 1)
+		}
+
 		if err := p.plan(m); err != nil {
 			return err
 		}

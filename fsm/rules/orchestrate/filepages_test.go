@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -59,6 +60,14 @@ func collectContents(w *rulestest.World) {
 	}
 }
 
+// expireHistory deletes all revisions, which keep the contents of their rows, as the leader does after 90 days.
+func expireHistory(w *rulestest.World) {
+	w.T.Helper()
+	w.Advance(91 * 24 * time.Hour)
+	_, _, err := new(rollout.Cleaner).DeleteOld(w.T.Context(), w.DB)
+	w.Must(err)
+}
+
 func stores(w *rulestest.World, content string) bool {
 	_, ok := state.Content(w.DB.Local(), w.Org, state.Digest([]byte(content)))
 	return ok
@@ -89,8 +98,7 @@ func TestChangeOfOneFileIsSmallAmongThousands(t *testing.T) {
 			t.Error("a commit has more than 12 KiB")
 		}
 
-		// The release repeats the open applies, which may be its successors.
-		if got := w.Steps(h); strings.Count(got, "/srv/f") != 5 {
+		if got := w.Steps(h); strings.Count(got, "/srv/f") != 3 {
 			t.Errorf("the host gets %.300s", got)
 		}
 
@@ -119,6 +127,7 @@ func TestCloneOfThousandsOfFilesOutlivesItsOriginal(t *testing.T) {
 
 	w.Content(id, "f1050", "only in the original")
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, id) })
+	expireHistory(w)
 	collectContents(w)
 	w.DB.Restore(t, w.DB.Save(t))
 	if got, err := orchestrate.FileContent(w.DB.Local(), w.Org, clone.ID,
@@ -127,6 +136,7 @@ func TestCloneOfThousandsOfFilesOutlivesItsOriginal(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, clone.ID) })
+	expireHistory(w)
 	collectContents(w)
 	if n := state.StoredBytes(w.DB.Local(), w.Org) - empty; n != 0 {
 		t.Errorf("%d bytes are left", n)

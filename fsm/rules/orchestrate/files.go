@@ -38,27 +38,19 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 
 	*k.FileList() = append(*k.FileList(), clearFile(doc))
 
-	// A file that needs no upload is complete now, so hosts receive it immediately.
-	put := putTemplated
-	if a, ok := k.(*model.ApplicationRow); ok && a.Document.IsTemplate() && (doc.Content != nil || !doc.NeedsContent()) {
-		put = func(tx *state.Tx, k model.TemplatedRow) error { return withFileChanges(tx, k, putTemplated) }
-	}
-
-	if err := put(tx, k); err != nil {
+	isFirstWrite := len(pendingWrites(tx)) == 0
+	if err := putTemplated(tx, k); err != nil {
 		return model.File{}, err
 	}
 
-	return document.DescribeFile(k, model.FileNamed(k, doc.Name)), nil
-}
-
-// withFileChanges calls put to store a row whose files changed. For an application, it also queues the differences on
-// its hosts. Platforms and distributions need no changes, because their files are read only when a machine is created.
-func withFileChanges(tx *state.Tx, k model.TemplatedRow, put func(*state.Tx, model.TemplatedRow) error) error {
-	if a, ok := k.(*model.ApplicationRow); ok {
-		return applyEdit(tx, a.OrgID, a.ID, false, func() error { return put(tx, a) })
+	// Clients upload the content in their next request, and hosts must not get an empty file in between.
+	if a, ok := k.(*model.ApplicationRow); ok && isFirstWrite {
+		if isComplete := a.Document.IsTemplate() && (doc.Content != nil || !doc.NeedsContent()); !isComplete {
+			markIncomplete(tx, orgID)
+		}
 	}
 
-	return put(tx, k)
+	return document.DescribeFile(k, model.FileNamed(k, doc.Name)), nil
 }
 
 // UpdateFile applies a JSON patch to the definition of a file in the application, platform or distribution with the id
@@ -108,7 +100,7 @@ func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Fil
 
 	*file = clearFile(doc)
 	object.State().Files[doc.Name] = fileState
-	if err := withFileChanges(tx, object, putTemplated); err != nil {
+	if err := putTemplated(tx, object); err != nil {
 		return model.File{}, err
 	}
 
@@ -143,7 +135,7 @@ func DeleteFile(tx *state.Tx, orgID, ofID, name string) error {
 	}
 
 	*k.FileList() = slices.DeleteFunc(*k.FileList(), func(f model.File) bool { return f.Name == name })
-	return withFileChanges(tx, k, putTemplated)
+	return putTemplated(tx, k)
 }
 
 // checkNotInHandlers returns Conflict if a handler names the file.
@@ -221,7 +213,7 @@ func PutFileContents(tx *state.Tx, orgID, ofID string, contents iter.Seq2[string
 		return nil
 	}
 
-	return withFileChanges(tx, object, storeTemplated) // the document has not changed, so skip its validation
+	return storeTemplated(tx, object) // the document has not changed, so skip its validation
 }
 
 // clearParameter removes the fields that only the server sets.

@@ -126,6 +126,7 @@ func TestEmptyListOfHostsReleasesNothing(t *testing.T) {
 			expect("before the first backend", false, false)
 			s.enroll("web1", "192.0.2.1")
 			s.pass(7)
+			s.Order(lb, model.NewID())
 			s.Do(s.list("label.role:none"))
 			expect("while the first change is open", false, true)
 			s.Do(s.list("role:web"))

@@ -30,8 +30,8 @@ func TestChangesOfAHost(t *testing.T) {
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
 	h := w.Host("h1", "web")
-	for _, v := range []string{"1", "2", "3"} {
-		w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Value: rulestest.Value(v)})
+	for range 3 {
+		w.Draft(h, 1)
 	}
 
 	all, err := orchestrate.Changes(w.DB.Local(), w.Org, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)

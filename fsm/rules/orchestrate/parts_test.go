@@ -302,21 +302,35 @@ func TestChangeNumbersOfConcurrentCommits(t *testing.T) {
 		}
 	}
 
-	first := true
-	w.Do(func(tx *state.Tx) error {
-		err := set("x")(tx)
-		if first && err == nil {
-			first = false
-			err = w.DB.Update(context.Background(), set("y"))
-		}
+	// race commits the winner after the loser has planned its change, but before the loser commits.
+	race := func(loser, winner rulestest.Write) []*model.Change {
+		first := true
+		w.Do(func(tx *state.Tx) error {
+			w.Must(loser(tx))
+			err := orchestrate.Deliver(tx)
+			if first && err == nil {
+				first = false
+				err = w.DB.Update(context.Background(), winner)
+			}
 
-		return err
+			return err
+		})
+
+		defer w.Finish(h)
+		return w.Open(h)
+	}
+
+	open := race(set("x"), set("y"))
+	if len(open) != 1 || open[0].OrderNum != 1 || !strings.Contains(open[0].Description, "x, y changed") {
+		t.Errorf("two settings give the changes %s", model.ToJSON(open))
+	}
+
+	open = race(w.PutSetting(w.Owner(model.LevelHost, h), "x", "2"), func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.RunServiceAction(tx, w.Org, h, "full", "on", "restart"))
 	})
-
-	open := w.Open(h)
-	if len(open) != 2 || open[0].OrderNum != 1 || open[1].OrderNum != 2 ||
-		!strings.Contains(open[0].Description, "y changed") {
-		t.Errorf("changes %+v", open)
+	if len(open) != 2 || open[0].OrderNum != 2 || open[1].OrderNum != 3 ||
+		!strings.Contains(open[1].Description, "x changed") {
+		t.Errorf("a setting and an action give the changes %s", model.ToJSON(open))
 	}
 }
 

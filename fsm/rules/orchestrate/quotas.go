@@ -112,9 +112,14 @@ func affectedHosts(tx *state.Tx, deferred *model.DeferredPlan) int {
 }
 
 // CheckQuota returns Forbidden if the hosts, applications, changes or bytes that a transaction adds would exceed an
-// organization's quota. Call it after the last write. Its reads are untracked, because otherwise all writes in an
-// organization would conflict. Concurrent transactions can therefore exceed the quota slightly.
+// organization's quota. Call it after the last write, and after BeginRollout, because it delivers the remaining writes
+// in order to count their changes. Its reads are untracked, because otherwise all writes in an organization would
+// conflict. Concurrent transactions can therefore exceed the quota slightly.
 func CheckQuota(tx *state.Tx) error {
+	if err := Deliver(tx); err != nil {
+		return err
+	}
+
 	addedByOrg := map[string]*made{}
 	addedTo := func(orgID string) *made {
 		if addedByOrg[orgID] == nil {

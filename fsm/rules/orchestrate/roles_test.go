@@ -128,7 +128,7 @@ func TestHostHasApplicationsOfRoleWhileItMatches(t *testing.T) {
 		s := newRoleSite(t, 3)
 		s.Do(s.label("h00", `"role": "shop"`))
 		write := how(s.create("shops", "label.role:shop", "shop", color("red"), rulestest.PlainSetting("port", `"81"`)))
-		if p := s.DryRun(write); p.Count != 1 || len(p.Hosts[0].Changes) != 2 {
+		if p := s.DryRun(write); p.Count != 1 || len(p.Hosts[0].Changes) != 1 {
 			t.Fatalf("the plan is %s", model.ToJSON(p))
 		}
 
@@ -145,7 +145,7 @@ func TestHostHasApplicationsOfRoleWhileItMatches(t *testing.T) {
 		s.Do(how(s.PutSetting(s.role("shops"), "color", `"blue"`)))
 		s.Do(s.label("h00", ""))
 		s.expectShop("h01")
-		s.ExpectFiles("h01", "listen 81;", "red", "blue")
+		s.ExpectFiles("h01", "listen 81;", "blue")
 		s.Do(how(s.update("shops", `{"q": "name:h02"}`)))
 		s.expectShop("h02")
 		id := s.role("shops").ID
@@ -201,8 +201,10 @@ func TestLabelOfTokenDecidesRolesBeforeFirstChange(t *testing.T) {
 func TestFirstSettingAssignsRoleAndResolvesBetweenGroupAndEnvironment(t *testing.T) {
 	s := newRoleSite(t, 1)
 	s.Do(s.PutSetting(s.Owner(model.LevelEnvironment, s.Env), "port", `"81"`))
+	s.Settle()
 	s.Do(s.create("all", "*", ""))
 	s.Do(s.PutSetting(s.role("all"), "port", `"82"`))
+	s.Settle()
 	e, err := plan.Explain(s.DB.Local(), s.Context(s.IDs["h00"], "web"), "port", plan.SeeAll)
 	s.Must(err)
 	s.ExpectJSON(e, `"from":"organizations/Demo/roles/all"`)
@@ -265,6 +267,7 @@ func TestSettingOfRoleFollowsFactUnlessThatRemovesResources(t *testing.T) {
 	s.Do(s.create("big", "fact.cpus>4", "", rulestest.PlainSetting("port", `"81"`)))
 	s.Do(s.create("old", "fact.osVersion:12", "", rulestest.PlainSetting("tools", `["vim"]`)))
 	s.report("h00", `{"cpus": 8, "osVersion": "12"}`)
+	s.Settle()
 	s.report("h00", `{"cpus": 2, "osVersion": "12"}`)
 	s.Settle()
 	s.ExpectFiles("h00", "listen 81;", "listen 80;")

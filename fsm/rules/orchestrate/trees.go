@@ -53,7 +53,7 @@ func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error
 		return err
 	}
 
-	return withFileChanges(tx, app, putTemplated)
+	return putTemplated(tx, app)
 }
 
 // TreeContent returns the entries and file content of one of an application's trees, which are directories that are

@@ -125,16 +125,23 @@ func TestContentsOfATreeAreCountedAndDeleted(t *testing.T) {
 	})
 
 	w.Do(w.PutTree(id, "large", large, "a", "old"))
-	if n := committed(w, w.PutTree(id, "large", large, "a", "new")); n > 4096 {
+	if n := committed(w, w.PutTree(id, "large", large, "a", "new")); n > 5<<10 {
 		t.Errorf("a small difference commits %d bytes", n)
 	}
 
+	collectContents(w)
+	if !stores(w, "old") {
+		t.Error("the history has lost a content")
+	}
+
+	expireHistory(w)
 	collectContents(w)
 	if !stores(w, large) || !stores(w, "new") || stores(w, "old") {
 		t.Error("the stored contents do not match the last upload")
 	}
 
 	w.Do(patchApplication(w, id, `{"handlers":[],"trees":[]}`))
+	expireHistory(w)
 	collectContents(w)
 	if stores(w, large) {
 		t.Error("a content outlives its tree")

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -62,7 +63,8 @@ func (s *Scope) Affects(was, is revision.View) bool {
 	t := s.compare(was, is)
 	return len(t.arriving) > 0 || len(t.previous) != len(t.current) ||
 		slices.ContainsFunc(t.current, func(installed *model.ContextRow) bool {
-			return t.isEdited(installed) || t.isSwitched(installed) || len(t.changedKeys(installed)) > 0
+			return (t.isEdited(installed) && !s.Delta.Unsent) || t.isSwitched(installed) ||
+				len(t.changedKeys(installed)) > 0
 		})
 }
 
@@ -206,11 +208,18 @@ func (t *transition) draft(installed *model.ContextRow) Draft {
 	case t.Delta.Unsent:
 		return t.unsentDraft(installed)
 	case !t.isEdited(installed) && !t.isSwitched(installed):
-		return t.settingsDraft(installed)
+		return t.settingsDraft(installed, t.changedKeys(installed))
 	}
 
 	old := t.planner(t.was, t.previous[installed.ID])
 	cur := t.planner(t.is, installed)
+	keys := model.Union(changedDefaults(old, cur), t.changedKeys(installed))
+
+	// In format 1, a new default acts like a setting: only its handlers restart services.
+	if !t.isForced(installed) && !t.isSwitched(installed) && differsOnlyInDefaults(old.app, cur.app) {
+		return t.settingsDraft(installed, keys)
+	}
+
 	description := "Apply application " + cur.app.Name
 	if !t.isEdited(installed) {
 		description = "Switch services of application " + cur.app.Name
@@ -220,7 +229,7 @@ func (t *transition) draft(installed *model.ContextRow) Draft {
 		before:      old,
 		after:       cur,
 		description: description,
-		keys:        model.Union(changedDefaults(old, cur), t.changedKeys(installed)),
+		keys:        keys,
 		force:       len(t.Delta.ForcedKeys) > 0,
 		all:         t.isForced(installed),
 	}.draft()
@@ -229,6 +238,18 @@ func (t *transition) draft(installed *model.ContextRow) Draft {
 	// removed that obstacle, so ask the caller to compare again.
 	draft.Compare = old.app.Document.Format == model.Format2 && cur.holdsFacts()
 	return draft
+}
+
+// differsOnlyInDefaults reports whether two versions of a format 1 application differ in nothing but their parameters.
+func differsOnlyInDefaults(old, cur *model.ApplicationRow) bool {
+	if cur.Document.Format == model.Format2 || reflect.DeepEqual(old.Document.Parameters, cur.Document.Parameters) {
+		return false
+	}
+
+	doc := cur.Document
+	doc.Parameters = old.Document.Parameters
+	return maps.Equal(old.Files, cur.Files) && maps.Equal(old.Manifests, cur.Manifests) &&
+		reflect.DeepEqual(old.Document, doc)
 }
 
 // unsentDraft is the draft for values that are saved without being sent. It asks the caller to check whether the

@@ -264,11 +264,18 @@ func TestLiveActions(t *testing.T) {
 		var key string
 		w.Do(func(tx *state.Tx) error {
 			change, err := c.do(tx)
-			if err == nil {
-				key = change.ID
+			if err != nil {
+				return err
 			}
 
-			return err
+			// Enabling or disabling a service is a revision, so delivery creates its change.
+			if change == nil {
+				w.Must(orchestrate.Deliver(tx))
+				change = orchestrate.OwnChanges(tx)[0]
+			}
+
+			key = change.ID
+			return nil
 		})
 
 		if got := w.Change(h); w.Steps(h) != c.want || string(got.Tasks[0].Want) != c.wantJSON || got.ID != key {
@@ -426,7 +433,10 @@ func TestRetry(t *testing.T) {
 	}
 
 	w.Content(appID, "b", "now there")
-	const afterUpload = "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off"
+
+	// The edit also runs the handler's action that has failed, but not the script that may have run.
+	const afterUpload = "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off, " +
+		"act services on restart"
 	if got := w.Steps(h); got != afterUpload {
 		t.Errorf("after the upload: %s, want %s", got, afterUpload)
 	}

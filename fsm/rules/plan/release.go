@@ -15,7 +15,6 @@ import (
 // removes them even if they existed before. A resource that another application also declares is applied according to
 // that application instead.
 func (p *planner) uninstall(runHandlers, purge bool) Draft {
-
 	p.draft.Description = "Uninstall application " + p.app.Name
 	if purge {
 		p.draft.Description = "Uninstall and purge application " + p.app.Name

@@ -112,9 +112,7 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 // differently, then the handlers of the changed keys. The draft has no tasks if the settings change nothing there.
 // Format 2 applications, in which any field can be a template, are planned by templateDraft, because their settings can
 // also add and remove resources.
-func (t *transition) settingsDraft(installed *model.ContextRow) Draft {
-	keys := t.changedKeys(installed)
-
+func (t *transition) settingsDraft(installed *model.ContextRow, keys []string) Draft {
 	// No value changes. But the application may be keeping an earlier value of a machine property, and the request may
 	// have removed the reason for that, so ask the caller to compare again.
 	if len(keys) == 0 {
@@ -133,7 +131,8 @@ func (t *transition) settingsDraft(installed *model.ContextRow) Draft {
 	unfinished := p.findBacklog(&p.app.Document, false)
 
 	// If no template reads the written keys, the resources need a look only if earlier changes left work unfinished.
-	if t.reads(t.is, p.unexpanded) || !unfinished.empty() {
+	// The keys of edited defaults are not in the scope, so t.reads doesn't cover them.
+	if t.isEdited(installed) || t.reads(t.is, p.unexpanded) || !unfinished.empty() {
 		candidates = inOrder(&p.app.Document)
 	}
 
@@ -188,7 +187,6 @@ func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []stri
 	// that reads secrets is always applied, because whether it renders the same would tell the user something about them.
 	if t := p.plan(res); len(s.Delta.ForcedKeys) == 0 && !t.Secret && old.plansSame(res, &t) {
 		p.dropLastTask()
-
 		return nil
 	}
 
