@@ -12,18 +12,30 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withdrawn is a note with the key of a canceled rollout that the transaction's revision takes off the hosts.
-type withdrawn string
+// withdrawn is a note about a canceled revision that the transaction's own revision takes off the hosts.
+type withdrawn struct{ *model.RevisionRow }
+
+// withdrawals returns the unreleased revisions that a diff replaces, which include the canceled ones that the
+// transaction reverts. A cancel has already restored the rows, so recorded adds them to the diff for the history.
+func withdrawals(tx *state.Tx, diff revision.Diff) (others []*model.UnreleasedRow, recorded revision.Diff) {
+	others = revision.Overlapping(tx, diff)
+	recorded = diff
+	for _, canceled := range slices.Backward(state.Notes[withdrawn](tx)) {
+		recorded = revision.LoadDiff(tx, diff.OrgID, canceled.Before, canceled.After).Inverse().Then(recorded)
+		for _, u := range revision.ListUnreleased(tx, diff.OrgID) {
+			if !u.Open && slices.Contains(u.Revisions, canceled.ID) && !slices.Contains(others, u) {
+				others = append(others, u)
+			}
+		}
+	}
+
+	return others, recorded
+}
 
 // deliverRevision records a diff as a revision of ro. It either releases the revision immediately, or holds it back and
 // lists the hosts that will get a turn.
 func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revision.Diff, waves model.Waves) error {
-	others := revision.Overlapping(tx, diff)
-	for _, key := range state.Notes[withdrawn](tx) {
-		if u, ok := state.Get[model.UnreleasedRow](tx, string(key)); ok && !slices.Contains(others, u) {
-			others = append(others, u)
-		}
-	}
+	others, recorded := withdrawals(tx, diff)
 
 	if err := checkMayJoin(tx, ro, others); err != nil {
 		return err
@@ -33,7 +45,7 @@ func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revisio
 		ro.Title = diff.Title(tx.Untracked())
 	}
 
-	row, err := recordRevision(tx, diff, ro.Title)
+	row, err := recordRevision(tx, recorded, ro.Title)
 	if err != nil {
 		return err
 	}
@@ -496,11 +508,7 @@ func revertRevision(tx *state.Tx, row *model.RevisionRow) error {
 	}
 
 	if row.Canceled {
-		for _, u := range revision.ListUnreleased(tx, row.OrgID) {
-			if !u.Open && slices.Contains(u.Revisions, row.ID) {
-				tx.Note(withdrawn(u.Key()))
-			}
-		}
+		tx.Note(withdrawn{row})
 
 		return nil
 	}

@@ -69,8 +69,11 @@ func (d Diff) Only(r state.Reader, keep func(state.RowName) bool) Diff {
 	return part
 }
 
-// then returns the diff that d and a later one make together.
-func (d Diff) then(later Diff) Diff {
+// Inverse returns the diff that undoes d.
+func (d Diff) Inverse() Diff { return Diff{OrgID: d.OrgID, Before: d.After, After: d.Before} }
+
+// Then returns the diff that d and a later one make together.
+func (d Diff) Then(later Diff) Diff {
 	both := Diff{OrgID: d.OrgID, Before: &state.RowSet{}, After: &state.RowSet{}}
 	both.Before.Merge(d.Before)
 	both.Before.Merge(later.Before)

@@ -21,7 +21,7 @@ func ListUnreleased(r state.Reader, orgID string) []*model.UnreleasedRow {
 func Joined(r state.Reader, diff Diff, others []*model.UnreleasedRow) Diff {
 	for _, u := range others {
 		if u.Open {
-			diff = LoadDiff(r, u.OrgID, u.Before, u.After).then(diff)
+			diff = LoadDiff(r, u.OrgID, u.Before, u.After).Then(diff)
 		}
 	}
 

@@ -57,7 +57,7 @@ func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
 		s.Expect(id, "succeeded", counts{Succeeded: 2})
 		s.ExpectJSON(describeHost(s, "h01"), c.done)
 		if c.undone == "" {
-			expectNoRevert(s, id, "no earlier configuration")
+			expectNoRevert(s, id, "does not change the desired state")
 			continue
 		}
 

@@ -13,7 +13,6 @@ func TestRolloutWaitsWhileOrganizationIsSuspended(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 2)
 	id := s.Begin(waves{Batch: "1"}, s.SetPort("81"))
-	s.Lead()
 	s.Do(rulestest.Suspend(s.Org))
 	s.Advance(30 * 24 * time.Hour)
 	s.Settle()

@@ -75,11 +75,12 @@ func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
 
 	s.TakeWaves()
 	id = s.Begin(waves{}, s.SetPort("82"))
-	s.Refused(model.Unavailable, "would take this one along", s.InWaves(waves{Batch: "40"}, s.SetPort("83"), nil))
+
+	// The first write is still being planned, and must not take the second one along.
+	held := control(s, s.Begin(waves{Batch: "40"}, s.SetPort("83")), rollout.VerbPause)
 	s.Expect(id, "succeeded", counts{Succeeded: 70})
-	id = s.Begin(waves{Batch: "40"}, s.SetPort("83"))
-	s.Refused(model.Unavailable, "would take this one along", s.InWaves(waves{Batch: "1"}, s.SetPort("84"), nil))
-	s.Expect(id, "succeeded", counts{Succeeded: 70})
+	s.ExpectFiles("h60", "listen 82;")
+	s.Expect(control(s, held, rollout.VerbResume), "succeeded", counts{Succeeded: 70})
 	s.ExpectWaves(70, 40, 30)
 }
 
@@ -90,18 +91,18 @@ func TestWavesOfACorrectionSkipTheBrokenTemplate(t *testing.T) {
 	s.Begin(waves{}, reapply(s, "h00"))
 	s.Begin(waves{}, setOwnPort(s, "h01", "90"))
 	s.Expect(broken, "stopped", counts{Failed: 1, Pending: 4})
-	s.ExpectWaves(1)
+	s.ExpectWaves(3) // the canary, and the two hosts whose own requests pass the rollout
 	s.Expect(s.Begin(waves{}, s.SetTemplate("good ${port}")), "succeeded", counts{Succeeded: 5})
 	s.ExpectWaves(1, 2, 2)
 	s.Expect(broken, "replaced", counts{Failed: 1, Skipped: 4})
-	s.ExpectFiles("h00", "good 80")
-	s.ExpectFiles("h01", "good 90")
+	s.ExpectFiles("h00", "listen 80;", "good 80")
+	s.ExpectFiles("h01", "listen 90;", "good 90")
 	s.ExpectFiles("h02", "broken 80", "good 80")
 	for _, name := range s.Names {
 		s.ExpectSync(name, model.InSync)
 	}
 
-	expectNoRevert(s, broken, "edited again")
+	expectNoRevert(s, broken, "it was replaced by rollout")
 }
 
 func TestWavesThatAreTakenBackLeakNothing(t *testing.T) {
@@ -113,19 +114,19 @@ func TestWavesThatAreTakenBackLeakNothing(t *testing.T) {
 	s.ExpectJSON(s.DryRun(func(tx *state.Tx) error {
 		_, _, err := s.Runner().World.Revert(tx, s.Rollout(id), waves{}, nil)
 		return err
-	}), `"count":2`)
+	}), `"count":1`)
 
-	s.Expect(s.Revert(id), "succeeded", counts{Succeeded: 2})
+	s.Expect(s.Revert(id), "succeeded", counts{Succeeded: 1})
 	s.ExpectFiles("h02", "broken", "listen 80;")
 
 	id = s.Begin(waves{Canary: "h02"}, s.SetTemplate("broken"))
 	later := s.Begin(waves{}, reapply(s, "h00"))
 	s.Settle()
 	s.Expect(control(s, id, rollout.VerbCancel), "canceled", counts{Failed: 1, Canceled: 2})
-	s.Expect(later, "canceled", counts{Canceled: 1})
-	s.ExpectSync("h00", model.SyncNotApplied)
+	s.Expect(later, "succeeded", counts{Succeeded: 1})
+	s.ExpectSync("h00", model.InSync)
 	s.Expect(s.Revert(id), "succeeded", counts{Succeeded: 1})
-	s.ExpectFiles("h00")
+	s.ExpectFiles("h00", "listen 80;")
 	s.ExpectFiles("h01", "listen 90;")
 	for _, name := range s.Names {
 		s.ExpectSync(name, model.InSync)
@@ -146,15 +147,17 @@ func TestWavesPassOverOfflineAndPausedHosts(t *testing.T) {
 	control(s, first, rollout.VerbPause)
 	second := s.Begin(waves{Batch: model.BatchAll}, s.SetTemplate("port ${port};"))
 	s.Expect(first, "paused", counts{Succeeded: 2, Pending: 4})
-	s.ExpectFiles("h05")
+	s.ExpectFiles("h05", "port 80;")
 	s.Expect(control(s, first, rollout.VerbResume), "running", counts{Succeeded: 4, Pending: 2})
 	s.ExpectJSON(s.Viewer().Progress(s.Rollout(first)), "agent offline since", "new disks")
 	s.SetOnline("h00", true)
 	s.Advance(2 * time.Hour)
 	s.Expect(second, "succeeded", counts{Succeeded: 6})
-	for _, name := range s.Names {
-		s.ExpectFiles(name, "listen 81;", "port 81;")
-	}
+	s.Expect(first, "succeeded", counts{Succeeded: 6})
+	s.ExpectFiles("h00", "port 81;")
+	s.ExpectFiles("h01", "port 81;")
+	s.ExpectFiles("h02", "listen 81;", "port 81;")
+	s.ExpectFiles("h05", "port 80;", "port 81;")
 }
 
 func TestWavesWaitForAHostThatIsLostInItsTurn(t *testing.T) {
@@ -163,12 +166,12 @@ func TestWavesWaitForAHostThatIsLostInItsTurn(t *testing.T) {
 	id := s.Begin(waves{Batch: "1"}, s.SetPort("81"))
 	s.Lead()
 	s.SetOnline("h00", false)
-	s.Expect(id, "running", counts{Pending: 3})
+	s.Expect(id, "running", counts{Pending: 2, Running: 1})
 	s.ExpectJSON(s.Viewer().Describe(s.Rollout(id)), "resume without them")
-	s.Expect(control(s, id, rollout.VerbResume), "running", counts{Succeeded: 2, Pending: 1})
+	s.Expect(control(s, id, rollout.VerbResume), "running", counts{Succeeded: 2, Running: 1})
 	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, s.Org, s.IDs["h00"]) })
 	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, s.Org, s.IDs["h00"]) })
-	s.Expect(id, "canceled", counts{Succeeded: 2, Canceled: 1})
+	s.Expect(id, "failed", counts{Succeeded: 2, Failed: 1}) // nobody knows whether its order took effect
 }
 
 func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {
@@ -194,14 +197,14 @@ func TestWavesAreNotOvertakenByARevert(t *testing.T) {
 	s.Settle()
 	broken := s.Begin(waves{Canary: "h00"}, s.SetTemplate("broken ${port}"))
 	s.Settle()
-	expectNoRevert(s, earlier, "revert that one first")
+	s.Expect(s.Revert(earlier), "failed", counts{Succeeded: 2, Failed: 1})
 	revert := s.Revert(broken)
 	s.Settle()
 	s.Expect(s.Revert(revert), "stopped", counts{Failed: 1, Pending: 2})
 	correction := s.Begin(waves{}, s.SetTemplate("good"))
 	s.Settle()
 	s.Expect(s.Revert(correction), "stopped", counts{Failed: 1, Pending: 2})
-	s.ExpectFiles("h02", "listen 81;", "good")
+	s.ExpectFiles("h02", "listen 81;", "listen 80;", "good")
 }
 
 func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
@@ -210,7 +213,7 @@ func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
 	s.Begin(waves{Batch: "1"}, s.SetTemplate("one"))
 	s.Lead()
 	s.Expect(s.Begin(waves{Batch: "1"}, s.SetTemplate("two")), "succeeded", counts{Succeeded: 2})
-	s.ExpectWaves(1, 1)
+	s.ExpectWaves(1, 1, 1) // h00 already had the order for "one"
 	for _, template := range []string{"broken 1", "broken 2", "broken 3", "broken 4"} {
 		s.Begin(waves{Canary: "h00"}, s.SetTemplate(template))
 	}
@@ -220,15 +223,16 @@ func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
 	s.ExpectFiles("h01", "two", "good")
 }
 
-func TestWavesContinueWhileARetryCannotBegin(t *testing.T) {
+func TestHostThatFailsAnotherRolloutGoesLastAndDoesNotStopThisOne(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 3)
 	s.Failing = []string{"h00"}
 	first := s.Begin(waves{Canary: "h00"}, s.SetPort("81"))
-	second := s.Begin(waves{Canary: "h02"}, s.SetTemplate("other")) // it waits for the first, whose retry waits for it
-	s.Settle()
-	s.Failing = nil
-	control(s, first, rollout.VerbRetry)
-	s.Expect(control(s, first, rollout.VerbResume), "succeeded", counts{Succeeded: 3})
-	s.Expect(second, "succeeded", counts{Succeeded: 3})
+	s.Expect(first, "stopped", counts{Failed: 1, Pending: 2})
+
+	second := s.Begin(waves{Batch: "1"}, s.SetTemplate("other ${port}"))
+	s.Expect(second, "failed", counts{Succeeded: 2, Failed: 1})
+	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(second), model.RolloutFailed), `"host":"h00"`, `"wave":3`)
+	s.ExpectJSON(s.Viewer().Describe(s.Rollout(second)), `"released":true`)
+	s.ExpectFiles("h01", "other 80")
 }

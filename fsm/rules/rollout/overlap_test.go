@@ -33,7 +33,7 @@ func deferred(write rulestest.Write) rulestest.Write {
 	}
 }
 
-func TestCorrectionOfAPausedRolloutReplacesWhatWasNotSent(t *testing.T) {
+func TestCorrectionJoinsAPausedRollout(t *testing.T) {
 	t.Parallel()
 	for _, planned := range []func(rulestest.Write) rulestest.Write{rulestest.As, deferred} {
 		s := rulestest.NewSite(t, 3)
@@ -41,7 +41,9 @@ func TestCorrectionOfAPausedRolloutReplacesWhatWasNotSent(t *testing.T) {
 		s.Lead()
 		s.Work()
 		control(s, bad, rollout.VerbPause)
-		s.Expect(s.Begin(waves{}, planned(s.SetPort("GOOD"))), "succeeded", counts{Succeeded: 3})
+		joined := s.Begin(waves{}, planned(s.SetPort("GOOD")))
+		s.Expect(joined, "paused", counts{Pending: 3})
+		s.Expect(control(s, joined, rollout.VerbResume), "succeeded", counts{Succeeded: 3})
 		s.Expect(bad, "replaced", counts{Succeeded: 1, Skipped: 2})
 		s.ExpectWaves(1, 1, 1, 1)
 		s.ExpectFiles("h02", "listen GOOD;")
@@ -53,7 +55,7 @@ func TestCorrectionOnOneHostLeavesTheRolloutPaused(t *testing.T) {
 	s := rulestest.NewSite(t, 3)
 	bad := control(s, s.Begin(waves{Batch: "1"}, s.SetPort("BAD")), rollout.VerbPause)
 	s.Expect(s.Begin(waves{}, setOwnPort(s, "h01", "GOOD")), "succeeded", counts{Succeeded: 1})
-	s.Expect(bad, "paused", counts{Pending: 2, Skipped: 1})
+	s.Expect(bad, "paused", counts{Pending: 3})
 	s.Expect(s.Act(waves{Batch: "1"}, `"action": "set", "key": "port", "value": "BETTER"`),
 		"succeeded", counts{Succeeded: 3})
 	s.ExpectFiles("h01", "listen GOOD;", "listen BETTER;")
@@ -79,34 +81,24 @@ func TestCorrectionDoesNotTakeAPausedEditAlong(t *testing.T) {
 	s := newSiteWithTwoSettings(t, 2)
 	s.Begin(waves{Batch: "2"}, s.SetPort("BAD"))
 	between := control(s, s.Begin(waves{Batch: "1"}, setSize(s, "2")), rollout.VerbPause)
-	s.Refused(model.Conflict, "resume, cancel or revert it first", s.InWaves(waves{}, s.SetPort("GOOD"), nil))
-	control(s, between, rollout.VerbResume)
-	s.Expect(s.Begin(waves{Batch: model.BatchAll}, s.SetPort("GOOD")), "succeeded", counts{Succeeded: 2})
-	s.ExpectWaves(1, 1)
-	s.ExpectFiles("h01", "GOOD 2")
+	s.Expect(s.Begin(waves{}, s.SetPort("GOOD")), "succeeded", counts{Succeeded: 2})
+	s.Expect(control(s, between, rollout.VerbResume), "succeeded", counts{Succeeded: 2})
+	s.ExpectWaves(2, 1, 1)
+	s.ExpectFiles("h01", "GOOD 1", "GOOD 2")
 }
 
-func TestWriteThatTakesAnEditAlongKeepsTheWavesOfItsEnvironment(t *testing.T) {
+func TestJoinedRolloutKeepsTheWavesOfItsEnvironment(t *testing.T) {
 	t.Parallel()
-	for _, canceled := range []bool{false, true} {
-		s := newSiteWithTwoSettings(t, 3)
-		s.Do(func(tx *state.Tx) error {
-			env, _ := state.Edit[model.EnvironmentRow](tx, s.Env)
-			env.Waves = waves{Batch: "1"}
-			return state.Put(tx, env)
-		})
+	s := rulestest.NewSite(t, 3)
+	s.Do(func(tx *state.Tx) error {
+		env, _ := state.Edit[model.EnvironmentRow](tx, s.Env)
+		env.Waves = waves{Batch: "1"}
+		return state.Put(tx, env)
+	})
 
-		s.Begin(waves{}, s.SetPort("BAD"))
-		between := s.Begin(waves{}, setSize(s, "2"))
-		if canceled {
-			control(s, between, rollout.VerbCancel)
-			s.Settle()
-			s.TakeWaves()
-		}
-
-		s.Expect(s.Begin(waves{Batch: model.BatchAll}, s.SetPort("GOOD")), "succeeded", counts{Succeeded: 3})
-		s.ExpectWaves(1, 1, 1)
-	}
+	s.Begin(waves{}, s.SetPort("BAD"))
+	s.Expect(s.Begin(waves{Batch: model.BatchAll}, s.SetPort("GOOD")), "succeeded", counts{Succeeded: 3})
+	s.ExpectWaves(1, 1, 1)
 }
 
 func TestLaterWriteToAHostWinsOverAWaitingAction(t *testing.T) {
@@ -124,29 +116,31 @@ func TestLaterWriteToAHostWinsOverAWaitingAction(t *testing.T) {
 	remove := s.Act(waves{Batch: "1"}, `"action": "remove", "application": "web"`)
 	s.Lead()
 	s.Expect(s.Act(waves{}, `"action": "install", "application": "web"`), "succeeded", counts{Succeeded: 1, Skipped: 3})
-	s.Expect(remove, "succeeded", counts{Succeeded: 1, Skipped: 3})
+	s.ExpectFiles("h00", "listen OLD;")
+	s.Expect(remove, "succeeded", counts{Skipped: 4}) // the first host's removal had not been sent
 }
 
-func TestWriteThatContainsACanceledEditGetsItsWaves(t *testing.T) {
+func TestCanceledValueReachesNoOtherHost(t *testing.T) {
 	t.Parallel()
-	for name, write := range map[string]func(*rulestest.Site) string{
-		"setting":  func(s *rulestest.Site) string { return s.Begin(waves{}, setSize(s, "2")) },
-		"deferred": func(s *rulestest.Site) string { return s.Begin(waves{Batch: "3"}, deferred(setSize(s, "2"))) },
-		"template": func(s *rulestest.Site) string { return s.Begin(waves{}, s.SetTemplate("port ${port}")) },
-		"reapply":  func(s *rulestest.Site) string { return s.Act(waves{}, `"action": "reapply"`) },
+	for name, tc := range map[string]struct {
+		write func(*rulestest.Site) string
+		want  string
+	}{
+		"setting":  {func(s *rulestest.Site) string { return s.Begin(waves{}, setSize(s, "2")) }, "80 2"},
+		"deferred": {func(s *rulestest.Site) string { return s.Begin(waves{}, deferred(setSize(s, "2"))) }, "80 2"},
+		"waves":    {func(s *rulestest.Site) string { return s.Begin(waves{Batch: "3"}, setSize(s, "2")) }, "80 2"},
+		"template": {func(s *rulestest.Site) string { return s.Begin(waves{}, s.SetTemplate("port ${port}")) }, "port 80"},
+		"reapply":  {func(s *rulestest.Site) string { return s.Act(waves{}, `"action": "reapply"`) }, "80 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSiteWithTwoSettings(t, 4)
 			bad := s.Begin(waves{Batch: "1"}, s.SetPort("broken"))
 			s.Settle()
 			s.Expect(control(s, bad, rollout.VerbCancel), "canceled", counts{Failed: 1, Canceled: 3})
-			id := write(s)
-			s.Settle()
-			if got := s.Viewer().Describe(s.Rollout(id)); got.State != model.RolloutStopped || got.Counts.Pending < 2 {
-				t.Errorf("the write went on: %s", model.ToJSON(got))
-			}
 
-			s.ExpectFiles("h03")
+			// The first host keeps the canceled value, and fails again.
+			s.Expect(tc.write(s), "failed", counts{Succeeded: 3, Failed: 1})
+			s.ExpectFiles("h03", tc.want)
 		})
 	}
 }
