@@ -203,8 +203,10 @@ func TestWavesAreNotOvertakenByARevert(t *testing.T) {
 	s.Expect(s.Revert(revert), "stopped", counts{Failed: 1, Pending: 2})
 	correction := s.Begin(waves{}, s.SetTemplate("good"))
 	s.Settle()
-	s.Expect(s.Revert(correction), "stopped", counts{Failed: 1, Pending: 2})
-	s.ExpectFiles("h02", "listen 81;", "listen 80;", "good")
+
+	// The correction has joined the broken revision, so reverting its rollout reverts both.
+	s.Expect(s.Revert(correction), "succeeded", counts{Succeeded: 3})
+	s.ExpectFiles("h02", "listen 81;", "listen 80;", "good", "listen 80;")
 }
 
 func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
