@@ -157,6 +157,10 @@ func beginProvisioning(
 		PlatformID:   platform.ID,
 	}
 
+	if err := orchestrate.ResetPosition(tx, host); err != nil {
+		return err
+	}
+
 	// Settings can read the new properties, so their handlers have to run.
 	if err := orchestrate.PutProperties(tx, instance); err != nil {
 		return err

@@ -190,6 +190,8 @@ func deliverWithoutWaves(tx *state.Tx, w *write) error {
 		return err
 	}
 
+	noteReach(tx, diff, nil)
+
 	return w.plan(tx)
 }
 

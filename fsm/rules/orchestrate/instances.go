@@ -46,20 +46,24 @@ func createInstance(tx *state.Tx, host *model.HostRow, props []model.Property) e
 // PrepareInstallation brings a host up to date before InstallAll: it skips past all deferred plans, and assigns the
 // roles that depend on the machine. Call it while the instance is still provisioning, so that it queues no changes.
 func PrepareInstallation(tx *state.Tx, h *model.HostRow) error {
-	if err := CatchUp(tx, h.ID); err != nil {
+	if err := ResetPosition(tx, h); err != nil {
 		return err
 	}
 
-	// A new machine starts on the released state, even if the host's previous machine was ahead.
-	if _, isAhead := state.Get[model.PositionRow](tx, h.ID); isAhead {
-		was := revision.ViewOf(tx, h.ID)
-		state.Delete[model.PositionRow](tx, h.ID)
-		if _, err := derive(tx, h, &model.Delta{Roles: true}, was, revision.ViewOf(tx, h.ID)); err != nil {
-			return err
-		}
+	return followMachine(tx, h.ID)
+}
+
+// ResetPosition puts a host whose machine receives no changes back on the released state. A new machine must not
+// inherit the unreleased or canceled revisions that the host's previous machine had.
+func ResetPosition(tx *state.Tx, h *model.HostRow) error {
+	was, err := currentView(tx, h.ID)
+	if _, isAhead := state.Get[model.PositionRow](tx, h.ID); err != nil || !isAhead {
+		return err
 	}
 
-	return followMachine(tx, h.ID)
+	state.Delete[model.PositionRow](tx, h.ID)
+	_, err = derive(tx, h, &model.Delta{Roles: true}, was, revision.ViewOf(tx, h.ID))
+	return err
 }
 
 // PutProperties stores an instance whose properties have changed, and plans the hosts that read them. It is a delivery

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strconv"
@@ -56,24 +57,14 @@ func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revisio
 		return err
 	}
 
-	// Joining restarts the other rollouts, so the gates must judge their revisions again.
-	var reach revision.Reach
-	if len(GatesOf(tx, w.orgID)) > 0 {
-		reach = reachOf(tx.Untracked(), diff, others)
-		tx.Note(reach)
-	}
-
-	// A new machine needs its own rows, and there is nothing to protect on it yet.
+	reach := noteReach(tx, diff, others)
 	held := diff
 	if len(others) == 0 {
-		held = diff.Only(tx, func(name state.RowName) bool {
-			hostID := diff.HostOf(tx.Untracked(), name)
-			return hostID == "" || HasMachine(tx, hostID)
-		})
-	}
+		if !mayNeedWaves(tx, ro, waves) {
+			return w.planRows(tx, w.names, w.writeOptions())
+		}
 
-	if len(others) == 0 && !mayNeedWaves(tx, ro, waves) {
-		return w.planRows(tx, w.names, w.writeOptions())
+		held = diff.Only(tx, func(name state.RowName) bool { return !isForNewMachine(tx, diff, name) })
 	}
 
 	unheld := *ro
@@ -95,8 +86,32 @@ func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revisio
 	return w.planRows(tx, live, model.WriteOptions{})
 }
 
-// reachOf returns the reach of a diff together with the rollouts that it replaces.
-func reachOf(r state.Reader, diff revision.Diff, others []*model.UnreleasedRow) revision.Reach {
+// isForNewMachine reports whether a row of a diff matters only to a host that has no machine. Such a row is never held,
+// because the machine needs it when it enrolls.
+func isForNewMachine(tx *state.Tx, diff revision.Diff, name state.RowName) bool {
+	r := tx.Untracked()
+	if hostID := diff.HostOf(r, name); hostID == "" || HasMachine(tx, hostID) {
+		return false
+	}
+
+	setting, ok := cmp.Or(diff.After.Row(r, name), diff.Before.Row(r, name)).(*model.SettingRow)
+	if !ok {
+		return true
+	}
+
+	// Other hosts may link to the setting. The first place is the setting itself.
+	written := []model.OwnerKeys{{Owner: setting.Owner, Keys: []string{setting.Name}}}
+	return len(revision.Places(diff.OrgID, written, revision.Versions(r, diff.OrgID)...)) == 1
+}
+
+// noteReach tells the gates which hosts a diff can affect, and returns them. That includes the rollouts that it
+// replaces, because joining restarts them. The result is empty if the organization has no gates.
+func noteReach(tx *state.Tx, diff revision.Diff, others []*model.UnreleasedRow) revision.Reach {
+	if len(GatesOf(tx, diff.OrgID)) == 0 {
+		return revision.Reach{}
+	}
+
+	r := tx.Untracked()
 	reach := revision.ReachOf(r, revision.Joined(r, diff, others))
 	for _, u := range others {
 		for _, hostID := range state.Keys[model.PositionRow](r, model.AheadWith(u.Rollout)) {
@@ -104,6 +119,7 @@ func reachOf(r state.Reader, diff revision.Diff, others []*model.UnreleasedRow) 
 		}
 	}
 
+	tx.Note(reach)
 	return reach
 }
 
@@ -139,6 +155,10 @@ func hold(
 	tx *state.Tx, ro *model.RolloutRow, diff revision.Diff, others []*model.UnreleasedRow, waves model.Waves,
 	options model.WriteOptions,
 ) error {
+	if len(others) == 0 && diff.IsEmpty() {
+		return errNothingToHold
+	}
+
 	u := &model.UnreleasedRow{OrgID: ro.OrgID, Rollout: ro.ID, Revisions: ro.Revisions, Options: options}
 	if err := revision.Hold(tx, u, diff, others); err != nil {
 		return err
@@ -548,8 +568,8 @@ func checkRestored(tx *state.Tx, diff revision.Diff) error {
 func DeliverTurn(tx *state.Tx, orgID, hostID string) error {
 	w := takeWrite(tx, orgID)
 	diff := w.diff(tx)
-	if !diff.IsEmpty() && len(GatesOf(tx, orgID)) > 0 {
-		tx.Note(revision.ReachOf(tx.Untracked(), diff))
+	if !diff.IsEmpty() {
+		noteReach(tx, diff, nil)
 	}
 
 	if others := revision.Overlapping(tx, diff); len(others) > 0 {
