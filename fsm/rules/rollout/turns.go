@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -311,7 +312,13 @@ func interpolate(r state.Reader, argv []string, h *model.HostRow) ([]string, err
 			return environmentName(r, h.EnvID()), true
 		}
 
-		value, ok := h.Labels[strings.TrimPrefix(name, "labels.")]
+		// The command must not see a label that the host has yet to receive.
+		inView, exists := state.Get[model.HostRow](revision.ViewOf(r, h.ID), h.ID)
+		if !exists {
+			return "", false
+		}
+
+		value, ok := inView.Labels[strings.TrimPrefix(name, "labels.")]
 		return value, ok
 	})
 }
