@@ -54,6 +54,7 @@ func (o origins) allow(w http.Header, r *http.Request) (done bool) {
 		w.Set("Access-Control-Expose-Headers", strings.Join([]string{
 			"ETag", "Retry-After", spec.HeaderRequestID, spec.HeaderIndex, spec.HeaderEpoch, spec.HeaderAge, spec.HeaderReplayed,
 			spec.HeaderRollout, spec.HeaderBatch, spec.HeaderWarning, spec.HeaderChanges, spec.HeaderDeleting,
+			spec.HeaderRevision,
 		}, ", "))
 
 		return false

@@ -108,7 +108,8 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 			r.Pattern = strings.Replace(r.Pattern, "{"+param+"}", name, 1)
 		}
 
-		r.Pattern = strings.NewReplacer("{rollout}", rollouts[r.Name], "{ctx}", runs[r.Name+":ctx"]).Replace(r.Pattern)
+		r.Pattern = strings.NewReplacer("{rollout}", rollouts[r.Name], "{revision}", rollouts[r.Name],
+			"{ctx}", runs[r.Name+":ctx"]).Replace(r.Pattern)
 		routes = append(routes, r)
 	}
 
@@ -159,7 +160,8 @@ func (s *site) seedRollouts() map[string]string {
 	}
 	paused := restart()
 	failed := restart()
-	edit := s.raw("PUT", web1+"/applications/web/settings/port", `{"value": "85"}`).header.Get(spec.HeaderRollout)
+	edited := s.raw("PUT", web1+"/applications/web/settings/port", `{"value": "85"}`).header
+	edit := edited.Get(spec.HeaderRollout)
 	s.play([]exchange{
 		{"PUT", inAcme + "/rollouts/" + paused + "/_pause", "", 200, ""},
 		{"PUT", web1 + "/_pause", `{"for": "1h"}`, 200, ""},
@@ -179,6 +181,8 @@ func (s *site) seedRollouts() map[string]string {
 		"rollouts.revert": edit,
 		"rollouts.resume": paused,
 		"rollouts.retry":  failed,
+
+		"revisions.revert": edited.Get(spec.HeaderRevision),
 	}
 }
 

@@ -204,6 +204,7 @@ func endpoints() map[string]endpoint {
 		sshEndpoints(),
 		tenantEndpoints(),
 		rolloutEndpoints(), storedRequestEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
+		revisionEndpoints(),
 		documentEndpoints(), inventoryRunEndpoints(), designEndpoints(),
 		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(),

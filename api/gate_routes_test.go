@@ -211,7 +211,7 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 
 	for _, name := range []string{
 		"settings.bulk", "files.content.set", "host.applications.delete", "rollouts.start", "rollouts.revert",
-		"rollouts.retry", "hosts.run", "hosts.patch",
+		"revisions.revert", "rollouts.retry", "hosts.run", "hosts.patch",
 		"hosts.reboot", "jobs.run", "host.instance.stop", "host.instance.delete", "host.instance.forget",
 		"host.compliance.rebuild", "orchestrations.run",
 		"trees.content.set", "purchased.update", "host.changes.retry", "machines.retry",

@@ -18,6 +18,10 @@ func hostEndpoints() map[string]endpoint {
 
 		// Labels that roles assign are computed, and are not stored in the host's row.
 		host.RuleLabels = ruleLabels(c, r, at, row.ID)
+		if c.route.Name == "hosts.show" {
+			host.Revisions = hostRevisions(c, r, at, row.ID)
+		}
+
 		return host
 	}
 

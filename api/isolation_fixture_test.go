@@ -103,6 +103,8 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 		"name":    "-",
 		"token":   "-",
 		"rollout": "-",
+
+		"revision": "-",
 	}
 
 	w.acme = names{
@@ -145,6 +147,8 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	s.seed()
 	s.seedTypes()
 	s.seedRoutes("acme", "Dev", "web1", "web")
+	w.acme["revision"] = s.raw("POST", web1+"/settings/", `{"key": "revised", "value": "1"}`).
+		header.Get(spec.HeaderRevision)
 	w.acme["rollout"] = s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
 	s.play([]exchange{{
 		"POST",

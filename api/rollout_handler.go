@@ -223,6 +223,11 @@ func rolloutToControl(c *call, tx *state.Tx, at scope, verb string) (*model.Roll
 		err = errForbidden()
 	}
 
+	// Canceling restores the earlier rows, just as reverting does.
+	if err == nil && (verb == rollout.VerbRevert || verb == rollout.VerbCancel) {
+		err = checkRevertKeepsSecrets(tx.Before(), at, ro.Revisions...)
+	}
+
 	return ro, err
 }
 
@@ -306,8 +311,18 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	// Revert calls this with each host and the action that would undo the change there.
-	checkAllowed := func(h *model.HostRow, a *model.HostAction) error {
+	c.rollout, c.selection, err = c.rolloutServices().Revert(tx, original, waves, at.undoChecker(tx))
+	if err != nil {
+		return nil, err
+	}
+
+	c.summary = "reverted rollout " + original.ID
+	return c.rolloutViewer(tx.Untracked(), at).Describe(c.rollout), nil
+}
+
+// undoChecker returns the function that checks whether the caller may run the action that undoes a change on a host.
+func (at scope) undoChecker(tx *state.Tx) func(*model.HostRow, *model.HostAction) error {
+	return func(h *model.HostRow, a *model.HostAction) error {
 		// The restored settings may have been secret, and their parameters may no longer say so.
 		if len(a.Settings) > 0 && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret) {
 			return model.Errorf(model.Forbidden,
@@ -320,13 +335,6 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 
 		return at.checkMayJoinRoles(tx.Untracked(), []*model.HostRow{h}, a)
 	}
-
-	if c.rollout, c.selection, err = c.rolloutServices().Revert(tx, original, waves, checkAllowed); err != nil {
-		return nil, err
-	}
-
-	c.summary = "reverted rollout " + original.ID
-	return c.rolloutViewer(tx.Untracked(), at).Describe(c.rollout), nil
 }
 
 // stateParameter reads the parameter state, which may be missing.

@@ -31,6 +31,8 @@ type writeState struct {
 	gates        gating
 	selection    model.Plan // the parts of a dry run's plan that only the handler knows
 
+	revision *model.RevisionRow // nil if the transaction does not change the desired state
+
 	warnings        []string // sent as headers after the commit
 	machineWarnings []string // from Platforms.CheckWrite
 
@@ -81,6 +83,7 @@ func runWrite(c *call) (reply, error) {
 	}
 
 	setRolloutHeader(c, rolloutID(c))
+	setRevisionHeader(c, result.index)
 	for _, warning := range c.warnings {
 		c.header.Add(spec.HeaderWarning, warning)
 	}
@@ -197,6 +200,8 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+
+	c.revision = createdRevision(tx)
 
 	// Hosts that are changed later are compared with their reviewed digests again at that time.
 	if err := bindRollout(c, tx, hostDigests); err != nil {

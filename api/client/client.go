@@ -23,6 +23,7 @@ import (
 	"mime/multipart"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -56,7 +57,9 @@ type Config struct {
 	Waves url.Values
 	// Warn gets the warnings of a write. It may be nil, and may be called concurrently.
 	Warn func(warnings []string)
-	HTTP *http.Client // nil means a client with a timeout of a minute that does not follow redirects
+	// Revision gets the number of the revision that a request has created. It may be nil, and may be called concurrently.
+	Revision func(number int)
+	HTTP     *http.Client // nil means a client with a timeout of a minute that does not follow redirects
 }
 
 // Client calls the API. It is safe for concurrent use.
@@ -340,6 +343,10 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	if err == nil {
 		// A rollout is the set of changes that a write causes on hosts. track does nothing unless the client tracks them.
 		c.rollout.track(op.Params["org"], resp.header.Get(spec.HeaderRollout), resp.header.Get(spec.HeaderBatch) != "")
+	}
+
+	if number, _ := strconv.Atoi(resp.header.Get(spec.HeaderRevision)); number > 0 && c.cfg.Revision != nil {
+		c.cfg.Revision(number)
 	}
 
 	if warnings := resp.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {

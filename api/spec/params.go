@@ -114,7 +114,7 @@ func (r Route) PathParams() []Param {
 		"pkg": "Name of the package.", "tree": "Name of the tree.",
 		"type": "Collection of the resource, such as files.", "coll": "Collection of the sensor, such as hosts.",
 		"sensor": "Name of the sensor.",
-		"num":    "Number of the change.", "rollout": "ID of the rollout.",
+		"num":    "Number of the change.", "rollout": "ID of the rollout.", "revision": "Number of the revision.",
 		"flavor": "Name of the flavor.", "run": "ID of the run.",
 		"ctx": "ID of the run.", "stage": "Name of the stage.", "step": "Name of the step.",
 		"request": "ID of the stored request.",

@@ -43,6 +43,8 @@ type Host struct {
 	// Failed are the numbers of the changes with unresolved failures.
 	Failed []int  `json:"failedChanges,omitempty" readonly:"true"`
 	Pause  *Pause `json:"pause,omitempty" readonly:"true"`
+	// Revisions lists the revisions by which the host is ahead or behind. It is absent if there are none, and in lists.
+	Revisions *HostRevisions `json:"revisions,omitempty" readonly:"true"`
 	DriftRule
 	SiteMark
 }

@@ -24,7 +24,7 @@ const (
 	RolloutPaused   RolloutState = "paused"
 	RolloutStopped  RolloutState = "stopped" // the canary or too many hosts failed, or it deviated from its plan
 	RolloutReverted RolloutState = "reverted"
-	RolloutReplaced RolloutState = "replaced" // a later edit took over its remaining hosts
+	RolloutReplaced RolloutState = "replaced" // a later rollout delivers its revisions
 )
 
 // Open reports whether work remains in this state.

@@ -378,7 +378,7 @@ func hostType() Type {
 		Settings:  true,
 		Computed: []string{
 			"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges",
-			"pause", "ruleLabels", "roles", "instance",
+			"pause", "ruleLabels", "roles", "instance", "revisions",
 		},
 		Command: Command{
 			Noun:     "host",

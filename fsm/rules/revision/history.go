@@ -2,6 +2,7 @@ package revision
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -45,22 +46,75 @@ func Update(tx *state.Tx, orgID, id string, modify func(row *model.RevisionRow))
 }
 
 // Numbers returns the numbers of the revisions with the given IDs, in ascending order. It omits revisions that have
-// expired or are not committed yet. The cost grows with the age of the oldest one.
-func Numbers(r state.Reader, orgID string, ids ...string) (numbers []int) {
-	if len(ids) == 0 {
-		return nil
+// expired or are not committed yet. The cost grows with the age of the oldest one, so use an Index for repeated calls.
+func Numbers(r state.Reader, orgID string, ids ...string) []int {
+	return NewIndex(r, orgID).Numbers(ids...)
+}
+
+// Index finds the numbers of an organization's revisions. It reads the log from its end, only as far as necessary, and
+// only once. It is not safe for concurrent use.
+type Index struct {
+	r          state.Reader
+	orgID      string
+	numbers    map[string]int // by ID
+	unread     state.LogRange
+	isComplete bool
+}
+
+// NewIndex returns an index that has read nothing yet.
+func NewIndex(r state.Reader, orgID string) *Index {
+	return &Index{r: r, orgID: orgID, numbers: map[string]int{}}
+}
+
+// Number returns the number of a revision, or 0 if id is empty, or the revision has expired or is not committed yet.
+func (x *Index) Number(id string) int {
+	for id != "" && x.numbers[id] == 0 && !x.isComplete {
+		x.readMore()
 	}
 
-	state.ReadLogBack(r, model.RevisionLogOf(orgID), state.LogRange{}, func(record state.LogRecord) bool {
-		if slices.Contains(ids, string(record.Data)) {
-			numbers = append(numbers, int(record.Seq)+1)
-		}
+	return x.numbers[id]
+}
 
-		return len(numbers) < len(ids)
+// Numbers is like the function Numbers.
+func (x *Index) Numbers(ids ...string) (numbers []int) {
+	for _, id := range ids {
+		if number := x.Number(id); number > 0 {
+			numbers = append(numbers, number)
+		}
+	}
+
+	slices.Sort(numbers)
+	return numbers
+}
+
+// readMore reads older records. Each read decodes a whole chunk of the log, so it takes more records every time.
+func (x *Index) readMore() {
+	const minRecords = 16
+	remaining := max(minRecords, len(x.numbers))
+	state.ReadLogBack(x.r, model.RevisionLogOf(x.orgID), x.unread, func(record state.LogRecord) bool {
+		x.numbers[string(record.Data)] = int(record.Seq) + 1
+		x.unread.Before = record.Seq
+		remaining--
+		return remaining > 0
 	})
 
-	slices.Reverse(numbers)
-	return numbers
+	// A range that ends before record 0 would stand for the whole log.
+	x.isComplete = remaining > 0 || x.unread.Before == 0
+}
+
+// Newest yields the revisions with a number below the given one, or all for 0, with their numbers, the newest first.
+func Newest(r state.Reader, orgID string, below int) iter.Seq2[int, *model.RevisionRow] {
+	return func(yield func(int, *model.RevisionRow) bool) {
+		if below == 1 {
+			return
+		}
+
+		older := state.LogRange{Before: uint64(max(below-1, 0))}
+		state.ReadLogBack(r, model.RevisionLogOf(orgID), older, func(record state.LogRecord) bool {
+			row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(orgID, string(record.Data)))
+			return !ok || yield(int(record.Seq)+1, row)
+		})
+	}
 }
 
 // ByNumber returns the revision with a number. It returns a NotFound error if there is none, or if it has expired.
@@ -76,10 +130,15 @@ func ByNumber(r state.Reader, orgID string, number int) (*model.RevisionRow, err
 
 	row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(orgID, id))
 	if !ok {
-		return nil, model.Errorf(model.NotFound, "revision %d not found: see muster revision list", number)
+		return nil, NotFound(number)
 	}
 
 	return row, nil
+}
+
+// NotFound returns the error for a revision that does not exist, or that the caller may not see.
+func NotFound(number int) error {
+	return model.Errorf(model.NotFound, "revision %d not found: see muster revision list", number)
 }
 
 // Edit returns the objects that the diff changes, as far as permissions depend on it.
@@ -135,6 +194,14 @@ func (d Diff) Describe(r state.Reader, name state.RowName) string {
 // describeOwner turns the path organizations/O/environments/Prod/hosts/web1 into " of host web1 of environment Prod".
 func describeOwner(r state.Reader, owner model.Owner) (text string) {
 	path := strings.Split(lookup.OwnerPath(r, owner), "/")
+	switch {
+	case path[0] != "":
+	case owner.Level == model.LevelContext:
+		return " of an uninstalled application"
+	default:
+		return " of a deleted " + string(owner.Level)
+	}
+
 	for _, pair := range slices.Backward(slices.Collect(slices.Chunk(path[min(2, len(path)):], 2))) {
 		pair[0] = strings.TrimSuffix(pair[0], "s")
 		text += " of " + strings.Join(pair, " ")

@@ -33,6 +33,17 @@ type Viewer struct {
 	MayEdit func(*model.Edit) bool
 	// See reports which settings and secrets the caller may see.
 	See plan.See
+
+	index *revision.Index // shared by the documents of one list; nil otherwise
+}
+
+// revisionIndex returns the index that numbers the organization's revisions.
+func (v Viewer) revisionIndex() *revision.Index {
+	if v.index != nil {
+		return v.index
+	}
+
+	return revision.NewIndex(v.State, v.OrgID)
 }
 
 // Get returns a rollout. It returns a NotFound error if there is none, or if the caller may see none of its hosts.
@@ -157,7 +168,7 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 		Waves:       visible.Waves,
 		Wave:        visible.Wave,
 		ReplacedBy:  visible.ReplacedBy,
-		Revisions:   revision.Numbers(v.State, v.OrgID, visible.Revisions...),
+		Revisions:   v.revisionIndex().Numbers(visible.Revisions...),
 		Released:    all.isReleased(),
 		Actions:     slices.DeleteFunc(all.verbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
@@ -286,6 +297,7 @@ type Filter struct {
 // List returns up to limit visible rollouts that match f, newest first. after is "" for the first page. If there are
 // more results, last is the position to pass as after for the next page.
 func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, last string) {
+	v.index = v.revisionIndex()
 	rollouts := newest(v.State, v.OrgID, after)
 	if f.UnfinishedSite != "" {
 		rollouts = slices.Values(unfinishedOfSite(v.State, v.OrgID, f.UnfinishedSite))

@@ -258,6 +258,7 @@ func (c command) execute(s *session) error {
 		err = c.call(s)
 	}
 
+	s.noteRevisions()
 	s.noteWaves()
 	if s.cl != nil && s.cl.UsedPlan() {
 		// A request was accepted with the ID in --plan. Reading the flag marks it as used, so that noteUnusedFlags does not

@@ -224,6 +224,10 @@ func showHost(s *session, op client.Op) error {
 		return fmt.Errorf("reading the host: %w", err)
 	}
 
+	for _, line := range hostRevisionLines(host.Revisions) {
+		s.note("%s", oneLine(line))
+	}
+
 	return s.noteHostProblems(&host, op.Params)
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -70,7 +69,8 @@ func rolloutCommand() command {
 		f.String("host", "", "only the change of this host, as HOST or ENVIRONMENT/HOST")
 	}
 	cancel := control("cancel", "Skip the hosts that have not started",
-		"An edit stays in their desired state, as not applied: muster rollout revert undoes it.")
+		"Its revisions are removed from the desired state. Hosts that already have them keep them until you run\n"+
+			"muster revert. A released revision can only be reverted.")
 	cancel.flags = func(f *pflag.FlagSet) { f.Bool("kill", false, "also kill the commands that are running") }
 	revert := control("revert", "Restore the desired state before it, as a new rollout",
 		"Hosts that it has not reached get nothing. --dry-run shows the plan.")
@@ -162,54 +162,36 @@ func setPeriod(op *client.Op) {
 	}
 }
 
-// listRollouts implements "muster rollout list". It reads pages of rollouts, newest first, until it has as many as
-// --limit specifies. A limit of 0 reads all.
+// listRollouts implements "muster rollout list".
 func listRollouts(s *session) error {
-	const pageSize = 500
 	op := client.Op{Name: "rollouts.list"}
-	limit, err := s.cmd.Flags().GetInt("limit")
-	if err != nil {
-		return err
-	}
-
 	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
 
 	setPeriod(&op)
-	var all []model.Rollout
-	for more := true; more; {
-		op.Query.Set("limit", strconv.Itoa(pageSize))
-		if limit != 0 {
-			op.Query.Set("limit", strconv.Itoa(min(limit-len(all), pageSize)))
-		}
-
-		var list spec.List[model.Rollout]
-		if err := s.cl.Call(s.ctx, op, &list); err != nil {
-			return err
-		}
-
-		all = append(all, list.Items...)
-		more = list.Cursor != ""
-		if more && len(all) == limit {
-			s.note("these are the newest %d: --limit 0 lists all", limit)
-			break
-		}
-
-		op.Query.Set("cursor", list.Cursor)
+	all, err := readNewest[model.Rollout](s, op)
+	if err != nil {
+		return err
 	}
 
-	// Copy the number of failed hosts to the top level, where the FAILED column reads it.
+	// Add the values of the FAILED and REVISIONS columns.
 	items := make([]json.RawMessage, len(all))
 	for i, ro := range all {
-		items[i] = model.ToJSON(struct {
+		item := struct {
 			model.Rollout
-			Failed int `json:"failed"`
-		}{ro, ro.Counts.Failed})
+			Failed  int    `json:"failed"`
+			Summary string `json:"revisionSummary,omitempty"`
+		}{Rollout: ro, Failed: ro.Counts.Failed}
+		if !s.whole() {
+			item.Summary = rolloutRevisionsText(ro)
+		}
+
+		items[i] = model.ToJSON(item)
 	}
 
 	return s.printList(items, columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts",
-		"FAILED", "failed", "STATE", "state", "DESCRIPTION", "description"))
+		"FAILED", "failed", "STATE", "state", "REVISIONS", "revisionSummary", "DESCRIPTION", "description"))
 }
 
 // rolloutOp returns an operation on the rollout whose ID is the argument. Without an argument, it picks the newest
@@ -374,6 +356,10 @@ func showRollout(s *session) error {
 // changed together), each distinct error with its hosts, and what it is waiting for.
 func rolloutDetails(p model.RolloutProgress) []string {
 	lines := []string{"", progressText(p.Rollout)}
+	if len(p.Revisions) > 0 {
+		lines = append(lines, "revisions: "+rolloutRevisionsText(p.Rollout))
+	}
+
 	if p.Waves != (model.Waves{}) {
 		lines = append(lines, "waves: "+p.Waves.String())
 	}

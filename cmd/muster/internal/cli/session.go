@@ -30,6 +30,8 @@ type session struct {
 
 	expected *expectation // what --wait checks besides these changes; may be nil
 
+	revisions createdRevisions
+
 	namedRollout bool // the command has printed the id of its rollout
 	reported     bool // the command has printed what it wrote
 }
@@ -168,6 +170,7 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 		DryRun:   s.peek("dry-run") == "true",
 		Waves:    query,
 		Warn:     s.noteWarnings,
+		Revision: s.revisions.add,
 		HTTP:     s.http,
 	}
 
