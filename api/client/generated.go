@@ -3933,6 +3933,48 @@ func (c *Client) GetTimeline(ctx context.Context, org string, env string, host s
 	return result[spec.Timeline](ctx, c.request("host.timeline.show", "", opts, org, env, host))
 }
 
+// ListRevisions returns the revisions of an organization's desired state, newest first.
+//
+//	GET /organizations/{org}/revisions
+//
+// Options:
+//   - [WithSite]: Only revisions that this site has applied.
+//   - [WithActor]: Only revisions of this user or key.
+//   - [WithHost]: Only revisions that concern this host, as HOST or ENVIRONMENT/HOST.
+//   - [WithLimit]: Return at most this many items.
+//   - [WithCursor]: Continue after the response that has this cursor.
+func (c *Client) ListRevisions(ctx context.Context, org string, opts ...Option) ([]model.Revision, error) {
+	return items[model.Revision](ctx, c.request("revisions.list", "", opts, org))
+}
+
+// GetRevision returns a revision with the objects that it changes, and the hosts that have it or are waiting for it.
+//
+//	GET /organizations/{org}/revisions/{revision}
+func (c *Client) GetRevision(ctx context.Context, org string, revision string, opts ...Option) (model.RevisionDetails, error) {
+	return result[model.RevisionDetails](ctx, c.request("revisions.show", "", opts, org, revision))
+}
+
+// GetRevisionDiff returns a unified diff for each object and file that a revision changes. Secrets are always masked.
+//
+//	GET /organizations/{org}/revisions/{revision}/diff
+func (c *Client) GetRevisionDiff(ctx context.Context, org string, revision string, opts ...Option) (model.RevisionDiff, error) {
+	return result[model.RevisionDiff](ctx, c.request("revisions.diff.show", "", opts, org, revision))
+}
+
+// RevertRevision restores the values from before a revision as a new revision, and returns the new revision's rollout.
+//
+//	POST /organizations/{org}/revisions/{revision}/_revert
+//
+// Options:
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
+func (c *Client) RevertRevision(ctx context.Context, org string, revision string, opts ...Option) (model.Rollout, error) {
+	return result[model.Rollout](ctx, c.request("revisions.revert", "", opts, org, revision))
+}
+
 // ListStoredRequests returns the requests that were stored to run later, newest first.
 //
 //	GET /organizations/{org}/requests
@@ -4960,6 +5002,9 @@ func WithShowProcessed(value bool) Option { return withQuery("show_processed", v
 
 // WithSince sets the query parameter since.
 func WithSince(value string) Option { return withQuery("since", value) }
+
+// WithSite sets the query parameter site.
+func WithSite(value string) Option { return withQuery("site", value) }
 
 // WithSkipInterrupted sets the query parameter skip_interrupted.
 func WithSkipInterrupted(value bool) Option { return withQuery("skip_interrupted", value) }

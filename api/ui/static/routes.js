@@ -16,6 +16,8 @@ const routes = [
   ["/o/:org/drift", "drift", "Drift"],
   ["/o/:org/rollouts", "rollouts", "Rollouts"],
   ["/o/:org/rollouts/:rollout", "rollout", "Rollouts"],
+  ["/o/:org/revisions", "revisions", "Rollouts"],
+  ["/o/:org/revisions/:revision", "revision", "Rollouts"],
   ["/o/:org/requests/:id?", "requests", "Rollouts"],
   ["/o/:org/orchestrations/:name?/:run?", "orchestrations", "Rollouts"],
   ["/o/:org/pipelines/:name?/:run?", "pipelines", "Rollouts"],

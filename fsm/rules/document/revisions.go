@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -406,9 +405,6 @@ func (c *RevisionChanges) applicationFields(app *model.ApplicationRow, other sta
 	return fields
 }
 
-// urlPassword matches the user and password in a URL.
-var urlPassword = regexp.MustCompile(`(://[^/\s:@]*:)[^/\s]+@`)
-
 // maskApplication masks the secrets in a copy of a shared document.
 func (c *RevisionChanges) maskApplication(doc *model.Application) {
 	doc.Parameters = slices.Clone(doc.Parameters)
@@ -423,11 +419,6 @@ func (c *RevisionChanges) maskApplication(doc *model.Application) {
 		if user.Password != "" {
 			doc.Users[i].Password = model.MaskText
 		}
-	}
-
-	doc.Repositories = slices.Clone(doc.Repositories)
-	for i, repo := range doc.Repositories {
-		doc.Repositories[i].Location = urlPassword.ReplaceAllString(repo.Location, "${1}"+model.MaskText+"@")
 	}
 
 	doc.Entries = slices.Clone(doc.Entries)

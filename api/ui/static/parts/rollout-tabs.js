@@ -1,4 +1,4 @@
-// The header that rollouts share with requests, orchestrations and pipelines.
+// The header that rollouts share with revisions, requests, orchestrations and pipelines.
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
 import { useData } from "../live.js";
@@ -14,7 +14,7 @@ export const onRequests = { on: ["storedrequest"] };
 export function RolloutsPage({ org, tab, ...page }) {
   const waiting = useData(withQuery(orgPath(org, "requests", ""), { state: "waiting" }), onRequests).data?.items.length;
   const badges = { requests: waiting > 0 && html` <span class="tag drift">${waiting} waiting</span>` };
-  const ids = ["rollouts", "requests", ...(may("read", org) ? ["orchestrations", "pipelines"] : [])];
+  const ids = ["rollouts", "revisions", "requests", ...(may("read", org) ? ["orchestrations", "pipelines"] : [])];
   const tabs = ids.map((id) => ({ id, label: sentence(id), href: orgURL(org, id), badge: badges[id] }));
   return html`<${Page} title=${sentence(tab)} ...${page} /><${Tabs} tabs=${tabs} current=${tab} />`;
 }

@@ -1,5 +1,5 @@
 import { html, useLayoutEffect } from "../vendor/preact.js";
-import { hostPath } from "../api.js";
+import { hostPath, withQuery } from "../api.js";
 import { fleetPath, hostStates, hostsURL, onHosts, updatesText, useFleet } from "../fleet.js";
 import { roleURL } from "../levels.js";
 import { useData } from "../live.js";
@@ -14,6 +14,7 @@ import { Icon } from "../parts/icon.js";
 import { Menu, MenuItems } from "../parts/menu.js";
 import { Facts, Page, Tabs } from "../parts/page.js";
 import { SiteTag } from "../parts/site.js";
+import { HostRevisions } from "../parts/revisions.js";
 import { openScreenDialog, Screen } from "../parts/screen.js";
 import { Status, StatusTag } from "../parts/status.js";
 import { Time } from "../parts/time.js";
@@ -123,6 +124,10 @@ function Summary({ org, summary, roles = [], enforcement, allowed }) {
     ],
     labels.length > 0 && ["Labels", html`<div class="row wrap">${labels}</div>`],
     enforcement && enforcement.from !== "default" && ["On drift", `${sentence(enforcement.drift)}, set by the ${enforcement.from}`],
+    summary.name && [
+      "Revisions",
+      html`<a href=${withQuery(orgURL(org, "revisions"), { host: `${summary.environment}/${summary.name}` })}>View history</a>`,
+    ],
     ["Description", summary.description],
   ];
   return html`<${Facts} items=${items} />`;
@@ -149,6 +154,7 @@ function Notices({ org, doc, summary, enforcement, tab, tabURL, act }) {
       doc.pause &&
       html`<p class="notice">${doc.pause.by} paused changes until <${Time} value=${doc.pause.until} form="clock" />. ${sentence(doc.pause.reason)}</p>`
     }
+    <${HostRevisions} org=${org} revisions=${doc.revisions} />
     ${summary.status === "no-agent" && html`<p class="notice">This host has no agent, so it gets no applications and reports no drift.</p>`}
     ${unconfirmed && html`<p class="notice drift">The agent has not confirmed the pause yet, and may still correct drift.</p>`}
     ${enforcement?.localPause && html`<p class="notice">${sentence(enforcement.localPause)}</p>`}

@@ -10,6 +10,7 @@ import { HostGrid, worstFirst } from "../parts/host-grid.js";
 import { useProgressAnnouncement } from "../parts/notification.js";
 import { HostOutput, Output, useOutput } from "../parts/output.js";
 import { Card, Page } from "../parts/page.js";
+import { RevisionLinks } from "../parts/revisions.js";
 import { StatusTag } from "../parts/status.js";
 import { Steps, took } from "../parts/steps.js";
 import { Table } from "../parts/table.js";
@@ -19,7 +20,8 @@ import { confirmWrite } from "../parts/write.js";
 const hostKey = (row) => `${row.environment}/${row.host}`;
 
 /** describeActions returns the button and the explanation of each action on a rollout. */
-function describeActions({ counts }) {
+function describeActions({ counts, revisions }) {
+  const kept = revisions ? " Hosts that already have the change keep it until you revert it." : "";
   return {
     retry: {
       verb: `Retry ${count(counts.failed, "failed host")}`,
@@ -33,7 +35,7 @@ function describeActions({ counts }) {
     },
     cancel: {
       verb: "Cancel remaining hosts",
-      text: `${count(counts.pending, "pending host")} will not be changed. Running steps finish first.`,
+      text: `${count(counts.pending, "pending host")} will not be changed. Running steps finish first.${kept}`,
       danger: true,
     },
     kill: { verb: "Kill commands", text: "Kills the running commands with their child processes. No further host begins.", danger: true },
@@ -66,11 +68,13 @@ function confirmAction(org, rollout, action, rows, host = "") {
 }
 
 function Origin({ org, rollout }) {
-  const { environment, query, waves } = rollout;
+  const { environment, query, revisions, waves } = rollout;
+  const release = rollout.released ? ", released" : !rollout.ended && ", not released";
   const other = (id, text) => id && html`<a class="link" href=${orgURL(org, "rollouts", id)}>${text}</a>`;
   const audit = withQuery(orgURL(org, "audit"), { q: rollout.request });
   return html`
     <div class="meta">
+      ${revisions && html`<span>${revisions.length > 1 ? "revisions" : "revision"} <${RevisionLinks} org=${org} numbers=${revisions} />${release}</span>`}
       ${environment && html`<span>in <b>${environment}</b></span>`}
       ${query?.length < 80 && html`<span>on <a href=${hostsURL(org, query)}><b>${query}</b></a></span>`}
       ${rollout.actor && html`<span>by <b>${rollout.actor}</b></span>`}

@@ -37,6 +37,7 @@ const columnsOf = (org) => [
     value: (rollout) => inWords(rollout.description),
     href: (rollout) => orgURL(org, "rollouts", rollout.id),
   },
+  { title: "Revision", class: "muted truncate optional", width: 84, value: (rollout) => rollout.revisions?.join(", ") },
   { title: "Hosts", class: "muted nowrap optional", width: 180, value: (rollout) => rollout.hosts, cell: Result },
   { title: "Environment", class: "muted truncate optional", width: 120, facet: true, value: (rollout) => rollout.environment },
   { title: "By", class: "muted truncate optional", width: 120, facet: true, value: (rollout) => rollout.actor },

@@ -46,10 +46,13 @@ func (s *session) printPlan(err error) error {
 	return err
 }
 
+// nothingDone is the first line of a plan.
+const nothingDone = "Nothing was done.\n"
+
 // writePlan formats the plan of a dry run as text: how many objects of each type would change, and what would happen on
 // hosts. If the server could not try the request, it writes only the reason.
 func writePlan(b *strings.Builder, p *model.Plan) {
-	b.WriteString("Nothing was done.\n")
+	b.WriteString(nothingDone)
 	if p.Untried != "" {
 		fmt.Fprintf(b, "%s.\n", oneLine(p.Untried))
 		return

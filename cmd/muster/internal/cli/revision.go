@@ -305,7 +305,7 @@ func revertRevision(s *session, op client.Op) error {
 
 	var b strings.Builder
 	writePlan(&b, &dryRun.Plan)
-	if _, err := io.WriteString(out, b.String()); err != nil {
+	if _, err := io.WriteString(out, strings.TrimPrefix(b.String(), nothingDone)); err != nil {
 		return err
 	}
 
