@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -32,6 +33,11 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 	var verdict gate.Verdict
 	err = tx.Atomic(func() (err error) {
 		if _, _, err = w.run(tx, &jobCopy, j.Actor, model.Waves{}); err != nil {
+			return err
+		}
+
+		// The run has begun its rollout, so the changes for its hosts count too.
+		if err := orchestrate.CheckQuota(tx); err != nil {
 			return err
 		}
 

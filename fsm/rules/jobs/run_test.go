@@ -170,6 +170,22 @@ func TestComoditJobHasTheResultOfItsRollout(t *testing.T) {
 	s.expectJob(`"lastResult":"failed"`)
 }
 
+func TestScheduledJobFailsIfItsChangesExceedTheQuota(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 2)
+	s.Do(func(tx *state.Tx) error { return orchestrate.SetQuota(tx, s.Org, []byte(`{"changesInFlight": 1}`)) })
+	s.Do(s.PutSetting(s.Owner(model.LevelHost, s.IDs["h01"]), "port", `"81"`))
+	s.Do(s.create(`"enabled": true, "cron": "* * * * *", "action": "REBUILD_HOST", "input": "` + inHosts + `h00"`))
+	s.runDue()
+	s.expectJob(`"lastResult":"failed"`, "quota for changesInFlight")
+	s.Settle()
+	s.ExpectFiles("h00")
+
+	s.runDue()
+	s.Settle()
+	s.ExpectFiles("h00", "listen 80;")
+}
+
 func TestJobWithoutMatchingHostsIsSkippedAndFollowsRenames(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 1)
