@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/auth"
@@ -12,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/api/transfer"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -70,6 +72,8 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 		return nil, err
 	}
 
+	c.addWarnings(unreleasedWarnings(view, at.org.ID))
+
 	// The export may outlast the request's timeout. It still ends if the client stops reading.
 	w := &streamWriter{c: c, name: "organization.muster"}
 	if err := transfer.Export(context.WithoutCancel(c.req.Context()), view, at.org.ID, seal, w); err != nil {
@@ -82,6 +86,23 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 	}
 
 	return reply{sent: true}, nil
+}
+
+// unreleasedWarnings returns a warning that names the open rollouts whose revisions an export omits, if there are any.
+func unreleasedWarnings(r state.Reader, orgID string) []string {
+	var ids []string
+	for _, unreleased := range revision.ListUnreleased(r, orgID) {
+		if unreleased.Open {
+			ids = append(ids, unreleased.Rollout)
+		}
+	}
+
+	if len(ids) == 0 {
+		return nil
+	}
+
+	return []string{"the export contains only the released state, so it omits the changes of these open rollouts: " +
+		strings.Join(ids, ", ")}
 }
 
 // importOrganization creates an organization from an exported file, reading it as it arrives. The caller becomes the

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -213,6 +215,7 @@ func inFile() map[string]string {
 		"rollout": work, "rollouthost": work, "execution": work, "pipelinerun": work,
 		"storedrequest": work, "gateuse": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work,
+		"revision": work, "unreleased": work, "position": work, "hostlist": work,
 		"deferredcounter": work, "deferredprogress": work,
 		"role": "", "membership": work, "hoststate": work, "hostcounts": work, "usage": work, "backup": own,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,
@@ -394,5 +397,40 @@ func TestExportImportRights(t *testing.T) {
 
 	if a := s.importFile(file, "?name=a/b", ""); a.status != 400 {
 		t.Errorf("under a name that cannot be: %d %s", a.status, a.body)
+	}
+}
+
+func TestExportOmitsAnOpenRolloutAndWarns(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 2)
+	var warnings []string
+	w.user("ann", "admin", "acme")
+	admin, err := client.New(client.Config{
+		URL:      w.url,
+		User:     "ann",
+		Password: "ann-password",
+		Warn:     func(received []string) { warnings = append(warnings, received...) },
+	})
+	w.Must(err)
+
+	exportedContents := func() string {
+		var file bytes.Buffer
+		w.Must(admin.ExportOrganization(t.Context(), "acme", spec.ExportRequest{}, &file))
+		_, contents := files(t, file.Bytes())
+		return fmt.Sprint(contents)
+	}
+
+	open := w.setPort("held-value", "batch=1")
+	if strings.Contains(exportedContents(), "held-value") {
+		t.Error("the export has an unreleased value")
+	}
+
+	if len(warnings) != 1 || !strings.HasSuffix(warnings[0], "open rollouts: "+path.Base(open)) {
+		t.Errorf("the warnings are %q", warnings)
+	}
+
+	w.Settle()
+	if !strings.Contains(exportedContents(), "held-value") || len(warnings) != 1 {
+		t.Errorf("after the release, the export lacks the value or warns again: %q", warnings)
 	}
 }

@@ -55,7 +55,7 @@ type Config struct {
 	// Waves holds query parameters that are added to every mutating request: batch, max_failures, canary, check, soak, at
 	// and emergency.
 	Waves url.Values
-	// Warn gets the warnings of a write. It may be nil, and may be called concurrently.
+	// Warn gets the warnings of a response. It may be nil, and may be called concurrently.
 	Warn func(warnings []string)
 	// Revision gets the number of the revision that a request has created. It may be nil, and may be called concurrently.
 	Revision func(number int)
@@ -239,6 +239,7 @@ func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, 
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
 
+	c.warn(resp.Header)
 	source := io.Reader(resp.Body)
 	if c.cfg.DryRun && resp.Header.Get("Content-Type") == "application/json" {
 		// The response may be a plan, which must not be written to w. JSON responses are small enough to buffer.
@@ -349,11 +350,15 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 		c.cfg.Revision(number)
 	}
 
-	if warnings := resp.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
+	c.warn(resp.header)
+	return resp, err
+}
+
+// warn passes the warnings in the headers of a response to Config.Warn.
+func (c *Client) warn(header http.Header) {
+	if warnings := header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
 		c.cfg.Warn(warnings)
 	}
-
-	return resp, err
 }
 
 // once sends one request and reads the response.
