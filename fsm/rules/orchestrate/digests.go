@@ -71,6 +71,20 @@ func digestDeferred(ctx context.Context, tx *state.Tx, ids []string, digests Dig
 	return addDigests(tx, ids, digests)
 }
 
+// AssumeSent discards a host's unsent configuration change in a dry run. A later write then gets a change of its own,
+// so its digest is the same before and after the earlier change is sent.
+func AssumeSent(tx *state.Tx, hostID string) error {
+	if err := CatchUp(tx, hostID); err != nil {
+		return err
+	}
+
+	for _, change := range unsentConfiguration(tx, hostID) {
+		state.Delete[model.Change](tx, change.ID)
+	}
+
+	return nil
+}
+
 // DigestHost returns the digest of what a dry run has queued for one host, or "" for nothing. It may write to tx.
 func DigestHost(tx *state.Tx, hostID string) (string, error) {
 	out := Digests{}

@@ -160,6 +160,10 @@ func awaitingTurn(r state.Reader, ro *model.RolloutRow) (ids []string, err error
 // returns "" if the host would be skipped or the action would fail.
 func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) string {
 	dryRun := state.DryRun(view, ro.Actor)
+	if err := orchestrate.AssumeSent(dryRun, hostID); err != nil {
+		return ""
+	}
+
 	if _, err := w.runAction(dryRun, &ro, hostID); err != nil {
 		return ""
 	}
