@@ -40,6 +40,7 @@ type endpoint struct {
 	creates       bool // the path is a list, and the audit log names the object that was added to it
 	copies        bool // clones what the caller can read, so the links in the clone are not checked
 	setsLinks     bool // edits settings, so a changed link is the caller's own doing
+	restores      bool // writes back earlier rows of any kind, so it needs the checks of the routes that edit them
 	overQuota     bool // works even if a quota is used up, because it stops work
 	decides       bool // approves, rejects or withdraws a stored request, so it cannot be scheduled itself
 	dryRunField   bool // the body can also ask for a dry run

@@ -65,11 +65,15 @@ func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 
 	if at.owner.Level == model.LevelRole && len(state.Changed[model.SettingRow](tx)) > 0 &&
 		!at.grants.mayEverywhere(auth.Operate) {
-		return model.Errorf(model.Forbidden, "a role's settings override the settings of all environments, "+
-			"so you must be allowed to change settings everywhere: ask an administrator of the organization")
+		return errRoleSettingPermission()
 	}
 
 	return nil
+}
+
+func errRoleSettingPermission() error {
+	return model.Errorf(model.Forbidden, "a role's settings override the settings of all environments, "+
+		"so you must be allowed to change settings everywhere: ask an administrator of the organization")
 }
 
 // checkRoles checks what a transaction means for the organization's host roles, which assign labels, applications and

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -22,7 +23,7 @@ func rolloutEndpoints() map[string]endpoint {
 	all := map[string]endpoint{
 		"rollouts.list":       reading(auth.SeeName, noSecrets, listRollouts),
 		"rollouts.hosts.list": reading(auth.SeeName, noSecrets, listRolloutHosts),
-		"rollouts.revert":     {need: auth.SeeName, secrets: noSecrets, setsLinks: true, write: revertRollout},
+		"rollouts.revert":     {need: auth.SeeName, secrets: noSecrets, restores: true, write: revertRollout},
 		"rollouts.show": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			viewer := c.rolloutViewer(r, at)
 			ro, err := viewer.Get(c.params["rollout"])
@@ -41,6 +42,7 @@ func rolloutEndpoints() map[string]endpoint {
 		all["rollouts."+verb] = endpoint{
 			need:      auth.SeeName,
 			secrets:   noSecrets,
+			restores:  verb == rollout.VerbCancel,
 			overQuota: verb == rollout.VerbPause || verb == rollout.VerbCancel,
 			write:     control,
 		}
@@ -186,9 +188,6 @@ func beginRollout(c *call, tx *state.Tx, at scope) error {
 	ro := orchestrate.NewRollout(tx, at.org.ID)
 	ro.Title = c.rolloutTitle
 	ro.Site = c.site
-
-	// checkGates verifies the permission, and replaces the clearance.
-	ro.Clearance.Emergency = c.query.Get(spec.ParamEmergency) != ""
 	begun, err := orchestrate.BeginRollout(tx, ro, waves)
 	if !begun || err != nil {
 		return withHostNames(tx, at, err)
@@ -335,6 +334,40 @@ func (at scope) undoChecker(tx *state.Tx) func(*model.HostRow, *model.HostAction
 
 		return at.checkMayJoinRoles(tx.Untracked(), []*model.HostRow{h}, a)
 	}
+}
+
+// checkRestoredRows returns Forbidden if a cancel or a revert writes something that the caller could not write by hand.
+// It covers the permissions that the routes of role settings and host groups check themselves.
+func checkRestoredRows(c *call, tx *state.Tx, at scope) error {
+	if !c.endpoint.restores || at.grants.mayEverywhere(auth.Operate) {
+		return nil
+	}
+
+	for _, change := range state.Changed[model.SettingRow](tx) {
+		// The members of a host list follow any change of labels or installations.
+		keepsSelector := change.Old != nil && change.New != nil && change.Old.Hosts == change.New.Hosts
+		row := cmp.Or(change.New, change.Old)
+		if row.Owner.Level == model.LevelRole && (row.Hosts == "" || !keepsSelector) {
+			return errRoleSettingPermission()
+		}
+	}
+
+	for _, change := range state.Changed[model.HostgroupRow](tx) {
+		if change.New == nil {
+			continue
+		}
+
+		old := cmp.Or(change.Old, &model.HostgroupRow{}).Hosts
+		for _, id := range slices.Concat(old, change.New.Hosts) {
+			host, exists := state.Get[model.HostRow](tx, id)
+			if exists && slices.Contains(old, id) != slices.Contains(change.New.Hosts, id) && !at.mayRead(host) {
+				return model.Errorf(model.Forbidden, "this would add a host that you may not see to host group %q, "+
+					"or remove one: ask an administrator of the organization", change.New.Name)
+			}
+		}
+	}
+
+	return nil
 }
 
 // stateParameter reads the parameter state, which may be missing.

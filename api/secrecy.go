@@ -64,7 +64,7 @@ func keepExposedSettingsSecret(c *call, tx *state.Tx, at scope) error {
 // than the setting itself.
 func checkAddedLinks(c *call, tx *state.Tx, at scope) error {
 	for _, link := range orchestrate.AddedLinks(tx) {
-		if link.Old != nil && !c.endpoint.setsLinks {
+		if link.Old != nil && !c.endpoint.setsLinks && !c.endpoint.restores {
 			continue // the link changed only because its target was renamed or moved
 		}
 
@@ -73,7 +73,9 @@ func checkAddedLinks(c *call, tx *state.Tx, at scope) error {
 			return err
 		}
 
-		exposesSecret := at.role.May(auth.ReadSecret) && !targetRole.May(auth.ReadSecret)
+		// The path of a cancel or a revert names only the organization, so also ask for the role at the setting's owner.
+		ownRole := max(at.role, at.roleAt(tx.Untracked(), link.New.Owner))
+		exposesSecret := ownRole.May(auth.ReadSecret) && !targetRole.May(auth.ReadSecret)
 		if !targetRole.May(auth.Read) || exposesSecret {
 			return model.Errorf(model.Forbidden,
 				"setting %q: you may not read the target %s: link to a setting that you may read", link.New.Name, link.New.Link)
@@ -124,7 +126,7 @@ func isEditedByCaller(c *call, change state.RowChange[model.SettingRow]) bool {
 		}
 	}
 
-	return !machines.IsMovedLink(change) || c.endpoint.setsLinks
+	return !machines.IsMovedLink(change) || c.endpoint.setsLinks || c.endpoint.restores
 }
 
 // hasHiddenPowerPassword reports whether a BMC address that is set at addressOwner could receive a password that the

@@ -274,6 +274,11 @@ func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, 
 		orchestrate.DeferChanges(tx)
 	}
 
+	// Some handlers begin their own rollout. checkGates verifies the permission.
+	if c.query.Get(spec.ParamEmergency) != "" {
+		orchestrate.DeclareEmergency(tx)
+	}
+
 	if value, err = write(c, tx, at); err != nil {
 		// An error may concern particular hosts. Name only those that the caller may read.
 		return at, nil, withHostNames(tx, at, at.hideHostList(err))
@@ -333,6 +338,10 @@ func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 	}
 
 	if err := at.checkHostLists(tx); err != nil {
+		return err
+	}
+
+	if err := checkRestoredRows(c, tx, at); err != nil {
 		return err
 	}
 

@@ -46,6 +46,13 @@ func AffectedHosts(tx *state.Tx, plans []*model.DeferredPlan) (ids []string) {
 	return model.Union(ids)
 }
 
+// emergency is the note that DeclareEmergency leaves.
+type emergency struct{}
+
+// DeclareEmergency marks the transaction as an emergency, so that its revision waits for no maintenance window and may
+// not join an open rollout. Call it before BeginRollout. The caller must check the permission before the commit.
+func DeclareEmergency(tx *state.Tx) { tx.Note(emergency{}) }
+
 // pacingGates returns the gates that can delay the hosts of a rollout, by environment ID.
 func pacingGates(r state.Reader, ro *model.RolloutRow) map[string]model.Gates {
 	gates := GatesOf(r, ro.OrgID)

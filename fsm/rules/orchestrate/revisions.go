@@ -552,14 +552,28 @@ func checkRestored(tx *state.Tx, diff revision.Diff) error {
 			}
 		}
 
-		if old, ok := diff.After.Row(tx, name).(*model.ApplicationRow); ok && row == nil {
-			if err := checkNotOrchestrated(tx, old.ID, "application", old.Name); err != nil {
-				return err
-			}
+		if row != nil {
+			continue
+		}
+
+		if err := checkDeleted(tx, diff.After.Row(tx, name)); err != nil {
+			return err
 		}
 	}
 
 	return checkRoles(tx, diff.OrgID)
+}
+
+// checkDeleted returns a Conflict error if an orchestration names an object that a revert has deleted.
+func checkDeleted(tx *state.Tx, row state.Row) error {
+	switch row := row.(type) {
+	case *model.ApplicationRow:
+		return checkNotOrchestrated(tx, row.ID, "application", row.Name)
+	case *model.HostgroupRow:
+		return checkNotOrchestrated(tx, row.ID, "host group", row.Name)
+	}
+
+	return nil
 }
 
 // DeliverTurn delivers what an action on a selection has written in one host's turn. The action has a single revision

@@ -20,7 +20,7 @@ import (
 func (w World) nextUnreleased(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	ro.Windows = slices.DeleteFunc(slices.Clone(ro.Windows), func(id string) bool {
-		return !orchestrate.IsWindowClosed(r, id)
+		return ro.Clearance.Emergency || !orchestrate.IsWindowClosed(r, id)
 	})
 	if len(ro.Windows) < len(s.Windows) {
 		return step{rollout: &ro}
