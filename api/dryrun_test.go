@@ -85,6 +85,7 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 			201, ""},
 	})
 
+	s.carryOut("", false)
 	for _, level := range []string{
 		inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
 		inAcme + "/platforms/cloud", inAcme + "/distributions/os", inAcme + "/hostgroups/all", inAcme + "/roles/fronts",
@@ -177,7 +178,7 @@ func (s *site) seedRollouts() map[string]string {
 	s.play([]exchange{{"PUT", web1 + "/drift/_waive", tried["host.drift.waive"], 200, ""}})
 	return map[string]string{
 		"rollouts.pause":  edit,
-		"rollouts.cancel": edit,
+		"rollouts.cancel": paused,
 		"rollouts.revert": edit,
 		"rollouts.resume": paused,
 		"rollouts.retry":  failed,
@@ -302,6 +303,7 @@ func TestDryRunShowsThePlan(t *testing.T) {
 	}
 
 	s.do("POST", web1+"/applications/", `{"application": "web"}`)
+	s.carryOut("", false)
 	set := s.plan("PUT", inAcme+"/environments/Dev/settings/?no_delete=true&dry_run=True",
 		`{"newOrUpdatedSettings": [{"key": "port", "value": "8080"}, {"key": "tls_key", "value": "s3cret-two"}]}`)
 	if want := "--- a/etc/nginx/site.conf\n+++ b/etc/nginx/site.conf\n@@ -1,4 +1,4 @@\n head\n-listen 80;\n" +

@@ -40,17 +40,23 @@ func TestRetryOfAnEmergencyWaitsForTheWindow(t *testing.T) {
 // the host names.
 func newLabeledSite(t *testing.T) gatedSite {
 	g := newGatedSite(t, 1, `{"approvalAbove": 0}`)
-	g.write("PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "uptime"}}`)
+	g.setTool("uptime")
 	g.write("POST", inAcme+"/orchestrations/", `{"name": "tier", "query": "app:web", "waves": {"check": "probe"},
 		"applicationsOperations": [{"action": "command", "argv": ["env", "${_host.labels.tool}"]}]}`)
 	return g
+}
+
+// setTool sets the label that names the program. A label needs approval too, so it passes as an emergency.
+func (g gatedSite) setTool(tool string) {
+	g.t.Helper()
+	g.write("PUT", waveEnv+"/hosts/h00?emergency=test", `{"labels": {"tool": "`+tool+`"}}`)
 }
 
 func TestApprovedRunContinuesWithAnotherPlanOnlyAfterApproval(t *testing.T) {
 	g := newLabeledSite(t)
 	request := g.store("ann", "PUT", inAcme+"/orchestrations/tier/_run", "", "must approve")
 	id := g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`).header.Get(spec.HeaderRollout)
-	g.ask("ann", "PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "halt"}}`, 200, "")
+	g.setTool("halt")
 	g.expect(inAcme+"/rollouts/"+id, "stopped", hostCounts{Pending: 1})
 	restart := inAcme + "/orchestrations/tier/contexts/" + id + "/_restart?"
 	request = g.store("ann", "PUT", restart+"plan="+g.plan("PUT", restart, "{}").ID, "{}", "must approve")
@@ -66,7 +72,7 @@ func TestApprovedPipelineStopsForAnEdit(t *testing.T) {
 			request := g.store("ann", "PUT", inAcme+"/pipelines/ship/_run", "", "must approve")
 			g.ask("bob", "GET", request, "", 200, `"command":"probe"`)
 			g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`)
-			g.ask("ann", "PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "`+tool+`"}}`, 200, "")
+			g.setTool(tool)
 			_, err := rollout.PipelineRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
 			g.Must(err)
 			g.Lead()
@@ -135,7 +141,7 @@ func TestApprovedTriggerStopsForAnEdit(t *testing.T) {
 			g := newLabeledSite(t)
 			g.write("POST", orchestrations+"tier/handlers/", `{"name": "on", "triggers": ["port"]}`)
 			g.ask("bob", "PUT", g.store("ann", "PUT", portOf, port("81"), "must approve")+"/_approve", "", 200, `"state":"done"`)
-			g.ask("ann", "PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "`+tool+`"}}`, 200, "")
+			g.setTool(tool)
 			g.Settle()
 			g.ask("ann", "GET", orchestrations+"tier/contexts/", "", 200, `"state":"`+string(want)+`"`)
 			if begun := len(state.List[model.ExecutionRow](g.db.Local(), model.OpenExecutions)) >
@@ -158,7 +164,7 @@ func TestRetryOfAnApprovedRunKeepsItsCommands(t *testing.T) {
 	g.Settle()
 	g.Failing = nil
 	for i, tool := range []string{"halt", "uptime"} {
-		g.ask("ann", "PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "`+tool+`"}}`, 200, "")
+		g.setTool(tool)
 		approved(run+"/_restart", "{}")
 		g.Settle()
 		g.ask("ann", "GET", run, "", 200, []string{"other commands than were approved", `"state":"running"`}[i])

@@ -18,7 +18,6 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/jobs"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -302,7 +301,8 @@ func TestIndirectChangesNeedApproval(t *testing.T) {
 			`/hosts/h00/settings/", "body": ` + port("84") + `}]}`, 409, approve},
 		{"PUT", failed + "/_retry", "", 409, approve},
 		{"PUT", failed + "/_retry?host=h00", "", 409, approve},
-		{"PUT", waveEnv + "/hosts/h00", `{"labels": {"rack": "7"}}`, 200, ""},
+		{"PUT", waveEnv + "/hosts/h00", `{"labels": {"rack": "7"}}`, 409, approve}, // a template or a role may come to read it
+		{"PUT", waveEnv + "/hosts/h00", `{"description": "in rack 7"}`, 200, ""},
 		{"POST", runOnHosts, `{"q": "h*", "action": "pause", "for": "1h"}`, 200, ""},
 		{"POST", waveEnv + "/hosts/", `{"name": "new", "applications": ["web"]}`, 201, ""},
 	})
@@ -331,7 +331,8 @@ func TestEmergencyPassesTheWindowAndIsReported(t *testing.T) {
 	g.ask("ann", "PUT", restart+"outage", "", 403, "only an administrator")
 	g.ask("admin", "PUT", restart, "", 400, "specify the reason")
 	g.expect(g.write("PUT", restart+"outage+17", ""), "succeeded", hostCounts{Succeeded: 1})
-	g.expect(waiting, "running", hostCounts{Succeeded: 1, Pending: 1}) // it was before the emergency on that host
+	g.expect(waiting, "running", hostCounts{Pending: 2}) // the emergency takes nothing else past the window
+	g.ExpectFiles("h00")
 	g.ask("admin", "GET", inAcme+"/audit/", "", 200, "emergency: outage 17")
 	hook := state.List[model.NotificationRow](g.db.Local(), model.ObjectsOf(g.Org))[0]
 	if notices := string(model.ToJSON(state.List[model.Delivery](g.db.Local(),
@@ -404,9 +405,12 @@ func TestLargeWriteIsStoredAndKeepsTheCap(t *testing.T) {
 	}
 
 	g := newGatedSite(t, 70, `{"approvalAbove": 69, "maxHosts": "40"}`)
-	g.ask("bob", "PUT", g.store("ann", "PUT", portOf, port("81"), `"hosts":70`)+"/_approve", "", 200, `"state":"done"`)
-	if !orchestrate.HasDeferredPlans(g.db.Local()) {
-		t.Error("the write was not deferred, so the test shows nothing new")
+
+	// The setting also reaches web1, which has no application yet.
+	request := g.store("ann", "PUT", portOf, port("81"), `"hosts":71`)
+	id := g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`).header.Get(spec.HeaderRollout)
+	if g.Rollout(id).Unlisted == 0 {
+		t.Error("the write has listed its hosts itself, so the test shows nothing new")
 	}
 
 	g.Settle()

@@ -289,8 +289,10 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 	agents := &fakeAgents{}
 	s := newSite(t, withAgents(agents)).seed()
 	at := web1 + "/applications/web"
+	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
+	s.carryOut("", false)
 	s.play([]exchange{
-		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
+		{"PUT", at + "/services/nginx/_restart", "", 202, ""},
 		{"DELETE", at + "?purge=perhaps", "", 400, "specify true or false"},
 		{"DELETE", at + "?dry_run=true", "", 200, `"effect":"removed"`},
 		{"DELETE", at + "?dry_run=true", "", 200, "earlier changes are not done yet"},

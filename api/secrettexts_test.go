@@ -62,6 +62,7 @@ func (s *site) carryOut(printed string, fail bool) {
 			}
 
 			c.Done = true
+			c.Moves = nil
 			if err := agents.PutChange(tx, c); err != nil {
 				return err
 			}
@@ -107,12 +108,11 @@ func TestOutputOfProgramsIsHiddenFromWhoSeesNoSecrets(t *testing.T) {
 	s.carryOut("+ cat /etc/db.conf", true)
 
 	// Its backup may be there still.
-	s.play([]exchange{
-		{"DELETE", web1 + "/applications/db", "", 204, ""},
-		{"DELETE", web1 + "/applications/other", "", 204, ""},
-	})
+	for _, application := range []string{"db", "other"} {
+		s.play([]exchange{{"DELETE", web1 + "/applications/" + application, "", 204, ""}})
+		s.carryOut("+ cat /etc/db.conf", false)
+	}
 
-	s.carryOut("+ cat /etc/db.conf", false)
 	for who, sees := range map[string]bool{"rita": false, "arne": false, "otto": false, "hana": false, "uwe": true} {
 		for _, path := range []string{
 			web1 + "/changes/1", web1 + "/changes/2", web1 + "/changes/3", web1 + "/changes/?show_processed=true",

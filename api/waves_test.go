@@ -82,5 +82,5 @@ func TestWavesOfTheLargestDirectWriteFitACommit(t *testing.T) {
 	w.expect(plan, "stopped", hostCounts{Failed: 1, Pending: 63})
 	w.write("PUT", plan+"/_revert", "")
 	w.expect(plan, "reverted", hostCounts{Failed: 1, Canceled: 63})
-	w.ExpectFiles("h63")
+	w.ExpectFiles("h63", "listen 83;") // the settings have passed the template
 }
