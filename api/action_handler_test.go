@@ -34,7 +34,7 @@ func TestActionsAreStartedAndRevertedThroughTheirRoutes(t *testing.T) {
 	start("", `"action": "pause", "for": "2h", "reason": "disks"`)
 	w.play([]exchange{
 		{"GET", waveEnv + "/hosts/h01", "", 200, `"reason":"disks","by":"admin"`},
-		{"PUT", upgrade + "/_revert", "", 409, "no earlier configuration"},
+		{"PUT", upgrade + "/_revert", "", 409, "does not change the desired state"},
 	})
 }
 
@@ -141,7 +141,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	}
 
 	expect("", edit)
-	w.play([]exchange{{"PUT", open + "/_revert", "", 409, "no earlier configuration"}})
+	w.play([]exchange{{"PUT", open + "/_revert", "", 409, "the revision has expired"}})
 	if n := w.rowsLeft()["rollouthost"]; n != 2 {
 		t.Errorf("%d hosts of rollouts are left, want 2", n)
 	}
@@ -182,9 +182,21 @@ func TestRevertRevealsNoSecret(t *testing.T) {
 	w.Settle()
 	w.write("PUT", edit+"/_revert?dry_run=true", "", eve...)
 	w.write("PUT", inAcme+"/applications/web/parameters/Key", `{"value": "plain", "schema": {"type": "string"}}`, eve...)
-	for plan, want := range map[string]int{edit: 409, action: 403} {
-		if a := w.raw("PUT", plan+"/_revert", "", eve...); a.status != want {
-			t.Errorf("%d %s, want %d", a.status, a.body, want)
-		}
+	if a := w.raw("PUT", action+"/_revert", "", eve...); a.status != 403 {
+		t.Errorf("reverting the action: %d %s", a.status, a.body)
+	}
+
+	// The revision remembers that the value was secret, so the restored setting stays secret.
+	w.Settle()
+	shown := w.raw("PUT", edit+"/_revert?dry_run=true", "", eve...).body
+	w.write("PUT", edit+"/_revert", "", eve...)
+	w.Settle()
+	for _, path := range []string{"/settings/tls_key", "/hosts/h01/applications/web/files/site.conf"} {
+		shown += w.raw("GET", waveEnv+path, "", eve...).body
+		w.play([]exchange{{"GET", waveEnv + path + "?obfuscate=false", "", 200, "s3cret"}})
+	}
+
+	if strings.Contains(shown, "s3cret") {
+		t.Errorf("the revert reveals the secret: %s", shown)
 	}
 }

@@ -99,7 +99,8 @@ func (p *planTester) step() int {
 	}
 
 	for id, line := range p.changes() {
-		if before[id] == "" {
+		// An unsent change that is planned again may keep the same steps.
+		if before[id] != line || slices.Contains(planned, line) {
 			made = append(made, line)
 		}
 	}
@@ -176,6 +177,7 @@ func (p *planTester) settle() {
 			}
 
 			c.Done = true
+			c.Moves = nil
 			if err := agents.PutChange(tx, c); err != nil {
 				return err
 			}

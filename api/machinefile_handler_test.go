@@ -292,7 +292,7 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
 	s.carryOut("", false)
 	s.play([]exchange{
-		{"PUT", at + "/services/nginx/_restart", "", 202, ""},
+		{"PUT", at + "/services/nginx/_restart", "", 200, ""},
 		{"DELETE", at + "?purge=perhaps", "", 400, "specify true or false"},
 		{"DELETE", at + "?dry_run=true", "", 200, `"effect":"removed"`},
 		{"DELETE", at + "?dry_run=true", "", 200, "earlier changes are not done yet"},

@@ -87,6 +87,7 @@ func TestCancelNeedsNoApprovalWindowOrQuota(t *testing.T) {
 	g.ask("ann", "GET", waveEnv+"/settings/port", "", 404, "")
 
 	// Taking the value off the canary changes a machine.
+	g.quota(`{"bytes": 1000000}`)
 	g.ask("ann", "PUT", stopped+"/_revert", "", 202, "must approve")
 	g.ExpectFiles("h00", "listen broken;")
 }

@@ -21,7 +21,7 @@ func revisionEndpoints() map[string]endpoint {
 		"revisions.list":      reading(auth.SeeName, noSecrets, listRevisions),
 		"revisions.show":      reading(auth.SeeName, noSecrets, showRevision),
 		"revisions.diff.show": reading(auth.SeeName, noSecrets, showRevisionDiff),
-		"revisions.revert":    {need: auth.SeeName, secrets: noSecrets, setsLinks: true, write: revertRevision},
+		"revisions.revert":    {need: auth.SeeName, secrets: noSecrets, restores: true, write: revertRevision},
 	}
 }
 

@@ -313,11 +313,9 @@ func (p *Proposal) Apply() error {
 
 // write stores the proposal's edits through package orchestrate, like any other edit.
 func (p *Proposal) write() error {
-	// If the application changes too, the settings trigger nothing by themselves. Otherwise the host would briefly receive
-	// the new settings with the old application.
 	if len(p.settings) > 0 {
 		if err := orchestrate.BulkSettings(p.tx, lookup.OwnerOf(p.ctx), p.settings, true,
-			orchestrate.Trigger{Handlers: !p.editsApp}); err != nil {
+			orchestrate.Trigger{Handlers: true}); err != nil {
 			return err
 		}
 	}

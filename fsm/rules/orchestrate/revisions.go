@@ -478,14 +478,14 @@ func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
 
 // RevertRevisions writes back the rows from before the given revisions, which are ordered from the oldest, and begins
 // ro to deliver them. For a canceled revision, it takes the revision off the hosts that have it. It returns a Conflict
-// error if a row was edited again, and a NotFound error if a revision has expired.
+// error if a row was edited again, or if a revision has expired.
 func RevertRevisions(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
 
 	tx.Note(historyOnly{})
 	for _, id := range slices.Backward(ids) {
 		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(ro.OrgID, id))
 		if !ok {
-			return model.Errorf(model.NotFound, "the revision has expired: make the opposite change instead")
+			return model.Errorf(model.Conflict, "the revision has expired: make the opposite change instead")
 		}
 
 		if err := revertRevision(tx, row); err != nil {
