@@ -201,10 +201,14 @@ func (f *fetcher) list(ctx context.Context, owner *Object, t model.Type) (found 
 		Items []map[string]any `json:"items"`
 	}
 
+	// Only the names are used, so don't cause an audit record for reading secrets.
+	op := owner.op(t.Route+".list", f.org)
+	op.Query = url.Values{"obfuscate": {"true"}}
+
 	// A host's platform or distribution has no list route, and is named in the host's own document.
 	if t.Single {
 		list.Items = []map[string]any{{t.NameField: owner.Doc.Get(t.NameField)}}
-	} else if _, err := f.call(ctx, owner.op(t.Route+".list", f.org), &list); model.CodeOf(err) == model.Unimplemented {
+	} else if _, err := f.call(ctx, op, &list); model.CodeOf(err) == model.Unimplemented {
 		return nil, nil
 	} else if err != nil {
 		return nil, fmt.Errorf("list %s of %s: %w", t.Path, owner.Title(), err)

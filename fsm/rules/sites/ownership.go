@@ -74,7 +74,7 @@ func title(r state.Reader, row state.Row) string {
 }
 
 // EditWarnings returns a warning for each of the first few objects and settings that a site owns and that the
-// transaction has changed or deleted. Of the settings, it only considers those of owner, because other settings change
+// transaction has changed or deleted. It only considers owner's settings, because other settings change
 // only as a side effect, as a list of hosts does.
 func EditWarnings(tx *state.Tx, orgID string, owner model.Owner) (warnings []string) {
 	if len(state.Keys[model.SiteRow](tx.Untracked(), model.ObjectsOf(orgID))) == 0 {

@@ -23,7 +23,7 @@ const (
 // CheckRequest validates the description of an apply, and compares its base with the site's last apply. It returns an
 // Invalid error, or a Conflict error if the site has been applied since the client read its record.
 //
-// Record writes the row that CheckRequest reads. Of two concurrent transactions, the slower one therefore runs again
+// Record writes the row that CheckRequest reads. The slower of two concurrent transactions therefore runs again
 // and fails here.
 func CheckRequest(tx *state.Tx, orgID string, doc model.SiteWrites) error {
 	if err := validate(doc); err != nil {

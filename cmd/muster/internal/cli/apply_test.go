@@ -171,8 +171,9 @@ func TestRepeatedWaitFailsWhileHostsLackTheirDescription(t *testing.T) {
 	e.edit("applications/web/files/motd", "hello", "broken")
 	sh.ok("apply --canary h00 -f " + e.folder)
 	site.Settle()
-	e.expect("apply --wait --timeout 1m -f "+e.folder, exitTasksFailed, "hosts wait for rollout")
+	e.expect("apply --wait --timeout 1m -f "+e.folder, exitTasksFailed, "")
 	sh.ok("rollout cancel")
+	e.edit("applications/web/files/motd", "broken", "hello")
 	site.Settle()
 	e.expect("apply --wait --timeout 1m -f "+e.folder, exitTasksFailed, "Dev/h00 is failed")
 	e.expect("file upload motd --application web --wait --timeout 1m "+

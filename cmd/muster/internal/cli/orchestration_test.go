@@ -109,7 +109,9 @@ func TestSiteSetsGatesAndNeedsApprovalToRemoveThem(t *testing.T) {
 
 func TestRollingUpgradeExampleAppliesAsItIs(t *testing.T) {
 	t.Parallel()
-	e := exported{newShell(t), filepath.Join("..", "..", "..", "..", "examples", "rolling-upgrade")}
+
+	// An apply may write into the directory, so use a copy.
+	e := exported{newShell(t), filepath.Join("..", "..", "..", "..", "examples", "rolling-upgrade")}.copyTo("site")
 	e.ok("apply -f " + e.folder)
 	e.unchanged()
 }

@@ -222,6 +222,6 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	}
 
 	site.Settle()
-	site.ExpectFiles("h01", "own v1 80", "hello v1 80", "hello v2 80")
+	site.ExpectFiles("h01", "hello v2 80")
 	e.expect("application show old", exitFailed, "")
 }

@@ -345,11 +345,7 @@ func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 	e.unchanged()
 
 	// An apply may write into the directory, so use a copy.
-	e.folder = filepath.Join(sh.dir, "shop")
-	if err := os.CopyFS(e.folder, os.DirFS(filepath.Join("..", "..", "..", "..", "examples", "shop"))); err != nil {
-		t.Fatal(err)
-	}
-
+	e = exported{sh, filepath.Join("..", "..", "..", "..", "examples", "shop")}.copyTo("shop")
 	e.ok("apply -O shop -f " + e.folder)
 	e.ok("diff -O shop --detailed-exitcode " + e.folder)
 }

@@ -209,7 +209,8 @@ func TestRevisionOfApplyNamesItsCommit(t *testing.T) {
 func TestApplyRestoresCanceledRevisionOnlyWithOverride(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 3)
-	e.edit("muster.yaml", "hello", "broken")
+	site.Failing = []string{"h00"}
+	e.edit("muster.yaml", "hello", "bad")
 	e.expectWhile(site.Settle, "apply --wait --canary h00 -f "+e.folder, exitTasksFailed, "the canary failed")
 	e.ok("rollout cancel")
 	site.Settle()

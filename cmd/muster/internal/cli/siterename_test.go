@@ -117,18 +117,29 @@ func TestSiteMustNotUseNameFromBeforeRename(t *testing.T) {
 func TestOnlyFinalStateOfSiteIsValidated(t *testing.T) {
 	t.Parallel()
 	e, site := shopWithRole(t)
-	e.edit("roles.yaml", "web: {", "follower: {hosts: 'role:web', settings: {other: 1}}\nweb: {")
+	e.edit("roles.yaml", "web: {", "follower: {hosts: 'role:web'}\nweb: {")
 	e.ok("apply -f " + e.folder)
 	site.Settle()
 
-	// After the renames alone, follower names a missing role.
+	// After the renames alone, follower names a missing role. The role added selects hosts that it did not have before
+	// the environment's rename.
 	e.edit("muster.yaml", "  Dev:\n", "  Live:\n    renamedFrom: Dev\n")
 	e.file("site/roles.yaml", `added: {hosts: 'env:Live', settings: {size: 1}}
-follower: {hosts: 'role:front', settings: {other: 1}}
+follower: {hosts: 'role:front'}
 front: {renamedFrom: web, hosts: 'env:Live', applications: [extra]}
 `)
 	e.expectUntouched(site, "Live", "extra")
 
-	e.edit("roles.yaml", "role:front", "role:missing")
-	e.refuses("", exitFailed, "missing")
+	e.edit("roles.yaml", "added: {hosts: 'env:Live'", "added: {hosts: 'env:Missing'")
+	e.refuses("", exitFailed, "Missing")
+}
+
+func TestSiteMayDropEnvironmentWithRoleThatSelectsIt(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0, "roles.yaml", "old: {hosts: 'env:Dev', settings: {size: 1}}")
+	e.remove("roles.yaml")
+	e.writeSite("muster.yaml", "site: shop\norganization: acme\n")
+	e.ok("apply --prune -f " + e.folder)
+	e.expectNames("environment list")
+	e.expectNames("host role list")
 }
