@@ -131,8 +131,8 @@ func revertRevision(c *call, tx *state.Tx, at scope) (any, error) {
 	return c.rolloutViewer(tx.Untracked(), at).Describe(c.rollout), nil
 }
 
-// checkRevertKeepsSecrets returns Forbidden if restoring the rows from before the revisions with the given IDs would let
-// the caller read a secret.
+// checkRevertKeepsSecrets returns Forbidden if restoring the rows from before the revisions with the given IDs would
+// let the caller read a secret.
 func checkRevertKeepsSecrets(r state.Reader, at scope, ids ...string) error {
 	if at.grants.mayEverywhere(auth.ReadSecret) {
 		return nil
@@ -163,9 +163,9 @@ func hostRevisions(c *call, r state.Reader, at scope, hostID string) *model.Host
 	return c.history(r, at).OfHost(hostID)
 }
 
-// setRevisionHeader tells the client the number of the revision that a request has committed at index. The number exists
-// only once this node has applied that commit. The change has taken effect either way, so if the node lags, the header
-// is omitted.
+// setRevisionHeader tells the client the number of the revision that a request has committed at index. The number
+// exists only once this node has applied that commit. The change has taken effect either way, so if the node lags, the
+// header is omitted.
 func setRevisionHeader(c *call, index uint64) {
 	const maxWait = 2 * time.Second
 	if c.revision == nil {

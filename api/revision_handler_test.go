@@ -404,7 +404,7 @@ func TestNoRevisionShowsASecret(t *testing.T) {
 				{"key": "token", "name": "token", "value": "s3cret-7", ` + plain + `}],
 			"users": [{"name": "db", "password": "$6$s3cret-8"}],
 			"resources": [{"collection": "git", "name": "code",
-				"attributes": {"path": "/srv/code", "url": "https://example.com/x.git", "user": "u",
+				"attributes": {"path": "/srv/code", "url": "https://example.com/x.git", "username": "u",
 					"password": "${pw}s3cret-9"}}]}`},
 		{"POST", inAcme + "/settings/", `{"key": "pw", "value": "s3cret-10"}`},
 		{"PUT", apps + "db/parameters/token", `{"value": "s3cret-7", ` + secretText + `}`},

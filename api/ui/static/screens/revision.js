@@ -77,7 +77,9 @@ function Changes({ org, number }) {
 /** Revision shows what one revision changes, and which hosts have it. */
 export default function Revision({ org, revision: number }) {
   const { data: revision, error } = useData(orgPath(org, "revisions", number), onRevisions);
-  const note = revision && html`<span class="row" role="status"><${StatusTag} kind=${revisionKind(revision.state)}>${sentence(revision.state)}<//></span>`;
+  const note =
+    revision &&
+    html`<span class="row" role="status"><${StatusTag} kind=${revisionKind(revision.state)}>${sentence(revision.state)}<//></span>`;
   const stranded = revision?.state === "canceled" && revision.have.count > 0;
   return html`
     <${Page} title="Revision ${number}" note=${note} crumbs=${[{ label: "Revisions", href: orgURL(org, "revisions") }]}

@@ -17,9 +17,7 @@ function Result(rollout) {
   if (finished(rollout) < hosts) {
     return html`<div class="row"><${ProgressBar} rollout=${rollout} /><span class="num">${number(finished(rollout))} of ${number(hosts)}</span></div>`;
   }
-  const exceptions = ["failed", "canceled", "skipped"]
-    .filter((state) => counts[state])
-    .map((state) => `${number(counts[state])} ${state}`);
+  const exceptions = ["failed", "canceled", "skipped"].filter((state) => counts[state]).map((state) => `${number(counts[state])} ${state}`);
   return [count(hosts, "host"), ...exceptions].join(", ");
 }
 

@@ -175,7 +175,7 @@ func revisionLines(rev model.RevisionDetails) []string {
 	}
 
 	add("State", string(rev.State))
-	add("Time", cell(rev.Created))
+	add("Time", rev.Created)
 	add("User", rev.Actor)
 	add("Site", rev.Site)
 	add("Commit", rev.Commit)
