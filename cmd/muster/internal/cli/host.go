@@ -224,7 +224,7 @@ func showHost(s *session, op client.Op) error {
 		return fmt.Errorf("reading the host: %w", err)
 	}
 
-	for _, line := range hostRevisionLines(host.Revisions) {
+	for _, line := range hostRevisionLines(&host) {
 		s.note("%s", oneLine(line))
 	}
 

@@ -291,9 +291,9 @@ func revertRevision(s *session, op client.Op) error {
 		return s.callRollout(op)
 	}
 
-	err := s.cl.DryRun().Call(s.ctx, op, nil)
-	dryRun, ok := errors.AsType[*client.PlanError](err)
-	if !ok {
+	// The client returns the plan as an error.
+	dryRun := &client.PlanError{}
+	if err := s.cl.DryRun().Call(s.ctx, op, nil); err != nil && !errors.As(err, &dryRun) {
 		return err
 	}
 
@@ -320,8 +320,9 @@ func revertRevision(s *session, op client.Op) error {
 	return s.callRollout(op)
 }
 
-// hostRevisionLines says by which revisions a host is ahead or behind. revisions may be nil.
-func hostRevisionLines(revisions *model.HostRevisions) (lines []string) {
+// hostRevisionLines says by which revisions a host is ahead or behind.
+func hostRevisionLines(host *model.Host) (lines []string) {
+	revisions := host.Revisions
 	if revisions == nil {
 		return nil
 	}
@@ -329,7 +330,8 @@ func hostRevisionLines(revisions *model.HostRevisions) (lines []string) {
 	for _, rev := range revisions.Ahead {
 		lines = append(lines, fmt.Sprintf("ahead with revision %d (rollout %s): %s", rev.Revision, rev.Rollout, rev.Reason))
 		if rev.State == model.RevisionCanceled {
-			lines = append(lines, fmt.Sprintf("  to return to the released state: muster revert %d", rev.Revision))
+			lines = append(lines, fmt.Sprintf("  to return to the released state: muster revert %d -O %s",
+				rev.Revision, model.ShellWord(host.Organization)))
 		}
 	}
 

@@ -60,11 +60,11 @@ func TestCanceledRevisionIsShownAndReverted(t *testing.T) {
 	expectPrinted(sh, "revision show "+bad, "Revision "+bad+": Change setting greeting", "updated setting greeting",
 		"Hosts that have it (1):\n  Dev/h00: failed", "waiting for it (1):\n  Dev/h01: the rollout is stopped")
 	expectPrinted(sh, "revision diff "+bad, "  -value: world\n  +value: broken\n")
-	expectPrinted(sh, "host show h01", "behind by revision "+bad, "the rollout is stopped")
+	expectPrinted(sh, "host show h01 -E Dev", "behind by revision "+bad, "the rollout is stopped")
 
 	sh.ok("rollout cancel")
 	hosts.Settle()
-	expectPrinted(sh, "host show h00", "ahead with revision "+bad, "canceled", "muster revert "+bad)
+	expectPrinted(sh, "host show h00 -E Dev", "ahead with revision "+bad, "canceled", "muster revert "+bad)
 	expectPrinted(sh, "revert "+bad+" --dry-run", "Nothing was done", "hello world", "--plan ")
 
 	stdout, stderr, code := sh.run("revert " + bad)
@@ -77,7 +77,7 @@ func TestCanceledRevisionIsShownAndReverted(t *testing.T) {
 	hosts.ExpectFiles("h00", "hello world", "hello broken", "hello world")
 	hosts.ExpectFiles("h01", "hello world")
 	expectPrinted(sh, "revision show "+bad, "reverted", "Reverted by: "+revert)
-	if _, stderr, _ := sh.run("host show h00"); strings.Contains(stderr, "revision") {
+	if _, stderr, code := sh.run("host show h00 -E Dev"); code != exitDone || strings.Contains(stderr, "revision") {
 		t.Errorf("h00 is still ahead: %s", stderr)
 	}
 }
