@@ -83,5 +83,6 @@ func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
 	w.Do(none)
 	expect("before the first backend", "", w.Install(host, "haproxy"))
 	expect("with a backend", "", set(rulestest.PlainSetting("backends", `[{"name": "web1", "address": "192.0.2.1"}]`)))
+	w.Finish(host)
 	expect("without the last backend", "is empty", none)
 }

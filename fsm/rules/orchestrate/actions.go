@@ -2,6 +2,9 @@
 // transaction. They run on the node that received the request, may be repeated after a conflict, and have no effect
 // other than the rows that they write.
 //
+// A request only validates and stores rows. One later step, BeginRollout or Deliver, records them as a revision and
+// plans the changes for hosts.
+//
 // A context is an application installed on a host. A change is a list of tasks queued for a host's agent, and a draft
 // is a change that has been planned but not stored. DESIGN.md explains the other terms.
 package orchestrate

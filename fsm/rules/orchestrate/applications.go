@@ -65,14 +65,14 @@ func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 }
 
 // WriteApplication is like UpdateApplication, but also replaces the files, their inline content and the parameters, all
-// in one change. A file without inline content keeps its current content. A document that specifies both format 2 and a
-// name replaces the whole application instead of being merged into it.
+// in one revision. A file without inline content keeps its current content. A document that specifies both format 2 and
+// a name replaces the whole application instead of being merged into it.
 func WriteApplication(tx *state.Tx, orgID, appID string, document []byte, t Trigger) (*model.ApplicationRow, error) {
 	return updateApplication(tx, orgID, appID, document, t, true)
 }
 
-// updateApplication applies a JSON patch to an application, stores the result, and queues the differences for the hosts
-// that have the application. A rename also updates the links and jobs that refer to the old name.
+// updateApplication applies a JSON patch to an application, and stores the result. A rename also updates the links and
+// jobs that refer to the old name.
 //
 // It implements UpdateApplication and, if withParts is set, WriteApplication. The parts are the application's files and
 // parameters, which the patch cannot change otherwise. trigger.Force reapplies all resources, even unchanged ones.

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
@@ -127,6 +128,7 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 	}
 
 	do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, ids["corp"]) })
+	collectContents(&rulestest.World{T: t, DB: db}) // the rows of its revisions are stored as contents
 	if n := state.StoredBytes(db.Local(), ids["corp"]); n != 0 {
 		t.Errorf("%d bytes of a deleted organization are left", n)
 	}

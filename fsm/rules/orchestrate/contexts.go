@@ -124,9 +124,9 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 	return model.Errorf(model.Invalid, "enabled must be true, false or a string")
 }
 
-// UpdateContext applies a JSON patch to the overrides of an application on a host, and queues a change for the services
-// that it enables or disables. A context is the row that holds those overrides. If trigger.Force is set, it reapplies
-// the whole application with the host's current facts instead. It can fail with a NotFound or Invalid error.
+// UpdateContext applies a JSON patch to the overrides of an application on a host, which enable or disable its
+// services. A context is the row that holds those overrides. If trigger.Force is set, the host also receives the whole
+// application again, with its current facts. It can fail with a NotFound or Invalid error.
 func UpdateContext(
 	tx *state.Tx, orgID, hostID, appName string, patch []byte, trigger Trigger,
 ) (*model.ContextRow, error) {

@@ -54,10 +54,9 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 }
 
 // UpdateFile applies a JSON patch to the definition of a file in the application, platform or distribution with the id
-// ofID, and queues the differences on the hosts with its application. A renamed file keeps its content, and handlers
-// that refer to it are updated. It can fail with a NotFound error, an Invalid error if the patch is invalid or the
-// content is not a valid template with the new delimiter, or a Conflict error if the name is taken or the object is
-// locked.
+// ofID. A renamed file keeps its content, and handlers that refer to it are updated. It can fail with a NotFound error,
+// an Invalid error if the patch is invalid or the content is not a valid template with the new delimiter, or a Conflict
+// error if the name is taken or the object is locked.
 func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.File, error) {
 	object, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -167,9 +166,9 @@ func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 	return contentOf(r, orgID, k.State().Files[name]), nil
 }
 
-// PutFileContent replaces a file's content, and queues the rendered file on the hosts with its application. Content
-// that does not fit a commit must be staged first with state.StageContent. It can fail with a NotFound or TooLarge
-// error, an Invalid error with line and column if the template is invalid, or a Conflict error if the object is locked.
+// PutFileContent replaces a file's content. Content that does not fit a commit must be staged first with
+// state.StageContent. It can fail with a NotFound or TooLarge error, an Invalid error with line and column if the
+// template is invalid, or a Conflict error if the object is locked.
 func PutFileContent(tx *state.Tx, orgID, ofID, name string, content []byte) error {
 	return PutFileContents(tx, orgID, ofID, maps.All(map[string][]byte{name: content}))
 }
@@ -224,9 +223,8 @@ func clearParameter(doc model.Parameter, version int) model.Parameter {
 	return a.Parameters[0]
 }
 
-// CreateParameter adds a parameter to an application, platform or distribution. Handlers for its key run on the hosts
-// where its default takes effect. It can fail with a NotFound or Invalid error, or a Conflict error if the name is
-// taken or the object is locked.
+// CreateParameter adds a parameter to an application, platform or distribution. It can fail with a NotFound or Invalid
+// error, or a Conflict error if the name is taken or the object is locked.
 func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (model.Parameter, error) {
 	object, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -253,10 +251,9 @@ func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (mod
 	return document.Parameter(tx, orgID, ofID, doc.Name, lookup.Show{})
 }
 
-// UpdateParameter applies a JSON patch to a parameter of the application, platform or distribution with the id ofID.
-// Handlers for its key run on the hosts whose effective value changes. A secret default that is omitted or sent masked
-// keeps its value, unless the schema changes: see keepSecretDefault. It can fail with a NotFound or Invalid error, or a
-// Conflict error if the name is taken or the object is locked.
+// UpdateParameter applies a JSON patch to a parameter of the application, platform or distribution with the id ofID. A
+// secret default that is omitted or sent masked keeps its value, unless the schema changes: see keepSecretDefault. It
+// can fail with a NotFound or Invalid error, or a Conflict error if the name is taken or the object is locked.
 func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Parameter, error) {
 	object, err := editTemplated(tx, orgID, ofID)
 	if err != nil {

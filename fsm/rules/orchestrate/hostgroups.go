@@ -10,9 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateHostgroup creates a host group with its settings. Handlers run on its hosts where a value changes. may reports
-// whether the caller may add a host; nil allows all. It can fail with an Invalid or Conflict error, or a NotFound error
-// if the organization does not exist.
+// CreateHostgroup creates a host group with its settings. may reports whether the caller may add a host; nil allows
+// all. It can fail with an Invalid or Conflict error, or a NotFound error if the organization does not exist.
 func CreateHostgroup(
 	tx *state.Tx, orgID string, doc model.Hostgroup, may func(*model.HostRow) bool,
 ) (*model.HostgroupRow, error) {
@@ -63,8 +62,8 @@ func groupedHosts(
 }
 
 // UpdateHostgroup applies a JSON patch to a group's name, description and hosts. Settings have their own routes. maySee
-// reports whether the caller can see a host, and nil allows all. Handlers run on hosts whose effective values change.
-// It can fail with a NotFound or Invalid error, or a Conflict error if the name is taken.
+// reports whether the caller can see a host, and nil allows all. It can fail with a NotFound or Invalid error, or a
+// Conflict error if the name is taken.
 func UpdateHostgroup(
 	tx *state.Tx, orgID, id string, patch []byte, maySee func(*model.HostRow) bool,
 ) (*model.HostgroupRow, error) {

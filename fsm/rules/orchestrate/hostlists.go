@@ -70,7 +70,7 @@ func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *mode
 	return err
 }
 
-// storeHostList stores a host list's new value and clears its problem. If the value differs, it also runs the handlers.
+// storeHostList stores a host list's new value and clears its problem.
 func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) error {
 	row := *old
 	row.Problem = ""

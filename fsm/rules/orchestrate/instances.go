@@ -151,8 +151,9 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 }
 
 // SetProperties merges props into the properties of a host's instance, which are values that describe its machine, such
-// as IP addresses. It runs the handlers of settings that read a changed property, and updates roles that select by
-// properties. It writes nothing if no value changes. It returns a NotFound error if the instance does not exist.
+// as IP addresses. Delivery plans the settings that read a changed property. SetProperties also updates the roles that
+// select by properties. It writes nothing if no value changes. It returns a NotFound error if the instance does not
+// exist.
 func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 	instance, ok := state.Edit[model.InstanceRow](tx, hostID)
 	if !ok {

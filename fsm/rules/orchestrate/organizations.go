@@ -212,7 +212,6 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 		DriftRule:   doc.DriftRule,
 	}
 
-	// createLinked also checks the name, and runs the handlers of settings that already link to the new environment.
 	return env, createWithSettings(tx, env, doc.Settings)
 }
 

@@ -13,8 +13,7 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
-// createSettings stores the settings that came with a new owner's document. No handlers run, because nothing inherits
-// from the owner yet.
+// createSettings stores the settings that came with a new owner's document.
 func createSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
 	seen := map[string]bool{}
 	writer := newSettingWriter(tx, o)
@@ -66,8 +65,8 @@ func (p *settingWriter) readAbove(r state.Reader) {
 }
 
 // put validates and stores a setting, and returns the stored row. old is the row that it replaces, or nil. It does not
-// run handlers or check for link cycles. It can fail with an Invalid error, or a Conflict error if an inherited setting
-// with this key is final.
+// check for link cycles. It can fail with an Invalid error, or a Conflict error if an inherited setting with this key
+// is final.
 func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingRow) (*model.SettingRow, error) {
 	if err := doc.Validate(); err != nil {
 		return nil, err
@@ -280,9 +279,9 @@ func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 	return nil
 }
 
-// CreateSetting creates a setting and runs the handlers for its key. It can fail with an Invalid error, a NotFound
-// error if the owner does not exist, or a Conflict error if the setting exists, an inherited one is final, or the owner
-// is locked.
+// CreateSetting creates a setting. The trigger decides what delivery sends to hosts. It can fail with an Invalid error,
+// a NotFound error if the owner does not exist, or a Conflict error if the setting exists, an inherited one is final,
+// or the owner is locked.
 func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (model.Setting, error) {
 	if err := checkOwner(tx, o); err != nil {
 		return model.Setting{}, err
@@ -295,9 +294,9 @@ func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (m
 	return replaceSetting(tx, o, doc, nil, t)
 }
 
-// UpdateSetting applies a JSON patch to a setting and runs the handlers for its key. The key cannot change. A secret
-// that is omitted or sent masked keeps its value. It can fail with a NotFound or Invalid error, or a Conflict error if
-// an inherited setting is final, or the owner is locked.
+// UpdateSetting applies a JSON patch to a setting. The key cannot change. A secret that is omitted or sent masked keeps
+// its value. It can fail with a NotFound or Invalid error, or a Conflict error if an inherited setting is final, or the
+// owner is locked.
 func UpdateSetting(tx *state.Tx, owner model.Owner, key string, patch []byte, trigger Trigger) (model.Setting, error) {
 	if err := checkOwner(tx, owner); err != nil {
 		return model.Setting{}, err
@@ -352,8 +351,7 @@ func replaceSource(doc *model.Setting, sent model.Setting) {
 	}
 }
 
-// DeleteSetting deletes a setting and runs the handlers for its key. It can fail with a NotFound error, or a Conflict
-// error if the owner is locked.
+// DeleteSetting deletes a setting. It can fail with a NotFound error, or a Conflict error if the owner is locked.
 func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
 	if err := checkOwner(tx, o); err != nil {
 		return err
@@ -415,7 +413,7 @@ func unlistedKeys(r state.Reader, ownerID string, listed map[string]bool) (keys 
 	return keys
 }
 
-// putSettings creates or replaces settings of an owner, without running handlers.
+// putSettings creates or replaces settings of an owner.
 func putSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
 	writer := newSettingWriter(tx, o)
 	if len(docs) >= manySettings {

@@ -11,10 +11,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// PutTree replaces the contents of one of an application's trees, and queues the differences on the application's
-// hosts. A tree is a directory that is uploaded as a whole. Each file is stored by digest, and a manifest lists the
-// entries. It can fail with a NotFound or TooLarge error, an Invalid error for a broken template or a path that the
-// application already has, or a Conflict error if it is locked.
+// PutTree replaces the contents of one of an application's trees. A tree is a directory that is uploaded as a whole.
+// Each file is stored by digest, and a manifest lists the entries. It can fail with a NotFound or TooLarge error, an
+// Invalid error for a broken template or a path that the application already has, or a Conflict error if it is locked.
 func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error {
 	app, err := editApplication(tx, orgID, appID)
 	if err != nil {

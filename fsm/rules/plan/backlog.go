@@ -92,8 +92,8 @@ func (p *planner) findBacklog(previous *model.Application, isLastChange bool) *b
 	return work
 }
 
-// openTasks returns the current application's tasks in the host's open changes. Changes that a rollout holds back, and
-// may still withdraw, are only included if includeHeld is set.
+// openTasks returns the current application's tasks in the host's open changes. Changes that a rollout holds back may
+// never be sent as they are, and are only included if includeHeld is set.
 func (p *planner) openTasks(includeHeld bool) (tasks []*model.Task) {
 	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
 		if !c.Held || includeHeld {

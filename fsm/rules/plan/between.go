@@ -315,7 +315,7 @@ func (t *transition) isForcedKey(installed *model.ContextRow, key string) bool {
 }
 
 // withFailedWork adds to parts what failed changes have left undone. A failed change is finished if retry is set, or if
-// parts touch the application in which it failed.
+// parts touch the application in which it failed and the outcome of its actions is known.
 func (t *transition) withFailedWork(parts []part, removed []*model.ContextRow, retry bool) []part {
 	if len(parts) == 0 && !retry {
 		return nil
@@ -324,7 +324,12 @@ func (t *transition) withFailedWork(parts []part, removed []*model.ContextRow, r
 	host, _ := state.Get[model.HostRow](t.is, t.is.HostID())
 	for _, change := range unresolvedChanges(t.is, host.ID) {
 		failed := slices.IndexFunc(change.Tasks, func(task model.Task) bool { return task.Status == model.TaskError })
-		if !retry && indexOfPart(parts, change.Tasks[failed].AppID) < 0 {
+
+		// Only a user can decide whether an interrupted action must run again, so an edit must not resolve its failure.
+		isUncertain := slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
+			return task.Interrupted && task.Verb == verbAct && !task.Resolved
+		})
+		if !retry && (isUncertain || indexOfPart(parts, change.Tasks[failed].AppID) < 0) {
 			continue
 		}
 

@@ -49,6 +49,9 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		return orchestrate.UninstallApplication(tx, w.Org, w.h, "full", orchestrate.Trigger{})
 	})
 	upload := func(w failedHost) { w.Content(w.app, "b", "other") }
+	applyFile := act(func(tx *state.Tx, w failedHost) error {
+		return rulestest.Err(orchestrate.ApplyFile(tx, w.Org, w.h, "full", "b"))
+	})
 	run := act(func(tx *state.Tx, w failedHost) error {
 		_, err := orchestrate.RunHandler(tx, w.Org, w.h, "full", "first")
 		return err
@@ -63,13 +66,14 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		then []func(failedHost)
 		want model.HostState
 	}{
-		"nothing":                 {nil, model.HostError},
-		"a file that is uploaded": {[]func(failedHost){upload, good}, model.HostError},
-		"a handler that runs":     {[]func(failedHost){run, good}, model.HostError},
-		"the rest again":          {[]func(failedHost){upload, good, retry(0, false), good}, model.HostReady},
+		"nothing":                {nil, model.HostError},
+		"a file that is applied": {[]func(failedHost){applyFile, good}, model.HostError},
+		"an edit, which finishes the installation": {[]func(failedHost){upload, good}, model.HostReady},
+		"a handler that runs":                      {[]func(failedHost){run, good}, model.HostError},
+		"the rest again":                           {[]func(failedHost){upload, good, retry(0, false), good}, model.HostReady},
 		"the rest again, and it fails": {[]func(failedHost){retry(0, false), func(w failedHost) {
 			partly(w.World, w.h, 3)
-		}, upload, good}, model.HostError},
+		}, applyFile, good}, model.HostError},
 		"the rest of the rest": {[]func(failedHost){retry(0, false), func(w failedHost) {
 			partly(w.World, w.h, 3)
 		}, retry(1, false), good}, model.HostReady},
@@ -82,7 +86,7 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 			partly(w.World, w.h, 1)
 		}, retry(1, false), good}, model.HostReady},
 		"the change deleted":            {[]func(failedHost){remove(0)}, model.HostReady},
-		"what made a part good deleted": {[]func(failedHost){upload, good, remove(1)}, model.HostError},
+		"what made a part good deleted": {[]func(failedHost){applyFile, good, remove(1)}, model.HostError},
 		"what made all good deleted":    {[]func(failedHost){retry(0, false), good, remove(1)}, model.HostReady},
 		"fixed and failed again": {[]func(failedHost){retry(0, false), good, upload, func(w failedHost) {
 			partly(w.World, w.h, 0)

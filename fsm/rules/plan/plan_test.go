@@ -434,14 +434,17 @@ func TestRetry(t *testing.T) {
 
 	w.Content(appID, "b", "now there")
 
-	// The edit also runs the handler's action that has failed, but not the script that may have run.
-	const afterUpload = "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off, " +
-		"act services on restart"
+	// The script was interrupted, so the edit leaves the failed actions to the user.
+	const afterUpload = "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off"
 	if got := w.Steps(h); got != afterUpload {
 		t.Errorf("after the upload: %s, want %s", got, afterUpload)
 	}
 
 	w.Finish(h)
+	if s := document.HostState(w.DB.Local(), h); s != model.HostError {
+		t.Errorf("state %s after the upload", s)
+	}
+
 	retry := func(skip bool) {
 		w.Do(func(tx *state.Tx) error {
 			_, err := orchestrate.RetryChange(tx, w.Org, h, 0, skip)

@@ -135,6 +135,12 @@ func (f *fixture) renameEnvironment(id, name string) rulestest.Write {
 	}
 }
 
+func (f *fixture) deleteHost(id string) {
+	f.T.Helper()
+	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, f.Org, id) })
+	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, f.Org, id) })
+}
+
 // try runs a write without committing it, and returns the transaction and its diff.
 func (f *fixture) try(write rulestest.Write) (*state.Tx, revision.Diff) {
 	f.T.Helper()

@@ -18,7 +18,12 @@ func TestDiffsOverlapThroughRowsNamesAndReferences(t *testing.T) {
 	f.hold(all(f.SetPort("2"), f.SetTemplate("new"), labels("h00", "one"), f.createApp("created"),
 		f.createRole("created", "label.a:b"), f.deleteRole("deleted"), f.Install(f.IDs["h01"], "spare")))
 	role := func(name string) model.Owner { return f.Owner(model.LevelRole, f.role(f.DB.Local(), name).ID) }
-	link := model.Setting{Key: "a", Link: "organizations/Demo/applications/created/settings/a", Value: rulestest.Value("0")}
+	link := model.Setting{
+		Key:   "a",
+		Link:  "organizations/Demo/environments/Default/hosts/h02/applications/created/settings/a",
+		Value: rulestest.Value("0"),
+	}
+
 	for name, c := range map[string]struct {
 		write    rulestest.Write
 		overlaps bool

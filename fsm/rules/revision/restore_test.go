@@ -40,7 +40,7 @@ func TestRevertSkipsTheRowsOfDeletedHosts(t *testing.T) {
 	host := f.Owner(model.LevelHost, id)
 	f.Do(f.PutSetting(host, "a", "1"))
 	row := f.commit(all(f.SetPort("2"), f.PutSetting(host, "a", "2"), f.UpdateHost(id, `{"labels": {"a": "b"}}`)))
-	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, f.Org, id) })
+	f.deleteHost(id)
 
 	f.Do(f.revert(row))
 	f.expectValues("port", "- - -")
@@ -109,7 +109,9 @@ func TestRestoringARevertedFileIsFoundAmongOtherEdits(t *testing.T) {
 
 func TestCheckNoUndoDoesNotConfirmAGuessedSecret(t *testing.T) {
 	f := newFixture(t)
-	secret := func(value string) rulestest.Write { return f.PutSetting(f.Context(f.IDs["h00"], "web"), "tls_key", value) }
+	secret := func(value string) rulestest.Write {
+		return f.PutSetting(f.Context(f.IDs["h00"], "web"), "tls_key", value)
+	}
 	f.Do(secret(`"first"`))
 	f.Do(f.revert(f.commit(secret(`"hunter2"`))))
 	right := f.checkNoUndo(secret(`"hunter2"`))

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -104,7 +103,7 @@ func TestViewHasEarlierLabelsAndTheCurrentName(t *testing.T) {
 		t.Errorf("the view has the host %s with %v", host.Name, host.Labels)
 	}
 
-	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, f.Org, id) })
+	f.deleteHost(id)
 	if _, ok := state.Get[model.HostRow](f.view("h01"), id); ok {
 		t.Error("a view has a deleted host")
 	}
