@@ -20,7 +20,9 @@ import (
 // batches, and after a restore.
 func TestStoredBytesMatchRows(t *testing.T) {
 	var log []*state.Commit
-	db := statetest.New(t, orchestrate.Tables()...)
+
+	// Without the step that records revisions, a commit has only the rows that StorageGrowth has seen.
+	db := statetest.New(t, state.WithFinish(orchestrate.Tables(), nil)...)
 	db.BeforeCommit(func(c *state.Commit) { log = append(log, c) })
 	before := db.Save(t)
 	rnd := rand.New(rand.NewPCG(3, 4))

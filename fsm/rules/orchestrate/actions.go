@@ -158,7 +158,8 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, version 
 			"application %q declares version %s of package %q: change the version there instead", appName, pkg.Version, name)
 	}
 
-	return QueueChange(tx, hostID, plan.InstallPackage(revision.ViewOf(tx, hostID), installed, pkg, version, verb == "update"))
+	view := revision.ViewOf(tx, hostID)
+	return QueueChange(tx, hostID, plan.InstallPackage(view, installed, pkg, version, verb == "update"))
 }
 
 // RunHandler queues the actions of a handler. The change is nil if the handler has none. It can fail with a NotFound

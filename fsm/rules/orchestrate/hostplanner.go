@@ -28,8 +28,8 @@ type hostPlanner struct {
 	change *model.Change // the configuration change that was queued or planned again, or nil
 }
 
-// CatchUp delivers the transaction's writes, and then plans the moves that deferred plans still have for a host. Call it
-// before you queue a change, so that the change cannot overtake an earlier write.
+// CatchUp delivers the transaction's writes, and then plans the moves that deferred plans still have for a host. Call
+// it before you queue a change, so that the change cannot overtake an earlier write.
 func CatchUp(tx *state.Tx, hostID string) error {
 	if err := Deliver(tx); err != nil {
 		return err
@@ -194,8 +194,8 @@ func (p *hostPlanner) queue(draft plan.Draft, moves []*move) error {
 	return p.store(change, draft, moves)
 }
 
-// unsentConfiguration returns a host's configuration changes that have no order yet, the oldest first. There are several
-// only for a new machine, which gets one change for each application.
+// unsentConfiguration returns a host's configuration changes that have no order yet, the oldest first. There are
+// several only for a new machine, which gets one change for each application.
 func unsentConfiguration(tx *state.Tx, hostID string) (unsent []*model.Change) {
 	// Don't conflict with the results of the change that the agent is working on. A concurrent write that adds a change
 	// conflicts through the host's counter.
@@ -298,8 +298,8 @@ func (p *hostPlanner) refreshActions(after int, was, is revision.View) error {
 	return nil
 }
 
-// store stores a configuration change with the tasks of a draft, and adds it to the rollouts of the deferred moves. If a
-// move belongs to the transaction itself, OwnChanges returns the change too.
+// store stores a configuration change with the tasks of a draft, and adds it to the rollouts of the deferred moves. If
+// a move belongs to the transaction itself, OwnChanges returns the change too.
 func (p *hostPlanner) store(change *model.Change, draft plan.Draft, moves []*move) error {
 	p.bytes += draft.Size()
 	if p.maxBytes != 0 && p.bytes > p.maxBytes {

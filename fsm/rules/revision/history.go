@@ -236,9 +236,11 @@ func (d Diff) Title(r state.Reader) string {
 func (d Diff) objectTitle(r state.Reader, name state.RowName) string {
 	old := d.Before.Row(r, name)
 	current := d.After.Row(r, name)
-	created, deleted := "Create ", "Delete "
+	created := "Create "
+	deleted := "Delete "
 	if name.Table == tableContext {
-		created, deleted = "Install ", "Uninstall "
+		created = "Install "
+		deleted = "Uninstall "
 	}
 
 	switch {

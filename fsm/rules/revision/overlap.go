@@ -26,7 +26,9 @@ func footprintOf(r state.Reader, diff Diff) footprint {
 		}
 
 		// A name is unique only if nobody takes it while another rollout frees it.
-		if oldName, newName := objectName(old), objectName(current); oldName != newName {
+		oldName := objectName(old)
+		newName := objectName(current)
+		if oldName != newName {
 			for _, objectName := range []state.RowName{oldName, newName} {
 				f.defines[objectName] = objectName.Table != ""
 				f.writes[objectName] = objectName.Table != ""

@@ -27,7 +27,8 @@ func TestRevertRestoresCreatedEditedAndDeletedRows(t *testing.T) {
 		t.Errorf("the file is %q", got)
 	}
 
-	if got := f.role(r, "front"); got.ID != role.ID || got.Query != "env:Live" || len(lookup.SettingRows(r, role.ID)) != 1 {
+	got := f.role(r, "front")
+	if got.ID != role.ID || got.Query != "env:Live" || len(lookup.SettingRows(r, role.ID)) != 1 {
 		t.Errorf("the role is %s", model.ToJSON(got))
 	}
 

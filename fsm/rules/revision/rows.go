@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// The tables that revisions cover. Of a host, they cover only the labels.
+// The tables that revisions cover. In a host's row, they cover only the labels.
 const (
 	tableApplication = "application"
 	tableRole        = string(model.LevelRole)

@@ -51,8 +51,10 @@ func restoredPart(r state.Reader, diff, undone Diff) string {
 		}
 
 		parts := func(set *state.RowSet) map[string][]byte { return partsOf(r, withLiveParts(r, name, set.Row(r, name))) }
-		old, current := parts(diff.Before), parts(diff.After)
-		good, bad := parts(undone.Before), parts(undone.After)
+		old := parts(diff.Before)
+		current := parts(diff.After)
+		good := parts(undone.Before)
+		bad := parts(undone.After)
 
 		// Comparing a new secret with the undone one would let the caller test a guess. So the first edit after the
 		// cancel or revert needs the override, whatever its value.

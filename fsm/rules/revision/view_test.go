@@ -121,7 +121,8 @@ func TestEarlierLinksAndSelectorsFollowRenames(t *testing.T) {
 	f.Do(f.renameEnvironment(f.Env, "Test"))
 	f.Do(f.renameEnvironment(f.prod, "Default"))
 	f.Do(f.UpdateHost(f.IDs["h01"], `{"name": "db"}`))
-	if got := f.setting(f.view("h00"), "port").Link; got != "organizations/Demo/environments/Test/hosts/db/settings/target" {
+	const renamed = "organizations/Demo/environments/Test/hosts/db/settings/target"
+	if got := f.setting(f.view("h00"), "port").Link; got != renamed {
 		t.Errorf("the earlier link is %q", got)
 	}
 
