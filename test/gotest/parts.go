@@ -136,6 +136,7 @@ func fullParts() []part {
 				untagged("./agent", "TestRandomEdits*"),
 				untagged("./cluster", "TestLinearizableUnderFaults"),
 				untagged("./fsm/rules/...", "TestRandomSequences*", "TestRandomMistakes*"),
+				untagged("./test/revisions", "TestRandomSequences*"),
 				load("./test/torture"),
 			},
 		},

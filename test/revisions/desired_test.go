@@ -1,0 +1,150 @@
+package revisions
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// The kinds of rows.
+const (
+	settingRow = "setting" // the value is a token, or for the host list the tier that it selects
+	appRow     = "app"     // the value is the token with which the template starts
+	roleRow    = "role"    // the value is "SELECTOR APP,APP"
+	labelRow   = "label"   // the value is the host's tier
+	installRow = "install" // the value is "yes"
+)
+
+// row names a unit of the desired state. Two revisions overlap if they write the same row.
+type row struct {
+	kind  string
+	owner string // "org", an environment, a role or a host; "" for an application or a role
+	name  string
+}
+
+func (r row) String() string { return strings.Join(strings.Fields(r.kind+" "+r.owner+" "+r.name), "/") }
+
+// hostList is the row of the setting that lists the hosts of a tier.
+func hostList() row { return row{settingRow, "org", "peers"} }
+
+// desired is the oracle's own representation of a desired state. A row with the value "" does not exist.
+type desired map[row]string
+
+// The random test uses these applications and roles. Only the role web has settings, so roles never conflict.
+func appNames() []string  { return []string{"web", "motd", "lb"} }
+func roleNames() []string { return []string{"web", "base", "edge"} }
+
+// initialState returns the state in which a random sequence starts, except for the labels of hosts.
+func initialState() desired {
+	return desired{
+		{appRow, "", "web"}:   "W0",
+		{appRow, "", "motd"}:  "M0",
+		{appRow, "", "lb"}:    "L0",
+		{roleRow, "", "web"}:  "label.tier:a web",
+		{roleRow, "", "base"}: "* motd",
+		{roleRow, "", "edge"}: "label.tier:b lb",
+		hostList():            "a",
+	}
+}
+
+// template returns the template of an application. It must agree with desired.render.
+func template(app, token string) string {
+	switch app {
+	case "web":
+		return token + " ${v} ${w} ${x}"
+	case "lb":
+		return token + " ${v} |<#list peers as peer> ${peer.name}</#list>"
+	}
+
+	return token + " ${w}"
+}
+
+// parseRole splits the value of a role's row.
+func parseRole(value string) (selector string, apps []string) {
+	selector, names, _ := strings.Cut(value, " ")
+	return selector, strings.FieldsFunc(names, func(r rune) bool { return r == ',' })
+}
+
+// hasRole reports whether a host matches the selector of a role.
+func (d desired) hasRole(m *machine, role string) bool {
+	selector, _ := parseRole(d[row{roleRow, "", role}])
+	return selector == "*" || selector == "env:"+m.env || selector == "label.tier:"+d[row{labelRow, m.name, ""}]
+}
+
+func (d desired) hasApp(m *machine, app string) bool {
+	for _, role := range roleNames() {
+		if _, apps := parseRole(d[row{roleRow, "", role}]); slices.Contains(apps, app) && d.hasRole(m, role) {
+			return true
+		}
+	}
+
+	return d[row{installRow, m.name, app}] != ""
+}
+
+// setting returns the value of a setting on a host.
+func (d desired) setting(m *machine, key string) string {
+	for _, owner := range []string{m.name, "web", m.env, "org"} {
+		value := d[row{settingRow, owner, key}]
+		if value != "" && (owner != "web" || d.hasRole(m, "web")) {
+			return value
+		}
+	}
+
+	return key + "0"
+}
+
+// render returns the file of each application that a host has. The members of the host list are not versioned, so they
+// are omitted.
+func (d desired) render(m *machine) map[string]string {
+	files := map[string]string{}
+	for _, app := range appNames() {
+		if !d.hasApp(m, app) {
+			continue
+		}
+
+		text, _, _ := strings.Cut(template(app, d[row{appRow, "", app}]), " |")
+		for _, key := range []string{"v", "w", "x"} {
+			text = strings.ReplaceAll(text, "${"+key+"}", d.setting(m, key))
+		}
+
+		files[app] = text
+	}
+
+	return files
+}
+
+// stateOf returns the desired state that results from the revisions, in order, for which include returns true.
+func stateOf(revisions []*revision, include func(*revision) bool) desired {
+	state := desired{}
+	for _, r := range revisions {
+		if include(r) {
+			maps.Copy(state, r.rows)
+		}
+	}
+
+	return state
+}
+
+func (d desired) overlaps(other desired) bool {
+	for r := range d {
+		if _, ok := other[r]; ok {
+			return true
+		}
+	}
+
+	return false
+}
+
+// sortedRows returns the rows in a fixed order.
+func (d desired) sortedRows() []row {
+	return slices.SortedFunc(maps.Keys(d), func(a, b row) int { return strings.Compare(a.String(), b.String()) })
+}
+
+func (d desired) String() string {
+	var parts []string
+	for _, r := range d.sortedRows() {
+		parts = append(parts, r.String()+"="+d[r])
+	}
+
+	return strings.Join(parts, "; ")
+}

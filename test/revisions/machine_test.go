@@ -1,0 +1,319 @@
+package revisions
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// A value with one of these words breaks the machine that receives it.
+const (
+	bad  = "bad"  // the handler that reloads the application fails
+	sick = "sick" // the health check fails
+)
+
+// machine is a simulated machine with its agent. The host and the agent have the machine's name.
+type machine struct {
+	name      string
+	env       string
+	hostID    string
+	isOffline bool
+
+	files    map[string]string // contents by path
+	packages map[string]bool
+	due      map[string]bool // handlers that were notified and have not succeeded yet
+	alerts   uint64
+
+	orders int      // number of orders that it has received
+	events []string // what the orders did, such as "write /etc/web T1 v1 w1" or "run reload-web"
+	failed []step   // the steps of the last order that failed or were skipped
+}
+
+func (m *machine) path() string { return org + "/environments/" + m.env + "/hosts/" + m.name }
+
+// step is a task of an order, with the content of its file.
+type step struct {
+	model.Task
+	content string
+}
+
+// enroll adds a machine whose enrollment token has the specified labels.
+func (c *cluster) enroll(env, name string, labels model.Labels) *machine {
+	c.t.Helper()
+	m := &machine{name: name, env: env, files: map[string]string{}, packages: map[string]bool{}, due: map[string]bool{}}
+	envID := get[struct{ UUID string }](c, org+"/environments/"+env).UUID
+	request := rulestest.Enrollment(name, name, name)
+	request.Facts = map[string]string{"ip.eth0": fmt.Sprintf("192.0.2.%d", 10+len(c.machines))}
+	c.update(func(tx *state.Tx) error {
+		token, err := enrollment.CreateEnrollToken(tx, envID, name, rulestest.KeyOf(name), 1, time.Time{}, c.user)
+		if err != nil {
+			return err
+		}
+
+		if _, err := enrollment.SetTokenDefaults(tx, token.OrgID, name, labels, nil); err != nil {
+			return err
+		}
+
+		return enrollment.SetTokenHosts(tx, token.OrgID, name, "", true)
+	})
+
+	c.update(func(tx *state.Tx) error {
+		agent, err := enrollment.Enroll(tx, request)
+		if err == nil {
+			m.hostID = agent.HostID
+		}
+
+		return err
+	})
+
+	c.machines = append(c.machines, m)
+	return m
+}
+
+// machine returns the machine with a name, or nil.
+func (c *cluster) machine(name string) *machine {
+	for _, m := range c.machines {
+		if m.name == name {
+			return m
+		}
+	}
+
+	return nil
+}
+
+func (c *cluster) setOffline(m *machine, isOffline bool) {
+	m.isOffline = isOffline
+	c.update(func(tx *state.Tx) error {
+		return agents.RecordPresence(tx, []agents.Transition{{AgentID: m.name, Up: !isOffline, Version: "1", Journal: "J"}})
+	})
+}
+
+// tamper overwrites an application's file on a machine, and reports the drift.
+func (c *cluster) tamper(m *machine, app, content string) {
+	m.files[fileOf(app)] = content
+	c.alert(m, app, false)
+}
+
+func (c *cluster) alert(m *machine, app string, isCompliant bool) {
+	m.alerts++
+	observation := agents.Observation{
+		Origin:     model.Origin{Application: app, Type: "files", Name: "conf"},
+		Collection: "files",
+		Resource:   fileOf(app),
+		Sequence:   m.alerts,
+		Compliant:  isCompliant,
+		Expected:   model.ToJSON(object{"content": "sha256:" + state.Digest(nil)}),
+		Observed:   model.ToJSON(object{"content": "sha256:" + state.Digest([]byte(m.files[fileOf(app)]))}),
+	}
+
+	c.update(func(tx *state.Tx) error { return agents.RecordAlert(tx, m.name, observation, rulestest.AlertLimits) })
+}
+
+// dispatch creates the next order of a machine if one may be sent, as the dispatcher does.
+func (c *cluster) dispatch(m *machine) {
+	view := c.db.Local()
+	if agent, ok := state.Get[model.Agent](view, m.name); !ok || !agents.MaySend(view, agent) {
+		return
+	}
+
+	c.update(func(tx *state.Tx) error {
+		_, _, err := agents.NextOrder(tx, m.hostID, model.NewID(), 1, 30*24*time.Hour)
+		return err
+	})
+
+	c.afterAgent()
+}
+
+// openOrder returns the ID and the steps of the order that a machine has yet to run. The ID is "" if there is none.
+func (c *cluster) openOrder(m *machine) (id string, steps []step) {
+	view := c.db.Local()
+	order, ok := state.Find[model.Order](view, model.OpenOrderOf(m.hostID))
+	if !ok {
+		return "", nil
+	}
+
+	change, ok := agents.EditChange(state.DryRun(view, ""), order.ChangeID)
+	if !ok {
+		c.fatalf("the open order of %s has no change", m.name)
+	}
+
+	for _, task := range change.Tasks {
+		content, ok := state.Content(view, order.OrgID, task.Content)
+		if !ok && task.Content != "" {
+			c.fatalf("the order of %s refers to missing content for %s", m.name, task.Resource)
+		}
+
+		steps = append(steps, step{task, string(content)})
+	}
+
+	return order.ID, steps
+}
+
+// work lets the agent of a machine run its open commands and one order.
+func (c *cluster) work(m *machine) {
+	if m.isOffline {
+		return
+	}
+
+	c.runExecutions(m)
+	c.dispatch(m)
+	id, steps := c.openOrder(m)
+	if id == "" {
+		return
+	}
+
+	outcomes := m.run(steps)
+	c.update(func(tx *state.Tx) error { return agents.RecordResult(tx, m.name, id, outcomes) })
+	c.afterAgent()
+}
+
+// runExecutions runs the commands and health checks that wait for a machine. They fail if the machine is sick.
+func (c *cluster) runExecutions(m *machine) {
+	for _, e := range state.List[model.ExecutionRow](c.db.Local(), model.OpenExecutions) {
+		if e.AgentID != m.name || agents.IsHalted(c.db.Local(), e) {
+			continue
+		}
+
+		outcome := agents.ExecutionOutcome{AgentID: m.name, ID: e.ID}
+		if m.has(sick) {
+			outcome.Failure = "exit status 1"
+		}
+
+		c.update(func(tx *state.Tx) error { return rulestest.Err(agents.ClaimExecution(tx, m.name, e.ID, "claim")) })
+		c.update(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{outcome}, 1<<20) })
+		m.events = append(m.events, "execute")
+		c.afterAgent()
+	}
+}
+
+// has reports whether a file of the machine contains a word.
+func (m *machine) has(word string) bool {
+	for _, content := range m.files {
+		if strings.Contains(content, word) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// run runs the steps of an order. Like the real agent, it skips all steps after one that fails.
+func (m *machine) run(steps []step) (outcomes []agents.StepOutcome) {
+	m.orders++
+	m.failed = nil
+	for i, s := range steps {
+		if len(m.failed) > 0 {
+			m.failed = append(m.failed, s)
+			outcomes = append(outcomes, agents.StepOutcome{Step: i, Skipped: true})
+			continue
+		}
+
+		eventsBefore := len(m.events)
+		if err := m.runStep(s); err != nil {
+			m.failed = append(m.failed, s)
+			outcomes = append(outcomes, agents.StepOutcome{Step: i, Error: err.Error()})
+			continue
+		}
+
+		changed := len(m.events) > eventsBefore
+		for _, handler := range s.Notifies {
+			m.due[handler] = m.due[handler] || changed
+		}
+
+		outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true, Changed: changed})
+	}
+
+	return outcomes
+}
+
+func (m *machine) runStep(s step) error {
+	switch {
+	case s.Fail != "":
+		return errors.New(s.Fail)
+	case s.Verb == "act":
+		return m.runHandler(s)
+	case s.Collection == "files":
+		m.updateFile(s)
+	case s.Collection == "packages":
+		m.updatePackage(s)
+	}
+
+	return nil
+}
+
+func (m *machine) updateFile(s step) {
+	old, exists := m.files[s.Resource]
+	switch {
+	case s.Verb == "apply" && (!exists || old != s.content):
+		m.files[s.Resource] = s.content
+		m.events = append(m.events, "write "+s.Resource+" "+s.content)
+	case s.Verb == "release" && exists:
+		delete(m.files, s.Resource)
+		m.events = append(m.events, "delete "+s.Resource)
+	}
+}
+
+func (m *machine) updatePackage(s step) {
+	switch {
+	case s.Verb == "apply" && !m.packages[s.Resource]:
+		m.packages[s.Resource] = true
+		m.events = append(m.events, "install "+s.Resource)
+	case s.Verb == "release" && s.Purge:
+		delete(m.packages, s.Resource)
+		m.events = append(m.events, "purge "+s.Resource)
+	case s.Verb == "release" && m.packages[s.Resource]:
+		delete(m.packages, s.Resource)
+		m.events = append(m.events, "remove "+s.Resource)
+	}
+}
+
+// runHandler runs a command or a script. The command reload-APP fails if the application's file is bad, and a script
+// fails if it is bad or missing.
+func (m *machine) runHandler(s step) error {
+	if s.IfNotified && !m.due[s.Handles] {
+		return nil
+	}
+
+	name, _, _ := strings.Cut(s.Resource, "#")
+	m.events = append(m.events, "run "+name)
+	input := name
+	if app, ok := strings.CutPrefix(name, "reload-"); ok {
+		input = fileOf(app)
+	}
+
+	content, exists := m.files[input]
+	if strings.Contains(content, bad) || (!exists && strings.HasPrefix(name, "/")) {
+		return fmt.Errorf("%s failed", name)
+	}
+
+	delete(m.due, s.Handles)
+	return nil
+}
+
+// machineReader answers the server's questions about machines.
+type machineReader struct{ server *server }
+
+func (r machineReader) ReadFile(_ context.Context, hostID, path string, _ int64) (api.FilePart, error) {
+	i := slices.IndexFunc(r.server.current.machines, func(m *machine) bool { return m.hostID == hostID })
+	content := r.server.current.machines[i].files[path]
+	return api.FilePart{Data: []byte(content), Size: int64(len(content)), End: true}, nil
+}
+
+func (machineReader) Sensor(context.Context, string, string, string) (json.RawMessage, error) {
+	return nil, errors.ErrUnsupported
+}
+
+func (machineReader) Preview(_ context.Context, _ string, tasks []model.Task) ([]api.Prediction, error) {
+	return make([]api.Prediction, len(tasks)), nil
+}

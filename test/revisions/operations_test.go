@@ -1,0 +1,544 @@
+package revisions
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// operation is one step of a random sequence. It makes all its random choices when it is generated, and does nothing if
+// its object is missing, so that any other operation can be removed from the sequence.
+type operation struct {
+	text string
+	run  func(o *oracle)
+}
+
+// waves are the limits that a request specifies for its rollout.
+type waves struct {
+	canary string
+	batch  int
+	check  bool
+}
+
+func (w waves) query() string {
+	var parts []string
+	if w.canary != "" {
+		parts = append(parts, "canary="+w.canary)
+	}
+
+	if w.batch > 0 {
+		parts = append(parts, fmt.Sprint("batch=", w.batch))
+	}
+
+	if w.check {
+		parts = append(parts, "check=true")
+	}
+
+	return strings.Join(parts, "&")
+}
+
+func tiers() []string { return []string{"a", "b", "c"} }
+
+// generator generates operations.
+type generator struct {
+	*rand.Rand
+	hosts  []string
+	tokens int
+	writes int // number of operations that may start a rollout
+}
+
+func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
+
+// generate returns the sequence for a seed.
+func generate(seed uint64, length int) (sequence []operation) {
+	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), hosts: []string{"p1", "p2", "p3", "s1"}}
+	var weighted []func() operation
+	for _, kind := range []struct {
+		weight   int
+		generate func() operation
+	}{
+		{16, g.edit}, {9, g.control}, {2, g.enroll}, {3, g.presence}, {1, g.pauseHost}, {2, g.window},
+		{2, g.selection}, {1, g.drift}, {1, g.leaderChange},
+	} {
+		weighted = append(weighted, slices.Repeat([]func() operation{kind.generate}, kind.weight)...)
+	}
+
+	for range length {
+		sequence = append(sequence, pick(g, weighted...)())
+		sequence = append(sequence, g.progress()...)
+	}
+
+	return sequence
+}
+
+// token returns a value that no other operation writes. No token contains another.
+func (g *generator) token(prefix string) string {
+	g.tokens++
+	return fmt.Sprintf("%s%d.", prefix, g.tokens)
+}
+
+// riskyToken returns a token that may break the machines that receive it.
+func (g *generator) riskyToken(prefix string) string {
+	return g.token(pick(g, prefix, prefix, prefix, prefix, bad, bad, sick))
+}
+
+func (g *generator) selector() string {
+	return pick(g, "*", "env:Prod", "env:Staging", "label.tier:a", "label.tier:a", "label.tier:b", "label.tier:typo")
+}
+
+func (g *generator) waves() waves {
+	if g.IntN(3) == 0 {
+		return waves{}
+	}
+
+	return waves{canary: pick(g, "", "", "p1", pick(g, g.hosts...)), batch: pick(g, 0, 1, 1, 2), check: g.IntN(5) == 0}
+}
+
+// row returns a random row with a new value.
+func (g *generator) row() (row, string) {
+	host := pick(g, g.hosts...)
+	setting := row{settingRow, pick(g, "org", "org", "Prod", "Prod", "Staging", "web", host), pick(g, "v", "v", "w")}
+	switch n := g.IntN(20); {
+	case n < 7:
+		return setting, g.riskyToken(setting.name)
+	case n < 9:
+		return setting, ""
+	case n < 13:
+		return row{appRow, "", pick(g, appNames()...)}, g.riskyToken("T")
+	case n < 15:
+		apps := pick(g, "web", "web", "motd", "lb", "web,motd", "lb,web", "")
+		return row{roleRow, "", pick(g, roleNames()...)}, g.selector() + " " + apps
+	case n < 17:
+		return row{labelRow, host, ""}, pick(g, tiers()...)
+	case n < 19:
+		return row{installRow, host, pick(g, "web", "lb")}, pick(g, "yes", "yes", "")
+	}
+
+	return hostList(), pick(g, tiers()...)
+}
+
+// edit writes one row, or applies a site with several.
+func (g *generator) edit() operation {
+	rows := desired{}
+	for range pick(g, 1, 1, 1, 2, 3) {
+		r, value := g.row()
+		rows[r] = value
+	}
+
+	w := g.waves()
+	isDeferred := g.IntN(6) == 0
+	g.writes++
+	number := g.writes
+	text := fmt.Sprintf("#%d: write %v ?%s", number, rows, w.query())
+	if isDeferred {
+		text += " (deferred)"
+	}
+
+	return operation{text, func(o *oracle) {
+		o.deferPlans = isDeferred
+		o.started[number] = o.edit(rows, w).rollout()
+		o.deferPlans = false
+	}}
+}
+
+// edit writes the rows that differ from the latest state. The server may refuse the request.
+func (o *oracle) edit(rows desired, w waves) response {
+	latest := o.latest()
+	changed := desired{}
+	var requests []request
+	for _, r := range rows.sortedRows() {
+		isHostRow := strings.ContainsAny(r.owner, "0123456789")
+		if rows[r] == latest[r] || (isHostRow && o.machine(r.owner) == nil) {
+			continue
+		}
+
+		changed[r] = rows[r]
+		requests = append(requests, o.requestFor(r, rows[r]))
+	}
+
+	if len(requests) == 0 {
+		return response{}
+	}
+
+	req := requests[0]
+	if len(requests) > 1 {
+		req = site(requests...)
+	}
+
+	result := o.attempt(req.with(w.query()))
+	if result.isSuccess() {
+		o.seen[fmt.Sprintf("write of %d rows", len(changed))]++
+		o.seen["write of "+changed.sortedRows()[0].kind]++
+		o.recordWrite(changed, result.rollout(), w, nil)
+	}
+
+	return result
+}
+
+// attempt sends a request, and notes in the log if it is refused.
+func (o *oracle) attempt(req request) response {
+	result := o.try(req)
+	if !result.isSuccess() {
+		o.log = append(o.log, fmt.Sprintf("    refused: %s", result.message()))
+	}
+
+	return result
+}
+
+// requestFor returns the request that writes a row.
+func (o *oracle) requestFor(r row, value string) request {
+	m := o.machine(r.owner)
+	switch {
+	case r.kind == appRow:
+		return setTemplate(r.name, template(r.name, value))
+	case r.kind == roleRow:
+		selector, apps := parseRole(value)
+		return updateRole(r.name, selector, apps...)
+	case r.kind == labelRow:
+		return setTier(m, value)
+	case r.kind == installRow && value == "":
+		return uninstall(m, r.name)
+	case r.kind == installRow:
+		return install(m, r.name)
+	case r == hostList():
+		return putSetting(org, object{"key": r.name, "hosts": "label.tier:" + value})
+	}
+
+	owner := map[string]string{"org": org, "Prod": prod, "Staging": staging, "web": rolePath("web")}[r.owner]
+	if m != nil {
+		owner = m.path()
+	}
+
+	if value == "" {
+		return unset(owner, r.name)
+	}
+
+	return set(owner, r.name, value)
+}
+
+// control pauses, resumes, cancels, retries or reverts the rollout that carries a recent write.
+func (g *generator) control() operation {
+	verb := pick(g, "pause", "pause", "resume", "resume", "cancel", "cancel", "retry", "revert", "revert")
+	target := g.writes - pick(g, 0, 0, 0, 1, 1, 2, 3)
+	w := waves{}
+	if verb == "revert" {
+		w.batch = pick(g, 0, 1)
+	}
+
+	g.writes++
+	number := g.writes
+	return operation{fmt.Sprintf("#%d: %s #%d ?%s", number, verb, target, w.query()), func(o *oracle) {
+		id := o.started[target]
+		if id == "" {
+			return
+		}
+
+		if t := o.tracked(id); t != nil {
+			id = t.revisions[0].rollout.id
+		}
+
+		o.started[number] = o.control(id, verb, w)
+	}}
+}
+
+// tracked returns the rollout with an ID. It returns nil for the rollout of an action or a host list.
+func (o *oracle) tracked(id string) *trackedRollout {
+	for _, t := range o.rollouts {
+		if t.id == id {
+			return t
+		}
+	}
+
+	return nil
+}
+
+// control applies a verb to a rollout, and returns the ID of the revert if there is one, or else id.
+func (o *oracle) control(id, verb string, w waves) string {
+	t := o.tracked(id)
+	if id == "" || (t == nil && verb == "revert") {
+		return id
+	}
+
+	result := o.attempt(control(id, verb).with(w.query()))
+	if !result.isSuccess() || t == nil {
+		return id
+	}
+
+	o.seen[verb]++
+	switch verb {
+	case "pause":
+		t.isPaused = true
+	case "resume":
+		t.isPaused = false
+		t.isResumed = true
+		t.state = model.RolloutRunning
+		o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool { return q.revision.rollout == t })
+	case "cancel":
+		t.isOver = true
+		for _, r := range t.revisions {
+			r.isCanceled = !r.isReleased
+		}
+	case "revert":
+		o.recordWrite(o.earlierRows(t), result.rollout(), w, t)
+		return result.rollout()
+	}
+
+	return id
+}
+
+// earlierRows returns what reverting a rollout writes: the earlier values of its rows, unless they were edited again.
+func (o *oracle) earlierRows(t *trackedRollout) desired {
+	rows := desired{}
+	for r := range t.rows() {
+		isEditedAgain := false
+		isWritten := false
+		earlier := ""
+		for _, rev := range o.revisions {
+			value, ok := rev.rows[r]
+			switch {
+			case ok && rev.rollout == t:
+				isWritten = true
+			case !ok || rev.isCanceled:
+			case isWritten:
+				isEditedAgain = true
+			default:
+				earlier = value
+			}
+		}
+
+		if !isEditedAgain {
+			rows[r] = earlier
+		}
+	}
+
+	return rows
+}
+
+func (g *generator) enroll() operation {
+	env := pick(g, "Prod", "Prod", "Staging")
+	name := fmt.Sprintf("%s%d", strings.ToLower(env[:1]), len(g.hosts))
+	tier := pick(g, "a", "a", "b")
+	g.hosts = append(g.hosts, name)
+	return operation{fmt.Sprintf("enroll %s in tier %s", name, tier), func(o *oracle) { o.addHost(env, name, tier) }}
+}
+
+func (o *oracle) addHost(env, name, tier string) {
+	o.enroll(env, name, model.Labels{"tier": tier})
+	o.uncertain[name] = map[string]bool{}
+	o.addRevision(desired{{labelRow, name, ""}: tier}).isReleased = true
+}
+
+// onHost returns an operation on a random host.
+func (g *generator) onHost(text string, run func(*oracle, *machine)) operation {
+	name := pick(g, g.hosts...)
+	return operation{fmt.Sprintf(text, name), func(o *oracle) {
+		if m := o.machine(name); m != nil {
+			run(o, m)
+		}
+	}}
+}
+
+func (g *generator) presence() operation {
+	if g.IntN(3) == 0 {
+		return operation{"all hosts come online", (*oracle).connectAll}
+	}
+
+	return g.onHost("%s goes offline", func(o *oracle, m *machine) { o.setOffline(m, true) })
+}
+
+func (o *oracle) connectAll() {
+	for _, m := range o.machines {
+		if m.isOffline {
+			o.setOffline(m, false)
+		}
+	}
+}
+
+func (g *generator) pauseHost() operation {
+	return g.onHost("pause or resume host %s", (*oracle).togglePause)
+}
+
+func (o *oracle) togglePause(m *machine) {
+	o.pausedHosts[m.name] = !o.pausedHosts[m.name]
+	if o.pausedHosts[m.name] {
+		o.write("PUT", m.path()+"/_pause", object{"for": "720h"})
+	} else {
+		o.write("PUT", m.path()+"/_resume", nil)
+	}
+}
+
+func (g *generator) window() operation {
+	return operation{"close or open the window of Prod", (*oracle).toggleWindow}
+}
+
+// toggleWindow adds a closed window to Prod if it has none, and otherwise waits until the window opens or closes.
+func (o *oracle) toggleWindow() {
+	if !o.hasWindow {
+		o.hasWindow = true
+		o.start(setWindows(nightWindow))
+		return
+	}
+
+	o.advance(12 * time.Hour)
+	o.isNight = !o.isNight
+	for _, t := range o.rollouts {
+		t.sawWindow = true
+	}
+}
+
+// selection sets x on the hosts that match a selector, or applies their desired state again.
+func (g *generator) selection() operation {
+	selector := g.selector()
+	w := waves{batch: pick(g, 0, 1, 2)}
+	token := pick(g, "", g.token("x"))
+	req := action(selector, "reapply", nil)
+	if token != "" {
+		req = action(selector, "set", object{"key": "x", "value": token})
+	}
+
+	g.writes++
+	number := g.writes
+	return operation{fmt.Sprintf("#%d: action %v ?%s", number, req.body, w.query()), func(o *oracle) {
+		id := o.attempt(req.with(w.query())).rollout()
+		if id == "" {
+			return
+		}
+
+		o.seen["action"]++
+		o.started[number] = id
+		o.selections[id] = &selection{token: token, written: map[string]bool{}}
+		for _, m := range o.machines {
+			o.actions[m.name] = o.actions[m.name] || token == ""
+		}
+	}}
+}
+
+// drift changes a file on a machine, and asks the server to repair it.
+func (g *generator) drift() operation {
+	app := pick(g, appNames()...)
+	return g.onHost("the file of "+app+" drifts on %s, and is repaired", func(o *oracle, m *machine) {
+		content, exists := m.files[fileOf(app)]
+		if id, _ := o.openOrder(m); !exists || m.isOffline || id != "" {
+			return
+		}
+
+		// The file keeps its content, so that a bad value stays visible to the oracle.
+		o.tamper(m, app, content)
+		o.actions[m.name] = true
+		if o.attempt(request{"PUT", m.path() + "/drift/_reapply", nil}).isSuccess() {
+			o.seen["repair"]++
+		}
+
+		o.alert(m, app, true)
+	})
+}
+
+func (g *generator) leaderChange() operation {
+	return operation{"the leader changes", func(o *oracle) { o.changeLeader() }}
+}
+
+// progress returns operations that let the leader and the agents do all, some or none of their work.
+func (g *generator) progress() (steps []operation) {
+	if g.IntN(5) < 2 {
+		return []operation{{"settle", func(o *oracle) { o.settle() }}}
+	}
+
+	for range g.IntN(5) {
+		steps = append(steps, pick(g,
+			operation{"step the runner", func(o *oracle) { o.stepRunner() }},
+			operation{"the leader works until it is idle", func(o *oracle) { o.lead() }},
+			operation{"step the planner", func(o *oracle) { o.stepPlanner() }},
+			operation{"update the host lists", func(o *oracle) { o.stepLister() }},
+			g.onHost("create the order of %s", func(o *oracle, m *machine) { o.dispatch(m) }),
+			g.onHost("%s works", func(o *oracle, m *machine) { o.work(m) }),
+			operation{"all hosts work", func(o *oracle) { o.workAll() }},
+		))
+	}
+
+	return steps
+}
+
+// finish removes every obstacle, and checks that all rollouts end and all machines have their views.
+func (o *oracle) finish() {
+	o.connectAll()
+	for _, m := range o.machines {
+		if o.pausedHosts[m.name] {
+			o.togglePause(m)
+		}
+	}
+
+	if o.hasWindow && !o.isNight {
+		o.toggleWindow()
+	}
+
+	o.observe()
+	o.correctMistakes()
+	for range 6 {
+		o.settle()
+		if !o.unblockRollouts() {
+			break
+		}
+	}
+
+	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
+		o.violated(9, "rollout %q is still %s with %+v: %s", open.Description, open.State, open.Counts, open.Reason)
+	}
+
+	for _, t := range o.rollouts {
+		if !t.isOver {
+			o.violated(9, "the rollout of revision %d is %s, but not released", t.revisions[0].number, t.state)
+		}
+	}
+
+	for _, m := range o.machines {
+		o.checkMachine(m)
+	}
+}
+
+// correctMistakes overwrites every row that has ever had a harmful value, because a host may still be ahead with it.
+func (o *oracle) correctMistakes() {
+	corrections := desired{}
+	for _, r := range o.revisions {
+		for written, value := range r.rows {
+			if strings.Contains(value, bad) || strings.Contains(value, sick) {
+				corrections[written] = fmt.Sprintf("fix%d.", r.number)
+			}
+		}
+	}
+
+	if len(corrections) == 0 {
+		return
+	}
+
+	o.log = append(o.log, fmt.Sprintf("    write %v", corrections))
+	if result := o.edit(corrections, waves{}); !result.isSuccess() {
+		o.violated(9, "the correction is refused: %s", result.body)
+	}
+
+	o.observe()
+}
+
+// unblockRollouts resumes the paused rollouts and retries the stopped ones. It reports whether there were any.
+func (o *oracle) unblockRollouts() (found bool) {
+	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
+		verb := map[model.RolloutState]string{model.RolloutPaused: "resume", model.RolloutStopped: "retry"}[open.State]
+		if verb == "" {
+			continue
+		}
+
+		if !slices.Contains(open.Actions, verb) {
+			verb = "resume"
+		}
+
+		found = true
+		o.log = append(o.log, fmt.Sprintf("    %s %q", verb, open.Description))
+		o.control(open.ID, verb, waves{})
+		o.observe()
+	}
+
+	return found
+}

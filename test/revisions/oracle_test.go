@@ -1,0 +1,399 @@
+package revisions
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// The oracle checks these invariants:
+//
+//  1. A host renders an unreleased revision only if it had its turn while that rollout was running.
+//  2. A host's view moves only in its turn or by an immediate release. Host lists and drift repair never move it.
+//  3. No view contains part of a revision.
+//  4. Open rollouts never share a row.
+//  5. An unreleased value that stopped a rollout goes to no further host until someone resumes it.
+//  6. A host has at most one unsent configuration change, and it leads to the current view.
+//  8. Nothing outside a revision's reach renders differently, so no revision slips past a closed window.
+//  9. Once hosts are online, windows are open and mistakes are corrected, every rollout ends.
+//
+// It keeps its own list of revisions, and renders them with its own code (desired_test.go). From the API it learns only
+// when a host has its turn and when a rollout is released, and it checks that each of these events is allowed. Every
+// order must then bring the machine to a view that follows from those events.
+
+// revision is an accepted request that changed the desired state.
+type revision struct {
+	number     int
+	rows       desired
+	isReleased bool
+	isCanceled bool
+	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
+
+	// turns has the hosts that had their turn. A host that was skipped has the value false, because its view may or may
+	// not have moved.
+	turns map[string]bool
+}
+
+// trackedRollout is a rollout of revisions, with the limits that its requests specified.
+type trackedRollout struct {
+	id        string
+	revisions []*revision
+	waves     waves
+	isJoined  bool // it has taken over the revisions of another rollout
+	isGated   bool // Prod has had a window ever since the rollout started
+	isPaused  bool
+	isResumed bool
+	sawWindow bool // Prod has been open for changes at some time since the rollout started
+	isOver    bool // it is released, canceled or replaced
+	state     model.RolloutState
+	counts    model.RolloutCounts
+	hosts     map[string]model.RolloutState
+}
+
+func (t *trackedRollout) rows() desired {
+	return stateOf(t.revisions, func(*revision) bool { return true })
+}
+
+// quarantine is a bad value that has stopped a rollout.
+type quarantine struct {
+	token    string
+	revision *revision
+	exempt   map[string]bool // hosts that had their turn before the rollout stopped
+}
+
+// oracle follows a cluster, and fails the test when it breaks an invariant.
+type oracle struct {
+	*cluster
+	revisions   []*revision
+	rollouts    []*trackedRollout
+	selections  map[string]*selection // by the ID of the rollout
+	quarantines []quarantine
+
+	hasWindow   bool
+	isNight     bool // the window is open, if Prod has one
+	pausedHosts map[string]bool
+
+	judged    map[string]bool            // IDs of the orders that were checked
+	uncertain map[string]map[string]bool // by host, the applications whose files have drifted or missed a step
+	actions   map[string]bool            // hosts that may have queued actions
+	lastIndex uint64
+	seen      map[string]int // how often each kind of event has happened
+
+	started map[int]string // IDs of rollouts, by the number of the operation
+	log     []string
+}
+
+// selection is an action that sets x on many hosts. It writes the row of each host in that host's turn.
+type selection struct {
+	token   string
+	written map[string]bool
+}
+
+func (o *oracle) violated(invariant int, format string, args ...any) {
+	o.fatalf("invariant %d: %s", invariant, fmt.Sprintf(format, args...))
+}
+
+func (o *oracle) latest() desired {
+	return stateOf(o.revisions, func(r *revision) bool { return !r.isCanceled })
+}
+
+func (o *oracle) isClosedFor(m *machine) bool { return m.env == "Prod" && o.hasWindow && !o.isNight }
+
+func (o *oracle) addRevision(rows desired) *revision {
+	r := &revision{number: len(o.revisions), rows: rows, turns: map[string]bool{}}
+	o.revisions = append(o.revisions, r)
+	return r
+}
+
+// recordWrite records an accepted request. id is the ID of its rollout, or "". reverts is the rollout that it reverts,
+// or nil.
+func (o *oracle) recordWrite(rows desired, id string, w waves, reverts *trackedRollout) {
+	added := o.addRevision(rows)
+	t := &trackedRollout{id: id, waves: w, isGated: o.hasWindow, state: model.RolloutRunning}
+	t.hosts = map[string]model.RolloutState{}
+	t.sawWindow = !o.hasWindow || o.isNight
+	for _, old := range o.rollouts {
+		if old.isOver {
+			continue
+		}
+
+		status := o.rollout(old.id)
+		if status.ReplacedBy != "" || status.State == model.RolloutReverted {
+			o.join(t, old, old == reverts)
+		} else if old.rows().overlaps(rows) {
+			o.violated(4, "revision %d overlaps the rollout of revision %d, which is still %s",
+				added.number, old.revisions[0].number, status.State)
+		}
+	}
+
+	t.revisions = append(t.revisions, added)
+	for _, r := range t.revisions {
+		r.rollout = t
+	}
+
+	if id == "" {
+		o.release(t)
+		return
+	}
+
+	o.rollouts = append(o.rollouts, t)
+}
+
+// join moves the revisions of an old rollout to the rollout that replaces it. A revert does not inherit the limits.
+func (o *oracle) join(t, old *trackedRollout, isRevert bool) {
+	o.seen["join"]++
+	old.isOver = true
+	t.isJoined = true
+	t.revisions = append(t.revisions, old.revisions...)
+	slices.SortFunc(t.revisions, func(a, b *revision) int { return a.number - b.number })
+	t.isGated = t.isGated && old.isGated
+	t.sawWindow = t.sawWindow || old.sawWindow
+	if isRevert {
+		return
+	}
+
+	t.isPaused = t.isPaused || old.isPaused
+	if t.waves.batch == 0 || (old.waves.batch > 0 && old.waves.batch < t.waves.batch) {
+		t.waves.batch = old.waves.batch
+	}
+}
+
+// observe checks what has happened since the last call. It must run after every commit of a request or the leader.
+func (o *oracle) observe() {
+	if o.db.Local().Index() == o.lastIndex {
+		return
+	}
+
+	for _, t := range o.rollouts {
+		if !t.isOver {
+			o.observeRollout(t)
+		}
+	}
+
+	for _, id := range slices.Sorted(maps.Keys(o.selections)) {
+		o.observeSelection(id)
+	}
+
+	o.observeOrders()
+}
+
+// observeOrders checks the new orders and the unsent changes. An agent's commit moves no view, so it needs no more.
+func (o *oracle) observeOrders() {
+	o.lastIndex = o.db.Local().Index()
+	for _, m := range o.machines {
+		if id, steps := o.openOrder(m); id != "" && !o.judged[id] {
+			o.judged[id] = true
+			o.checkOrder(m, steps)
+		}
+
+		o.checkUnsent(m)
+	}
+}
+
+func (o *oracle) observeRollout(t *trackedRollout) {
+	status := o.rollout(t.id)
+	status.Released = status.Released || status.State == model.RolloutSucceeded || status.Waves == model.Waves{} // OLD
+	if status.ReplacedBy != "" {
+		o.violated(4, "the rollout of revision %d was replaced without a request", t.revisions[0].number)
+	}
+
+	// The hosts of a rollout that is released in its first commit need no turn.
+	if status.Counts != t.counts && (!status.Released || len(t.hosts) > 0) {
+		o.observeTurns(t)
+	}
+
+	if status.State == model.RolloutStopped && t.state != model.RolloutStopped {
+		o.seen["stop"]++
+		o.quarantineBadValues(t)
+	}
+
+	t.state = status.State
+	t.counts = status.Counts
+	if status.Released {
+		o.release(t)
+	}
+}
+
+// observeTurns records the hosts that have started or were skipped since the last commit.
+func (o *oracle) observeTurns(t *trackedRollout) {
+	var started []*machine
+	running := 0
+	for _, h := range o.rolloutHosts(t.id) {
+		if hasStarted(h.State) && !hasStarted(t.hosts[h.Host]) {
+			started = append(started, o.machine(h.Host))
+		}
+
+		if h.State == model.RolloutRunning && !o.machine(h.Host).isOffline {
+			running++
+		}
+
+		if h.State == model.RolloutSkipped && t.hosts[h.Host] != model.RolloutSkipped {
+			for _, r := range t.revisions {
+				r.skip(h.Host)
+			}
+		}
+
+		t.hosts[h.Host] = h.State
+	}
+
+	for _, m := range started {
+		o.seen["turn"]++
+		o.checkTurn(t, m, running)
+		for _, r := range t.revisions {
+			r.turns[m.name] = true
+		}
+	}
+}
+
+func hasStarted(s model.RolloutState) bool {
+	return s == model.RolloutRunning || s == model.RolloutSucceeded || s == model.RolloutFailed
+}
+
+// checkTurn checks that a host was allowed to start. running is the number of hosts that now run in the rollout.
+func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
+	last := t.revisions[len(t.revisions)-1]
+	if last.turns[m.name] { // a retry
+		return
+	}
+
+	canary := t.hosts[t.waves.canary]
+	awaitsCanary := canary != "" && canary != model.RolloutSucceeded && canary != model.RolloutSkipped
+	reason := ""
+	switch {
+	case t.isPaused:
+		reason = "the rollout is paused"
+	case t.state == model.RolloutStopped:
+		reason = "the rollout is stopped"
+	case t.isGated && o.isClosedFor(m):
+		reason = "the window is closed"
+	case t.isResumed:
+		// Resuming continues without the hosts that the rollout was waiting for.
+	case t.waves.batch > 0 && running > t.waves.batch:
+		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
+	case awaitsCanary && !t.isJoined && m.name != t.waves.canary:
+		reason = "the canary is " + string(canary)
+	}
+
+	if reason != "" {
+		o.violated(1, "%s has its turn for revision %d, although %s", m.name, last.number, reason)
+	}
+}
+
+// release checks that a rollout may be released, and adds its revisions to the view of every host.
+func (o *oracle) release(t *trackedRollout) {
+	o.seen["release"]++
+	last := t.revisions[len(t.revisions)-1]
+	hasWaves := t.waves != waves{} || t.isPaused
+	hasSuccess := slices.Contains(slices.Collect(maps.Values(t.hosts)), model.RolloutSucceeded)
+	for _, m := range o.machines {
+		mayCatchUp := (m.isOffline || o.pausedHosts[m.name]) && (hasSuccess || t.isJoined)
+		switch {
+		case mayCatchUp || last.turns[m.name] || !o.changesHost(t, m):
+		case t.isGated && o.isClosedFor(m):
+			o.violated(8, "revision %d is released and changes %s, although the window is closed", last.number, m.name)
+		case hasWaves:
+			o.violated(2, "revision %d is released and changes %s, which has not had its turn", last.number, m.name)
+		}
+	}
+
+	if t.isGated && !t.sawWindow && o.changesFutureHosts(t) {
+		o.violated(8, "revision %d is released and changes future hosts of Prod, although the window is closed", last.number)
+	}
+
+	t.isOver = true
+	for _, r := range t.revisions {
+		r.isReleased = true
+	}
+}
+
+// changesHost reports whether releasing a rollout changes a host's files, whichever of its possible views it has.
+func (o *oracle) changesHost(t *trackedRollout, m *machine) bool {
+	for includes := range o.views(m) {
+		before := stateOf(o.revisions, includes)
+		after := stateOf(o.revisions, func(r *revision) bool { return includes(r) || r.rollout == t })
+		if maps.Equal(before.render(m), after.render(m)) {
+			return false
+		}
+	}
+
+	return true
+}
+
+// changesFutureHosts reports whether releasing a rollout changes what a new host in Prod would receive.
+func (o *oracle) changesFutureHosts(t *trackedRollout) bool {
+	before := stateOf(o.revisions, func(r *revision) bool { return r.isReleased })
+	after := stateOf(o.revisions, func(r *revision) bool { return r.isReleased || r.rollout == t })
+	future := &machine{name: "future", env: "Prod"}
+	return slices.ContainsFunc(tiers(), func(tier string) bool {
+		before[row{labelRow, future.name, ""}] = tier
+		after[row{labelRow, future.name, ""}] = tier
+		return !maps.Equal(before.render(future), after.render(future))
+	})
+}
+
+// observeSelection records the rows that an action has written since the last commit.
+func (o *oracle) observeSelection(id string) {
+	s := o.selections[id]
+	for _, h := range o.rolloutHosts(id) {
+		if s.written[h.Host] || (h.State == model.RolloutPending && len(h.Changes) == 0) {
+			continue
+		}
+
+		if strings.Contains(o.send("GET", o.machine(h.Host).path()+"/settings/x", nil).body, `"`+s.token+`"`) {
+			s.written[h.Host] = true
+			o.addRevision(desired{{settingRow, h.Host, "x"}: s.token}).isReleased = true
+		}
+	}
+
+	if !o.rollout(id).State.Open() {
+		delete(o.selections, id)
+	}
+}
+
+// quarantineBadValues records the bad values of a stopped rollout that hosts are failing.
+func (o *oracle) quarantineBadValues(t *trackedRollout) {
+	for _, r := range t.revisions {
+		for _, token := range r.rows {
+			if strings.Contains(token, bad) && o.isFailing(token, r.turns) {
+				o.quarantines = append(o.quarantines, quarantine{token, r, maps.Clone(r.turns)})
+			}
+		}
+	}
+}
+
+// isFailing reports whether one of the hosts has a bad token in a file.
+func (o *oracle) isFailing(token string, hosts map[string]bool) bool {
+	return slices.ContainsFunc(o.machines, func(m *machine) bool { return hosts[m.name] && m.has(token) })
+}
+
+// checkUnsent checks that a host has at most one configuration change that is waiting to be sent.
+func (o *oracle) checkUnsent(m *machine) {
+	view := o.db.Local()
+	open := state.List[model.Change](view, model.OpenChangesOf(m.hostID))
+	if len(open) == 0 && len(o.selections) == 0 {
+		delete(o.actions, m.name)
+	}
+
+	unsent := 0
+	for _, change := range open {
+		if change.Order == "" && len(lookup.WithTasks(view, change).Tasks) > 0 {
+			unsent++
+		}
+	}
+
+	if unsent > 1 && !o.actions[m.name] {
+		o.violated(6, "%s has %d unsent changes", m.name, unsent)
+	}
+}
+
+// skip records that a host was skipped, unless it had a turn in an earlier rollout of the revision.
+func (r *revision) skip(host string) {
+	if !r.turns[host] {
+		r.turns[host] = false
+	}
+}

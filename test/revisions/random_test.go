@@ -1,0 +1,174 @@
+package revisions
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/internal/testenv"
+)
+
+const fixedSeeds = 200
+
+// sequenceLength returns the number of operations for a seed, not counting the steps of the leader and the agents.
+func sequenceLength(seed uint64) int {
+	if seed < fixedSeeds {
+		return 12
+	}
+
+	return 10 + int(seed%21)
+}
+
+// TestRandomSequencesKeepTheInvariants runs the sequences of the seeds 0 to 199, and with MUSTER_LONG also tries new
+// seeds for that duration. To repeat one sequence, pass -run 'TestRandomSequences/^SEED$'.
+func TestRandomSequencesKeepTheInvariants(t *testing.T) {
+	t.Parallel()
+	seen := map[string]int{}
+	ran := 0
+	s := newServer(t)
+	runSeed := func(seed uint64) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			ran++
+			sequence := generate(seed, sequenceLength(seed))
+			if result := s.play(t, sequence, seen); result.failure != "" {
+				result = s.shrink(t, sequence, result)
+				t.Errorf("%s\n%s", result.failure, strings.Join(result.log, "\n"))
+			}
+		})
+	}
+
+	for seed := range uint64(fixedSeeds) {
+		runSeed(seed)
+		if t.Failed() {
+			return
+		}
+	}
+
+	for end := time.Now().Add(testenv.Long(t)); time.Now().Before(end) && !t.Failed(); {
+		runSeed(rand.Uint64())
+	}
+
+	var seed uint64
+	if _, err := fmt.Sscanf(subtestPattern(), "^%d$", &seed); err == nil && seed >= fixedSeeds {
+		runSeed(seed)
+	}
+
+	// The server may refuse any request, so make sure that the sequences have tested something.
+	t.Logf("%d sequences: %v", ran, seen)
+	for _, event := range []string{
+		"turn", "release", "join", "stop", "pause", "resume", "cancel", "retry", "revert", "action", "repair",
+		"write of setting", "write of app", "write of role", "write of label", "write of install", "write of 3 rows",
+	} {
+		if ran >= fixedSeeds && seen[event] < 10 {
+			t.Errorf("the event %q happened only %d times", event, seen[event])
+		}
+	}
+}
+
+// subtestPattern returns the part of the flag -run that selects subtests.
+func subtestPattern() string {
+	_, pattern, _ := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
+	return pattern
+}
+
+// outcome is the result of a sequence.
+type outcome struct {
+	failure string   // "" if it kept the invariants
+	log     []string // the operations up to the failure
+}
+
+// kind returns the start of the failure, such as "invariant 4".
+func (o outcome) kind() string {
+	kind, _, _ := strings.Cut(o.failure, ":")
+	return kind
+}
+
+// play runs a sequence on a new cluster, and counts the events in seen.
+func (s *server) play(t *testing.T, sequence []operation, seen map[string]int) (result outcome) {
+	o := newOracle(s.newCluster(t), seen)
+
+	// A failure ends only this goroutine, so that the caller can try shorter sequences.
+	o.fatalf = func(format string, args ...any) {
+		result.failure = fmt.Sprintf(format, args...)
+		runtime.Goexit()
+	}
+
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for _, op := range sequence {
+			o.log = append(o.log, "  "+op.text)
+			op.run(o)
+			o.observe()
+		}
+
+		o.log = append(o.log, "  remove all obstacles")
+		o.finish()
+	})
+
+	wg.Wait()
+	result.log = o.log
+	return result
+}
+
+// shrink removes operations from a failing sequence for as long as it fails in the same way.
+func (s *server) shrink(t *testing.T, sequence []operation, failed outcome) outcome {
+	for size := len(sequence) / 2; size > 0; {
+		before := len(sequence)
+		for end := len(sequence); end >= size; end -= size {
+			shorter := slices.Delete(slices.Clone(sequence), end-size, end)
+			if result := s.play(t, shorter, map[string]int{}); result.kind() == failed.kind() {
+				sequence = shorter
+				failed = result
+			}
+		}
+
+		if size > 1 || len(sequence) == before {
+			size /= 2
+		}
+	}
+
+	return failed
+}
+
+// newOracle returns the oracle of a new cluster, whose four hosts have the initial state.
+func newOracle(c *cluster, seen map[string]int) *oracle {
+	o := &oracle{
+		cluster:     c,
+		selections:  map[string]*selection{},
+		pausedHosts: map[string]bool{},
+		judged:      map[string]bool{},
+		uncertain:   map[string]map[string]bool{},
+		actions:     map[string]bool{},
+		started:     map[int]string{},
+		seen:        seen,
+	}
+
+	initial := initialState()
+	requests := []request{o.requestFor(hostList(), initial[hostList()])}
+	for _, app := range appNames() {
+		requests = append(requests, createApplication(application(app)))
+		requests = append(requests, setTemplate(app, template(app, initial[row{appRow, "", app}])))
+	}
+
+	for _, role := range roleNames() {
+		selector, apps := parseRole(initial[row{roleRow, "", role}])
+		requests = append(requests, createRole(role, selector, apps...))
+	}
+
+	o.start(site(requests...))
+	o.addRevision(initial).isReleased = true
+	o.addHost("Prod", "p1", "a")
+	o.addHost("Prod", "p2", "a")
+	o.addHost("Prod", "p3", "b")
+	o.addHost("Staging", "s1", "a")
+	o.settle()
+	o.afterStep = o.observe
+	o.afterAgent = o.observeOrders
+	return o
+}

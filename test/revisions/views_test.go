@@ -1,0 +1,204 @@
+package revisions
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// mayHave reports whether a host's view may contain a revision.
+func (r *revision) mayHave(m *machine) bool {
+	_, hadTurn := r.turns[m.name]
+	return r.isReleased || hadTurn
+}
+
+// mustHave reports whether a host's view must contain a revision. A host keeps a canceled revision only until
+// someone edits one of the objects of its rollout.
+func (o *oracle) mustHave(r *revision, m *machine) bool {
+	if !r.isCanceled {
+		return r.isReleased || r.turns[m.name]
+	}
+
+	rows := r.rollout.rows()
+	return r.turns[m.name] && !slices.ContainsFunc(o.revisions[r.number:], func(later *revision) bool {
+		return later.rollout != r.rollout && later.mayHave(m) && later.rows.overlaps(rows)
+	})
+}
+
+// views yields each view that a host may have, as a function that reports whether the view includes a revision.
+func (o *oracle) views(m *machine) iter.Seq[func(*revision) bool] {
+	required := map[*revision]bool{}
+	bits := map[*revision]int{} // of the optional revisions
+	for _, r := range o.revisions {
+		if o.mustHave(r, m) {
+			required[r] = true
+		} else if r.mayHave(m) {
+			bits[r] = 1 << len(bits)
+		}
+	}
+
+	return func(yield func(func(*revision) bool) bool) {
+		for subset := range 1 << len(bits) {
+			if !yield(func(r *revision) bool { return required[r] || subset&bits[r] != 0 }) {
+				return
+			}
+		}
+	}
+}
+
+// filesOf returns the file of each application on a machine.
+func filesOf(m *machine) map[string]string {
+	files := map[string]string{}
+	for _, app := range appNames() {
+		if content, ok := m.files[fileOf(app)]; ok {
+			files[app] = content
+		}
+	}
+
+	return files
+}
+
+// checkOrder checks that a new order brings a machine to one of the views that its host may have.
+func (o *oracle) checkOrder(m *machine, steps []step) {
+	o.seen["order"]++
+	uncertain := o.uncertain[m.name]
+	for _, s := range m.failed {
+		uncertain[s.Origin.Application] = true
+	}
+
+	files := filesOf(m)
+	hasFiles := false
+	for _, s := range steps {
+		if s.Fail != "" {
+			o.fatalf("planning error: %s on %s: %s", s.Resource, m.name, s.Fail)
+		}
+
+		if s.Collection != "files" {
+			continue
+		}
+
+		hasFiles = true
+		app := strings.TrimPrefix(s.Resource, fileOf(""))
+		delete(uncertain, app)
+		delete(files, app)
+		if s.Verb == "apply" {
+			files[app] = s.content
+			o.checkTokens(m, s.content)
+		}
+	}
+
+	if hasFiles {
+		o.checkFiles(m, files, uncertain)
+	}
+}
+
+// checkTokens checks that a host may receive each value in a file.
+func (o *oracle) checkTokens(m *machine, content string) {
+	values, members, _ := strings.Cut(content, " |")
+	for token := range strings.FieldsSeq(values) {
+		o.checkQuarantine(m, token)
+		first := slices.IndexFunc(o.revisions, func(r *revision) bool { return r.contains(token) })
+		isAllowed := func(r *revision) bool { return r.contains(token) && r.mayHave(m) }
+		if first < 0 || slices.ContainsFunc(o.revisions, isAllowed) { // a default, or a value of its view
+			continue
+		}
+
+		if o.revisions[first].isCanceled {
+			o.violated(1, "%s receives %s of the canceled revision %d", m.name, token, first)
+		}
+
+		o.violated(1, "%s receives %s of the unreleased revision %d without a turn", m.name, token, first)
+	}
+
+	// A list follows its members with a delay, so it is enough that each member has matched at some time.
+	for member := range strings.FieldsSeq(members) {
+		memberTiers := o.valuesSeen(o.machine(member), row{labelRow, member, ""})
+		if !slices.ContainsFunc(o.valuesSeen(m, hostList()), func(t string) bool { return slices.Contains(memberTiers, t) }) {
+			o.violated(2, "%s receives a list with %s, which has never matched in their views", m.name, member)
+		}
+	}
+}
+
+func (r *revision) contains(token string) bool {
+	return slices.Contains(slices.Collect(maps.Values(r.rows)), token)
+}
+
+// valuesSeen returns the values of a row that may ever have been in a host's view.
+func (o *oracle) valuesSeen(m *machine, of row) (values []string) {
+	for _, r := range o.revisions {
+		if value, ok := r.rows[of]; ok && r.mayHave(m) {
+			values = append(values, value)
+		}
+	}
+
+	return values
+}
+
+// checkQuarantine checks that a value which has stopped a rollout goes to no further host. The quarantine ends when
+// the hosts that were failing no longer have the value.
+func (o *oracle) checkQuarantine(m *machine, token string) {
+	for _, q := range o.quarantines {
+		if _, isExempt := q.exempt[m.name]; q.token == token && !isExempt && o.isFailing(token, q.exempt) {
+			o.violated(5, "%s receives %s, which has stopped the rollout of revision %d", m.name, token, q.revision.number)
+		}
+	}
+}
+
+// checkFiles checks that the files of a machine are the rendering of one view, except for the ignored applications.
+func (o *oracle) checkFiles(m *machine, files map[string]string, ignored map[string]bool) {
+	got := map[string]string{}
+	for app, content := range files {
+		got[app], _, _ = strings.Cut(content, " |")
+	}
+
+	isIgnored := func(app, _ string) bool { return ignored[app] }
+	maps.DeleteFunc(got, isIgnored)
+	allowed := map[string]bool{}
+	for includes := range o.views(m) {
+		want := stateOf(o.revisions, includes).render(m)
+		maps.DeleteFunc(want, isIgnored)
+		if maps.Equal(got, want) {
+			return
+		}
+
+		allowed[fmt.Sprint(want)] = true
+	}
+
+	o.fatalf("invariants 2, 3 and 6: %s gets %v, but its view is %s",
+		m.name, got, strings.Join(slices.Sorted(maps.Keys(allowed)), " or "))
+}
+
+// checkMachine checks that a machine with no work left has all of its view, with the current members of the host list.
+func (o *oracle) checkMachine(m *machine) {
+	files := filesOf(m)
+	o.checkFiles(m, files, nil)
+	for _, app := range appNames() {
+		if _, hasFile := files[app]; hasFile != m.packages[app] {
+			o.violated(3, "%s has the files %v, but the packages %v", m.name, files, m.packages)
+		}
+	}
+
+	_, members, hasList := strings.Cut(files["lb"], " |")
+	for _, other := range o.machines {
+		isListed := slices.Contains(strings.Fields(members), other.name)
+		if hasList && !o.mayList(m, other, isListed) {
+			o.violated(2, "the list on %s is [%s], which is wrong about %s", m.name, members, other.name)
+		}
+	}
+}
+
+// mayList reports whether the views of a list's reader and of another host can explain whether that host is listed.
+func (o *oracle) mayList(reader, other *machine, isListed bool) bool {
+	for readerView := range o.views(reader) {
+		tier := stateOf(o.revisions, readerView)[hostList()]
+		for otherView := range o.views(other) {
+			if matches := stateOf(o.revisions, otherView)[row{labelRow, other.name, ""}] == tier; matches == isListed {
+				return true
+			}
+		}
+	}
+
+	return false
+}
