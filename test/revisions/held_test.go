@@ -1,0 +1,192 @@
+package revisions
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// The tests in this file check that a change which is held back or canceled reaches no host by another way.
+
+func TestUnrelatedEditsPassAFailedCanary(t *testing.T) {
+	s := newShop(t)
+	id := s.failCanary()
+	s.do(set(staging, "w", "w2"))
+	s.do(setTemplate("motd", "M2"))
+	s.expectFile("motd", "M2", s.p2, s.p3, s.s1)
+	s.expectFile("web", "T1 v1 w2", s.s1)
+	s.expectNever(bad, s.p2, s.p3, s.s1)
+	s.expectState(id, model.RolloutStopped)
+}
+
+func TestUnrelatedEditsOfASitePassItsFailedCanary(t *testing.T) {
+	s := newShop(t)
+	id := s.do(site(set(prod, "v", bad)).with("canary=p1"))
+	s.do(site(set(staging, "w", "w2")))
+	s.do(site(setTemplate("motd", "M2")))
+	s.expectNever(bad, s.p2, s.p3, s.s1)
+	s.expectFile("motd", "M2", s.p2, s.p3, s.s1)
+	s.expectFile("web", "T1 v1 w2", s.s1)
+	s.expectState(id, model.RolloutStopped)
+}
+
+func TestEditThatJoinsAStoppedRolloutRetriesTheFailedHostFirst(t *testing.T) {
+	s := newShop(t)
+	first := s.do(site(set(prod, "v", bad), setTemplate("motd", "M2")).with("canary=p1"))
+	s.expectState(first, model.RolloutStopped)
+	s.forget()
+
+	second := s.do(setTemplate("motd", "M3"))
+	s.expectUntouched(s.p2, s.p3, s.s1)
+	s.expectState(first, model.RolloutReplaced)
+	s.expectState(second, model.RolloutStopped)
+	if !strings.Contains(strings.Join(s.p1.events, "\n"), "run reload-web") {
+		t.Errorf("p1 ran %q, want the failed handler again", s.p1.events)
+	}
+}
+
+func TestHostThatEnrollsAfterAFailedCanaryGetsTheReleasedValue(t *testing.T) {
+	s := newShop(t)
+	s.failCanary()
+	p4 := s.addHost("Prod", "p4", "web")
+	s.expectFile("web", "T1 v1 w1", p4)
+
+	id := s.do(set(prod, "v", "v2"))
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectFile("web", "T1 v2 w1", s.p1, s.p2, s.p3, p4)
+	s.expectNever(bad, s.p2, s.p3, p4)
+}
+
+func TestHostThatEnrollsDuringARolloutGetsATurn(t *testing.T) {
+	s := newShop(t)
+	id := s.pauseAfter(s.p1, set(prod, "v", "v2"))
+	p4 := s.addHost("Prod", "p4", "web")
+	s.expectFile("web", "T1 v1 w1", p4)
+
+	s.do(control(id, "resume"))
+	s.expectFile("web", "T1 v2 w1", s.p1, s.p2, s.p3, p4)
+	if got := s.rollout(id); got.Counts.Succeeded != 4 {
+		t.Errorf("the rollout is %+v, want 4 hosts that succeeded", got)
+	}
+}
+
+func TestCanceledValueIsNotDeliveredByALaterEdit(t *testing.T) {
+	s := newShop(t)
+	s.do(control(s.failCanary(), "cancel"))
+	s.expectUntouched(s.machines...)
+
+	s.do(set(prod, "w", "w2"))
+	s.expectFile("web", "T1 v1 w2", s.p2, s.p3)
+	s.expectFile("web", "T1 bad w2", s.p1)
+	s.expectNever(bad, s.p2, s.p3)
+}
+
+func TestCanceledValueIsNotDeliveredByALaterInstallation(t *testing.T) {
+	s := newShop(t)
+	p4 := s.addHost("Prod", "p4", "spare")
+	p5 := s.addHost("Prod", "p5", "spare")
+	s.do(control(s.failCanary(), "cancel"))
+	s.do(action("label.tier:spare", "install", object{"application": "web"}).with("batch=1"))
+	s.expectFile("web", "T1 v1 w1", p4, p5)
+}
+
+func TestSiteRestoresACanceledValueOnlyWithAnOverride(t *testing.T) {
+	s := newShop(t)
+	apply := site(set(prod, "v", bad))
+	id := s.do(apply.with("canary=p1"))
+	canceled := s.rollout(id).Revisions
+	s.do(control(id, "cancel"))
+	s.forget()
+	s.expectConflict(apply, "override")
+
+	apply.body.(object)["override"] = canceled
+	s.expectState(s.do(apply), model.RolloutStopped)
+	s.expectEvents(s.p1, "run reload-web")
+	s.expectUntouched(s.p2, s.p3, s.s1)
+}
+
+func TestSettingPassesAPausedTemplate(t *testing.T) {
+	s := newShop(t)
+	id := s.pauseAfter(s.s1, site(setTemplate("web", "T2 ${v} ${w}")))
+	s.expectFile("web", "T2 v1 w1", s.s1)
+
+	hotfix := site(set(prod, "w", "hotfix"))
+	plan := s.try(hotfix.with("dry_run=true")).body
+	if !strings.Contains(plan, "-T1 v1 w1") || !strings.Contains(plan, "+T1 v1 hotfix") || strings.Contains(plan, "T2 ") {
+		t.Errorf("the plan does not lead from T1 to T1 with the hotfix: %s", plan)
+	}
+
+	s.do(hotfix)
+	s.expectFile("web", "T1 v1 hotfix", s.p1, s.p2, s.p3)
+
+	s.do(control(id, "resume"))
+	s.expectFile("web", "T2 v1 hotfix", s.p1, s.p2, s.p3)
+}
+
+func TestHostListIsRenderedWithTheReleasedTemplate(t *testing.T) {
+	s := newShop(t)
+	balancer := s.addBalancer("role:web env:Prod")
+	s.closeWindow()
+	s.do(setTemplate("lb", balancerTemplate("L2")))
+	s.addHost("Prod", "p4", "web")
+	s.expectFile("lb", "L1 p1 p2 p3 p4", balancer)
+
+	s.openWindow()
+	s.expectFile("lb", "L2 p1 p2 p3 p4", balancer)
+}
+
+func TestDriftIsRepairedWithTheHostsOwnView(t *testing.T) {
+	s := newShop(t)
+	s.failCanary()
+	s.tamper(s.p2, "web", "edited by hand")
+	s.do(request{"PUT", s.p2.path() + "/drift/_reapply", nil})
+	s.expectFile("web", "T1 v1 w1", s.p2)
+}
+
+// addDormantFile returns the request that adds a file which exists only while the host list has members.
+func addDormantFile() request {
+	return addFile("motd", object{"name": "extra", "path": "/etc/extra", "when": "${peers?size > 0}"})
+}
+
+func TestApprovalCoversWhatARevisionCanChangeLater(t *testing.T) {
+	for name, test := range map[string]struct{ before, gated request }{
+		"dormant condition": {
+			gated: addDormantFile(),
+		},
+		"role for future hosts": {
+			gated: createRole("future", "label.tier:future", "web"),
+		},
+		"label that changes a host list": {
+			before: addDormantFile(),
+			gated:  request{"PUT", staging + "/hosts/s1", object{"labels": object{"tier": "web", "go": "yes"}}},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.do(listHosts("label.go:yes"))
+			if test.before.method != "" {
+				s.do(test.before)
+			}
+
+			s.addUser("ann", "users")
+			s.write("PUT", prod, object{"gates": object{"approvalAbove": 0}})
+			s.user = "ann"
+			s.expectConflict(test.gated, "must approve")
+
+			s.do(set(staging, "w", "w2"))
+			s.expectFile("web", "T1 v1 w2", s.s1)
+		})
+	}
+}
+
+func TestRoleForFutureHostsWaitsForTheWindow(t *testing.T) {
+	s := newShop(t)
+	s.closeWindow()
+	s.do(createRole("future", "label.tier:future", "web"))
+	p4 := s.addHost("Prod", "p4", "future")
+	s.expectFile("web", "", p4)
+
+	s.openWindow()
+	s.expectFile("web", "T1 v1 w1", p4)
+}
