@@ -51,7 +51,7 @@ func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, err
 // auditedCommand returns the part of an audit message that describes a rollout's command, or "" if it has none. The
 // hosts' secrets are masked in the arguments.
 func auditedCommand(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) string {
-	if ro.Action.Action != rollout.ActionCommand {
+	if ro.Action == nil || ro.Action.Action != rollout.ActionCommand {
 		return ""
 	}
 

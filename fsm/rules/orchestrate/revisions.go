@@ -576,6 +576,12 @@ func checkDeleted(tx *state.Tx, row state.Row) error {
 	return nil
 }
 
+// OverlapsUnreleased reports whether the transaction's undelivered writes overlap an unreleased revision.
+func OverlapsUnreleased(tx *state.Tx, orgID string) bool {
+	w := pendingWrites(tx)[orgID]
+	return w != nil && len(revision.Overlapping(tx, w.diff(tx))) > 0
+}
+
 // DeliverTurn delivers what an action on a selection has written in one host's turn. The action has a single revision
 // for all its hosts, so nothing is recorded. It returns a Conflict error if the write overlaps an unreleased revision,
 // because one host's turn cannot join another rollout.

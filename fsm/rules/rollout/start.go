@@ -56,8 +56,68 @@ func (w World) Start(
 	}
 
 	ro.Title = withPath(tx, orgID, ro.Title, req.Resource)
-	preview, err := w.start(tx, ro, hosts, waves)
+	start := w.start
+	if w.mustJoin(tx, ro, hosts) {
+		start = w.startAsEdit
+	}
+
+	preview, err := start(tx, ro, hosts, waves)
 	return ro, preview, err
+}
+
+// mustJoin reports whether an action changes the same thing as an unreleased revision, on few enough hosts to write
+// them all in one commit. One host's turn cannot join another rollout, so a larger action fails on such hosts.
+func (w World) mustJoin(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow) bool {
+	if !actionOf(ro).reversible || len(hosts) > maxTried || len(revision.ListUnreleased(tx.Before(), ro.OrgID)) == 0 {
+		return false
+	}
+
+	dryRun := state.DryRun(tx.Before(), tx.Actor())
+	_, err := w.writeAll(dryRun, ro.Action, hosts)
+	return err == nil && orchestrate.OverlapsUnreleased(dryRun, ro.OrgID)
+}
+
+// startAsEdit writes the rows of an action for all its hosts now. ro becomes the rollout of an ordinary revision, which
+// joins the rollouts that it overlaps.
+func (w World) startAsEdit(
+	tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow, waves model.Waves,
+) (model.Plan, error) {
+	preview, err := w.writeAll(tx, ro.Action, hosts)
+	if err != nil {
+		return preview, err
+	}
+
+	preview.Description = ro.Title
+	ro.Action = nil
+	ro.Subjects = nil
+	_, err = orchestrate.BeginRollout(tx, ro, waves)
+	return preview, err
+}
+
+// writeAll runs an action that edits the desired state on each host, without delivering the result. The plan lists the
+// selected and the skipped hosts.
+func (w World) writeAll(tx *state.Tx, action *model.HostAction, hosts []*model.HostRow) (out model.Plan, err error) {
+	def := actionsByName()[action.Action]
+	for _, host := range hosts {
+		name := environmentName(tx, host.EnvID()) + "/" + host.Name
+		out.Selected = append(out.Selected, name)
+		t := &target{HostAction: *action, tx: tx, world: w, host: host}
+		if why := t.skipReason(def); why != "" {
+			out.Skipped = addToGroup(out.Skipped, why, name)
+			continue
+		}
+
+		switch err := def.run(t); {
+		case isSkip(err):
+			out.Skipped = addToGroup(out.Skipped, err.Error(), name)
+		case err != nil:
+			return out, err
+		default:
+			out.Count++
+		}
+	}
+
+	return out, nil
 }
 
 // Check validates an action and tries it on the hosts without writing anything. It returns the Invalid error that Start
