@@ -1,10 +1,13 @@
 package api
 
 import (
+	"strings"
+
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -317,6 +320,14 @@ func contextOwner(c *call, r state.Reader, at scope, level string) (model.Owner,
 	}
 
 	row, _, err := lookup.ContextByName(r, at.org.ID, hostID, c.params["app"])
+
+	// The settings of an installation can be written before the host's turn, so that it starts with them.
+	if err != nil && at.host != nil && strings.HasPrefix(c.route.Name, "settings.") {
+		if awaited, ok := orchestrate.AwaitedInstallation(r, at.host, c.params["app"]); ok {
+			return lookup.OwnerOf(awaited), nil
+		}
+	}
+
 	if err != nil {
 		return model.Owner{}, err
 	}

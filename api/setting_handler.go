@@ -28,6 +28,10 @@ func settingEndpoints() map[string]endpoint {
 		}),
 		"settings.create": creating(auth.Operate, marksSecrets,
 			withBody(func(c *call, tx *state.Tx, at scope, doc model.Setting) (any, error) {
+				if err := storeAwaitedInstallation(c, tx, at); err != nil {
+					return nil, err
+				}
+
 				made, err := orchestrate.CreateSetting(tx, at.owner, doc, c.trigger())
 				return settingResponse(c, tx, at, made, err)
 			})),
@@ -76,12 +80,28 @@ func replaceSettings(c *call, tx *state.Tx, at scope, doc model.SettingBulk) (an
 		}
 	}
 
+	if err := storeAwaitedInstallation(c, tx, at); err != nil {
+		return nil, err
+	}
+
 	if err := orchestrate.BulkSettings(tx, at.owner, *doc.Settings, noDelete, c.trigger()); err != nil {
 		return nil, err
 	}
 
 	// The response also has settings that were not sent. Concurrent changes to them must not cause a conflict.
 	return list(lookup.Settings(tx.Untracked(), at.owner, c.showOptions(at.role))), nil
+}
+
+// storeAwaitedInstallation stores the installation that owns the settings in the path, if a role will assign it only
+// in the host's turn. It stays dormant until then.
+func storeAwaitedInstallation(c *call, tx *state.Tx, at scope) error {
+	if at.owner.Level != model.LevelContext || lookup.CheckOwnerExists(tx, at.owner) == nil {
+		return nil
+	}
+
+	doc := model.ApplicationContext{Application: c.params["app"], ByRole: true}
+	_, err := orchestrate.InstallApplication(tx, at.org.ID, at.host.ID, doc)
+	return err
 }
 
 // settingResponse returns the response to a change of a setting, or err if that is not nil. The stored value may be a

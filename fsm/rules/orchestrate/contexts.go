@@ -70,6 +70,18 @@ func InstallApplication(tx *state.Tx, orgID, hostID string, doc model.Applicatio
 	return installed, BulkSettings(tx, lookup.OwnerOf(installed), doc.Settings, true, Trigger{Handlers: true})
 }
 
+// AwaitedInstallation returns the installation of an application that a host's roles assign in the latest state, for a
+// host that has not had its turn yet. The row may not be stored. It returns false if no role assigns the application.
+func AwaitedInstallation(r state.Reader, host *model.HostRow, appName string) (*model.ContextRow, bool) {
+	app, err := lookup.ByName[model.ApplicationRow](r, host.OrgID, appName)
+	if err != nil {
+		return nil, false
+	}
+
+	_, membership := newMembershipPlanner(r, host.OrgID).next(host, causeOfWrite(r, host.ID))
+	return newContext(r, host.OrgID, host.ID, app.ID), slices.Contains(membership.AppIDs, app.ID)
+}
+
 // newContext returns the row of a new installation. It does not store it.
 func newContext(r state.Reader, orgID, hostID, appID string) *model.ContextRow {
 	return &model.ContextRow{
