@@ -399,7 +399,11 @@ func (t *transition) hasAction(task *model.Task) bool {
 
 	return slices.ContainsFunc(app.Document.Handlers, func(handler model.Handler) bool {
 		return slices.ContainsFunc(handler.Do, func(do model.Action) bool {
-			_, name, _ := do.Target()
+			kind, name, _ := do.Target()
+			if kind == "resource" {
+				name = strings.TrimPrefix(name, task.Origin.Type+"/")
+			}
+
 			return do.Action == "execute" && name == task.Origin.Name
 		})
 	})
