@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -258,7 +259,7 @@ func (o *outbox) createOrderBatch(ctx context.Context, hosts []string) (made int
 	err = o.d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		made = 0
 		for _, h := range hosts {
-			_, ok, err := agents.NextOrder(tx, h, rand.Text(), o.d.cfg.Term, o.d.cfg.OrderTTL)
+			_, ok, err := orchestrate.NextOrder(tx, h, rand.Text(), o.d.cfg.Term, o.d.cfg.OrderTTL)
 			if err != nil {
 				return fmt.Errorf("order for host %s: %w", h, err)
 			}

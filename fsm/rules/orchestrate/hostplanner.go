@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -37,6 +38,20 @@ func CatchUp(tx *state.Tx, hostID string) error {
 
 	p := hostPlanner{tx: tx, hostID: hostID}
 	return p.plan(nil)
+}
+
+// NextOrder is like agents.NextOrder, but first plans the host's unsent configuration change again if a deferred plan
+// has yet to reach it. The host would otherwise run a value that a later revision has already replaced.
+func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
+	r := tx.Untracked()
+	first := agents.FirstOpen(r, hostID)
+	if first != nil && len(first.Moves) > 0 && len(document.UpcomingPlans(r, first.OrgID, hostID)) > 0 {
+		if err := CatchUp(tx, hostID); err != nil {
+			return nil, false, err
+		}
+	}
+
+	return agents.NextOrder(tx, hostID, id, term, ttl)
 }
 
 // plan plans the host's deferred moves together with own, which may be nil.
