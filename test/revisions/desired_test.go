@@ -115,9 +115,16 @@ func (d desired) render(m *machine) map[string]string {
 
 // stateOf returns the desired state that results from the revisions, in order, for which include returns true.
 func stateOf(revisions []*revision, include func(*revision) bool) desired {
-	state := desired{}
+	var withdrawn []*revision
 	for _, r := range revisions {
 		if include(r) {
+			withdrawn = append(withdrawn, r.withdraws...)
+		}
+	}
+
+	state := desired{}
+	for _, r := range revisions {
+		if include(r) && !slices.Contains(withdrawn, r) {
 			maps.Copy(state, r.rows)
 		}
 	}

@@ -137,12 +137,11 @@ func TestCanaryThatLosesAnApplicationKeepsItsSettings(t *testing.T) {
 func TestSettingsOfAnInstallationCanBeWrittenBeforeItsTurn(t *testing.T) {
 	s := newShop(t)
 	p4 := s.addHost("Prod", "p4", "spare")
-	s.closeWindow()
-	s.do(updateRole("web", "*", "web"))
+	id := s.hold(updateRole("web", "*", "web"))
 	s.do(set(installation(p4, "web"), "w", "own"))
 	s.expectFile("web", "", p4)
 
-	s.openWindow()
+	s.do(control(id, "resume"))
 	s.expectFile("web", "T1 v1 own", p4)
 	s.expectNever("T1 v1 w1", p4)
 }
@@ -274,14 +273,14 @@ func TestDriftIsNotAdoptedWhileTheHostLacksAnEditOfTheApplication(t *testing.T) 
 	s.start(adopt)
 
 	s.hold(setTemplate("motd", "M2"))
-	s.expectConflict(adopt, "revision")
+	s.expectConflict(adopt, "another version")
 }
 
 func TestHostIsNotClonedWhileItLacksAnEditOfItsOwnSettings(t *testing.T) {
 	s := newShop(t)
 	id := s.hold(set(s.p1.path(), "v", "v2"))
 	clone := request{"PUT", s.p1.path() + "/_clone?name=copy", nil}
-	s.expectConflict(clone, "revision")
+	s.expectConflict(clone, "another version")
 
 	s.do(control(id, "resume"))
 	s.do(clone)

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -128,7 +129,7 @@ func (c *cluster) dispatch(m *machine) {
 	}
 
 	c.update(func(tx *state.Tx) error {
-		_, _, err := agents.NextOrder(tx, m.hostID, model.NewID(), 1, 30*24*time.Hour)
+		_, _, err := orchestrate.NextOrder(tx, m.hostID, model.NewID(), 1, 30*24*time.Hour)
 		return err
 	})
 

@@ -47,6 +47,7 @@ func tiers() []string { return []string{"a", "b", "c"} }
 type generator struct {
 	*rand.Rand
 	hosts  []string
+	rows   []row // that earlier operations write
 	tokens int
 	writes int // number of operations that may start a rollout
 }
@@ -98,37 +99,60 @@ func (g *generator) waves() waves {
 	return waves{canary: pick(g, "", "", "p1", pick(g, g.hosts...)), batch: pick(g, 0, 1, 1, 2), check: g.IntN(5) == 0}
 }
 
-// row returns a random row with a new value.
-func (g *generator) row() (row, string) {
-	host := pick(g, g.hosts...)
-	setting := row{settingRow, pick(g, "org", "org", "Prod", "Prod", "Staging", "web", host), pick(g, "v", "v", "w")}
-	switch n := g.IntN(20); {
-	case n < 7:
-		return setting, g.riskyToken(setting.name)
-	case n < 9:
-		return setting, ""
-	case n < 13:
-		return row{appRow, "", pick(g, appNames()...)}, g.riskyToken("T")
-	case n < 15:
-		apps := pick(g, "web", "web", "motd", "lb", "web,motd", "lb,web", "")
-		return row{roleRow, "", pick(g, roleNames()...)}, g.selector() + " " + apps
-	case n < 17:
-		return row{labelRow, host, ""}, pick(g, tiers()...)
-	case n < 19:
-		return row{installRow, host, pick(g, "web", "lb")}, pick(g, "yes", "yes", "")
+// row returns a random row. It prefers the rows of recent operations, so that rollouts often join.
+func (g *generator) row() row {
+	if len(g.rows) > 0 && g.IntN(3) == 0 {
+		return pick(g, g.rows[max(len(g.rows)-4, 0):]...)
 	}
 
-	return hostList(), pick(g, tiers()...)
+	host := pick(g, g.hosts...)
+	switch n := g.IntN(21); {
+	case n < 9:
+		return row{settingRow, pick(g, "org", "org", "Prod", "Prod", "Staging", "web", host), pick(g, "v", "v", "w")}
+	case n < 13:
+		return row{appRow, "", pick(g, appNames()...)}
+	case n < 15:
+		return row{roleRow, "", pick(g, roleNames()...)}
+	case n < 17:
+		return row{labelRow, host, ""}
+	case n < 19:
+		return row{installRow, host, pick(g, "web", "lb")}
+	case n < 20:
+		return row{settingRow, host, "x"}
+	}
+
+	return hostList()
+}
+
+// value returns a new value for a row, or "" to delete it.
+func (g *generator) value(r row) string {
+	switch {
+	case r.kind == appRow:
+		return g.riskyToken("T")
+	case r.kind == roleRow:
+		return g.selector() + " " + pick(g, "web", "web", "motd", "lb", "web,motd", "lb,web", "")
+	case r.kind == labelRow || r == hostList():
+		return pick(g, tiers()...)
+	case r.kind == installRow:
+		return pick(g, "yes", "yes", "")
+	case r.name == "x":
+		return g.token(r.name)
+	case g.IntN(6) == 0:
+		return ""
+	}
+
+	return g.riskyToken(r.name)
 }
 
 // edit writes one row, or applies a site with several.
 func (g *generator) edit() operation {
 	rows := desired{}
 	for range pick(g, 1, 1, 1, 2, 3) {
-		r, value := g.row()
-		rows[r] = value
+		r := g.row()
+		rows[r] = g.value(r)
 	}
 
+	g.rows = append(g.rows, rows.sortedRows()...)
 	w := g.waves()
 	isDeferred := g.IntN(6) == 0
 	g.writes++
@@ -173,7 +197,7 @@ func (o *oracle) edit(rows desired, w waves) response {
 	if result.isSuccess() {
 		o.seen[fmt.Sprintf("write of %d rows", len(changed))]++
 		o.seen["write of "+changed.sortedRows()[0].kind]++
-		o.recordWrite(changed, result.rollout(), w, nil)
+		o.recordWrite(o.addRevision(changed), result.rollout(), w)
 	}
 
 	return result
@@ -278,44 +302,13 @@ func (o *oracle) control(id, verb string, w waves) string {
 		t.state = model.RolloutRunning
 		o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool { return q.revision.rollout == t })
 	case "cancel":
-		t.isOver = true
-		for _, r := range t.revisions {
-			r.isCanceled = !r.isReleased
-		}
+		t.cancel()
 	case "revert":
-		o.recordWrite(o.earlierRows(t), result.rollout(), w, t)
+		o.recordRevert(t, result.rollout(), w)
 		return result.rollout()
 	}
 
 	return id
-}
-
-// earlierRows returns what reverting a rollout writes: the earlier values of its rows, unless they were edited again.
-func (o *oracle) earlierRows(t *trackedRollout) desired {
-	rows := desired{}
-	for r := range t.rows() {
-		isEditedAgain := false
-		isWritten := false
-		earlier := ""
-		for _, rev := range o.revisions {
-			value, ok := rev.rows[r]
-			switch {
-			case ok && rev.rollout == t:
-				isWritten = true
-			case !ok || rev.isCanceled:
-			case isWritten:
-				isEditedAgain = true
-			default:
-				earlier = value
-			}
-		}
-
-		if !isEditedAgain {
-			rows[r] = earlier
-		}
-	}
-
-	return rows
 }
 
 func (g *generator) enroll() operation {
@@ -328,6 +321,8 @@ func (g *generator) enroll() operation {
 
 func (o *oracle) addHost(env, name, tier string) {
 	o.enroll(env, name, model.Labels{"tier": tier})
+	o.installing[name] = true
+	o.sent[name] = map[string]string{}
 	o.uncertain[name] = map[string]bool{}
 	o.addRevision(desired{{labelRow, name, ""}: tier}).isReleased = true
 }
@@ -410,6 +405,20 @@ func (g *generator) selection() operation {
 
 		o.seen["action"]++
 		o.started[number] = id
+
+		// An action that overlaps an unreleased revision becomes an ordinary edit.
+		written := desired{}
+		for _, m := range o.machines {
+			if o.hasOwnX(m, token) {
+				written[row{settingRow, m.name, "x"}] = token
+			}
+		}
+
+		if len(written) > 0 {
+			o.recordWrite(o.addRevision(written), id, w)
+			return
+		}
+
 		o.selections[id] = &selection{token: token, written: map[string]bool{}}
 		for _, m := range o.machines {
 			o.actions[m.name] = o.actions[m.name] || token == ""

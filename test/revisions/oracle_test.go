@@ -30,6 +30,7 @@ import (
 type revision struct {
 	number     int
 	rows       desired
+	withdraws  []*revision // the canceled revisions that it reverts
 	isReleased bool
 	isCanceled bool
 	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
@@ -78,11 +79,13 @@ type oracle struct {
 	isNight     bool // the window is open, if Prod has one
 	pausedHosts map[string]bool
 
-	judged    map[string]bool            // IDs of the orders that were checked
-	uncertain map[string]map[string]bool // by host, the applications whose files have drifted or missed a step
-	actions   map[string]bool            // hosts that may have queued actions
-	lastIndex uint64
-	seen      map[string]int // how often each kind of event has happened
+	judged     map[string]bool              // IDs of the orders that were checked
+	uncertain  map[string]map[string]bool   // by host, the applications whose files have drifted or missed a step
+	actions    map[string]bool              // hosts that may have queued actions
+	installing map[string]bool              // new hosts that have not finished their first changes
+	sent       map[string]map[string]string // by host, the file of each application as it was last sent
+	lastIndex  uint64
+	seen       map[string]int // how often each kind of event has happened
 
 	started map[int]string // IDs of rollouts, by the number of the operation
 	log     []string
@@ -110,10 +113,57 @@ func (o *oracle) addRevision(rows desired) *revision {
 	return r
 }
 
-// recordWrite records an accepted request. id is the ID of its rollout, or "". reverts is the rollout that it reverts,
-// or nil.
-func (o *oracle) recordWrite(rows desired, id string, w waves, reverts *trackedRollout) {
-	added := o.addRevision(rows)
+// cancel removes the revisions of a rollout from the latest state, unless they are released.
+func (t *trackedRollout) cancel() {
+	t.isOver = true
+	for _, r := range t.revisions {
+		r.isCanceled = !r.isReleased
+	}
+}
+
+// recordRevert records the revert of a rollout. The revert of a released rollout writes the earlier values. Any other
+// rollout is canceled, and its revert takes it off the hosts that have it.
+func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
+	t.cancel()
+	first := t.revisions[0]
+	if first.isCanceled {
+		revert := o.addRevision(desired{})
+		revert.withdraws = t.revisions
+		o.recordWrite(revert, id, w)
+		return
+	}
+
+	rows := desired{}
+	for written := range t.rows() {
+		rows[written] = o.valueBefore(t, written)
+	}
+
+	// Reverting a revert brings back the canceled revisions.
+	for _, r := range t.revisions {
+		maps.Copy(rows, stateOf(r.withdraws, func(*revision) bool { return true }))
+	}
+
+	latest := o.latest()
+	maps.DeleteFunc(rows, func(written row, value string) bool { return value == latest[written] })
+	o.recordWrite(o.addRevision(rows), id, w)
+}
+
+// valueBefore returns the value that a row had before the first revision of a rollout wrote it.
+func (o *oracle) valueBefore(t *trackedRollout, written row) (value string) {
+	for _, r := range o.revisions {
+		switch next, ok := r.rows[written]; {
+		case ok && r.rollout == t:
+			return value
+		case ok && !r.isCanceled:
+			value = next
+		}
+	}
+
+	return value
+}
+
+// recordWrite records the rollout of a new revision. id is "" if the request has started none.
+func (o *oracle) recordWrite(added *revision, id string, w waves) {
 	t := &trackedRollout{id: id, waves: w, isGated: o.hasWindow, state: model.RolloutRunning}
 	t.hosts = map[string]model.RolloutState{}
 	t.sawWindow = !o.hasWindow || o.isNight
@@ -123,9 +173,9 @@ func (o *oracle) recordWrite(rows desired, id string, w waves, reverts *trackedR
 		}
 
 		status := o.rollout(old.id)
-		if status.ReplacedBy != "" || status.State == model.RolloutReverted {
-			o.join(t, old, old == reverts)
-		} else if old.rows().overlaps(rows) {
+		if status.ReplacedBy != "" {
+			o.join(t, old)
+		} else if old.rows().overlaps(added.rows) {
 			o.violated(4, "revision %d overlaps the rollout of revision %d, which is still %s",
 				added.number, old.revisions[0].number, status.State)
 		}
@@ -144,8 +194,8 @@ func (o *oracle) recordWrite(rows desired, id string, w waves, reverts *trackedR
 	o.rollouts = append(o.rollouts, t)
 }
 
-// join moves the revisions of an old rollout to the rollout that replaces it. A revert does not inherit the limits.
-func (o *oracle) join(t, old *trackedRollout, isRevert bool) {
+// join moves the revisions of an old rollout to the rollout that replaces it.
+func (o *oracle) join(t, old *trackedRollout) {
 	o.seen["join"]++
 	old.isOver = true
 	t.isJoined = true
@@ -153,10 +203,6 @@ func (o *oracle) join(t, old *trackedRollout, isRevert bool) {
 	slices.SortFunc(t.revisions, func(a, b *revision) int { return a.number - b.number })
 	t.isGated = t.isGated && old.isGated
 	t.sawWindow = t.sawWindow || old.sawWindow
-	if isRevert {
-		return
-	}
-
 	t.isPaused = t.isPaused || old.isPaused
 	if t.waves.batch == 0 || (old.waves.batch > 0 && old.waves.batch < t.waves.batch) {
 		t.waves.batch = old.waves.batch
@@ -197,7 +243,6 @@ func (o *oracle) observeOrders() {
 
 func (o *oracle) observeRollout(t *trackedRollout) {
 	status := o.rollout(t.id)
-	status.Released = status.Released || status.State == model.RolloutSucceeded || status.Waves == model.Waves{} // OLD
 	if status.ReplacedBy != "" {
 		o.violated(4, "the rollout of revision %d was replaced without a request", t.revisions[0].number)
 	}
@@ -275,13 +320,20 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		// Resuming continues without the hosts that the rollout was waiting for.
 	case t.waves.batch > 0 && running > t.waves.batch:
 		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
-	case awaitsCanary && !t.isJoined && m.name != t.waves.canary:
+	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m):
 		reason = "the canary is " + string(canary)
 	}
 
 	if reason != "" {
 		o.violated(1, "%s has its turn for revision %d, although %s", m.name, last.number, reason)
 	}
+}
+
+// mayBeRecovering reports whether a host has revisions that a rollout replaces. If it is failing them, it goes first.
+func (o *oracle) mayBeRecovering(t *trackedRollout, m *machine) bool {
+	return slices.ContainsFunc(o.revisions, func(r *revision) bool {
+		return r.turns[m.name] && (r.isCanceled || r.rollout == t)
+	})
 }
 
 // release checks that a rollout may be released, and adds its revisions to the view of every host.
@@ -316,7 +368,9 @@ func (o *oracle) changesHost(t *trackedRollout, m *machine) bool {
 	for includes := range o.views(m) {
 		before := stateOf(o.revisions, includes)
 		after := stateOf(o.revisions, func(r *revision) bool { return includes(r) || r.rollout == t })
-		if maps.Equal(before.render(m), after.render(m)) {
+
+		// A revision may undo a change that was never sent.
+		if files := after.render(m); maps.Equal(files, before.render(m)) || maps.Equal(files, o.sent[m.name]) {
 			return false
 		}
 	}
@@ -344,7 +398,7 @@ func (o *oracle) observeSelection(id string) {
 			continue
 		}
 
-		if strings.Contains(o.send("GET", o.machine(h.Host).path()+"/settings/x", nil).body, `"`+s.token+`"`) {
+		if o.hasOwnX(o.machine(h.Host), s.token) {
 			s.written[h.Host] = true
 			o.addRevision(desired{{settingRow, h.Host, "x"}: s.token}).isReleased = true
 		}
@@ -353,6 +407,11 @@ func (o *oracle) observeSelection(id string) {
 	if !o.rollout(id).State.Open() {
 		delete(o.selections, id)
 	}
+}
+
+// hasOwnX reports whether a host's own setting x has a token in the latest state.
+func (o *oracle) hasOwnX(m *machine, token string) bool {
+	return token != "" && strings.Contains(o.send("GET", m.path()+"/settings/x", nil).body, `"`+token+`"`)
 }
 
 // quarantineBadValues records the bad values of a stopped rollout that hosts are failing.
@@ -379,6 +438,11 @@ func (o *oracle) checkUnsent(m *machine) {
 		delete(o.actions, m.name)
 	}
 
+	// A new machine gets one change for each application.
+	if len(open) == 0 {
+		delete(o.installing, m.name)
+	}
+
 	unsent := 0
 	for _, change := range open {
 		if change.Order == "" && len(lookup.WithTasks(view, change).Tasks) > 0 {
@@ -386,7 +450,7 @@ func (o *oracle) checkUnsent(m *machine) {
 		}
 	}
 
-	if unsent > 1 && !o.actions[m.name] {
+	if unsent > 1 && !o.actions[m.name] && !o.installing[m.name] {
 		o.violated(6, "%s has %d unsent changes", m.name, unsent)
 	}
 }

@@ -145,6 +145,8 @@ func newOracle(c *cluster, seen map[string]int) *oracle {
 		judged:      map[string]bool{},
 		uncertain:   map[string]map[string]bool{},
 		actions:     map[string]bool{},
+		installing:  map[string]bool{},
+		sent:        map[string]map[string]string{},
 		started:     map[int]string{},
 		seen:        seen,
 	}
@@ -167,8 +169,8 @@ func newOracle(c *cluster, seen map[string]int) *oracle {
 	o.addHost("Prod", "p2", "a")
 	o.addHost("Prod", "p3", "b")
 	o.addHost("Staging", "s1", "a")
-	o.settle()
 	o.afterStep = o.observe
 	o.afterAgent = o.observeOrders
+	o.settle()
 	return o
 }

@@ -69,6 +69,8 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 	}
 
 	files := filesOf(m)
+	sent := o.sent[m.name]
+	sentBefore := maps.Clone(sent)
 	hasFiles := false
 	for _, s := range steps {
 		if s.Fail != "" {
@@ -83,14 +85,25 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 		app := strings.TrimPrefix(s.Resource, fileOf(""))
 		delete(uncertain, app)
 		delete(files, app)
+		delete(sent, app)
 		if s.Verb == "apply" {
 			files[app] = s.content
+			sent[app], _, _ = strings.Cut(s.content, " |")
 			o.checkTokens(m, s.content)
 		}
 	}
 
-	if hasFiles {
-		o.checkFiles(m, files, uncertain)
+	ignored := maps.Clone(uncertain)
+	for _, app := range appNames() {
+		if _, exists := files[app]; !exists && o.installing[m.name] {
+			ignored[app] = true
+		}
+	}
+
+	// An action that was queued before the view moved runs first, and repeats what the host was last sent.
+	isRepetition := o.actions[m.name] && maps.Equal(sent, sentBefore)
+	if hasFiles && !isRepetition {
+		o.checkFiles(m, files, ignored)
 	}
 }
 
