@@ -49,7 +49,7 @@ func keepExposedSettingsSecret(c *call, tx *state.Tx, at scope) error {
 	}
 
 	// Empty ids ask for the role at the organization itself.
-	path := lookup.Path(tx.Untracked(), exposed[0])
+	path := cmp.Or(lookup.Path(tx.Untracked(), exposed[0]), "settings/"+exposed[0].Name)
 	if !at.grants.role("", "").May(auth.ReadSecret) {
 		return model.Errorf(model.Forbidden,
 			"%s would no longer be secret, and you may not see secrets: ask an administrator of the organization", path)

@@ -31,7 +31,7 @@ func ExposedSettings(tx *state.Tx, orgID string) (exposed []*model.SettingRow) {
 	for _, edit := range parameterEdits(tx) {
 		for key, secrecy := range lostSecrets(edit.old, edit.updated) {
 			lost[key] = lost[key].Or(secrecy)
-			collect(ownersBelow(r, edit.old.Base().ID), key, secrecy)
+			collect(ownersBelow(r, orgID, edit.old.Base().ID), key, secrecy)
 		}
 	}
 
@@ -124,9 +124,15 @@ func lostSecrets(old, updated model.TemplatedRow) map[string]*model.Secrecy {
 }
 
 // ownersBelow returns the IDs of an application, platform or distribution and of its contexts.
-func ownersBelow(r state.Reader, ofID string) []string {
+func ownersBelow(r state.Reader, orgID, ofID string) []string {
+	// An installation's settings also exist while the host does not have the application.
+	var installations []string
+	for _, hostID := range state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)) {
+		installations = append(installations, model.ContextID(hostID, ofID))
+	}
+
 	return slices.Concat([]string{ofID},
-		state.Keys[model.ContextRow](r, model.ContextsOfApplication(ofID)),
+		model.Union(installations, state.Keys[model.ContextRow](r, model.ContextsOfApplication(ofID))),
 		state.Keys[model.PlatformContextRow](r, model.AttachmentsOf(ofID)),
 		state.Keys[model.DistributionContextRow](r, model.AttachmentsOf(ofID)))
 }

@@ -169,3 +169,25 @@ func TestPlanSaysThatASecretChanges(t *testing.T) {
 		t.Errorf("the plan is:\n%s", got)
 	}
 }
+
+func TestSettingOfRemovedInstallationStaysSecret(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1, "applications/vault.yaml", "format: 2\nparameters: [{key: pw, schema: {secret: true}}]",
+		"roles.yaml", "vault: {hosts: 'label.vault:yes', applications: [vault]}")
+	for _, line := range []string{
+		"host label Dev/h00 vault=yes", "setting set pw hunter2 --host Dev/h00 --application vault",
+		"host label Dev/h00 vault=no",
+	} {
+		e.ok(line)
+		site.Settle()
+	}
+
+	// The setting outlives its installation, and returns with it.
+	e.edit("applications/vault.yaml", "pw", "password")
+	e.ok("apply -f " + e.folder)
+	e.ok("host label Dev/h00 vault=yes")
+	site.Settle()
+	if got := e.ok("setting show pw --host Dev/h00 --application vault"); !strings.Contains(got, model.MaskText) {
+		t.Errorf("the secret is not masked: %s", got)
+	}
+}
