@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -272,6 +273,11 @@ func keepLimits(r state.Reader, ro, other *model.RolloutRow, hosts int) {
 func stricter(own, earlier model.Waves, hosts int) model.Waves {
 	if own.Batch == model.BatchAll && own.MaxFailures == 1 {
 		own.MaxFailures = earlier.MaxFailures
+	}
+
+	// A rollout finds further hosts as it goes, so two batches that are equal today may differ later.
+	if own.Size(hosts) == earlier.Size(hosts) {
+		hosts = math.MaxInt32 / 100
 	}
 
 	return own.Stricter(earlier, hosts)
