@@ -295,6 +295,16 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 	return failing
 }
 
+// HasFailedReplaced reports whether a host has revisions of a rollout that ro replaces, and has failed its turn there.
+// Unlike FailingIn, it does not count a turn that is merely unfinished.
+func HasFailedReplaced(r state.Reader, ro *model.RolloutRow, hostID string) bool {
+	own, ok := state.Get[model.UnreleasedRow](r, ro.Key())
+	return ok && slices.ContainsFunc(revision.PositionOf(r, hostID), func(id string) bool {
+		row, hadTurn := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(model.RolloutKey(ro.OrgID, id), hostID))
+		return hadTurn && row.State == model.RolloutFailed && slices.Contains(own.Replaces, id)
+	})
+}
+
 // FindHosts returns the sorted IDs of the hosts that need a turn in an open rollout and have no row in it yet. It
 // writes nothing. If there are few, it plans them to omit the ones for which nothing changes.
 func FindHosts(tx *state.Tx, u *model.UnreleasedRow) ([]string, error) {

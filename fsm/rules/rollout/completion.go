@@ -10,9 +10,9 @@ import (
 
 // holdingUp returns the hosts that hold up a rollout: the running ones, or else those that must pass before any other
 // gets a turn, or else the pending ones.
-func (s status) holdingUp() []*model.RolloutHostRow {
+func (s status) holdingUp(r state.Reader) []*model.RolloutHostRow {
 	canary := s.where(func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary && row.State.Open() })
-	for _, rows := range [][]*model.RolloutHostRow{s.in(model.RolloutRunning), s.recovering(), canary} {
+	for _, rows := range [][]*model.RolloutHostRow{s.in(model.RolloutRunning), s.nextToRecover(r), canary} {
 		if len(rows) > 0 {
 			return rows
 		}

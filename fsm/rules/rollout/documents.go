@@ -505,7 +505,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	})
 	out.Errors = out.Errors[:min(len(out.Errors), maxFailures)]
 
-	waiting := visible.holdingUp()
+	waiting := visible.holdingUp(v.State)
 	out.Blocked = v.isBlocked(visible, waiting)
 	if out.Pending == 0 {
 		out.Conflicts = v.conflicts(visible)

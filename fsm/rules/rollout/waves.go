@@ -304,7 +304,7 @@ func (s status) isStalled(r state.Reader) bool {
 
 	rows := s.awaited(r)
 	if len(rows) == 0 {
-		rows = s.recovering()
+		rows = s.nextToRecover(r)
 	}
 
 	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
@@ -317,6 +317,19 @@ func (s status) recovering() []*model.RolloutHostRow {
 	return s.where(func(row *model.RolloutHostRow) bool {
 		return row.Failing == model.FailingThis && row.State.Open() && (row.Wave == 0 || row.Wave > s.Accepted)
 	})
+}
+
+// nextToRecover returns the recovering hosts that go first. A host whose earlier turn was only unfinished may be
+// healthy, so it waits for the hosts that have really failed.
+func (s status) nextToRecover(r state.Reader) []*model.RolloutHostRow {
+	failed := slices.DeleteFunc(s.recovering(), func(row *model.RolloutHostRow) bool {
+		return !orchestrate.HasFailedReplaced(r, s.RolloutRow, row.HostID)
+	})
+	if len(failed) > 0 {
+		return failed
+	}
+
+	return s.recovering()
 }
 
 // candidates returns up to limit pending hosts that can join a wave of the rollout now, in order of name or of position
@@ -365,8 +378,11 @@ func (s status) queue(r state.Reader, onlyRetries bool) []*model.RolloutHostRow 
 		pending = s.where(s.retries)
 	}
 
-	if len(s.recovering()) > 0 {
-		pending = slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool { return row.Failing != model.FailingThis })
+	if first := s.nextToRecover(r); len(first) > 0 {
+		pending = slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool {
+			// A host that has failed again is not in first, but may be retried.
+			return !slices.Contains(first, row) && (row.Failing != model.FailingThis || !s.retries(row))
+		})
 	}
 
 	goesFirst := func(row *model.RolloutHostRow) bool {
