@@ -46,6 +46,24 @@ func TestEditThatJoinsAStoppedRolloutRetriesTheFailedHostFirst(t *testing.T) {
 	}
 }
 
+func TestHostThatIsStillWorkingWaitsForTheFailedHostOfAJoinedRollout(t *testing.T) {
+	s := newShop(t)
+	s.expectState(s.do(set(prod, "v", bad).with("batch=1&canary=p2")), model.RolloutStopped)
+	s.start(setTemplate("motd", "M2").with("batch=1&canary=p1"))
+	s.lead()
+	s.expectState(s.do(site(setTemplate("motd", "M3"), set(prod, "v", bad+"2"))), model.RolloutStopped)
+	s.expectNever(bad, s.p1, s.p3)
+}
+
+func TestJoinedRolloutKeepsTheBatchForHostsThatItFindsLater(t *testing.T) {
+	s := newShop(t)
+	s.do(control(s.start(set(staging, "v", "v2").with("batch=2")), "pause"))
+	id := s.do(set(staging, "v", "v3"))
+	if got := s.rollout(id).Waves.Batch; got != "2" {
+		t.Errorf("the batch is %q, want 2", got)
+	}
+}
+
 func TestHostThatEnrollsAfterAFailedCanaryGetsTheReleasedValue(t *testing.T) {
 	s := newShop(t)
 	s.failCanary()

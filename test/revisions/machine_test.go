@@ -31,10 +31,11 @@ type machine struct {
 	hostID    string
 	isOffline bool
 
-	files    map[string]string // contents by path
-	packages map[string]bool
-	due      map[string]bool // handlers that were notified and have not succeeded yet
-	alerts   uint64
+	files     map[string]string // contents by path
+	packages  map[string]bool
+	due       map[string]bool // handlers that were notified and have not succeeded yet
+	alerts    uint64
+	hasFailed bool // an order or a check has ever failed
 
 	orders int      // number of orders that it has received
 	events []string // what the orders did, such as "write /etc/web T1 v1 w1" or "run reload-web"
@@ -188,6 +189,7 @@ func (c *cluster) runExecutions(m *machine) {
 
 		outcome := agents.ExecutionOutcome{AgentID: m.name, ID: e.ID}
 		if m.has(sick) {
+			m.hasFailed = true
 			outcome.Failure = "exit status 1"
 		}
 
@@ -222,6 +224,7 @@ func (m *machine) run(steps []step) (outcomes []agents.StepOutcome) {
 
 		eventsBefore := len(m.events)
 		if err := m.runStep(s); err != nil {
+			m.hasFailed = true
 			m.failed = append(m.failed, s)
 			outcomes = append(outcomes, agents.StepOutcome{Step: i, Error: err.Error()})
 			continue

@@ -288,6 +288,10 @@ func (o *oracle) control(id, verb string, w waves) string {
 	}
 
 	result := o.attempt(control(id, verb).with(w.query()))
+	if result.isSuccess() && verb == "retry" {
+		o.expectActions(id)
+	}
+
 	if !result.isSuccess() || t == nil {
 		return id
 	}
@@ -420,10 +424,21 @@ func (g *generator) selection() operation {
 		}
 
 		o.selections[id] = &selection{token: token, written: map[string]bool{}}
-		for _, m := range o.machines {
-			o.actions[m.name] = o.actions[m.name] || token == ""
+		if token == "" {
+			o.expectActions(id)
 		}
 	}}
+}
+
+// expectActions notes that a rollout may queue changes that repeat earlier work, for as long as it is open.
+func (o *oracle) expectActions(id string) {
+	if o.selections[id] == nil {
+		o.selections[id] = &selection{}
+	}
+
+	for _, m := range o.machines {
+		o.actions[m.name] = true
+	}
 }
 
 // drift changes a file on a machine, and asks the server to repair it.

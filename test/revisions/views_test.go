@@ -151,9 +151,14 @@ func (o *oracle) valuesSeen(m *machine, of row) (values []string) {
 
 // checkQuarantine checks that a value which has stopped a rollout goes to no further host. The quarantine ends when
 // the hosts that were failing no longer have the value.
+//
+// If two stopped rollouts join, the failed hosts of both go first. One of them then receives the other rollout's value,
+// because no view may contain only part of a rollout's revisions.
 func (o *oracle) checkQuarantine(m *machine, token string) {
 	for _, q := range o.quarantines {
-		if _, isExempt := q.exempt[m.name]; q.token == token && !isExempt && o.isFailing(token, q.exempt) {
+		_, hadTurn := q.exempt[m.name]
+		isExempt := hadTurn || (q.revision.rollout.isJoined && m.hasFailed)
+		if q.token == token && !isExempt && o.isFailing(token, q.exempt) {
 			o.violated(5, "%s receives %s, which has stopped the rollout of revision %d", m.name, token, q.revision.number)
 		}
 	}
