@@ -23,7 +23,7 @@ function confirmRevert(org, { number, state }) {
         : "Restores the values from before this revision, as a new revision.",
     request: { method: "POST", path: orgPath(org, "revisions", String(number), "_revert") },
     command: command("revert", String(number), { org }),
-    onDone: ({ data }) => data.revisions && navigate(orgURL(org, "rollouts", data.id)),
+    onDone: ({ data }) => data.id && navigate(orgURL(org, "rollouts", data.id)),
   });
 }
 

@@ -68,6 +68,7 @@ func revertCommand() command {
 			"revision, it returns the hosts that still have the revision to the released state.",
 		example: "  muster revert 41 --dry-run\n  muster revert 41 --canary web1 --wait",
 		route:   "revisions.revert",
+		in:      []string{"org"},
 		waits:   waitsForAll,
 		flags:   func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "revert without asking for confirmation") },
 		send:    revertRevision,

@@ -72,7 +72,7 @@ func TestCanceledRevisionIsShownAndReverted(t *testing.T) {
 		t.Errorf("without a confirmation: exit %d, %s%s", code, stdout, stderr)
 	}
 
-	revert := revise(sh, "revert "+bad+" --yes")
+	revert := revise(sh, "revert "+bad+" --yes -O acme")
 	hosts.Settle()
 	hosts.ExpectFiles("h00", "hello world", "hello broken", "hello world")
 	hosts.ExpectFiles("h01", "hello world")
