@@ -3725,6 +3725,8 @@ func (c *Client) RotateSealKey(ctx context.Context, org string, opts ...Option) 
 //
 // Options:
 //   - [WithState]: Only rollouts in this state.
+//   - [WithEnvironment]: Only rollouts that have a host in this environment.
+//   - [WithUnfinishedSite]: Only the rollouts of this site that are open, or in which a host has failed its health check and has not passed a later rollout of the site.
 //   - [WithActor]: Only rollouts of this user or key.
 //   - [WithSince]: Start of the period: a time such as 2026-01-31T12:00:00Z, a day, or an age such as 24h.
 //   - [WithUntil]: End of the period, in the same form as since.
@@ -3841,7 +3843,7 @@ func (c *Client) ApplySite(ctx context.Context, org string, body model.SiteWrite
 	return result[model.Site](ctx, c.request("sites.apply", "", opts, org).json(body))
 }
 
-// ListSites returns the objects that each site has created.
+// ListSites returns each site with the objects that it owns and its last apply.
 //
 //	GET /organizations/{org}/sites
 func (c *Client) ListSites(ctx context.Context, org string, opts ...Option) ([]model.Site, error) {
@@ -5042,6 +5044,9 @@ func WithTriggerApplicationHandler(value bool) Option {
 func WithTriggerOrchestrationHandler(value bool) Option {
 	return withQuery("trigger_orchestration_handler", value)
 }
+
+// WithUnfinishedSite sets the query parameter unfinished_site.
+func WithUnfinishedSite(value string) Option { return withQuery("unfinished_site", value) }
 
 // WithUntil sets the query parameter until.
 func WithUntil(value string) Option { return withQuery("until", value) }
