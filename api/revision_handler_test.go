@@ -232,6 +232,25 @@ func TestHostIsAheadWithCanceledRevisionUntilItIsReverted(t *testing.T) {
 	})
 }
 
+func TestRevisionCanBeRevertedAgainAfterItsRevertWasCanceled(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 2)
+	edit := w.revise("PUT", portOf, port("81"))
+	w.Settle()
+	cancelRevert := func(revision string) {
+		w.write("PUT", w.rolloutOf(w.revise("POST", revision+"/_revert?batch=1", ""))+"/_cancel", "")
+		w.Settle()
+	}
+
+	cancelRevert(edit)
+	revert := w.revise("POST", edit+"/_revert", "")
+	w.Settle()
+
+	cancelRevert(revert)
+	w.play([]exchange{{"POST", edit + "/_revert", "", 409, "already reverted"}})
+	w.ExpectFiles("h01", "listen 81;", "listen 80;")
+}
+
 func TestHostIsBehindReleasedRevisionsWithTheReason(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 3)

@@ -483,6 +483,42 @@ func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
 
 	// The rows have changed in the latest state, but in no view.
 	markDelivered(tx)
+	return unmarkReverted(tx, u)
+}
+
+// unmarkReverted undoes MarkReverted for the reverts among the canceled revisions of u, so that the original revisions
+// can be reverted again.
+func unmarkReverted(tx *state.Tx, u *model.UnreleasedRow) error {
+	isRevert := func(id string) bool {
+		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(u.OrgID, id))
+		return ok && row.Reverts != ""
+	}
+	if !slices.ContainsFunc(u.Revisions, isRevert) {
+		return nil
+	}
+
+	// A revert names only one of the revisions that it reverts, so search for the others.
+	for _, original := range state.List[model.RevisionRow](tx.Untracked(), model.ObjectsOf(u.OrgID)) {
+		if !slices.Contains(u.Revisions, original.RevertedBy) {
+			continue
+		}
+
+		err := revision.Update(tx, u.OrgID, original.ID, func(row *model.RevisionRow) { row.RevertedBy = "" })
+		if err != nil {
+			return err
+		}
+
+		if original.Canceled {
+			continue
+		}
+
+		// If the original is a revert too, it is in effect again.
+		err = revision.Update(tx, u.OrgID, original.Reverts, func(row *model.RevisionRow) { row.RevertedBy = original.ID })
+		if err != nil {
+			return err
+		}
+	}
+
 	return nil
 }
 
