@@ -99,8 +99,9 @@ func (p *planTester) step() int {
 	}
 
 	for id, line := range p.changes() {
-		// An unsent change that is planned again may keep the same steps.
-		if before[id] != line || slices.Contains(planned, line) {
+		// An unsent change that is planned again may keep the same steps. The host's name may differ in any case.
+		_, old, _ := strings.Cut(before[id], " ")
+		if _, current, _ := strings.Cut(line, " "); current != old || slices.Contains(planned, line) {
 			made = append(made, line)
 		}
 	}

@@ -132,6 +132,10 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 		{"POST", inAcme + "/roles/", `{"name": "b", "q": "role:a"}`, 201, ""},
 		{"DELETE", inAcme + "/roles/a", "", 409, ""},
 		{"PUT", inProd, `{"name": "live"}`, 200, ""},
+		{"GET", inAcme + "/roles/a", "", 200, `"q":"env:live"`},
+		{"POST", inAcme + "/environments/", `{"name": "temporary"}`, 201, ""},
+		{"PUT", inAcme + "/roles/a", `{"q": "env:temporary"}`, 200, ""},
+		{"DELETE", inAcme + "/environments/temporary", "", 204, ""},
 		{"GET", inAcme + "/hosts/", "", 200, `rule \"a\"`},
 	})
 

@@ -49,7 +49,7 @@ func TestOrganizationMetricsCountWhatTheCallerMaySee(t *testing.T) {
 	f := newSeededFleet(t, 10)
 	f.quota(`{"hosts": 11}`)
 	open, _ := f.gauge("acme", "muster_changes_open")
-	f.write("POST", inProd+"/settings/?batch=1", `{"key": "port", "value": 81}`)
+	f.write("POST", inProd+"/settings/", `{"key": "port", "value": 81}`)
 	want := map[string]int{
 		`muster_hosts{environment="prod"`:      8,
 		`muster_hosts{environment="staging"`:   2,

@@ -58,13 +58,15 @@ func TestNoHandlersCountsForSettingsOfHostGroups(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("host install web1 web -E Dev")
+	sh.ok("change cancel 0 --host Dev/web1") // or the settings would become part of this unsent change
 	sh.ok("host group create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web1}]"))
 	changes := func() int { return len(strings.Fields(sh.ok("change list --host Dev/web1 -o name"))) }
+	before := changes()
 	sh.ok("setting set greeting a --hostgroup G --no-handlers")
 	sh.ok("setting delete greeting --hostgroup G --no-handlers")
 	without := changes()
 	sh.ok("setting set greeting b --hostgroup G")
-	if without != 1 || changes() != 2 {
+	if without != before || changes() != before+1 {
 		t.Errorf("%d changes with --no-handlers, then %d", without, changes())
 	}
 }
