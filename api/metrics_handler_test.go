@@ -50,6 +50,7 @@ func TestOrganizationMetricsCountWhatTheCallerMaySee(t *testing.T) {
 	f.quota(`{"hosts": 11}`)
 	open, _ := f.gauge("acme", "muster_changes_open")
 	f.write("POST", inProd+"/settings/", `{"key": "port", "value": 81}`)
+	f.write("PUT", inProd+"/settings/port?batch=1", `{"value": 82}`) // a host gets this change only in its turn
 	want := map[string]int{
 		`muster_hosts{environment="prod"`:      8,
 		`muster_hosts{environment="staging"`:   2,

@@ -26,9 +26,9 @@ func (r *rig) muster(args ...string) string {
 	return string(out)
 }
 
-// TestRestoreWhileAgentRuns saves a snapshot while two changes are pending, lets the agent finish them and a
-// later third one, and restores the snapshot twice. Each script must have run exactly once, the changes must be
-// reported as before the restore, and a new change must succeed.
+// TestRestoreWhileAgentRuns saves a snapshot while two rollouts wait for one unsent change. That change is then planned
+// again, the agent finishes it and a later one, and the snapshot is restored twice. Each script must have run exactly
+// once, the changes must be reported as before the restore, and a new change must succeed.
 func TestRestoreWhileAgentRuns(t *testing.T) {
 	t.Parallel()
 	r := &killRig{rig: startSite(t, site.Config{Nodes: 1})}
@@ -57,17 +57,20 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	set("settings.update", 1)
-	set("settings.update", 2) // waits for the first, so the agent has no order for it
+	r.waitUntilOffline("victim")
+	set("settings.update", 8)
+	set("settings.update", 9)
 	file := filepath.Join(r.dir, "open.snapshot")
 	r.muster("cluster", "snapshot", "save", file)
-	set("settings.update", 3) // not in the snapshot
+	set("settings.update", 1) // not in the snapshot
 	if err := a.Start(); err != nil {
 		t.Fatal(err)
 	}
 
+	r.waitForChanges("victim")
+	set("settings.update", 2)
 	before := r.waitForChanges("victim")
-	r.check(3)
+	r.check(2)
 	for _, agentStopped := range []bool{false, true} {
 		if agentStopped {
 			if err := a.Stop(); err != nil {
@@ -95,12 +98,17 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 			}
 		}
 
-		r.check(3)
+		r.check(2)
 	}
 
-	set("settings.update", 4)
+	set("settings.update", 3)
 	r.waitForChangeCount("victim", len(before)+1)
-	r.check(4)
+	r.check(3)
+	for line := range r.lines() {
+		if strings.HasPrefix(line, "8 ") || strings.HasPrefix(line, "9 ") {
+			t.Errorf("the script that writes %q has run, although its value was replaced before it was sent", line)
+		}
+	}
 }
 
 // checkWaitReason checks that the client reports a host whose agent has not reported since a restore.

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// A suspended organization has changes waiting and a connected agent, while another one works and the leader dies.
+// A suspended organization has a change waiting and a connected agent, while another one works and the leader dies.
 func TestSuspendedOrganizationGetsItsChangesOnceAfterItIsResumed(t *testing.T) {
 	t.Parallel()
 	r := startSite(t, site.Config{Nodes: 3})
@@ -25,14 +25,8 @@ func TestSuspendedOrganizationGetsItsChangesOnceAfterItIsResumed(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r.until("the agent to be offline", func() bool {
-		var e model.Enforcement
-		r.call(client.Op{Name: "host.enforcement.show", Params: r.params("host", "victim")}, &e)
-		return e.Agent == "disconnected"
-	})
-
+	r.waitUntilOffline("victim")
 	r.set("context", "settings.create", r.params("host", "victim", "app", "lines"), "round", "0")
-	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"), "round", "1")
 	suspension := map[string]string{"name": acme}
 	r.call(client.Op{Name: "suspensions.set", Params: suspension, Body: map[string]string{"reason": "unpaid"}}, nil)
 	r.reconnect(suspended.agent)
@@ -51,10 +45,19 @@ func TestSuspendedOrganizationGetsItsChangesOnceAfterItIsResumed(t *testing.T) {
 
 	r.call(client.Op{Name: "suspensions.delete", Params: suspension}, nil)
 	changes := r.waitForChanges("victim")
-	suspended.check(1)
-	if sent := r.changesOf(acme); sent != 3 || slices.ContainsFunc(changes, model.ChangeView.Failed) {
+	suspended.check(0)
+	if sent := r.changesOf(acme); sent != 2 || slices.ContainsFunc(changes, model.ChangeView.Failed) {
 		t.Errorf("%d changes were counted of %+v", sent, changes)
 	}
+}
+
+// waitUntilOffline waits until the cluster has noticed that a host's agent is gone.
+func (r *rig) waitUntilOffline(host string) {
+	r.until("the agent to be offline", func() bool {
+		var e model.Enforcement
+		r.call(client.Op{Name: "host.enforcement.show", Params: r.params("host", host)}, &e)
+		return e.Agent == "disconnected"
+	})
 }
 
 // hostWithLines enrolls an agent in the site's organization, and installs the application of killApplication.
