@@ -301,7 +301,7 @@ func TestIndirectChangesNeedApproval(t *testing.T) {
 			`/hosts/h00/settings/", "body": ` + port("84") + `}]}`, 409, approve},
 		{"PUT", failed + "/_retry", "", 409, approve},
 		{"PUT", failed + "/_retry?host=h00", "", 409, approve},
-		{"PUT", waveEnv + "/hosts/h00", `{"labels": {"rack": "7"}}`, 409, approve}, // a template or a role may come to read it
+		{"PUT", waveEnv + "/hosts/h00", `{"labels": {"rack": "7"}}`, 409, approve}, // a role may select it later
 		{"PUT", waveEnv + "/hosts/h00", `{"description": "in rack 7"}`, 200, ""},
 		{"POST", runOnHosts, `{"q": "h*", "action": "pause", "for": "1h"}`, 200, ""},
 		{"POST", waveEnv + "/hosts/", `{"name": "new", "applications": ["web"]}`, 201, ""},

@@ -130,7 +130,8 @@ func TestEmergencyNeverJoinsAnOpenRollout(t *testing.T) {
 
 	// The open rollout restores the value of the released one, so that reverting that one finds no later edit.
 	g.setPort("82", "")
-	waiting := g.write("PUT", portOf, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}, {"key": "k", "value": "v"}]}`)
+	waiting := g.write("PUT", portOf,
+		`{"newOrUpdatedSettings": [{"key": "port", "value": "81"}, {"key": "k", "value": "v"}]}`)
 	const refusal = "an emergency cannot change the same objects"
 	g.ask("admin", "PUT", portOf+"&emergency=outage", port("83"), 409, refusal)
 	g.ask("admin", "PUT", released+"/_revert?emergency=outage", "", 409, refusal)
