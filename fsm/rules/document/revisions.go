@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Limits of the description of one revision.
+// Limits on how much of one revision is shown.
 const (
 	maxRevisionObjects = 500
 	maxComparedBytes   = 512 << 10 // of one version of an object or file

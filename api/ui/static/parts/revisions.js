@@ -1,4 +1,4 @@
-// What the pages of revisions, rollouts and hosts share about revisions.
+// Parts that show revisions on the pages of revisions, rollouts and hosts.
 import { html } from "../vendor/preact.js";
 import { orgURL } from "../router.js";
 import { may } from "../session.js";
@@ -20,7 +20,7 @@ export function HostRevisions({ org, revisions }) {
   const notice = (direction) => (item) => {
     const { revision, state, rollout, reason } = item;
     const name = `revision ${revision}`;
-    // Somebody who may read only this host may not be allowed to open the revision.
+    // Someone who may read only this host may not be allowed to open the revision.
     const link = may("read", org) ? html`<a href=${orgURL(org, "revisions", String(revision))}>${name}</a>` : name;
     const canceled = state === "canceled";
     return html`

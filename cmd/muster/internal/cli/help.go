@@ -16,9 +16,9 @@ type helpGroup struct{ title, names string }
 func helpGroups() map[string][]helpGroup {
 	return map[string][]helpGroup{
 		"muster": {
-			{"Daily work", "host application setting apply rollout revision revert run ssh drift"},
+			{"Daily work", "host application setting apply rollout run ssh drift"},
 			{"Begin", "dev login logout web context account completion"},
-			{"Describe", "organization environment file parameter template platform distribution"},
+			{"Describe", "organization environment file parameter template platform distribution revision revert"},
 			{"Operate", "machine inventory change log enroll-token job"},
 			{"Folders", "init validate diff export import"},
 			{"People", "user group key notification"},

@@ -279,7 +279,7 @@ func writeRevisionObject(b *strings.Builder, object model.RevisionObject) {
 
 	fmt.Fprintln(b, oneLine(heading))
 	for line := range strings.Lines(strings.TrimPrefix(object.Diff, "--- before\n+++ after\n")) {
-		// Somebody else wrote the text, so it must not control the terminal. Tabs are harmless.
+		// Someone else wrote the text, so it must not control the terminal. Tabs are harmless.
 		line = strings.ReplaceAll(strings.TrimSuffix(line, "\n"), "\t", "    ")
 		fmt.Fprintln(b, "  "+oneLine(line))
 	}
