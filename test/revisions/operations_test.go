@@ -68,6 +68,10 @@ func generate(seed uint64, length int) (sequence []operation) {
 		weighted = append(weighted, slices.Repeat([]func() operation{kind.generate}, kind.weight)...)
 	}
 
+	if seed%4 == 0 {
+		sequence = append(sequence, g.window())
+	}
+
 	for range length {
 		sequence = append(sequence, pick(g, weighted...)())
 		sequence = append(sequence, g.progress()...)

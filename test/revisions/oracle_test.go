@@ -42,18 +42,19 @@ type revision struct {
 
 // trackedRollout is a rollout of revisions, with the limits that its requests specified.
 type trackedRollout struct {
-	id        string
-	revisions []*revision
-	waves     waves
-	isJoined  bool // it has taken over the revisions of another rollout
-	isGated   bool // Prod has had a window ever since the rollout started
-	isPaused  bool
-	isResumed bool
-	sawWindow bool // Prod has been open for changes at some time since the rollout started
-	isOver    bool // it is released, canceled or replaced
-	state     model.RolloutState
-	counts    model.RolloutCounts
-	hosts     map[string]model.RolloutState
+	id           string
+	revisions    []*revision
+	waves        waves
+	isJoined     bool     // it has taken over the revisions of another rollout
+	isGated      bool     // Prod has had a window ever since the rollout started
+	failedBefore []string // hosts that had failed in the rollouts that it took over
+	isPaused     bool
+	isResumed    bool
+	sawWindow    bool // Prod has been open for changes at some time since the rollout started
+	isOver       bool // it is released, canceled or replaced
+	state        model.RolloutState
+	counts       model.RolloutCounts
+	hosts        map[string]model.RolloutState
 }
 
 func (t *trackedRollout) rows() desired {
@@ -199,6 +200,12 @@ func (o *oracle) join(t, old *trackedRollout) {
 	o.seen["join"]++
 	old.isOver = true
 	t.isJoined = true
+	for _, host := range slices.Sorted(maps.Keys(old.hosts)) {
+		if old.hosts[host] == model.RolloutFailed {
+			t.failedBefore = append(t.failedBefore, host)
+		}
+	}
+
 	t.revisions = append(t.revisions, old.revisions...)
 	slices.SortFunc(t.revisions, func(a, b *revision) int { return a.number - b.number })
 	t.isGated = t.isGated && old.isGated
@@ -309,6 +316,9 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	canary := t.hosts[t.waves.canary]
 	awaitsCanary := canary != "" && canary != model.RolloutSucceeded && canary != model.RolloutSkipped
 	reason := ""
+	awaitsRecovery := slices.ContainsFunc(t.failedBefore, func(host string) bool {
+		return t.hosts[host] != model.RolloutSucceeded
+	})
 	switch {
 	case t.isPaused:
 		reason = "the rollout is paused"
@@ -320,6 +330,8 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		// Resuming continues without the hosts that the rollout was waiting for.
 	case t.waves.batch > 0 && running > t.waves.batch:
 		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
+	case awaitsRecovery && !m.hasFailed:
+		o.violated(5, "%s has its turn for revision %d before %v have passed", m.name, last.number, t.failedBefore)
 	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m):
 		reason = "the canary is " + string(canary)
 	}
