@@ -263,7 +263,9 @@ func recordHeldOrder(tx *state.Tx, agent *model.Agent, syncRow *model.AgentSync,
 		}
 	}
 
+	// The agent has this change, so it must not be planned again.
 	c.Order = held.ID
+	c.Moves = nil
 	return applySteps(tx, &model.Order{
 		ID:       held.ID,
 		AgentID:  agent.ID,
