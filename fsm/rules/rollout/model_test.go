@@ -299,6 +299,29 @@ func (f *fleet) send(host string) error {
 		return fmt.Errorf("%s gets no order, although it has none", host)
 	}
 
+	return f.receive(host, o)
+}
+
+// receiveTurns gives the agents the orders that the Runner has created in their hosts' turns.
+func (f *fleet) receiveTurns() error {
+	for _, host := range f.Names {
+		o, ok := state.Find[model.Order](f.DB.Local(), model.OpenOrderOf(f.IDs[host]))
+		if !ok || slices.ContainsFunc(f.machines[host].journal, func(held agents.HeldOrder) bool { return held.ID == o.ID }) {
+			continue
+		}
+
+		if err := f.receive(host, o); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// receive starts an order on a machine, and checks what it brings.
+func (f *fleet) receive(host string, o *model.Order) error {
+	m := f.machines[host]
+	view := f.DB.Local()
 	m.order = f.Row(&model.Change{ID: o.ChangeID})
 	m.journal = append(m.journal, agents.HeldOrder{
 		ID:        o.ID,
@@ -341,6 +364,9 @@ func (f *fleet) checkCurrent(host string, files map[string]string) error {
 	f.noteTurns(host)
 	m := f.machines[host]
 	at := f.due[m.order.ID]
+
+	// A configuration change is planned again until it is sent.
+	at.described = slices.Concat(at.described, valuesOf(f.description(host)))
 	for _, value := range valuesOf(files) {
 		if !m.had[value] && !at.planning && !slices.Contains(at.described, value) {
 			return fmt.Errorf("%s runs %s, which was replaced before its turn", host, value)
@@ -363,7 +389,13 @@ func (f *fleet) checkWaves(host, rolloutID string, values []string) error {
 		return nil
 	}
 
-	m.brings = slices.DeleteFunc(values, func(v string) bool { return m.had[v] })
+	// An action releases the target of a link in the turn of the target's host. A host that links to it then also
+	// receives the value with the turn of an edit, in the waves of that edit.
+	ro, ok := state.Get[model.RolloutRow](f.DB.Local(), m.order.Rollout)
+	isEdit := ok && ro.Action == nil
+	m.brings = slices.DeleteFunc(values, func(v string) bool {
+		return m.had[v] || (isEdit && strings.HasPrefix(v, "target"))
+	})
 	for _, value := range m.brings {
 		var together []string
 		for _, other := range f.Names {
@@ -472,14 +504,22 @@ func (f *fleet) finish() error {
 			return errors.Join(f.checkNothingWaits(), f.checkRunsComplete())
 		}
 
+		verb := ""
 		i := slices.IndexFunc(open, func(ro *model.RolloutRow) bool {
-			return f.Try(f.Control(ro.ID, rollout.VerbResume)) == nil
+			// Revisions that have failed on every host are never released.
+			verb = rollout.VerbResume
+			if ro.Reason == "no host has succeeded" {
+				verb = rollout.VerbCancel
+			}
+
+			return f.Try(f.Control(ro.ID, verb)) == nil
 		})
+
 		if i < 0 {
 			break
 		}
 
-		f.logf("resume %s", f.nameOf(open[i].ID))
+		f.logf("%s %s", verb, f.nameOf(open[i].ID))
 		f.paused[open[i].ID] = false
 	}
 

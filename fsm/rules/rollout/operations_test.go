@@ -203,7 +203,7 @@ func (f *fleet) runDuties() error {
 
 		_, more, planErr := orchestrate.NewPlanner(f.DB).Step(f.T.Context())
 		idle, err := f.Runner().Step(f.T.Context(), state.NewWatchSet())
-		if err := errors.Join(planErr, err, f.checkBeginnings()); err != nil {
+		if err := errors.Join(planErr, err, f.receiveTurns(), f.checkBeginnings()); err != nil {
 			return err
 		}
 
@@ -250,7 +250,7 @@ func (f *fleet) loseLeader(m move) error {
 	}
 
 	f.decided = f.DB.Local()
-	return nil
+	return f.receiveTurns()
 }
 
 // work lets each agent finish its order, and then sends all orders and commands that are due.

@@ -20,7 +20,8 @@ const (
 )
 
 // TestRandomSequencesKeepThePromisesOfRollouts runs random operations against the rules, and checks the promises in
-// model_test.go. It prints a failing sequence in its shortest form. MUSTER_SEED runs one seed, and MUSTER_LONG=10m
+// model_test.go. Unlike the one in test/revisions, it covers links, approvals, orchestrations, lost commits and
+// restores. It prints a failing sequence in its shortest form. MUSTER_SEED runs one seed, and MUSTER_LONG=10m
 // adds random seeds for that time. To cover a new feature, add to operations, and to the model what the feature
 // promises.
 func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
