@@ -127,7 +127,7 @@ type Change struct {
 	Epoch       uint64       `json:"epoch,omitempty"` // epoch in which it was created
 	Done        bool         `json:"done,omitempty"`
 	Rollout     string       `json:"rollout,omitempty"`  // key of its rollout, or else of its deferred plan
-	Held        bool         `json:"held,omitempty"`     // it waits for the host's turn, and so do the host's later changes
+	Held        bool         `json:"held,omitempty"`     // it waits for the host's turn, as do later changes
 	Retries     string       `json:"retries,omitempty"`  // id of the change whose failed tasks it repeats
 	Canceled    bool         `json:"canceled,omitempty"` // cancellation was requested; the agent may not know yet
 	// Secrets are the owners of the secrets that the host's files had read when the change was planned.

@@ -153,7 +153,7 @@ func ActiveRolloutsOf(orgID string) string { return "active/" + orgID }
 // Edit says which objects revisions change, as far as permissions depend on it.
 type Edit struct {
 	Applications bool    `json:"applications,omitempty"` // an application changes
-	Owners       []Owner `json:"owners,omitempty"`       // the owners of the other changed rows; an installation counts as its host
+	Owners       []Owner `json:"owners,omitempty"`       // of the other rows; an installation counts as its host
 }
 
 // RolloutHostRow is a host in a rollout. It outlives the host and its changes.
