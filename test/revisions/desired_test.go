@@ -32,18 +32,19 @@ type desired map[row]string
 
 // The random test uses these applications and roles. Only the role web has settings, so roles never conflict.
 func appNames() []string  { return []string{"web", "motd", "lb"} }
-func roleNames() []string { return []string{"web", "base", "edge"} }
+func roleNames() []string { return []string{"web", "base", "edge", "spare"} }
 
 // initialState returns the state in which a random sequence starts, except for the labels of hosts.
 func initialState() desired {
 	return desired{
-		{appRow, "", "web"}:   "W0",
-		{appRow, "", "motd"}:  "M0",
-		{appRow, "", "lb"}:    "L0",
-		{roleRow, "", "web"}:  "label.tier:a web",
-		{roleRow, "", "base"}: "* motd",
-		{roleRow, "", "edge"}: "label.tier:b lb",
-		hostList():            "a",
+		{appRow, "", "web"}:    "W0",
+		{appRow, "", "motd"}:   "M0",
+		{appRow, "", "lb"}:     "L0",
+		{roleRow, "", "web"}:   "label.tier:a web",
+		{roleRow, "", "base"}:  "* motd",
+		{roleRow, "", "edge"}:  "label.tier:b lb",
+		{roleRow, "", "spare"}: "label.tier:c lb", // only for future hosts
+		hostList():             "a",
 	}
 }
 

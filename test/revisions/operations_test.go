@@ -92,7 +92,7 @@ func (g *generator) riskyToken(prefix string) string {
 }
 
 func (g *generator) selector() string {
-	return pick(g, "*", "env:Prod", "env:Staging", "label.tier:a", "label.tier:a", "label.tier:b", "label.tier:typo")
+	return pick(g, "*", "env:Prod", "env:Staging", "label.tier:a", "label.tier:b", "label.tier:c", "label.tier:typo")
 }
 
 func (g *generator) waves() waves {
@@ -133,6 +133,8 @@ func (g *generator) value(r row) string {
 	switch {
 	case r.kind == appRow:
 		return g.riskyToken("T")
+	case r.kind == roleRow && r.name == "spare":
+		return "label.tier:c " + pick(g, "web", "lb", "")
 	case r.kind == roleRow:
 		return g.selector() + " " + pick(g, "web", "web", "motd", "lb", "web,motd", "lb,web", "")
 	case r.kind == labelRow || r == hostList():
