@@ -25,6 +25,11 @@ func footprintOf(r state.Reader, diff Diff) footprint {
 			f.defines[name] = true
 		}
 
+		// A version of a role that assigns nothing has no members, so a setting of the role depends on the other one.
+		if isAssigningRole(old) != isAssigningRole(current) {
+			f.defines[name] = true
+		}
+
 		// A name is unique only if nobody takes it while another rollout frees it.
 		oldName := objectName(old)
 		newName := objectName(current)
@@ -40,6 +45,11 @@ func footprintOf(r state.Reader, diff Diff) footprint {
 	}
 
 	return f
+}
+
+func isAssigningRole(row state.Row) bool {
+	role, ok := row.(*model.RoleRow)
+	return ok && role.Assigned
 }
 
 // objectName returns the name of an application, role or host group as an entry of a footprint, or the zero value.
