@@ -1,7 +1,10 @@
 package orchestrate
 
 import (
+	"slices"
+
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -45,9 +48,20 @@ func RemainingBytes(r state.Reader, org string) int64 {
 // the changes that undo things on hosts, so the byte quota must not refuse it.
 type historyOnly struct{}
 
-// exemptIfShrinking notes historyOnly if the transaction has so far only reduced what an organization stores.
-func exemptIfShrinking(tx *state.Tx, orgID string) {
-	if state.StorageGrowth(tx)[orgID] < 0 {
+// exemptIfDeleting notes historyOnly if a diff deletes something, and the transaction has so far only reduced what the
+// organization stores.
+func exemptIfDeleting(tx *state.Tx, diff revision.Diff) {
+	isDeleted := func(name state.RowName) bool { return diff.After.Row(tx, name) == nil }
+	if (slices.ContainsFunc(diff.Names(), isDeleted) || deletesPart(tx)) && state.StorageGrowth(tx)[diff.OrgID] < 0 {
 		tx.Note(historyOnly{})
 	}
+}
+
+// deletesPart reports whether a transaction deletes a file or a parameter of an application.
+func deletesPart(tx *state.Tx) bool {
+	count := func(app *model.ApplicationRow) int { return len(app.Document.Files) + len(app.Document.Parameters) }
+	return slices.ContainsFunc(state.Changed[model.ApplicationRow](tx),
+		func(app state.RowChange[model.ApplicationRow]) bool {
+			return app.Old != nil && app.New != nil && count(app.New) < count(app.Old)
+		})
 }

@@ -222,7 +222,7 @@ func DescribeRevision(tx *state.Tx, source model.RevisionSource) { tx.Note(sourc
 
 // recordRevision stores a diff as the next revision.
 func recordRevision(tx *state.Tx, diff revision.Diff, title string) (*model.RevisionRow, error) {
-	exemptIfShrinking(tx, diff.OrgID)
+	exemptIfDeleting(tx, diff)
 	row := revision.New(tx, diff.OrgID)
 	row.Title = title
 	for _, source := range state.Notes[model.RevisionSource](tx) {
