@@ -141,10 +141,8 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			}
 
 			// The permissions at their hosts count.
-			if slices.ContainsFunc([]string{"rollouts.", "inventory.runs.", "orchestrations.contexts.", "requests."},
-				func(p string) bool {
-					return strings.HasPrefix(r.Name, p)
-				}) {
+			byHosts := []string{"rollouts.", "revisions.", "inventory.runs.", "orchestrations.contexts.", "requests."}
+			if slices.ContainsFunc(byHosts, func(prefix string) bool { return strings.HasPrefix(r.Name, prefix) }) {
 				depth = 2
 			}
 

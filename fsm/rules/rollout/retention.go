@@ -51,9 +51,11 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 		// Read an organization's rollouts again only if one has reached an age limit, or if any has changed.
 		orgDue, hasDue := c.due[orgID]
 		orgRange := model.ObjectsOf(orgID)
-		if (hasDue && !view.Now().Before(orgDue)) || state.RangeChanged[model.RolloutRow](changed, orgRange) ||
+		isDue := hasDue && !view.Now().Before(orgDue)
+		hasChanged := state.RangeChanged[model.RolloutRow](changed, orgRange) ||
 			state.RangeChanged[model.PipelineRunRow](changed, orgRange) ||
-			state.RangeChanged[model.RevisionRow](changed, orgRange) {
+			state.RangeChanged[model.RevisionRow](changed, orgRange)
+		if isDue || hasChanged {
 			var n int
 			n, orgDue, err = deleteOldOf(ctx, store, view, orgID)
 			deleted += n

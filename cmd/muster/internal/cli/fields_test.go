@@ -25,6 +25,7 @@ func fieldsWithoutEffect() map[string]string {
 		".position": "only the order counts", ".orderedHostGroup.hostGroup": "a reference, of which the name counts",
 		".orderedHostGroups.hostGroup": "a reference, of which the name counts",
 		".stages.pipeline":             exported, ".steps.stage": exported,
+		".revisions":           "a read-only report, which is absent unless the host is ahead or behind",
 		".template.parameters": "ComodIT's exports have it, and the reference says that it has no meaning",
 	}
 }

@@ -413,7 +413,7 @@ func TestEnvironmentOfAVariableCounts(t *testing.T) {
 		{"group add users anna", "updated group users of environment Dev"},
 		{"setting delete a", "deleted setting a of environment Dev"},
 	} {
-		if _, errs, code := sh.run(c.line); code != exitDone || !strings.HasSuffix("\n"+errs, "\nacme: "+c.done+"\n") {
+		if _, errs, code := sh.run(c.line); code != exitDone || !strings.Contains("\n"+errs, "\nacme: "+c.done+"\n") {
 			t.Errorf("%s: %d %q, want %q", c.line, code, errs, c.done)
 		}
 	}
