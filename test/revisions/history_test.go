@@ -87,6 +87,23 @@ func TestPausedRolloutOfALinkDeliversOnlyTheCorrectedTarget(t *testing.T) {
 	s.expectFile("web", "T1 right w1", s.machines...)
 }
 
+func TestCanceledActionOnTheTargetOfALinkReachesNoLinkingHost(t *testing.T) {
+	s := newShop(t)
+	s.do(set(s.s1.path(), "v", "v1"))
+	s.do(putSetting(prod, object{"key": "v", "link": "organizations/acme/environments/Staging/hosts/s1/settings/v"}))
+	s.forget()
+
+	id := s.do(action("name:s1", "set", object{"key": "v", "value": bad}).with("canary=Staging/s1"))
+	s.expectState(id, model.RolloutStopped)
+	s.do(setTemplate("motd", "M2").with("batch=1"))
+	s.expectFile("motd", "M2", s.p1, s.p2, s.p3)
+
+	s.do(control(id, "cancel"))
+	s.do(set(org, "w", "w2"))
+	s.expectFile("web", "T1 v1 w2", s.p1, s.p2, s.p3)
+	s.expectNever(bad, s.p1, s.p2, s.p3)
+}
+
 func TestPreviousCommitRemovesAnApplicationThatFailedToInstall(t *testing.T) {
 	s := newShop(t)
 	run := []object{{"action": "execute", "resource": "file://conf"}}

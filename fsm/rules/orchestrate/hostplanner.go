@@ -149,14 +149,15 @@ func (p *hostPlanner) planMoves(moves []*move) error {
 	// Other hosts may link to what was derived.
 	linked := &move{orgID: derived.orgID, rows: derived.rows, except: p.hostID}
 	linked.delta.Settings = derived.delta.Settings
-	if len(linked.delta.Settings) == 0 || !hasLinks(p.tx, p.host.OrgID) {
+	if len(linked.delta.Settings) == 0 || !HasLinks(p.tx, p.host.OrgID) {
 		return nil
 	}
 
 	return planMove(p.tx, linked)
 }
 
-func hasLinks(r state.Reader, orgID string) bool {
+// HasLinks reports whether any version of an organization's settings contains a link.
+func HasLinks(r state.Reader, orgID string) bool {
 	return slices.ContainsFunc(revision.Versions(r, orgID), func(r state.Reader) bool {
 		return len(state.Keys[model.SettingRow](r, model.LinksOf(orgID))) > 0
 	})

@@ -99,9 +99,16 @@ func isForNewMachine(tx *state.Tx, diff revision.Diff, name state.RowName) bool 
 		return true
 	}
 
-	// Other hosts may link to the setting. The first place is the setting itself.
-	written := []model.OwnerKeys{{Owner: setting.Owner, Keys: []string{setting.Name}}}
-	return len(revision.Places(diff.OrgID, written, revision.Versions(r, diff.OrgID)...)) == 1
+	return !mayBeLinkTarget(r, setting)
+}
+
+// mayBeLinkTarget reports whether another setting may link to a setting, in any version of the state.
+func mayBeLinkTarget(r state.Reader, setting *model.SettingRow) bool {
+	orgID := setting.Owner.OrgID
+	own := []model.OwnerKeys{{Owner: setting.Owner, Keys: []string{setting.Name}}}
+
+	// The first place is the setting itself.
+	return len(revision.Places(orgID, own, revision.Versions(r, orgID)...)) > 1
 }
 
 // noteReach tells the gates which hosts a diff can affect, and returns them. That includes the rollouts that it
@@ -626,6 +633,21 @@ func checkDeleted(tx *state.Tx, row state.Row) error {
 func OverlapsUnreleased(tx *state.Tx, orgID string) bool {
 	w := pendingWrites(tx)[orgID]
 	return w != nil && len(revision.Overlapping(tx, w.diff(tx))) > 0
+}
+
+// WritesLinkTarget reports whether the transaction's undelivered writes change a setting that another one may link to.
+func WritesLinkTarget(tx *state.Tx, orgID string) bool {
+	w := pendingWrites(tx)[orgID]
+	if w == nil {
+		return false
+	}
+
+	r := tx.Untracked()
+	diff := w.diff(tx)
+	return slices.ContainsFunc(diff.Names(), func(name state.RowName) bool {
+		setting, ok := cmp.Or(diff.After.Row(r, name), diff.Before.Row(r, name)).(*model.SettingRow)
+		return ok && mayBeLinkTarget(r, setting)
+	})
 }
 
 // DeliverTurn delivers what an action on a selection has written in one host's turn. The action has a single revision

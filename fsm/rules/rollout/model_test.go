@@ -389,13 +389,7 @@ func (f *fleet) checkWaves(host, rolloutID string, values []string) error {
 		return nil
 	}
 
-	// An action releases the target of a link in the turn of the target's host. A host that links to it then also
-	// receives the value with the turn of an edit, in the waves of that edit.
-	ro, ok := state.Get[model.RolloutRow](f.DB.Local(), m.order.Rollout)
-	isEdit := ok && ro.Action == nil
-	m.brings = slices.DeleteFunc(values, func(v string) bool {
-		return m.had[v] || (isEdit && strings.HasPrefix(v, "target"))
-	})
+	m.brings = slices.DeleteFunc(values, func(v string) bool { return m.had[v] })
 	for _, value := range m.brings {
 		var together []string
 		for _, other := range f.Names {

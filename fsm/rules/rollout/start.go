@@ -57,7 +57,7 @@ func (w World) Start(
 
 	ro.Title = withPath(tx, orgID, ro.Title, req.Resource)
 	start := w.start
-	if w.mustJoin(tx, ro, hosts) {
+	if w.mustStartAsEdit(tx, ro, hosts) {
 		start = w.startAsEdit
 	}
 
@@ -65,16 +65,34 @@ func (w World) Start(
 	return ro, preview, err
 }
 
-// mustJoin reports whether an action changes the same thing as an unreleased revision, on few enough hosts to write
-// them all in one commit. One host's turn cannot join another rollout, so a larger action fails on such hosts.
-func (w World) mustJoin(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow) bool {
-	if !actionOf(ro).reversible || len(hosts) > maxTried || len(revision.ListUnreleased(tx.Before(), ro.OrgID)) == 0 {
+// mustStartAsEdit reports whether an action cannot be written one host at a time, and has few enough hosts for one
+// commit. There are two reasons:
+//
+//   - It changes the same thing as an unreleased revision. One host's turn cannot join another rollout, so a larger
+//     action fails on such hosts.
+//   - Other hosts link to a setting that it writes. A turn releases what it writes, so neither a failure nor a cancel
+//     could keep the value from those hosts.
+func (w World) mustStartAsEdit(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow) bool {
+	if !actionOf(ro).reversible || len(hosts) > maxTried {
+		return false
+	}
+
+	if len(revision.ListUnreleased(tx.Before(), ro.OrgID)) == 0 && !orchestrate.HasLinks(tx.Before(), ro.OrgID) {
 		return false
 	}
 
 	dryRun := state.DryRun(tx.Before(), tx.Actor())
-	_, err := w.writeAll(dryRun, ro.Action, hosts)
-	return err == nil && orchestrate.OverlapsUnreleased(dryRun, ro.OrgID)
+	if _, err := w.writeAll(dryRun, ro.Action, hosts); err != nil {
+		return false
+	}
+
+	if orchestrate.OverlapsUnreleased(dryRun, ro.OrgID) {
+		return true
+	}
+
+	// An edit that changes no host has no rollout, which the caller of Start expects.
+	return orchestrate.WritesLinkTarget(dryRun, ro.OrgID) && orchestrate.Deliver(dryRun) == nil &&
+		orchestrate.ChangedHosts(dryRun) > 0
 }
 
 // startAsEdit writes the rows of an action for all its hosts now. ro becomes the rollout of an ordinary revision, which
