@@ -9,9 +9,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// rolloutPause returns the minimum time between two counts of a rollout's pending changes.
-func rolloutPause(pending int) time.Duration {
-	return time.Duration(min(pending, 50)) * time.Millisecond
+// rolloutPause returns the minimum time between two counts of a rollout's pending changes. cost is how long the last
+// count took.
+func rolloutPause(pending int, cost time.Duration) time.Duration {
+	perHost := time.Duration(min(pending, 50)) * time.Millisecond
+	return min(max(perHost, 4*cost), time.Second)
 }
 
 // awaitRollout waits up to c.wait until the hosts have processed the changes of a rollout, and reports the progress in
@@ -42,13 +44,14 @@ func awaitRollout(c *call, id string, index uint64) {
 			return
 		}
 
+		// Thousands of hosts may report at the same time, so don't count again after each of them.
+		pause := rolloutPause(progress.Pending, time.Since(start))
 		if ws.Wait(ctx) != nil {
 			continue // the time is up, but report the latest progress
 		}
 
-		// Thousands of hosts may report at the same time, so don't count again after each of them.
 		select {
-		case <-time.After(min(max(rolloutPause(progress.Pending), 4*time.Since(start)), time.Second)):
+		case <-time.After(pause):
 		case <-ctx.Done():
 		}
 	}
