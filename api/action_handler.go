@@ -259,6 +259,7 @@ func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts
 		return nil, err
 	}
 
+	warnOfSiteAction(c, tx, at, req.HostAction, hosts)
 	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title + auditedCommand(view, c.rollout, hosts)
 
 	// These reads only build the response, so they need not conflict with concurrent writes.

@@ -73,7 +73,7 @@ func (o objects[T, D, P]) ownerID(at scope) string {
 // document returns the API document of a row, marked with the site that owns the object.
 func (o objects[T, D, P]) document(c *call, r state.Reader, at scope, row *T) D {
 	doc := o.doc(c, r, at, row)
-	if mark, ok := any(&doc).(interface{ SetSite(name string) }); ok {
+	if mark, ok := any(&doc).(model.SiteMarked); ok {
 		mark.SetSite(lookup.SiteOf(r, at.org.ID, P(row).Key()))
 	}
 

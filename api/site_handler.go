@@ -166,8 +166,7 @@ func warnOfSiteEdits(all map[string]endpoint) {
 		e.write = func(c *call, tx *state.Tx, at scope) (any, error) {
 			value, err := write(c, tx, at)
 			if err == nil && !c.partOfSite {
-				c.siteWarnings = sites.EditWarnings(tx, at.org.ID, at.owner)
-				c.addWarnings(c.siteWarnings)
+				warnOfOwnedEdits(c, tx, at, func(owner model.Owner) bool { return owner.ID == at.owner.ID })
 			}
 
 			return value, err
@@ -175,6 +174,26 @@ func warnOfSiteEdits(all map[string]endpoint) {
 
 		all[name] = e
 	}
+}
+
+// warnOfSiteAction warns if an action on a selection will edit something that a site owns. The action writes each
+// host's rows only in its turn, so it is tried here.
+func warnOfSiteAction(c *call, tx *state.Tx, at scope, action model.HostAction, hosts []*model.HostRow) {
+	// A site can declare a host's settings and applications only together with the host.
+	owned := sites.OwnedHosts(tx.Before(), at.org.ID, hosts)
+	if len(owned) == 0 {
+		return
+	}
+
+	warnOfOwnedEdits(c, c.rolloutServices().TryEdit(tx, action, owned), at, func(owner model.Owner) bool {
+		return owner.Level == model.LevelHost || owner.Level == model.LevelContext
+	})
+}
+
+// warnOfOwnedEdits adds the result of sites.EditWarnings to the response and to the plan of a dry run.
+func warnOfOwnedEdits(c *call, tx *state.Tx, at scope, isTarget func(model.Owner) bool) {
+	c.siteWarnings = sites.EditWarnings(tx, at.org.ID, isTarget)
+	c.addWarnings(c.siteWarnings)
 }
 
 // runSiteCalls runs the calls for a site's requests in order, and returns the ids of the objects that they created.

@@ -434,3 +434,19 @@ func TestExportOmitsAnOpenRolloutAndWarns(t *testing.T) {
 		t.Errorf("after the release, the export lacks the value or warns again: %q", warnings)
 	}
 }
+
+func TestExportDoesNotNameTheOwningSite(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	s.play([]exchange{
+		{"POST", inAcme + "/_apply", `{"site": "owner", "writes": [{"method": "POST", "path": "` + inAcme + `/webhooks/",
+			"body": {"name": "chat", "method": "GET", "protocol": "HTTPS", "serverName": "chat.example.org",
+			"authenticationMethod": "NO_AUTH"}}]}`, 200, ""},
+		{"GET", inAcme + "/webhooks/chat", "", 200, `"site":"owner"`},
+	})
+
+	_, contents := files(t, []byte(s.raw("POST", inAcme+"/_export", "{}").body))
+	if text := fmt.Sprint(contents); !strings.Contains(text, "chat.example.org") || strings.Contains(text, `"site"`) {
+		t.Errorf("the export has %s", text)
+	}
+}

@@ -131,10 +131,10 @@ func storedOperations(stored orchestrate.AnyStoredType) operations {
 			for i := range masked {
 				out[i].doc = func(s lookup.Show) any {
 					if s.Obfuscate {
-						return masked[i]
+						return stored.WithoutSite(masked[i])
 					}
 
-					return unmasked[i]
+					return stored.WithoutSite(unmasked[i])
 				}
 			}
 

@@ -53,6 +53,7 @@ type Webhook struct {
 	// missing. Secret; not in the contract.
 	SigningSecret string `json:"signingSecret,omitempty"`
 	Paused        bool   `json:"paused,omitempty"` // it gets no events; not in the contract
+	SiteMark
 }
 
 // Validate checks the webhook's name, request and event subscription. It returns an Invalid error with one message per
@@ -140,6 +141,7 @@ type NotificationChannel struct {
 	Value           string           `json:"value"`            // JSON as a string; secret
 	NotifiableViews []NotifiableView `json:"notifiableViews"`  // which notices it gets
 	Paused          bool             `json:"paused,omitempty"` // it gets no notices; not in the contract
+	SiteMark
 }
 
 // Normalize fills in defaults. An empty name defaults to the kind of channel.

@@ -100,6 +100,7 @@ type ApplicationContext struct {
 	Organization string `json:"organization"`
 	Environment  string `json:"environment" readonly:"true"`
 	Host         string `json:"host" readonly:"true"`
+	SiteMark
 }
 
 // ContextRow is the row of an application on a host.

@@ -23,6 +23,7 @@ type Organization struct {
 
 	// Suspended is set while the organization is suspended. Most other fields are then empty.
 	Suspended *Suspension `json:"suspended,omitempty" readonly:"true"`
+	SiteMark
 }
 
 // OrganizationRow is the row of an organization.

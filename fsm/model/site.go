@@ -57,6 +57,9 @@ type SiteMark struct {
 	Site string `json:"site,omitempty" readonly:"true"`
 }
 
+// SiteMarked is a pointer to a document that has a SiteMark.
+type SiteMarked interface{ SetSite(name string) }
+
 // SetSite sets the name of the owning site. It is "" for an object that no site owns.
 func (m *SiteMark) SetSite(name string) { m.Site = name }
 

@@ -60,6 +60,7 @@ func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) m
 		Organization: lookup.OrganizationName(r, c.OrgID),
 	}
 
+	doc.Site = show.SiteOf(r, c.OrgID, c.ID)
 	if doc.Services == nil {
 		doc.Services = []model.ServiceSwitch{}
 	}
@@ -155,6 +156,7 @@ func Organization(r state.Reader, o *model.OrganizationRow, show lookup.Show) mo
 		Settings:     lookup.Settings(r, lookup.OwnerOf(o), show),
 	}
 
+	doc.Site = show.SiteOf(r, o.ID, o.ID)
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.ID) {
 		doc.Environments = append(doc.Environments, e.Name)
 	}

@@ -18,7 +18,7 @@ type Show struct {
 	Obfuscate  bool   // mask secret values and the secret parts of values
 	Key        string // include only this key; "" includes all
 	AsGiven    bool   // do not add the schema of the parameter with the same key
-	WithSite   bool   // name the site that owns each setting
+	WithSite   bool   // name the site that owns each object and setting
 	Clear      *bool  // if not nil, set to true when a secret is shown in plaintext
 }
 
@@ -29,12 +29,13 @@ func (s Show) NoteClear() {
 	}
 }
 
-func (s Show) siteOf(r state.Reader, row *model.SettingRow) string {
+// SiteOf is like the function SiteOf, but returns "" unless WithSite is set.
+func (s Show) SiteOf(r state.Reader, orgID, id string) string {
 	if !s.WithSite {
 		return ""
 	}
 
-	return SiteOf(r, row.Owner.OrgID, row.ID)
+	return SiteOf(r, orgID, id)
 }
 
 // Mask is the JSON value that is shown in place of a secret setting's value (contract section 1.3, obfuscate).
@@ -89,7 +90,7 @@ func Settings(r state.Reader, o model.Owner, show Show) []model.Setting {
 		}
 
 		if s, ok := ShowSetting(row, schemas[row.Name], show); ok {
-			s.Site = show.siteOf(r, row)
+			s.Site = show.SiteOf(r, row.Owner.OrgID, row.ID)
 			out = append(out, s)
 		}
 	}
@@ -238,7 +239,7 @@ func GetSetting(r state.Reader, o model.Owner, key string, show Show) (model.Set
 	row, ok := state.Get[model.SettingRow](r, model.SettingKey(o.ID, key))
 	if ok && row.Owner.OrgID == o.OrgID {
 		if s, ok := ShowSetting(row, ParameterSchema(r, o, key), show); ok {
-			s.Site = show.siteOf(r, row)
+			s.Site = show.SiteOf(r, row.Owner.OrgID, row.ID)
 			return s, nil
 		}
 	}

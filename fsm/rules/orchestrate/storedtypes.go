@@ -34,6 +34,7 @@ type AnyStoredType interface {
 	Delete(tx *state.Tx, orgID, ownerID, name string) error
 	ShowsSecret(doc any) bool
 	Masked(doc any) any
+	WithoutSite(doc any) any
 	copyAll(tx *state.Tx, from, to string) error
 }
 
@@ -67,6 +68,7 @@ func Webhooks() StoredType[model.WebhookRow, model.Webhook, *model.WebhookRow] {
 			d.UUID = ""
 			d.Version = 0
 			d.Organization = ""
+			d.Site = ""
 			d.Normalize()
 		},
 		validate: (*model.Webhook).Validate,
@@ -95,6 +97,7 @@ func NotificationChannels() StoredType[model.NotificationRow, model.Notification
 			d.UUID = ""
 			d.Version = 0
 			d.Organization = ""
+			d.Site = ""
 			d.Normalize()
 		},
 		validate: (*model.NotificationChannel).Validate,
@@ -291,6 +294,7 @@ func requestOf(w model.Webhook) []byte {
 	w.UUID = ""
 	w.Version = 0
 	w.Organization = ""
+	w.Site = ""
 	w.Name = ""
 	w.Description = ""
 	w.Paused = false
@@ -339,6 +343,10 @@ func (k StoredType[T, D, P]) shown(r state.Reader, row *T, secret bool) D {
 	base := P(row).Base()
 	doc := *k.doc(row)
 	k.describe(&doc, base.ID, lookup.OrganizationName(r, base.OrgID), base.Version)
+	if mark, ok := any(&doc).(model.SiteMarked); ok {
+		mark.SetSite(lookup.SiteOf(r, base.OrgID, base.ID))
+	}
+
 	if !secret {
 		k.mask(&doc)
 	}
@@ -358,6 +366,18 @@ func (k StoredType[T, D, P]) Masked(doc any) any {
 
 	k.mask(&hidden)
 	return hidden
+}
+
+// WithoutSite returns a document without the name of the site that owns the object.
+func (k StoredType[T, D, P]) WithoutSite(doc any) any {
+	copied, _ := doc.(D)
+	mark, ok := any(&copied).(model.SiteMarked)
+	if !ok {
+		return doc
+	}
+
+	mark.SetSite("")
+	return copied
 }
 
 func (k StoredType[T, D, P]) find(r state.Reader, orgID, ownerID, name string) (*T, error) {

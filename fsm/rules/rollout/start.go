@@ -138,6 +138,25 @@ func (w World) writeAll(tx *state.Tx, action *model.HostAction, hosts []*model.H
 	return out, nil
 }
 
+// TryEdit returns a dry run, based on the state before tx, in which an action has written the rows of the first hosts.
+// The dry run is empty unless the action edits the desired state. Hosts on which the action fails are skipped.
+func (w World) TryEdit(tx *state.Tx, action model.HostAction, hosts []*model.HostRow) *state.Tx {
+	dryRun := state.DryRun(tx.Before(), tx.Actor())
+	if !actionsByName()[action.Action].reversible {
+		return dryRun
+	}
+
+	for _, host := range hosts[:min(len(hosts), maxTried)] {
+		// The host's turn reports the error.
+		_ = dryRun.Atomic(func() error {
+			_, err := w.writeAll(dryRun, &action, []*model.HostRow{host})
+			return err
+		})
+	}
+
+	return dryRun
+}
+
 // Check validates an action and tries it on the hosts without writing anything. It returns the Invalid error that Start
 // would return for the action itself.
 func (w World) Check(tx *state.Tx, orgID string, a *model.HostAction, hosts []*model.HostRow) error {

@@ -74,9 +74,9 @@ func title(r state.Reader, row state.Row) string {
 }
 
 // EditWarnings returns a warning for each of the first few objects and settings that a site owns and that the
-// transaction has changed or deleted. It only considers owner's settings, because other settings change
-// only as a side effect, as a list of hosts does.
-func EditWarnings(tx *state.Tx, orgID string, owner model.Owner) (warnings []string) {
+// transaction has changed or deleted. It only considers the settings of the owners for which isTarget returns true,
+// because other settings change only as a side effect, as a list of hosts does.
+func EditWarnings(tx *state.Tx, orgID string, isTarget func(model.Owner) bool) (warnings []string) {
 	if len(state.Keys[model.SiteRow](tx.Untracked(), model.ObjectsOf(orgID))) == 0 {
 		return nil
 	}
@@ -102,12 +102,24 @@ func EditWarnings(tx *state.Tx, orgID string, owner model.Owner) (warnings []str
 	}
 
 	for _, change := range state.Changed[model.SettingRow](tx) {
-		if setting := change.Old; setting != nil && setting.Owner.ID == owner.ID {
+		if setting := change.Old; setting != nil && isTarget(setting.Owner) {
 			warn(setting.ID, setting, "this change")
 		}
 	}
 
 	return warnings
+}
+
+// OwnedHosts returns the hosts that a site owns.
+func OwnedHosts(r state.Reader, orgID string, hosts []*model.HostRow) (owned []*model.HostRow) {
+	all := state.List[model.SiteRow](r, model.ObjectsOf(orgID))
+	for _, host := range hosts {
+		if slices.ContainsFunc(all, func(site *model.SiteRow) bool { return site.Owns(host.ID) }) {
+			owned = append(owned, host)
+		}
+	}
+
+	return owned
 }
 
 // edited returns the earlier versions of the rows of a table that the transaction has changed or deleted.

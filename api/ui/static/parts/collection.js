@@ -10,6 +10,7 @@ import { deletion, editDocument, openForm } from "./admin-form.js";
 import { ErrorMessage } from "./error.js";
 import { List } from "./list.js";
 import { EmptyState, Facts, Page } from "./page.js";
+import { siteColumn, SiteTag } from "./site.js";
 import { confirmWrite } from "./write.js";
 
 /**
@@ -61,6 +62,7 @@ function One({ org, kind, name }) {
   const crumbs = [{ label: sentence(plural), href: orgURL(org, plural) }];
   return html`
     <${Page} title=${name} note=${doc?.description} crumbs=${crumbs} command=${command(kind.parent, kind.type, "show", name, { org })}>
+      <${SiteTag} site=${doc?.site} />
       ${doc && actionsOf(org, kind, name).map((action) => button(action))}
     <//>
     <${ErrorMessage} error=${error} />
@@ -71,15 +73,17 @@ function One({ org, kind, name }) {
 function All({ org, kind }) {
   const { noun, parent, type } = kind;
   const adding = may("operate", org) && { label: `Add ${noun}`, run: () => add(org, kind) };
+  const source = useData(orgPath(org, `${type}s`, ""), kind.on && { on: kind.on });
   const columns = [
     textColumn("Name", "name", { href: (row) => orgURL(org, `${noun}s`, row.name) }),
     ...kind.columns,
+    siteColumn(source.data?.items),
     adding && menuColumn((row) => actionsOf(org, kind, row.name)),
   ];
   const example = command(parent, type, "create", "NAME", { f: `${noun}.yaml`, org });
   return html`
     <${kind.Header} org=${org} tab="${noun}s" command=${command(parent, type, "list", { org })}>${button(adding, "primary")}<//>
-    <${List} source=${useData(orgPath(org, `${type}s`, ""), kind.on && { on: kind.on })} noun=${noun} columns=${columns}
+    <${List} source=${source} noun=${noun} columns=${columns}
       empty=${html`<${EmptyState} text=${kind.purpose} command=${example}>${button(adding)}<//>`} />
   `;
 }

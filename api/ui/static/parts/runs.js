@@ -15,6 +15,7 @@ import { write } from "./notification.js";
 import { Output, useOutput } from "./output.js";
 import { Card, EmptyState, Facts, Page } from "./page.js";
 import { RolloutsPage } from "./rollout-tabs.js";
+import { siteColumn } from "./site.js";
 import { Status, StatusTag } from "./status.js";
 import { took } from "./steps.js";
 import { Time } from "./time.js";
@@ -186,16 +187,18 @@ function One({ org, kind, name }) {
 
 function All({ org, kind }) {
   const { noun } = kind;
+  const source = useData(orgPath(org, `${noun}s`, ""), { on: [noun] });
   const columns = [
     textColumn("Name", "name", { href: (row) => orgURL(org, `${noun}s`, row.name) }),
     textColumn("Description", "description", { class: "muted optional" }),
     ...kind.columns,
+    siteColumn(source.data?.items),
     buttonColumn((row) => [start(org, noun, row.name)]),
   ];
   const example = command("rollout", noun, "create", "NAME", { f: `${noun}.yaml`, org });
   return html`
     <${RolloutsPage} org=${org} tab="${noun}s" command=${command("rollout", noun, "list", { org })} />
-    <${List} source=${useData(orgPath(org, `${noun}s`, ""), { on: [noun] })} noun=${noun} columns=${columns}
+    <${List} source=${source} noun=${noun} columns=${columns}
       empty=${html`<${EmptyState} text=${kind.purpose} command=${example} />`} />
   `;
 }

@@ -10,6 +10,7 @@ import { ErrorMessage } from "../parts/error.js";
 import { Menu } from "../parts/menu.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { usePreview } from "../parts/preview.js";
+import { SiteTag } from "../parts/site.js";
 
 const resourceTypes = ["packages", "files", "trees", "directories", "services", "users", "groups", "repositories"];
 
@@ -31,7 +32,7 @@ function useApplication(org, path, name, reads) {
   return expands ? expanded : stored;
 }
 
-function Application({ org, path, name, roles, hasMachine, act, refused }) {
+function Application({ org, path, name, roles, site, hasMachine, act, refused }) {
   const reads = may("read", org);
   const { data, error } = useApplication(org, path, name, reads);
   const handlers = data?.handlers?.filter((handler) => hasMachine && handler.name) ?? [];
@@ -53,7 +54,7 @@ function Application({ org, path, name, roles, hasMachine, act, refused }) {
   `;
   const title = reads ? html`<a href=${orgURL(org, "applications", name)}>${name}</a>` : name;
   return html`
-    <${Card} title=${title} note=${data?.description} actions=${html`${origins}${act && actions}`}>
+    <${Card} title=${title} note=${data?.description} actions=${html`<${SiteTag} site=${site} />${origins}${act && actions}`}>
       <${ErrorMessage} error=${error} />
       ${!reads && html`<p class="padded muted">Its definition belongs to the organization, which you may not read.</p>`}
       ${data && html`<dl class="pairs">${resourcesOf(data).map(resources)}</dl>`}
@@ -66,6 +67,9 @@ export default function HostApplications({ org, env, host, path, doc, act, refus
   const refused = refusal("changes");
   const roles = useData(doc.roles && may("read", org) && orgPath(org, "roles", ""), { on: ["role"] }).data?.items ?? [];
   const giving = (name) => roles.filter((role) => doc.roles.includes(role.name) && role.applications.includes(name));
+  // Only a site that declares the host can declare its applications.
+  const installations = useData(doc.site && `${path}/applications/?obfuscate=true`, { on: ["host"] }).data?.items ?? [];
+  const siteOf = (name) => installations.find((installation) => installation.application === name)?.site;
   if (!doc.applications?.length) {
     return html`
       <${Card}>
@@ -77,6 +81,7 @@ export default function HostApplications({ org, env, host, path, doc, act, refus
     `;
   }
   const card = (name) =>
-    html`<${Application} key=${name} org=${org} path=${path} name=${name} roles=${giving(name)} hasMachine=${doc.state !== "DEFINED"} act=${act} refused=${refused} />`;
+    html`<${Application} key=${name} org=${org} path=${path} name=${name} roles=${giving(name)} site=${siteOf(name)}
+      hasMachine=${doc.state !== "DEFINED"} act=${act} refused=${refused} />`;
   return html`<div class="stack">${doc.applications.map(card)}</div>`;
 }

@@ -10,6 +10,7 @@ import { editDriftMode } from "../parts/drift-mode.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card } from "../parts/page.js";
 import { editQuota, limits, usageOf } from "../parts/quota.js";
+import { SiteTag } from "../parts/site.js";
 import { Time } from "../parts/time.js";
 import { UsageCard } from "../parts/usage.js";
 import { wavesFields, wavesText } from "../parts/waves.js";
@@ -102,6 +103,7 @@ export default function Organization({ org }) {
     <${ErrorMessage} error=${error ?? quotaError} />
     <div class="stack">
       <${Card} title=${org} actions=${button(manages && { label: "Edit organization", run: () => edit(org) }, "s")}>
+        ${doc?.site && html`<${Option} title="Owner"><${SiteTag} site=${doc.site} /><//>`}
         <${Option} title="Description">${doc && (doc.description || "None")}<//>
         <${Option} title="Rollout by default">${doc && wavesText(doc.waves)}<//>
         <${Option} title="On drift" action=${manages && { label: "Drift mode", run: () => editDriftMode(org, orgPath(org), { org }) }}>

@@ -111,6 +111,65 @@ func TestManualEditOfWhatASiteOwnsWarns(t *testing.T) {
 	}
 }
 
+// shopWithHosts returns the site shop, which declares the host h00 with a label, a setting and an application. It does
+// not declare h01.
+func shopWithHosts(t *testing.T) exported {
+	t.Helper()
+	e, _ := shop(t, 2)
+	e.edit("muster.yaml", "environments:", `hosts:
+  Dev/h00: {labels: {rack: a}, settings: {own: 1}, applications: [web]}
+environments:`)
+	e.ok("apply -f " + e.folder)
+	return e
+}
+
+func TestEditOfASelectionWarnsAboutWhatASiteOwns(t *testing.T) {
+	t.Parallel()
+	e := shopWithHosts(t)
+	const host = "environments/Dev/hosts/h00"
+	for line, path := range map[string]string{
+		"setting set own 2":           host + "/settings/own",
+		"setting set own 2 --dry-run": host + "/settings/own",
+		"setting delete own":          host + "/settings/own",
+		"host label rack=b":           host,
+		"host uninstall web":          host + "/applications/web",
+	} {
+		e.expect(line+" -q env:Dev --yes", exitDone, "warning: site shop owns "+path+", and its next apply will undo")
+	}
+
+	for _, line := range []string{"setting set other 1 -q env:Dev --yes", "setting set own 2 -q name:h01 --yes"} {
+		if _, errs, code := e.run(line); code != exitDone || strings.Contains(errs, "site shop owns") {
+			t.Errorf("muster %s: exit %d, %s", line, code, errs)
+		}
+	}
+}
+
+func TestEverythingThatASiteDeclaresNamesTheSite(t *testing.T) {
+	t.Parallel()
+	e := shopWithHosts(t)
+	e.edit("muster.yaml", "environments:", `description: The shop
+webhooks: {chat: {method: GET, protocol: HTTPS, serverName: chat.example.org, authenticationMethod: NO_AUTH}}
+notifications: {mail: {channel: mail, value: '{"to": "ops@example.org"}'}}
+environments:`)
+	e.ok("apply -f " + e.folder)
+	for _, line := range []string{
+		"organization show acme", "notification webhook list", "notification webhook show chat",
+		"notification list", "host application list Dev/h00",
+	} {
+		if got := e.ok(line); !strings.Contains(got, "SITE") {
+			t.Errorf("muster %s:\n%s", line, got)
+		}
+	}
+
+	// The mark is not a part of the configuration.
+	e.unchanged()
+	e.ok("notification webhook update chat -f " + e.file("chat.json", `{"description": "edited", "site": "shop"}`))
+	org, _ := e.ids()
+	if hook := lookup.All[model.WebhookRow](e.db.Local(), org)[0]; hook.Document.Site != "" {
+		t.Errorf("the webhook is stored as %s", model.ToJSON(hook))
+	}
+}
+
 func TestListAndShowNameTheOwningSite(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0, "roles.yaml", "all: {hosts: '*'}")
