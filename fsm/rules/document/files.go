@@ -140,10 +140,11 @@ func AddContents(r state.Reader, a *model.ApplicationRow, doc *model.Application
 	doc.Files = slices.Clone(doc.Files) // The slice is shared with the stored row.
 	for i := 0; i < len(doc.Files) && room > 0 && doc.IsTemplate(); i++ {
 		f := &doc.Files[i]
-		if digest := a.Files[f.Name].Content; digest != "" {
-			content, _ := state.Content(r, a.OrgID, digest)
+		if a.Files[f.Name].Content != "" {
+			// A client would send missing content back as an empty file.
+			content, err := plan.LoadContent(r, a, f.Name)
 			room -= len(content)
-			if room > 0 && plan.IsText(content) {
+			if err == nil && room > 0 && plan.IsText(content) {
 				f.Content = new(string(content))
 			}
 		}

@@ -47,7 +47,11 @@ func (p *Proposal) editContent(f *model.File, digest *string) error {
 		return nil
 	}
 
-	old, _ := state.Content(p.tx, p.app.OrgID, *digest)
+	old, ok := state.Content(p.tx, p.app.OrgID, *digest)
+	if !ok && *digest != "" && *digest != state.Digest(nil) {
+		return plan.ErrMissingContent
+	}
+
 	if err := p.checkContent(f, old); err != nil {
 		return err
 	}

@@ -152,7 +152,7 @@ func checkNotInHandlers(a *model.ApplicationRow, name string) error {
 }
 
 // FileContent returns the uploaded content of a file; it is empty before the first upload (contract section 4.5). It
-// can fail with a NotFound error.
+// can fail with a NotFound error, or a Conflict error if the content has gone missing.
 func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -163,7 +163,12 @@ func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 		return nil, err
 	}
 
-	return contentOf(r, orgID, k.State().Files[name]), nil
+	content, err := plan.LoadContent(r, k, name)
+	if err != nil {
+		return nil, model.Errorf(model.Conflict, "file %q: %v", name, err)
+	}
+
+	return content, nil
 }
 
 // PutFileContent replaces a file's content. Content that does not fit a commit must be staged first with

@@ -199,7 +199,7 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 // unchanged. Errors contain no values, but whether they occur may depend on values.
 func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.Source, error) {
 	if f.Verbatim() {
-		content, err := loadContent(re.r, k, f.Name)
+		content, err := LoadContent(re.r, k, f.Name)
 		return content, nil, err
 	}
 
@@ -233,7 +233,7 @@ func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
 	start, end := f.Marks()
 	return state.Cached(r,
 		parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, model.InstanceOf(f.Name), start, end}, func() (p parsed) {
-			p.content, p.err = loadContent(r, k, f.Name)
+			p.content, p.err = LoadContent(r, k, f.Name)
 			if p.err == nil && isText(p.content) {
 				p.template, p.err = parseTemplate(f, p.content)
 			}
@@ -318,15 +318,18 @@ func checkEncoding(f *model.File, content []byte) error {
 		f.Name, line, column, offset+1, content[offset])
 }
 
-// storedContent is like loadContent, for code that only analyzes a template. It returns nil after an error.
+// ErrMissingContent means that a file refers to content that the server no longer has.
+var ErrMissingContent = errors.New("its content is missing from the server: upload it again")
+
+// storedContent is like LoadContent, for code that only analyzes a template. It returns nil after an error.
 func storedContent(r state.Reader, k model.TemplatedRow, name string) []byte {
-	content, _ := loadContent(r, k, name)
+	content, _ := LoadContent(r, k, name)
 	return content
 }
 
-// loadContent returns the uploaded content of a file, or nil if nothing was uploaded. Content that has gone missing is
+// LoadContent returns the uploaded content of a file, or nil if nothing was uploaded. Content that has gone missing is
 // an error, because it would otherwise be delivered as an empty file.
-func loadContent(r state.Reader, k model.TemplatedRow, name string) ([]byte, error) {
+func LoadContent(r state.Reader, k model.TemplatedRow, name string) ([]byte, error) {
 	digest := k.State().Files[name].Content
 	if digest == "" || digest == state.Digest(nil) {
 		return nil, nil
@@ -334,7 +337,7 @@ func loadContent(r state.Reader, k model.TemplatedRow, name string) ([]byte, err
 
 	content, ok := state.Content(r, k.Base().OrgID, digest)
 	if !ok {
-		return nil, errors.New("its content is missing from the server: upload it again")
+		return nil, ErrMissingContent
 	}
 
 	return content, nil
