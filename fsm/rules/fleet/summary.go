@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -51,14 +52,15 @@ type names struct {
 // summarizer completes records with what hosts have in common.
 type summarizer struct {
 	names    func(profile) *names
-	rules    *rules
+	rules    *rules                     // of the latest state
+	rulesOf  func(hostID string) *rules // of a host's view
 	deferred []deferred
 }
 
 // newSummarizer returns a summarizer that reads the rows of hosts from own, and all others from shared. It reuses the
 // names in known as long as they are up to date, so that hosts with equal names have the same pointer.
 func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*names) *summarizer {
-	return &summarizer{
+	s := &summarizer{
 		names: memoize(func(p profile) *names {
 			if n := readNames(shared, orgID, p); !reflect.DeepEqual(n, known[p]) {
 				known[p] = n
@@ -69,6 +71,18 @@ func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*na
 		rules:    readRules(own, shared, orgID),
 		deferred: readDeferred(shared, orgID),
 	}
+
+	s.rulesOf = func(string) *rules { return s.rules }
+	if len(revision.ListUnreleased(shared, orgID)) > 0 {
+		rulesAt := memoize(func(position string) *rules {
+			return readRules(own, revision.At(shared, orgID, strings.Fields(position)...), orgID)
+		})
+
+		// The host's record already depends on its position.
+		s.rulesOf = func(hostID string) *rules { return rulesAt(revision.PositionKey(own, orgID, hostID)) }
+	}
+
+	return s
 }
 
 // summarize builds a Host from its record (the cached data of its own rows) by adding the names of shared objects, the
@@ -85,7 +99,8 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	same := old != nil && old.awaited == awaits && old.names == sharedNames
 
 	// Without label rules, nothing else can differ.
-	if same && len(s.rules.list) == 0 && !old.isAffectedByRules() {
+	labelRules := s.rulesOf(rec.Row.ID)
+	if same && len(labelRules.list) == 0 && !old.isAffectedByRules() {
 		return old
 	}
 
@@ -95,7 +110,7 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	h.Summary.Applications = sharedNames.applications
 	h.Summary.Platform = sharedNames.platform
 	h.Summary.Distribution = sharedNames.distribution
-	h.RuleLabels, h.unsureLabels, h.rulesSkipped = s.rules.labels(h)
+	h.RuleLabels, h.unsureLabels, h.rulesSkipped = labelRules.labels(h)
 	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && slices.Equal(old.unsureLabels, h.unsureLabels) &&
 		old.rulesSkipped == h.rulesSkipped {
 		return old
