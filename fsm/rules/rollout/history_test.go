@@ -48,7 +48,7 @@ func TestListsAndCleanerReadOnlyTheRolloutsThatTheyNeed(t *testing.T) {
 	}
 
 	clean(0)
-	if cost := s.DB.Measure(func() { clean(0) }); cost.Total > 1 {
+	if cost := s.DB.Measure(func() { clean(0) }); cost.Total > 2 { // the organizations and a quota
 		t.Errorf("cleaning unchanged rollouts: %+v", cost)
 	}
 

@@ -21,6 +21,15 @@ const (
 	cleanInterval = 10 * time.Minute
 )
 
+// Limits on deleting revisions early to make room in an organization's byte quota.
+const (
+	minRevisions = 20 // always kept, so that recent changes can be reverted
+
+	// trimInterval is the time between two such deletions. Garbage collection frees their contents only after a day, so
+	// the organization seems just as full until then.
+	trimInterval = 48 * time.Hour
+)
+
 // Cleaner deletes rollouts, revisions and output that are past their retention limits. To stay cheap, it only reads an
 // organization's rollouts again if they have changed or one has reached an age limit.
 //
@@ -28,6 +37,7 @@ const (
 type Cleaner struct {
 	at        state.Position       // position of the state at the last call
 	due       map[string]time.Time // by organization: when the next rollout or revision expires
+	trimmed   map[string]time.Time // by organization: when revisions were last deleted because of its quota
 	outputDue time.Time
 }
 
@@ -55,9 +65,9 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 		hasChanged := state.RangeChanged[model.RolloutRow](changed, orgRange) ||
 			state.RangeChanged[model.PipelineRunRow](changed, orgRange) ||
 			state.RangeChanged[model.RevisionRow](changed, orgRange)
-		if isDue || hasChanged {
+		if keep := c.revisionLimit(view, orgID); isDue || hasChanged || keep < maxRollouts {
 			var n int
-			n, orgDue, err = deleteOldOf(ctx, store, view, orgID)
+			n, orgDue, err = deleteOldOf(ctx, store, view, orgID, keep)
 			deleted += n
 			if err != nil {
 				return deleted, 0, err
@@ -74,24 +84,44 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 	return deleted, cleanInterval, nil
 }
 
+// revisionLimit returns how many revisions an organization keeps now. History counts against the byte quota, so an
+// organization with less than a tenth of its quota left loses the older half, at most once in trimInterval.
+func (c *Cleaner) revisionLimit(view *state.View, orgID string) int {
+	quota := int64(orchestrate.QuotaOf(view, orgID).Bytes)
+	if state.StoredBytes(view, orgID) <= quota-quota/10 || view.Now().Before(c.trimmed[orgID].Add(trimInterval)) {
+		return maxRollouts
+	}
+
+	count := len(state.Keys[model.RevisionRow](view, model.ObjectsOf(orgID)))
+	if count <= minRevisions {
+		return maxRollouts
+	}
+
+	if c.trimmed == nil {
+		c.trimmed = map[string]time.Time{}
+	}
+
+	c.trimmed[orgID] = view.Now()
+	return min(max(count/2, minRevisions), maxRollouts)
+}
+
 // deleteOldOf applies the retention limits to one organization. It deletes old revisions, pipeline runs and rollouts.
 // It returns the number of deleted rollouts, and the time at which something else will be due for deletion, or the zero
 // time.
 func deleteOldOf(
-	ctx context.Context, store orchestrate.Store, view *state.View, orgID string,
+	ctx context.Context, store orchestrate.Store, view *state.View, orgID string, maxRevisions int,
 ) (deleted int, due time.Time, err error) {
 	if due, err = deleteOldPipelineRuns(ctx, store, view, orgID); err != nil {
 		return 0, due, err
 	}
 
 	limits := retention{view: view, due: due}
-	if err := deleteOldRevisions(ctx, store, &limits, orgID); err != nil {
+	if err := deleteOldRevisions(ctx, store, &limits, orgID, maxRevisions); err != nil {
 		return 0, due, err
 	}
 
 	pipelineSteps := openPipelineSteps(view, orgID)
 	for ro := range newest(view, orgID, "") {
-
 		if !limits.isExpired(ro) {
 			continue
 		}
@@ -203,16 +233,10 @@ func deleteSome(tx *state.Tx, key string) bool {
 	return false
 }
 
-// deleteOldRevisions deletes the revisions that exceed the same limits of age and number as rollouts. History counts
-// against the byte quota, so an organization that has nearly used up its quota also loses the older half of its
-// history. Unreleased revisions stay.
-func deleteOldRevisions(ctx context.Context, store orchestrate.Store, limits *retention, orgID string) error {
+// deleteOldRevisions deletes the revisions that are older than maxAge, or not among the newest keep. Unreleased
+// revisions stay.
+func deleteOldRevisions(ctx context.Context, store orchestrate.Store, limits *retention, orgID string, keep int) error {
 	view := limits.view
-	keep := maxRollouts
-	if orchestrate.RemainingBytes(view, orgID) < int64(orchestrate.QuotaOf(view, orgID).Bytes/10) {
-		keep = min(keep, len(state.Keys[model.RevisionRow](view, model.ObjectsOf(orgID)))/2)
-	}
-
 	var unreleased, expired []string
 	for _, u := range revision.ListUnreleased(view, orgID) {
 		unreleased = append(unreleased, u.Revisions...)
