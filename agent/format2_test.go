@@ -71,6 +71,37 @@ func TestAbsentFilesAndDirectoriesGoAndComeBack(t *testing.T) {
 	})
 }
 
+func TestOriginalFileSurvivesTheReplacementOfAnApplication(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		r.w.Must(os.WriteFile(r.root+"/conf", []byte("mine"), 0o600))
+		before := r.facts()
+		const fields = `"files": [{"name": "f", "path": "/conf", "content": "managed"}]`
+		r.w.App(`{"format": 2, "name": "one", ` + fields + `}`)
+		r.w.App(`{"format": 2, "name": "two", ` + fields + `}`)
+		r.w.Do(r.w.Install(r.w.HostID, "one"))
+		r.work()
+		installed := r.facts()
+
+		r.w.Do(func(tx *state.Tx) error {
+			if err := r.w.Install(r.w.HostID, "two")(tx); err != nil {
+				return err
+			}
+
+			return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "one", orchestrate.Trigger{Handlers: true})
+		})
+		r.work()
+		if !maps.Equal(installed, r.facts()) {
+			t.Errorf("the machine has %v, want %v\n%s", r.facts(), installed, &r.log)
+		}
+
+		r.uninstallTemplate(false)
+		if !maps.Equal(before, r.facts()) {
+			t.Errorf("the machine has %v, want %v\n%s", r.facts(), before, &r.log)
+		}
+	})
+}
+
 func TestKeptContentIsWrittenOnlyIfMissingAndSurvivesUninstall(t *testing.T) {
 	t.Parallel()
 	withEditRig(t, func(r *editRig) {

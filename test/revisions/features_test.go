@@ -2,6 +2,7 @@ package revisions
 
 import (
 	"encoding/base64"
+	"encoding/json"
 	"net/http"
 	"slices"
 	"strings"
@@ -42,7 +43,7 @@ func TestTemplateOfAnOlderRevisionSurvivesGarbageCollection(t *testing.T) {
 
 // rotateKey encrypts the organization's rows with a new key, and deletes the old key.
 func (s *shop) rotateKey() {
-	orgID := get[struct{ UUID string }](s.cluster, org).UUID
+	orgID := s.orgID()
 	s.update(func(tx *state.Tx) error { return state.RotateDataKey(tx, orgID) })
 	s.must(state.FindRowsToReseal(s.t.Context(), s.db.Local(), func(rows []state.RowName) error {
 		for len(rows) > 0 {
@@ -110,6 +111,17 @@ func TestSelectorInAnOlderViewFollowsARename(t *testing.T) {
 	}
 }
 
+func TestRevertedSelectorsFollowARename(t *testing.T) {
+	s := newShop(t)
+	balancer := s.addBalancer("label.tier:web env:Prod")
+	s.do(updateRole("web", webSelector+" env:Prod", "web"))
+	id := s.do(site(updateRole("web", "name:p1", "web"), listHosts("env:Staging")))
+	s.do(request{"PUT", prod, object{"name": "Live"}})
+	s.do(control(id, "revert"))
+	s.expectFile("web", "T1 v1 w1", s.p1, s.p2, s.p3)
+	s.expectFile("lb", "L1 p1 p2 p3", balancer)
+}
+
 func TestRevertSkipsTheRowsOfADeletedEnvironment(t *testing.T) {
 	s := newShop(t)
 	lab := org + "/environments/Lab"
@@ -132,6 +144,18 @@ func TestCanaryThatLosesAnApplicationKeepsItsSettings(t *testing.T) {
 	s.do(control(id, "cancel"))
 	s.do(control(id, "revert"))
 	s.expectFile("web", "T1 v1 s3cret", s.p1)
+}
+
+func TestRevertOfAnUninstallationRestoresItsSettings(t *testing.T) {
+	s := newShop(t)
+	p4 := s.addHost("Prod", "p4", "spare")
+	s.do(install(p4, "web"))
+	s.do(setSecret(installation(p4, "web"), "w", "s3cret"))
+	id := s.do(uninstall(p4, "web"))
+	s.expectFile("web", "", p4)
+
+	s.do(control(id, "revert"))
+	s.expectFile("web", "T1 v1 s3cret", p4)
 }
 
 func TestSettingsOfAnInstallationCanBeWrittenBeforeItsTurn(t *testing.T) {
@@ -238,8 +262,8 @@ func TestSettingWithoutHandlersStillWaitsForTheWindow(t *testing.T) {
 	s.expectFile("web", "T1 v2 w1", s.addHost("Prod", "p5", "web"))
 }
 
-func TestTriggerRunsOnceAfterTheRolloutThatDeliversItsSetting(t *testing.T) {
-	s := newShop(t)
+// addTrigger adds an orchestration that runs a command in Prod when v changes.
+func (s *shop) addTrigger() {
 	s.write("POST", org+"/orchestrations/", object{
 		"name":                   "announce",
 		"query":                  "env:Prod",
@@ -247,6 +271,18 @@ func TestTriggerRunsOnceAfterTheRolloutThatDeliversItsSetting(t *testing.T) {
 	})
 
 	s.write("POST", org+"/orchestrations/announce/handlers/", object{"name": "on-v", "triggers": []string{"v"}})
+}
+
+func TestTriggerDoesNotRunForACanceledSetting(t *testing.T) {
+	s := newShop(t)
+	s.addTrigger()
+	s.do(control(s.failCanary(), "cancel"))
+	s.expectUntouched(s.machines...)
+}
+
+func TestTriggerRunsOnceAfterTheRolloutThatDeliversItsSetting(t *testing.T) {
+	s := newShop(t)
+	s.addTrigger()
 	s.do(set(prod, "v", bad).with("canary=p1"))
 	s.expectNever("execute", s.machines...)
 
@@ -264,6 +300,29 @@ func TestCommandSelectsHostsByTheLabelsInTheirViews(t *testing.T) {
 
 	s.do(action(webSelector, "command", command))
 	s.expectEvents(s.p3, "execute")
+}
+
+func TestPatchSelectsHostsByTheLabelsAndRolesInTheirViews(t *testing.T) {
+	for name, test := range map[string]struct {
+		held     request
+		selector string
+	}{
+		"own label":       {request{"PUT", prod + "/hosts/p3", object{"labels": object{"tier": "spare"}}}, webSelector},
+		"role":            {updateRole("web", "name:p1", "web"), "role:web"},
+		"label of a role": {request{"PUT", rolePath("web"), object{"q": "name:p1"}}, "label.patch:weekly"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.do(request{"PUT", rolePath("web"), object{"labels": object{"patch": "weekly"}}})
+			s.hold(test.held)
+
+			var plan model.Plan
+			got := s.try(action(test.selector, "patch", nil).with("dry_run=true"))
+			if err := json.Unmarshal([]byte(got.body), &plan); err != nil || len(plan.Selected) != len(s.machines) {
+				t.Errorf("the plan is %s, want all hosts", got.body)
+			}
+		})
+	}
 }
 
 func TestDriftIsNotAdoptedWhileTheHostLacksAnEditOfTheApplication(t *testing.T) {
@@ -284,6 +343,23 @@ func TestHostIsNotClonedWhileItLacksAnEditOfItsOwnSettings(t *testing.T) {
 
 	s.do(control(id, "resume"))
 	s.do(clone)
+}
+
+func TestObjectIsNotClonedWhileAnOpenRolloutChangesIt(t *testing.T) {
+	for path, held := range map[string]request{
+		prod:                      set(prod, "v", "v2"),
+		org + "/applications/web": setTemplate("web", "T2"),
+	} {
+		t.Run(path, func(t *testing.T) {
+			s := newShop(t)
+			id := s.hold(held)
+			clone := request{"PUT", path + "/_clone?name=copy", nil}
+			s.expectConflict(clone, "not released yet")
+
+			s.do(control(id, "resume"))
+			s.do(clone)
+		})
+	}
 }
 
 func TestExportHasTheReleasedStateAndWarnsAboutOpenRollouts(t *testing.T) {

@@ -109,6 +109,29 @@ func TestCanceledValueIsNotDeliveredByALaterInstallation(t *testing.T) {
 	s.expectFile("web", "T1 v1 w1", p4, p5)
 }
 
+func TestLaterWavesOfAnInstallationDeliverNoHeldOrCanceledValue(t *testing.T) {
+	s := newShop(t)
+	p4 := s.addHost("Prod", "p4", "spare")
+	p5 := s.addHost("Prod", "p5", "spare")
+	p6 := s.addHost("Prod", "p6", "spare")
+	failed := s.failCanary()
+	installing := s.pauseAfter(p4, action("label.tier:spare", "install", object{"application": "web"}))
+	s.expectFile("web", "T1 v1 w1", p4)
+	s.expectUntouched(p5, p6)
+
+	s.do(control(failed, "cancel"))
+	s.do(control(installing, "resume"))
+	s.expectFile("web", "T1 v1 w1", p4, p5, p6)
+}
+
+func TestHostThatMovesToAnEnvironmentGetsItsReleasedValue(t *testing.T) {
+	s := newShop(t)
+	s.do(set(staging, "v", "v2"))
+	s.failCanary()
+	s.do(request{"PUT", s.s1.path(), object{"environment": "Prod"}})
+	s.expectEvents(s.s1, "write /etc/web T1 v1 w1", "run reload-web")
+}
+
 func TestSiteRestoresACanceledValueOnlyWithAnOverride(t *testing.T) {
 	s := newShop(t)
 	apply := site(set(prod, "v", bad))
@@ -196,6 +219,19 @@ func TestApprovalCoversWhatARevisionCanChangeLater(t *testing.T) {
 			s.expectFile("web", "T1 v1 w2", s.s1)
 		})
 	}
+}
+
+func TestLabelInAnotherEnvironmentBringsNoFileOutsideTheWindow(t *testing.T) {
+	s := newShop(t)
+	s.do(listHosts("label.go:yes"))
+	s.closeWindow()
+	s.do(addDormantFile())
+	s.do(request{"POST", org + "/applications/motd/files/extra/content", upload("extra")})
+	s.do(request{"PUT", s.s1.path(), object{"labels": object{"tier": "web", "go": "yes"}}})
+	s.expectUntouched(s.p1, s.p2, s.p3)
+
+	s.openWindow()
+	s.expectFile("extra", "extra", s.machines...)
 }
 
 func TestRoleForFutureHostsWaitsForTheWindow(t *testing.T) {

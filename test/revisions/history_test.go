@@ -232,3 +232,33 @@ func TestRevisionsShowNoSecretToAReader(t *testing.T) {
 		}
 	}
 }
+
+func TestReaderSeesNoSecretThatOnlyAViewOrOnlyTheLatestStateHas(t *testing.T) {
+	for name, test := range map[string]struct{ released, held request }{
+		"secret in the view":         {setSecret(prod, "v", "s3cret"), unset(prod, "v")},
+		"secret in the latest state": {set(prod, "v", "s3cret"), site(setSecret(prod, "v", "s3cret"), set(prod, "x", "x1"))},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.do(setTemplate("web", "T1 ${v} ${w} ${x}"))
+			s.do(test.released)
+			s.hold(test.held)
+			s.do(set(prod, "w", "w2"))
+			s.expectFile("web", "T1 s3cret w2 x0", s.p2)
+
+			s.addUser("rita", "readonly")
+			s.user = "rita"
+			changes := list[model.ChangeView](s.cluster, s.p2.path()+"/changes/?show_processed=true")
+			last := fmt.Sprint(s.p2.path(), "/changes/", changes[len(changes)-2].OrderNum) // before the placeholder
+			for _, path := range []string{
+				s.p2.path(), s.p2.path() + "/changes/?show_processed=true", last, last + "?diff=true",
+				installation(s.p2, "web") + "/origin-settings/v", installation(s.p2, "web") + "/files/conf",
+			} {
+				got := s.send("GET", path, nil)
+				if got.status == http.StatusNotFound || strings.Contains(got.body, "s3cret") {
+					t.Errorf("GET %s: %d %s", path, got.status, got.body)
+				}
+			}
+		})
+	}
+}
