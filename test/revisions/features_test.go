@@ -201,17 +201,21 @@ func TestReaderWithTheOlderSelectorKeepsItsHostList(t *testing.T) {
 func TestHostWithoutAMachineGetsItsOwnRowsImmediately(t *testing.T) {
 	s := newShop(t)
 	s.closeWindow()
-	s.do(set(prod, "w", "waiting"))
 	s.write("POST", prod+"/hosts/", object{"name": "p4"})
-	s.do(set(prod+"/hosts/p4", "v", "own"))
+	s.do(site(set(prod, "w", "waiting"), set(prod+"/hosts/p4", "v", "own")))
 	s.expectFile("web", "T1 own w1", s.addHost("Prod", "p4", "web"))
 }
 
 func TestRevisionThatAffectsNoMachineIsReleasedWithoutATurn(t *testing.T) {
 	s := newShop(t)
 	s.failCanary()
-	s.do(createRole("future", "label.tier:future", "web").with("batch=1"))
-	s.expectFile("web", "T1 v1 w1", s.addHost("Prod", "p4", "future"))
+	s.start(createRole("future", "label.tier:future", "web").with("batch=1"))
+
+	// The leader takes no step, so the revision must have been released in its own commit.
+	p4 := s.enroll("Prod", "p4", model.Labels{"tier": "future"})
+	s.work(p4)
+	s.work(p4)
+	s.expectFile("web", "T1 v1 w1", p4)
 }
 
 func TestPurgeIsKeptWhenAChangeIsPlannedAgain(t *testing.T) {
