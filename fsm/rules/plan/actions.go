@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/revision"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // ApplyResource plans to apply one resource of an application on a host.
@@ -146,6 +147,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 
 		retry := resetTask(task, len(draft.Tasks))
 		renumbered[i] = retry.OrderNum
+		retarget(r, &retry)
 		content, secrets, hasContent := replan(r, host, &retry, renderers)
 		draft.Secrets = model.AddOwners(draft.Secrets, secrets)
 
@@ -266,6 +268,33 @@ func restartOf(t model.Task, num int) model.Task {
 	}
 }
 
+// retarget makes a task that executes a command or a file refer to the version that its application declares now. A
+// command is identified by its attributes, so the task would otherwise name the version that has failed.
+func retarget(r revision.View, task *model.Task) {
+	if task.Verb != verbAct {
+		return
+	}
+
+	installed, ok := state.Find[model.ContextRow](r, model.ContextOf(r.HostID(), task.AppID))
+	if !ok {
+		return
+	}
+
+	p := newPlanner(r, installed)
+	if p == nil {
+		return
+	}
+
+	switch res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name).(type) {
+	case *model.Entry:
+		task.Resource = p.runCommand(res).Resource
+	case *model.File:
+		current := p.execute(res)
+		task.Resource = current.Resource
+		task.Args = current.Args
+	}
+}
+
 // replan updates a task that is being retried to what its application declares now. It returns the newly rendered
 // content of a file, the owners of the secrets that were read, and whether there is any content. A task whose resource
 // is no longer declared is left unchanged.
@@ -293,7 +322,11 @@ func replan(
 
 	switch res.(type) {
 	case *model.File, *model.UserResource, *model.Repository, *model.Entry:
-	default: // does not depend on the host
+	case *model.Package:
+		if task.Watch != nil { // an action has asked for a particular version
+			return nil, nil, false
+		}
+	default: // a task for a service may be an action that deliberately differs from the desired state
 		return nil, nil, false
 	}
 
