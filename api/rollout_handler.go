@@ -185,6 +185,10 @@ func beginRollout(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
+	if c.repeatedRollout, err = orchestrate.RepeatedRollout(tx, at.org.ID); err != nil {
+		return err
+	}
+
 	ro := orchestrate.NewRollout(tx, at.org.ID)
 	ro.Title = c.rolloutTitle
 	ro.Site = c.site
@@ -444,7 +448,7 @@ func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
 // rolloutID returns the id of the write's rollout, or "".
 func rolloutID(c *call) string {
 	if c.rollout == nil {
-		return ""
+		return c.repeatedRollout
 	}
 
 	return c.rollout.ID

@@ -411,6 +411,7 @@ func TestExportOmitsAnOpenRolloutAndWarns(t *testing.T) {
 		Password: "ann-password",
 		Warn:     func(received []string) { warnings = append(warnings, received...) },
 	})
+
 	w.Must(err)
 
 	exportedContents := func() string {

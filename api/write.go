@@ -31,6 +31,8 @@ type writeState struct {
 	gates        gating
 	selection    model.Plan // the parts of a dry run's plan that only the handler knows
 
+	repeatedRollout string // ID of the open rollout that is already delivering what the request writes
+
 	revision *model.RevisionRow // nil if the transaction does not change the desired state
 
 	warnings        []string // sent as headers after the commit

@@ -33,7 +33,8 @@ type machine struct {
 
 	files     map[string]string // contents by path
 	packages  map[string]bool
-	due       map[string]bool // handlers that were notified and have not succeeded yet
+	commands  map[string]string // attributes by resource
+	due       map[string]bool   // handlers that were notified and have not succeeded yet
 	alerts    uint64
 	hasFailed bool // an order or a check has ever failed
 
@@ -54,6 +55,7 @@ type step struct {
 func (c *cluster) enroll(env, name string, labels model.Labels) *machine {
 	c.t.Helper()
 	m := &machine{name: name, env: env, files: map[string]string{}, packages: map[string]bool{}, due: map[string]bool{}}
+	m.commands = map[string]string{}
 	envID := get[struct{ UUID string }](c, org+"/environments/"+env).UUID
 	request := rulestest.Enrollment(name, name, name)
 	request.Facts = map[string]string{"ip.eth0": fmt.Sprintf("192.0.2.%d", 10+len(c.machines))}
@@ -251,6 +253,8 @@ func (m *machine) runStep(s step) error {
 		m.updateFile(s)
 	case s.Collection == "packages":
 		m.updatePackage(s)
+	case s.Collection == "commands" && s.Verb == "apply":
+		m.commands[s.Resource] = string(s.Want)
 	}
 
 	return nil
@@ -282,8 +286,8 @@ func (m *machine) updatePackage(s step) {
 	}
 }
 
-// runHandler runs a command or a script. The command reload-APP fails if the application's file is bad, and a script
-// fails if it is bad or missing.
+// runHandler runs a command or a script. Either fails if it is bad, and a script also if it is missing. The command
+// reload-APP fails if the application's file is bad.
 func (m *machine) runHandler(s step) error {
 	if s.IfNotified && !m.due[s.Handles] {
 		return nil
@@ -291,6 +295,10 @@ func (m *machine) runHandler(s step) error {
 
 	name, _, _ := strings.Cut(s.Resource, "#")
 	m.events = append(m.events, "run "+name)
+	if strings.Contains(m.commands[s.Resource], bad) {
+		return fmt.Errorf("%s failed", name)
+	}
+
 	input := name
 	if app, ok := strings.CutPrefix(name, "reload-"); ok {
 		input = fileOf(app)

@@ -289,6 +289,7 @@ func (c *RevisionChanges) compareFiles(appName string, old, current map[string]f
 			Name:   "file " + cmp.Or(file.path, oldFile.path) + " of " + appName,
 			Action: actionBetween(existed, exists),
 		}
+
 		if len(objects) < maxRevisionObjects {
 			c.compareContents(&object, oldFile.digest, file.digest)
 		}
@@ -332,7 +333,11 @@ func (c *RevisionChanges) fields(r state.Reader, row, other state.Row) map[strin
 		}
 
 		return map[string]any{
-			"name": row.Name, "description": row.Description, "hosts": row.Query, "labels": row.Labels, "applications": apps,
+			"name":         row.Name,
+			"description":  row.Description,
+			"hosts":        row.Query,
+			"labels":       row.Labels,
+			"applications": apps,
 		}
 	}
 
@@ -353,7 +358,10 @@ func (c *RevisionChanges) hostNames(ids []string) (names []string) {
 
 func (c *RevisionChanges) settingFields(setting *model.SettingRow) map[string]any {
 	fields := map[string]any{
-		"link": setting.Link, "property": setting.Property, "hosts": setting.Hosts, "schema": setting.Schema,
+		"link":     setting.Link,
+		"property": setting.Property,
+		"hosts":    setting.Hosts,
+		"schema":   setting.Schema,
 	}
 
 	switch {

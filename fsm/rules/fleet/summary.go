@@ -135,6 +135,21 @@ func (h *Host) isAffectedByRules() bool {
 	return h.RuleLabels != nil || len(h.unsureLabels) > 0 || h.rulesSkipped
 }
 
+// applicationName returns the name of an application that a host has, even if only the host's view still contains it.
+func applicationName(r state.Reader, orgID, id string) string {
+	if name := lookup.ApplicationName(r, id); name != "" {
+		return name
+	}
+
+	for _, version := range revision.Versions(r, orgID) {
+		if name := lookup.ApplicationName(version, id); name != "" {
+			return name
+		}
+	}
+
+	return ""
+}
+
 // readNames looks up the names of the objects in a profile, which holds the IDs of the shared objects that a host
 // refers to. It also lists the owners that such hosts inherit settings from, in order of precedence: host groups,
 // roles, the environment, and the organization. It returns nil if the environment is being deleted.
@@ -154,7 +169,7 @@ func readNames(r state.Reader, orgID string, p profile) *names {
 	}
 
 	for id := range strings.FieldsSeq(p.applications) {
-		n.applications = append(n.applications, lookup.ApplicationName(r, id))
+		n.applications = append(n.applications, applicationName(r, orgID, id))
 	}
 
 	slices.Sort(n.applications)

@@ -53,6 +53,8 @@ type emergency struct{}
 // not join an open rollout. Call it before BeginRollout. The caller must check the permission before the commit.
 func DeclareEmergency(tx *state.Tx) { tx.Note(emergency{}) }
 
+func isEmergency(tx *state.Tx) bool { return len(state.Notes[emergency](tx)) > 0 }
+
 // pacingGates returns the gates that can delay the hosts of a rollout, by environment ID.
 func pacingGates(r state.Reader, ro *model.RolloutRow) map[string]model.Gates {
 	gates := GatesOf(r, ro.OrgID)

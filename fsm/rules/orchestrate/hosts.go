@@ -243,6 +243,10 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 		return nil, err
 	}
 
+	if err := revision.CheckReleased(tx, from.OrgID, from.ID); err != nil {
+		return nil, err
+	}
+
 	to, err := CreateHost(tx, from.OrgID, envID, model.Host{
 		Name:        name,
 		Description: from.Description,

@@ -38,7 +38,7 @@ func withdrawals(tx *state.Tx, diff revision.Diff) (others []*model.UnreleasedRo
 func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revision.Diff, waves model.Waves) error {
 	others, recorded := withdrawals(tx, diff)
 
-	if err := checkMayJoin(tx, ro, others); err != nil {
+	if err := checkMayJoin(tx, ro.Clearance.Emergency, others); err != nil {
 		return err
 	}
 
@@ -94,7 +94,14 @@ func isForNewMachine(tx *state.Tx, diff revision.Diff, name state.RowName) bool 
 		return false
 	}
 
-	setting, ok := cmp.Or(diff.After.Row(r, name), diff.Before.Row(r, name)).(*model.SettingRow)
+	// The installation of a new application must not get ahead of the application.
+	row := cmp.Or(diff.After.Row(r, name), diff.Before.Row(r, name))
+	if installed, ok := row.(*model.ContextRow); ok {
+		_, existed := state.Get[model.ApplicationRow](tx.Before(), installed.AppID)
+		return existed
+	}
+
+	setting, ok := row.(*model.SettingRow)
 	if !ok {
 		return true
 	}
@@ -130,17 +137,41 @@ func noteReach(tx *state.Tx, diff revision.Diff, others []*model.UnreleasedRow) 
 	return reach
 }
 
-// checkMayJoin returns a Conflict error if ro is an emergency and would join an open rollout. It would take that
+// checkMayJoin returns a Conflict error if an emergency would join an open rollout, because it would take that
 // rollout's revisions past their gates.
-func checkMayJoin(r state.Reader, ro *model.RolloutRow, others []*model.UnreleasedRow) error {
+func checkMayJoin(r state.Reader, emergency bool, others []*model.UnreleasedRow) error {
 	i := slices.IndexFunc(others, func(u *model.UnreleasedRow) bool { return u.Open })
-	if !ro.Clearance.Emergency || i < 0 {
+	if !emergency || i < 0 {
 		return nil
 	}
 
 	return model.Errorf(model.Conflict, "an emergency cannot change the same objects as %s, which is not released yet: "+
 		"cancel it with muster rollout cancel %s, and then repeat the emergency", describeUnreleased(r, others[i]),
 		others[i].Rollout)
+}
+
+// RepeatedRollout returns the ID of an open rollout that holds back a setting which the transaction has written again
+// with the same value, or "". Such a request makes no revision, but its value has not reached the hosts either. It
+// returns a Conflict error for an emergency, which would otherwise seem to have succeeded. Call it before BeginRollout.
+func RepeatedRollout(tx *state.Tx, orgID string) (string, error) {
+	unreleased := revision.ListUnreleased(tx.Untracked(), orgID)
+	if len(unreleased) == 0 {
+		return "", nil
+	}
+
+	// Only requests for settings have options. Others may rewrite a setting, for example to follow a rename.
+	w := pendingWrites(tx)[orgID]
+	if w == nil || w.options == nil || !w.diff(tx).IsEmpty() {
+		return "", nil
+	}
+
+	for _, u := range unreleased {
+		if u.Open && slices.ContainsFunc(w.names, state.MustRowSet(tx, orgID, u.Before).Has) {
+			return u.Rollout, checkMayJoin(tx, isEmergency(tx), []*model.UnreleasedRow{u})
+		}
+	}
+
+	return "", nil
 }
 
 // describeUnreleased names a rollout and its revisions, as in "rollout 1a2b (revision 41, 42)".
@@ -199,12 +230,37 @@ func hold(
 	ro.Revisions = u.Revisions
 	ro.Unreleased = true
 	for _, other := range others {
+		if ro.Halt == "" && mustStayStopped(tx.Untracked(), ro, other, diff) {
+			ro.Halt = model.RolloutStopped
+			ro.Reason = "it has joined a stopped rollout, and no host that failed there is left to try it"
+		}
+
 		if err := replaceRollout(tx, ro, other, len(hosts)); err != nil {
 			return err
 		}
 	}
 
 	return ListHosts(tx, ro, hosts)
+}
+
+// mustStayStopped reports whether ro, by joining the rollout of other, would send the values that have stopped it to a
+// healthy host. Normally the failed hosts go first, but they may have lost their machines. That is harmless only if the
+// joining diff replaces all the values.
+func mustStayStopped(r state.Reader, ro *model.RolloutRow, other *model.UnreleasedRow, diff revision.Diff) bool {
+	old, ok := state.Get[model.RolloutRow](r, other.Key())
+	if !ok || !other.Open || old.Halt != model.RolloutStopped {
+		return false
+	}
+
+	isKept := func(name state.RowName) bool { return !diff.Before.Has(name) }
+	if !slices.ContainsFunc(state.MustRowSet(r, other.OrgID, other.Before).Names(), isKept) {
+		return false
+	}
+
+	rows := state.List[model.RolloutHostRow](r, model.ObjectsOf(other.Key()))
+	return !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutFailed && HasMachine(r, row.HostID) && HasFailedReplaced(r, ro, row.HostID)
+	})
 }
 
 // replaceRollout makes ro keep the limits of the rollout of other, and take its place if it is open.
@@ -225,6 +281,7 @@ func replaceRollout(tx *state.Tx, ro *model.RolloutRow, other *model.UnreleasedR
 
 	if old.HaltIn(tx.Epoch()) == model.RolloutPaused {
 		ro.Halt = model.RolloutPaused
+		ro.Reason = ""
 	}
 
 	if ro.Replaces == "" {
@@ -483,6 +540,7 @@ func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
 
 	ro.Unreleased = false
 	ro.Windows = nil
+	tx.AllowLarge() // as the site that made the revisions could
 	tx.Note(historyOnly{})
 	if err := revision.Cancel(tx, u, restorer()); err != nil {
 		return err
@@ -490,7 +548,30 @@ func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
 
 	// The rows have changed in the latest state, but in no view.
 	markDelivered(tx)
+	if err := cancelForNewMachines(tx, u); err != nil {
+		return err
+	}
+
 	return unmarkReverted(tx, u)
+}
+
+// cancelForNewMachines restores the rows that the revisions of u have written for hosts without a machine (see
+// isForNewMachine). A machine that enrolls later would otherwise receive a canceled value.
+func cancelForNewMachines(tx *state.Tx, u *model.UnreleasedRow) error {
+	hasMachine := func(hostID string) bool { return HasMachine(tx.Untracked(), hostID) }
+	for _, id := range slices.Backward(u.Revisions) {
+		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(u.OrgID, id))
+		if !ok || row.Before == "" {
+			continue
+		}
+
+		if err := revision.CancelUnheld(tx, row, hasMachine, restorer()); err != nil {
+			return err
+		}
+	}
+
+	w := takeWrite(tx, u.OrgID)
+	return w.planRows(tx, w.names, model.WriteOptions{})
 }
 
 // unmarkReverted undoes MarkReverted for the reverts among the canceled revisions of u, so that the original revisions
@@ -500,6 +581,7 @@ func unmarkReverted(tx *state.Tx, u *model.UnreleasedRow) error {
 		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(u.OrgID, id))
 		return ok && row.Reverts != ""
 	}
+
 	if !slices.ContainsFunc(u.Revisions, isRevert) {
 		return nil
 	}
@@ -533,7 +615,7 @@ func unmarkReverted(tx *state.Tx, u *model.UnreleasedRow) error {
 // ro to deliver them. For a canceled revision, it takes the revision off the hosts that have it. It returns a Conflict
 // error if a row was edited again, or if a revision has expired.
 func RevertRevisions(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
-
+	tx.AllowLarge() // as the site that made the revisions could
 	tx.Note(historyOnly{})
 	for _, id := range slices.Backward(ids) {
 		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(ro.OrgID, id))
@@ -544,7 +626,6 @@ func RevertRevisions(tx *state.Tx, ro *model.RolloutRow, ids []string, waves mod
 		if err := revertRevision(tx, row); err != nil {
 			return err
 		}
-
 	}
 
 	if _, err := BeginRollout(tx, ro, waves); err != nil {
@@ -582,7 +663,6 @@ func revertRevision(tx *state.Tx, row *model.RevisionRow) error {
 
 	if row.Canceled {
 		tx.Note(withdrawn{row})
-
 		return nil
 	}
 
@@ -591,7 +671,32 @@ func revertRevision(tx *state.Tx, row *model.RevisionRow) error {
 		return err
 	}
 
+	if err := refreshRestoredLists(tx, diff); err != nil {
+		return err
+	}
+
 	return checkRestored(tx, diff)
+}
+
+// refreshRestoredLists computes the members of the host lists that a revert has restored. The history has only the
+// members from the time of the revision.
+func refreshRestoredLists(tx *state.Tx, diff revision.Diff) error {
+	for _, list := range HostListSettings(tx, diff.OrgID) {
+		if !diff.Before.Has(state.NameOf(list)) {
+			continue
+		}
+
+		value, err := listHosts(tx.Untracked(), diff.OrgID, list.Name, list.Hosts)
+		if err != nil {
+			return err
+		}
+
+		if err := storeHostList(tx, list, value); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // checkRestored validates the rows that a revert has restored against everything that has changed since.

@@ -163,6 +163,25 @@ func renameInSelectors(tx *state.Tx, orgID, oldName, newName string) error {
 		}
 	}
 
+	return renameInOlderLists(tx, orgID, oldName, newName)
+}
+
+// renameInOlderLists is like renameInSelectors, for the selectors that only some views have. A view finds their members
+// by the text of the selector.
+func renameInOlderLists(tx *state.Tx, orgID, oldName, newName string) error {
+	for _, list := range state.List[model.HostListRow](tx, model.ObjectsOf(orgID)) {
+		renamed := *list
+		renamed.Selector = revision.RenameEnvironment(list.Selector, oldName, newName)
+		if renamed.Selector == list.Selector {
+			continue
+		}
+
+		state.Delete[model.HostListRow](tx, list.Key())
+		if err := state.Put(tx, &renamed); err != nil {
+			return err
+		}
+	}
+
 	return nil
 }
 

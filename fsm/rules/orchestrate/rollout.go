@@ -169,7 +169,7 @@ func (w *write) beginRollout(tx *state.Tx, ro *model.RolloutRow, requested model
 		return false, nil
 	}
 
-	ro.Clearance.Emergency = ro.Clearance.Emergency || len(state.Notes[emergency](tx)) > 0
+	ro.Clearance.Emergency = ro.Clearance.Emergency || isEmergency(tx)
 
 	// An earlier rollout may still be running an action, such as "set port to 80", host by host. If this transaction has
 	// written the same thing on a host that is still waiting, make that action skip the host, so that the newer value

@@ -107,7 +107,6 @@ func (b *deltaBuilder) addRow(old, current state.Row) {
 		b.addPaths(old, current)
 	case *model.PlatformContextRow, *model.DistributionContextRow:
 		b.addAttachment(row)
-
 	}
 }
 
@@ -127,10 +126,22 @@ func (b *deltaBuilder) hostOwner(hostID string) model.Owner {
 }
 
 // settingKeys returns the keys that the owners have in either state.
-func (b *deltaBuilder) settingKeys(ownerIDs ...string) (keys []string) {
-	for _, id := range ownerIDs {
-		for _, setting := range slices.Concat(lookup.SettingRows(b.before, id), lookup.SettingRows(b.after, id)) {
-			keys = append(keys, setting.Name)
+func (b *deltaBuilder) settingKeys(ownerIDs ...string) []string {
+	return keysIn([]state.Reader{b.before, b.after}, ownerIDs)
+}
+
+// settingKeysInAnyView is like settingKeys, but includes the keys that only unreleased revisions have. A host that is
+// ahead gains or loses those too when it joins or leaves an owner.
+func (b *deltaBuilder) settingKeysInAnyView(ownerIDs ...string) []string {
+	return keysIn(append(Versions(b.after, b.orgID), b.before, b.after), ownerIDs)
+}
+
+func keysIn(states []state.Reader, ownerIDs []string) (keys []string) {
+	for _, r := range states {
+		for _, id := range ownerIDs {
+			for _, setting := range lookup.SettingRows(r, id) {
+				keys = append(keys, setting.Name)
+			}
 		}
 	}
 
@@ -184,7 +195,7 @@ func (b *deltaBuilder) addRole(old, current, _ *model.RoleRow) {
 func (b *deltaBuilder) addHostgroup(old, current, row *model.HostgroupRow) {
 	// The name decides which of a host's groups takes precedence.
 	if old.Name != current.Name || !slices.Equal(existingHosts(b.after, old.Hosts), current.Hosts) {
-		b.addKeys(lookup.OwnerOf(row), b.settingKeys(row.ID)...)
+		b.addKeys(lookup.OwnerOf(row), b.settingKeysInAnyView(row.ID)...)
 	}
 }
 
@@ -201,7 +212,7 @@ func (b *deltaBuilder) addHost(old, current, row *model.HostRow) {
 	}
 
 	if old.ID == current.ID && old.EnvID() != current.EnvID() {
-		b.addKeys(b.hostOwner(row.ID), b.settingKeys(old.EnvID(), current.EnvID())...)
+		b.addKeys(b.hostOwner(row.ID), b.settingKeysInAnyView(old.EnvID(), current.EnvID())...)
 	}
 }
 

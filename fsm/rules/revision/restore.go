@@ -84,6 +84,7 @@ func putNextVersion(tx *state.Tx, old, current state.Row) error {
 		return state.Put(tx, &installed)
 	case *model.SettingRow:
 		setting := *old
+		setting.Link = renamedLink(tx, old.Link, old.Anchors)
 		setting.Anchors = nil
 		setting.WasSecret = false
 		setting.Version = nextVersion(old, current)

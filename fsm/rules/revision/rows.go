@@ -252,8 +252,8 @@ func existingHosts(r state.Reader, ids []string) []string {
 	return slices.DeleteFunc(append([]string{}, ids...), func(id string) bool { return !exists(r, tableHost, id) })
 }
 
-// withLiveParts is the state.Adapter of views. It completes an older row with everything that is not versioned: current
-// names, the members of host lists, and the installations that roles assign.
+// withLiveParts is a state.Adapter that completes an older row with everything that is not versioned: current names,
+// the members of host lists, and the installations that roles assign.
 func withLiveParts(latest state.Reader, name state.RowName, old state.Row) state.Row {
 	if name.Table == tableContext {
 		installed, _ := old.(*model.ContextRow)
@@ -271,7 +271,7 @@ func withLiveParts(latest state.Reader, name state.RowName, old state.Row) state
 		host.Labels = old.Labels
 		return &host
 	case *model.RoleRow:
-		query := renamedSelector(latest, old.Query, old.Anchors)
+		query := renamedSelector(latest, old.OrgID, old.Query, old.Anchors)
 		if query == old.Query {
 			return old
 		}
@@ -331,8 +331,8 @@ func settingInView(latest state.Reader, old *model.SettingRow) *model.SettingRow
 		setting.Schema = model.SecretSchema(setting.Schema)
 	}
 
-	setting.Link = renamedLink(latest, old.Link, old.Anchors)
-	setting.Hosts = renamedSelector(latest, old.Hosts, old.Anchors)
+	setting.Link = renamedLink(latest, old.Link, liveAnchors(old.Anchors))
+	setting.Hosts = renamedSelector(latest, old.Owner.OrgID, old.Hosts, old.Anchors)
 	if setting.Hosts == "" {
 		return &setting
 	}
@@ -399,6 +399,21 @@ func linkAnchors(r state.Reader, link string) model.Anchors {
 	}
 
 	anchors := model.Anchors{anchorKey(org): org.Name}
+	for table, name := range map[string]string{
+		tableApplication:                target.Application,
+		tableHostgroup:                  target.Hostgroup,
+		string(model.LevelPlatform):     target.Platform,
+		string(model.LevelDistribution): target.Distribution,
+	} {
+		if name == "" {
+			continue
+		}
+
+		for _, id := range state.RowKeys(r, table, model.ObjectNamed(org.ID, name)) {
+			anchors[table+"/"+id] = name
+		}
+	}
+
 	env, ok := state.Find[model.EnvironmentRow](r, model.ObjectNamed(org.ID, target.Environment))
 	if !ok {
 		return anchors
@@ -412,16 +427,29 @@ func linkAnchors(r state.Reader, link string) model.Anchors {
 	return anchors
 }
 
-// RenameEnvironment returns a selector in which the env: terms name an environment by its new name.
-func RenameEnvironment(text, oldName, newName string) string {
-	return renameEnvironments(text, map[string]string{strings.ToLower(oldName): newName})
+// liveAnchors omits the anchors of applications and host groups. Their names are versioned, so a view has the names
+// that its links were written for.
+func liveAnchors(anchors model.Anchors) model.Anchors {
+	live := maps.Clone(anchors)
+	maps.DeleteFunc(live, func(key, _ string) bool {
+		table, _, _ := strings.Cut(key, "/")
+		return table == tableApplication || table == tableHostgroup
+	})
+
+	return live
 }
 
-// renameEnvironments replaces names in the env: terms of a selector. renames is keyed by the old names in lower case.
+// RenameEnvironment returns a selector in which the env: terms name an environment by its new name.
+func RenameEnvironment(text, oldName, newName string) string {
+	return renameEnvironments(text, map[string]string{strings.ToLower(oldName): model.QuoteWord(newName)})
+}
+
+// renameEnvironments replaces names in the env: terms of a selector. renames maps the old names in lower case to values
+// in the syntax of selectors.
 func renameEnvironments(text string, renames map[string]string) string {
 	return selector.ReplaceValues(text, func(key, value string) (string, bool) {
 		name, ok := renames[strings.ToLower(value)]
-		return model.QuoteWord(name), ok && isEnvironmentKey(key)
+		return name, ok && isEnvironmentKey(key)
 	})
 }
 
@@ -429,24 +457,40 @@ func isEnvironmentKey(key string) bool {
 	return strings.EqualFold(key, "env") || strings.EqualFold(key, "environment")
 }
 
+// deletedEnvironment takes the place of a deleted environment in an older selector. An unknown name would make the
+// whole selector invalid, whereas a pattern merely matches nothing.
+const deletedEnvironment = "deleted-environment*"
+
 // renamedSelector returns a selector with the current names of its anchored environments.
-func renamedSelector(r state.Reader, text string, anchors model.Anchors) string {
+func renamedSelector(r state.Reader, orgID, text string, anchors model.Anchors) string {
+	if text == "" {
+		return text
+	}
+
 	renames := map[string]string{}
 	for key, name := range anchors {
 		_, id, _ := strings.Cut(key, "/")
-		if env, ok := state.Get[model.EnvironmentRow](r, id); ok && env.Name != name {
-			renames[strings.ToLower(name)] = env.Name
+		env, ok := state.Get[model.EnvironmentRow](r, id)
+		if !ok || env.BeingDeleted() { // it may have been created again
+			env, ok = state.Find[model.EnvironmentRow](r, model.ObjectNamed(orgID, name))
+		}
+
+		switch {
+		case !ok:
+			renames[strings.ToLower(name)] = deletedEnvironment
+		case env.Name != name:
+			renames[strings.ToLower(name)] = model.QuoteWord(env.Name)
 		}
 	}
 
-	if text == "" || len(renames) == 0 {
+	if len(renames) == 0 {
 		return text
 	}
 
 	return renameEnvironments(text, renames)
 }
 
-// renamedLink returns a link with the current names of its anchored organization, environment and host.
+// renamedLink returns a link with the current names of its anchored objects.
 func renamedLink(r state.Reader, link string, anchors model.Anchors) string {
 	target, err := model.ParseLink(link)
 	if err != nil {
@@ -464,6 +508,14 @@ func renamedLink(r state.Reader, link string, anchors model.Anchors) string {
 			renamed.Organization = row.Name
 		case *model.EnvironmentRow:
 			renamed.Environment = row.Name
+		case *model.ApplicationRow:
+			renamed.Application = row.Name
+		case *model.HostgroupRow:
+			renamed.Hostgroup = row.Name
+		case *model.PlatformRow:
+			renamed.Platform = row.Name
+		case *model.DistributionRow:
+			renamed.Distribution = row.Name
 		case *model.HostRow:
 			renamed.Host = row.Name
 			if env, ok := state.Get[model.EnvironmentRow](r, row.EnvID()); ok {

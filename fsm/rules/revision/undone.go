@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"maps"
 	"slices"
-	"strconv"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -37,7 +37,7 @@ func CheckNoUndo(tx *state.Tx, orgID string, override []int) error {
 		}
 
 		return model.Errorf(model.Conflict, "this would restore %s from revision %d, which was %s. "+
-			"Remove that edit, or add --override %s to deliver it anyway", what, numbers[0], how, strconv.Itoa(numbers[0]))
+			"Remove that edit, or add --override %d to deliver it anyway", what, numbers[0], how, numbers[0])
 	}
 
 	return nil
@@ -45,20 +45,31 @@ func CheckNoUndo(tx *state.Tx, orgID string, override []int) error {
 
 // restoredPart describes something that diff changes in the same way as the undone diff did, or returns "".
 func restoredPart(r state.Reader, diff, undone Diff) string {
-	for _, name := range undone.Names() {
+	parts := func(set *state.RowSet, name state.RowName) map[string][]byte {
+		return partsOf(r, withLiveParts(r, name, set.Row(r, name)))
+	}
+
+	successors := recreatedObjects(r, diff, undone)
+	for _, undoneName := range undone.Names() {
+		// A role or host group that is created again brings back no values, but its settings do.
+		name := undoneName
+		id, _, _ := strings.Cut(name.Key, "/")
+		if successor, ok := successors[id]; ok && (name.Table == tableApplication || name.Table == tableSetting) {
+			name.Key = successor + strings.TrimPrefix(name.Key, id)
+		}
+
 		if !diff.Before.Has(name) {
 			continue
 		}
 
-		parts := func(set *state.RowSet) map[string][]byte { return partsOf(r, withLiveParts(r, name, set.Row(r, name))) }
-		old := parts(diff.Before)
-		current := parts(diff.After)
-		good := parts(undone.Before)
-		bad := parts(undone.After)
+		old := parts(diff.Before, name)
+		current := parts(diff.After, name)
+		good := parts(undone.Before, undoneName)
+		bad := parts(undone.After, undoneName)
 
 		// Comparing a new secret with the undone one would let the caller test a guess. So the first edit after the
 		// cancel or revert needs the override, whatever its value.
-		if isPlainSecret(r, undone.row(r, name)) {
+		if isPlainSecret(r, undone.row(r, undoneName)) {
 			bad = current
 			if !maps.EqualFunc(old, good, bytes.Equal) {
 				continue
@@ -74,6 +85,32 @@ func restoredPart(r state.Reader, diff, undone Diff) string {
 	}
 
 	return ""
+}
+
+// recreatedObjects finds the objects that both diffs create under the same name. It maps their IDs in undone to their
+// IDs in diff.
+func recreatedObjects(r state.Reader, diff, undone Diff) map[string]string {
+	created := createdObjects(r, diff)
+	successors := map[string]string{}
+	for name, id := range createdObjects(r, undone) {
+		if successor, ok := created[name]; ok {
+			successors[id] = successor
+		}
+	}
+
+	return successors
+}
+
+// createdObjects returns the IDs of the objects that a diff creates, by their objectName.
+func createdObjects(r state.Reader, diff Diff) map[state.RowName]string {
+	ids := map[state.RowName]string{}
+	for _, name := range diff.Names() {
+		if object := objectName(diff.After.Row(r, name)); object.Table != "" && diff.Before.Row(r, name) == nil {
+			ids[object] = name.Key
+		}
+	}
+
+	return ids
 }
 
 // isPlainSecret reports whether a row is a secret setting whose value was sent without being sealed.
@@ -94,24 +131,7 @@ func partsOf(r state.Reader, row state.Row) map[string][]byte {
 			return map[string][]byte{"": []byte(row.Sealed)}
 		}
 	case *model.ApplicationRow:
-		parts := map[string][]byte{"the handlers of ": model.ToJSON(row.Document.Handlers)}
-		for _, res := range row.Document.Resources() {
-			ref := res.Ref()
-			content := ""
-			if ref.Type == model.TypeFiles {
-				content = row.Files[ref.Name].Content
-			}
-
-			parts[ref.Type+" "+ref.Key+" of "] = model.ToJSON([]any{res, content})
-		}
-
-		for _, param := range row.Document.Parameters {
-			if model.ParseSecrecy(param.Schema) == nil {
-				parts["parameter "+param.Key+" of "] = model.ToJSON([]any{param.Value})
-			}
-		}
-
-		return parts
+		return applicationParts(row)
 	}
 
 	if part := versionedPart(r, row); part != nil {
@@ -119,4 +139,37 @@ func partsOf(r state.Reader, row state.Row) map[string][]byte {
 	}
 
 	return nil
+}
+
+func applicationParts(app *model.ApplicationRow) map[string][]byte {
+	parts := map[string][]byte{}
+	if len(app.Document.Handlers) > 0 {
+		parts["the handlers of "] = model.ToJSON(app.Document.Handlers)
+	}
+
+	for _, res := range app.Document.Resources() {
+		ref := res.Ref()
+		part := []any{res}
+		if file, ok := res.(*model.File); ok {
+			// The server assigns these fields, so they differ when a file is written again.
+			declared := *file
+			declared.UUID = ""
+			declared.Version = 0
+			part = []any{declared, app.Files[ref.Name].Content}
+		}
+
+		parts[ref.Type+" "+ref.Key+" of "] = model.ToJSON(part)
+	}
+
+	for name, manifest := range app.Manifests {
+		parts["tree "+name+" of "] = []byte(manifest.Content)
+	}
+
+	for _, param := range app.Document.Parameters {
+		if model.ParseSecrecy(param.Schema) == nil {
+			parts["parameter "+param.Key+" of "] = model.ToJSON([]any{param.Value})
+		}
+	}
+
+	return parts
 }

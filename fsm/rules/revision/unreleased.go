@@ -61,7 +61,8 @@ func Hold(tx *state.Tx, u *model.UnreleasedRow, diff Diff, others []*model.Unrel
 		}
 	}
 
-	if deleteUnused(tx, u.OrgID) >= maxUnreleased {
+	// A rollout that replaces others is the way to get rid of them, so it is never refused.
+	if deleteUnused(tx, u.OrgID) >= maxUnreleased && len(others) == 0 {
 		return model.Errorf(model.Conflict, "%d rollouts are open, or were canceled after they had reached a host, "+
 			"which is the maximum: finish or revert some of them", maxUnreleased)
 	}
@@ -71,8 +72,23 @@ func Hold(tx *state.Tx, u *model.UnreleasedRow, diff Diff, others []*model.Unrel
 }
 
 // closeRollout ends a rollout's claim on the latest state. The hosts that had their turn keep its rows.
-func closeRollout(tx *state.Tx, u model.UnreleasedRow) error {
-	if err := keepHostLists(tx, u.OrgID, state.MustRowSet(tx, u.OrgID, u.After).Names()); err != nil {
+func closeRollout(tx *state.Tx, u model.UnreleasedRow) (err error) {
+	after := state.MustRowSet(tx, u.OrgID, u.After)
+	if err := keepHostLists(tx, u.OrgID, after.Names()); err != nil {
+		return err
+	}
+
+	// Where the revisions delete a setting, a host may have had a secret generated in its turn. It keeps that too.
+	var kept state.RowSet
+	for _, name := range after.Names() {
+		row, _ := state.GetRow(tx.Before(), name.Table, name.Key)
+		if setting, ok := row.(*model.SettingRow); ok && setting.Generated && after.Row(tx, name) == nil {
+			kept.Capture(tx.Before(), name)
+		}
+	}
+
+	kept.Merge(after)
+	if u.After, err = state.PutList(tx, u.OrgID, kept.Encode()); err != nil {
 		return err
 	}
 
@@ -89,12 +105,17 @@ func keepHostLists(tx *state.Tx, orgID string, names []state.RowName) error {
 		}
 
 		old, ok := state.Get[model.SettingRow](tx.Before(), name.Key)
-		if current, exists := state.Get[model.SettingRow](tx, name.Key); !ok || old.Hosts == "" ||
-			(exists && current.Hosts == old.Hosts) {
+		if !ok || old.Hosts == "" {
 			continue
 		}
 
-		if err := state.Put(tx, &model.HostListRow{OrgID: orgID, Selector: old.Hosts, Members: old.Value}); err != nil {
+		// The transaction may also rename an environment that the selector names.
+		text := renamedSelector(tx, orgID, old.Hosts, selectorAnchors(tx.Before(), orgID, old.Hosts))
+		if current, ok := state.Get[model.SettingRow](tx, name.Key); ok && current.Hosts == text {
+			continue
+		}
+
+		if err := state.Put(tx, &model.HostListRow{OrgID: orgID, Selector: text, Members: old.Value}); err != nil {
 			return err
 		}
 	}
@@ -187,13 +208,37 @@ func Cancel(tx *state.Tx, u *model.UnreleasedRow, restorer Restorer) error {
 	return nil
 }
 
-// CheckReleased returns a Conflict error if an open rollout changes the object with an ID, or its settings. A copy of
-// the object would keep those changes even if the rollout were canceled.
+// CancelUnheld restores the rows that a canceled revision has written for hosts that still have no machine. Such rows
+// were never held, so Cancel does not know them. It skips the rows that were edited again. The caller must plan the
+// hosts, because their views move.
+func CancelUnheld(tx *state.Tx, row *model.RevisionRow, hasMachine func(hostID string) bool, restorer Restorer) error {
+	diff := LoadDiff(tx, row.OrgID, row.Before, row.After)
+	unreleased := ListUnreleased(tx, row.OrgID)
+	return restorer.restore(tx, diff.Only(tx, func(name state.RowName) bool {
+		hostID := diff.HostOf(tx, name)
+		if hostID == "" || hasMachine(hostID) {
+			return false
+		}
+
+		isHeld := slices.ContainsFunc(unreleased, func(u *model.UnreleasedRow) bool {
+			return u.Open && state.MustRowSet(tx, u.OrgID, u.Before).Has(name)
+		})
+		current, _ := state.GetRow(tx, name.Table, name.Key)
+		return !isHeld && isSame(tx, withLiveParts(tx, name, diff.After.Row(tx, name)), current)
+	}))
+}
+
+// CheckReleased returns a Conflict error if an open rollout changes the object with an ID, its settings, or for a host,
+// its installations. A copy of the object would keep those changes even if the rollout were canceled.
 func CheckReleased(r state.Reader, orgID, objectID string) error {
 	for _, u := range ListUnreleased(r, orgID) {
+		if !u.Open {
+			continue
+		}
+
 		diff := LoadDiff(r, orgID, u.Before, u.After)
 		for _, name := range diff.Names() {
-			if u.Open && strings.HasPrefix(name.Key+"/", objectID+"/") {
+			if strings.HasPrefix(name.Key+"/", objectID+"/") || diff.HostOf(r, name) == objectID {
 				return model.Errorf(model.Conflict, "rollout %s changes %s and is not released yet: finish or cancel it first",
 					u.Rollout, diff.Describe(r, name))
 			}

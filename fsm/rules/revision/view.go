@@ -60,10 +60,19 @@ func Next(r state.Reader, hostID string, u *model.UnreleasedRow) View {
 	return View{reader: overlay(latest, ListUnreleased(latest, u.OrgID), ahead), latest: latest, hostID: hostID}
 }
 
-// Latest returns the state from which a view was made. It returns any other reader unchanged.
+// version is a result of At. Unlike a View, it belongs to no host.
+type version struct {
+	reader
+	latest state.Reader
+}
+
+// Latest returns the state from which a view or a result of At was made. It returns any other reader unchanged.
 func Latest(r state.Reader) state.Reader {
-	if view, ok := r.(View); ok {
-		return view.latest
+	switch r := r.(type) {
+	case View:
+		return r.latest
+	case version:
+		return r.latest
 	}
 
 	return r
@@ -72,7 +81,12 @@ func Latest(r state.Reader) state.Reader {
 // At returns the state that a host would see if it were ahead with the given rollouts. Without any, that is the
 // released state.
 func At(r state.Reader, orgID string, ahead ...string) state.Reader {
-	return overlay(r, ListUnreleased(r, orgID), ahead)
+	unreleased := ListUnreleased(r, orgID)
+	if len(unreleased) == 0 {
+		return r
+	}
+
+	return version{reader: overlay(r, unreleased, ahead), latest: r}
 }
 
 // Versions returns readers that together show every version of each row that a host has or can get. The first is the
@@ -108,7 +122,26 @@ func overlay(latest state.Reader, unreleased []*model.UnreleasedRow, ahead []str
 	}
 
 	// A host that has kept a canceled or joined value has it in place of the released one.
-	return state.Overlay(latest, withLiveParts, append(kept, hidden...)...)
+	return state.Overlay(latest, rowInView, append(kept, hidden...)...)
+}
+
+// rowInView is the state.Adapter of views. Marking a setting as secret must not wait for a rollout, so an older version
+// is secret if the latest one is.
+func rowInView(latest state.Reader, name state.RowName, old state.Row) state.Row {
+	row := withLiveParts(latest, name, old)
+	setting, ok := row.(*model.SettingRow)
+	if !ok {
+		return row
+	}
+
+	current, ok := state.Get[model.SettingRow](latest, name.Key)
+	if !ok || model.ParseSecrecy(setting.Schema).Covers(model.ParseSecrecy(current.Schema)) {
+		return row
+	}
+
+	marked := *setting
+	marked.Schema = model.SecretSchema(setting.Schema)
+	return &marked
 }
 
 // PositionOf returns the IDs of the rollouts in which a host has had its turn. It may include rollouts that have been

@@ -41,6 +41,7 @@ func TestHostSeesOnlyTheRolloutsInWhichItHadItsTurn(t *testing.T) {
 		revision.Release(tx, f.unreleased(port))
 		return nil
 	})
+
 	f.expectValues("port", "2 2 2")
 	f.expectValues("root", "- /srv -")
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -146,7 +147,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 // can fail with an Invalid error.
 func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.JobActor) ([]*model.HostRow, error) {
 	if o.Query == "" {
-		return groupedHosts(r, o.Hostgroups), nil
+		return groupedHosts(r, o.OrgID, o.Hostgroups), nil
 	}
 
 	if w.Select == nil {
@@ -156,20 +157,34 @@ func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.Jo
 	return w.Select(state.Committed(r), o.OrgID, actor, o.Query)
 }
 
-// groupedHosts returns the hosts of groups in their order, each once. The result is not nil.
-func groupedHosts(r state.Reader, groups []string) []*model.HostRow {
-	hosts := []*model.HostRow{}
-	seen := map[string]bool{}
-	for _, id := range groups {
-		g, ok := state.Get[model.HostgroupRow](r, id)
-		if !ok {
-			continue
+// groupedHosts returns the hosts of groups in their order, each once. A host is a member if its own view says so. The
+// result is not nil.
+func groupedHosts(r state.Reader, orgID string, groups []string) []*model.HostRow {
+	members := func(r state.Reader, groupID string) []string {
+		if group, ok := state.Get[model.HostgroupRow](r, groupID); ok {
+			return group.Hosts
 		}
 
-		for _, hostID := range g.Hosts {
-			if h, err := lookup.ByID[model.HostRow](r, g.OrgID, hostID); err == nil && !seen[hostID] {
-				hosts = append(hosts, h)
-				seen[hostID] = true
+		return nil
+	}
+
+	hosts := []*model.HostRow{}
+	seen := map[string]bool{}
+	versions := revision.Versions(r, orgID)
+	for _, groupID := range groups {
+		var candidates []string
+		for _, version := range versions {
+			candidates = append(candidates, members(version, groupID)...)
+		}
+
+		for _, id := range candidates {
+			if seen[id] || (len(versions) > 1 && !slices.Contains(members(revision.ViewOf(r, id), groupID), id)) {
+				continue
+			}
+
+			if host, err := lookup.ByID[model.HostRow](r, orgID, id); err == nil {
+				hosts = append(hosts, host)
+				seen[id] = true
 			}
 		}
 	}

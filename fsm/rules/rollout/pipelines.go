@@ -98,7 +98,7 @@ func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.Pipeli
 func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.JobActor) (req RunRequest, err error) {
 	req.Author = author
 	if len(step.Hostgroups) > 0 {
-		req.Hosts = groupedHosts(r, step.Hostgroups)
+		req.Hosts = groupedHosts(r, orgID, step.Hostgroups)
 	}
 
 	req.Orchestration, err = lookup.ByID[model.OrchestrationRow](r, orgID, step.OrchestrationID)

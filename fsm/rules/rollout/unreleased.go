@@ -50,7 +50,7 @@ func (s status) finish(found []string) func(*state.Tx, *model.RolloutRow) error 
 		return nil
 	case s.has(model.RolloutSucceeded):
 		return orchestrate.Release
-	case s.has(model.RolloutFailed) && !isUntried:
+	case (s.has(model.RolloutFailed) || s.has(model.RolloutCanceled)) && !isUntried:
 		return stopWithoutSuccess
 	case isUntried:
 		return nil
