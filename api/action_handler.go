@@ -373,6 +373,9 @@ func completePlan(c *call, plan *model.Plan) {
 
 		// The canary is the host that is changed first. The rollout stores its id, so prefer the name that the caller wrote.
 		plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
+		if c.rollout.Unreleased && c.rollout.Halt == model.RolloutPaused {
+			plan.Gates = append(plan.Gates, "this would join a paused rollout, so no host gets it until you resume that")
+		}
 	}
 
 	// Only requests that act on a selection of hosts fill in these fields.

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -16,6 +18,8 @@ type Rollout struct {
 
 	mu     sync.Mutex
 	writes []trackedWrite
+	// successors maps the ID of each replaced rollout that Progress has followed to the ID of the one that replaced it.
+	successors map[string]string
 
 	succeeded sync.Map // the final model.RolloutProgress of each write, which is not asked for again
 }
@@ -29,7 +33,7 @@ type trackedWrite struct {
 // TrackRollout returns a client like c, and the rollout of all its writes.
 func (c *Client) TrackRollout() (*Client, *Rollout) {
 	out := *c
-	rollout := &Rollout{c: c}
+	rollout := &Rollout{c: c, successors: map[string]string{}}
 	out.rollout = rollout
 	return &out, rollout
 }
@@ -57,6 +61,14 @@ func (f *Rollout) InWaves() (ids []string) {
 	return ids
 }
 
+// Successors returns the replaced rollouts that Progress has followed so far. It maps the ID of each to the ID of the
+// rollout that replaced it.
+func (f *Rollout) Successors() map[string]string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.Clone(f.successors)
+}
+
 // track adds the rollout that a response named. It does nothing if f is nil or the response named none.
 func (f *Rollout) track(org, id string, inWaves bool) {
 	if f == nil || id == "" || org == "" {
@@ -72,8 +84,9 @@ func (f *Rollout) track(org, id string, inWaves bool) {
 
 // Progress adds up the progress of all tracked rollouts, counting only hosts that the caller may read. The result's
 // Rollout field describes a rollout that has stopped, if there is one, and otherwise the first that has not succeeded.
-// A rollout that a later write has joined counts as the rollout that replaced it. Blocked is set if all unfinished
-// rollouts are blocked. Progress returns the same errors as Client.Call.
+// A rollout that a later write has joined counts as the rollout that replaced it. If that one succeeds
+// but has overwritten values of the write, the state is "replaced", and the reason names the later revision. Blocked is
+// set if all unfinished rollouts are blocked. Progress returns the same errors as Client.Call.
 //
 // A rollout is the set of changes that one write causes on hosts.
 func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
@@ -82,8 +95,10 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	f.mu.Unlock()
 	total := model.RolloutProgress{Failures: []model.RolloutFailure{}}
 	counted := map[string]bool{}
+	overwritten := ""
 	for _, write := range writes {
-		progress, err := f.followReplacements(ctx, write)
+		progress, reason, err := f.followReplacements(ctx, write)
+		overwritten = cmp.Or(overwritten, reason)
 		if model.CodeOf(err) == model.NotFound {
 			// NotFound is only harmless if the organization still exists. If it was renamed, the outcome is unknown.
 			if _, err = f.c.GetOrganization(ctx, write.org, WithObfuscate(true)); err == nil {
@@ -117,14 +132,30 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 		total.Conflicts = append(total.Conflicts, progress.Conflicts...)
 	}
 
+	if overwritten != "" && total.State == model.RolloutSucceeded {
+		total.State = model.RolloutReplaced
+		total.Reason = overwritten
+	}
+
 	return total, nil
 }
 
 // followReplacements returns the progress of the rollout that now delivers a write. If a later write has joined the
-// write's own rollout, that is the rollout that replaced it.
-func (f *Rollout) followReplacements(ctx context.Context, write trackedWrite) (model.RolloutProgress, error) {
-	progress, err := f.progressOf(ctx, write)
+// write's own rollout, that is the rollout that replaced it. overwritten says which later revision has overwritten
+// values of the write, and is empty if none has.
+func (f *Rollout) followReplacements(
+	ctx context.Context, write trackedWrite,
+) (progress model.RolloutProgress, overwritten string, err error) {
+	progress, err = f.progressOf(ctx, write)
+	if progress.State == model.RolloutReplaced {
+		overwritten = progress.Reason
+	}
+
 	for err == nil && progress.State == model.RolloutReplaced && progress.ReplacedBy != "" {
+		f.mu.Lock()
+		f.successors[write.id] = progress.ReplacedBy
+		f.mu.Unlock()
+
 		write.id = progress.ReplacedBy
 		next, err := f.progressOf(ctx, write)
 		if model.CodeOf(err) == model.NotFound {
@@ -132,13 +163,13 @@ func (f *Rollout) followReplacements(ctx context.Context, write trackedWrite) (m
 		}
 
 		if err != nil {
-			return next, err
+			return next, "", err
 		}
 
 		progress = next
 	}
 
-	return progress, err
+	return progress, overwritten, err
 }
 
 func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress model.RolloutProgress, err error) {

@@ -62,11 +62,7 @@ func ChangeWaitReason(r state.Reader, first, c *model.Change) string {
 	// rollout, only until its order is sent.
 	o, sent := state.Get[model.Order](r, c.Order)
 	if why := WithheldReason(r, c); why != "" && !sent {
-		if also := BlockedReason(r, c.HostID); also != "" {
-			return why + "; " + also
-		}
-
-		return why
+		return WithAgentReason(r, c.HostID, why)
 	}
 
 	if sent {
@@ -82,6 +78,19 @@ func ChangeWaitReason(r state.Reader, first, c *model.Change) string {
 	}
 
 	return why
+}
+
+// WithAgentReason extends the reason why a host's work is held back, if its agent is also offline or takes no orders.
+func WithAgentReason(r state.Reader, hostID, reason string) string {
+	if also := BlockedReason(r, hostID); also != "" {
+		return reason + "; " + also
+	}
+
+	if agent, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID)); ok && IsOffline(r, agent) {
+		return reason + "; " + HostWaitReason(r, hostID)
+	}
+
+	return reason
 }
 
 const canceledUnknownText = "canceled, but the agent does not know yet; "

@@ -255,6 +255,7 @@ func (rec *record) readStatus(r state.Reader) {
 	summary.Reason = host.Reason
 	summary.Drift = len(rec.drift)
 	agentSince := rec.readAgent(r)
+	canceled := revision.CanceledRolloutOf(r, rec.Row)
 	var since time.Time
 	switch {
 	// The host has no machine. All later cases can rely on rec.instance.
@@ -308,6 +309,9 @@ func (rec *record) readStatus(r state.Reader) {
 		summary.Status = model.StatusOffline
 	case host.Sync == model.SyncNotApplied:
 		summary.Status = model.StatusNotApplied
+	case canceled != "":
+		summary.Status = model.StatusNotApplied
+		summary.Reason = "ahead: it still has the changes of the canceled rollout " + canceled
 	default:
 		summary.Status = model.StatusInSync
 	}

@@ -492,7 +492,7 @@ func awaitedTurn(r state.Reader, host *model.HostRow) []model.ChangeView {
 		return nil
 	}
 
-	waiting := document.TurnWaitReason(r, ro)
+	waiting := agents.WithAgentReason(r, host.ID, document.TurnWaitReason(r, ro))
 	doc := model.ChangeView{
 		UUID:         ro.ID,
 		Key:          ro.ID,

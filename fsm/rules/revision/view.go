@@ -154,6 +154,22 @@ func PositionOf(r state.Reader, hostID string) []string {
 	return nil
 }
 
+// CanceledRolloutOf returns the ID of a rollout whose revisions a host still has although they were canceled, or "".
+func CanceledRolloutOf(r state.Reader, host *model.HostRow) string {
+	for _, u := range ListUnreleased(r, host.OrgID) {
+		if u.Open || !slices.Contains(PositionOf(r, host.ID), u.Rollout) {
+			continue
+		}
+
+		// A rollout is also closed when another one takes over its revisions.
+		if row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(u.OrgID, u.Revisions[0])); ok && row.Canceled {
+			return row.Rollout
+		}
+	}
+
+	return ""
+}
+
 // CheckCurrent returns a Conflict error if a host's view differs from the latest state in its own rows or in the named
 // ones. Copying from the host or its drift to the latest state would otherwise mix two versions.
 func CheckCurrent(r state.Reader, host *model.HostRow, names ...state.RowName) error {

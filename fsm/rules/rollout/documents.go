@@ -225,7 +225,40 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 		doc.Reason = allSkipped
 	}
 
+	if doc.State == model.RolloutReplaced {
+		doc.Reason = v.overwrittenReason(visible.RolloutRow)
+	}
+
 	return doc
+}
+
+// overwrittenReason names the revision that has overwritten a value of the revision with which a replaced rollout
+// started. It returns "" if the rollout's successors deliver all those values.
+func (v Viewer) overwrittenReason(ro *model.RolloutRow) string {
+	if len(ro.Revisions) == 0 {
+		return ""
+	}
+
+	own := ro.Revisions[len(ro.Revisions)-1]
+	row, ok := state.Get[model.RevisionRow](v.State, model.RevisionKey(v.OrgID, own))
+	if !ok {
+		return ""
+	}
+
+	// A revision always names the last rollout that has taken it over.
+	successor, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(v.OrgID, row.Rollout))
+	if !ok {
+		return ""
+	}
+
+	later := successor.Revisions[slices.Index(successor.Revisions, own)+1:]
+	overwriter := revision.OverwrittenBy(v.State, v.OrgID, own, later)
+	if overwriter == "" {
+		return ""
+	}
+
+	index := v.revisionIndex()
+	return fmt.Sprintf("revision %d has overwritten values of revision %d", index.Number(overwriter), index.Number(own))
 }
 
 // openReason returns why an open rollout in the state current is not making normal progress, or "" if it is.
@@ -244,6 +277,8 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 		return s.Reason
 	case len(s.Windows) > 0 && !all.has(model.RolloutPending) && !all.has(model.RolloutRunning):
 		return "it is released when the next maintenance window opens"
+	case all.isStalled(v.State) && len(all.awaited(v.State)) == 0:
+		return "the hosts that must go first are unreachable: wait for them, or resume without them"
 	case all.isStalled(v.State):
 		return "hosts became unreachable during their wave: wait for them, or resume without them"
 	}
@@ -258,7 +293,7 @@ func (v Viewer) title(s status) string {
 	case s.Action != nil:
 		return s.Title
 	case s.Edit != nil && !slices.ContainsFunc(s.Edit.Owners, func(o model.Owner) bool { return !v.See(o, false) }):
-		return s.Title
+		return s.Title + v.commitSubject(s.RolloutRow)
 	case s.Edit != nil || !v.MayRead(s.Cause.EnvID, s.Cause.HostID):
 		return "Change settings that you may not see"
 	case len(s.rows) == 1 && s.rows[0].HostID == s.Cause.HostID:
@@ -266,6 +301,26 @@ func (v Viewer) title(s status) string {
 	}
 
 	return cmp.Or(s.Cause.Message, s.Title)
+}
+
+// commitSubject returns " (SUBJECT)" for the commit that a rollout applies or reverts. It returns "" if there is none,
+// or if the caller may not read the organization.
+func (v Viewer) commitSubject(ro *model.RolloutRow) string {
+	if len(ro.Revisions) == 0 || !v.MayRead("", "") {
+		return ""
+	}
+
+	row, ok := state.Get[model.RevisionRow](v.State, model.RevisionKey(v.OrgID, ro.Revisions[len(ro.Revisions)-1]))
+	if ok && row.Reverts != "" {
+		row, ok = state.Get[model.RevisionRow](v.State, model.RevisionKey(v.OrgID, row.Reverts))
+	}
+
+	if !ok || row.Source.Message == "" {
+		return ""
+	}
+
+	subject, _, _ := strings.Cut(row.Source.Message, "\n")
+	return " (" + subject + ")"
 }
 
 // shownState returns the state of a host for users. Unlike stateOf, it shows a running host as pending until its change

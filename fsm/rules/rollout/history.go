@@ -116,8 +116,9 @@ func (h History) concerns(row *model.RevisionRow, hostID string) bool {
 	}
 
 	return slices.ContainsFunc(h.rolloutsOf(row), func(ro *model.RolloutRow) bool {
-		_, ok := state.Get[model.RolloutHostRow](h.viewer.State, model.RolloutHostKey(ro.Key(), hostID))
-		return ok
+		// A canceled revision will never reach a host that has not had its turn.
+		host, ok := state.Get[model.RolloutHostRow](h.viewer.State, model.RolloutHostKey(ro.Key(), hostID))
+		return ok && (!row.Canceled || !host.Started.IsZero())
 	})
 }
 

@@ -200,5 +200,5 @@ func waitForChanges(s *session) error {
 		return err
 	}
 
-	return s.waitForHost(op.Params, after)
+	return s.waitForHost(s.cl.WaitChanges, op.Params, after)
 }

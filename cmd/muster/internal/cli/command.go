@@ -328,8 +328,9 @@ func (c command) openClient(s *session) (err error) {
 
 // shouldWaitForRollout reports whether --wait was passed and applies to the command's rollout.
 func (c command) shouldWaitForRollout(s *session, hasSelector bool) bool {
-	// A health check or a soak runs after the host's change, and only the rollout has its result.
-	checked := c.waits == waitsForHost && len(s.waves()) > 0
+	// A health check or a soak runs after the host's change, and only the rollout has its result. In a rollout with
+	// waves, the host may not even have a change before its turn.
+	checked := c.waits == waitsForHost && (len(s.waves()) > 0 || len(s.rollout.InWaves()) > 0)
 	usesRollout := hasSelector || checked || c.waits == waitsForAll || c.waits == waitsForRollout
 	return usesRollout && s.on("wait")
 }
@@ -375,7 +376,8 @@ func (c command) call(s *session) error {
 		return err
 	}
 
-	return s.waitForHost(op.Params, lastChange)
+	// If the command's own rollout gives the host a turn, shouldWaitForRollout covers it.
+	return s.waitForHost(s.cl.WaitQueuedChanges, op.Params, lastChange)
 }
 
 // print calls the route and prints the response. If the request modified something and the output is a table, it also

@@ -209,7 +209,9 @@ func showHost(s *session, op client.Op) error {
 	cols := slices.Insert(slices.Clone(typeOfParam("host").Command.Columns), 1, columns("STATUS", "status")...)
 
 	// Show these columns only if the host has a value for them.
-	for _, optional := range columns("DRIFT MODE", "drift", "LABELS", "labels", "LABELS BY RULES", "ruleLabels") {
+	optionalColumns := columns("ROLES", "roles", "DRIFT MODE", "drift", "LABELS", "labels",
+		"LABELS BY RULES", "ruleLabels")
+	for _, optional := range optionalColumns {
 		if field(parse(doc), optional.Field) != "" {
 			cols = append(cols, optional)
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -255,13 +256,53 @@ func (s *session) callRollout(op client.Op) error {
 			columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
 	}
 
-	s.note("%s",
-		oneLine(fmt.Sprintf("%s: rollout %s (%s): %s", op.Params["org"], ro.ID, ro.Description, progressText(ro))))
+	heading := fmt.Sprintf("%s: rollout %s (%s): ", op.Params["org"], ro.ID, ro.Description)
+	if op.Name == "rollouts.cancel" {
+		// The rollout stays open until the leader has canceled each of its hosts.
+		s.note("%s", oneLine(heading+"canceled"))
+		s.noteAfterCancel(op.Params["org"], ro)
+		return nil
+	}
+
+	s.note("%s", oneLine(heading+progressText(ro)))
 	if ro.State == model.RolloutRunning && !s.on("wait") {
 		s.note("  to follow it: muster rollout show %s --wait", ro.ID)
 	}
 
 	return nil
+}
+
+// noteAfterCancel says which hosts keep the revisions of a canceled rollout, and how to take the revisions off them.
+func (s *session) noteAfterCancel(org string, ro model.Rollout) {
+	if ro.Counts.Running > 0 {
+		s.note("  hosts that have started finish first: muster rollout show %s --wait", ro.ID)
+	}
+
+	if len(ro.Revisions) == 0 {
+		return
+	}
+
+	// A host that has the oldest revision may lack the ones that joined it, but never the other way around.
+	number := ro.Revisions[0]
+	var rev model.RevisionDetails
+	op := client.Op{Name: "revisions.show", Params: map[string]string{"org": org, "revision": strconv.Itoa(number)}}
+	if err := s.cl.Call(s.ctx, op, &rev); err != nil {
+		s.note("  to see which hosts keep it: muster revision show %d", number)
+		return
+	}
+
+	if rev.State != model.RevisionCanceled || rev.Have.Count == 0 {
+		return
+	}
+
+	for _, line := range revisionHostLines(fmt.Sprintf("Hosts that keep the canceled revision %d", number), rev.Have) {
+		s.note("%s", oneLine(line))
+	}
+
+	s.note("  to return them to the released state: muster revert %d -O %s", number, oneLine(model.ShellWord(org)))
+	if rev.Commit != "" {
+		s.note("  revert the commit in Git too, or the next apply is refused")
+	}
 }
 
 // progressText returns the state of a rollout and of its hosts in one line.
@@ -285,7 +326,14 @@ func progressText(ro model.Rollout) string {
 
 // noteNextSteps says what can be done about a rollout that needs attention.
 func (s *session) noteNextSteps(ro model.Rollout) {
-	if len(ro.Actions) > 0 && (ro.State.Open() || ro.Counts.Failed > 0) {
+	// A correction joins a rollout only until its revisions are released.
+	isCorrectable := len(ro.Revisions) > 0 && !ro.Released && slices.Contains(ro.Actions, "revert")
+	switch {
+	case ro.State == model.RolloutStopped && ro.Counts.Failed > 0 && isCorrectable:
+		s.note("  next: correct the mistake in the same setting or application; the failed hosts get the correction first")
+		s.note("  to undo it instead: muster rollout revert %s", ro.ID)
+		s.note("  if the cause was on the hosts: muster rollout retry %s, and then muster rollout resume %[1]s", ro.ID)
+	case len(ro.Actions) > 0 && (ro.State.Open() || ro.Counts.Failed > 0):
 		s.note("  next: muster rollout %s %s", strings.Join(ro.Actions, "|"), ro.ID)
 	}
 }

@@ -48,9 +48,14 @@ func (s *session) waitShownBy(progress string, until func(ctx context.Context) e
 	return err
 }
 
+// changeWaiter is Client.WaitChanges or Client.WaitQueuedChanges.
+type changeWaiter func(
+	ctx context.Context, host map[string]string, after int, interval time.Duration, report func([]model.ChangeView),
+) ([]model.ChangeView, error)
+
 // waitForHost waits until the host's changes with numbers above after have finished, and returns an error if a task
-// failed. host holds the host's path parameters. On a terminal, it also prints progress.
-func (s *session) waitForHost(host map[string]string, after int) error {
+// failed. host holds the host's path parameters. On a terminal, it also prints progress. wait selects the changes.
+func (s *session) waitForHost(wait changeWaiter, host map[string]string, after int) error {
 	return s.wait(func(ctx context.Context) error {
 		progress := hostProgress{s: s, printed: map[string]bool{}}
 		var onPoll func(changes []model.ChangeView)
@@ -58,7 +63,7 @@ func (s *session) waitForHost(host map[string]string, after int) error {
 			onPoll = progress.print
 		}
 
-		changes, err := s.waitForChanges(ctx, host, after, onPoll)
+		changes, err := s.waitForChanges(ctx, wait, host, after, onPoll)
 		if err != nil {
 			// The reason explains a timeout, so print it even without a terminal.
 			progress.printWaitReason(changes)
@@ -78,9 +83,9 @@ func (s *session) waitForHost(host map[string]string, after int) error {
 	})
 }
 
-// waitForChanges is Client.WaitChanges, but returns a blockedError if the first open change cannot advance.
+// waitForChanges calls wait, but returns a blockedError if the first open change cannot advance.
 func (s *session) waitForChanges(
-	ctx context.Context, host map[string]string, after int, onPoll func([]model.ChangeView),
+	ctx context.Context, wait changeWaiter, host map[string]string, after int, onPoll func([]model.ChangeView),
 ) ([]model.ChangeView, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
@@ -103,7 +108,7 @@ func (s *session) waitForChanges(
 		}
 	})
 
-	return s.cl.WaitChanges(ctx, host, after, pollInterval, func(changes []model.ChangeView) {
+	return wait(ctx, host, after, pollInterval, func(changes []model.ChangeView) {
 		if i := slices.IndexFunc(changes, model.ChangeView.Pending); i >= 0 {
 			rolloutID.Store(changes[i].Rollout)
 		}
@@ -288,7 +293,16 @@ func (s *session) waitForRollout() error {
 	return s.wait(func(ctx context.Context) error {
 		line := newStatusLine(s.cmd.ErrOrStderr())
 		last := model.Rollout{}
+		followed := s.rollout.Successors()
 		end, err := s.waitUnlessBlocked(ctx, func(p model.RolloutProgress) {
+			for id, successor := range s.rollout.Successors() {
+				if followed[id] == "" {
+					followed[id] = successor
+					line.clear()
+					s.note("%s", oneLine("rollout "+id+" was replaced by rollout "+successor+": waiting for that one"))
+				}
+			}
+
 			text := progressText(p.Rollout)
 			if len(p.Waiting) > 0 {
 				text += "; " + planWait(p.Waiting[0])
@@ -367,7 +381,7 @@ func rolloutError(end model.RolloutProgress, commandName string) error {
 		return nil
 	case end.Failed > 0:
 		return failedError(end.Failed, "change")
-	case end.State == model.RolloutFailed && end.Reason != "":
+	case (end.State == model.RolloutFailed || end.State == model.RolloutReplaced) && end.Reason != "":
 		return &statusError{status: exitTasksFailed, err: errors.New(oneLine(end.Reason))}
 	case incomplete && commandName != "retry":
 		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}

@@ -121,13 +121,91 @@ func TestFailureTakesPrecedenceOverOfflineHost(t *testing.T) {
 
 func TestWaitFollowsRolloutThatReplacesItsOwn(t *testing.T) {
 	t.Parallel()
-	for value, status := range map[string]int{"second": exitDone, "broken": exitTasksFailed} {
+	for value, says := range map[string]string{"second": "has overwritten values of", "broken": "does not start"} {
 		e, site := shop(t, 2)
 		e.ok("setting set greeting first --batch 1")
 		first := strings.Fields(e.ok("rollout list -o name"))[0]
 		e.ok("setting set greeting " + value)
-		e.expectWhile(site.Settle, "rollout show --wait "+first, status, "")
+		e.expectWhile(site.Settle, "rollout show --wait "+first, exitTasksFailed, says)
 	}
+}
+
+func TestWaitSucceedsIfSuccessorKeepsItsValues(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.edit("muster.yaml", "hello", "hi")
+	e.writeSite("applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /x, content: x}]")
+	e.ok("apply --batch 1 -f " + e.folder)
+	first := strings.Fields(e.ok("rollout list -o name"))[0]
+	e.edit("applications/extra.yaml", "}]", "}, {name: other, path: /other, content: other}]")
+	e.ok("apply -f " + e.folder)
+	e.expectWhile(site.Settle, "rollout show --wait "+first, exitDone, "was replaced by rollout")
+}
+
+func TestWaitForOneHostIgnoresAnotherPausedRollout(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.ok("setting set greeting held --batch 1")
+	e.ok("rollout pause")
+	e.expectWhile(site.Settle, "host reapply Dev/h01 --wait", exitDone, "")
+	expectPrinted(e.shell, "setting set greeting urgent --dry-run", "would join a paused rollout")
+}
+
+func TestOfflineHostThatAwaitsItsTurnSaysSo(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	site.SetOnline("h01", false)
+	e.ok("setting set greeting hi --batch 1")
+	for _, stage := range []func(){func() {}, site.Settle} { // before and after the release
+		stage()
+		expectPrinted(e.shell, "host list name:h01 -o json", "agent offline")
+		expectPrinted(e.shell, "change list --host Dev/h01 -o json", "agent offline")
+	}
+}
+
+func TestCorrectionSaysThatItWaitsForAnOfflineCanary(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.ok("setting set greeting broken --canary h00")
+	site.Settle()
+	site.SetOnline("h00", false)
+	e.ok("setting set greeting corrected")
+	site.Settle()
+	expectPrinted(e.shell, "rollout show", "the hosts that must go first are unreachable")
+}
+
+func TestCancelNamesTheHostsThatStayAhead(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	number := revise(e.shell, "setting set greeting hi --canary h00")
+	site.Lead()
+	site.Work()
+	e.ok("rollout pause")
+	expectPrinted(e.shell, "rollout cancel", "): canceled\n", "  Dev/h00\n", "muster revert "+number)
+	site.Settle()
+	expectPrinted(e.shell, "host list name:h00 -o json", "not-applied", "canceled rollout")
+	if listed := e.ok("revision list --host Dev/h01"); strings.Contains(listed, "canceled") {
+		t.Errorf("the revision never reached h01: %s", listed)
+	}
+
+	e.expectWhile(site.Settle, "revert --yes --wait "+number, exitDone, "")
+	expectPrinted(e.shell, "host list name:h00 -o json", "in-sync")
+}
+
+func TestHostShowListsRoles(t *testing.T) {
+	t.Parallel()
+	e, _ := shopWithRole(t)
+	expectPrinted(e.shell, "host show Dev/h00", "ROLES")
+}
+
+func TestRolloutIsDescribedByItsCommit(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 1)
+	e.git("init", "-b", "main")
+	e.edit("muster.yaml", "hello", "hi")
+	e.commit("Shorten it")
+	e.ok("apply -f " + e.folder)
+	expectPrinted(e.shell, "rollout list -o json", "Apply site shop (Shorten it)")
 }
 
 func TestRepeatedApplyFailsWhileHostFailsItsCheck(t *testing.T) {
