@@ -363,7 +363,7 @@ func (at scope) checkMayAct(r state.Reader, h *model.HostRow, a *model.HostActio
 // completePlan adds to the result of a dry run what the request collected while it ran: how its hosts would be divided
 // into waves (batches), notes about gates (approvals and maintenance windows), the selected and skipped hosts, and the
 // orchestrations that it would trigger.
-func completePlan(c *call, plan *model.Plan) {
+func completePlan(c *call, r state.Reader, at scope, plan *model.Plan) {
 	plan.Groups = orchestrate.GroupHosts(plan.Hosts)
 	plan.Adoption = c.selection.Adoption
 	plan.Gates = c.gates.notes
@@ -372,7 +372,7 @@ func completePlan(c *call, plan *model.Plan) {
 		plan.ByEnvironment = len(c.rollout.Environments) > 0
 
 		// The canary is the host that is changed first. The rollout stores its id, so prefer the name that the caller wrote.
-		plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
+		plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary, inheritedCanary(r, at, c.rollout))
 		if c.rollout.Unreleased && c.rollout.Halt == model.RolloutPaused {
 			plan.Gates = append(plan.Gates, "this would join a paused rollout, so no host gets it until you resume that")
 		}
@@ -393,4 +393,14 @@ func completePlan(c *call, plan *model.Plan) {
 
 	plan.Operations = slices.Concat(plan.Operations, c.triggered.operations)
 	plan.Warnings = append(plan.Warnings, triggerWarnings(c, true)...)
+}
+
+// inheritedCanary returns the name of a rollout's canary, or "" if it has none or the caller may not read that host.
+func inheritedCanary(r state.Reader, at scope, ro *model.RolloutRow) string {
+	host, ok := state.Get[model.HostRow](r, ro.Waves.Canary)
+	if !ok || !at.mayRead(host) {
+		return ""
+	}
+
+	return host.Name
 }

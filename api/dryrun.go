@@ -115,7 +115,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 	if at.org != nil {
 		addDrift(c, view, at, &plan)
 		addPredictions(c, view, at, &plan)
-		completePlan(c, &plan)
+		completePlan(c, view, at, &plan)
 	}
 
 	for _, warning := range c.machineWarnings {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -99,8 +100,11 @@ func (t *timeline) addEdits() {
 
 	// A request changed the host if it started a rollout, the set of resulting changes, that includes the host.
 	rolloutOfRequest := map[string]*model.RolloutRow{}
-	t.eachRollout(func(rolloutRow *model.RolloutRow, _ *model.RolloutHostRow) {
-		rolloutOfRequest[rolloutRow.Cause.Request] = rolloutRow
+	t.eachRollout(func(rolloutRow *model.RolloutRow, host *model.RolloutHostRow) {
+		// A rollout that was canceled before the host's turn has not changed it.
+		if host.State != model.RolloutCanceled || !host.Started.IsZero() {
+			rolloutOfRequest[rolloutRow.Cause.Request] = rolloutRow
+		}
 	})
 	t.scan(auditLog(t.at), func(l state.LogRecord) {
 		rec, err := model.DecodeAudit(l.Data)
@@ -127,19 +131,26 @@ func (t *timeline) addEdits() {
 			entry.Message = rolloutRow.Title
 		}
 
-		entry.Message += changedValues(filter.doc(&t.q, l, rec))
+		// The title of an apply does not name the settings.
+		entry.Message += changedValues(filter.doc(&t.q, l, rec), rolloutRow != nil && rolloutRow.Site != "")
 		t.add(when, entry)
 	})
 }
 
-// changedValues returns the values of the settings in an audit record, in which secrets are masked.
-func changedValues(rec spec.AuditLog) string {
+// changedValues returns the values of the settings in an audit record, in which secrets are masked. If withKeys
+// is set, each setting's key comes before its values.
+func changedValues(rec spec.AuditLog, withKeys bool) string {
 	var values []string
 	show := func(value json.RawMessage) string { return cmp.Or(fmt.Sprintf("%.60s", value), "(none)") }
 	for _, ch := range rec.Changes {
+		key := ""
+		if withKeys {
+			key = path.Base(ch.Object) + " "
+		}
+
 		for _, f := range ch.Fields {
 			if ch.Kind == "setting" && f.Field == "value" && len(values) < timelineValues {
-				values = append(values, show(f.Before)+" -> "+show(f.After))
+				values = append(values, key+show(f.Before)+" -> "+show(f.After))
 			}
 		}
 	}

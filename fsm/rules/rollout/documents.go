@@ -245,20 +245,25 @@ func (v Viewer) overwrittenReason(ro *model.RolloutRow) string {
 		return ""
 	}
 
-	// A revision always names the last rollout that has taken it over.
-	successor, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(v.OrgID, row.Rollout))
-	if !ok {
-		return ""
-	}
-
-	later := successor.Revisions[slices.Index(successor.Revisions, own)+1:]
-	overwriter := revision.OverwrittenBy(v.State, v.OrgID, own, later)
+	overwriter := v.overwriterOf(row)
 	if overwriter == "" {
 		return ""
 	}
 
 	index := v.revisionIndex()
 	return fmt.Sprintf("revision %d has overwritten values of revision %d", index.Number(overwriter), index.Number(own))
+}
+
+// overwriterOf returns the ID of a revision that has joined the rollout of row and overwritten one of its values, or
+// "".
+func (v Viewer) overwriterOf(row *model.RevisionRow) string {
+	// A revision always names the last rollout that has taken it over.
+	ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(v.OrgID, row.Rollout))
+	if !ok {
+		return ""
+	}
+
+	return revision.OverwrittenBy(v.State, v.OrgID, row.ID, ro.Revisions[slices.Index(ro.Revisions, row.ID)+1:])
 }
 
 // openReason returns why an open rollout in the state current is not making normal progress, or "" if it is.

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -203,14 +204,43 @@ func (h History) Details(number int, row *model.RevisionRow) model.RevisionDetai
 		maps.DeleteFunc(have, func(hostID string, _ *model.RolloutHostRow) bool { return reverted[hostID] != nil })
 	}
 
-	doc.Have = h.describeHosts(slices.Collect(maps.Values(have)), func(row *model.RolloutHostRow) model.RevisionHost {
-		return model.RevisionHost{Failed: row.State == model.RolloutFailed}
-	})
+	doc.Have = h.describeHosts(slices.Collect(maps.Values(have)), h.deliveryOf(row))
 	doc.Lack = h.hostsAwaiting(row, have)
 
 	_, hasRollout := h.rollout(row.Rollout)
 	doc.MayRevert = row.RevertedBy == "" && (hasRollout || hasRows(row)) && h.MayRevert(row)
 	return doc
+}
+
+// deliveryOf returns a function that describes how a host has received a revision. If a revision that joined it has
+// overwritten its values, that tells the hosts which had the original values from the hosts which never did.
+func (h History) deliveryOf(row *model.RevisionRow) func(*model.RolloutHostRow) model.RevisionHost {
+	overwriter := h.viewer.overwriterOf(row)
+	number := h.viewer.index.Number(overwriter)
+	rollouts := h.rolloutsOf(row)
+	return func(host *model.RolloutHostRow) model.RevisionHost {
+		doc := model.RevisionHost{Failed: host.State == model.RolloutFailed}
+		if overwriter == "" {
+			return doc
+		}
+
+		doc.Reason = fmt.Sprintf("received it only together with revision %d, which overwrites values of it", number)
+		for _, ro := range rollouts {
+			turn, ok := state.Get[model.RolloutHostRow](h.viewer.State, model.RolloutHostKey(ro.Key(), host.HostID))
+			if !ok || turn.Started.IsZero() || slices.Contains(ro.Revisions, overwriter) {
+				continue
+			}
+
+			doc.Reason = fmt.Sprintf("had its values before revision %d overwrote them", number)
+			if turn.State == model.RolloutFailed {
+				doc.Reason = fmt.Sprintf("had failed with its values before revision %d overwrote them", number)
+			}
+
+			break
+		}
+
+		return doc
+	}
 }
 
 // hostsWith returns the hosts to which a revision was delivered, by ID. Each has its row in the last rollout that

@@ -218,7 +218,7 @@ func revisionHostLines(heading string, hosts model.RevisionHosts) []string {
 	for _, host := range hosts.Items {
 		remark := host.Reason
 		if host.Failed {
-			remark = "failed"
+			remark = strings.TrimSuffix("failed; "+remark, "; ")
 		}
 
 		if names[remark] == nil {

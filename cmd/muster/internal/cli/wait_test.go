@@ -132,9 +132,9 @@ func TestWaitFollowsRolloutThatReplacesItsOwn(t *testing.T) {
 
 func TestWaitSucceedsIfSuccessorKeepsItsValues(t *testing.T) {
 	t.Parallel()
-	e, site := shop(t, 2)
+	e, site := shop(t, 2, "applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /x, content: old}]")
 	e.edit("muster.yaml", "hello", "hi")
-	e.writeSite("applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /x, content: x}]")
+	e.edit("applications/extra.yaml", "old", "new")
 	e.ok("apply --batch 1 -f " + e.folder)
 	first := strings.Fields(e.ok("rollout list -o name"))[0]
 	e.edit("applications/extra.yaml", "}]", "}, {name: other, path: /other, content: other}]")
@@ -245,4 +245,29 @@ func TestWaitFailsIfTwoApplicationsDeclareOneFile(t *testing.T) {
 	e.expectWhile(site.Settle, "host install Dev/h00 rival --wait", exitTasksFailed, "not in the desired state: Dev/h00")
 	e.expectWhile(site.Settle, "host install rival -q name:h01 --wait",
 		exitTasksFailed, "not in the desired state: Dev/h01")
+}
+
+func TestHistoryTellsWhichHostsHadAnOverwrittenValue(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	bad := revise(e.shell, "setting set greeting broken --canary h00")
+	site.Settle()
+	expectPrinted(e.shell, "setting set greeting corrected --dry-run", "waves: first h00")
+	e.ok("setting set greeting corrected")
+	site.Settle()
+	expectPrinted(e.shell, "revision show "+bad, "Dev/h00: had failed with its values", "Dev/h01: received it only")
+}
+
+func TestTimelineOmitsCanceledEditThatNeverArrived(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.edit("muster.yaml", "hello", "broken")
+	e.ok("apply --canary h00 -f " + e.folder)
+	site.Settle()
+	e.ok("rollout cancel")
+	site.Settle()
+	expectPrinted(e.shell, "host timeline Dev/h00", `greeting "hello" -> "broken"`)
+	if timeline := e.ok("host timeline Dev/h01"); strings.Contains(timeline, "broken") {
+		t.Errorf("the edit never reached h01: %s", timeline)
+	}
 }
