@@ -63,7 +63,7 @@ func generate(seed uint64, length int) (sequence []operation) {
 		generate func() operation
 	}{
 		{16, g.edit}, {9, g.control}, {2, g.enroll}, {3, g.presence}, {1, g.pauseHost}, {2, g.window},
-		{2, g.selection}, {1, g.drift}, {1, g.leaderChange},
+		{2, g.selection}, {1, g.drift}, {1, g.leaderChange}, {2, g.lateHost},
 	} {
 		weighted = append(weighted, slices.Repeat([]func() operation{kind.generate}, kind.weight)...)
 	}
@@ -173,6 +173,25 @@ func (g *generator) edit() operation {
 		o.started[number] = o.edit(rows, w).rollout()
 		o.deferPlans = false
 	}}
+}
+
+// lateHost releases a setting while a host is offline, and pauses the rollout before the host returns.
+func (g *generator) lateHost() operation {
+	written := row{settingRow, "org", pick(g, "v", "w")}
+	rows := desired{written: g.token(written.name)}
+	w := waves{batch: pick(g, 0, 1, 2)}
+	g.writes++
+	number := g.writes
+	text := fmt.Sprintf("#%d: %%s misses %v ?%s, and returns after a pause", number, rows, w.query())
+	return g.onHost(text, func(o *oracle, m *machine) {
+		o.setOffline(m, true)
+		o.started[number] = o.edit(rows, w).rollout()
+		o.observe()
+		o.settle()
+		o.control(o.started[number], "pause", waves{})
+		o.observe()
+		o.setOffline(m, false)
+	})
 }
 
 // edit writes the rows that differ from the latest state. The server may refuse the request.
@@ -309,6 +328,7 @@ func (o *oracle) control(id, verb string, w waves) string {
 	case "resume":
 		t.isPaused = false
 		t.isResumed = true
+		t.holds = nil
 		t.state = model.RolloutRunning
 		o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool { return q.revision.rollout == t })
 	case "cancel":
@@ -507,9 +527,10 @@ func (o *oracle) finish() {
 
 	o.observe()
 	o.correctMistakes()
-	for range 6 {
+	for round := range 10 {
+		// Two stopped rollouts can hold back each other's retries, until someone resumes one of them.
 		o.settle()
-		if !o.unblockRollouts() {
+		if !o.unblockRollouts(round < 6) {
 			break
 		}
 	}
@@ -552,15 +573,16 @@ func (o *oracle) correctMistakes() {
 	o.observe()
 }
 
-// unblockRollouts resumes the paused rollouts and retries the stopped ones. It reports whether there were any.
-func (o *oracle) unblockRollouts() (found bool) {
+// unblockRollouts resumes the paused rollouts and retries or resumes the stopped ones. It reports whether there were
+// any.
+func (o *oracle) unblockRollouts(mayRetry bool) (found bool) {
 	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
 		verb := map[model.RolloutState]string{model.RolloutPaused: "resume", model.RolloutStopped: "retry"}[open.State]
 		if verb == "" {
 			continue
 		}
 
-		if !slices.Contains(open.Actions, verb) {
+		if !mayRetry || !slices.Contains(open.Actions, verb) {
 			verb = "resume"
 		}
 

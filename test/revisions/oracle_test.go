@@ -17,7 +17,8 @@ import (
 //  2. A host's view moves only in its turn or by an immediate release. Host lists and drift repair never move it.
 //  3. No view contains part of a revision.
 //  4. Open rollouts never share a row.
-//  5. An unreleased value that stopped a rollout goes to no further host until someone resumes it.
+//  5. An unreleased value that stopped a rollout goes to no further host until someone resumes it. A paused or
+//     stopped rollout also holds its released values back from the hosts that missed their turn.
 //  6. A host has at most one unsent configuration change, and it leads to the current view.
 //  8. Nothing outside a revision's reach renders differently, so no revision slips past a closed window.
 //  9. Once hosts are online, windows are open and mistakes are corrected, every rollout ends.
@@ -33,6 +34,7 @@ type revision struct {
 	withdraws  []*revision // the canceled revisions that it reverts
 	isReleased bool
 	isCanceled bool
+	isRevert   bool
 	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
 
 	// turns has the hosts that had their turn. A host that was skipped has the value false, because its view may or may
@@ -55,6 +57,10 @@ type trackedRollout struct {
 	state        model.RolloutState
 	counts       model.RolloutCounts
 	hosts        map[string]model.RolloutState
+
+	// After the release:
+	hasEnded bool
+	holds    map[string]bool // the hosts that are waiting for it; nil unless it is paused or stopped
 }
 
 func (t *trackedRollout) rows() desired {
@@ -126,6 +132,9 @@ func (t *trackedRollout) cancel() {
 // rollout is canceled, and its revert takes it off the hosts that have it.
 func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
 	t.cancel()
+	t.hasEnded = true
+	defer func() { o.revisions[len(o.revisions)-1].isRevert = true }()
+
 	first := t.revisions[0]
 	if first.isCanceled {
 		revert := o.addRevision(desired{})
@@ -233,6 +242,33 @@ func (o *oracle) observe() {
 	}
 
 	o.observeOrders()
+	for _, t := range o.rollouts {
+		if t.revisions[0].isReleased && t.revisions[0].rollout == t && !t.hasEnded {
+			o.observeLateHosts(t)
+		}
+	}
+}
+
+// observeLateHosts records which hosts a released rollout holds back.
+func (o *oracle) observeLateHosts(t *trackedRollout) {
+	current := o.rollout(t.id).State
+	if !current.Open() {
+		t.hasEnded = true
+		t.holds = nil
+	}
+
+	// A stopped rollout is running while it retries a host, so only a resume ends the hold.
+	if t.holds == nil && current != model.RolloutPaused && current != model.RolloutStopped {
+		return
+	}
+
+	t.holds = map[string]bool{}
+	for _, h := range o.rolloutHosts(t.id) {
+		if h.State == model.RolloutPending && (t.isPaused || h.Wave == 0) {
+			o.seen["late host held"]++
+			t.holds[h.Host] = true
+		}
+	}
 }
 
 // observeOrders checks the new orders and the unsent changes. An agent's commit moves no view, so it needs no more.
@@ -355,7 +391,7 @@ func (o *oracle) release(t *trackedRollout) {
 	hasWaves := t.waves != waves{} || t.isPaused
 	hasSuccess := slices.Contains(slices.Collect(maps.Values(t.hosts)), model.RolloutSucceeded)
 	for _, m := range o.machines {
-		mayCatchUp := (m.isOffline || o.pausedHosts[m.name]) && (hasSuccess || t.isJoined)
+		mayCatchUp := o.isOutOfReach(m) && (hasSuccess || t.isJoined)
 		switch {
 		case mayCatchUp || last.turns[m.name] || !o.changesHost(t, m):
 		case t.isGated && o.isClosedFor(m):
@@ -373,6 +409,20 @@ func (o *oracle) release(t *trackedRollout) {
 	for _, r := range t.revisions {
 		r.isReleased = true
 	}
+}
+
+// isOutOfReach reports whether a host is offline or paused, or waits for another rollout that is paused or stopped.
+func (o *oracle) isOutOfReach(m *machine) bool {
+	view := o.db.Local()
+	isHalted := func(key string) bool {
+		ro, ok := state.Get[model.RolloutRow](view, key)
+		return ok && ro.Halt != ""
+	}
+
+	isHeld := func(c *model.Change) bool { return c.Order == "" && slices.ContainsFunc(c.Rollouts(), isHalted) }
+
+	return m.isOffline || o.pausedHosts[m.name] ||
+		slices.ContainsFunc(state.List[model.Change](view, model.OpenChangesOf(m.hostID)), isHeld)
 }
 
 // changesHost reports whether releasing a rollout changes a host's files, whichever of its possible views it has.

@@ -90,6 +90,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 			files[app] = s.content
 			sent[app], _, _ = strings.Cut(s.content, " |")
 			o.checkTokens(m, s.content)
+			o.checkHolds(m, sent[app], sentBefore)
 		}
 	}
 
@@ -132,6 +133,44 @@ func (o *oracle) checkTokens(m *machine, content string) {
 			o.violated(2, "%s receives a list with %s, which has never matched in their views", m.name, member)
 		}
 	}
+}
+
+// checkHolds checks that a file has no value that is new to a host while a released rollout holds the host back.
+// checkTurn covers the rollouts that are not released.
+func (o *oracle) checkHolds(m *machine, content string, sentBefore map[string]string) {
+	known := strings.Fields(strings.Join(slices.Collect(maps.Values(sentBefore)), " "))
+	for token := range strings.FieldsSeq(content) {
+		for _, r := range o.revisions {
+			isHeld := r.rollout != nil && r.rollout.holds[m.name] && r.contains(token)
+			if isHeld && !slices.Contains(known, token) && !o.isCorrected(r, m) {
+				o.violated(5, "%s receives %s, although the rollout of revision %d holds it back", m.name, token, r.number)
+			}
+		}
+	}
+}
+
+// isCorrected reports whether a host may have a later revision that overlaps the rollout of a released revision.
+func (o *oracle) isCorrected(r *revision, m *machine) bool {
+	rows := r.rollout.rows()
+	for _, own := range r.rollout.revisions {
+		maps.Copy(rows, stateOf(own.withdraws, func(*revision) bool { return true }))
+	}
+
+	return slices.ContainsFunc(o.revisions[r.number:], func(later *revision) bool {
+		if later.isRevert && later.isCanceled {
+			return true // the reverted rollout has ended, and its values are desired again
+		}
+
+		overlaps := later.isRevert || later.rows.overlaps(rows) || (later.rows.touchesWebRole() && rows.touchesWebRole())
+		return later.rollout != r.rollout && later.mayHave(m) && overlaps
+	})
+}
+
+// touchesWebRole reports whether d has the role web or one of its settings, which may refer to the role.
+func (d desired) touchesWebRole() bool {
+	return slices.ContainsFunc(d.sortedRows(), func(r row) bool {
+		return r.owner == "web" || r == row{roleRow, "", "web"}
+	})
 }
 
 func (r *revision) contains(token string) bool {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -23,25 +24,68 @@ func WithheldReason(r state.Reader, c *model.Change) string {
 	return HeldBackReason(r, c)
 }
 
-// HeldBackReason returns why a change's rollout has not released it yet, or "".
+// HeldBackReason returns why a change's rollouts have not released it yet, or "".
 func HeldBackReason(r state.Reader, c *model.Change) string {
-	if c.Rollout == "" {
+	if holder := HaltedHolder(r, c, nil); holder != nil {
+		return "rollout " + holder.ID + " is " + string(holder.HaltIn(r.Epoch()))
+	}
+
+	if !c.Held {
 		return ""
 	}
 
-	ro, ok := state.Get[model.RolloutRow](r, c.Rollout)
-	if !ok {
-		return ""
-	}
-
-	switch halt := ro.HaltIn(r.Epoch()); {
-	case halt != "" && (c.Held || halt != model.RolloutStopped):
-		return "rollout " + ro.ID + " is " + string(halt)
-	case c.Held:
+	if ro, ok := state.Get[model.RolloutRow](r, c.Rollout); ok {
 		return "waits for its wave of rollout " + ro.ID
 	}
 
 	return ""
+}
+
+// HaltedHolder returns a paused, stopped or canceled rollout that holds a change back, or nil. A configuration change
+// delivers the values of all its rollouts, so each of them can hold it. If sender is not nil, it is a rollout that
+// wants to send the change, and neither it nor the rollouts that it may pass count.
+func HaltedHolder(r state.Reader, c *model.Change, sender *model.RolloutRow) *model.RolloutRow {
+	for _, key := range c.Rollouts() {
+		holder, ok := state.Get[model.RolloutRow](r, key)
+		if ok && isHaltedFor(r, holder, c) && (sender == nil || !MayPass(r, sender, holder)) {
+			return holder
+		}
+	}
+
+	return nil
+}
+
+// isHaltedFor reports whether one of a change's rollouts is halted in a way that applies to the change. A stop does not
+// apply to a host whose turn has started.
+func isHaltedFor(r state.Reader, ro *model.RolloutRow, c *model.Change) bool {
+	halt := ro.HaltIn(r.Epoch())
+	if halt == "" {
+		return false
+	}
+
+	if ro.Key() == c.Rollout {
+		return c.Held || halt != model.RolloutStopped
+	}
+
+	row, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(ro.Key(), c.HostID))
+	if !ok || !row.State.Open() || (halt == model.RolloutStopped && row.State != model.RolloutPending) {
+		return false
+	}
+
+	return !slices.ContainsFunc(c.Rollouts(), func(key string) bool {
+		other, ok := state.Get[model.RolloutRow](r, key)
+		return ok && other.ID != ro.ID && MayPass(r, other, ro)
+	})
+}
+
+// MayPass reports whether ro may send a change that holder is holding back. That is the case if ro is the holder, is
+// an emergency, or corrects the holder's revisions.
+func MayPass(r state.Reader, ro, holder *model.RolloutRow) bool {
+	if ro.ID == holder.ID || ro.Clearance.Emergency {
+		return true
+	}
+
+	return !ro.Created.Before(holder.Created) && revision.AnyOverlap(r, ro.OrgID, holder.Revisions, ro.Revisions)
 }
 
 // MaySend reports whether an order should be created for the first open change of an agent's host. A configuration

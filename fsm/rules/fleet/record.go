@@ -322,12 +322,7 @@ func (rec *record) readStatus(r state.Reader) {
 
 // isHalted reports whether a change waits for a user to resume its rollout.
 func isHalted(r state.Reader, c *model.Change) bool {
-	if c.Order != "" || agents.HeldBackReason(r, c) == "" {
-		return false
-	}
-
-	ro, _ := state.Get[model.RolloutRow](r, c.Rollout) // it holds the change back
-	return ro.HaltIn(r.Epoch()) != ""
+	return c.Order == "" && agents.HaltedHolder(r, c, nil) != nil
 }
 
 // currentStep describes the step that an open change is running, or returns "" if the change waits.

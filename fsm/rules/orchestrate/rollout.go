@@ -406,7 +406,7 @@ func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
 	hasTurn := ok && row.State == model.RolloutRunning
 	rollouts := model.Union(change.Rollouts(), []string{ro.Key()})
 	mustWait := ro.InWaves() || ro.Action != nil
-	if hasTurn || !isHeldByOther(tx, change, ro) {
+	if hasTurn || !IsHeldByOther(tx, change, ro) {
 		change.Rollout = ro.Key()
 		change.Held = mustWait && !hasTurn
 	}
@@ -424,15 +424,11 @@ func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
 	return state.Put(tx, change)
 }
 
-// isHeldByOther reports whether a change must keep waiting for a rollout other than ro. It need not if ro is an
+// IsHeldByOther reports whether a change must keep waiting for a rollout other than ro. It need not if ro is an
 // emergency, or corrects the revisions that the change was waiting to deliver.
-func isHeldByOther(r state.Reader, change *model.Change, ro *model.RolloutRow) bool {
+func IsHeldByOther(r state.Reader, change *model.Change, ro *model.RolloutRow) bool {
 	holder, ok := state.Get[model.RolloutRow](r, change.Rollout)
-	if !ok || holder.ID == ro.ID || ro.Clearance.Emergency || agents.HeldBackReason(r, change) == "" {
-		return false
-	}
-
-	return !revision.AnyOverlap(r, ro.OrgID, holder.Revisions, ro.Revisions)
+	return ok && holder.ID != ro.ID && agents.HeldBackReason(r, change) != "" && !agents.MayPass(r, ro, holder)
 }
 
 // scheduleHost updates the row of a host that has received a change in a rollout. mustWait is set if the rollout gives
@@ -488,6 +484,17 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 	}
 
 	change.OtherRollouts = slices.DeleteFunc(change.Rollouts(), func(key string) bool { return key == ro.Key() })
+
+	// The host's view keeps a reverted value until the host's turn in the revert, so the change must wait for that turn.
+	if successor := unreleasedSuccessor(tx, ro); successor != nil {
+		change.Rollout = ""
+		if err := state.Put(tx, &change); err != nil {
+			return err
+		}
+
+		return Enlist(tx, successor, change.ID)
+	}
+
 	if change.Rollout != ro.Key() && change.Rollout != "" {
 		change.OtherRollouts = slices.DeleteFunc(change.OtherRollouts, func(key string) bool { return key == change.Rollout })
 		return state.Put(tx, &change)
@@ -510,4 +517,17 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 	}
 
 	return Enlist(tx, rest, change.ID)
+}
+
+// unreleasedSuccessor returns the unreleased rollout that has reverted or replaced ro, directly or not, or nil.
+func unreleasedSuccessor(r state.Reader, ro *model.RolloutRow) *model.RolloutRow {
+	next, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.ReplacedBy))
+	switch {
+	case !ok:
+		return nil
+	case next.Unreleased:
+		return next
+	}
+
+	return unreleasedSuccessor(r, next)
 }

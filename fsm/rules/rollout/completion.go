@@ -38,7 +38,7 @@ func (v Viewer) isBlocked(s status, holders []*model.RolloutHostRow) bool {
 		switch {
 		case s.state() == model.RolloutPaused && v.shownState(s, row) == model.RolloutPending:
 		case waitsForTurn && gates.awaitsWindow(row):
-		case s.waitReason(v.State, row) != "" && isAway(v.State, row):
+		case s.waitReason(v.State, row) != "" && (isAway(v.State, row) || s.isBehindHalted(v.State, row)):
 		default:
 			return false
 		}

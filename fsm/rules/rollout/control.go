@@ -292,7 +292,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 func (s status) stopWaitingForRecovery(tx *state.Tx) error {
 	for _, waiting := range s.recovering() {
 		row, ok := state.Edit[model.RolloutHostRow](tx, waiting.Key())
-		if !ok || row.State != model.RolloutPending || !isUnreachable(tx.Before(), row.HostID) {
+		if !ok || row.State != model.RolloutPending || !s.isOutOfReach(tx.Before(), row) {
 			continue
 		}
 

@@ -309,7 +309,7 @@ func (h History) waitReason(s status, gates pacer, row *model.RolloutHostRow) st
 	switch halt := s.HaltIn(h.viewer.State.Epoch()); {
 	case halt == "":
 		return cmp.Or(gates.waitReason(row), reason, "its turn has not come")
-	case reason != "" && isUnreachable(h.viewer.State, row.HostID):
+	case reason != "" && s.isOutOfReach(h.viewer.State, row):
 		return "the rollout is " + string(halt) + ", and " + reason
 	default:
 		return "the rollout is " + string(halt)

@@ -30,7 +30,7 @@ func (w World) nextUnreleased(r state.Reader, s status) step {
 		return next
 	}
 
-	isReachable := func(row *model.RolloutHostRow) bool { return !isUnreachable(r, row.HostID) }
+	isReachable := func(row *model.RolloutHostRow) bool { return !s.isOutOfReach(r, row) }
 	hasWork := len(s.awaited(r))+len(s.recovering()) > 0 || slices.ContainsFunc(s.in(model.RolloutPending), isReachable)
 	if ro.Halt != "" || hasWork {
 		return step{}
@@ -65,8 +65,21 @@ func stopWithoutSuccess(tx *state.Tx, ro *model.RolloutRow) error {
 	return notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, ro.Title+" has stopped: "+ro.Reason)
 }
 
-// isUnreachable reports whether a host is paused, or its agent is gone or takes no orders. A release does not wait for
-// such a host.
+// isOutOfReach reports whether a host cannot have its turn until it returns or a person acts. A release does not wait
+// for such a host.
+func (s status) isOutOfReach(r state.Reader, row *model.RolloutHostRow) bool {
+	return isUnreachable(r, row.HostID) || s.isBehindHalted(r, row)
+}
+
+// isBehindHalted reports whether another rollout, which is paused or stopped, holds back a change of a host.
+func (s status) isBehindHalted(r state.Reader, row *model.RolloutHostRow) bool {
+	return slices.ContainsFunc(state.List[model.Change](r, model.OpenChangesOf(row.HostID)), func(c *model.Change) bool {
+		holder := agents.HaltedHolder(r, c, s.RolloutRow)
+		return isUnsent(c) && holder != nil && holder.Halt != model.RolloutCanceled
+	})
+}
+
+// isUnreachable reports whether a host is paused, or its agent is gone or takes no orders.
 func isUnreachable(r state.Reader, hostID string) bool {
 	host, exists := state.Get[model.HostRow](r, hostID)
 	if !exists || !orchestrate.HasMachine(r, hostID) {
@@ -118,11 +131,12 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 	// A host that has been here before gets another turn for a retry, or because it links to a later host.
 	isRepeated := row.State == model.RolloutFailed || row.Follows
 	mustRecover := row.Failing == model.FailingThis
-	held := slices.DeleteFunc(agents.ChangesOf(tx, &row), func(c *model.Change) bool { return !isUnsent(c) })
 	if err := orchestrate.TakeTurn(tx, ro, row.HostID, mustRecover && !ro.Reverts); err != nil {
 		return err
 	}
 
+	// The turn may have deleted a change that was waiting for it.
+	held := slices.DeleteFunc(agents.ChangesOf(tx, &row), func(c *model.Change) bool { return !isUnsent(c) })
 	held = append(held, slices.DeleteFunc(orchestrate.OwnChanges(tx), func(c *model.Change) bool {
 		return c.HostID != row.HostID
 	})...)
@@ -131,6 +145,7 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 	case ((mustRecover && !ro.Reverts) || row.State == model.RolloutFailed) && hasFailures(tx, row.HostID):
 		return errors.New("it still has failed tasks, and nothing in this rollout repairs them: see muster host show")
 	case !mustRecover && !isRepeated:
+		row.Changes = nil
 		if err := agents.EndRolloutHost(tx, &row, model.RolloutSkipped, "nothing changes there"); err != nil {
 			return err
 		}

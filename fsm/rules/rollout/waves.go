@@ -308,7 +308,7 @@ func (s status) isStalled(r state.Reader) bool {
 	}
 
 	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
-		return s.waitReason(r, row) == "" || (row.State == model.RolloutPending && !isUnreachable(r, row.HostID))
+		return s.waitReason(r, row) == "" || (row.State == model.RolloutPending && !s.isOutOfReach(r, row))
 	})
 }
 
@@ -442,9 +442,16 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 // queueWaitReason returns which of a host's changes is in the way of the rollout, or "".
 func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) string {
 	for _, change := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(row.HostID))) {
+		if holder := agents.HaltedHolder(r, change, s.RolloutRow); holder != nil && isUnsent(change) {
+			return fmt.Sprintf("behind change %d: rollout %s is %s", change.OrderNum, holder.ID, holder.HaltIn(r.Epoch()))
+		}
+
 		why := agents.WithheldReason(r, change)
 		isHeld := why != "" && isUnsent(change)
 		switch takesTurn := s.Unreleased && row.State != model.RolloutRunning; {
+		case isHeld && row.State != model.RolloutRunning && orchestrate.IsHeldByOther(r, change, s.RolloutRow):
+			// The turn would send the other rollout's values too, beyond that rollout's batch size.
+			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
 		case takesTurn && isHeld && len(change.Moves) > 0:
 			return "" // the turn plans that change again
 		case takesTurn:

@@ -1,0 +1,109 @@
+package revisions
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// The tests in this file are about hosts that miss a release, enroll during a rollout, or recover from a failure.
+
+// stopAfterRelease releases a value that fails in Prod while Prod is offline. It returns the rollout, which has stopped
+// at p1 and holds back p2 and p3.
+func (s *shop) stopAfterRelease() string {
+	s.t.Helper()
+	late := []*machine{s.p1, s.p2, s.p3}
+	s.do(set(staging, "v", "s1"))
+	for _, m := range late {
+		s.setOffline(m, true)
+	}
+
+	id := s.do(site(set(prod, "v", bad), set(staging, "v", "s2")).with("batch=1"))
+	for _, m := range late {
+		s.setOffline(m, false)
+	}
+
+	s.settle()
+	s.expectState(id, model.RolloutStopped)
+	s.expectFile("web", "T1 bad w1", s.p1)
+	s.forget()
+	return id
+}
+
+func TestStoppedRolloutHoldsItsLateHostsAgainstOtherChanges(t *testing.T) {
+	for name, other := range map[string]request{
+		"waves":     setTemplate("motd", "M2").with("batch=1&max_failures=9"),
+		"immediate": setTemplate("motd", "M2"),
+		"selection": action("env:Prod", "set", object{"key": "w", "value": "w2"}),
+		"label":     action("env:Prod", "label", object{"labels": model.Labels{"tier": "lb"}}),
+		"reapply":   action("env:Prod", "reapply", nil),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.do(createRole("both", "label.tier:lb", "web"))
+			s.do(set(rolePath("both"), "w", "w3"))
+			s.stopAfterRelease()
+			s.do(other)
+			s.expectUntouched(s.p2, s.p3)
+		})
+	}
+}
+
+func TestHostBehindAPausedRolloutDoesNotDelayAnotherRelease(t *testing.T) {
+	s := newShop(t)
+	s.setOffline(s.p3, true)
+	holder := s.do(set(prod, "v", "v2").with("batch=1"))
+	s.do(control(holder, "pause"))
+	s.reconnect(s.p3)
+	other := s.do(setTemplate("motd", "M2").with("batch=1"))
+	s.expectUntouched(s.p3)
+	if reason := s.rolloutHosts(other)[2].Reason; !s.rollout(other).Released || !strings.Contains(reason, holder) {
+		t.Fatalf("the rollout is %+v and p3 waits with %q, want a release and the paused rollout", s.rollout(other), reason)
+	}
+
+	s.do(control(holder, "resume"))
+	s.expectFile("web", "T1 v2 w1", s.p3)
+	s.expectFile("motd", "M2", s.p3)
+	s.expectState(holder, model.RolloutSucceeded)
+	s.expectState(other, model.RolloutSucceeded)
+}
+
+func TestEachRolloutOfASharedChangeCanPauseIt(t *testing.T) {
+	for _, query := range []string{"", "batch=1"} {
+		for paused, name := range []string{"first", "second"} {
+			t.Run(name+" "+query, func(t *testing.T) {
+				s := newShop(t)
+				s.setOffline(s.p3, true)
+				ids := []string{s.do(set(prod, "v", "v2").with(query)), s.do(setTemplate("motd", "M2").with(query))}
+				s.do(control(ids[paused], "pause"))
+				s.reconnect(s.p3)
+				s.expectUntouched(s.p3)
+
+				s.do(control(ids[paused], "resume"))
+				s.expectFile("web", "T1 v2 w1", s.p3)
+				s.expectFile("motd", "M2", s.p3)
+			})
+		}
+	}
+}
+
+func TestCorrectionPassesAStoppedRolloutThatIsReleased(t *testing.T) {
+	for _, query := range []string{"", "batch=1"} {
+		t.Run(query, func(t *testing.T) {
+			s := newShop(t)
+			s.stopAfterRelease()
+			s.do(set(prod, "v", "v3").with(query))
+			s.expectFile("web", "T1 v3 w1", s.p1, s.p2, s.p3)
+			s.expectNever(bad, s.p2, s.p3)
+		})
+	}
+}
+
+func TestRevertOfAReleasedRolloutSendsItsLateHostsNothing(t *testing.T) {
+	s := newShop(t)
+	revert := s.do(control(s.stopAfterRelease(), "revert"))
+	s.expectState(revert, model.RolloutSucceeded)
+	s.expectFile("web", "T1 v1 w1", s.p1)
+	s.expectUntouched(s.p2, s.p3)
+}
