@@ -14,8 +14,10 @@ import (
 const (
 	tableWidth     = 100 // of tables in columns of the terminal; -o wide has no limit
 	minColumnWidth = 8   // the first column is only truncated when the others are narrower
-	shortColumn    = 19  // columns up to the width of a time are only truncated when the long ones have minColumnWidth
 	maxCellLines   = 4   // of the last cell of a row in a list
+
+	// Columns up to the width of a time are only truncated when the long ones have minColumnWidth.
+	shortColumn = len(readableLayout)
 )
 
 // printTable prints rows, which must have equal lengths, as aligned columns. Except with -o wide, it fits the table

@@ -192,3 +192,13 @@ func TestHelpOfUnknownTopicFails(t *testing.T) {
 		}
 	}
 }
+
+func TestTimesAreNotTruncatedBeforeLongColumns(t *testing.T) {
+	t.Parallel()
+	width := len(readableTime("2026-03-02T15:04:05.000+0000"))
+	widths := []int{12, width, 60}
+	shrink(widths, 12+width+15)
+	if widths[1] != width {
+		t.Errorf("the widths are %v, want %d for the time", widths, width)
+	}
+}
