@@ -202,9 +202,14 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 		}
 	}
 
+	advice := "uninstall it there first"
+	if assignedErr != nil {
+		advice = assignedErr.Error()
+	}
+
 	// errInUse returns nil if no host is listed.
-	if err := errInUse(tx, hosts, "application %q is installed on %d host(s): uninstall it there first",
-		app.Name, len(hosts)); err != nil {
+	err = errInUse(tx, hosts, "application %q is installed on %d host(s): %s", app.Name, len(hosts), advice)
+	if err != nil {
 		return err
 	}
 

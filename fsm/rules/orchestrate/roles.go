@@ -188,10 +188,17 @@ func renameInOlderLists(tx *state.Tx, orgID, oldName, newName string) error {
 // checkNotAssignedByRole returns Conflict if any role assigns the application.
 func checkNotAssignedByRole(r state.Reader, app *model.ApplicationRow) error {
 	for _, role := range lookup.AssignedRoles(r, app.OrgID) {
-		if slices.Contains(role.AppIDs, app.ID) {
-			return model.Errorf(model.Conflict, "the role %q gives the application %q: remove it from the role first",
-				role.Name, app.Name)
+		if !slices.Contains(role.AppIDs, app.ID) {
+			continue
 		}
+
+		owner := ""
+		if site := lookup.SiteOf(r, app.OrgID, role.ID); site != "" {
+			owner = " of site " + site
+		}
+
+		return model.Errorf(model.Conflict, "the role %q%s assigns the application %q: remove it from the role first",
+			role.Name, owner, app.Name)
 	}
 
 	return nil
