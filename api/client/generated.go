@@ -3726,7 +3726,7 @@ func (c *Client) RotateSealKey(ctx context.Context, org string, opts ...Option) 
 // Options:
 //   - [WithState]: Only rollouts in this state.
 //   - [WithEnvironment]: Only rollouts that have a host in this environment.
-//   - [WithUnfinishedSite]: Only the rollouts of this site that are open, or in which a host has failed its health check and has not passed a later rollout of the site.
+//   - [WithUnfinishedSite]: Only the rollouts of this site that are open, that were canceled but are still on a host, or in which a host has failed its health check and has not passed a later rollout of the site.
 //   - [WithActor]: Only rollouts of this user or key.
 //   - [WithSince]: Start of the period: a time such as 2026-01-31T12:00:00Z, a day, or an age such as 24h.
 //   - [WithUntil]: End of the period, in the same form as since.

@@ -17,8 +17,8 @@ func rollouts() []Section {
 					"succeeded", "failed", "canceled", "reverted", "replaced"),
 				param[string]("environment", "Only rollouts that have a host in this environment."),
 				param[string]("unfinished_site",
-					"Only the rollouts of this site that are open, or in which a host has failed its health check and has "+
-						"not passed a later rollout of the site."),
+					"Only the rollouts of this site that are open, that were canceled but are still on a host, or in "+
+						"which a host has failed its health check and has not passed a later rollout of the site."),
 				param[string]("actor", "Only rollouts of this user or key."))...),
 			Func: "ListRollouts",
 			Doc:  "returns an organization's rollouts, newest first.",

@@ -299,7 +299,7 @@ func diffList(list string, server *ordered.Object, o *Object) []Field {
 		// setting from a YAML site also differs if its value now comes from another source, such as a link.
 		case !matches(serverItem, localItem), isComplete && !matches(localItem, serverItem),
 			list == "settings" && o.source != "" && !sameSource(serverItem, localItem):
-			out = append(out, newField(f, withoutSecrets(serverItem), withoutSecrets(localItem)))
+			out = append(out, newField(f, displayedBeside(serverItem, localItem), displayedBeside(localItem, serverItem)))
 		}
 	}
 
@@ -320,6 +320,18 @@ func diffList(list string, server *ordered.Object, o *Object) []Field {
 	}
 
 	return out
+}
+
+// displayedBeside is withoutSecrets for one of two versions of a setting or parameter. It also masks the value if only
+// the other version is secret, because both may have the same value.
+func displayedBeside(item, other *ordered.Object) any {
+	isOtherSecret := isSecret(other) || holdsSecret(other) || !isEmpty(other.Get("sealed"))
+	if isOtherSecret && item.Get("value") != nil {
+		item = item.Clone()
+		item.SetValueForKey("value", archive.Mask)
+	}
+
+	return withoutSecrets(item)
 }
 
 // sameSource reports whether two settings get their values in the same way: directly, or from a link, a property, a

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
@@ -31,7 +32,9 @@ type SiteComparison struct {
 	forget []string
 	// released holds the IDs of the hosts with machines that the site no longer declares. Pruning only gives them up.
 	released []string
-	site     string
+	// byRole holds the applications that roles have installed on hosts, as far as they have settings or services.
+	byRole []*Object
+	site   string
 }
 
 // Owners says which objects and settings the sites of an organization own, by ID.
@@ -62,6 +65,7 @@ func CompareSite(local, server *Tree, owners Owners) SiteComparison {
 	// Applications that roles installed follow from those roles, so they are not compared.
 	current := *server
 	current.Objects = slices.DeleteFunc(slices.Clone(server.Objects), isByRole)
+	c.byRole = slices.DeleteFunc(slices.Clone(server.Objects), func(o *Object) bool { return !isByRole(o) })
 
 	desired := &Tree{complete: server.complete}
 	onServer := current.byPath()
@@ -96,7 +100,50 @@ func CompareSite(local, server *Tree, owners Owners) SiteComparison {
 		}
 	}
 
+	c.refuseStaleName(local.all(), server.all(), owned, foreign)
 	return c
+}
+
+// refuseStaleName sets c.Refusal if the site seems to name an object that another site has renamed. The site would
+// create an empty object with the earlier name and use that instead, so hosts would lose applications or settings.
+func (c *SiteComparison) refuseStaleName(local, server *Tree, owned, foreign ownership) {
+	used := map[typedName]bool{}
+	for _, o := range server.Objects {
+		if owned.has(o) || owned.hasSettingOf(o) {
+			for _, name := range slices.Concat(o.usedNames(), o.applicationNames()) {
+				used[name] = true
+			}
+		}
+	}
+
+	inSite := local.byPath()
+	for _, o := range server.Objects {
+		if !isRenamable(o.Type) || inSite[o.home] != nil || !foreign.has(o) || !used[typedName{o.Type.Name, o.name}] {
+			continue
+		}
+
+		for _, d := range c.Differences {
+			if d.Action == Create && d.local.onlyNamed && d.local.Type.Name == o.Type.Name {
+				c.Refusal = model.Errorf(model.Conflict, "%s does not exist, and the site would use it instead of %s, "+
+					"which another site owns; nothing was done: if that site has renamed it, use the new name; "+
+					"to create a new %s, declare a field such as description", d.Title(), o.Title(), o.Type.Title)
+			}
+		}
+	}
+}
+
+// applicationNames returns the applications that a role assigns, or the one that an installation is of.
+func (o *Object) applicationNames() (used []typedName) {
+	switch o.Type.Name {
+	case "context":
+		used = append(used, typedName{"application", o.name})
+	case "role":
+		for _, name := range names(o.Doc.Get("applications")) {
+			used = append(used, typedName{"application", name})
+		}
+	}
+
+	return used
 }
 
 // desiredFor returns the site's object o in the form in which it is compared with the server's object, which may be
@@ -333,7 +380,7 @@ func (c *SiteComparison) Select(prune bool) (secrets []string) {
 			}
 		}
 
-		for _, o := range d.lostObjects() {
+		for _, o := range slices.Concat(d.lostObjects(), c.lostInstallations(d)) {
 			if name := d.lostSecret(o); name != "" {
 				secrets = append(secrets, name+" of "+o.Title())
 			}
@@ -348,6 +395,58 @@ func (c *SiteComparison) Select(prune bool) (secrets []string) {
 	}
 
 	return secrets
+}
+
+// lostInstallations returns the installations by roles that disappear, with their settings, because d deletes their
+// application.
+func (c *SiteComparison) lostInstallations(d Difference) []*Object {
+	if d.Action != Delete || d.server.Type.Name != "application" {
+		return nil
+	}
+
+	return slices.DeleteFunc(slices.Clone(c.byRole), func(o *Object) bool { return o.name != d.server.name })
+}
+
+// Leftovers returns what the site owns and no longer declares, which only pruning deletes. Call it before Select.
+func (c *SiteComparison) Leftovers() (leftovers []Leftover) {
+	for _, d := range c.Differences {
+		if d.Action == Delete {
+			leftovers = append(leftovers, Leftover(d.server.description()))
+		}
+
+		for _, f := range d.Fields {
+			if f.extra {
+				item := strings.TrimSuffix(f.list, "s") + " " + f.item
+				leftovers = append(leftovers, Leftover(strings.TrimSuffix(item+" of "+d.server.description(), " of ")))
+			}
+		}
+	}
+
+	return leftovers
+}
+
+// Leftover names an object or setting as a revision does, such as "setting port of environment Prod".
+type Leftover string
+
+// Includes reports whether an object in a revision is the leftover, or belongs to it.
+func (l Leftover) Includes(object model.RevisionObject) bool {
+	name := object.Name
+	if group, ok := strings.CutPrefix(name, "host group "); ok {
+		name = "hostgroup " + group
+	}
+
+	return name == string(l) || strings.HasSuffix(name, " of "+string(l))
+}
+
+// description names an object of the server with its owners, such as "host web1 of environment Prod". It is empty for
+// the organization.
+func (o *Object) description() string {
+	var parts []string
+	for at := cmp.Or(o.beforeRename, o); at.owner != nil; at = at.owner {
+		parts = append(parts, strings.TrimSuffix(at.Type.Path, "s")+" "+at.name)
+	}
+
+	return strings.Join(parts, " of ")
 }
 
 // ChangesOwnership reports whether applying the site would change what it owns, even if nothing differs.

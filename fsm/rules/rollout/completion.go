@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -111,9 +112,10 @@ func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 const maxSiteHistory = 20
 
 // unfinishedOfSite returns the rollouts that keep a site from being fully applied, newest first. These are its open
-// rollouts, and those in which a host has failed its health check and has not passed a later rollout of the site. Other
-// failures need no such search, because they show in the host's status.
-func unfinishedOfSite(r state.Reader, orgID, site string) (unfinished []*model.RolloutRow) {
+// rollouts, its canceled ones that a host still has, and those in which a host has failed its health check and has not
+// passed a later rollout of the site. Other failures need no such search, because they show in the host's status.
+func unfinishedOfSite(r state.Reader, orgID, site string) []*model.RolloutRow {
+	unfinished := canceledOfSite(r, orgID, site)
 	for _, ro := range mayBeOpen(r, orgID) {
 		if isOfSite(r, ro, site) && load(r, ro).state().Open() {
 			unfinished = append(unfinished, ro)
@@ -147,13 +149,38 @@ func unfinishedOfSite(r state.Reader, orgID, site string) (unfinished []*model.R
 		}
 	}
 
-	return newestFirst(unfinished)
+	// A canceled rollout is also open until its last host has finished.
+	return slices.CompactFunc(newestFirst(unfinished), func(a, b *model.RolloutRow) bool { return a.ID == b.ID })
 }
 
-// isOfSite reports whether a rollout delivers an apply of the named site, which may have joined it.
+// canceledOfSite returns the rollouts of a site whose canceled revisions are still on some host. It omits the ones
+// that an open rollout of the site is about to take off those hosts.
+func canceledOfSite(r state.Reader, orgID, site string) (canceled []*model.RolloutRow) {
+	var replaced []string
+	for _, u := range revision.ListUnreleased(r, orgID) {
+		ro, ok := state.Get[model.RolloutRow](r, u.Key())
+		switch {
+		case !ok || !isOfSite(r, ro, site):
+		case u.Open:
+			replaced = append(replaced, u.Replaces...)
+		case len(state.Keys[model.PositionRow](r, model.AheadWith(u.Rollout))) > 0:
+			canceled = append(canceled, ro)
+		}
+	}
+
+	return slices.DeleteFunc(canceled, func(ro *model.RolloutRow) bool { return slices.Contains(replaced, ro.ID) })
+}
+
+// isOfSite reports whether a rollout delivers an apply of the named site, which may have joined it, or its revert.
 func isOfSite(r state.Reader, ro *model.RolloutRow, site string) bool {
 	return slices.ContainsFunc(ro.Revisions, func(id string) bool {
 		row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(ro.OrgID, id))
+
+		// A revert has no source of its own.
+		for ok && row.Reverts != "" {
+			row, ok = state.Get[model.RevisionRow](r, model.RevisionKey(ro.OrgID, row.Reverts))
+		}
+
 		return ok && row.Source.Site == site
 	})
 }

@@ -440,8 +440,8 @@ func diffDirectory(s *session) error {
 	differs := len(c.all) > 0
 	if c.site != nil {
 		differs = differs || len(c.site.Added) > 0 || c.site.Refusal != nil
-		if c.site.Refusal != nil {
-			s.note("warning: muster apply would be refused: %s", oneLine(c.site.Refusal.Error()))
+		if refusal := s.siteRefusal(c); refusal != nil {
+			s.note("warning: muster apply would be refused: %s", oneLine(refusal.Error()))
 		}
 	}
 
@@ -561,7 +561,7 @@ func (s *session) printApplied(all []sitedir.Difference) error {
 				sitedir.Create: "created",
 				sitedir.Update: "updated",
 				sitedir.Delete: "deleted",
-			}[d.Action]
+			}[d.Action] + changedSettings(d)
 		}
 
 		if _, err := fmt.Fprintln(s.w, oneLine(text)); err != nil {
@@ -570,6 +570,22 @@ func (s *session) printApplied(all []sitedir.Difference) error {
 	}
 
 	return nil
+}
+
+// changedSettings returns the settings that a difference changes, as in ": settings/port, settings/level", or "".
+func changedSettings(d sitedir.Difference) string {
+	var names []string
+	for _, f := range d.Fields {
+		if strings.HasPrefix(f.Name, "settings/") {
+			names = append(names, f.Name)
+		}
+	}
+
+	if len(names) == 0 {
+		return ""
+	}
+
+	return ": " + strings.Join(names, ", ")
 }
 
 // tryApply prints the plans of the steps that would change hosts.

@@ -199,10 +199,10 @@ func TestApply(t *testing.T) {
 
 	did := sh.ok("apply -f " + dir)
 	for _, want := range []string{
-		"organization updated\n",
+		"organization updated: settings/domain, settings/extra\n",
 		"application web updated\n",
 		"environment Dev updated\n",
-		"application on host Dev/web2/web updated\n",
+		"application on host Dev/web2/web updated: settings/greeting\n",
 	} {
 		if !strings.Contains(did, want) {
 			t.Errorf("apply does not say %q: %s", want, did)

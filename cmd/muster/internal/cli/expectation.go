@@ -2,11 +2,13 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
@@ -93,6 +95,53 @@ func (s *session) unfinishedRollouts() ([]model.Rollout, error) {
 	})
 }
 
+// revisionsInState returns the revisions of some rollouts that are in a state.
+func (s *session) revisionsInState(
+	rollouts []model.Rollout, wanted model.RevisionState,
+) (revisions []model.RevisionDetails, err error) {
+	var numbers []int
+	for _, ro := range rollouts {
+		if !ro.Released {
+			numbers = append(numbers, ro.Revisions...)
+		}
+	}
+
+	slices.Sort(numbers)
+	for _, number := range slices.Compact(numbers) {
+		var rev model.RevisionDetails
+		params := map[string]string{"org": s.expected.org, "revision": strconv.Itoa(number)}
+		if err := s.cl.Call(s.ctx, client.Op{Name: "revisions.show", Params: params}, &rev); err != nil {
+			return nil, err
+		}
+
+		if rev.State == wanted {
+			revisions = append(revisions, rev)
+		}
+	}
+
+	return revisions, nil
+}
+
+// hostsAheadReason names the hosts that still have a canceled revision of some rollouts, and the command that removes
+// the revision. It returns "" if there are none.
+func (s *session) hostsAheadReason(rollouts []model.Rollout) (string, error) {
+	canceled, err := s.revisionsInState(rollouts, model.RevisionCanceled)
+	var reasons []string
+	for _, rev := range canceled {
+		var hosts []string
+		for _, host := range rev.Have.Items {
+			hosts = append(hosts, host.Environment+"/"+host.Host)
+		}
+
+		if len(hosts) > 0 {
+			reasons = append(reasons,
+				fmt.Sprintf("the canceled revision %d is still on %s: run muster revert %[1]d", rev.Number, someHosts(hosts)))
+		}
+	}
+
+	return oneLine(strings.Join(reasons, "; ")), err
+}
+
 // waitForSite waits for the rollouts of earlier applies of the expected site, and returns an error unless they succeed.
 func (s *session) waitForSite() error {
 	if s.expected == nil || s.expected.site == "" || s.on("dry-run") {
@@ -102,6 +151,15 @@ func (s *session) waitForSite() error {
 	unfinished, err := s.unfinishedRollouts()
 	if err != nil || len(unfinished) == 0 {
 		return err
+	}
+
+	ahead, err := s.hostsAheadReason(unfinished)
+	if err != nil {
+		return err
+	}
+
+	if ahead != "" {
+		return &statusError{status: exitTasksFailed, err: errors.New(ahead)}
 	}
 
 	for _, ro := range unfinished {
@@ -127,6 +185,19 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 		return err
 	}
 
+	ahead, err := s.hostsAheadReason(unfinished)
+	if err != nil {
+		return err
+	}
+
+	if ahead != "" {
+		s.note("%s", ahead)
+	}
+
+	if len(hosts.updating) > 0 {
+		s.note("%s", oneLine("not applied yet on "+someHosts(slices.Sorted(maps.Values(hosts.updating)))))
+	}
+
 	for _, ro := range unfinished {
 		s.note("%s", oneLine("not all hosts have applied the site: rollout "+ro.ID+": "+progressText(ro)))
 	}
@@ -135,7 +206,7 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 		s.note("%s", oneLine("not all hosts are in their desired state: "+someHosts(hosts.behind)))
 	}
 
-	if len(unfinished)+len(hosts.behind) > 0 {
+	if len(unfinished)+len(hosts.behind)+len(hosts.updating) > 0 {
 		return errDifferences
 	}
 
@@ -189,9 +260,9 @@ func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []m
 
 // hostSurvey lists the expected hosts that are not known to be in their desired state.
 type hostSurvey struct {
-	updating map[string]bool // IDs of the hosts that have an open change
-	behind   []string        // descriptions of the hosts that have failed or lack a change
-	offline  []string        // names of the offline hosts without an open change
+	updating map[string]string // names of the hosts that have an open change, by ID
+	behind   []string          // descriptions of the hosts that have failed or lack a change
+	offline  []string          // names of the offline hosts without an open change
 }
 
 // surveyExpected reads the status of the expected hosts.
@@ -199,7 +270,7 @@ type hostSurvey struct {
 // inRoles caches the IDs of the hosts that have one of the expectation's roles. Each role is removed from the
 // expectation after it has been looked up, so later calls must pass the same map.
 func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (hostSurvey, error) {
-	survey := hostSurvey{updating: map[string]bool{}}
+	survey := hostSurvey{updating: map[string]string{}}
 	expected := s.expected
 	for ; len(expected.roles) > 0; expected.roles = expected.roles[1:] {
 		hosts, err := s.expectedHosts(ctx, model.Term("role", expected.roles[0]))
@@ -223,7 +294,7 @@ func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (
 		// Skip hosts that the command does not affect.
 		case !expected.concerns(h) && !inRoles[h.UUID]:
 		case h.Status == model.StatusUpdating || h.Sync == model.SyncPending:
-			survey.updating[h.UUID] = true
+			survey.updating[h.UUID] = name
 		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied,
 			h.Status == model.StatusDrifted && expected.withDrift:
 			survey.behind = append(survey.behind,
@@ -273,7 +344,7 @@ func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool, wa
 // blockingRollout looks for the reason why hosts, given by ID, stay "updating". If all of them wait in blocked
 // rollouts, it returns the progress of one of those. If one of them is pending in a stopped rollout, it returns an
 // error, because waiting is pointless until someone resumes that rollout.
-func (s *session) blockingRollout(ctx context.Context, hosts map[string]bool) (model.RolloutProgress, error) {
+func (s *session) blockingRollout(ctx context.Context, hosts map[string]string) (model.RolloutProgress, error) {
 	var none, blocking model.RolloutProgress
 	org := s.expected.org
 	op := client.Op{Name: "rollouts.list", Params: map[string]string{"org": org}, Query: url.Values{"state": {"open"}}}
@@ -298,7 +369,9 @@ func (s *session) blockingRollout(ctx context.Context, hosts map[string]bool) (m
 			return none, err
 		}
 
-		waiting = slices.DeleteFunc(waiting, func(h model.RolloutHost) bool { return !h.State.Open() || !hosts[h.UUID] })
+		waiting = slices.DeleteFunc(waiting, func(h model.RolloutHost) bool {
+			return !h.State.Open() || hosts[h.UUID] == ""
+		})
 		isPending := func(h model.RolloutHost) bool { return h.State == model.RolloutPending }
 		if progress.State == model.RolloutStopped && slices.ContainsFunc(waiting, isPending) {
 			s.noteNextSteps(ro)

@@ -383,6 +383,10 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		}
 	}
 
+	if err := s.checkLeftovers(c.site); err != nil {
+		return nil, err
+	}
+
 	// Select drops the deletions unless --prune is set, and returns the secrets that would be deleted.
 	prunedSecrets := c.site.Select(s.on("prune"))
 	all := c.site.Differences
@@ -397,6 +401,9 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 	}
 
 	s.rememberApply(c.site.checkout, c.site.last.ID)
+	if len(all)+len(initial) == 0 {
+		s.note("%s", oneLine("site "+c.local.Site+" has no changes to apply"))
+	}
 
 	// With --plan, the server must check the ID even if nothing differs.
 	if len(all) == 0 && !hasPlanID && !c.site.changesRecord() {
@@ -414,6 +421,61 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 	}
 
 	return initial, nil
+}
+
+// checkLeftovers warns of what a site owns and no longer declares, unless --prune is set. It returns a Conflict error
+// if an unreleased revision of the site has written such a leftover, because the apply would then deliver a value that
+// is not in the site to hosts that never had it.
+func (s *session) checkLeftovers(site *siteComparison) error {
+	leftovers := site.Leftovers()
+	if s.on("prune") || len(leftovers) == 0 || site.Refusal != nil {
+		return nil
+	}
+
+	unfinished, err := s.unfinishedRollouts()
+	if err != nil {
+		return err
+	}
+
+	open, err := s.revisionsInState(unfinished, model.RevisionOpen)
+	if err != nil {
+		return err
+	}
+
+	for _, leftover := range leftovers {
+		for _, rev := range open {
+			// The leftover may be among the objects that are not listed.
+			if rev.MoreObjects > 0 || slices.ContainsFunc(rev.Objects, leftover.Includes) {
+				return model.Errorf(model.Conflict, "%s is no longer in the site, but would still reach hosts with the "+
+					"unreleased revision %d; nothing was done: pass --prune to delete it", leftover, rev.Number)
+			}
+		}
+	}
+
+	for _, leftover := range leftovers {
+		s.note("warning: %s is no longer in the site, but stays: pass --prune to delete it", oneLine(string(leftover)))
+	}
+
+	return nil
+}
+
+// siteRefusal returns the reason why applying a site would be refused, or nil. Only the server knows whether the site
+// restores a canceled revision, so this takes a dry run. Its other errors, such as a lack of permission, are ignored.
+func (s *session) siteRefusal(c comparison) error {
+	if c.site.Refusal != nil || c.newOrganization || len(c.all) == 0 || s.form == formMarkdown {
+		return c.site.Refusal
+	}
+
+	doc, err := s.siteRequest(c)
+	if err == nil {
+		_, err = s.planSite(siteOp(c.local.Organization, doc))
+	}
+
+	if model.CodeOf(err) == model.Conflict {
+		return err
+	}
+
+	return nil
 }
 
 // createSiteOrganization creates the organization of a site, and compares the site with it.

@@ -1,0 +1,150 @@
+package cli
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+)
+
+// applyToCanary applies the site to h00 only, and returns the number of the revision.
+func (e exported) applyToCanary(site *rulestest.Site) string {
+	e.t.Helper()
+	_, errs, _ := e.run("apply --canary h00 -f " + e.folder)
+	number := regexp.MustCompile(`Revision (\d+)`).FindStringSubmatch(errs)
+	if number == nil {
+		e.t.Fatalf("there is no revision: %s", errs)
+	}
+
+	site.Lead()
+	e.ok("rollout pause")
+	site.Settle()
+	return number[1]
+}
+
+func TestApplyDoesNotCreateCanceledObjectsAgain(t *testing.T) {
+	t.Parallel()
+	const extra = "format: 2\nfiles: [{name: x, path: /x, content: bad}]\n"
+	for what, files := range map[string][]string{
+		"/x of application extra": {"applications/extra.yaml", extra, "roles.yaml", "a: {hosts: '*', applications: [extra]}"},
+		"role a":                  {"roles.yaml", "a: {hosts: '*', settings: {greeting: bad}}"},
+	} {
+		e, site := shop(t, 2)
+		e.writeSite(append(files, "muster.yaml", strings.Split(shopFile, "hosts:")[0])...)
+		number := e.applyToCanary(site)
+		e.ok("rollout cancel")
+		e.refuses("", exitConflict, what+" from revision "+number)
+		e.expect("diff "+e.folder, exitDone, "would be refused: ")
+
+		// A corrected application needs no override.
+		if len(files) > 2 {
+			e.edit("applications/extra.yaml", "bad", "good")
+			e.ok("apply -f " + e.folder)
+		}
+	}
+}
+
+func TestSiteIsNotAppliedWhileAHostHasItsCanceledRevision(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.edit("muster.yaml", "hello", "bad")
+	number := e.applyToCanary(site)
+	e.ok("rollout cancel")
+	site.Settle()
+	e.edit("muster.yaml", "bad", "hello")
+	advice := "is still on Dev/h00: run muster revert " + number
+	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, advice)
+	e.expect("apply --wait -f "+e.folder, exitTasksFailed, advice)
+
+	e.ok("revert --yes " + number)
+	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
+	site.Settle()
+	e.ok("diff --detailed-exitcode " + e.folder)
+	e.expect("apply --wait -f "+e.folder, exitDone, "site shop has no changes to apply")
+}
+
+func TestDiffFailsWhileARevertHasNotReachedAnOfflineHost(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.edit("muster.yaml", "hello", "bad")
+	number := e.applyToCanary(site)
+	e.ok("rollout resume")
+	site.Settle()
+	site.SetOnline("h01", false)
+	e.ok("revert --yes " + number)
+	site.Settle()
+	e.edit("muster.yaml", "bad", "hello")
+	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "not applied yet on Dev/h01")
+}
+
+func TestApplyDoesNotSpreadAnUnreleasedSettingThatLeftTheSite(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.edit("muster.yaml", "{port: 80}", "{port: 81, greeting: bad}")
+	number := e.applyToCanary(site)
+	e.edit("muster.yaml", "{port: 81, greeting: bad}", "{port: 82}")
+	e.refuses("", exitConflict, "setting greeting of environment Dev is no longer in the site, "+
+		"but would still reach hosts with the unreleased revision "+number)
+
+	got := e.ok("apply --prune -f " + e.folder)
+	if want := "environment Dev updated: settings/port, settings/greeting\n"; got != want {
+		t.Errorf("apply prints %q, want %q", got, want)
+	}
+
+	e.ok("rollout resume")
+	site.Settle()
+	site.ExpectFiles("h01", "hello v1 82")
+
+	// A released leftover only causes a warning, even while another revision is unreleased.
+	e.edit("muster.yaml", "{port: 82}", "{}")
+	e.edit("muster.yaml", "hello", "hi")
+	e.applyToCanary(site)
+	e.expect("apply -f "+e.folder, exitDone, "warning: setting port of environment Dev is no longer in the site")
+}
+
+func TestApplyRefusesTheEarlierNameOfAnotherSitesApplication(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0, "applications.yaml", "motd: {format: 2}")
+	second := e.secondSite("applications: {motd: {}}\nroles: {all: {hosts: '*', applications: [motd]}}")
+	second.ok("apply -f " + second.folder)
+	e.edit("applications.yaml", "motd: {", "banner: {renamedFrom: motd, ")
+	e.ok("apply -f " + e.folder)
+	second.refuses("", exitConflict,
+		"application motd does not exist, and the site would use it instead of application banner")
+
+	second.edit("muster.yaml", "{motd:", "{banner:")
+	second.edit("muster.yaml", "[motd]", "[banner]")
+	second.unchanged()
+}
+
+func TestPruneAsksBeforeDeletingASecretOfAnInstallationByRole(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1, "applications/vault.yaml", "format: 2\nparameters: [{key: pw, schema: {secret: true}}]",
+		"roles.yaml", "all: {hosts: '*', applications: [vault]}")
+	site.Settle()
+	e.ok("setting set pw hunter2 --host Dev/h00 --application vault")
+	e.remove("applications/vault.yaml")
+	e.edit("roles.yaml", "[vault]", "[]")
+	e.expect("apply --prune -f "+e.folder, exitUsage, "This deletes secrets: settings/pw")
+}
+
+func TestDiffMasksAValueThatBecomesSecret(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0)
+	e.env["WORD"] = "hello"
+	e.edit("muster.yaml", "hello", "!env WORD")
+	if got := e.ok("diff " + e.folder); !strings.Contains(got, "settings/greeting") || strings.Contains(got, "hello") {
+		t.Errorf("the differences are %q", got)
+	}
+}
+
+func TestRefusalToPruneAnApplicationNamesTheRoleAndItsSite(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1, "applications/motd.yaml", "format: 2")
+	second := e.secondSite("applications: {motd: {}}\nroles: {all: {hosts: '*', applications: [motd]}}")
+	second.ok("apply -f " + second.folder)
+	site.Settle()
+	e.remove("applications/motd.yaml")
+	e.refuses(" --prune", exitConflict, `the role "all" of site second assigns`)
+}
