@@ -3,6 +3,8 @@ package revision
 import (
 	"cmp"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -148,8 +150,35 @@ func checkRevertible(r state.Reader, diff Diff, name state.RowName, current stat
 		return nil
 	}
 
-	return model.Errorf(model.Conflict, "%s was edited again: revert the later revisions first, or edit it by hand",
-		diff.Describe(r, name))
+	return model.Errorf(model.Conflict, "%s was edited again: revert %s first, or edit it by hand",
+		diff.Describe(r, name), laterRevisions(r, diff, name))
+}
+
+// laterRevisions names the revisions that have edited a row since a diff and are still in effect, the newest first.
+func laterRevisions(r state.Reader, diff Diff, name state.RowName) string {
+	var numbers []string
+	for number, row := range Newest(r, diff.OrgID, 0) {
+		if row.Before == "" || row.Canceled || row.RevertedBy != "" || row.Reverts != "" {
+			continue
+		}
+
+		later := LoadDiff(r, diff.OrgID, row.Before, row.After)
+		if !later.Before.Has(name) {
+			continue
+		}
+
+		if isSame(r, later.After.Row(r, name), diff.After.Row(r, name)) {
+			break
+		}
+
+		numbers = append(numbers, strconv.Itoa(number))
+	}
+
+	if len(numbers) == 0 {
+		return "the later revisions"
+	}
+
+	return "revision " + strings.Join(numbers, ", then ")
 }
 
 // integrityProblem says what is wrong now that a row of a diff was restored, or returns "". before is the state before

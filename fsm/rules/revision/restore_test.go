@@ -1,6 +1,7 @@
 package revision_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -54,7 +55,11 @@ func TestRevertIsRefusedIfLaterRevisionsDependOnIt(t *testing.T) {
 	f := newFixture(t)
 	port := f.commit(f.SetPort("1"))
 	f.Do(f.SetPort("2"))
-	f.Refused(model.Conflict, "setting port of environment Default was edited again", f.revert(port))
+	f.Do(f.SetPort("3"))
+	_, last := f.last()
+	f.Refused(model.Conflict,
+		fmt.Sprintf("setting port of environment Default was edited again: revert revision %d, then %d first", last, last-1),
+		f.revert(port))
 
 	app := f.commit(f.createApp("db"))
 	role := f.commit(f.createRole("back", "env:Prod", "db"))
@@ -120,4 +125,20 @@ func TestCheckNoUndoDoesNotConfirmAGuessedSecret(t *testing.T) {
 	if right == nil || wrong == nil || right.Error() != wrong.Error() {
 		t.Errorf("the right guess returns %v, and a wrong one %v", right, wrong)
 	}
+}
+
+func TestRevertedLineIsFoundAmongOtherEditsOfItsFile(t *testing.T) {
+	f := newFixture(t)
+	f.Do(f.SetTemplate("a\n"))
+	f.Do(f.revert(f.commit(f.SetTemplate("a\nlimit=6666\nb\n"))))
+	f.ExpectError(f.checkNoUndo(f.SetTemplate("a\nlimit=6666\nb\ntls=on\n")), model.Conflict,
+		"restore lines in /etc/nginx/site.conf of application web")
+	f.Must(f.checkNoUndo(f.SetTemplate("a\nlimit=100\nb\ntls=on\n")))
+}
+
+func TestRepeatingARevertedDeletionIsCalledADeletion(t *testing.T) {
+	f := newFixture(t)
+	f.Do(f.createRole("front", "env:Prod", "web"))
+	f.Do(f.revert(f.commit(f.deleteRole("front"))))
+	f.ExpectError(f.checkNoUndo(f.deleteRole("front")), model.Conflict, "repeat the deletion of role front")
 }

@@ -2,6 +2,8 @@ package revision
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -16,12 +18,18 @@ import (
 func CheckNoUndo(tx *state.Tx, orgID string, override []int) error {
 	r := tx.Untracked()
 	diff := DiffOf(tx.Before(), r, orgID, state.WrittenSince(tx, tx.Before(), IsInput))
-	for _, undone := range state.List[model.RevisionRow](tx, model.UndoneRevisionsOf(orgID)) {
+	all := state.List[model.RevisionRow](tx, model.UndoneRevisionsOf(orgID))
+	if len(all) == 0 {
+		return nil
+	}
+
+	created := createdRows(r, diff)
+	for _, undone := range all {
 		if undone.Before == "" {
 			continue
 		}
 
-		what := restoredPart(r, diff, LoadDiff(r, orgID, undone.Before, undone.After))
+		what := restoredPart(r, diff, LoadDiff(r, orgID, undone.Before, undone.After), created)
 		if what == "" {
 			continue
 		}
@@ -36,81 +44,155 @@ func CheckNoUndo(tx *state.Tx, orgID string, override []int) error {
 			how = "canceled"
 		}
 
-		return model.Errorf(model.Conflict, "this would restore %s from revision %d, which was %s. "+
+		return model.Errorf(model.Conflict, "this would %s from revision %d, which was %s. "+
 			"Remove that edit, or add --override %d to deliver it anyway", what, numbers[0], how, numbers[0])
 	}
 
 	return nil
 }
 
-// restoredPart describes something that diff changes in the same way as the undone diff did, or returns "".
-func restoredPart(r state.Reader, diff, undone Diff) string {
-	parts := func(set *state.RowSet, name state.RowName) map[string][]byte {
-		return partsOf(r, withLiveParts(r, name, set.Row(r, name)))
-	}
-
-	successors := recreatedObjects(r, diff, undone)
+// restoredPart says what diff does in the same way as the undone diff did, such as "restore role web", or returns
+// "". created is the result of createdRows for diff.
+func restoredPart(r state.Reader, diff, undone Diff, created map[string]state.RowName) string {
 	for _, undoneName := range undone.Names() {
-		// A role or host group that is created again brings back no values, but its settings do.
+		// An object that is created again has a new ID, and so have its settings and installations.
 		name := undoneName
-		id, _, _ := strings.Cut(name.Key, "/")
-		if successor, ok := successors[id]; ok && (name.Table == tableApplication || name.Table == tableSetting) {
-			name.Key = successor + strings.TrimPrefix(name.Key, id)
+		if !diff.Before.Has(name) && len(created) > 0 {
+			name = created[undone.Describe(r, undoneName)]
 		}
 
 		if !diff.Before.Has(name) {
 			continue
 		}
 
-		old := parts(diff.Before, name)
-		current := parts(diff.After, name)
-		good := parts(undone.Before, undoneName)
-		bad := parts(undone.After, undoneName)
-
-		// Comparing a new secret with the undone one would let the caller test a guess. So the first edit after the
-		// cancel or revert needs the override, whatever its value.
-		if isPlainSecret(r, undone.row(r, undoneName)) {
-			bad = current
-			if !maps.EqualFunc(old, good, bytes.Equal) {
-				continue
-			}
+		rows := rowVersions{
+			old:     withLiveParts(r, name, diff.Before.Row(r, name)),
+			current: withLiveParts(r, name, diff.After.Row(r, name)),
+			good:    withLiveParts(r, undoneName, undone.Before.Row(r, undoneName)),
+			bad:     withLiveParts(r, undoneName, undone.After.Row(r, undoneName)),
 		}
-
-		for _, part := range model.Union(slices.Collect(maps.Keys(good)), slices.Collect(maps.Keys(bad))) {
-			isRestored := bytes.Equal(current[part], bad[part]) && !bytes.Equal(old[part], bad[part])
-			if isRestored && !bytes.Equal(good[part], bad[part]) {
-				return part + diff.Describe(r, name)
-			}
+		switch part, deletes, ok := rows.repeatedEdit(r); {
+		case ok && deletes:
+			return "repeat the deletion of " + part + diff.Describe(r, name)
+		case ok:
+			return "restore " + part + diff.Describe(r, name)
 		}
 	}
 
 	return ""
 }
 
-// recreatedObjects finds the objects that both diffs create under the same name. It maps their IDs in undone to their
-// IDs in diff.
-func recreatedObjects(r state.Reader, diff, undone Diff) map[string]string {
-	created := createdObjects(r, diff)
-	successors := map[string]string{}
-	for name, id := range createdObjects(r, undone) {
-		if successor, ok := created[name]; ok {
-			successors[id] = successor
+// createdRows returns the names of the rows that a diff creates, by their descriptions.
+func createdRows(r state.Reader, diff Diff) map[string]state.RowName {
+	created := map[string]state.RowName{}
+	for _, name := range diff.Names() {
+		if diff.Before.Row(r, name) == nil {
+			created[diff.Describe(r, name)] = name
 		}
 	}
 
-	return successors
+	return created
 }
 
-// createdObjects returns the IDs of the objects that a diff creates, by their objectName.
-func createdObjects(r state.Reader, diff Diff) map[state.RowName]string {
-	ids := map[state.RowName]string{}
-	for _, name := range diff.Names() {
-		if object := objectName(diff.After.Row(r, name)); object.Table != "" && diff.Before.Row(r, name) == nil {
-			ids[object] = name.Key
+// rowVersions has the versions of an object or setting, each of which may be nil.
+type rowVersions struct {
+	old, current state.Row // before and after the new writes
+	good, bad    state.Row // before and after the undone revision
+}
+
+// repeatedEdit returns the part of the row that the new writes change as the undone revision did, and whether they
+// delete that part. ok is false if there is no such part.
+func (v rowVersions) repeatedEdit(r state.Reader) (part string, deletes, ok bool) {
+	old := partsOf(r, v.old)
+	current := partsOf(r, v.current)
+	good := partsOf(r, v.good)
+	bad := partsOf(r, v.bad)
+
+	// Comparing a new secret with the undone one would let the caller test a guess. So the first edit after the cancel
+	// or revert needs the override, whatever its value.
+	if isPlainSecret(r, cmp.Or(v.bad, v.good)) {
+		bad = current
+		if !maps.EqualFunc(old, good, bytes.Equal) {
+			return "", false, false
 		}
 	}
 
-	return ids
+	for _, part := range model.Union(slices.Collect(maps.Keys(good)), slices.Collect(maps.Keys(bad))) {
+		isRestored := bytes.Equal(current[part], bad[part]) && !bytes.Equal(old[part], bad[part])
+		if isRestored && !bytes.Equal(good[part], bad[part]) {
+			return part, current[part] == nil, true
+		}
+	}
+
+	path := v.fileWithRestoredLines(r)
+	return "lines in " + path + " of ", false, path != ""
+}
+
+// fileWithRestoredLines returns the path of a file in an application that gains all the lines that the undone revision
+// added to it, or "". A file that lacks one of those lines counts as corrected.
+func (v rowVersions) fileWithRestoredLines(r state.Reader) string {
+	bad, ok := v.bad.(*model.ApplicationRow)
+	if !ok {
+		return ""
+	}
+
+	for _, file := range bad.Document.Files {
+		digest := func(row state.Row) string {
+			if app, ok := row.(*model.ApplicationRow); ok {
+				return app.Files[file.Name].Content
+			}
+
+			return ""
+		}
+		if digest(v.good) == digest(bad) || digest(v.old) == digest(v.current) {
+			continue
+		}
+
+		added := linesOf(r, bad.OrgID, digest(bad))
+		removeLines(added, linesOf(r, bad.OrgID, digest(v.good)))
+		removeLines(added, linesOf(r, bad.OrgID, digest(v.old)))
+		if len(added) == 0 {
+			continue
+		}
+
+		removeLines(added, linesOf(r, bad.OrgID, digest(v.current)))
+		if len(added) == 0 {
+			return file.Path
+		}
+	}
+
+	return ""
+}
+
+// linesOf returns the lines of a stored content without surrounding spaces. It omits blank lines.
+func linesOf(r state.Reader, orgID, digest string) map[string]bool {
+	lines := map[string]bool{}
+	content, _ := state.Content(r, orgID, digest) // a missing content has no lines
+	for line := range strings.Lines(string(content)) {
+		lines[strings.TrimSpace(line)] = true
+	}
+
+	delete(lines, "")
+	return lines
+}
+
+func removeLines(lines, removed map[string]bool) {
+	maps.DeleteFunc(lines, func(line string, _ bool) bool { return removed[line] })
+}
+
+// withoutIdentity returns the JSON of a resource or handler without the ID and the version number that the server
+// assigns, which differ when it is created again.
+func withoutIdentity(item any) json.RawMessage {
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal(model.ToJSON(item), &fields) // it is an object
+	delete(fields, "uuid")
+
+	// The version of a package is a string.
+	if !bytes.HasPrefix(fields["version"], []byte(`"`)) {
+		delete(fields, "version")
+	}
+
+	return model.ToJSON(fields)
 }
 
 // isPlainSecret reports whether a row is a secret setting whose value was sent without being sealed.
@@ -142,23 +224,20 @@ func partsOf(r state.Reader, row state.Row) map[string][]byte {
 }
 
 func applicationParts(app *model.ApplicationRow) map[string][]byte {
+	const handlers = "the handlers of "
 	parts := map[string][]byte{}
-	if len(app.Document.Handlers) > 0 {
-		parts["the handlers of "] = model.ToJSON(app.Document.Handlers)
+	for _, handler := range app.Document.Handlers {
+		parts[handlers] = append(parts[handlers], withoutIdentity(handler)...)
 	}
 
 	for _, res := range app.Document.Resources() {
 		ref := res.Ref()
-		part := []any{res}
-		if file, ok := res.(*model.File); ok {
-			// The server assigns these fields, so they differ when a file is written again.
-			declared := *file
-			declared.UUID = ""
-			declared.Version = 0
-			part = []any{declared, app.Files[ref.Name].Content}
+		content := ""
+		if ref.Type == model.TypeFiles {
+			content = app.Files[ref.Name].Content
 		}
 
-		parts[ref.Type+" "+ref.Key+" of "] = model.ToJSON(part)
+		parts[ref.Type+" "+ref.Key+" of "] = model.ToJSON([]any{withoutIdentity(res), content})
 	}
 
 	for name, manifest := range app.Manifests {
