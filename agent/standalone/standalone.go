@@ -334,6 +334,11 @@ func (r *run) plan(ctx context.Context) error {
 				r.mask(task.Fail))
 		}
 
+		if task.Once {
+			return fmt.Errorf("the command %s has once, which needs a server to choose the host that runs it: "+
+				"replace once with a check. Nothing was changed", task.Origin.Name)
+		}
+
 		if task.Secret {
 			r.secret = append(r.secret, task.Resource)
 		}

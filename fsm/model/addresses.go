@@ -58,7 +58,7 @@ func (a *Application) validateReactions(c *checker) {
 }
 
 // validateCommandsCanRun reports to c each command resource that would never run. A command runs if its "check"
-// attribute says that it is needed, or if a handler (a reaction to changes) executes it.
+// attribute says that it is needed, if it has "once", or if a handler (a reaction to changes) executes it.
 func (a *Application) validateCommandsCanRun(c *checker) {
 	if slices.ContainsFunc(a.Handlers, hasTemplatedTargets) {
 		return // the template could name any command
@@ -76,12 +76,18 @@ func (a *Application) validateCommandsCanRun(c *checker) {
 	for i := range a.Entries {
 		entry := &a.Entries[i]
 		address := "resource://" + entry.Collection + "/" + entry.Name
-		if entry.Collection != collection.Commands || executed[address] {
+		if entry.IsOnce() && executed[address] {
+			c.fail("%s has once, but a handler would run it on every host: remove it from the handler, "+
+				"because it runs by itself whenever its script or environment is new", entry.Label())
+		}
+
+		if entry.Collection != collection.Commands || executed[address] || entry.IsOnce() {
 			continue
 		}
 
 		if check, _ := entry.attributes()["check"].(string); check == "" {
-			c.fail("%s would never run: add a check, or a handler with the action execute on %s", entry.Label(), address)
+			c.fail("%s would never run: add a check, once, or a handler with the action execute on %s",
+				entry.Label(), address)
 		}
 	}
 }

@@ -58,6 +58,9 @@ type Task struct {
 	Secret bool   `json:"secret,omitempty"` // Fail, Want or the content depends on secrets
 	Place  Place  `json:"place,omitempty"`  // place of the entry that the task applies
 	Placed Place  `json:"placed,omitempty"` // the place that its file or directory declares
+	// Once marks the tasks of a command with once. Only the task that applies the command is planned. The task that runs
+	// it is added when the change is sent to the chosen host.
+	Once bool `json:"once,omitempty"`
 }
 
 // Origin says which part of which application a task comes from (contract section 4.4).
@@ -138,6 +141,10 @@ type Change struct {
 	Moves []Move `json:"moves,omitempty"`
 	// Installs has the IDs of the applications that it installs.
 	Installs []string `json:"installs,omitempty"`
+	// Waits says which role must work on another host before the change can install its applications, or is empty.
+	Waits string `json:"waits,omitempty"`
+	// Once has its commands with once.
+	Once []OnceCommand `json:"once,omitempty"`
 	// OtherRollouts has the keys of additional rollouts that wait for the change, because it was planned again for them.
 	OtherRollouts []string   `json:"otherRollouts,omitempty"`
 	Cause         Cause      `json:"cause,omitzero"`

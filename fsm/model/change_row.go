@@ -15,6 +15,10 @@ func (c *Change) Key() string { return c.ID }
 // cluster and of the host. A finished change with a failed task is listed among the host's failed changes.
 func (c *Change) Ranges() []string {
 	r := []string{ChangesOf(c.HostID), ChangeNumbered(c.HostID, c.OrderNum)}
+	if !c.Done && c.Waits != "" {
+		r = append(r, WaitingChanges)
+	}
+
 	if !c.Done {
 		return append(r, OpenChanges, OpenChangesOf(c.HostID))
 	}

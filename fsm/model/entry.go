@@ -307,6 +307,10 @@ func (e *Entry) checkAttributes() error {
 		return nil
 	}
 
+	if _, isText := attributes[collection.Once].(string); isText && e.Collection == collection.Commands {
+		return errors.New("once cannot be a template or a string: write true or false")
+	}
+
 	// Tell the definition which attributes are templates, because their values aren't known yet.
 	var templated []string
 	for _, t := range e.Templates() {

@@ -21,6 +21,9 @@ type Role struct {
 	Query        string   `json:"q"`                // the selector
 	Labels       Labels   `json:"labels,omitempty"` // labels to add to matching hosts
 	Applications []string `json:"applications"`     // applications to install on them, in this order
+	// After names the roles that come first. Within an environment, their hosts receive a change before this role's hosts
+	// do.
+	After []string `json:"after,omitempty"`
 	// Settings are the settings for matching hosts. They override the environment's settings, and host groups override
 	// them.
 	Settings []Setting `json:"settings" createonly:"muster setting"`
@@ -49,6 +52,16 @@ func (s *Role) Validate() error {
 		}
 	}
 
+	for i, name := range s.After {
+		if err := CheckName("role", name); err != nil {
+			return Errorf(Invalid, "after: %v", err)
+		}
+
+		if slices.Contains(s.After[:i], name) {
+			return Errorf(Invalid, "after: %q is listed twice: keep one", name)
+		}
+	}
+
 	return s.Labels.Validate()
 }
 
@@ -59,6 +72,7 @@ type RoleRow struct {
 	Query       string   `json:"q"`
 	Labels      Labels   `json:"labels,omitempty"`
 	AppIDs      []string `json:"applications,omitempty"`
+	After       []string `json:"after,omitempty"`    // names of roles
 	Assigned    bool     `json:"assigned,omitempty"` // it gives applications or settings, so its hosts are stored
 	Anchors     Anchors  `json:"anchors,omitempty"`
 }
@@ -66,13 +80,18 @@ type RoleRow struct {
 // Table names the table of roles.
 func (*RoleRow) Table() string { return string(LevelRole) }
 
-// Ranges extends Object.Ranges with AssignedRolesOf if the role assigns anything.
+// Ranges extends Object.Ranges with AssignedRolesOf and OrderedRolesOf, if they apply.
 func (r *RoleRow) Ranges() []string {
+	ranges := r.Object.Ranges()
 	if r.Assigned {
-		return append(r.Object.Ranges(), AssignedRolesOf(r.OrgID))
+		ranges = append(ranges, AssignedRolesOf(r.OrgID))
 	}
 
-	return r.Object.Ranges()
+	if len(r.After) > 0 {
+		ranges = append(ranges, OrderedRolesOf(r.OrgID))
+	}
+
+	return ranges
 }
 
 // AssignedRolesOf returns the range of the roles of an organization that give applications or settings.
@@ -140,6 +159,7 @@ func roleType() Type {
 			Columns: []Column{
 				{"NAME", "name"},
 				{"APPLICATIONS", "applications"},
+				{"AFTER", "after"},
 				{"LABELS", "labels"},
 				{"DESCRIPTION", "description"},
 				{"QUERY", "q"},
@@ -150,6 +170,12 @@ func roleType() Type {
 					Name:  "install",
 					Field: "applications",
 					Help:  "application that the matching hosts get; may be repeated, and replaces the former ones",
+					List:  true,
+				},
+				{
+					Name:  "after",
+					Field: "after",
+					Help:  "role whose hosts receive changes first; may be repeated, and replaces the former ones",
 					List:  true,
 				},
 				{

@@ -58,7 +58,12 @@ type RolloutRow struct {
 	Author JobActor `json:"author,omitzero"`
 
 	Clearance Clearance `json:"clearance,omitzero"`
-	Paced     bool      `json:"paced,omitempty"` // it has waves, since a window or a cap may hold hosts back
+	Paced     bool      `json:"paced,omitempty"` // it has waves, because a gate or the order may hold hosts back
+
+	// Ordered is set if its hosts may have to wait for each other. Their rows then have an Order.
+	Ordered bool `json:"ordered,omitempty"`
+	// SkipsStuck is set once a user has resumed it while hosts were waiting for something that only a person can fix.
+	SkipsStuck bool `json:"skipsStuck,omitempty"`
 
 	// Environments has the waves of environments that have their own, by id. Their hosts do not count for Waves.
 	Environments map[string]Waves `json:"environments,omitempty"`
@@ -185,6 +190,13 @@ type RolloutHostRow struct {
 	// Failing says whether the host was failing unreleased revisions before its turn.
 	Failing Failing `json:"failing,omitempty"`
 
+	// Order is set if the rollout is ordered and the host has roles or leaves host lists.
+	Order *HostOrder `json:"order,omitempty"`
+	// Leaving is set while the host is kept out of the lists in Order.Leaves, until its turn starts.
+	Leaving bool `json:"leaving,omitempty"`
+	// Once has the commands with once that another host was running when this host's turn was tried.
+	Once []OnceCommand `json:"once,omitempty"`
+
 	// Idle is true if the host had nothing to do when it was listed. Percentages of hosts don't include it.
 	Idle     bool   `json:"idle,omitempty"`
 	Linked   bool   `json:"linked,omitempty"`   // it was not selected, but its settings link to a selected host
@@ -213,8 +225,16 @@ func (*RolloutHostRow) Table() string { return "rollouthost" }
 func (h *RolloutHostRow) Key() string { return RolloutHostKey(h.Rollout, h.HostID) }
 
 // Ranges lists the host under its rollout. Until it finishes, it is also listed among the organization's open hosts
-// and, while it runs, among the environment's running hosts.
+// and, while it runs, among the environment's running hosts. A leaving host is also in LeavingHostsOf.
 func (h *RolloutHostRow) Ranges() []string {
+	if h.Leaving {
+		return append(h.stateRanges(), LeavingHostsOf(h.OrgID))
+	}
+
+	return h.stateRanges()
+}
+
+func (h *RolloutHostRow) stateRanges() []string {
 	if h.State == RolloutRunning {
 		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID), RunningIn(h.EnvID)}
 	}

@@ -12,6 +12,9 @@ import (
 // Commands is the name of the collection of Command.
 const Commands = "commands"
 
+// Once is the name of the attribute Command.Once.
+const Once = "once"
+
 // Defaults and limits of a Command, in seconds.
 const (
 	DefaultCommandTimeout  = 300
@@ -20,13 +23,16 @@ const (
 	maxCommandInterval     = 30 * 24 * 3600
 )
 
-// Command is a script that runs when its check fails, or when a handler executes it.
+// Command is a script that runs when its check fails, when a handler executes it, or once for a whole role.
 type Command struct {
 	// Run is a script for sh -e that brings the machine into its desired state. It is never a template.
 	Run string `json:"run" id:"true" script:"true"`
-	// Check is a script that exits with status 0 if the machine is in its desired state. Without a check, only handlers
-	// run the command.
+	// Check is a script that exits with status 0 if the machine is in its desired state. Without a check or once,
+	// only handlers run the command.
 	Check string `json:"check,omitempty" script:"true"`
+	// Once runs the command on only one host of each role and environment, while the other hosts wait for it. It runs
+	// again only when its script, environment, user or directory is new. Use it for database migrations.
+	Once bool `json:"once,omitempty"`
 	// Undo is a script that runs when the application is uninstalled with --purge.
 	Undo string `json:"undo,omitempty" script:"true"`
 	// User is the user who runs the scripts. The default is root.
@@ -65,6 +71,9 @@ func (c *Command) Validate(string) error {
 		return errors.New("run is empty: write a script")
 	case c.Check != "" && strings.TrimSpace(c.Check) == "":
 		return errors.New("check is empty, so it would always pass: write a script, or omit it")
+	case c.Once && c.Check != "":
+		return errors.New("a check would run the command on every host where it fails: " +
+			"remove the check, because once runs the command whenever its script or environment is new")
 	case strings.ContainsRune(c.Run+c.Check+c.Undo, 0):
 		return errors.New("run, check and undo cannot contain a NUL character")
 	case c.Timeout != nil && (*c.Timeout < 1 || *c.Timeout > maxCommandTimeout):

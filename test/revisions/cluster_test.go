@@ -45,6 +45,7 @@ type cluster struct {
 	planner  *orchestrate.Planner
 	lister   *orchestrate.HostLister
 	machines []*machine
+	timeline []string // the events of all machines, each after the machine's name and a colon
 
 	user       string                           // who sends the requests
 	deferPlans bool                             // requests leave their planning to the leader, as large ones do

@@ -37,6 +37,9 @@ type machine struct {
 	alerts    uint64
 	hasFailed bool // an order or a check has ever failed
 
+	schema     string // the variable SCHEMA of the command migrate, as it was last applied
+	interrupts bool   // the agent is killed while it runs the command migrate
+
 	orders int      // number of orders that it has received
 	events []string // what the orders did, such as "write /etc/web T1 v1 w1" or "run reload-web"
 	failed []step   // the steps of the last order that failed or were skipped
@@ -175,7 +178,12 @@ func (c *cluster) work(m *machine) {
 		return
 	}
 
+	before := len(m.events)
 	outcomes := m.run(steps)
+	for _, event := range m.events[before:] {
+		c.timeline = append(c.timeline, m.name+": "+event)
+	}
+
 	c.update(func(tx *state.Tx) error { return agents.RecordResult(tx, m.name, id, outcomes) })
 	c.afterAgent()
 }
@@ -226,7 +234,8 @@ func (m *machine) run(steps []step) (outcomes []agents.StepOutcome) {
 		if err := m.runStep(s); err != nil {
 			m.hasFailed = true
 			m.failed = append(m.failed, s)
-			outcomes = append(outcomes, agents.StepOutcome{Step: i, Error: err.Error()})
+			isKilled := errors.Is(err, errKilled)
+			outcomes = append(outcomes, agents.StepOutcome{Step: i, Error: err.Error(), Interrupted: isKilled})
 			continue
 		}
 
@@ -245,12 +254,43 @@ func (m *machine) runStep(s step) error {
 	switch {
 	case s.Fail != "":
 		return errors.New(s.Fail)
+	case s.isMigration():
+		return m.migrate(s)
 	case s.Verb == "act":
 		return m.runHandler(s)
 	case s.Collection == "files":
 		m.updateFile(s)
 	case s.Collection == "packages":
 		m.updatePackage(s)
+	}
+
+	return nil
+}
+
+var errKilled = errors.New("the agent was killed")
+
+func (s step) isMigration() bool { return strings.HasPrefix(s.Resource, "migrate#") }
+
+// schema returns the variable SCHEMA of a step that applies the command migrate.
+func (s step) schema() string {
+	var want struct{ Environment map[string]string }
+	_ = json.Unmarshal(s.Want, &want) // a step that runs the command has no attributes
+	return want.Environment["SCHEMA"]
+}
+
+// migrate stores or runs the command migrate, which fails if its schema is bad.
+func (m *machine) migrate(s step) error {
+	if s.Verb != "act" {
+		m.schema = s.schema()
+		return nil
+	}
+
+	m.events = append(m.events, "migrate "+m.schema)
+	switch {
+	case m.interrupts:
+		return errKilled
+	case strings.Contains(m.schema, bad):
+		return errors.New("the migration failed")
 	}
 
 	return nil

@@ -54,6 +54,14 @@ func application(name string) object {
 	}
 }
 
+// withMigration adds the command migrate to an application. It has once, and its text is the setting with a key.
+func withMigration(app object, key string) object {
+	attributes := object{"run": "migrate", "once": true, "environment": object{"SCHEMA": "${" + key + "}"}}
+	migrate := object{"collection": "commands", "name": "migrate", "attributes": attributes}
+	app["resources"] = append(app["resources"].([]object), migrate)
+	return app
+}
+
 func createApplication(doc object) request { return request{"POST", org + "/applications/", doc} }
 
 func deleteApplication(name string) request {
@@ -87,6 +95,10 @@ func createRole(name, selector string, apps ...string) request {
 
 func updateRole(name, selector string, apps ...string) request {
 	return request{"PUT", rolePath(name), object{"q": selector, "applications": append([]string{}, apps...)}}
+}
+
+func setAfter(name string, after ...string) request {
+	return request{"PUT", rolePath(name), object{"after": append([]string{}, after...)}}
 }
 
 func setTier(m *machine, tier string) request {

@@ -116,6 +116,7 @@ func (s *shop) reconnect(m *machine) {
 
 // forget clears the record of what the machines have done so far.
 func (s *shop) forget() {
+	s.timeline = nil
 	for _, m := range s.machines {
 		m.events = nil
 		m.orders = 0

@@ -2,6 +2,7 @@ package sitedir
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -59,6 +60,12 @@ func (r *siteReader) checkRenames() {
 func (o *Object) usedNames() []typedName {
 	used := []typedName{{o.Type.Name, o.name}}
 	used = append(used, namesInSelector(o.Doc.Get("q"))...)
+	if after, ok := o.Doc.Get("after").([]any); ok && o.Type.Name == "role" {
+		for _, name := range after {
+			used = append(used, typedName{"role", fmt.Sprint(name)})
+		}
+	}
+
 	settings := items(o.Doc, "settings")
 	for _, key := range itemNames(o.Doc, "settings") {
 		used = append(used, namesInSelector(settings[key].Get("hosts"))...)

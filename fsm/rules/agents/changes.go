@@ -52,6 +52,10 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 		return nil
 	}
 
+	if err := recordOnce(tx, c); err != nil {
+		return err
+	}
+
 	if err := recordInRollout(tx, c); err != nil {
 		return err
 	}

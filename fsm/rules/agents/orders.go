@@ -50,6 +50,12 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, err
 	}
 
+	if len(first.Once) > 0 {
+		if err := claimOnceCommands(tx, first.ID); err != nil {
+			return nil, false, err
+		}
+	}
+
 	change, _ := state.Edit[model.Change](tx, first.ID)
 
 	// Count each change once in the usage statistics, although it may get a second order after a restore.

@@ -1,6 +1,7 @@
 package agents
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -10,7 +11,7 @@ import (
 )
 
 // WithheldReason returns why a change must not be sent to its agent yet, or "" if it may be. The organization may be
-// suspended, the host paused, or the change held back by its rollout.
+// suspended, the host paused, or the change held back by its rollout or waiting for another host.
 func WithheldReason(r state.Reader, c *model.Change) string {
 	if lookup.Suspended(r, c.OrgID) {
 		return "the organization is suspended"
@@ -20,7 +21,11 @@ func WithheldReason(r state.Reader, c *model.Change) string {
 		return h.Pause.String()
 	}
 
-	return HeldBackReason(r, c)
+	if why := HeldBackReason(r, c); why != "" || c.Order != "" {
+		return why
+	}
+
+	return cmp.Or(c.Waits, OnceWaitReason(r, c.HostID, c.Once))
 }
 
 // HeldBackReason returns why a change's rollout has not released it yet, or "".
@@ -196,6 +201,7 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	}
 
 	row.State = result
+	row.Leaving = false
 	row.Reason = Truncate(reason, maxReason)
 	row.Ended = tx.Now()
 

@@ -318,6 +318,7 @@ func Role(r state.Reader, role *model.RoleRow, show lookup.Show) model.Role {
 		Query:        role.Query,
 		Labels:       role.Labels,
 		Applications: []string{},
+		After:        role.After,
 		Settings:     lookup.Settings(r, lookup.OwnerOf(role), show),
 	}
 

@@ -101,7 +101,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	// The host gets its change only in its turn, but it is not in sync with the latest state until then.
 	if ro := AwaitedRollout(r, hostID); ro != nil {
 		doc.State = model.HostUpdating
-		doc.Reason = TurnWaitReason(r, ro)
+		doc.Reason = TurnWaitReason(r, ro, hostID)
 		if also := agents.BlockedReason(r, hostID); also != "" {
 			doc.Reason += "; " + also
 		}

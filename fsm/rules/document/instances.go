@@ -1,7 +1,9 @@
 package document
 
 import (
+	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -97,13 +99,40 @@ func AwaitedRollout(r state.Reader, hostID string) *model.RolloutRow {
 	return nil
 }
 
-// TurnWaitReason says why the hosts that are waiting for their turn in a rollout don't have it yet.
-func TurnWaitReason(r state.Reader, ro *model.RolloutRow) string {
+// LeavingReason is what a host waits for while it leaves its host lists before its turn.
+const LeavingReason = "waits until the hosts that read its host lists have removed it"
+
+// TurnWaitReason says why a host that is waiting for its turn in a rollout doesn't have it yet.
+func TurnWaitReason(r state.Reader, ro *model.RolloutRow, hostID string) string {
 	if halt := ro.HaltIn(r.Epoch()); halt != "" {
 		return "rollout " + ro.ID + " is " + string(halt)
 	}
 
-	return "waits for its wave of rollout " + ro.ID
+	wave := "waits for its wave of rollout " + ro.ID
+	row, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(ro.Key(), hostID))
+	if !ok {
+		return wave
+	}
+
+	if row.Leaving {
+		return LeavingReason
+	}
+
+	if why := agents.OnceWaitReason(r, hostID, row.Once); why != "" || row.Order == nil {
+		return cmp.Or(why, wave)
+	}
+
+	// Which hosts it is waiting for right now depends on all the others, and only the rollout's own page says that.
+	var first []string
+	for _, role := range lookup.Roles(r, row.Order.After) {
+		first = append(first, role.Name)
+	}
+
+	if len(first) > 0 {
+		return wave + ", which comes after the hosts of " + strings.Join(first, " and ")
+	}
+
+	return wave
 }
 
 // isBeingDeleted reports whether a host's environment is being deleted, which deletes the host too.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
@@ -27,7 +28,8 @@ type HostList struct {
 	query   *query
 	tree    selector.Node
 	matches predicate
-	apps    bool // the selector reads the applications of hosts
+	keys    []string // that the selector reads, also through roles
+	apps    bool     // the selector reads the applications of hosts
 }
 
 // NewHostList compiles the selector of a host list, which is a setting whose value is the hosts that match the
@@ -52,6 +54,7 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 		return nil, err
 	}
 
+	l.keys = keys
 	roleOfLabel := labelsSetByRoles(r, orgID)
 	for _, key := range keys {
 		switch {
@@ -87,6 +90,34 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 
 // MayRead reports whether installing or removing the named application could change which hosts are in the list.
 func (l *HostList) MayRead(app string) bool { return l.apps && l.mayName(l.tree, app) }
+
+// SelectsBy reports whether the list is about a role: its selector names the role or one of the role's applications, or
+// reads a label that the role's selector reads too.
+func (l *HostList) SelectsBy(role AssignedRole) bool {
+	isRole := func(name selector.Value) bool { return name.Text == role.Name }
+	isSharedLabel := func(key string) bool { return strings.HasPrefix(key, keyLabel+".") && slices.Contains(l.keys, key) }
+	isRead := func(appID string) bool { return l.apps && l.MayRead(lookup.ApplicationName(l.query.own, appID)) }
+	return slices.ContainsFunc(selector.ValuesOf(l.tree, keyRole), isRole) ||
+		slices.ContainsFunc(role.keys, isSharedLabel) || slices.ContainsFunc(role.AppIDs, isRead)
+}
+
+// Lists reports whether a host has an address and would match the selector, with its labels in r and the applications
+// with the IDs in appIDs.
+func (l *HostList) Lists(r state.Reader, hostID string, appIDs []string) bool {
+	row, ok := state.Get[model.HostRow](r, hostID)
+	if !ok {
+		return false
+	}
+
+	env, ok := state.Get[model.EnvironmentRow](r, row.EnvID())
+	if !ok {
+		return false
+	}
+
+	l.query.work = maxRoleWork
+	_, ok = l.entryWith(env, row, appIDs)
+	return ok
+}
 
 // mayName reports whether the part of the selector at node could depend on whether a host has the application named
 // app. For an app: term, it tests whether a host with that application and a host without it get different results. For
@@ -227,6 +258,19 @@ func (v *listsByView) entryFor(env *model.EnvironmentRow, row *model.HostRow) (m
 // its preferred IP address. It returns false if the host does not match or has no IP address. The host's facts are read
 // only after it has matched.
 func (l *HostList) entryFor(env *model.EnvironmentRow, row *model.HostRow) (model.ListedHost, bool) {
+	// Read the host's applications only if the selector uses them. A context row is one application on one host.
+	var appIDs []string
+	if l.apps {
+		for _, installed := range state.List[model.ContextRow](l.query.own, model.ContextsOf(row.ID)) {
+			appIDs = append(appIDs, installed.AppID)
+		}
+	}
+
+	return l.entryWith(env, row, appIDs)
+}
+
+// entryWith is like entryFor, for a host that has the applications with the IDs in appIDs.
+func (l *HostList) entryWith(env *model.EnvironmentRow, row *model.HostRow, appIDs []string) (model.ListedHost, bool) {
 	// Fill in only what the selector of a list is allowed to read.
 	r := l.query.own
 	h := &Host{record: &record{
@@ -235,12 +279,8 @@ func (l *HostList) entryFor(env *model.EnvironmentRow, row *model.HostRow) (mode
 	}}
 
 	h.Summary = h.base
-
-	// Read the host's applications only if the selector uses them. A context row is one application on one host.
-	if l.apps {
-		for _, appContext := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
-			h.Summary.Applications = append(h.Summary.Applications, lookup.ApplicationName(r, appContext.AppID))
-		}
+	for _, id := range appIDs {
+		h.Summary.Applications = append(h.Summary.Applications, lookup.ApplicationName(r, id))
 	}
 
 	if !l.matches(h) {

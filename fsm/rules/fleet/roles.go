@@ -43,6 +43,7 @@ type AssignedRole struct {
 	Err       error  // why the selector is not allowed; the role then gains and loses no hosts
 	Untrusted string // a key that the selector reads and that a machine can choose; "" if there is none
 	matches   predicate
+	keys      []string // that the selector reads
 }
 
 // NewRoleMatcher returns a matcher that decides which roles a host has. A role assigns applications or settings to all
@@ -59,9 +60,8 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 	roleOfLabel := labelsSetByRoles(r, orgID)
 	for _, row := range roles {
 		role := AssignedRole{RoleRow: row}
-		var keys []string
-		role.matches, keys, role.Err = m.query.compileWithKeys(row)
-		for _, key := range keys {
+		role.matches, role.keys, role.Err = m.query.compileWithKeys(row)
+		for _, key := range role.keys {
 			if role.Err == nil {
 				role.Err = checkAssignable(key, roleOfLabel)
 			}

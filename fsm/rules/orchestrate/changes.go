@@ -100,6 +100,8 @@ func storeDraft(tx *state.Tx, host *model.HostRow, change *model.Change, draft p
 	change.Retries = draft.Retries
 	change.Installs = draft.Installs
 	change.Warnings = draft.Warnings
+	change.Waits = initialWait(tx.Untracked(), host, change)
+	change.Once = agents.OnceCommands(tx, host, draft.Tasks)
 	if err := state.Put(tx, counter); err != nil {
 		return err
 	}
@@ -428,7 +430,12 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 		return nil, err
 	}
 
-	draft := plan.Retry(view, host, lookup.WithTasks(tx, old), skipInterrupted)
+	old = lookup.WithTasks(tx, old)
+	if err := agents.ResolveOnce(tx, old, skipInterrupted); err != nil {
+		return nil, err
+	}
+
+	draft := plan.Retry(view, host, old, skipInterrupted)
 	if len(draft.Tasks) == 0 {
 		return nil, model.Errorf(model.Conflict, "change %d has nothing to retry: all its tasks are done", num)
 	}
@@ -492,7 +499,7 @@ func awaitedTurn(r state.Reader, host *model.HostRow) []model.ChangeView {
 		return nil
 	}
 
-	waiting := document.TurnWaitReason(r, ro)
+	waiting := document.TurnWaitReason(r, ro, host.ID)
 	doc := model.ChangeView{
 		UUID:         ro.ID,
 		Key:          ro.ID,

@@ -87,7 +87,7 @@ func dependentsByTable() map[string][]dependents {
 	add(true, (*model.ApplicationKeyRow)(nil).Table(), &model.LastUseRow{})
 	add(false, host, &model.Change{}, &model.FileLinkRow{})
 	add(true, host, &model.ChangeCounter{})
-	add(false, string(model.LevelEnvironment), &model.EnrollToken{}, &model.GateUseRow{})
+	add(false, string(model.LevelEnvironment), &model.EnrollToken{}, &model.GateUseRow{}, &model.OnceRow{})
 	add(true, string(model.LevelEnvironment), &model.DiscoveryRow{})
 	add(false, org, &model.RunRow{}, &model.DesignRow{})
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})

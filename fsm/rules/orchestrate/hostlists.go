@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,18 +34,17 @@ var ErrHostList = errors.New("the list of hosts cannot be made")
 
 // listHosts evaluates the selector of a host list, and returns the list's value. Pass an untracked reader: if a
 // concurrent write makes the result stale, the HostLister corrects it.
-func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error) {
-	hosts, err := fleet.ListHosts(r, orgID, text)
-
+func listHosts(r state.Reader, orgID string, list *hostList) (json.RawMessage, error) {
+	hosts, err := fleet.ListHosts(r, orgID, list.selector)
 	if err != nil {
 		return nil, &model.Error{
 			Code:     model.Invalid,
-			Messages: []string{fmt.Sprintf("setting %q: hosts: %v", key, err)},
+			Messages: []string{fmt.Sprintf("setting %q: hosts: %v", strings.Join(model.Union(list.keys()), ", "), err)},
 			Err:      ErrHostList,
 		}
 	}
 
-	return model.ToJSON(hosts), nil
+	return model.ToJSON(NewRoster(r, orgID).members(list, hosts)), nil
 }
 
 // fillHostList sets the value of a host list. During a site or an import, the selector may refer to objects that do not
@@ -60,7 +60,7 @@ func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *mode
 
 	switch {
 	case !isApplyingSite(tx) && !isImporting(tx.Untracked(), orgID):
-		doc.Value, err = listHosts(tx.Untracked(), orgID, doc.Key, doc.Hosts)
+		doc.Value, err = listHosts(tx.Untracked(), orgID, listOfSetting(p.owner, doc.Key, doc.Hosts, old))
 	case wasList:
 		doc.Value = old.Value
 	default:
@@ -104,7 +104,7 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 	}
 
 	for _, row := range HostListSettings(tx, orgID) {
-		value, err := listHosts(tx.Untracked(), orgID, row.Name, row.Hosts)
+		value, err := listHosts(tx.Untracked(), orgID, storedList(row))
 		old, existed := state.Get[model.SettingRow](tx.Before(), row.Key())
 		untouched := existed && old.Version == row.Version
 
@@ -134,12 +134,12 @@ func matchListsAgainstViews(tx *state.Tx, orgID string) error {
 			continue
 		}
 
-		value, err := listHosts(tx.Untracked(), orgID, written.New.Name, written.New.Hosts)
+		list := *written.New
+		value, err := listHosts(tx.Untracked(), orgID, listOfSetting(list.Owner, list.Name, list.Hosts, written.Old))
 		if err != nil {
 			return err
 		}
 
-		list := *written.New
 		list.Value = value
 		if err := state.Put(tx, &list); err != nil {
 			return err
@@ -158,7 +158,7 @@ func changesHostList(tx *state.Tx, row *model.SettingRow, value json.RawMessage)
 		return false
 	}
 
-	previous, _ := listHosts(tx.Before(), row.Owner.OrgID, row.Name, row.Hosts)
+	previous, _ := listHosts(tx.Before(), row.Owner.OrgID, storedList(row))
 	return !bytes.Equal(previous, value)
 }
 
@@ -382,12 +382,18 @@ type outdatedList struct {
 
 // outdatedHostLists returns an organization's host lists whose stored value is wrong, or that have a problem.
 func outdatedHostLists(r state.Reader, orgID string) (outdated []outdatedList) {
-	values := map[string]json.RawMessage{} // by selector, because lists often share one
+	roster := NewRoster(r, orgID)
+	matching := map[string][]model.ListedHost{} // by selector, because lists often share one
 	for _, row := range HostListSettings(r, orgID) {
-		value, known := values[row.Hosts]
+		hosts, known := matching[row.Hosts]
 		if !known {
-			value, _ = listHosts(r, orgID, row.Name, row.Hosts) // HostLister.update reports the error
-			values[row.Hosts] = value
+			hosts, _ = fleet.ListHosts(r, orgID, row.Hosts) // HostLister.update reports the error
+			matching[row.Hosts] = hosts
+		}
+
+		var value json.RawMessage
+		if hosts != nil {
+			value = model.ToJSON(roster.members(storedList(row), hosts))
 		}
 
 		if !bytes.Equal(value, row.Value) || row.Problem != "" {
@@ -396,7 +402,7 @@ func outdatedHostLists(r state.Reader, orgID string) (outdated []outdatedList) {
 	}
 
 	for _, row := range state.List[model.HostListRow](r, model.ObjectsOf(orgID)) {
-		value, err := listHosts(r, orgID, "", row.Selector)
+		value, err := listHosts(r, orgID, olderList(r, row))
 		isUnused := len(revision.SettingsWithSelector(r, orgID, row.Selector)) == 0
 		if isUnused || (err == nil && !bytes.Equal(value, row.Members)) {
 			outdated = append(outdated, outdatedList{row.Key(), value})
@@ -447,7 +453,7 @@ func refreshHostList(tx *state.Tx, key string) error {
 		return nil
 	}
 
-	value, err := listHosts(tx.Untracked(), row.Owner.OrgID, row.Name, row.Hosts)
+	value, err := listHosts(tx.Untracked(), row.Owner.OrgID, storedList(row))
 	if err != nil {
 		return err
 	}
@@ -476,7 +482,7 @@ func refreshOlderList(tx *state.Tx, row *model.HostListRow) (err error) {
 		return nil
 	}
 
-	if row.Members, err = listHosts(tx.Untracked(), row.OrgID, "", row.Selector); err != nil {
+	if row.Members, err = listHosts(tx.Untracked(), row.OrgID, olderList(tx, row)); err != nil {
 		return err
 	}
 

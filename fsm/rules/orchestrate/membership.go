@@ -116,6 +116,7 @@ func (p *membershipPlanner) next(host *model.HostRow, cause roleCause) (old, nex
 		}
 	}
 
+	sortByAfter(p.r, roles)
 	for _, role := range roles {
 		next.Roles = append(next.Roles, role.ID)
 		next.AppIDs = appendNew(next.AppIDs, role.AppIDs...)

@@ -60,7 +60,7 @@ func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revisio
 	reach := noteReach(tx, diff, others)
 	held := diff
 	if len(others) == 0 {
-		if !mayNeedWaves(tx, ro, waves) {
+		if !mayNeedWaves(tx, ro, waves) && !mayNeedOrder(tx.Untracked(), diff) {
 			return w.planRows(tx, w.names, w.writeOptions())
 		}
 
@@ -179,6 +179,13 @@ func hold(
 
 	MarkPaced(tx, ro, hosts)
 	ro.Paced = ro.Paced || len(ro.Windows) > 0 || len(others) > 0
+	ro.Ordered = isOrdered(tx.Untracked(), diff, others)
+	if ro.Ordered && !ro.Paced {
+		if ro.Paced, err = needsOrder(tx, ro, u, hosts); err != nil {
+			return err
+		}
+	}
+
 	SetWaves(tx.Untracked(), ro, waves, len(hosts) > 1)
 	if len(others) == 0 && (!ro.InWaves() || len(hosts)+len(ro.Windows) == 0) {
 		return errNothingToHold
@@ -249,6 +256,7 @@ func ListHosts(tx *state.Tx, ro *model.RolloutRow, hosts []string) (err error) {
 		return err
 	}
 
+	roster := NewRoster(tx.Untracked(), ro.OrgID)
 	for _, id := range hosts {
 		host, ok := state.Get[model.HostRow](tx, id)
 		if !ok {
@@ -257,6 +265,7 @@ func ListHosts(tx *state.Tx, ro *model.RolloutRow, hosts []string) (err error) {
 
 		row := NewRolloutHost(ro, host)
 		row.Failing = FailingIn(tx.Untracked(), ro, id)
+		row.Order = roster.OrderIn(ro, id)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
@@ -410,8 +419,13 @@ func TakeTurn(tx *state.Tx, ro *model.RolloutRow, hostID string, retry bool) err
 		return nil
 	}
 
-	_, err := takeTurn(tx, u, hostID, retry)
-	return err
+	change, err := takeTurn(tx, u, hostID, retry)
+	mayWait := ro.Ordered || (change != nil && change.Waits != "")
+	if err != nil || !mayWait {
+		return err
+	}
+
+	return stopWaiting(tx, hostID)
 }
 
 func takeTurn(tx *state.Tx, u *model.UnreleasedRow, hostID string, retry bool) (*model.Change, error) {

@@ -82,6 +82,13 @@ func checkRoles(tx *state.Tx, orgID string) error {
 		return nil // ApplySite checks the final state
 	}
 
+	// An import creates its roles in any order, so FinishImport checks this.
+	if len(state.Changed[model.RoleRow](tx)) > 0 && !isImporting(tx.Untracked(), orgID) {
+		if err := checkRoleOrder(tx, orgID); err != nil {
+			return err
+		}
+	}
+
 	matcher := roleMatcher(tx, orgID)
 	for _, role := range matcher.Roles {
 		if role.Err != nil {

@@ -51,6 +51,7 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 	role.Description = doc.Description
 	role.Query = doc.Query
 	role.Labels = doc.Labels
+	role.After = append([]string(nil), doc.After...)
 	role.AppIDs = nil
 	for _, name := range doc.Applications {
 		app, err := lookup.ByName[model.ApplicationRow](r, role.OrgID, name)
@@ -94,6 +95,10 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 	role.Assigned = hasAssignments(tx, role)
 	role.Version++
 	if err := state.Put(tx, role); err != nil {
+		return nil, err
+	}
+
+	if err := renameInAfter(tx, orgID, old.Name, role.Name); err != nil {
 		return nil, err
 	}
 
@@ -197,6 +202,9 @@ func fleetTables() []state.TableDef {
 		}),
 		internal(sealed, state.TableOptions[model.HostListRow]{
 			Sealed: func(_ state.Reader, l *model.HostListRow) string { return l.OrgID },
+		}),
+		internal(sealed, state.TableOptions[model.OnceRow]{
+			Sealed: func(_ state.Reader, o *model.OnceRow) string { return o.OrgID },
 		}),
 		internal(plaintext, state.TableOptions[model.PositionRow]{}),
 		internal(plaintext, state.TableOptions[model.HostCountsRow]{Unmetered: true}),

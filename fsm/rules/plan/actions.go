@@ -140,7 +140,8 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 			task.Fail = err.Error()
 		}
 
-		if filter.skips(&task) {
+		// Whether this host runs a command with once is decided again when the retry is sent.
+		if (task.Once && task.Verb == verbAct) || filter.skips(&task, hasFailedRun(old, i)) {
 			continue
 		}
 
@@ -185,11 +186,16 @@ func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInter
 	}
 }
 
-// skips reports whether the retry omits a task.
-func (f retryFilter) skips(t *model.Task) bool {
+// skips reports whether the retry omits a task. isUnfinished is set if it must be repeated even if it succeeded.
+func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 	// An obsolete resource may have been the successor of a dropped one. The later edit releases the dropped one.
 	if f.obsolete[keyOfTask(t)] || (len(f.obsolete) > 0 && t.Dropped) {
 		return true
+	}
+
+	if isUnfinished {
+		_, declared := f.declared[sharedKey(t.Collection, t.Resource)]
+		return !declared
 	}
 
 	if t.Status == model.TaskOK || (f.skipInterrupted && t.Interrupted) {
@@ -314,6 +320,7 @@ func replan(
 	task.Inputs = fresh.Inputs
 	task.Fail = fresh.Fail
 	task.Secret = fresh.Secret
+	task.Once = fresh.Once
 	content, ok := p.draft.Contents[0]
 	return content, p.draft.Secrets, ok
 }

@@ -196,7 +196,9 @@ func (p *planner) failedTasks() (out []*model.Task) {
 		})
 		for _, task := range p.ownTasks(change) {
 			resource, action := Subject(task)
-			if _, stillFailed := failures[[2]string{resource, action}]; stillFailed || secretFailed {
+			_, stillFailed := failures[[2]string{resource, action}]
+			_, runFailed := failures[[2]string{resource, actionRun}]
+			if stillFailed || secretFailed || (task.Once && runFailed) {
 				out = append(out, task)
 			}
 		}

@@ -371,7 +371,7 @@ func (t *transition) addRetry(parts []part, appID string, rest Draft) []part {
 		}
 
 		if task.Verb != verbAct {
-			return !isPlanned
+			return !isPlanned || task.Once
 		}
 
 		return (!isPlanned || !task.IfNotified) && t.hasAction(task)

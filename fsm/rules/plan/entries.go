@@ -191,6 +191,17 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 // empty.
 func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any) error {
 	t.Place = e.Placed()
+
+	// The server decides which host runs the command, so the agent never sees this attribute.
+	if e.Collection == collection.Commands {
+		t.Once = want[collection.Once] == true
+		delete(want, collection.Once)
+	}
+
+	if t.Once {
+		t.Description += ", which runs once for its role"
+	}
+
 	if len(e.Templates()) == 0 {
 		return nil
 	}

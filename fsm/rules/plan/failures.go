@@ -14,11 +14,12 @@ import (
 
 // failure is the last unresolved failure of one action on one resource.
 type failure struct {
-	Num     int // number of its change
-	Change  string
-	exec    string // path of the file that the task runs, or ""
-	appID   string // id of the application that could not be expanded, or ""
-	handles string // the notification that stays due, or ""
+	Num         int // number of its change
+	Change      string
+	AppID       string // id of the application that its task belongs to
+	exec        string // path of the file that the task runs, or ""
+	isExpansion bool   // the application could not be expanded
+	handles     string // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
 	// is nil.
 	Action *Unapplied
@@ -48,7 +49,7 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 	view := revision.ViewOf(r, i.HostID)
 	deleteUndeclared(view, i.HostID, left)
 	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
-		return f.appID != "" && expansionError(view, i.HostID, f.appID) == nil
+		return f.isExpansion && expansionError(view, i.HostID, f.AppID) == nil
 	})
 
 	counter, ok := state.Get[model.ChangeCounter](r, i.HostID)
@@ -101,12 +102,12 @@ func recordedFailures(r state.Reader, instance *model.InstanceRow) (failures map
 
 // newFailure describes the failed task t of change c. started says whether the agent ran any task of the change.
 func newFailure(c *model.Change, t *model.Task, action string, started bool) failure {
-	f := failure{Num: c.OrderNum, Change: c.ID, handles: t.Handles}
+	f := failure{Num: c.OrderNum, Change: c.ID, AppID: t.AppID, handles: t.Handles}
 	switch t.Collection {
 	case collectionExecutables:
 		f.exec = t.Resource
 	case collectionApplications:
-		f.appID = t.AppID
+		f.isExpansion = true
 	}
 
 	if action != "" && started {

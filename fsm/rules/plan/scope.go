@@ -335,6 +335,10 @@ func isSameTask(old, t *model.Task, oldTemplate, template string) bool {
 		return false
 	}
 
+	if old.Once != t.Once {
+		return false
+	}
+
 	// With secrets, any edit of the template is a change. Whether it renders the same would tell its author something
 	// about them.
 	if t.Secret || old.Secret {

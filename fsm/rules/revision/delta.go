@@ -176,7 +176,10 @@ func (b *deltaBuilder) addDefaults(old, current state.Row) {
 
 func (b *deltaBuilder) addRole(old, current, _ *model.RoleRow) {
 	sameHosts := old.Assigned == current.Assigned && old.Query == current.Query
-	if (old.Assigned || current.Assigned) && (!sameHosts || !slices.Equal(old.AppIDs, current.AppIDs)) {
+
+	// After decides the order in which a host with several roles installs their applications.
+	sameApps := slices.Equal(old.AppIDs, current.AppIDs) && slices.Equal(old.After, current.After)
+	if (old.Assigned || current.Assigned) && (!sameHosts || !sameApps) {
 		b.delta.Roles = true
 	}
 }

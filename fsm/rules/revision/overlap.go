@@ -30,6 +30,11 @@ func footprintOf(r state.Reader, diff Diff) footprint {
 			f.defines[name] = true
 		}
 
+		// A role that comes after this one is only valid with the right version of it.
+		if isAssigningRole(old) != isAssigningRole(current) || !slices.Equal(afterOf(old), afterOf(current)) {
+			f.defines[objectName(diff.row(r, name))] = true
+		}
+
 		// A name is unique only if nobody takes it while another rollout frees it.
 		oldName := objectName(old)
 		newName := objectName(current)
@@ -52,6 +57,14 @@ func isAssigningRole(row state.Row) bool {
 	return ok && role.Assigned
 }
 
+func afterOf(row state.Row) []string {
+	if role, ok := row.(*model.RoleRow); ok {
+		return role.After
+	}
+
+	return nil
+}
+
 // objectName returns the name of an application, role or host group as an entry of a footprint, or the zero value.
 func objectName(row state.Row) state.RowName {
 	object, ok := row.(interface{ Base() *model.Object })
@@ -68,6 +81,10 @@ func (f footprint) addReferences(orgID string, row state.Row) {
 	case *model.RoleRow:
 		for _, id := range row.AppIDs {
 			refer(tableApplication, id)
+		}
+
+		for _, name := range row.After {
+			refer(tableRole, model.ObjectNamed(orgID, name))
 		}
 	case *model.ContextRow:
 		refer(tableApplication, row.AppID)

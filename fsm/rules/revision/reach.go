@@ -100,14 +100,14 @@ func (b *reachBuilder) addHosts(ids []string) {
 // addEnvironments adds the environments in which a selector can match.
 func (b *reachBuilder) addEnvironments(text string) {
 	for _, env := range lookup.All[model.EnvironmentRow](b.latest, b.orgID) {
-		if canMatchIn(text, env.Name) {
+		if CanMatchIn(text, env.Name) {
 			b.Environments[env.ID] = true
 		}
 	}
 }
 
-// canMatchIn reports whether a selector can match some host of an environment.
-func canMatchIn(text, environment string) bool {
+// CanMatchIn reports whether a selector can match some host of an environment.
+func CanMatchIn(text, environment string) bool {
 	tree, err := selector.Parse(text)
 	return err != nil || selector.CanMatch(tree, func(term selector.Term) (matches, known bool) {
 		if !isEnvironmentKey(term.Key) || term.Operator != selector.Equal {
@@ -224,5 +224,5 @@ func (b *reachBuilder) canList(hostID, text string) bool {
 	}
 
 	env, ok := state.Get[model.EnvironmentRow](b.latest, host.EnvID())
-	return ok && canMatchIn(text, env.Name)
+	return ok && CanMatchIn(text, env.Name)
 }

@@ -226,7 +226,7 @@ func versionedPart(r state.Reader, row state.Row) any {
 
 		return []any{row.Name, doc, contents, row.FileIndexes, row.Manifests}
 	case *model.RoleRow:
-		return []any{row.Name, row.Description, row.Query, row.Labels, row.AppIDs, row.Assigned}
+		return []any{row.Name, row.Description, row.Query, row.Labels, row.AppIDs, row.After, row.Assigned}
 	case *model.HostgroupRow:
 		return []any{row.Name, row.Description, existingHosts(r, row.Hosts)}
 	case *model.HostRow:

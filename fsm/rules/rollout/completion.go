@@ -12,9 +12,16 @@ import (
 // gets a turn, or else the pending ones.
 func (s status) holdingUp(r state.Reader) []*model.RolloutHostRow {
 	canary := s.where(func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary && row.State.Open() })
-	for _, rows := range [][]*model.RolloutHostRow{s.in(model.RolloutRunning), s.nextToRecover(r), canary} {
-		if len(rows) > 0 {
-			return rows
+	if running := s.in(model.RolloutRunning); len(running) > 0 {
+		return running
+	}
+
+	order := s.fullSequence(r)
+	for _, first := range [][]*model.RolloutHostRow{s.nextToRecover(r), canary} {
+		if len(first) > 0 {
+			return append(first, s.where(func(row *model.RolloutHostRow) bool {
+				return s.stateOf(row) == model.RolloutPending && !slices.Contains(first, row) && order.precedes(row, first...)
+			})...)
 		}
 	}
 
@@ -33,11 +40,13 @@ func (v Viewer) isBlocked(s status, holders []*model.RolloutHostRow) bool {
 	}
 
 	gates := newPacer(v.State, s.RolloutRow)
+	order := s.fullSequence(v.State)
 	for _, row := range holders {
 		waitsForTurn := s.stateOf(row) == model.RolloutPending
 		switch {
 		case s.state() == model.RolloutPaused && v.shownState(s, row) == model.RolloutPending:
 		case waitsForTurn && gates.awaitsWindow(row):
+		case waitsForTurn && order.waitOf(row).host != nil: // that host is among the holders too
 		case s.waitReason(v.State, row) != "" && isAway(v.State, row):
 		default:
 			return false

@@ -264,6 +264,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		// Resuming a rollout that stopped by itself accepts the failed and unreachable hosts so far.
 		if ro.Halt != model.RolloutPaused {
 			ro.Accepted = ro.Wave
+			ro.SkipsStuck = ro.SkipsStuck || current.isStuck(tx.Before())
 			if err := current.stopWaitingForRecovery(tx); err != nil {
 				return nil, err
 			}
@@ -288,11 +289,17 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	return &ro, state.Put(tx, &ro)
 }
 
+// isStuck reports whether the order keeps hosts waiting until a person acts. A rollout that has stopped for another
+// reason is not stuck yet, so resuming it does not give up the order.
+func (s status) isStuck(r state.Reader) bool {
+	return (s.Halt == "" && s.stuckRole(r) != "") || (s.Reason == unlistingFailed && s.hasFailedUnlisting(r))
+}
+
 // stopWaitingForRecovery lets other hosts go before the unreachable ones that were failing the rollout's revisions.
 func (s status) stopWaitingForRecovery(tx *state.Tx) error {
 	for _, waiting := range s.recovering() {
 		row, ok := state.Edit[model.RolloutHostRow](tx, waiting.Key())
-		if !ok || row.State != model.RolloutPending || !isUnreachable(tx.Before(), row.HostID) {
+		if !ok || row.State != model.RolloutPending || !s.isAbsent(tx.Before(), row) {
 			continue
 		}
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/revision"
@@ -237,6 +238,8 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 		return runWaitReason(s.RolloutRow)
 	case s.Halt == model.RolloutCanceled || s.Outcome == model.RolloutCanceled:
 		return "canceled: hosts that have begun finish first"
+	case current == model.RolloutStopped && s.Reason == unlistingFailed:
+		return s.Reason + ": repair it, or resume the rollout to continue anyway"
 	case current == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) &&
 		!strings.HasPrefix(s.Reason, differsFromPlan):
 		return "its failed hosts are repaired: resume it"
@@ -244,7 +247,13 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 		return s.Reason
 	case len(s.Windows) > 0 && !all.has(model.RolloutPending) && !all.has(model.RolloutRunning):
 		return "it is released when the next maintenance window opens"
-	case all.isStalled(v.State):
+	}
+
+	if role := all.stuckRole(v.State); role != "" {
+		return "hosts wait for the role " + role + ", which no reachable host provides: wait for one, or resume without it"
+	}
+
+	if all.isStalled(v.State) {
 		return "hosts became unreachable during their wave: wait for them, or resume without them"
 	}
 
@@ -377,10 +386,11 @@ func (v Viewer) Hosts(ro *model.RolloutRow, want model.RolloutState) []model.Rol
 
 func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.RolloutHost) {
 	gates := newPacer(v.State, s.RolloutRow)
+	order := s.fullSequence(v.State)
 	for _, row := range rows {
 		doc := v.host(s, row)
 		if s.stateOf(row) == model.RolloutPending && s.Halt == "" {
-			doc.Reason = cmp.Or(gates.waitReason(row), doc.Reason)
+			doc.Reason = cmp.Or(gates.waitReason(row), order.waitOf(row).reason, doc.Reason)
 		}
 
 		// A request to patch or reboot a single host stores no action, so look for such results in every rollout of one
@@ -396,6 +406,15 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 		return cmp.Or(cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host))
 	})
 	return docs
+}
+
+// turnReason returns why a pending host has not started, if nothing else is in its way.
+func turnReason(row *model.RolloutHostRow) string {
+	if row.Leaving {
+		return document.LeavingReason
+	}
+
+	return "its turn has not come"
 }
 
 // host builds the API document of one host in a rollout. For a pending or running host it says what the host is waiting
@@ -421,7 +440,7 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	case s.stateOf(row) == model.RolloutPending && s.Halt != "" && !s.retries(row):
 		doc.Reason = "the rollout is " + string(s.Halt)
 	case s.stateOf(row) == model.RolloutPending:
-		doc.Reason = cmp.Or(s.waitReason(v.State, row), "its turn has not come")
+		doc.Reason = cmp.Or(s.waitReason(v.State, row), turnReason(row))
 	case row.State == model.RolloutRunning && checkWaitReason(row) != "":
 		doc.Reason = checkWaitReason(row)
 	case row.State == model.RolloutRunning:

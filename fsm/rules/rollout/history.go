@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -278,7 +279,7 @@ func (h History) waitReason(s status, gates pacer, row *model.RolloutHostRow) st
 	switch halt := s.HaltIn(h.viewer.State.Epoch()); {
 	case halt == "":
 		return cmp.Or(gates.waitReason(row), reason, "its turn has not come")
-	case reason != "" && isUnreachable(h.viewer.State, row.HostID):
+	case reason != "" && orchestrate.IsUnreachable(h.viewer.State, row.HostID):
 		return "the rollout is " + string(halt) + ", and " + reason
 	default:
 		return "the rollout is " + string(halt)

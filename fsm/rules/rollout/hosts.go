@@ -110,6 +110,8 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 func markRunning(row *model.RolloutHostRow, ro *model.RolloutRow) {
 	row.State = model.RolloutRunning
 	row.Wave = ro.Wave
+	row.Leaving = false
+	row.Once = nil
 	row.Reason = ""
 	row.Ended = time.Time{}
 }
@@ -235,6 +237,7 @@ func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) err
 		return agents.CancelExecution(tx, e)
 	case row.State == model.RolloutFailed:
 		row.Attempt = ro.Attempt
+		row.Leaving = false
 		return state.Put(tx, row)
 	case slices.ContainsFunc(agents.ChangesOf(tx, row), isUnsent):
 		return orchestrate.DropChanges(tx, ro, row)

@@ -77,8 +77,9 @@ func repeatSteps(
 	}
 }
 
-// Step ends the expired pauses of hosts, and then advances the oldest rollout that can continue in each organization by
-// one commit. It returns how long to wait before the next call unless something in ws changes first.
+// Step ends the expired pauses of hosts and the waits for roles, and then advances the oldest rollout that can continue
+// in each organization by one commit. It returns how long to wait before the next call unless something in ws changes
+// first.
 //
 // The errors of all rollouts are joined. An error delays only the rollout itself and the rollouts that take turns with
 // it because they run the same orchestration.
@@ -90,6 +91,13 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 
 	view = view.Watched(ws)
 	idle, err = u.endPauses(ctx, view)
+	ended, waitErr := orchestrate.EndWaits(ctx, u.Store, view)
+	if ended && waitErr == nil {
+		// The hosts still look as if they were waiting in this view, and a rollout could be released without them.
+		return 0, err
+	}
+
+	err = errors.Join(err, waitErr)
 	orgDone := map[string]bool{}
 	var uncertain []*model.RolloutRow // their commits returned an error, but may still have started a wave
 	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))
@@ -360,6 +368,7 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 
 	earlier := orchestrate.OpenActions(tx.Before(), ro.OrgID)
 	earlier = slices.DeleteFunc(earlier, func(other *model.RolloutRow) bool { return !other.Created.Before(ro.Created) })
+	roster := orchestrate.NewRoster(tx.Untracked(), ro.OrgID)
 	start := time.Now()
 	batchEnd := max(ro.Unlisted-commitRows, 0)
 	for ro.Unlisted > batchEnd && time.Since(start) < commitTime {
@@ -381,6 +390,7 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 
 		// A batch that is a percentage counts only the hosts that have something to do.
 		row.Failing = orchestrate.FailingIn(tx.Before(), ro, host.ID)
+		row.Order = roster.OrderIn(ro, host.ID)
 		row.Idle = ro.Action != nil && ro.Waves.IsShare() && w.isIdle(tx.Before(), *ro, host.ID)
 		if err := state.Put(tx, row); err != nil {
 			return err

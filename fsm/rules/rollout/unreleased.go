@@ -30,7 +30,7 @@ func (w World) nextUnreleased(r state.Reader, s status) step {
 		return next
 	}
 
-	isReachable := func(row *model.RolloutHostRow) bool { return !isUnreachable(r, row.HostID) }
+	isReachable := func(row *model.RolloutHostRow) bool { return !s.isAbsent(r, row) }
 	hasWork := len(s.awaited(r))+len(s.recovering()) > 0 || slices.ContainsFunc(s.in(model.RolloutPending), isReachable)
 	if ro.Halt != "" || hasWork {
 		return step{}
@@ -65,27 +65,15 @@ func stopWithoutSuccess(tx *state.Tx, ro *model.RolloutRow) error {
 	return notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, ro.Title+" has stopped: "+ro.Reason)
 }
 
-// isUnreachable reports whether a host is paused, or its agent is gone or takes no orders. A release does not wait for
-// such a host.
-func isUnreachable(r state.Reader, hostID string) bool {
-	host, exists := state.Get[model.HostRow](r, hostID)
-	if !exists || !orchestrate.HasMachine(r, hostID) {
-		return false // its turn ends immediately
-	}
-
-	agent, enrolled := state.Find[model.Agent](r, model.AgentOfHost(hostID))
-	if host.Pause != nil || !enrolled {
-		return true
-	}
-
-	presence, known := state.Get[model.Presence](r, agent.ID)
-	return !known || !presence.Up || agents.BlockedReason(r, hostID) != ""
-}
-
 const defaultOrderTTL = 24 * time.Hour
 
 // errNoOrder aborts a turn whose change cannot be sent.
 var errNoOrder = errors.New("its agent takes no orders at the moment: retry it")
+
+// onceRunningError aborts a turn whose change has a command with once that another host is running.
+type onceRunningError struct{ commands []model.OnceCommand }
+
+func (onceRunningError) Error() string { return "another host is running a command with once" }
 
 // giveTurn moves a host's view to include the revisions of ro, plans its change and creates the order, all in one
 // commit. If the order came later, a host that went offline in between could receive a revision that was canceled by
@@ -106,6 +94,11 @@ func (w World) giveTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHo
 
 	next := *ro // so that ro is unchanged after an error
 	err := tx.Atomic(func() error { return w.startTurn(tx, &next, *row) })
+	if running, ok := errors.AsType[onceRunningError](err); ok {
+		row.Once = running.commands
+		return state.Put(tx, row)
+	}
+
 	if err != nil {
 		return failHost(tx, ro, row, err)
 	}
@@ -144,8 +137,13 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 		return err
 	}
 
-	if first := agents.FirstOpen(tx, row.HostID); first == nil || !slices.Contains(first.Rollouts(), ro.Key()) {
+	first := agents.FirstOpen(tx, row.HostID)
+	if first == nil || !slices.Contains(first.Rollouts(), ro.Key()) {
 		return nil
+	}
+
+	if agents.OnceWaitReason(tx, row.HostID, first.Once) != "" {
+		return onceRunningError{first.Once}
 	}
 
 	_, created, err := agents.NextOrder(tx, row.HostID, rand.Text(), tx.Term(), cmp.Or(w.OrderTTL, defaultOrderTTL))

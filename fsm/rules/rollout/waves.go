@@ -175,7 +175,7 @@ func (w World) fillWave(r state.Reader, s status, wave []*model.RolloutHostRow, 
 	}
 
 	ro := *s.RolloutRow
-	return step{rollout: &ro, rows: rows, each: w.release}
+	return w.startHosts(r, s, &ro, rows)
 }
 
 // startWave returns a step that starts the next wave. The step waits if no host is ready, or if a related rollout is in
@@ -194,7 +194,7 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 
 	ro.Wave++
 	ro.WaveSize = len(rows)
-	return step{rollout: &ro, rows: rows, each: w.release}
+	return w.startHosts(r, s, &ro, rows)
 }
 
 // hasBusySibling reports whether another run of the same orchestration has hosts working on a wave. Such runs take
@@ -274,6 +274,31 @@ func (s status) stopReason(r state.Reader) string {
 		}
 	}
 
+	return s.orderStopReason(r, failed)
+}
+
+// orderStopReason returns why the order of the hosts stops a rollout that tolerates its failed hosts, or "".
+func (s status) orderStopReason(r state.Reader, failed []*model.RolloutHostRow) string {
+	if s.hasFailedUnlisting(r) {
+		return unlistingFailed
+	}
+
+	if !s.Ordered || len(failed) == 0 {
+		return ""
+	}
+
+	for _, row := range failed {
+		for _, change := range agents.ChangesOf(r, row) {
+			if name := agents.UncertainCommand(r, change); name != "" {
+				return "the outcome of the command " + name + " is unknown"
+			}
+		}
+	}
+
+	if role := s.fullSequence(r).failedRole(); role != "" {
+		return "a host of the role " + role + " has failed, and other hosts wait for it"
+	}
+
 	return ""
 }
 
@@ -302,14 +327,27 @@ func (s status) isStalled(r state.Reader) bool {
 		return false
 	}
 
+	if s.stuckRole(r) != "" {
+		return true
+	}
+
 	rows := s.awaited(r)
 	if len(rows) == 0 {
 		rows = s.nextToRecover(r)
 	}
 
 	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
-		return s.waitReason(r, row) == "" || (row.State == model.RolloutPending && !isUnreachable(r, row.HostID))
+		return s.waitReason(r, row) == "" || (row.State == model.RolloutPending && !s.isAbsent(r, row))
 	})
+}
+
+// stuckRole returns the name of a role that no reachable host can provide although hosts wait for it, or "".
+func (s status) stuckRole(r state.Reader) string {
+	if !s.Ordered || len(s.awaited(r)) > 0 {
+		return ""
+	}
+
+	return s.fullSequence(r).stuckRole()
 }
 
 // recovering returns the hosts that were failing the rollout's revisions and have yet to finish their turn.
@@ -371,7 +409,8 @@ func (s status) candidates(
 }
 
 // queue returns the hosts that are waiting for their turn, in order. Hosts that were failing the rollout's revisions go
-// first and by themselves, and then the canary does. Hosts that are failing another rollout go last.
+// first and by themselves, and then the canary does. Hosts that are failing another rollout go last. It omits the hosts
+// that have to follow others.
 func (s status) queue(r state.Reader, onlyRetries bool) []*model.RolloutHostRow {
 	pending := s.in(model.RolloutPending)
 	if onlyRetries {
@@ -379,23 +418,53 @@ func (s status) queue(r state.Reader, onlyRetries bool) []*model.RolloutHostRow 
 	}
 
 	if first := s.nextToRecover(r); len(first) > 0 {
-		pending = slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool {
-			// A host that has failed again is not in first, but may be retried.
-			return !slices.Contains(first, row) && (row.Failing != model.FailingThis || !s.retries(row))
-		})
+		pending = s.recoveryQueue(r, pending, first)
 	}
 
+	order := s.sequence(r, pending)
 	goesFirst := func(row *model.RolloutHostRow) bool {
 		return row.HostID == s.Waves.Canary && (row.State == model.RolloutPending || s.retriesNow(r, row))
 	}
 	if i := slices.IndexFunc(pending, goesFirst); i >= 0 {
-		return pending[i : i+1]
+		canary := pending[i]
+		if !order.isWaiting(canary) {
+			return pending[i : i+1]
+		}
+
+		pending = slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool { return !order.precedes(row, canary) })
 	}
 
+	pending = slices.DeleteFunc(pending, order.isWaiting)
 	slices.SortStableFunc(pending, inTurnOrder)
-	goesLast := func(row *model.RolloutHostRow) bool { return row.Failing == model.FailingOther }
-	last := slices.DeleteFunc(slices.Clone(pending), func(row *model.RolloutHostRow) bool { return !goesLast(row) })
-	return append(slices.DeleteFunc(pending, goesLast), last...)
+	slices.SortStableFunc(pending, func(a, b *model.RolloutHostRow) int { return rank(a) - rank(b) })
+	return pending
+}
+
+// rank sorts a queue. A host that has left its host lists keeps its place in the next wave.
+func rank(row *model.RolloutHostRow) int {
+	switch {
+	case row.Leaving:
+		return -1
+	case row.Failing == model.FailingOther:
+		return 1
+	}
+
+	return 0
+}
+
+// recoveryQueue returns the pending hosts that may start while the hosts in first have yet to pass.
+func (s status) recoveryQueue(r state.Reader, pending, first []*model.RolloutHostRow) []*model.RolloutHostRow {
+	order := s.sequence(r, pending)
+	return slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool {
+		// A host that has failed again is not in first, but may be retried.
+		if slices.Contains(first, row) || (row.Failing == model.FailingThis && s.retries(row)) {
+			return false
+		}
+
+		// The correction for a web server may be on its database. That host can go first if it already has the
+		// revisions that failed.
+		return !order.precedes(row, first...) || !orchestrate.HasReplaced(r, s.RolloutRow, row.HostID)
+	})
 }
 
 // countByWaves counts hosts by the groups of wavesOf.
@@ -436,12 +505,18 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 		return host.Pause.String()
 	}
 
-	return cmp.Or(s.queueWaitReason(r, row), agents.HostWaitReason(r, host.ID))
+	return cmp.Or(s.queueWaitReason(r, row), agents.HostWaitReason(r, host.ID),
+		agents.OnceWaitReason(r, host.ID, row.Once))
 }
 
 // queueWaitReason returns which of a host's changes is in the way of the rollout, or "".
 func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) string {
-	for _, change := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(row.HostID))) {
+	changes := agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(row.HostID)))
+	if i := slices.IndexFunc(changes, waitsForRole); i >= 0 && !s.endsRoleWait(row) {
+		return changes[i].Waits
+	}
+
+	for _, change := range changes {
 		why := agents.WithheldReason(r, change)
 		isHeld := why != "" && isUnsent(change)
 		switch takesTurn := s.Unreleased && row.State != model.RolloutRunning; {
@@ -459,3 +534,5 @@ func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) strin
 
 	return ""
 }
+
+func waitsForRole(c *model.Change) bool { return c.Waits != "" }

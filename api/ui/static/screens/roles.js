@@ -21,13 +21,22 @@ const fields = {
   q: textField("Selector", { required: true, code: true, description: "Which hosts, now and later: label.role:web env:Prod." }),
   labels: lines("Labels", "That the hosts get. One per line, as KEY=VALUE.", { pattern: "^[^=]+=" }),
   applications: lines("Applications", "One per line, in the order of installation."),
+  after: lines("After", "Roles whose hosts receive changes first. One per line."),
 };
 
 const labelsOf = (role) => Object.entries(role.labels ?? {}).map((pair) => pair.join("="));
-const toForm = ({ name, description, q, applications, ...role }) => ({ name, description, q, applications, labels: labelsOf(role) });
-const toDocument = ({ labels = [], applications = [], ...value }) => ({
+const toForm = ({ name, description, q, applications, after = [], ...role }) => ({
+  name,
+  description,
+  q,
+  applications,
+  after,
+  labels: labelsOf(role),
+});
+const toDocument = ({ labels = [], applications = [], after = [], ...value }) => ({
   ...value,
   applications,
+  after,
   labels: Object.fromEntries(labels.map((line) => line.split(/=(.*)/, 2))),
 });
 
@@ -37,6 +46,8 @@ const addingApplication = (org) => (value, setValue) => {
   return html`<${AddFromLibrary} org=${org} onDone=${onDone} />`;
 };
 
+const repeated = (flag, values) => values.map((value) => ({ [flag]: value }));
+
 function addRole(org) {
   openForm({
     title: "Add role",
@@ -44,12 +55,10 @@ function addRole(org) {
     fields,
     note: addingApplication(org),
     request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), body: toDocument(value) }),
-    command: ({ name, q, applications = [], labels = [], description }) =>
-      command("host", "role", "create", name, ...applications.map((install) => ({ install })), ...labels.map((label) => ({ label })), {
-        q,
-        description,
-        org,
-      }),
+    command: ({ name, q, applications = [], after = [], labels = [], description }) => {
+      const flags = [...repeated("install", applications), ...repeated("after", after), ...repeated("label", labels)];
+      return command("host", "role", "create", name, ...flags, { q, description, org });
+    },
   });
 }
 
@@ -82,6 +91,7 @@ export default function Roles({ org }) {
     textColumn("Role", "name", { class: "name", href: (role) => hostsURL(org, term("role", role.name)) }),
     textColumn("Selector", "q", { class: "mono truncate" }),
     { title: "Applications", value: (role) => role.applications.join(", "), class: "truncate" },
+    roles.data?.items.some((role) => role.after) && { title: "After", value: (role) => (role.after ?? []).join(", "), class: "truncate" },
     { title: "Settings", value: (role) => count(role.settings.length, "setting"), href: (role) => levelAt(org, "roles", role.name).url },
     { title: "Labels", value: (role) => labelsOf(role).join(", "), class: "truncate" },
     textColumn("Description", "description", { class: "muted truncate" }),
