@@ -281,6 +281,10 @@ func (e *Entry) checkFields() error {
 		return fmt.Errorf("restart has no effect with place %s: restart the service in a handler", AfterServices)
 	}
 
+	if e.Collection == collection.Commands {
+		return collection.CheckOnce(e.attributes())
+	}
+
 	return nil
 }
 
@@ -305,10 +309,6 @@ func (e *Entry) checkAttributes() error {
 		return fmt.Errorf("the attributes that identify it have %d bytes, but the maximum is %d", len(id), maxEntryID)
 	case !builtIn:
 		return nil
-	}
-
-	if _, isText := attributes[collection.Once].(string); isText && e.Collection == collection.Commands {
-		return errors.New("once cannot be a template or a string: write true or false")
 	}
 
 	// Tell the definition which attributes are templates, because their values aren't known yet.

@@ -71,9 +71,6 @@ func (c *Command) Validate(string) error {
 		return errors.New("run is empty: write a script")
 	case c.Check != "" && strings.TrimSpace(c.Check) == "":
 		return errors.New("check is empty, so it would always pass: write a script, or omit it")
-	case c.Once && c.Check != "":
-		return errors.New("a check would run the command on every host where it fails: " +
-			"remove the check, because once runs the command whenever its script or environment is new")
 	case strings.ContainsRune(c.Run+c.Check+c.Undo, 0):
 		return errors.New("run, check and undo cannot contain a NUL character")
 	case c.Timeout != nil && (*c.Timeout < 1 || *c.Timeout > maxCommandTimeout):
@@ -105,4 +102,19 @@ func (c *Command) Validate(string) error {
 	}
 
 	return checkPath("directory", c.Directory)
+}
+
+// CheckOnce returns an error if the attribute once of a command is a template, or is combined with a check. It needs no
+// rendering.
+func CheckOnce(attributes map[string]any) error {
+	if _, isText := attributes[Once].(string); isText {
+		return errors.New("once cannot be a template or a string: write true or false")
+	}
+
+	if check, _ := attributes["check"].(string); attributes[Once] == true && check != "" {
+		return errors.New("a check would run the command on every host where it fails: " +
+			"remove the check, because once runs the command whenever its script or environment is new")
+	}
+
+	return nil
 }

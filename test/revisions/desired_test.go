@@ -9,8 +9,8 @@ import (
 // The kinds of rows.
 const (
 	settingRow = "setting" // the value is a token, or for the host list the tier that it selects
-	appRow     = "app"     // the value is the token with which the template starts
-	roleRow    = "role"    // the value is "SELECTOR APP,APP"
+	appRow     = "app"     // the value is the token with which the template starts; see hasOnce
+	roleRow    = "role"    // the value is "SELECTOR APP,APP", followed by ">ROLE" if it comes after a role
 	labelRow   = "label"   // the value is the host's tier
 	installRow = "install" // the value is "yes"
 )
@@ -62,9 +62,26 @@ func template(app, token string) string {
 
 // parseRole splits the value of a role's row.
 func parseRole(value string) (selector string, apps []string) {
-	selector, names, _ := strings.Cut(value, " ")
+	selector, names, _ := strings.Cut(withAfter(value, ""), " ")
 	return selector, strings.FieldsFunc(names, func(r rune) bool { return r == ',' })
 }
+
+// afterOf returns the role that comes first according to the value of a role's row, or "".
+func afterOf(value string) string {
+	_, after, _ := strings.Cut(value, ">")
+	return after
+}
+
+// withAfter returns the value of a role's row with another role that comes first, or with none.
+func withAfter(value, after string) string {
+	value, _, _ = strings.Cut(value, ">")
+	return strings.TrimSuffix(value+">"+after, ">")
+}
+
+// oncePrefix starts the token of a version of web that has the command migrate, whose text is the setting w.
+const oncePrefix = "once-"
+
+func hasOnce(token string) bool { return strings.HasPrefix(token, oncePrefix) }
 
 // hasRole reports whether a host matches the selector of a role.
 func (d desired) hasRole(m *machine, role string) bool {

@@ -30,6 +30,8 @@ type machine struct {
 	env       string
 	hostID    string
 	isOffline bool
+	// waitsForRole is set if the oracle has last seen a change of the host wait for a role.
+	waitsForRole bool
 
 	files     map[string]string // contents by path
 	packages  map[string]bool
@@ -37,8 +39,9 @@ type machine struct {
 	alerts    uint64
 	hasFailed bool // an order or a check has ever failed
 
-	schema     string // the variable SCHEMA of the command migrate, as it was last applied
-	interrupts bool   // the agent is killed while it runs the command migrate
+	schema     string       // the variable SCHEMA of the command migrate, as it was last applied
+	migratedIn map[int]bool // the orders in which migrate has succeeded, by the value of orders
+	interrupts bool         // the agent is killed while it runs the command migrate
 
 	orders int      // number of orders that it has received
 	events []string // what the orders did, such as "write /etc/web T1 v1 w1" or "run reload-web"
@@ -57,6 +60,7 @@ type step struct {
 func (c *cluster) enroll(env, name string, labels model.Labels) *machine {
 	c.t.Helper()
 	m := &machine{name: name, env: env, files: map[string]string{}, packages: map[string]bool{}, due: map[string]bool{}}
+	m.migratedIn = map[int]bool{}
 	envID := get[struct{ UUID string }](c, org+"/environments/"+env).UUID
 	request := rulestest.Enrollment(name, name, name)
 	request.Facts = map[string]string{"ip.eth0": fmt.Sprintf("192.0.2.%d", 10+len(c.machines))}
@@ -293,6 +297,7 @@ func (m *machine) migrate(s step) error {
 		return errors.New("the migration failed")
 	}
 
+	m.migratedIn[m.orders] = true
 	return nil
 }
 

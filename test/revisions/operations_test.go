@@ -2,6 +2,7 @@ package revisions
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -63,13 +64,17 @@ func generate(seed uint64, length int) (sequence []operation) {
 		generate func() operation
 	}{
 		{16, g.edit}, {9, g.control}, {2, g.enroll}, {3, g.presence}, {1, g.pauseHost}, {2, g.window},
-		{2, g.selection}, {1, g.drift}, {1, g.leaderChange},
+		{2, g.selection}, {1, g.drift}, {1, g.leaderChange}, {2, g.after}, {1, g.once}, {2, g.move},
 	} {
 		weighted = append(weighted, slices.Repeat([]func() operation{kind.generate}, kind.weight)...)
 	}
 
 	if seed%4 == 0 {
 		sequence = append(sequence, g.window())
+	}
+
+	if seed%3 == 1 {
+		sequence = append(sequence, g.after(), g.once(), operation{"settle", func(o *oracle) { o.settle() }})
 	}
 
 	for range length {
@@ -131,6 +136,8 @@ func (g *generator) row() row {
 // value returns a new value for a row, or "" to delete it.
 func (g *generator) value(r row) string {
 	switch {
+	case r.kind == appRow && r.name == "web":
+		return pick(g, "", oncePrefix) + g.riskyToken("T")
 	case r.kind == appRow:
 		return g.riskyToken("T")
 	case r.kind == roleRow && r.name == "spare":
@@ -158,6 +165,36 @@ func (g *generator) edit() operation {
 		rows[r] = g.value(r)
 	}
 
+	return g.write(rows)
+}
+
+// once adds the command migrate to the application web.
+func (g *generator) once() operation {
+	return g.write(desired{{appRow, "", "web"}: oncePrefix + g.token("T")})
+}
+
+// move takes one host out of a tier, and puts another one into it.
+func (g *generator) move() operation {
+	rows := desired{{labelRow, pick(g, g.hosts...), ""}: "a"}
+	rows[row{labelRow, pick(g, g.hosts...), ""}] = pick(g, "b", "c", "c")
+	return g.write(rows)
+}
+
+// after makes a role come after another one, and leaves the rest of the role as it is.
+func (g *generator) after() operation {
+	role := pick(g, "web", "web", "web", "edge", "base", "spare")
+	first := pick(g, "edge", "edge", "edge", "web", "spare", "base")
+	w := g.waves()
+	g.writes++
+	number := g.writes
+	return operation{fmt.Sprintf("#%d: %s comes after %s ?%s", number, role, first, w.query()), func(o *oracle) {
+		written := row{roleRow, "", role}
+		o.started[number] = o.edit(desired{written: withAfter(o.latest()[written], first)}, w).rollout()
+	}}
+}
+
+// write returns the operation that writes some rows.
+func (g *generator) write(rows desired) operation {
 	g.rows = append(g.rows, rows.sortedRows()...)
 	w := g.waves()
 	isDeferred := g.IntN(6) == 0
@@ -188,6 +225,9 @@ func (o *oracle) edit(rows desired, w waves) response {
 
 		changed[r] = rows[r]
 		requests = append(requests, o.requestFor(r, rows[r]))
+		if r.kind == appRow && hasOnce(rows[r]) != hasOnce(latest[r]) {
+			requests = append(requests, setMigration(r.name, hasOnce(rows[r])))
+		}
 	}
 
 	if len(requests) == 0 {
@@ -227,7 +267,9 @@ func (o *oracle) requestFor(r row, value string) request {
 		return setTemplate(r.name, template(r.name, value))
 	case r.kind == roleRow:
 		selector, apps := parseRole(value)
-		return updateRole(r.name, selector, apps...)
+		req := updateRole(r.name, selector, apps...)
+		req.body.(object)["after"] = strings.Fields(afterOf(value))
+		return req
 	case r.kind == labelRow:
 		return setTier(m, value)
 	case r.kind == installRow && value == "":
@@ -248,6 +290,16 @@ func (o *oracle) requestFor(r row, value string) request {
 	}
 
 	return set(owner, r.name, value)
+}
+
+// setMigration returns the request that adds the command migrate to an application, or removes it.
+func setMigration(name string, isPresent bool) request {
+	app := application(name)
+	if isPresent {
+		app = withMigration(app, "w")
+	}
+
+	return request{"PUT", org + "/applications/" + name, object{"resources": app["resources"]}}
 }
 
 // control pauses, resumes, cancels, retries or reverts the rollout that carries a recent write.
@@ -537,9 +589,16 @@ func (o *oracle) correctMistakes() {
 			if strings.Contains(value, bad) || strings.Contains(value, sick) {
 				corrections[written] = fmt.Sprintf("fix%d.", r.number)
 			}
+
+			// The role that comes first may have no host.
+			if afterOf(value) != "" {
+				corrections[written] = withAfter(o.latest()[written], "")
+			}
 		}
 	}
 
+	latest := o.latest()
+	maps.DeleteFunc(corrections, func(written row, value string) bool { return value == latest[written] })
 	if len(corrections) == 0 {
 		return
 	}
@@ -552,11 +611,12 @@ func (o *oracle) correctMistakes() {
 	o.observe()
 }
 
-// unblockRollouts resumes the paused rollouts and retries the stopped ones. It reports whether there were any.
+// unblockRollouts resumes the paused and stuck rollouts, and retries the stopped ones. It reports whether there were
+// any.
 func (o *oracle) unblockRollouts() (found bool) {
 	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
 		verb := map[model.RolloutState]string{model.RolloutPaused: "resume", model.RolloutStopped: "retry"}[open.State]
-		if verb == "" {
+		if verb == "" && !strings.Contains(open.Reason, "no reachable host provides") {
 			continue
 		}
 

@@ -32,6 +32,7 @@ type revision struct {
 	rows       desired
 	withdraws  []*revision // the canceled revisions that it reverts
 	isReleased bool
+	releasedAt int // the number of the newest revision at its release
 	isCanceled bool
 	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
 
@@ -46,6 +47,7 @@ type trackedRollout struct {
 	revisions    []*revision
 	waves        waves
 	isJoined     bool     // it has taken over the revisions of another rollout
+	isAlone      bool     // no other rollout was open when it started
 	isGated      bool     // Prod has had a window ever since the rollout started
 	failedBefore []string // hosts that had failed in the rollouts that it took over
 	isPaused     bool
@@ -75,6 +77,7 @@ type oracle struct {
 	rollouts    []*trackedRollout
 	selections  map[string]*selection // by the ID of the rollout
 	quarantines []quarantine
+	migrations  []migration
 
 	hasWindow   bool
 	isNight     bool // the window is open, if Prod has one
@@ -168,6 +171,7 @@ func (o *oracle) recordWrite(added *revision, id string, w waves) {
 	t := &trackedRollout{id: id, waves: w, isGated: o.hasWindow, state: model.RolloutRunning}
 	t.hosts = map[string]model.RolloutState{}
 	t.sawWindow = !o.hasWindow || o.isNight
+	t.isAlone = !slices.ContainsFunc(o.revisions, func(r *revision) bool { return r != added && !r.isReleased })
 	for _, old := range o.rollouts {
 		if old.isOver {
 			continue
@@ -313,6 +317,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		return
 	}
 
+	o.checkPlace(t, m)
 	canary := t.hosts[t.waves.canary]
 	awaitsCanary := canary != "" && canary != model.RolloutSucceeded && canary != model.RolloutSkipped
 	reason := ""
@@ -330,9 +335,9 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		// Resuming continues without the hosts that the rollout was waiting for.
 	case t.waves.batch > 0 && running > t.waves.batch:
 		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
-	case awaitsRecovery && !m.hasFailed:
+	case awaitsRecovery && !m.hasFailed && !o.mayPrecedeRecovery(t, m):
 		o.violated(5, "%s has its turn for revision %d before %v have passed", m.name, last.number, t.failedBefore)
-	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m):
+	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m) && !o.mayPrecede(t, m, t.waves.canary):
 		reason = "the canary is " + string(canary)
 	}
 
@@ -348,6 +353,17 @@ func (o *oracle) mayBeRecovering(t *trackedRollout, m *machine) bool {
 	})
 }
 
+// mayPrecedeRecovery reports whether a host that already has the failed revisions may go before the hosts that failed.
+func (o *oracle) mayPrecedeRecovery(t *trackedRollout, m *machine) bool {
+	hasFailedRevisions := slices.ContainsFunc(o.revisions, func(r *revision) bool {
+		_, hadTurn := r.turns[m.name]
+		return hadTurn && (r.isCanceled || r.rollout == t)
+	})
+	return hasFailedRevisions && slices.ContainsFunc(t.failedBefore, func(name string) bool {
+		return o.mayPrecede(t, m, name)
+	})
+}
+
 // release checks that a rollout may be released, and adds its revisions to the view of every host.
 func (o *oracle) release(t *trackedRollout) {
 	o.seen["release"]++
@@ -355,7 +371,7 @@ func (o *oracle) release(t *trackedRollout) {
 	hasWaves := t.waves != waves{} || t.isPaused
 	hasSuccess := slices.Contains(slices.Collect(maps.Values(t.hosts)), model.RolloutSucceeded)
 	for _, m := range o.machines {
-		mayCatchUp := (m.isOffline || o.pausedHosts[m.name]) && (hasSuccess || t.isJoined)
+		mayCatchUp := !o.isAvailable(m) && (hasSuccess || t.isJoined)
 		switch {
 		case mayCatchUp || last.turns[m.name] || !o.changesHost(t, m):
 		case t.isGated && o.isClosedFor(m):
@@ -369,9 +385,14 @@ func (o *oracle) release(t *trackedRollout) {
 		o.violated(8, "revision %d is released and changes future hosts of Prod, although the window is closed", last.number)
 	}
 
+	if len(t.hosts) == 0 {
+		o.checkNeedsNoOrder(t)
+	}
+
 	t.isOver = true
 	for _, r := range t.revisions {
 		r.isReleased = true
+		r.releasedAt = len(o.revisions) - 1
 	}
 }
 
@@ -455,6 +476,7 @@ func (o *oracle) checkUnsent(m *machine) {
 		delete(o.installing, m.name)
 	}
 
+	m.waitsForRole = slices.ContainsFunc(open, func(change *model.Change) bool { return change.Waits != "" })
 	unsent := 0
 	for _, change := range open {
 		if change.Order == "" && len(lookup.WithTasks(view, change).Tasks) > 0 {

@@ -315,6 +315,7 @@ func TestHostWithBothRolesInstallsThemInOrder(t *testing.T) {
 	s := newShop(t)
 	s.do(site(
 		createApplication(application("app")), createApplication(application("db")),
+		setTemplate("app", "A1"), setTemplate("db", "D1"),
 		createRole("app", "label.tier:both", "app"), createRole("db", "label.tier:both", "db"), setAfter("app", "db"),
 	))
 	s.addHost("Prod", "b1", "both")

@@ -64,6 +64,7 @@ func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 	for _, event := range []string{
 		"turn", "release", "join", "stop", "pause", "resume", "cancel", "retry", "revert", "action", "repair",
 		"write of setting", "write of app", "write of role", "write of label", "write of install", "write of 3 rows",
+		"ordered turn", "unlisting", "ordered installation", "migration", "skipped migration",
 	} {
 		if ran >= fixedSeeds && seen[event] < 10 {
 			t.Errorf("the event %q happened only %d times", event, seen[event])

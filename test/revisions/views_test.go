@@ -63,6 +63,7 @@ func filesOf(m *machine) map[string]string {
 // checkOrder checks that a new order brings a machine to one of the views that its host may have.
 func (o *oracle) checkOrder(m *machine, steps []step) {
 	o.seen["order"]++
+	o.checkMigration(m, steps)
 	uncertain := o.uncertain[m.name]
 	for _, s := range m.failed {
 		uncertain[s.Origin.Application] = true
@@ -75,6 +76,10 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 	for _, s := range steps {
 		if s.Fail != "" {
 			o.fatalf("planning error: %s on %s: %s", s.Resource, m.name, s.Fail)
+		}
+
+		if app, ok := strings.CutPrefix(s.Origin.Name, "install-"); ok && s.Verb == "act" {
+			o.checkInstallation(m, app)
 		}
 
 		if s.Collection != "files" {
@@ -127,6 +132,7 @@ func (o *oracle) checkTokens(m *machine, content string) {
 
 	// A list follows its members with a delay, so it is enough that each member has matched at some time.
 	for member := range strings.FieldsSeq(members) {
+		o.checkListed(o.machine(member))
 		memberTiers := o.valuesSeen(o.machine(member), row{labelRow, member, ""})
 		if !slices.ContainsFunc(o.valuesSeen(m, hostList()), func(t string) bool { return slices.Contains(memberTiers, t) }) {
 			o.violated(2, "%s receives a list with %s, which has never matched in their views", m.name, member)

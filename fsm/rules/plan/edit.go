@@ -91,6 +91,7 @@ func (e edit) draft() Draft {
 	// If the templates have failed ever since the application was installed, this change is its real installation.
 	if e.before.failed != nil && !p.reachedMachine() {
 		handled = []string{"_install"}
+		p.draft.Installs = []string{p.app.ID}
 	}
 
 	p.handlers(handled...)
