@@ -54,7 +54,7 @@ func (o origins) allow(w http.Header, r *http.Request) (done bool) {
 		w.Set("Access-Control-Expose-Headers", strings.Join([]string{
 			"ETag", "Retry-After", spec.HeaderRequestID, spec.HeaderIndex, spec.HeaderEpoch, spec.HeaderAge, spec.HeaderReplayed,
 			spec.HeaderRollout, spec.HeaderBatch, spec.HeaderWarning, spec.HeaderChanges, spec.HeaderDeleting,
-			spec.HeaderRevision,
+			spec.HeaderRevision, spec.HeaderAwaitedBy,
 		}, ", "))
 
 		return false
@@ -64,7 +64,7 @@ func (o origins) allow(w http.Header, r *http.Request) (done bool) {
 	w.Set("Access-Control-Allow-Headers", strings.Join([]string{
 		"Authorization", "Content-Type", "Content-Encoding", "If-Match", "If-None-Match", "Last-Event-ID", "Prefer",
 		spec.HeaderAppKey, spec.HeaderJWT, spec.HeaderTOTP, spec.HeaderPassword,
-		spec.HeaderIdempotencyKey, spec.HeaderRequestID,
+		spec.HeaderIdempotencyKey, spec.HeaderRequestID, spec.HeaderTrack,
 	}, ", "))
 
 	w.Set("Access-Control-Max-Age", "600")

@@ -205,7 +205,7 @@ func endpoints() map[string]endpoint {
 		sshEndpoints(),
 		tenantEndpoints(),
 		rolloutEndpoints(), storedRequestEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
-		revisionEndpoints(),
+		revisionEndpoints(), promotionEndpoints(),
 		documentEndpoints(), inventoryRunEndpoints(), designEndpoints(),
 		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(),

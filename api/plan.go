@@ -178,7 +178,7 @@ func plannedBody(c *call) []byte {
 		}
 
 		// The commit is not part of the plan, because a merge applies another commit than the one that was reviewed.
-		return model.ToJSON(model.SiteWrites{Site: site.Site, Writes: site.Writes})
+		return model.ToJSON(model.SiteWrites{Site: site.Site, Writes: site.Writes, Hotfix: site.Hotfix})
 	}
 
 	var fields map[string]json.RawMessage

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"net/url"
 	"strconv"
 	"time"
 
@@ -140,8 +141,8 @@ func checkRevertKeepsSecrets(r state.Reader, at scope, ids ...string) error {
 
 	for _, id := range ids {
 		row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(at.org.ID, id))
-		if !ok || row.Canceled {
-			continue // nothing is restored
+		if !ok || row.Canceled || row.EditsTrack() {
+			continue // nothing is restored in the latest state
 		}
 
 		if object := document.NewRevisionChanges(r, row, at.sees(r, false)).ExposedByRevert(); object != "" {
@@ -170,6 +171,10 @@ func setRevisionHeader(c *call, index uint64) {
 	const maxWait = 2 * time.Second
 	if c.revision == nil {
 		return
+	}
+
+	for _, name := range c.awaitedBy {
+		c.header.Add(spec.HeaderAwaitedBy, url.PathEscape(name))
 	}
 
 	ctx, cancel := context.WithTimeout(c.req.Context(), maxWait)

@@ -159,6 +159,7 @@ func TestRevisionsAreListedInPagesAndFiltered(t *testing.T) {
 		{"GET", revisions + "9999/diff", "", 404, "revision 9999 not found"},
 		{"POST", revisions + "x/_revert", "", 404, "specify a number"},
 	})
+
 	if a := w.raw("PUT", web1+"/_pause", `{"for": "1h"}`); a.status != 200 || a.header.Get(spec.HeaderRevision) != "" {
 		t.Errorf("pausing a host: %d, revision %q", a.status, a.header.Get(spec.HeaderRevision))
 	}
@@ -360,10 +361,14 @@ func TestRevisionsFollowPermissions(t *testing.T) {
 	// One revision can change objects that the caller may read and others.
 	w.revisePort(waveEnv+"/hosts/h00/applications/web", "83", "")
 	w.revise("POST", waveEnv+"/hosts/h01/applications/", `{"application": "web"}`)
-	both := w.revise("POST", inAcme+"/_apply", string(model.ToJSON(map[string]any{"site": "shop", "writes": []any{
-		map[string]any{"method": "PUT", "path": waveEnv + "/hosts/h00", "body": map[string]any{"labels": names{"a": "1"}}},
-		map[string]any{"method": "PUT", "path": waveEnv + "/hosts/h01", "body": map[string]any{"labels": names{"b": "2"}}},
-	}})))
+	both := w.revise("POST", inAcme+"/_apply", string(model.ToJSON(map[string]any{
+		"site": "shop",
+		"writes": []any{
+			map[string]any{"method": "PUT", "path": waveEnv + "/hosts/h00", "body": map[string]any{"labels": names{"a": "1"}}},
+			map[string]any{"method": "PUT", "path": waveEnv + "/hosts/h01", "body": map[string]any{"labels": names{"b": "2"}}},
+		},
+	})))
+
 	w.expectDiff("", both, "host h00", "host h01")
 	w.expectDiff("hana", both, "host h00")
 	if a := w.act("hana", "POST", both+"/_revert", ""); a.status != 403 {

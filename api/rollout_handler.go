@@ -194,12 +194,17 @@ func beginRollout(c *call, tx *state.Tx, at scope) error {
 	}
 
 	c.rollout = ro
+	return checkMayCheckRollout(c, tx, at, waves)
+}
+
+// checkMayCheckRollout returns Forbidden if the request's rollout has a health check that the caller may not run on one
+// of its hosts. A health check is a shell command.
+func checkMayCheckRollout(c *call, tx *state.Tx, at scope, waves model.Waves) error {
 	if waves.Check == "" {
 		return nil
 	}
 
-	// A health check is a shell command, so the caller must be allowed to run commands on every changed host.
-	ids, err := orchestrate.ListedHosts(tx.Untracked(), ro)
+	ids, err := orchestrate.ListedHosts(tx.Untracked(), c.rollout)
 	if err != nil {
 		return err
 	}

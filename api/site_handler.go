@@ -89,13 +89,13 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 			len(doc.Writes), maxSiteWrites)
 	}
 
-	// Build all calls first, so that each If-Match is compared with the state before the first change.
-	calls := make([]*call, len(doc.Writes))
-	for i, w := range doc.Writes {
-		var err error
-		if calls[i], err = siteCall(c, tx, w); err != nil {
-			return nil, withWriteTitle(i, w, err)
-		}
+	if doc.Hotfix != "" {
+		return applyHotfix(c, tx, at, doc)
+	}
+
+	calls, err := siteCalls(c, tx, doc.Writes)
+	if err != nil {
+		return nil, err
 	}
 
 	claimed, err := sites.ResolveClaims(tx, at.org.ID, doc, permittedClaims(c, at, doc.Claims))
@@ -116,6 +116,63 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 		return nil, err
 	}
 
+	describeApply(c, tx, doc)
+	c.rolloutTitle = "Apply site " + doc.Site
+	c.summary = "applied site " + doc.Site
+
+	return sites.Record(tx, at.org.ID, doc, slices.Concat(claimed, created))
+}
+
+// applyHotfix applies the requests of a site to one environment's version of the desired state. The site's record stays
+// the same, because the site's next ordinary apply need not include the hotfix.
+func applyHotfix(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, error) {
+	track, err := namedTrack(tx, at, doc.Hotfix)
+	if err != nil {
+		return nil, err
+	}
+
+	if len(doc.Claims)+len(doc.Forget) > 0 || doc.TakeOver {
+		return nil, model.Errorf(model.Invalid, "a hotfix does not change what a site owns: omit claims, forget and takeOver")
+	}
+
+	omitted, err := orchestrate.Hotfix(tx, track, doc.Override, func() error {
+		calls, err := siteCalls(c, tx, doc.Writes)
+		if err != nil {
+			return err
+		}
+
+		_, err = runSiteCalls(c.req.Context(), tx, calls, doc.Writes)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	for _, object := range omitted[:min(len(omitted), maxWarnings)] {
+		c.addWarnings([]string{"the hotfix omits " + object + ", because it changes only " + doc.Hotfix})
+	}
+
+	describeApply(c, tx, doc)
+	c.rolloutTitle = "Apply a hotfix of site " + doc.Site + " to " + doc.Hotfix
+	c.summary = "applied a hotfix of site " + doc.Site + " to " + doc.Hotfix
+	return sites.Get(tx, at.org.ID, doc.Site), nil
+}
+
+// siteCalls returns the calls for a site's requests. They must all be built before the first one runs, so that each
+// If-Match is compared with the state before the first change.
+func siteCalls(c *call, tx *state.Tx, writes []model.SiteWrite) (calls []*call, err error) {
+	calls = make([]*call, len(writes))
+	for i, w := range writes {
+		if calls[i], err = siteCall(c, tx, w); err != nil {
+			return nil, withWriteTitle(i, w, err)
+		}
+	}
+
+	return calls, nil
+}
+
+// describeApply records which site and commit the request's revision comes from.
+func describeApply(c *call, tx *state.Tx, doc model.SiteWrites) {
 	source := model.RevisionSource{Site: doc.Site, Commit: doc.Commit, Author: doc.Author, Message: doc.Message}
 	if doc.Dirty {
 		source.Message = strings.TrimSpace(doc.Message + " (with uncommitted changes)")
@@ -123,10 +180,6 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 
 	orchestrate.DescribeRevision(tx, source)
 	c.site = doc.Site
-	c.rolloutTitle = "Apply site " + doc.Site
-	c.summary = "applied site " + doc.Site
-
-	return sites.Record(tx, at.org.ID, doc, slices.Concat(claimed, created))
 }
 
 // permittedClaims returns the claims on the types of objects that the caller may change, and warns about the others. A

@@ -215,7 +215,7 @@ func inFile() map[string]string {
 		"rollout": work, "rollouthost": work, "execution": work, "pipelinerun": work,
 		"storedrequest": work, "gateuse": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work,
-		"revision": work, "unreleased": work, "position": work, "hostlist": work,
+		"revision": work, "unreleased": work, "position": work, "hostlist": work, "track": work,
 		"deferredcounter": work, "deferredprogress": work,
 		"role": "", "membership": work, "hoststate": work, "hostcounts": work, "usage": work, "backup": own,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,
@@ -411,6 +411,7 @@ func TestExportOmitsAnOpenRolloutAndWarns(t *testing.T) {
 		Password: "ann-password",
 		Warn:     func(received []string) { warnings = append(warnings, received...) },
 	})
+
 	w.Must(err)
 
 	exportedContents := func() string {

@@ -31,7 +31,8 @@ type writeState struct {
 	gates        gating
 	selection    model.Plan // the parts of a dry run's plan that only the handler knows
 
-	revision *model.RevisionRow // nil if the transaction does not change the desired state
+	revision  *model.RevisionRow // nil if the transaction does not change the desired state
+	awaitedBy []string           // names of the environments that get the revision only by promotion
 
 	warnings        []string // sent as headers after the commit
 	machineWarnings []string // from Platforms.CheckWrite
@@ -202,6 +203,7 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 	}
 
 	c.revision = createdRevision(tx)
+	c.awaitedBy = awaitingEnvironments(tx.Untracked(), at, c.revision)
 
 	// Hosts that are changed later are compared with their reviewed digests again at that time.
 	if err := bindRollout(c, tx, hostDigests); err != nil {

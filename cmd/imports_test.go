@@ -137,7 +137,8 @@ func rules() []rule {
 		{[]string{"drivers/simulate"}, nil, []string{"drivers", "fsm/model", "agent", "dispatch/wire", "dispatch/bus"},
 			"a simulated machine is an agent"},
 		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{
-			"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision",
+			"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state",
+			"fsm/rules/lookup", "fsm/rules/revision",
 			"fsm/rules/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "fsm/model/ordered",
 		}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
 		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "internal/jsonschema"},

@@ -59,13 +59,17 @@ type Config struct {
 	Warn func(warnings []string)
 	// Revision gets the number of the revision that a request has created. It may be nil, and may be called concurrently.
 	Revision func(number int)
-	HTTP     *http.Client // nil means a client with a timeout of a minute that does not follow redirects
+	// AwaitedBy gets the name of each environment that receives such a revision only by promotion. It may be nil, and may
+	// be called concurrently.
+	AwaitedBy func(environment string)
+	HTTP      *http.Client // nil means a client with a timeout of a minute that does not follow redirects
 }
 
 // Client calls the API. It is safe for concurrent use.
 type Client struct {
 	cfg     Config
 	base    string
+	track   string   // see InTrack
 	rollout *Rollout // nil unless the client was returned by TrackRollout
 
 	planUsed *atomic.Bool // a write with Config.Plan has succeeded
@@ -148,6 +152,14 @@ func (c *Client) Direct() *Client {
 	out.cfg.Plan = ""
 	out.cfg.Waves = nil
 	out.rollout = nil
+	return &out
+}
+
+// InTrack returns a copy of c whose reads show the version of the desired state that an environment with promoteFrom
+// has, instead of the latest one.
+func (c *Client) InTrack(environment string) *Client {
+	out := *c
+	out.track = environment
 	return &out
 }
 
@@ -346,12 +358,22 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 		c.rollout.track(op.Params["org"], resp.header.Get(spec.HeaderRollout), resp.header.Get(spec.HeaderBatch) != "")
 	}
 
-	if number, _ := strconv.Atoi(resp.header.Get(spec.HeaderRevision)); number > 0 && c.cfg.Revision != nil {
+	c.reportRevision(resp.header)
+	c.warn(resp.header)
+	return resp, err
+}
+
+// reportRevision passes what the headers of a response say about a new revision to the functions in Config.
+func (c *Client) reportRevision(header http.Header) {
+	if number, _ := strconv.Atoi(header.Get(spec.HeaderRevision)); number > 0 && c.cfg.Revision != nil {
 		c.cfg.Revision(number)
 	}
 
-	c.warn(resp.header)
-	return resp, err
+	for _, value := range header.Values(spec.HeaderAwaitedBy) {
+		if name, err := url.PathUnescape(value); err == nil && c.cfg.AwaitedBy != nil {
+			c.cfg.AwaitedBy(name)
+		}
+	}
 }
 
 // warn passes the warnings in the headers of a response to Config.Warn.
@@ -421,6 +443,10 @@ func (c *Client) do(
 	req.Header.Set("Prefer", spec.PreferAsync)
 	if op.Strict {
 		req.Header.Add("Prefer", spec.PreferStrict)
+	}
+
+	if c.track != "" && method == http.MethodGet {
+		req.Header.Set(spec.HeaderTrack, url.PathEscape(c.track))
 	}
 
 	c.authorize(req, op.Code)

@@ -126,6 +126,14 @@ const (
 	HeaderChanges   = "X-Muster-Changes"  // progress after waiting: "processed=3, failed=1, pending=0"
 )
 
+// Headers about environments with promoteFrom. Their values are percent-encoded names of environments.
+const (
+	// HeaderTrack makes a read show the environment's version of the desired state instead of the latest one.
+	HeaderTrack = "X-Muster-Track"
+	// HeaderAwaitedBy is in a response once for each environment that gets the new revision only by promotion.
+	HeaderAwaitedBy = "X-Muster-Awaited-By"
+)
+
 // HeaderIdempotencyKey identifies a request, so that it takes effect only once even if it is sent again.
 const HeaderIdempotencyKey = "Idempotency-Key"
 

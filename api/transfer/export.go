@@ -49,7 +49,7 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 	// An export only lists objects, so it needs no actor for creating jobs.
 	e := &exporter{
 		ctx:        ctx,
-		r:          revision.At(view, orgID),
+		r:          revision.At(view, orgID, model.MainTrack),
 		org:        org,
 		layout:     archive.NewLayout(),
 		operations: operationsByType(model.JobActor{}),

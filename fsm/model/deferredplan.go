@@ -26,8 +26,11 @@ type DeferredPlan struct {
 	// Released is the ID of the rollout whose release caused the move, if any. Hosts that had their turn in it have not
 	// moved.
 	Released string `json:"released,omitempty"`
-	// Except is the ID of a host that was already planned.
-	Except string `json:"except,omitempty"`
+	// Except has the IDs of the hosts that were already planned.
+	Except []string `json:"except,omitempty"`
+	// PerTrack is set if the move applies only to the hosts of Track.
+	PerTrack bool    `json:"perTrack,omitempty"`
+	Track    TrackID `json:"track,omitempty"`
 }
 
 // Table names the table of deferred plans.

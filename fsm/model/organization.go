@@ -119,6 +119,9 @@ type Environment struct {
 	// Gates restricts changes to the environment's hosts with approvals, a host limit and maintenance windows. An update
 	// replaces all three.
 	Gates Gates `json:"gates,omitzero"`
+	// PromoteFrom is the name of another environment, such as Staging. If it is set, changes to applications, roles and
+	// shared settings reach this environment only when you promote them from there.
+	PromoteFrom string `json:"promoteFrom,omitempty"`
 	DriftRule
 	SiteMark
 }
@@ -129,6 +132,7 @@ type EnvironmentRow struct {
 	Description string `json:"description,omitempty"`
 	Waves       Waves  `json:"waves,omitzero"`
 	Gates       Gates  `json:"gates,omitzero"`
+	PromoteFrom string `json:"promoteFrom,omitempty"` // name of an environment
 	DriftRule
 
 	// Deleting is set while the environment is being deleted. It is invisible then.

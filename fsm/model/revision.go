@@ -25,6 +25,13 @@ type Revision struct {
 	Rollout    string        `json:"rollout,omitempty"`    // ID of its rollout; absent if it changed no machine
 	Reverts    int           `json:"reverts,omitempty"`    // number of the revision that it reverts
 	RevertedBy int           `json:"revertedBy,omitempty"` // number of the revision that reverts it
+
+	// Environment is the name of an environment with promoteFrom, if the revision changes only that environment.
+	Environment string       `json:"environment,omitempty"`
+	Kind        RevisionKind `json:"kind,omitempty"`     // how it changes that environment
+	Promotes    []int        `json:"promotes,omitempty"` // numbers of the revisions that a promotion delivers
+	// AwaitedBy has the names of the environments to which the revision has yet to be promoted.
+	AwaitedBy []string `json:"awaitedBy,omitempty"`
 }
 
 // RevisionDetails is a revision with the objects that it changes and the hosts that it concerns. It includes only the

@@ -28,7 +28,28 @@ type RevisionRow struct {
 	Canceled   bool   `json:"canceled,omitempty"`   // it was removed from the desired state before its release
 	Reverts    string `json:"reverts,omitempty"`    // ID of the revision that it reverts
 	RevertedBy string `json:"revertedBy,omitempty"` // ID of the revision that reverts it
+
+	// Released is the time of its release. It is zero if that has not happened, or happened when it was created.
+	Released time.Time `json:"released,omitzero"`
+	// Withdraws is set if it takes canceled revisions off the hosts. Its earlier rows were then never released.
+	Withdraws bool `json:"withdraws,omitempty"`
+
+	// Waits is set if it reaches the environments with PromoteFrom only through a promotion.
+	Waits   bool         `json:"waits,omitempty"`
+	Options WriteOptions `json:"options,omitzero"` // of its request, for a later promotion
+
+	// The remaining fields are empty for a revision of the main track.
+	Track TrackID      `json:"track,omitempty"`
+	Kind  RevisionKind `json:"kind,omitempty"`
+	// Direct names the rows of a RevisionRevert that it has also written to the latest state, as "table/key".
+	Direct    []string `json:"direct,omitempty"`
+	Promotes  []string `json:"promotes,omitempty"`  // IDs of the revisions that a promotion delivers
+	Remaining []string `json:"remaining,omitempty"` // IDs of the revisions that a promotion leaves waiting
+	Undoes    []string `json:"undoes,omitempty"`    // IDs of all revisions that it reverts
 }
+
+// EditsTrack reports whether the revision has changed the rows of its track instead of the latest state.
+func (r *RevisionRow) EditsTrack() bool { return r.Kind != "" && r.Kind != RevisionDirect }
 
 // RevisionSource says where a revision came from. All fields are optional.
 type RevisionSource struct {
@@ -86,6 +107,7 @@ type UnreleasedRow struct {
 	// Replaces has the IDs of the canceled and joined rollouts that a host gives up in its turn.
 	Replaces []string     `json:"replaces,omitempty"`
 	Options  WriteOptions `json:"options,omitzero"`
+	Route
 }
 
 // Table names the table of unreleased revisions.

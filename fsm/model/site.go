@@ -26,6 +26,10 @@ type SiteWrites struct {
 	Forget   []string    `json:"forget,omitempty"`   // IDs of objects and settings that the site no longer owns
 	// Override lists the canceled or reverted revisions whose changes the writes may restore.
 	Override []int `json:"override,omitempty"`
+
+	// Hotfix is the name of an environment with promoteFrom. If it is set, the writes start from that environment's
+	// version of the desired state, and change only that version. The site's record stays the same.
+	Hotfix string `json:"hotfix,omitempty"`
 }
 
 // SiteSource describes the version of a site directory that is applied.

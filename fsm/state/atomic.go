@@ -2,6 +2,7 @@ package state
 
 import (
 	"slices"
+	"strings"
 )
 
 // Atomic runs fn like a nested transaction. If fn returns an error, Atomic discards the rows, log records, contents and
@@ -37,3 +38,30 @@ func (tx *Tx) Atomic(fn func() error) error {
 	tx.cached = nil // Cached values may reflect the discarded writes.
 	return err
 }
+
+// Scratch runs fn, and then discards the rows that fn has put or deleted. Unlike Atomic, it keeps the contents and
+// notes that fn has added, so a RowSet that fn has captured stays valid.
+func (tx *Tx) Scratch(fn func() error) error {
+	saved := make(map[rowName]pending, len(tx.writes))
+	for name, p := range tx.writes {
+		saved[name] = *p
+	}
+
+	err := fn()
+	for name, p := range tx.writes {
+		switch old, ok := saved[name]; {
+		case IsSystemTable(name.table):
+		case ok:
+			*p = old
+		default:
+			tx.track(ReadRow, name.table, name.key)
+			delete(tx.writes, name)
+		}
+	}
+
+	tx.cached = nil // Cached values may reflect the discarded writes.
+	return err
+}
+
+// IsSystemTable reports whether a table belongs to the store itself, such as the table of contents.
+func IsSystemTable(table string) bool { return strings.HasPrefix(table, "_") }

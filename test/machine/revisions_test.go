@@ -174,5 +174,6 @@ func TestTidyingASiteRunsNothingOnItsMachines(t *testing.T) {
 
 		return nil
 	})
+
 	expectUntouched()
 }

@@ -143,6 +143,9 @@ func (c *cluster) update(fn func(*state.Tx) error) {
 
 func (c *cluster) advance(d time.Duration) { c.clock.Add(int64(d)) }
 
+// now returns a time after all commits so far, and before all later ones.
+func (c *cluster) now() time.Time { return time.Unix(0, c.clock.Add(int64(time.Microsecond))) }
+
 // response is the API's response to a request.
 type response struct {
 	status int

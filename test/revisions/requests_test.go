@@ -2,6 +2,7 @@ package revisions
 
 import (
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -68,9 +69,9 @@ func setTemplate(app, template string) request {
 	return request{"POST", org + "/applications/" + app + "/files/conf/content", upload(template)}
 }
 
-// putSetting creates or replaces a setting of the object at the path owner.
-func putSetting(owner string, setting object) request {
-	return request{"PUT", owner + "/settings/?no_delete=true", object{"newOrUpdatedSettings": []object{setting}}}
+// putSetting creates or replaces settings of the object at the path owner.
+func putSetting(owner string, settings ...object) request {
+	return request{"PUT", owner + "/settings/?no_delete=true", object{"newOrUpdatedSettings": settings}}
 }
 
 func set(owner, key, value string) request {
@@ -134,6 +135,29 @@ func site(requests ...request) request {
 	}
 
 	return request{"POST", org + "/_apply", object{"site": "shop", "writes": writes}}
+}
+
+// hotfix is like site, but changes only one environment.
+func hotfix(env string, requests ...request) request {
+	r := site(requests...)
+	r.body.(object)["hotfix"] = env
+	return r
+}
+
+// promoteFrom sets the source of the environment at a path, or removes it if source is "".
+func promoteFrom(env, source string) request {
+	return request{"PUT", env, object{"promoteFrom": source}}
+}
+
+func promote(env string) request { return request{"POST", env + "/_promote", nil} }
+
+// revertTo returns the environment or the organization at a path to an earlier time.
+func revertTo(path string, at time.Time) request {
+	return request{"POST", path + "/_revert?to=" + at.UTC().Format(time.RFC3339Nano), nil}
+}
+
+func moveHost(m *machine, env string) request {
+	return request{"PUT", m.path(), object{"environment": env}}
 }
 
 // with adds query parameters to a request.

@@ -128,6 +128,7 @@ func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) mode
 		Hosts:        []string{},
 		Waves:        e.Waves,
 		Gates:        e.Gates,
+		PromoteFrom:  e.PromoteFrom,
 		DriftRule:    e.DriftRule,
 		Settings:     lookup.Settings(r, lookup.OwnerOf(e), show),
 	}

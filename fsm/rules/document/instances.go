@@ -83,7 +83,8 @@ func DescribeDeferred(p *model.DeferredPlan) model.UpcomingChange {
 // IsUpcomingFor reports whether a deferred plan with the given scope may have work for a host that it has not reached.
 func IsUpcomingFor(r state.Reader, p *model.DeferredPlan, scope *plan.Scope, hostID string) bool {
 	hadTurn := p.Released != "" && slices.Contains(revision.PositionOf(r, hostID), p.Released)
-	return !hadTurn && hostID != p.Except && scope.Concerns(hostID)
+	isInTrack := !p.PerTrack || revision.TrackOfHost(r, hostID) == p.Track
+	return !hadTurn && isInTrack && !slices.Contains(p.Except, hostID) && scope.Concerns(hostID)
 }
 
 // AwaitedRollout returns a rollout in which a host is waiting for its turn and has no change yet, or nil.

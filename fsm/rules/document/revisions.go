@@ -60,6 +60,20 @@ func NewRevisionChanges(r state.Reader, row *model.RevisionRow, see plan.See) *R
 	return c
 }
 
+// NewPromotionChanges is like NewRevisionChanges for a promotion that has not happened yet.
+func NewPromotionChanges(r state.Reader, track *model.TrackRow, p revision.Promotion, see plan.See) *RevisionChanges {
+	// The search for values that were marked as secret goes back to the revision with this ID.
+	row := &model.RevisionRow{ID: track.Since, OrgID: track.OrgID, Kind: model.RevisionPromotion}
+	if len(p.Waiting) > 0 {
+		row.ID = p.Waiting[0].ID
+	}
+
+	row.Edit = revision.EditOfTrack(track.OrgID, track.ID)
+	c := &RevisionChanges{latest: r, row: row, diff: p.Diff, see: see}
+	c.before, c.after = c.diff.States(r)
+	return c
+}
+
 // findSecrets fills secretKeys and secretSettings.
 func (c *RevisionChanges) findSecrets() {
 	c.secretKeys = map[string]bool{}
@@ -79,7 +93,7 @@ func (c *RevisionChanges) findSecrets() {
 	// A password may have been stored in the clear by mistake, marked as secret, and later deleted. Then only the
 	// revisions in between know that it is a secret.
 	for _, later := range revision.Newest(c.latest, c.row.OrgID, 0) {
-		if later.Before != "" && mayShareRows(later.Edit, c.row.Edit) {
+		if later.Before != "" && mayShareRows(later, c.row) {
 			c.addSecretsOf(revision.LoadDiff(c.latest, later.OrgID, later.Before, later.After), names)
 		}
 
@@ -89,9 +103,10 @@ func (c *RevisionChanges) findSecrets() {
 	}
 }
 
-func mayShareRows(a, b model.Edit) bool {
-	return (a.Applications && b.Applications) ||
-		slices.ContainsFunc(a.Owners, func(owner model.Owner) bool { return slices.Contains(b.Owners, owner) })
+func mayShareRows(a, b *model.RevisionRow) bool {
+	// The Edit of a promotion or a hotfix names only its environment.
+	return a.EditsTrack() || b.EditsTrack() || (a.Edit.Applications && b.Edit.Applications) ||
+		slices.ContainsFunc(a.Edit.Owners, func(owner model.Owner) bool { return slices.Contains(b.Edit.Owners, owner) })
 }
 
 // addSecretsOf calls addSecrets for both versions of the named rows, as far as a diff has them.
@@ -289,6 +304,7 @@ func (c *RevisionChanges) compareFiles(appName string, old, current map[string]f
 			Name:   "file " + cmp.Or(file.path, oldFile.path) + " of " + appName,
 			Action: actionBetween(existed, exists),
 		}
+
 		if len(objects) < maxRevisionObjects {
 			c.compareContents(&object, oldFile.digest, file.digest)
 		}
@@ -332,7 +348,11 @@ func (c *RevisionChanges) fields(r state.Reader, row, other state.Row) map[strin
 		}
 
 		return map[string]any{
-			"name": row.Name, "description": row.Description, "hosts": row.Query, "labels": row.Labels, "applications": apps,
+			"name":         row.Name,
+			"description":  row.Description,
+			"hosts":        row.Query,
+			"labels":       row.Labels,
+			"applications": apps,
 		}
 	}
 
@@ -353,7 +373,10 @@ func (c *RevisionChanges) hostNames(ids []string) (names []string) {
 
 func (c *RevisionChanges) settingFields(setting *model.SettingRow) map[string]any {
 	fields := map[string]any{
-		"link": setting.Link, "property": setting.Property, "hosts": setting.Hosts, "schema": setting.Schema,
+		"link":     setting.Link,
+		"property": setting.Property,
+		"hosts":    setting.Hosts,
+		"schema":   setting.Schema,
 	}
 
 	switch {

@@ -165,7 +165,7 @@ func ListHosts(r state.Reader, orgID, text string) ([]model.ListedHost, error) {
 type listsByView struct {
 	r           state.Reader
 	orgID, text string
-	hasVersions bool                 // some revisions are not released
+	hasVersions bool                 // some revisions are not released, or there are several tracks
 	lists       map[string]*HostList // by revision.PositionKey; nil if the selector names something that the view lacks
 	work        int                  // the remaining budget for all of them
 }
@@ -205,7 +205,8 @@ func (v *listsByView) entryFor(env *model.EnvironmentRow, row *model.HostRow) (m
 
 	list, compiled := v.lists[position]
 	if !compiled {
-		list, _ = NewHostList(revision.At(v.r, v.orgID, revision.PositionOf(v.r, row.ID)...), v.orgID, v.text)
+		version := revision.At(v.r, v.orgID, revision.TrackOf(v.r, env.ID), revision.PositionOf(v.r, row.ID)...)
+		list, _ = NewHostList(version, v.orgID, v.text)
 		v.lists[position] = list
 	}
 

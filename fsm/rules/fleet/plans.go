@@ -31,7 +31,8 @@ func readDeferred(r state.Reader, orgID string) (all []deferred) {
 // concerns reports whether the write may affect an idle host. It reads the rows of only one host of each profile.
 func (d deferred) concerns(rec *record) bool {
 	// After a release, hosts with the same profile differ in whether they have had their turn.
-	if d.owners[rec.Row.ID] || d.plan.Released != "" || d.plan.Except != "" ||
+	isPerHost := d.plan.Released != "" || len(d.plan.Except) > 0 || d.plan.PerTrack
+	if d.owners[rec.Row.ID] || isPerHost ||
 		slices.ContainsFunc(rec.contexts, func(c *model.ContextRow) bool { return d.owners[c.ID] }) {
 		return document.IsUpcomingFor(d.r, d.plan, d.scope, rec.Row.ID)
 	}

@@ -22,7 +22,7 @@ func CreateApplication(tx *state.Tx, orgID string, doc model.Application) (*mode
 
 	doc.ClearServerFields()
 	app := &model.ApplicationRow{
-		Templated: model.Templated{Object: model.NewObject(orgID, orgID, doc.Name)},
+		Templated: model.Templated{Object: newSharedObject(tx, &model.ApplicationRow{}, orgID, doc.Name)},
 		Document:  doc,
 	}
 

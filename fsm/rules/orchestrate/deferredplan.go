@@ -36,6 +36,8 @@ func deferPlan(tx *state.Tx, m *move) (err error) {
 		Ahead:       map[string]string{},
 		Released:    m.released,
 		Except:      m.except,
+		PerTrack:    m.perTrack,
+		Track:       m.track,
 	}
 
 	if deferred.Rows, err = storeRows(tx, m.orgID, m.rows); err != nil {
@@ -67,6 +69,8 @@ func deferPlan(tx *state.Tx, m *move) (err error) {
 func deferredMove(r state.Reader, p *model.DeferredPlan) *move {
 	return state.Cached(r, p, func() *move {
 		m := &move{orgID: p.OrgID, delta: p.Delta, released: p.Released, except: p.Except, from: p}
+		m.perTrack = p.PerTrack
+		m.track = p.Track
 		m.rows = state.MustRowSet(r, p.OrgID, p.Rows)
 		m.ahead = map[string]*state.RowSet{}
 		for id, digest := range p.Ahead {

@@ -88,7 +88,7 @@ func dependentsByTable() map[string][]dependents {
 	add(false, host, &model.Change{}, &model.FileLinkRow{})
 	add(true, host, &model.ChangeCounter{})
 	add(false, string(model.LevelEnvironment), &model.EnrollToken{}, &model.GateUseRow{})
-	add(true, string(model.LevelEnvironment), &model.DiscoveryRow{})
+	add(true, string(model.LevelEnvironment), &model.DiscoveryRow{}, &model.TrackRow{})
 	add(false, org, &model.RunRow{}, &model.DesignRow{})
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
 	add(false, org, &model.DocumentHistory{})

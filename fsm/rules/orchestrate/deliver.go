@@ -51,6 +51,7 @@ type deliveryNote struct {
 	orgID      string
 	options    *model.WriteOptions
 	renamed    model.Owner
+	edit       *trackEdit
 	delivered  state.Reader // the transaction's state when everything in it had been delivered
 	incomplete state.Reader // the transaction's state when markIncomplete was called
 }
@@ -70,6 +71,14 @@ type write struct {
 	names   []state.RowName
 	options *model.WriteOptions // nil if the request has noted none
 	renamed []model.Owner
+	edit    *trackEdit // nil unless it changes the rows of a track
+
+	// The method route sets the remaining fields.
+	model.Route
+	routed       *revision.Diff
+	detached     []state.RowName // rows of the direct rollouts that have moved into their track
+	switched     []string        // IDs of the hosts that have moved to another track
+	switchedRows []state.RowName // rows that may differ between their old and new tracks
 }
 
 // pendingWrites returns the undelivered writes of a transaction, by organization.
@@ -112,6 +121,13 @@ func pendingWrites(tx *state.Tx) map[string]*write {
 
 func (w *write) addNote(note deliveryNote) {
 	switch {
+	case note.edit != nil:
+		edit := *note.edit
+		if w.edit != nil {
+			edit.names = slices.Concat(w.edit.names, edit.names)
+		}
+
+		w.edit = &edit
 	case note.options == nil:
 		w.renamed = append(w.renamed, note.renamed)
 	case w.options == nil:
@@ -176,22 +192,25 @@ func deliverWithoutWaves(tx *state.Tx, w *write) error {
 		return nil
 	}
 
-	diff := w.diff(tx)
+	diff, err := w.route(tx)
+	if err != nil {
+		return err
+	}
+
 	if diff.IsEmpty() {
 		return w.plan(tx)
 	}
 
-	if len(revision.Overlapping(tx, diff)) > 0 {
+	if len(revision.Overlapping(tx, w.Track, diff)) > 0 {
 		_, err := w.beginRollout(tx, NewRollout(tx, w.orgID), model.Waves{})
 		return err
 	}
 
-	if _, err := recordRevision(tx, diff, diff.Title(tx.Untracked())); err != nil {
+	if _, err := w.record(tx, diff, diff.Title(tx.Untracked())); err != nil {
 		return err
 	}
 
-	noteReach(tx, diff, nil)
-
+	noteReach(tx, w.Track, diff, nil)
 	return w.plan(tx)
 }
 
@@ -214,14 +233,28 @@ func (w *write) diff(tx *state.Tx) revision.Diff {
 		names = nil
 	}
 
-	return revision.DiffOf(w.earlier, tx.Untracked(), w.orgID, names)
+	r := tx.Untracked()
+	if w.edit == nil {
+		return revision.DiffOf(w.earlier, r, w.orgID, names)
+	}
+
+	return revision.DiffOf(revision.Head(w.earlier, w.edit.track), revision.Head(r, w.edit.track), w.orgID, w.allNames())
+}
+
+// allNames returns the names of the rows that the write may have changed, in the latest state or in a track.
+func (w *write) allNames() []state.RowName {
+	if w.edit == nil {
+		return w.names
+	}
+
+	return slices.Concat(w.names, w.edit.names)
 }
 
 // DescribeRevision records where the revision that the transaction makes comes from.
 func DescribeRevision(tx *state.Tx, source model.RevisionSource) { tx.Note(source) }
 
-// recordRevision stores a diff as the next revision.
-func recordRevision(tx *state.Tx, diff revision.Diff, title string) (*model.RevisionRow, error) {
+// record stores a diff as the next revision.
+func (w *write) record(tx *state.Tx, diff revision.Diff, title string) (*model.RevisionRow, error) {
 	exemptIfDeleting(tx, diff)
 	row := revision.New(tx, diff.OrgID)
 	row.Title = title
@@ -229,6 +262,8 @@ func recordRevision(tx *state.Tx, diff revision.Diff, title string) (*model.Revi
 		row.Source = source
 	}
 
+	w.describeRoute(tx, row)
+	row.Withdraws = len(state.Notes[withdrawn](tx)) > 0
 	return row, revision.Record(tx, row, diff)
 }
 
@@ -239,20 +274,38 @@ func (w *write) plan(tx *state.Tx) error {
 		return err
 	}
 
-	return w.planRows(tx, w.names, w.writeOptions())
+	return w.planRows(tx, w.allNames(), w.writeOptions())
 }
 
 func (w *write) planRows(tx *state.Tx, names []state.RowName, options model.WriteOptions) error {
-	m := moveSince(tx, w.earlier, w.orgID, names)
-	m.delta.WriteOptions = options
-	m.delta.ByMachine = len(names) > 0 && !slices.ContainsFunc(names, func(name state.RowName) bool {
+	isByMachine := len(names) > 0 && !slices.ContainsFunc(names, func(name state.RowName) bool {
 		return name.Table != (*model.InstanceRow)(nil).Table()
 	})
-	if err := planMove(tx, m); err != nil || len(w.renamed) == 0 {
+
+	moves := movesSince(tx, w.earlier, w.orgID, slices.Concat(names, w.detached))
+	if err := w.planSwitched(tx); err != nil {
 		return err
 	}
 
-	renames := &move{orgID: w.orgID, rows: m.rows, ahead: m.ahead}
+	for _, m := range moves {
+		m.except = w.switched
+		m.delta.WriteOptions = w.OptionsFor(m.track, options)
+		m.delta.ByMachine = isByMachine
+		if err := planMove(tx, m); err != nil {
+			return err
+		}
+
+		if err := w.planRenames(tx, m); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// planRenames marks the files that read a name which the write has changed as not applied, on the hosts of a move.
+func (w *write) planRenames(tx *state.Tx, m *move) error {
+	renames := &move{orgID: w.orgID, rows: m.rows, ahead: m.ahead, perTrack: m.perTrack, track: m.track}
 	renames.delta.Unsent = true
 	for _, owner := range w.renamed {
 		renames.delta.AddKeys(owner, plan.HostVariable)
@@ -346,7 +399,7 @@ func directHosts(tx *state.Tx, m *move) ([]string, bool) {
 
 	// Creating many hosts must not count as a large move, so omit the ones that have no machine and nothing to derive.
 	hosts = slices.DeleteFunc(hosts, func(id string) bool {
-		return id == m.except || (!HasMachine(tx, id) && !isOutdated(tx, m, id))
+		return !m.appliesTo(tx, id) || (!HasMachine(tx, id) && !isOutdated(tx, m, id))
 	})
 	return hosts, len(hosts) <= maxDirect
 }
@@ -364,34 +417,50 @@ type move struct {
 	delta model.Delta
 	rows  *state.RowSet // the changed rows, as the released state had them
 	// ahead has the rows that take precedence over rows for the hosts that were ahead with a rollout, by its ID.
-	ahead    map[string]*state.RowSet
-	released string // see model.DeferredPlan
-	except   string // see model.DeferredPlan
+	ahead map[string]*state.RowSet
+
+	// See model.DeferredPlan.
+	released string
+	except   []string
+	perTrack bool
+	track    model.TrackID
 
 	isDerived bool                // it follows from the other moves of one host
 	from      *model.DeferredPlan // nil unless the move was stored
 	scope     *plan.Scope         // created on first use
 }
 
-// moveSince returns the move from the state earlier to the transaction's current state, which differ in the named rows.
-func moveSince(tx *state.Tx, earlier state.Reader, orgID string, names []state.RowName) *move {
-	m := &move{orgID: orgID, rows: &state.RowSet{}}
+// movesSince returns the moves from the state earlier to the transaction's current state, which differ in the named
+// rows. There is one for each track.
+func movesSince(tx *state.Tx, earlier state.Reader, orgID string, names []state.RowName) (moves []*move) {
+	tracks := revision.TrackIDs(tx, orgID)
+	for _, track := range tracks {
+		m := moveSince(tx, earlier, orgID, track, names)
+		m.perTrack = len(tracks) > 1
+		moves = append(moves, m)
+	}
+
+	return moves
+}
+
+func moveSince(tx *state.Tx, earlier state.Reader, orgID string, track model.TrackID, names []state.RowName) *move {
+	m := &move{orgID: orgID, track: track, rows: &state.RowSet{}}
 	if len(names) == 0 {
 		return m
 	}
 
 	r := state.Reader(tx)
-	before := revision.At(earlier, orgID)
-	m.delta = revision.DeltaOf(before, revision.At(r, orgID), orgID, names)
+	before := revision.At(earlier, orgID, track)
+	m.delta = revision.DeltaOf(before, revision.At(r, orgID, track), orgID, names)
 	m.rows.Capture(before, names...)
 	for _, u := range revision.ListUnreleased(earlier, orgID) {
 		rows := state.MustRowSet(r, orgID, u.After)
-		if !slices.ContainsFunc(names, rows.Has) {
+		if !revision.AppliesTo(u, track) || !slices.ContainsFunc(names, rows.Has) {
 			continue
 		}
 
-		before := revision.At(earlier, orgID, u.Rollout)
-		m.delta.Add(revision.DeltaOf(before, revision.At(r, orgID, u.Rollout), orgID, names))
+		before := revision.At(earlier, orgID, track, u.Rollout)
+		m.delta.Add(revision.DeltaOf(before, revision.At(r, orgID, track, u.Rollout), orgID, names))
 		if m.ahead == nil {
 			m.ahead = map[string]*state.RowSet{}
 		}
@@ -418,10 +487,15 @@ func (m *move) allRows() []*state.RowSet {
 	return slices.AppendSeq([]*state.RowSet{m.rows}, maps.Values(m.ahead))
 }
 
+// appliesTo reports whether a host belongs to the move's track, and was not planned separately.
+func (m *move) appliesTo(r state.Reader, hostID string) bool {
+	return !slices.Contains(m.except, hostID) && (!m.perTrack || revision.TrackOfHost(r, hostID) == m.track)
+}
+
 // rowsFor returns the rows that a host had before the move, in order of precedence. It returns nil if the move does not
 // apply to the host.
 func (m *move) rowsFor(r state.Reader, hostID string) (rows []*state.RowSet) {
-	if hostID == m.except {
+	if !m.appliesTo(r, hostID) {
 		return nil
 	}
 

@@ -24,7 +24,8 @@ func CreateHostgroup(
 		return nil, err
 	}
 
-	g := &model.HostgroupRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, Hosts: hosts}
+	g := &model.HostgroupRow{Description: doc.Description, Hosts: hosts}
+	g.Object = newSharedObject(tx, g, orgID, doc.Name)
 	return g, createWithSettings(tx, g, doc.Settings)
 }
 

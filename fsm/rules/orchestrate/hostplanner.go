@@ -147,7 +147,7 @@ func (p *hostPlanner) planMoves(moves []*move) error {
 	}
 
 	// Other hosts may link to what was derived.
-	linked := &move{orgID: derived.orgID, rows: derived.rows, except: p.hostID}
+	linked := &move{orgID: derived.orgID, rows: derived.rows, except: []string{p.hostID}}
 	linked.delta.Settings = derived.delta.Settings
 	if len(linked.delta.Settings) == 0 || !hasLinks(p.tx, p.host.OrgID) {
 		return nil

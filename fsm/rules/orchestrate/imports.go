@@ -70,6 +70,10 @@ func FinishImport(tx *state.Tx, orgID, adminID string) (*model.OrganizationRow, 
 		return nil, err
 	}
 
+	if err := checkSources(tx, orgID); err != nil {
+		return nil, err
+	}
+
 	org.Name = org.Importing.Name
 	org.Importing = nil
 	if err := state.Put(tx, org); err != nil {

@@ -237,6 +237,10 @@ func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
 // outdatedHosts returns the sorted IDs of the hosts that a move makes join or leave roles.
 func outdatedHosts(r state.Reader, m *move) (ids []string) {
 	for _, id := range state.Keys[model.HostRow](r, model.HostsOfOrganization(m.orgID)) {
+		if !m.appliesTo(r, id) {
+			continue
+		}
+
 		is := revision.ViewOf(r, id)
 		if !isSameMembership(membershipAfter(is.Earlier(m.rowsFor(r, id)...), is)) {
 			ids = append(ids, id)

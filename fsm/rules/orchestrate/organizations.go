@@ -4,6 +4,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/rules/usage"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -209,6 +210,7 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 		Description: doc.Description,
 		Waves:       doc.Waves,
 		Gates:       doc.Gates,
+		PromoteFrom: doc.PromoteFrom,
 		DriftRule:   doc.DriftRule,
 	}
 
@@ -247,6 +249,10 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 		return nil, err
 	}
 
+	if err := renameSource(tx, orgID, old.Name, env.Name); err != nil {
+		return nil, err
+	}
+
 	if err := renameInSelectors(tx, orgID, old.Name, env.Name); err != nil {
 		return nil, err
 	}
@@ -270,8 +276,9 @@ func patchEnvironmentFields(env *model.EnvironmentRow, patch []byte) error {
 	}
 
 	doc, err := model.Merge(struct {
-		Waves model.Waves `json:"waves"`
-	}{env.Waves}, patch)
+		Waves       model.Waves `json:"waves"`
+		PromoteFrom string      `json:"promoteFrom"`
+	}{env.Waves, env.PromoteFrom}, patch)
 	if err != nil {
 		return err
 	}
@@ -283,6 +290,7 @@ func patchEnvironmentFields(env *model.EnvironmentRow, patch []byte) error {
 	env.Name = names.Name
 	env.Description = names.Description
 	env.Waves = doc.Waves
+	env.PromoteFrom = doc.PromoteFrom
 	env.Gates, err = mergeGates(env.Gates, patch)
 	return err
 }
@@ -313,11 +321,16 @@ func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.Environme
 		return nil, err
 	}
 
+	if err := revision.CheckPromoted(tx, from); err != nil {
+		return nil, err
+	}
+
 	to, err := CreateEnvironment(tx, orgID, model.Environment{
 		Name:        name,
 		Description: from.Description,
 		Waves:       from.Waves,
 		Gates:       from.Gates,
+		PromoteFrom: from.PromoteFrom,
 		DriftRule:   from.DriftRule,
 		Settings:    lookup.OwnSettings(tx, lookup.OwnerOf(from)),
 	})

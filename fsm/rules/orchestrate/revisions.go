@@ -18,26 +18,49 @@ type withdrawn struct{ *model.RevisionRow }
 
 // withdrawals returns the unreleased revisions that a diff replaces, which include the canceled ones that the
 // transaction reverts. A cancel has already restored the rows, so recorded adds them to the diff for the history.
-func withdrawals(tx *state.Tx, diff revision.Diff) (others []*model.UnreleasedRow, recorded revision.Diff) {
-	others = revision.Overlapping(tx, diff)
-	recorded = diff
-	for _, canceled := range slices.Backward(state.Notes[withdrawn](tx)) {
-		recorded = revision.LoadDiff(tx, diff.OrgID, canceled.Before, canceled.After).Inverse().Then(recorded)
-		for _, u := range revision.ListUnreleased(tx, diff.OrgID) {
-			if !u.Open && slices.Contains(u.Revisions, canceled.ID) && !slices.Contains(others, u) {
+func (w *write) withdrawals(tx *state.Tx, diff revision.Diff) (others []*model.UnreleasedRow, recorded revision.Diff) {
+	others = revision.Overlapping(tx, w.Track, diff)
+	add := func(all []*model.UnreleasedRow, isReplaced func(*model.UnreleasedRow) bool) {
+		for _, u := range all {
+			isListed := func(other *model.UnreleasedRow) bool { return other.Rollout == u.Rollout }
+			if isReplaced(u) && !slices.ContainsFunc(others, isListed) {
 				others = append(others, u)
 			}
 		}
 	}
 
+	recorded = diff
+	for _, canceled := range slices.Backward(state.Notes[withdrawn](tx)) {
+		recorded = revision.LoadDiff(tx, diff.OrgID, canceled.Before, canceled.After).Inverse().Then(recorded)
+		add(revision.ListUnreleased(tx, diff.OrgID), func(u *model.UnreleasedRow) bool {
+			return !u.Open && slices.Contains(u.Revisions, canceled.ID)
+		})
+	}
+
+	for _, track := range state.Notes[takesOver](tx) {
+		add(UnreleasedIn(tx, diff.OrgID, model.TrackID(track)), func(u *model.UnreleasedRow) bool { return !u.Open })
+	}
+
+	// If one promotion could pass another, a host would have a state that the source has never released.
+	if w.edit != nil && w.edit.kind == model.RevisionPromotion {
+		add(UnreleasedIn(tx, diff.OrgID, w.Track), func(u *model.UnreleasedRow) bool { return u.Open && promotes(tx, u) })
+	}
+
 	return others, recorded
+}
+
+// promotes reports whether unreleased revisions include a promotion.
+func promotes(r state.Reader, u *model.UnreleasedRow) bool {
+	return slices.ContainsFunc(u.Revisions, func(id string) bool {
+		row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(u.OrgID, id))
+		return ok && row.Kind == model.RevisionPromotion
+	})
 }
 
 // deliverRevision records a diff as a revision of ro. It either releases the revision immediately, or holds it back and
 // lists the hosts that will get a turn.
 func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revision.Diff, waves model.Waves) error {
-	others, recorded := withdrawals(tx, diff)
-
+	others, recorded := w.withdrawals(tx, diff)
 	if err := checkMayJoin(tx, ro, others); err != nil {
 		return err
 	}
@@ -46,7 +69,7 @@ func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revisio
 		ro.Title = diff.Title(tx.Untracked())
 	}
 
-	row, err := recordRevision(tx, recorded, ro.Title)
+	row, err := w.record(tx, recorded, ro.Title)
 	if err != nil {
 		return err
 	}
@@ -57,11 +80,11 @@ func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revisio
 		return err
 	}
 
-	reach := noteReach(tx, diff, others)
+	reach := noteReach(tx, w.Track, diff, others)
 	held := diff
 	if len(others) == 0 {
 		if !mayNeedWaves(tx, ro, waves) {
-			return w.planRows(tx, w.names, w.writeOptions())
+			return w.planRows(tx, w.allNames(), w.writeOptions())
 		}
 
 		held = diff.Only(tx, func(name state.RowName) bool { return !isForNewMachine(tx, diff, name) })
@@ -69,10 +92,10 @@ func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revisio
 
 	unheld := *ro
 	ro.Windows = closedWindows(tx, ro, reach)
-	err = tx.Atomic(func() error { return hold(tx, ro, held, others, waves, w.writeOptions()) })
+	err = tx.Atomic(func() error { return w.hold(tx, ro, held, others, waves) })
 	if errors.Is(err, errNothingToHold) {
 		*ro = unheld
-		return w.planRows(tx, w.names, w.writeOptions())
+		return w.planRows(tx, w.allNames(), w.writeOptions())
 	}
 
 	if err != nil {
@@ -80,9 +103,15 @@ func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revisio
 	}
 
 	// The rest of the write takes effect now. A host's row has both held and live fields.
-	live := slices.DeleteFunc(slices.Clone(w.names), func(name state.RowName) bool {
+	live := slices.DeleteFunc(slices.Clone(w.allNames()), func(name state.RowName) bool {
 		return held.Before.Has(name) && name.Table != string(model.LevelHost)
 	})
+
+	// The rollout of a track hides nothing from the other tracks.
+	if w.Track != model.MainTrack {
+		live = append(live, w.names...)
+	}
+
 	return w.planRows(tx, live, model.WriteOptions{})
 }
 
@@ -106,13 +135,13 @@ func isForNewMachine(tx *state.Tx, diff revision.Diff, name state.RowName) bool 
 
 // noteReach tells the gates which hosts a diff can affect, and returns them. That includes the rollouts that it
 // replaces, because joining restarts them. The result is empty if the organization has no gates.
-func noteReach(tx *state.Tx, diff revision.Diff, others []*model.UnreleasedRow) revision.Reach {
+func noteReach(tx *state.Tx, track model.TrackID, diff revision.Diff, others []*model.UnreleasedRow) revision.Reach {
 	if len(GatesOf(tx, diff.OrgID)) == 0 {
 		return revision.Reach{}
 	}
 
 	r := tx.Untracked()
-	reach := revision.ReachOf(r, revision.Joined(r, diff, others))
+	reach := revision.ReachOf(r, track, revision.Joined(r, diff, others))
 	for _, u := range others {
 		for _, hostID := range state.Keys[model.PositionRow](r, model.AheadWith(u.Rollout)) {
 			reach.Hosts[hostID] = true
@@ -131,9 +160,14 @@ func checkMayJoin(r state.Reader, ro *model.RolloutRow, others []*model.Unreleas
 		return nil
 	}
 
+	alternative := ""
+	if others[i].Waits {
+		alternative = ", or fix an environment that has promoteFrom with muster apply --hotfix"
+	}
+
 	return model.Errorf(model.Conflict, "an emergency cannot change the same objects as %s, which is not released yet: "+
-		"cancel it with muster rollout cancel %s, and then repeat the emergency", describeUnreleased(r, others[i]),
-		others[i].Rollout)
+		"cancel it with muster rollout cancel %s, and then repeat the emergency%s", describeUnreleased(r, others[i]),
+		others[i].Rollout, alternative)
 }
 
 // describeUnreleased names a rollout and its revisions, as in "rollout 1a2b (revision 41, 42)".
@@ -151,15 +185,15 @@ var errNothingToHold = errors.New("the revision needs no waves")
 
 // hold hides a diff from all hosts, makes ro replace the other rollouts, and lists the hosts that will get a turn. It
 // returns errNothingToHold if it turns out that ro needs no waves.
-func hold(
+func (w *write) hold(
 	tx *state.Tx, ro *model.RolloutRow, diff revision.Diff, others []*model.UnreleasedRow, waves model.Waves,
-	options model.WriteOptions,
 ) error {
 	if len(others) == 0 && diff.IsEmpty() {
 		return errNothingToHold
 	}
 
-	u := &model.UnreleasedRow{OrgID: ro.OrgID, Rollout: ro.ID, Revisions: ro.Revisions, Options: options}
+	u := &model.UnreleasedRow{OrgID: ro.OrgID, Rollout: ro.ID, Revisions: ro.Revisions, Options: w.writeOptions()}
+	u.Route = w.Route
 	if err := revision.Hold(tx, u, diff, others); err != nil {
 		return err
 	}
@@ -185,6 +219,10 @@ func hold(
 	}
 
 	edit := revision.LoadDiff(tx, u.OrgID, u.Before, u.After).Edit(tx.Untracked())
+	if u.Track != model.MainTrack {
+		edit = revision.EditOfTrack(u.OrgID, u.Track)
+	}
+
 	if edit.Applications || len(edit.Owners) > 0 {
 		ro.Edit = &edit
 	}
@@ -346,7 +384,8 @@ func FindHosts(tx *state.Tx, u *model.UnreleasedRow) ([]string, error) {
 // candidatesFor returns the hosts whose turn in an open rollout may change something.
 func candidatesFor(tx *state.Tx, u *model.UnreleasedRow) []string {
 	r := tx.Untracked()
-	delta := revision.DeltaOf(revision.At(r, u.OrgID), revision.At(r, u.OrgID, u.Rollout), u.OrgID, revision.RowsOf(r, u))
+	released := revision.At(r, u.OrgID, u.Track)
+	delta := revision.DeltaOf(released, revision.At(r, u.OrgID, u.Track, u.Rollout), u.OrgID, revision.RowsOf(r, u))
 	delta.WriteOptions = u.Options
 	if delta.Roles {
 		// Matching every host is expensive, so wait until the organization may start such work.
@@ -396,7 +435,7 @@ func turnMove(r state.Reader, u *model.UnreleasedRow, hostID string) *move {
 		m := &move{orgID: u.OrgID, rows: &state.RowSet{}}
 		m.rows.Capture(was, names...)
 		m.delta = revision.DeltaOf(was, revision.Next(r, hostID, u), u.OrgID, names)
-		m.delta.WriteOptions = u.Options
+		m.delta.WriteOptions = u.OptionsFor(revision.TrackOfHost(r, hostID), u.Options)
 		m.scope = plan.NewScope(r, u.OrgID, &m.delta)
 		return m
 	})
@@ -445,16 +484,20 @@ func Release(tx *state.Tx, ro *model.RolloutRow) error {
 
 	earlier := tx.Snapshot()
 	names := revision.RowsOf(tx, u)
-	revision.Release(tx, u)
-	m := moveSince(tx, earlier, ro.OrgID, names)
-	m.released = ro.ID
-	m.delta.WriteOptions = u.Options
+	if err := revision.Release(tx, u); err != nil {
+		return err
+	}
+
 	if err := state.Put(tx, ro); err != nil {
 		return err
 	}
 
-	if err := planMove(tx, m); err != nil {
-		return err
+	for _, m := range movesSince(tx, earlier, ro.OrgID, names) {
+		m.released = ro.ID
+		m.delta.WriteOptions = u.OptionsFor(m.track, u.Options)
+		if err := planMove(tx, m); err != nil {
+			return err
+		}
 	}
 
 	return EnlistOwn(tx, ro)
@@ -481,8 +524,15 @@ func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
 		return err
 	}
 
-	// The rows have changed in the latest state, but in no view.
-	markDelivered(tx)
+	// The rows have changed in the latest state, but in no view that the rollout applies to. The other tracks can have
+	// read the rows of a direct revision through links.
+	w := takeWrite(tx, ro.OrgID)
+	if u.Track != model.MainTrack {
+		if err := w.planRows(tx, w.names, model.WriteOptions{}); err != nil {
+			return err
+		}
+	}
+
 	return unmarkReverted(tx, u)
 }
 
@@ -491,13 +541,13 @@ func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
 func unmarkReverted(tx *state.Tx, u *model.UnreleasedRow) error {
 	isRevert := func(id string) bool {
 		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(u.OrgID, id))
-		return ok && row.Reverts != ""
+		return ok && len(row.Undoes) > 0
 	}
+
 	if !slices.ContainsFunc(u.Revisions, isRevert) {
 		return nil
 	}
 
-	// A revert names only one of the revisions that it reverts, so search for the others.
 	for _, original := range state.List[model.RevisionRow](tx.Untracked(), model.ObjectsOf(u.OrgID)) {
 		if !slices.Contains(u.Revisions, original.RevertedBy) {
 			continue
@@ -513,9 +563,11 @@ func unmarkReverted(tx *state.Tx, u *model.UnreleasedRow) error {
 		}
 
 		// If the original is a revert too, it is in effect again.
-		err = revision.Update(tx, u.OrgID, original.Reverts, func(row *model.RevisionRow) { row.RevertedBy = original.ID })
-		if err != nil {
-			return err
+		for _, id := range original.Undoes {
+			err = revision.Update(tx, u.OrgID, id, func(row *model.RevisionRow) { row.RevertedBy = original.ID })
+			if err != nil {
+				return err
+			}
 		}
 	}
 
@@ -526,7 +578,6 @@ func unmarkReverted(tx *state.Tx, u *model.UnreleasedRow) error {
 // ro to deliver them. For a canceled revision, it takes the revision off the hosts that have it. It returns a Conflict
 // error if a row was edited again, or if a revision has expired.
 func RevertRevisions(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
-
 	tx.Note(historyOnly{})
 	for _, id := range slices.Backward(ids) {
 		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(ro.OrgID, id))
@@ -537,7 +588,6 @@ func RevertRevisions(tx *state.Tx, ro *model.RolloutRow, ids []string, waves mod
 		if err := revertRevision(tx, row); err != nil {
 			return err
 		}
-
 	}
 
 	if _, err := BeginRollout(tx, ro, waves); err != nil {
@@ -556,10 +606,14 @@ func MarkReverted(tx *state.Tx, ro *model.RolloutRow, ids []string) error {
 			continue
 		}
 
-		err := errors.Join(
-			revision.Update(tx, ro.OrgID, row.Reverts, func(original *model.RevisionRow) { original.RevertedBy = "" }),
-			revision.Update(tx, ro.OrgID, row.ID, func(row *model.RevisionRow) { row.RevertedBy = own }),
-			revision.Update(tx, ro.OrgID, own, func(revert *model.RevisionRow) { revert.Reverts = row.ID }))
+		if err := markReverted(tx, row, own, ids); err != nil {
+			return err
+		}
+
+		err := revision.Update(tx, ro.OrgID, own, func(revert *model.RevisionRow) {
+			revert.Reverts = row.ID
+			revert.Undoes = append(revert.Undoes, row.ID)
+		})
 		if err != nil {
 			return err
 		}
@@ -568,18 +622,42 @@ func MarkReverted(tx *state.Tx, ro *model.RolloutRow, ids []string) error {
 	return nil
 }
 
+// markReverted records that the revision with the ID own reverts row. The revisions that row has reverted are then in
+// effect again, unless they are among the IDs that own reverts too.
+func markReverted(tx *state.Tx, row *model.RevisionRow, own string, reverted []string) error {
+	for _, id := range row.Undoes {
+		err := revision.Update(tx, row.OrgID, id, func(original *model.RevisionRow) {
+			if original.RevertedBy == row.ID && !slices.Contains(reverted, id) {
+				original.RevertedBy = ""
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	return revision.Update(tx, row.OrgID, row.ID, func(row *model.RevisionRow) { row.RevertedBy = own })
+}
+
 func revertRevision(tx *state.Tx, row *model.RevisionRow) error {
 	if row.RevertedBy != "" {
 		return nil
 	}
 
+	diff := revision.LoadDiff(tx, row.OrgID, row.Before, row.After)
+	if row.EditsTrack() {
+		editTrack(tx, row.OrgID, trackEdit{row.Track, model.RevisionRevert, diff.Names()})
+	}
+
 	if row.Canceled {
 		tx.Note(withdrawn{row})
-
 		return nil
 	}
 
-	diff := revision.LoadDiff(tx, row.OrgID, row.Before, row.After)
+	if row.EditsTrack() {
+		return restorer().RevertInTrack(tx, row)
+	}
+
 	if err := restorer().Revert(tx, diff); err != nil {
 		return err
 	}
@@ -622,10 +700,12 @@ func checkDeleted(tx *state.Tx, row state.Row) error {
 	return nil
 }
 
-// OverlapsUnreleased reports whether the transaction's undelivered writes overlap an unreleased revision.
+// OverlapsUnreleased reports whether the transaction's undelivered writes overlap an unreleased revision, in any track.
 func OverlapsUnreleased(tx *state.Tx, orgID string) bool {
 	w := pendingWrites(tx)[orgID]
-	return w != nil && len(revision.Overlapping(tx, w.diff(tx))) > 0
+	return w != nil && slices.ContainsFunc(revision.TrackIDs(tx, orgID), func(track model.TrackID) bool {
+		return len(revision.Overlapping(tx, track, w.diff(tx))) > 0
+	})
 }
 
 // DeliverTurn delivers what an action on a selection has written in one host's turn. The action has a single revision
@@ -633,12 +713,21 @@ func OverlapsUnreleased(tx *state.Tx, orgID string) bool {
 // because one host's turn cannot join another rollout.
 func DeliverTurn(tx *state.Tx, orgID, hostID string) error {
 	w := takeWrite(tx, orgID)
-	diff := w.diff(tx)
-	if !diff.IsEmpty() {
-		noteReach(tx, diff, nil)
+	diff, err := w.route(tx)
+	if err != nil {
+		return err
 	}
 
-	if others := revision.Overlapping(tx, diff); len(others) > 0 {
+	if w.Waits {
+		return model.Errorf(model.Conflict, "it depends on a revision that is waiting for promotion to %s: promote it, "+
+			"and then retry this host", revision.TrackName(tx, revision.TrackOfHost(tx, hostID)))
+	}
+
+	if !diff.IsEmpty() {
+		noteReach(tx, w.Track, diff, nil)
+	}
+
+	if others := revision.Overlapping(tx, w.Track, diff); len(others) > 0 {
 		return model.Errorf(model.Conflict, "%s changes the same thing and is not released: finish or revert it, "+
 			"and then retry this host", describeUnreleased(tx, others[0]))
 	}

@@ -25,7 +25,7 @@ func CreateRole(tx *state.Tx, orgID string, doc model.Role) (*model.RoleRow, err
 		return nil, model.Errorf(model.Conflict, "this organization has %d roles, which is the maximum: delete one", maxRoles)
 	}
 
-	role := &model.RoleRow{Object: model.NewObject(orgID, orgID, doc.Name)}
+	role := &model.RoleRow{Object: newSharedObject(tx, &model.RoleRow{}, orgID, doc.Name)}
 	if err := fillRole(tx, role, doc); err != nil {
 		return nil, err
 	}
@@ -194,6 +194,9 @@ func fleetTables() []state.TableDef {
 		})),
 		internal(sealed, state.TableOptions[model.UnreleasedRow]{
 			Sealed: func(_ state.Reader, u *model.UnreleasedRow) string { return u.OrgID },
+		}),
+		internal(sealed, state.TableOptions[model.TrackRow]{
+			Sealed: func(_ state.Reader, t *model.TrackRow) string { return t.OrgID },
 		}),
 		internal(sealed, state.TableOptions[model.HostListRow]{
 			Sealed: func(_ state.Reader, l *model.HostListRow) string { return l.OrgID },

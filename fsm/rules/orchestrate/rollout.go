@@ -179,7 +179,13 @@ func (w *write) beginRollout(tx *state.Tx, ro *model.RolloutRow, requested model
 		return false, err
 	}
 
-	if diff := w.diff(tx); diff.IsEmpty() && !ro.Reverts {
+	diff, err := w.route(tx)
+	if err != nil {
+		return false, err
+	}
+
+	// A promotion is recorded even if it changes no row, because its revisions no longer wait.
+	if diff.IsEmpty() && !ro.Reverts && w.edit == nil {
 		err = w.plan(tx)
 	} else {
 		err = w.deliverRevision(tx, ro, diff, requested)

@@ -57,6 +57,7 @@ func textOf(value json.RawMessage) (text string) {
 // do not stop or disable. Templates of installers receive them as _applications.
 func SoftwareOf(latest state.Reader, host *model.HostRow) (packages, services []string) {
 	r := revision.ViewOf(latest, host.ID)
+
 	// The lists are not nil, so that templates receive [] instead of null.
 	packages = []string{}
 	services = []string{}

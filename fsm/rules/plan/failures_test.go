@@ -70,7 +70,10 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		"a file that is applied": {[]func(failedHost){applyFile, good}, model.HostError},
 		"an edit, which finishes the installation": {[]func(failedHost){upload, good}, model.HostReady},
 		"a handler that runs":                      {[]func(failedHost){run, good}, model.HostError},
-		"the rest again":                           {[]func(failedHost){upload, good, retry(0, false), good}, model.HostReady},
+		"the rest again": {
+			[]func(failedHost){upload, good, retry(0, false), good},
+			model.HostReady,
+		},
 		"the rest again, and it fails": {[]func(failedHost){retry(0, false), func(w failedHost) {
 			partly(w.World, w.h, 3)
 		}, applyFile, good}, model.HostError},

@@ -75,7 +75,7 @@ const maxFormerSecrets = 64
 // knownSecrets returns the former secret values of a host, the oldest first, and then the present ones.
 func knownSecrets(r state.Reader, h *model.HostRow) []string {
 	present := model.Union(secretTexts(revision.ViewOf(r, h.ID), h))
-	if len(revision.ListUnreleased(r, h.OrgID)) > 0 {
+	if len(revision.Versions(r, h.OrgID)) > 1 {
 		present = model.Union(present, secretTexts(revision.Latest(r), h))
 	}
 

@@ -92,7 +92,12 @@ func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
 		return out
 	}
 
+	// The host may not have received the revision that marks the setting as secret.
 	out = out.Or(model.ParseSecrecy(row.Schema))
+	if latest, ok := state.Get[model.SettingRow](revision.Latest(m.r), row.Key()); ok {
+		out = out.Or(model.ParseSecrecy(latest.Schema))
+	}
+
 	if row.Kind() != model.SettingLink || len(seen) >= MaxLinks || slices.Contains(seen, row.Key()) {
 		return out
 	}

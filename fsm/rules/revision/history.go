@@ -27,6 +27,10 @@ func Record(tx *state.Tx, row *model.RevisionRow, diff Diff) (err error) {
 		row.Edit = diff.Edit(tx)
 	}
 
+	if row.EditsTrack() {
+		row.Edit = EditOfTrack(row.OrgID, row.Track)
+	}
+
 	if err := state.AppendLog(tx, model.RevisionLogOf(row.OrgID), []byte(row.ID)); err != nil {
 		return err
 	}
@@ -164,6 +168,12 @@ func (d Diff) Edit(r state.Reader) (edit model.Edit) {
 	}
 
 	return edit
+}
+
+// EditOfTrack is like Diff.Edit for a change of a track's rows. That changes even the shared objects in one environment
+// only, so the permissions for that environment apply.
+func EditOfTrack(orgID string, track model.TrackID) model.Edit {
+	return model.Edit{Owners: []model.Owner{{Level: model.LevelEnvironment, OrgID: orgID, ID: string(track)}}}
 }
 
 // Describe names a row of the diff for users, such as "setting port of environment Prod". It never shows a value.

@@ -94,8 +94,8 @@ func intersect(a, b map[state.RowName]bool) bool {
 	return false
 }
 
-// Overlapping returns the unreleased revisions that a diff overlaps, whether their rollouts are open or not.
-func Overlapping(r state.Reader, diff Diff) (overlapping []*model.UnreleasedRow) {
+// Overlapping returns the unreleased revisions of a track that a diff overlaps, whether their rollouts are open or not.
+func Overlapping(r state.Reader, track model.TrackID, diff Diff) (overlapping []*model.UnreleasedRow) {
 	unreleased := ListUnreleased(r, diff.OrgID)
 	if len(unreleased) == 0 {
 		return nil
@@ -103,7 +103,7 @@ func Overlapping(r state.Reader, diff Diff) (overlapping []*model.UnreleasedRow)
 
 	own := footprintOf(r, diff)
 	for _, u := range unreleased {
-		if own.overlaps(footprintOf(r, LoadDiff(r, u.OrgID, u.Before, u.After))) {
+		if u.Track == track && own.overlaps(footprintOf(r, LoadDiff(r, u.OrgID, u.Before, u.After))) {
 			overlapping = append(overlapping, u)
 		}
 	}

@@ -45,7 +45,7 @@ func TestDiffsOverlapThroughRowsNamesAndReferences(t *testing.T) {
 		"a link to a new application":        {put(f.env(), link), true},
 	} {
 		tx, diff := f.try(c.write)
-		if got := len(revision.Overlapping(tx, diff)) > 0; diff.IsEmpty() || got != c.overlaps {
+		if got := len(revision.Overlapping(tx, model.MainTrack, diff)) > 0; diff.IsEmpty() || got != c.overlaps {
 			t.Errorf("%s: changes %v, overlaps: %v", name, diff.Names(), got)
 		}
 	}

@@ -17,20 +17,66 @@ type Reach struct {
 	Environments map[string]bool // by ID; includes all their hosts, also the future ones
 }
 
-// ReachOf returns the reach of a diff whose rows are in the latest state r. It considers every version of the state
+// ReachOf returns the reach of a diff whose rows are in the head of a track. It considers every version of the state
 // that some host has. It never evaluates templates, conditions or labels, because those can change without this
 // revision.
-func ReachOf(r state.Reader, diff Diff) Reach {
-	before, _ := diff.States(r)
-	b := reachBuilder{
-		Reach:  Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}},
-		orgID:  diff.OrgID,
-		latest: r,
-		states: append(Versions(r, diff.OrgID), before),
+//
+// The reach stops at a track that holds its own version of the rows. Only the members of host lists cross that
+// boundary.
+func ReachOf(r state.Reader, edited model.TrackID, diff Diff) Reach {
+	var builders []*reachBuilder
+	var lists []model.OwnerKeys
+	for _, track := range TrackIDs(r, diff.OrgID) {
+		visible := diff.Only(r, func(name state.RowName) bool {
+			return track == edited || (edited == model.MainTrack && !Holds(r, track, name))
+		})
+
+		b := newReachBuilder(r, track, visible)
+		lists = append(lists, b.affectedHostLists(append(Versions(r, diff.OrgID), b.before), visible)...)
+		builders = append(builders, b)
 	}
 
-	names := diff.Names()
-	delta := DeltaOf(before, r, diff.OrgID, names)
+	reach := Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}}
+	for _, b := range builders {
+		b.addDiff(lists)
+		maps.DeleteFunc(b.Hosts, func(id string, _ bool) bool { return TrackOfHost(r, id) != b.track })
+		maps.DeleteFunc(b.Environments, func(id string, _ bool) bool { return TrackOf(r, id) != b.track })
+		maps.Copy(reach.Hosts, b.Hosts)
+		maps.Copy(reach.Environments, b.Environments)
+	}
+
+	return reach
+}
+
+// reachBuilder finds the reach of a diff within one track.
+type reachBuilder struct {
+	Reach
+	orgID          string
+	track          model.TrackID
+	diff           Diff
+	before, latest state.Reader // the head of the track without the diff, and with it
+	states         []state.Reader
+	owners         map[model.Owner]bool // already added
+}
+
+func newReachBuilder(r state.Reader, track model.TrackID, diff Diff) *reachBuilder {
+	head := Head(r, track)
+	before, _ := diff.States(head)
+	return &reachBuilder{
+		Reach:  Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}},
+		orgID:  diff.OrgID,
+		track:  track,
+		diff:   diff,
+		before: before,
+		latest: head,
+		states: append(versionsOf(r, diff.OrgID, track), before),
+	}
+}
+
+// addDiff adds the reach of the builder's diff, and the readers of the host lists that it can change.
+func (b *reachBuilder) addDiff(lists []model.OwnerKeys) {
+	names := b.diff.Names()
+	delta := DeltaOf(b.before, b.latest, b.orgID, names)
 	for _, id := range delta.AppIDs {
 		b.addApplication(id)
 	}
@@ -38,28 +84,17 @@ func ReachOf(r state.Reader, diff Diff) Reach {
 	for _, name := range names {
 		switch name.Table {
 		case tableRole:
-			delta.Settings = append(delta.Settings, b.addEditedRole(before, name.Key)...)
+			delta.Settings = append(delta.Settings, b.addEditedRole(name.Key)...)
 		case tableHost, tableContext:
-			hostID := diff.HostOf(r, name)
+			hostID := b.diff.HostOf(b.latest, name)
 			b.Hosts[hostID] = true
 			delta.Settings = append(delta.Settings, b.roleSettings(name.Table == tableHost)...)
 		}
 	}
 
-	delta.Settings = append(delta.Settings, b.affectedHostLists(diff)...)
-	for _, place := range Places(diff.OrgID, delta.Settings, b.states...) {
+	for _, place := range Places(b.orgID, append(delta.Settings, lists...), b.states...) {
 		b.addOwner(place.Owner)
 	}
-
-	return b.Reach
-}
-
-type reachBuilder struct {
-	Reach
-	orgID  string
-	latest state.Reader
-	states []state.Reader
-	owners map[model.Owner]bool // already added
 }
 
 // addOwner adds the hosts that inherit, or may come to inherit, the settings of an owner.
@@ -132,8 +167,8 @@ func (b *reachBuilder) addRole(id string) {
 }
 
 // addEditedRole adds the reach of an edit to a role, and returns the role's settings as targets of links.
-func (b *reachBuilder) addEditedRole(before state.Reader, id string) []model.OwnerKeys {
-	if !DeltaOf(before, b.latest, b.orgID, []state.RowName{{Table: tableRole, Key: id}}).Roles {
+func (b *reachBuilder) addEditedRole(id string) []model.OwnerKeys {
+	if !DeltaOf(b.before, b.latest, b.orgID, []state.RowName{{Table: tableRole, Key: id}}).Roles {
 		return nil
 	}
 
@@ -174,9 +209,10 @@ func (b *reachBuilder) addApplication(id string) {
 	}
 }
 
-// affectedHostLists returns the host lists whose members the diff can change.
-func (b *reachBuilder) affectedHostLists(diff Diff) (lists []model.OwnerKeys) {
-	for _, r := range b.states {
+// affectedHostLists returns the host lists in any of the states that the diff can make a host of the track join or
+// leave.
+func (b *reachBuilder) affectedHostLists(states []state.Reader, diff Diff) (lists []model.OwnerKeys) {
+	for _, r := range states {
 		for _, list := range state.List[model.SettingRow](r, model.HostListsOf(b.orgID)) {
 			canChange := func(name state.RowName) bool { return b.canChangeList(diff, name, list.Hosts) }
 			if slices.ContainsFunc(diff.Names(), canChange) {
@@ -197,8 +233,11 @@ func (b *reachBuilder) canChangeList(diff Diff, name state.RowName, text string)
 	switch name.Table {
 	case tableRole:
 		old, current, _ := versions[model.RoleRow](diff.Before.Row(b.latest, name), diff.After.Row(b.latest, name))
-		return old != nil && current != nil &&
-			(readsRoles && (old.Query != current.Query || !slices.Equal(old.AppIDs, current.AppIDs)))
+		isEdited := old.Query != current.Query || !slices.Equal(old.AppIDs, current.AppIDs)
+		return readsRoles && isEdited &&
+			slices.ContainsFunc(lookup.All[model.EnvironmentRow](b.latest, b.orgID), func(env *model.EnvironmentRow) bool {
+				return b.canListIn(env, text)
+			})
 	case tableContext:
 		return readsApps && b.canList(diff.HostOf(b.latest, name), text)
 	case tableHost:
@@ -224,5 +263,10 @@ func (b *reachBuilder) canList(hostID, text string) bool {
 	}
 
 	env, ok := state.Get[model.EnvironmentRow](b.latest, host.EnvID())
-	return ok && canMatchIn(text, env.Name)
+	return ok && b.canListIn(env, text)
+}
+
+// canListIn reports whether an environment belongs to the track, and the selector of a host list allows it.
+func (b *reachBuilder) canListIn(env *model.EnvironmentRow, text string) bool {
+	return TrackOf(b.latest, env.ID) == b.track && canMatchIn(text, env.Name)
 }

@@ -14,7 +14,8 @@ import (
 // environment is reached.
 func (f *fixture) expectReach(what string, write rulestest.Write, want string) {
 	f.T.Helper()
-	reach := revision.ReachOf(f.try(write))
+	tx, diff := f.try(write)
+	reach := revision.ReachOf(tx, model.MainTrack, diff)
 	var names []string
 	for name, id := range map[string]string{"Default": f.Env, "Prod": f.prod} {
 		if reach.Environments[id] {

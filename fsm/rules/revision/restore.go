@@ -17,14 +17,7 @@ type Restorer struct {
 
 // restore writes the rows from before a diff. It skips the rows whose host or environment was deleted.
 func (rs Restorer) restore(tx *state.Tx, diff Diff) error {
-	// Owners must exist before their settings.
-	order := []string{tableApplication, tableRole, tableHostgroup, tableHost, tableContext, tableSetting}
-	names := diff.Names()
-	slices.SortStableFunc(names, func(a, b state.RowName) int {
-		return cmp.Compare(slices.Index(order, a.Table), slices.Index(order, b.Table))
-	})
-
-	for _, name := range names {
+	for _, name := range inOrderOfCreation(diff.Names()) {
 		current, _ := state.GetRow(tx, name.Table, name.Key)
 		old := withLiveParts(tx, name, diff.Before.Row(tx, name))
 		if old == nil && current != nil {
@@ -41,6 +34,15 @@ func (rs Restorer) restore(tx *state.Tx, diff Diff) error {
 	}
 
 	return nil
+}
+
+// inOrderOfCreation sorts names so that owners come before their settings, and returns them.
+func inOrderOfCreation(names []state.RowName) []state.RowName {
+	order := []string{tableApplication, tableRole, tableHostgroup, tableHost, tableContext, tableSetting}
+	slices.SortStableFunc(names, func(a, b state.RowName) int {
+		return cmp.Compare(slices.Index(order, a.Table), slices.Index(order, b.Table))
+	})
+	return names
 }
 
 // hasParent reports whether the row that a row belongs to exists.
@@ -143,7 +145,7 @@ func checkRevertible(r state.Reader, diff Diff, name state.RowName, current stat
 
 	row := diff.row(r, name)
 	ownerIsGone := current == nil && (row == nil || !hasParent(r, row))
-	if ownerIsGone || isSame(r, withLiveParts(r, name, diff.After.Row(r, name)), current) {
+	if ownerIsGone || diff.isCurrent(r, name) {
 		return nil
 	}
 

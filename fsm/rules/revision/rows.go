@@ -62,11 +62,8 @@ func (d Diff) States(r state.Reader) (before, after state.Reader) {
 
 // Only returns the part of the diff for whose rows keep returns true.
 func (d Diff) Only(r state.Reader, keep func(state.RowName) bool) Diff {
-	part := Diff{OrgID: d.OrgID, Before: &state.RowSet{}, After: &state.RowSet{}}
-	names := slices.DeleteFunc(d.Names(), func(name state.RowName) bool { return !keep(name) })
-	part.Before.Capture(state.Overlay(r, nil, d.Before), names...)
-	part.After.Capture(state.Overlay(r, nil, d.After), names...)
-	return part
+	before := subset(r, d.Before, keep)
+	return Diff{OrgID: d.OrgID, Before: before, After: subset(r, d.After, before.Has)}
 }
 
 // Inverse returns the diff that undoes d.

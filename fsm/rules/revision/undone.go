@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"maps"
 	"slices"
-	"strconv"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -16,12 +15,19 @@ import (
 func CheckNoUndo(tx *state.Tx, orgID string, override []int) error {
 	r := tx.Untracked()
 	diff := DiffOf(tx.Before(), r, orgID, state.WrittenSince(tx, tx.Before(), IsInput))
-	for _, undone := range state.List[model.RevisionRow](tx, model.UndoneRevisionsOf(orgID)) {
-		if undone.Before == "" {
+	undone := state.List[model.RevisionRow](tx, model.UndoneRevisionsOf(orgID))
+	return diff.CheckRestoresNone(r, slices.DeleteFunc(undone, (*model.RevisionRow).EditsTrack), override)
+}
+
+// CheckRestoresNone is like CheckNoUndo for a diff and the given canceled or reverted revisions.
+func (d Diff) CheckRestoresNone(r state.Reader, all []*model.RevisionRow, override []int) error {
+	orgID := d.OrgID
+	for _, undone := range all {
+		if undone.Before == "" || undone.Kind == model.RevisionRevert {
 			continue
 		}
 
-		what := restoredPart(r, diff, LoadDiff(r, orgID, undone.Before, undone.After))
+		what := restoredPart(r, d, LoadDiff(r, orgID, undone.Before, undone.After))
 		if what == "" {
 			continue
 		}
@@ -36,8 +42,13 @@ func CheckNoUndo(tx *state.Tx, orgID string, override []int) error {
 			how = "canceled"
 		}
 
+		remedy := "Remove that edit"
+		if undone.Kind == model.RevisionPromotion {
+			remedy = "Correct it before you promote again"
+		}
+
 		return model.Errorf(model.Conflict, "this would restore %s from revision %d, which was %s. "+
-			"Remove that edit, or add --override %s to deliver it anyway", what, numbers[0], how, strconv.Itoa(numbers[0]))
+			"%s, or add --override %[2]d to deliver it anyway", what, numbers[0], how, remedy)
 	}
 
 	return nil

@@ -1,6 +1,7 @@
 package revision
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -29,7 +30,7 @@ func Joined(r state.Reader, diff Diff, others []*model.UnreleasedRow) Diff {
 }
 
 // Hold hides the rows of a diff, which the transaction has already written, from every host until it has had its turn
-// in the rollout of u. The caller sets the rollout, revision and options in u.
+// in the rollout of u. The caller sets the rollout, revision, options and route in u.
 //
 // The rollout replaces others, which must include everything that the diff overlaps. It takes over the revisions of the
 // open ones. Hold returns a Conflict error if the organization has too many unreleased revisions.
@@ -56,9 +57,15 @@ func Hold(tx *state.Tx, u *model.UnreleasedRow, diff Diff, others []*model.Unrel
 		u.Replaces = model.Union(u.Replaces, other.Replaces)
 		u.Revisions = slices.Concat(other.Revisions, u.Revisions)
 		u.Options.Add(other.Options)
+		u.Waits = u.Waits || other.Waits
+		u.Direct = cmp.Or(u.Direct, other.Direct)
 		if err := closeRollout(tx, *other); err != nil {
 			return err
 		}
+	}
+
+	if u.Waits {
+		u.Direct = model.MainTrack
 	}
 
 	if deleteUnused(tx, u.OrgID) >= maxUnreleased {
@@ -159,17 +166,31 @@ func RowsOf(r state.Reader, u *model.UnreleasedRow) []state.RowName {
 
 // Release makes the revisions of an open rollout part of the released state. That moves the view of every host that has
 // not had its turn, so the caller must plan those hosts.
-func Release(tx *state.Tx, u *model.UnreleasedRow) {
+func Release(tx *state.Tx, u *model.UnreleasedRow) error {
 	state.Delete[model.UnreleasedRow](tx, u.Key())
 	for _, id := range u.Replaces {
 		state.Delete[model.UnreleasedRow](tx, model.RolloutKey(u.OrgID, id))
 	}
+
+	for _, id := range u.Revisions {
+		if err := Update(tx, u.OrgID, id, func(row *model.RevisionRow) { row.Released = tx.Now() }); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
-// Cancel removes the revisions of an open rollout from the latest state. No host's view moves: the hosts that had their
-// turn keep the revisions. restorer writes the earlier rows.
-func Cancel(tx *state.Tx, u *model.UnreleasedRow, restorer Restorer) error {
-	if err := restorer.restore(tx, LoadDiff(tx, u.OrgID, u.Before, u.After)); err != nil {
+// Cancel removes the revisions of an open rollout from the head of its track. No view in that track moves: the hosts
+// that had their turn keep the revisions. restorer writes the earlier rows.
+func Cancel(tx *state.Tx, u *model.UnreleasedRow, restorer Restorer) (err error) {
+	if u.Track == model.MainTrack {
+		err = restorer.restore(tx, LoadDiff(tx, u.OrgID, u.Before, u.After))
+	} else {
+		err = restorer.cancelInTrack(tx, u)
+	}
+
+	if err != nil {
 		return err
 	}
 
@@ -193,7 +214,7 @@ func CheckReleased(r state.Reader, orgID, objectID string) error {
 	for _, u := range ListUnreleased(r, orgID) {
 		diff := LoadDiff(r, orgID, u.Before, u.After)
 		for _, name := range diff.Names() {
-			if u.Open && strings.HasPrefix(name.Key+"/", objectID+"/") {
+			if u.Open && u.Track == model.MainTrack && strings.HasPrefix(name.Key+"/", objectID+"/") {
 				return model.Errorf(model.Conflict, "rollout %s changes %s and is not released yet: finish or cancel it first",
 					u.Rollout, diff.Describe(r, name))
 			}

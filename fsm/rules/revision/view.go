@@ -16,8 +16,8 @@ import (
 // reader lets View embed a state.Reader in an unexported field, so that only this package can create a View.
 type reader = state.Reader
 
-// View is the desired state of one host: the released state, plus the unreleased revisions that the host has received.
-// A view of a transaction sees the transaction's later writes, but not a later move of the host.
+// View is the desired state of one host: the released state of its track, plus the unreleased revisions that the host
+// has received. A view of a transaction sees the transaction's later writes, but not a later move of the host.
 type View struct {
 	reader
 	latest state.Reader
@@ -37,8 +37,11 @@ func ViewOf(r state.Reader, hostID string) View {
 		return view
 	}
 
+	track := TrackOf(latest, host.EnvID())
 	if unreleased := ListUnreleased(latest, host.OrgID); len(unreleased) > 0 {
-		view.reader = overlay(latest, unreleased, PositionOf(latest, hostID))
+		view.reader = overlay(latest, track, unreleased, PositionOf(latest, hostID))
+	} else {
+		view.reader = Head(latest, track)
 	}
 
 	return view
@@ -57,7 +60,7 @@ func (v View) Earlier(rows ...*state.RowSet) View {
 func Next(r state.Reader, hostID string, u *model.UnreleasedRow) View {
 	latest := Latest(r)
 	ahead := advanced(PositionOf(latest, hostID), u)
-	return View{reader: overlay(latest, ListUnreleased(latest, u.OrgID), ahead), latest: latest, hostID: hostID}
+	return View{reader: At(latest, u.OrgID, TrackOfHost(latest, hostID), ahead...), latest: latest, hostID: hostID}
 }
 
 // Latest returns the state from which a view was made. It returns any other reader unchanged.
@@ -69,37 +72,65 @@ func Latest(r state.Reader) state.Reader {
 	return r
 }
 
-// At returns the state that a host would see if it were ahead with the given rollouts. Without any, that is the
-// released state.
-func At(r state.Reader, orgID string, ahead ...string) state.Reader {
-	return overlay(r, ListUnreleased(r, orgID), ahead)
+// At returns the state that a host of a track would see if it were ahead with the given rollouts. Without any, that is
+// the track's released state.
+func At(r state.Reader, orgID string, track model.TrackID, ahead ...string) state.Reader {
+	return overlay(r, track, ListUnreleased(r, orgID), ahead)
 }
 
 // Versions returns readers that together show every version of each row that a host has or can get. The first is the
 // latest state, which is usually the only one.
-func Versions(r state.Reader, orgID string) []state.Reader {
+func Versions(r state.Reader, orgID string) (versions []state.Reader) {
 	r = Latest(r)
-	versions := []state.Reader{r}
+	for _, track := range TrackIDs(r, orgID) {
+		versions = append(versions, versionsOf(r, orgID, track)...)
+	}
+
+	return versions
+}
+
+// versionsOf is like Versions for the hosts of one track. The first version is the track's head.
+func versionsOf(r state.Reader, orgID string, track model.TrackID) []state.Reader {
+	versions := []state.Reader{Head(r, track)}
 	unreleased := ListUnreleased(r, orgID)
 	if len(unreleased) == 0 {
 		return versions
 	}
 
-	versions = append(versions, overlay(r, unreleased, nil))
+	versions = append(versions, overlay(r, track, unreleased, nil))
 	for _, u := range unreleased {
-		if !u.Open {
-			versions = append(versions, overlay(r, unreleased, []string{u.Rollout}))
+		if !u.Open && AppliesTo(u, track) {
+			versions = append(versions, overlay(r, track, unreleased, []string{u.Rollout}))
 		}
 	}
 
 	return versions
 }
 
-// overlay returns the state of a host that is ahead with the given rollouts.
-func overlay(latest state.Reader, unreleased []*model.UnreleasedRow, ahead []string) state.Reader {
+// AppliesTo reports whether unreleased revisions are part of the views of a track's hosts. The ones that edit the
+// latest state always are, although the track may hold its own version of their rows.
+func AppliesTo(u *model.UnreleasedRow, track model.TrackID) bool {
+	return u.Track == model.MainTrack || u.Track == track
+}
+
+// overlay returns the state of a host in a track that is ahead with the given rollouts.
+func overlay(latest state.Reader, track model.TrackID, unreleased []*model.UnreleasedRow, ahead []string) state.Reader {
+	sets := rolloutRows(latest, model.MainTrack, unreleased, ahead)
+	if track != model.MainTrack {
+		sets = slices.Concat(rolloutRows(latest, track, unreleased, ahead), []*state.RowSet{heldRows(latest, track)}, sets)
+	}
+
+	return state.Overlay(latest, withLiveParts, sets...)
+}
+
+// rolloutRows returns the rows that the rollouts of a track lay over its head, in order of precedence.
+func rolloutRows(
+	latest state.Reader, track model.TrackID, unreleased []*model.UnreleasedRow, ahead []string,
+) []*state.RowSet {
 	var kept, hidden []*state.RowSet
 	for _, u := range unreleased {
 		switch has := slices.Contains(ahead, u.Rollout); {
+		case u.Track != track:
 		case u.Open && !has:
 			hidden = append(hidden, state.MustRowSet(latest, u.OrgID, u.Before))
 		case !u.Open && has:
@@ -108,7 +139,7 @@ func overlay(latest state.Reader, unreleased []*model.UnreleasedRow, ahead []str
 	}
 
 	// A host that has kept a canceled or joined value has it in place of the released one.
-	return state.Overlay(latest, withLiveParts, append(kept, hidden...)...)
+	return append(kept, hidden...)
 }
 
 // PositionOf returns the IDs of the rollouts in which a host has had its turn. It may include rollouts that have been
@@ -124,9 +155,18 @@ func PositionOf(r state.Reader, hostID string) []string {
 // CheckCurrent returns a Conflict error if a host's view differs from the latest state in its own rows or in the named
 // ones. Copying from the host or its drift to the latest state would otherwise mix two versions.
 func CheckCurrent(r state.Reader, host *model.HostRow, names ...state.RowName) error {
+	track := TrackOf(r, host.EnvID())
+	waiting := Difference(r, host.OrgID, track)
+	for _, name := range waiting.Names() {
+		if slices.Contains(names, name) || waiting.HostOf(r, name) == host.ID {
+			return model.Errorf(model.Conflict, "host %q has another version of %s than the latest one: promote to %s first",
+				host.Name, waiting.Describe(r, name), TrackName(r, track))
+		}
+	}
+
 	position := PositionOf(r, host.ID)
 	for _, u := range ListUnreleased(r, host.OrgID) {
-		if u.Open == slices.Contains(position, u.Rollout) {
+		if u.Open == slices.Contains(position, u.Rollout) || !AppliesTo(u, track) {
 			continue
 		}
 
@@ -142,11 +182,26 @@ func CheckCurrent(r state.Reader, host *model.HostRow, names ...state.RowName) e
 	return nil
 }
 
+// CheckPromoted returns a Conflict error if an environment has another version of one of its own settings than the
+// latest state. A copy of the environment would get the version that has not been promoted.
+func CheckPromoted(r state.Reader, env *model.EnvironmentRow) error {
+	waiting := Difference(r, env.OrgID, TrackOf(r, env.ID))
+	for _, name := range waiting.Names() {
+		if waiting.environmentOf(r, name) == env.ID {
+			return model.Errorf(model.Conflict, "%s has another version of %s than the latest one: promote to %[1]s first",
+				env.Name, waiting.Describe(r, name))
+		}
+	}
+
+	return nil
+}
+
 // PositionKey returns a string that is the same for the hosts of an organization that have the same revisions.
 func PositionKey(r state.Reader, orgID, hostID string) string {
-	return strings.Join(slices.DeleteFunc(slices.Clone(PositionOf(r, hostID)), func(id string) bool {
+	ahead := slices.DeleteFunc(slices.Clone(PositionOf(r, hostID)), func(id string) bool {
 		return !isUnreleased(r, orgID, id)
-	}), " ")
+	})
+	return string(TrackOfHost(r, hostID)) + strings.Join(ahead, " ")
 }
 
 // advanced returns a position after a turn in the rollout of u.

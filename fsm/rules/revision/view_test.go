@@ -23,7 +23,7 @@ func TestHostSeesOnlyTheRolloutsInWhichItHadItsTurn(t *testing.T) {
 		t.Errorf("the latest state has %s", got)
 	}
 
-	if got := f.setting(revision.At(r, f.Org), "port").Value; string(got) != `"1"` {
+	if got := f.setting(revision.At(r, f.Org, model.MainTrack), "port").Value; string(got) != `"1"` {
 		t.Errorf("the released state has %s", got)
 	}
 
@@ -41,6 +41,7 @@ func TestHostSeesOnlyTheRolloutsInWhichItHadItsTurn(t *testing.T) {
 		revision.Release(tx, f.unreleased(port))
 		return nil
 	})
+
 	f.expectValues("port", "2 2 2")
 	f.expectValues("root", "- /srv -")
 }

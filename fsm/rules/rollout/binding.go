@@ -58,12 +58,20 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, ownRollout *model.Roll
 	return out, nil
 }
 
-// Terms returns the parts of a plan that do not belong to any host: the waves of the orchestration runs, and the steps
-// of the pipeline runs, that the dry run tx creates.
+// Terms returns the parts of a plan that do not belong to any host: the waves of the orchestration runs and the steps
+// of the pipeline runs that the dry run tx creates, and the revisions that it promotes or returns from.
 func Terms(tx *state.Tx) (terms []string) {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
 		if run := ro.Orchestration; run != nil {
 			terms = append(terms, run.ID+string(model.ToJSON(ro.Waves)))
+		}
+	}
+
+	// A revision can change something that no host uses yet.
+	for _, row := range state.Created[model.RevisionRow](tx) {
+		terms = slices.Concat(terms, row.Promotes)
+		if row.Reverts == "" {
+			terms = slices.Concat(terms, row.Undoes)
 		}
 	}
 

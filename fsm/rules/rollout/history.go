@@ -19,12 +19,19 @@ const maxRevisionHosts = 100
 type History struct {
 	viewer     Viewer
 	unreleased []*model.UnreleasedRow
+	tracks     []*model.TrackRow
+	waiting    map[model.TrackID]map[string]bool // IDs of the revisions that wait for each track, filled on first use
 }
 
 // NewHistory returns the history as the caller of a viewer may see it.
 func NewHistory(v Viewer) History {
 	v.index = v.revisionIndex()
-	return History{viewer: v, unreleased: revision.ListUnreleased(v.State, v.OrgID)}
+	return History{
+		viewer:     v,
+		unreleased: revision.ListUnreleased(v.State, v.OrgID),
+		tracks:     revision.ListTracks(v.State, v.OrgID),
+		waiting:    map[model.TrackID]map[string]bool{},
+	}
 }
 
 // Get returns the revision with a number. It returns a NotFound error if there is none, or if the caller may read
@@ -146,7 +153,12 @@ func (h History) describe(number int, row *model.RevisionRow) model.Revision {
 		Rollout:    row.Rollout,
 		Reverts:    h.viewer.index.Number(row.Reverts),
 		RevertedBy: h.viewer.index.Number(row.RevertedBy),
+		Kind:       row.Kind,
+		Promotes:   h.viewer.index.Numbers(row.Promotes...),
+		AwaitedBy:  h.awaitedBy(row),
 	}
+
+	doc.Environment = revision.TrackName(h.viewer.State, row.Track)
 
 	// The title and the messages may name any of the objects.
 	_, seesAll := h.visibleParts(row)

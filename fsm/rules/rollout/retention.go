@@ -205,7 +205,7 @@ func deleteSome(tx *state.Tx, key string) bool {
 
 // deleteOldRevisions deletes the revisions that exceed the same limits of age and number as rollouts. History counts
 // against the byte quota, so an organization that has nearly used up its quota also loses the older half of its
-// history. Unreleased revisions stay.
+// history. Unreleased revisions stay, and so do the hotfixes that a promotion must not replace silently.
 func deleteOldRevisions(ctx context.Context, store orchestrate.Store, limits *retention, orgID string) error {
 	view := limits.view
 	keep := maxRollouts
@@ -213,9 +213,13 @@ func deleteOldRevisions(ctx context.Context, store orchestrate.Store, limits *re
 		keep = min(keep, len(state.Keys[model.RevisionRow](view, model.ObjectsOf(orgID)))/2)
 	}
 
-	var unreleased, expired []string
+	var needed, expired []string
 	for _, u := range revision.ListUnreleased(view, orgID) {
-		unreleased = append(unreleased, u.Revisions...)
+		needed = append(needed, u.Revisions...)
+	}
+
+	for _, track := range revision.ListTracks(view, orgID) {
+		needed = append(needed, revision.IDs(revision.StandingOf(view, track).Hotfixes)...)
 	}
 
 	for row := range state.InOrder[model.RevisionRow](view, model.ObjectsOf(orgID), model.RevisionsByAge(orgID), "") {
@@ -223,7 +227,7 @@ func deleteOldRevisions(ctx context.Context, store orchestrate.Store, limits *re
 		switch {
 		case keep >= 0 && view.Now().Sub(row.Created) < maxAge:
 			limits.checkAgainAt(row.Created.Add(maxAge))
-		case !slices.Contains(unreleased, row.ID):
+		case !slices.Contains(needed, row.ID):
 			expired = append(expired, row.Key())
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -183,8 +184,38 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 	for _, c := range state.Changed[model.SettingRow](tx) {
 		if c.Old == nil || c.New == nil || !hasSameValue(c.Old, c.New) {
 			s := cmp.Or(c.New, c.Old)
-			all = append(all, trigger{s.Name, inheritsFrom(r, s.Owner)})
+			inherits := inheritsFrom(r, s.Owner)
+
+			// A track that holds the setting back triggers the orchestration when it is promoted.
+			all = append(all, trigger{s.Name, func(h *model.HostRow) bool {
+				return inherits(h) && !revision.Holds(r, revision.TrackOf(r, h.EnvID()), state.NameOf(s))
+			}})
 		}
+	}
+
+	return append(all, trackTriggers(tx)...)
+}
+
+// trackTriggers returns a trigger for each setting that a promotion, a hotfix or a revert changes in its track.
+func trackTriggers(tx *state.Tx) (all []trigger) {
+	track, diff, ok := orchestrate.TrackDiff(tx)
+	if !ok {
+		return nil
+	}
+
+	head := revision.Head(tx.Untracked(), track)
+	for _, name := range diff.Names() {
+		old, _ := diff.Before.Row(head, name).(*model.SettingRow)
+		current, _ := diff.After.Row(head, name).(*model.SettingRow)
+		s := cmp.Or(current, old)
+		if s == nil || (old != nil && current != nil && hasSameValue(old, current)) {
+			continue
+		}
+
+		inherits := inheritsFrom(head, s.Owner)
+		all = append(all, trigger{s.Name, func(h *model.HostRow) bool {
+			return revision.TrackOf(head, h.EnvID()) == track && inherits(h)
+		}})
 	}
 
 	return all

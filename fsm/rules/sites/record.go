@@ -70,6 +70,13 @@ func load(tx *state.Tx, orgID, name string) *model.SiteRow {
 	return row
 }
 
+// Get returns the record of a site, which is empty if the site has never been applied.
+func Get(tx *state.Tx, orgID, name string) model.Site {
+	site := load(tx, orgID, name).Site
+	site.Objects = append([]string{}, site.Objects...)
+	return site
+}
+
 // Record stores an apply as the site's last one, and makes the site the only owner of the objects and settings with the
 // given IDs. It returns a Conflict error if the organization has too many sites.
 func Record(tx *state.Tx, orgID string, doc model.SiteWrites, owned []string) (model.Site, error) {

@@ -384,6 +384,7 @@ func (c *createdRevisions) add(number int) {
 func (c *createdRevisions) take() []int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	numbers := slices.Sorted(slices.Values(c.numbers))
 	c.numbers = nil
 	return numbers

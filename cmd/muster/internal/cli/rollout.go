@@ -183,6 +183,7 @@ func listRollouts(s *session) error {
 			Failed  int    `json:"failed"`
 			Summary string `json:"revisionSummary,omitempty"`
 		}{Rollout: ro, Failed: ro.Counts.Failed}
+
 		if !s.whole() {
 			item.Summary = rolloutRevisionsText(ro)
 		}

@@ -1,0 +1,154 @@
+package revision
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Promotion is a change of a track to the released state of its source.
+type Promotion struct {
+	Standing
+	Diff      Diff                 // from the head of the track
+	Promotes  []*model.RevisionRow // the waiting revisions that it delivers, the oldest first
+	Remaining []*model.RevisionRow // the waiting revisions that it does not deliver
+	Commit    string               // Git commit that the track then runs
+}
+
+// PlanPromotion returns the promotion to a track, without writing anything. If upTo is not 0, the promotion omits the
+// source's revisions with a higher number. It returns a Conflict error if the source has never released that state.
+func PlanPromotion(r state.Reader, track *model.TrackRow, upTo int) (Promotion, error) {
+	history := state.Committed(r)
+	source := SourceOf(r, track.ID)
+	index := NewIndex(history, track.OrgID)
+	p := Promotion{Standing: StandingOf(history, track)}
+	var omitted []*state.RowSet
+	for _, row := range p.Waiting {
+		switch {
+		case IsOpen(r, row):
+			p.Remaining = append(p.Remaining, row)
+		case upTo > 0 && index.Number(row.ID) > upTo:
+			p.Remaining = append(p.Remaining, row)
+			omitted = append(omitted, state.MustRowSet(r, row.OrgID, row.Before))
+		default:
+			p.Promotes = append(p.Promotes, row)
+		}
+	}
+
+	if upTo > 0 {
+		if err := p.checkEndsAt(r, index, track, upTo); err != nil {
+			return p, err
+		}
+	}
+
+	// The oldest set comes first, and so takes precedence.
+	target := state.Overlay(At(r, track.OrgID, source), withLiveParts, omitted...)
+	names := namesIn(r, track.OrgID, track.ID, source)
+	for _, rows := range omitted {
+		// The track has a row of an omitted revision already if a hotfix has made the same edit.
+		names = append(names, rows.Names()...)
+	}
+
+	p.Diff = DiffOf(Head(r, track.ID), target, track.OrgID, names).For(r, track.ID)
+	p.Diff = p.Diff.Only(r, func(name state.RowName) bool {
+		// If no track holds one of the environment's own rows, its last edit went there directly.
+		return p.Diff.environmentOf(r, name) != string(track.ID) || Holds(r, track.ID, name) || Holds(r, source, name)
+	})
+
+	_, p.Commit = Running(history, track.OrgID, source, upTo)
+	return p, nil
+}
+
+// checkEndsAt returns a Conflict error unless the revision with a number is the last one that the promotion delivers,
+// and the source has released it without any later one.
+func (p Promotion) checkEndsAt(r state.Reader, index *Index, track *model.TrackRow, number int) error {
+	i := slices.IndexFunc(p.Waiting, func(row *model.RevisionRow) bool { return index.Number(row.ID) == number })
+	source := SourceEnvironment(r, track.ID).Name
+	switch {
+	case i < 0:
+		return model.Errorf(model.Conflict, "revision %d is not waiting for promotion to %s: "+
+			"see muster promote for the revisions that are, or use muster revert to go back", number, TrackName(r, track.ID))
+	case IsOpen(r, p.Waiting[i]):
+		return model.Errorf(model.Conflict, "%s has not released revision %d: finish rollout %s first",
+			source, number, p.Waiting[i].Rollout)
+	}
+
+	for _, later := range p.Remaining {
+		isJoined := func(row *model.RevisionRow) bool { return row.Rollout == later.Rollout && row.Rollout != "" }
+		if i := slices.IndexFunc(p.Promotes, isJoined); i >= 0 {
+			return model.Errorf(model.Conflict, "%s has released revision %d only together with revision %d: "+
+				"promote both or neither", source, index.Number(p.Promotes[i].ID), index.Number(later.ID))
+		}
+	}
+
+	return nil
+}
+
+// CheckKeepsHotfixes returns a Conflict error if the promotion changes something that a hotfix has changed, unless
+// override has that hotfix's number. source is the name of the environment that it copies.
+func (p Promotion) CheckKeepsHotfixes(r state.Reader, source string, override []int) error {
+	index := NewIndex(state.Committed(r), p.Diff.OrgID)
+	for _, hotfix := range p.Hotfixes {
+		number := index.Number(hotfix.ID)
+		what := replacedPart(r, p.Diff, LoadDiff(r, hotfix.OrgID, hotfix.Before, hotfix.After))
+		if what != "" && !slices.Contains(override, number) {
+			return model.Errorf(model.Conflict, "this would replace hotfix %d (%s). If %s includes that fix, "+
+				"add --override %[1]d. Otherwise apply the fix there first", number, what, source)
+		}
+	}
+
+	return nil
+}
+
+// replacedPart describes something that both diffs change, or returns "".
+func replacedPart(r state.Reader, diff, hotfix Diff) string {
+	for _, name := range hotfix.Names() {
+		if !diff.Before.Has(name) {
+			continue
+		}
+
+		changed := changedParts(r, diff, name)
+		for _, part := range changedParts(r, hotfix, name) {
+			if slices.Contains(changed, part) {
+				return part + diff.Describe(r, name)
+			}
+		}
+	}
+
+	return ""
+}
+
+// changedParts returns the sorted keys of partsOf in which a diff changes a row.
+func changedParts(r state.Reader, diff Diff, name state.RowName) []string {
+	parts := func(set *state.RowSet) map[string][]byte {
+		row := withLiveParts(r, name, set.Row(r, name))
+		app, isApplication := row.(*model.ApplicationRow)
+		if !isApplication {
+			return map[string][]byte{"": model.ToJSON(versionedPart(r, row))}
+		}
+
+		// partsOf omits what a revert cannot be mistaken for, but a hotfix may change anything.
+		all := partsOf(r, app)
+		secrets := slices.DeleteFunc(slices.Clone(app.Document.Parameters), func(param model.Parameter) bool {
+			return model.ParseSecrecy(param.Schema) == nil
+		})
+		for _, param := range secrets {
+			all["parameter "+param.Key+" of "] = model.ToJSON([]any{param.Value})
+		}
+
+		for tree, manifest := range app.Manifests {
+			all["the content of tree "+tree+" of "] = []byte(manifest.Content)
+		}
+
+		all[""] = model.ToJSON([]string{app.Name, app.Document.Description})
+		return all
+	}
+
+	old := parts(diff.Before)
+	current := parts(diff.After)
+	return slices.DeleteFunc(model.Union(slices.Collect(maps.Keys(old)), slices.Collect(maps.Keys(current))),
+		func(part string) bool { return bytes.Equal(old[part], current[part]) })
+}
