@@ -3977,6 +3977,69 @@ func (c *Client) RevertRevision(ctx context.Context, org string, revision string
 	return result[model.Rollout](ctx, c.request("revisions.revert", "", opts, org, revision))
 }
 
+// ListTracks returns what each environment runs and what is waiting for promotion. The list is empty if no environment has promoteFrom.
+//
+//	GET /organizations/{org}/tracks
+func (c *Client) ListTracks(ctx context.Context, org string, opts ...Option) ([]model.Track, error) {
+	return items[model.Track](ctx, c.request("tracks.list", "", opts, org))
+}
+
+// GetPromotionDiff returns a unified diff for each object and file that a promotion would change. Secrets are masked.
+//
+//	GET /organizations/{org}/environments/{env}/promotion/diff
+//
+// Options:
+//   - [WithTo]: Promote only the revisions up to this number.
+func (c *Client) GetPromotionDiff(ctx context.Context, org string, env string, opts ...Option) (model.PromotionDiff, error) {
+	return result[model.PromotionDiff](ctx, c.request("promotion.diff.show", "", opts, org, env))
+}
+
+// Promote delivers the released state of the environment in promoteFrom to this environment, as a new revision.
+//
+//	POST /organizations/{org}/environments/{env}/_promote
+//
+// Options:
+//   - [WithTo]: Promote only the revisions up to this number.
+//   - [WithOverride]: Numbers of revisions, separated by commas: hotfixes that may be replaced, canceled or reverted revisions that may be restored, and revisions that may be failing.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
+func (c *Client) Promote(ctx context.Context, org string, env string, opts ...Option) (model.TrackChange, error) {
+	return result[model.TrackChange](ctx, c.request("promotion.start", "", opts, org, env))
+}
+
+// RevertEnvironment returns an environment with promoteFrom to the state that it had at an earlier time, as a new revision.
+//
+//	POST /organizations/{org}/environments/{env}/_revert
+//
+// Options:
+//   - [WithTo]: The time to return to, such as 2026-01-31T12:00:00Z, or an age such as 24h.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
+func (c *Client) RevertEnvironment(ctx context.Context, org string, env string, opts ...Option) (model.TrackChange, error) {
+	return result[model.TrackChange](ctx, c.request("tracks.environment.revert", "", opts, org, env))
+}
+
+// RevertOrganization returns the environments without promoteFrom to the state of an earlier time, as a new revision.
+//
+//	POST /organizations/{org}/_revert
+//
+// Options:
+//   - [WithTo]: The time to return to, such as 2026-01-31T12:00:00Z, or an age such as 24h.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
+func (c *Client) RevertOrganization(ctx context.Context, org string, opts ...Option) (model.TrackChange, error) {
+	return result[model.TrackChange](ctx, c.request("tracks.main.revert", "", opts, org))
+}
+
 // ListStoredRequests returns the requests that were stored to run later, newest first.
 //
 //	GET /organizations/{org}/requests
@@ -4945,6 +5008,9 @@ func WithOrganization(value string) Option { return withQuery("organization", va
 // WithOther sets the query parameter other.
 func WithOther(value string) Option { return withQuery("other", value) }
 
+// WithOverride sets the query parameter override.
+func WithOverride(value string) Option { return withQuery("override", value) }
+
 // WithParts sets the query parameter parts.
 func WithParts(value bool) Option { return withQuery("parts", value) }
 
@@ -5030,7 +5096,7 @@ func WithTest(value bool) Option { return withQuery("test", value) }
 func WithText(value string) Option { return withQuery("text", value) }
 
 // WithTo sets the query parameter to.
-func WithTo(value string) Option { return withQuery("to", value) }
+func WithTo[T int | string](value T) Option { return withQuery("to", value) }
 
 // WithTrial sets the query parameter trial.
 func WithTrial(value time.Duration) Option { return withQuery("trial", value) }

@@ -358,8 +358,12 @@ func environmentType() Type {
 			Summary:  "Environments: sets of hosts with common settings",
 			Example:  "  muster environment create Dev -O acme\n  muster environment clone Dev Test -O acme",
 			Columns:  []Column{{"NAME", "name"}, {"HOSTS", "hosts"}, {"DESCRIPTION", "description"}},
-			Flags:    []Flag{descriptionFlag(), driftFlag()},
-			Waits:    true,
+			Flags: []Flag{descriptionFlag(), driftFlag(), {
+				Name:  "promote-from",
+				Field: "promoteFrom",
+				Help:  "environment that receives shared changes first, until you run muster promote; \"\" for none",
+			}},
+			Waits: true,
 		},
 	}
 }

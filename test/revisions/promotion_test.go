@@ -76,7 +76,7 @@ func TestPromotionHotfixAndRevertOfOneFile(t *testing.T) {
 	tuesday := s.now()
 
 	s.setOffline(s.p3, true)
-	s.expectConflict(promote(prod).with("canary=p1"), fmt.Sprintf("would replace hotfix %d (files conf of", fix))
+	s.expectConflict(promote(prod).with("canary=p1"), fmt.Sprintf("would replace hotfix %d (files /etc/web of", fix))
 	promotion := s.commit(promote(prod).with("canary=p1&" + override(fix)))
 	s.expectFile("web", "http2 v1 w1 limit", s.p1, s.p2)
 	s.expectWaiting("Prod")
@@ -385,7 +385,7 @@ func TestWindowOfProdDelaysOnlyThePromotion(t *testing.T) {
 func TestApprovalsOfProdApplyToWhatReachesProd(t *testing.T) {
 	s := newStagedShop(t)
 	s.addBalancerByPromotion("role:web")
-	s.do(request{"PUT", prod, object{"gates": model.Gates{Approvals: 1}}})
+	s.do(request{"PUT", prod, object{"gates": model.Gates{ApprovalAbove: new(0)}}})
 	needsApproval := func(r request) bool {
 		got := s.send(r.method, r.path, r.body, "Prefer", spec.PreferAsync)
 		if !got.isSuccess() {
@@ -483,11 +483,11 @@ func TestOptionsOfARequestWaitForItsPromotion(t *testing.T) {
 	s.do(site(set(org, "x", "x1")))
 	s.do(promote(prod))
 	s.do(putSetting(org, object{"key": "v", "value": "v1"}, object{"key": "x", "value": "x2"}).with("force=true"))
-	s.expectEvents(s.s1, "write /etc/web T1 v1 w1", "run reload-web")
+	s.expectEvents(s.s1, "run reload-web")
 	s.expectUntouched(s.p1)
 
 	s.do(promote(prod))
-	s.expectEvents(s.p1, "write /etc/web T1 v1 w1", "run reload-web")
+	s.expectEvents(s.p1, "run reload-web")
 }
 
 // Trap 7.

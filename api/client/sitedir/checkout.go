@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -71,8 +72,14 @@ func OpenCheckout(ctx context.Context, dir string) (*Checkout, error) {
 
 // git runs git in the directory, and returns its output without surrounding white space.
 func (c *Checkout) git(ctx context.Context, args ...string) (string, error) {
+	return runGit(ctx, c.dir, nil, args...)
+}
+
+// runGit is like Checkout.git, in any directory and with additional environment variables.
+func runGit(ctx context.Context, dir string, variables []string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "git", append([]string{"--no-optional-locks"}, args...)...)
-	cmd.Dir = c.dir
+	cmd.Dir = dir
+	cmd.Env = append(cmd.Environ(), variables...)
 	out, err := cmd.Output()
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 		return "", fmt.Errorf("git %s: %w: %s", args[0], err, strings.TrimSpace(string(failed.Stderr)))
@@ -116,6 +123,42 @@ func (c *Checkout) CheckIncludes(ctx context.Context, site string, last model.Si
 func (c *Checkout) hasCommit(ctx context.Context, commit string) bool {
 	_, err := c.git(ctx, "merge-base", "--is-ancestor", "--end-of-options", commit, "HEAD")
 	return err == nil
+}
+
+// NewestOf returns the newest of some commits that is the checked-out one or one of its ancestors, or "".
+func (c *Checkout) NewestOf(ctx context.Context, commits map[string]bool) (string, error) {
+	history, err := c.git(ctx, "rev-list", "--topo-order", "HEAD", "--")
+	for commit := range strings.FieldsSeq(history) {
+		if commits[commit] {
+			return commit, nil
+		}
+	}
+
+	return "", err
+}
+
+// Extract writes the site as a commit has it below dir, which must be an absolute path, and returns the directory of
+// that copy. The repository does not change.
+func (c *Checkout) Extract(ctx context.Context, commit, dir string) (string, error) {
+	tree, err := c.git(ctx, "rev-parse", "--verify", "--end-of-options", commit+":./")
+	if err != nil {
+		return "", err
+	}
+
+	top, err := c.git(ctx, "rev-parse", "--show-toplevel")
+	if err != nil {
+		return "", err
+	}
+
+	// Unlike git archive, this neither omits nor rewrites files because of their attributes.
+	site := filepath.Join(dir, "site")
+	index := []string{"GIT_INDEX_FILE=" + filepath.Join(dir, "index")}
+	if _, err := runGit(ctx, top, index, "read-tree", tree); err != nil {
+		return "", err
+	}
+
+	_, err = runGit(ctx, top, index, "checkout-index", "--all", "--prefix="+site+"/")
+	return site, err
 }
 
 // IsCommitted reports whether the directory is exactly the content of a Git commit.

@@ -81,7 +81,7 @@ func Compare(local, server *Tree) []Difference {
 
 	var out []Difference
 
-	// usedFirst moves each role after the roles that its selector refers to.
+	// usedFirst moves each role after the roles that its selector refers to, and each environment after its source.
 	for _, o := range usedFirst(local.Objects) {
 		d := Difference{Action: Create, Kind: o.Type.Title, Path: o.home, local: o, server: onServer[o.home]}
 		if d.server != nil {

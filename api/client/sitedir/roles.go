@@ -3,12 +3,16 @@ package sitedir
 import "github.com/muster-hq/muster/internal/selector"
 
 // usedFirst returns the objects in their original order, except that each role comes after the roles that its selector
-// refers to, because those must exist first.
+// refers to, and each environment after the one from which it is promoted, because those must exist first.
 func usedFirst(objects []*Object) []*Object {
 	roles := map[string]*Object{}
+	environments := map[string]*Object{}
 	for _, o := range objects {
-		if o.Type.Name == "role" {
+		switch o.Type.Name {
+		case "role":
 			roles[o.name] = o
+		case "environment":
+			environments[o.name] = o
 		}
 	}
 
@@ -29,6 +33,10 @@ func usedFirst(objects []*Object) []*Object {
 			for _, used := range selector.ValuesOf(parsed, "role") {
 				add(roles[used.Text])
 			}
+		}
+
+		if source, _ := o.Doc.Get("promoteFrom").(string); o.Type.Name == "environment" {
+			add(environments[source])
 		}
 
 		sorted = append(sorted, o)

@@ -127,7 +127,7 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 }
 
 // matchListsAgainstViews computes the host lists that a transaction has written again, now that its revision is hidden
-// from the hosts. A host enters or leaves a list only when it has the labels or roles that cause that.
+// from some hosts. A host enters or leaves a list only when it has the labels or roles that cause that.
 func matchListsAgainstViews(tx *state.Tx, orgID string) error {
 	for _, written := range state.Changed[model.SettingRow](tx) {
 		if written.New == nil || written.New.Hosts == "" {

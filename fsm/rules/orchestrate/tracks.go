@@ -52,8 +52,11 @@ func (w *write) route(tx *state.Tx) (_ revision.Diff, err error) {
 		return diff, err
 	}
 
-	w.detached, err = revision.DetachDirect(tx, w.Route, diff)
-	return diff, err
+	if w.detached, err = revision.DetachDirect(tx, w.Route, diff); err != nil || !w.Waits {
+		return diff, err
+	}
+
+	return diff, matchListsAgainstViews(tx, w.orgID)
 }
 
 // describeRoute records in a new revision which tracks receive it.

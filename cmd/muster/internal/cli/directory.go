@@ -123,6 +123,9 @@ The server records the Git commit, its author and its subject, or --message. A c
 site's last applied commit is refused, because it would undo that commit. Outside Git, the file .muster/base records
 which applies the directory includes.
 
+An environment with promoteFrom receives a site's shared changes only with muster promote. To fix such an environment
+alone, commit the fix on a branch that starts from the commit that it runs, and pass --hotfix ENVIRONMENT.
+
 A directory in the layout of muster export is applied one object after the other: create missing objects, and update
 those that differ. With --prune also delete objects that only the server has, in collections that have a directory,
 and in lists that the documents have. For example, a directory without environments/ deletes no environment. Secrets
@@ -142,6 +145,7 @@ If an object was changed or deleted on the server since the comparison, apply st
 see muster diff, and apply again. It stops at the first error, which names the object; run it again to continue.`,
 			example: "  muster apply -f ./site --dry-run\n  muster apply -f ./site --prune --wait\n" +
 				"  muster apply -f ./site --message 'Raise the upload limit' --override 41\n" +
+				"  muster apply -f ./site --hotfix Prod --wait\n" +
 				"  muster apply -f ./acme --prune\n  muster apply -f ./acme --only environments/Dev",
 			flags: directoryFlags(func(f *pflag.FlagSet) {
 				f.StringP("file", "f", "", "the directory")
@@ -151,6 +155,7 @@ see muster diff, and apply again. It stops at the first error, which names the o
 				f.StringP("message", "m", "", "reason for the change, instead of the subject of the site's Git commit")
 				f.Bool("take-over", false, "make this site the owner of the objects and settings that another site owns")
 				f.IntSlice("override", nil, "allow the site to restore the canceled or reverted `REVISION`; may be repeated")
+				f.String("hotfix", "", "apply the edits since the last applied commit to this `ENVIRONMENT` alone")
 				f.String("base", "", "apply a site although it does not include the last apply, whose `ID` the error names")
 				f.Bool("detailed-exitcode", false, "exit with 2 if there were differences, with 0 only if there were none")
 			}),
@@ -211,6 +216,7 @@ func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
 // comparison is a directory compared with the server.
 type comparison struct {
 	local   *sitedir.Tree
+	server  *sitedir.Tree // nil if the organization does not exist
 	all     []sitedir.Difference
 	missing []string // secrets whose values neither has
 
@@ -266,6 +272,7 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 
 	s.noteWarnings(warnings)
 	c.missing = sitedir.MissingSecrets(c.local, server)
+	c.server = server
 	c.newOrganization = server == nil
 
 	// Site is set only for a directory with a muster.yaml, which has its own comparison rules.
@@ -464,32 +471,40 @@ func applyDirectory(s *session) error {
 		return usagef("which directory? pass -f DIR")
 	}
 
+	all, err := s.applyDifferences()
+	if err == nil && s.on("detailed-exitcode") && len(all) > 0 {
+		return errDifferences
+	}
+
+	return err
+}
+
+// applyDifferences applies the directory in --file, and returns the differences that it set out to apply.
+func (s *session) applyDifferences() ([]sitedir.Difference, error) {
+	if env := s.text("hotfix"); env != "" {
+		return applyHotfix(s, env)
+	}
+
 	c, err := s.compare(s.text("file"))
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	// An export writes a mask (a placeholder) for each secret, which stands for the value on the server. c.missing lists
 	// the secrets for which the server has no value either.
 	if c.missing != nil {
-		return model.Errorf(model.Conflict,
+		return nil, model.Errorf(model.Conflict,
 			"the directory has masks for secrets that the server does not show there: %s; "+
 				"write their values into the directory, "+
 				"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
 	}
 
 	s.expectDirectory(c.local)
-	apply := s.applyObjects
 	if c.site != nil {
-		apply = s.applySite
+		return s.applySite(c)
 	}
 
-	all, err := apply(c)
-	if err == nil && s.on("detailed-exitcode") && len(all) > 0 {
-		return errDifferences
-	}
-
-	return err
+	return s.applyObjects(c)
 }
 
 // applyObjects applies an exported directory, one object at a time, and returns the differences that it set out to

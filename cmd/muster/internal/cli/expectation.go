@@ -18,10 +18,13 @@ import (
 // expectation selects the hosts that must be in their desired state when --wait ends. Repeating a command that failed
 // on hosts causes no new changes, so waiting for the command's own changes would wrongly report success.
 type expectation struct {
-	org       string
-	site      string // name of a site whose rollouts must have succeeded, or ""
-	selector  string // "" for all hosts
-	concerns  func(h model.HostSummary) bool
+	org      string
+	site     string // name of a site whose rollouts must have succeeded, or ""
+	selector string // "" for all hosts
+	concerns func(h model.HostSummary) bool
+	// promoted reports whether an environment gets the command's changes only by promotion. Its hosts are not checked,
+	// because they may be in the middle of one. It may be nil.
+	promoted  func(environment string) bool
 	roles     []string // their hosts are concerned, too
 	withDrift bool     // a drifted host counts as a failure
 }
@@ -79,6 +82,7 @@ func (s *session) expectDirectory(local *sitedir.Tree) {
 		org:       local.Organization,
 		site:      local.Site,
 		concerns:  local.Concerns,
+		promoted:  local.IsPromoted,
 		roles:     local.AssigningRoles(),
 		withDrift: true,
 	}
@@ -222,6 +226,7 @@ func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (
 		switch {
 		// Skip hosts that the command does not affect.
 		case !expected.concerns(h) && !inRoles[h.UUID]:
+		case expected.promoted != nil && expected.promoted(h.Environment):
 		case h.Status == model.StatusUpdating || h.Sync == model.SyncPending:
 			survey.updating[h.UUID] = true
 		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied,

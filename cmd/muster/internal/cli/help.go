@@ -19,7 +19,7 @@ func helpGroups() map[string][]helpGroup {
 			{"Daily work", "host application setting apply rollout run ssh drift"},
 			{"Begin", "dev login logout web context account completion"},
 			{"Describe", "organization environment file parameter template platform distribution revision revert"},
-			{"Operate", "machine inventory change log enroll-token job"},
+			{"Operate", "promote machine inventory change log enroll-token job"},
 			{"Folders", "init validate diff export import"},
 			{"People", "user group key notification"},
 			{"Nodes", "server cluster"},

@@ -61,29 +61,42 @@ func revisionCommand() command {
 // revertCommand declares "muster revert".
 func revertCommand() command {
 	return command{
-		use:   "revert NUMBER",
-		short: "Undo a revision",
-		long: "Undo a revision by restoring the earlier values as a new revision. The command shows the plan and asks\n" +
-			"before it changes anything. It fails if a later revision has edited the same objects. For a canceled\n" +
-			"revision, it returns the hosts that still have the revision to the released state.",
-		example: "  muster revert 41 --dry-run\n  muster revert 41 --canary web1 --wait",
-		route:   "revisions.revert",
-		in:      []string{"org"},
-		waits:   waitsForAll,
-		flags:   func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "revert without asking for confirmation") },
-		send:    revertRevision,
+		use:   "revert [NUMBER]",
+		short: "Undo a revision, or return to an earlier time",
+		long: `Undo a revision by restoring the earlier values as a new revision. The command shows the plan and asks
+before it changes anything. It fails if a later revision has edited the same objects. For a canceled
+revision, it returns the hosts that still have the revision to the released state.
+
+With --to, undo all revisions since a time, and cancel the open rollouts. Secrets keep their current values, and hosts
+that have enrolled since keep their own settings. With --env, only that environment returns, which must have
+promoteFrom. Without it, all environments without promoteFrom return.`,
+		example: "  muster revert 41 --dry-run\n  muster revert 41 --canary web1 --wait\n" +
+			"  muster revert --env Prod --to 'tue 09:00' --wait",
+		run:   revert,
+		in:    []string{"org"},
+		waits: waitsForAll,
+		flags: func(f *pflag.FlagSet) {
+			f.String("to", "", "return to this `TIME`, such as \"tue 09:00\", 2026-01-31T12:00:00Z or 24h")
+			f.StringP("env", "E", "", "with --to, return only this `ENVIRONMENT`")
+			f.BoolP("yes", "y", false, "revert without asking for confirmation")
+		},
 	}
 }
 
 // readNewest reads the pages of a list that is sorted by age, until it has as many items as --limit specifies. A limit
 // of 0 reads all.
-func readNewest[T any](s *session, op client.Op) (all []T, err error) {
-	const pageSize = 500
+func readNewest[T any](s *session, op client.Op) ([]T, error) {
 	limit, err := s.cmd.Flags().GetInt("limit")
 	if err != nil {
 		return nil, err
 	}
 
+	return readPages[T](s, s.cl, op, limit)
+}
+
+// readPages is like readNewest, with any client and limit.
+func readPages[T any](s *session, cl *client.Client, op client.Op, limit int) (all []T, err error) {
+	const pageSize = 500
 	for {
 		op.Query.Set("limit", strconv.Itoa(pageSize))
 		if limit != 0 {
@@ -91,7 +104,7 @@ func readNewest[T any](s *session, op client.Op) (all []T, err error) {
 		}
 
 		var list spec.List[T]
-		if err := s.cl.Call(s.ctx, op, &list); err != nil {
+		if err := cl.Call(s.ctx, op, &list); err != nil {
 			return nil, err
 		}
 
@@ -181,6 +194,10 @@ func revisionLines(rev model.RevisionDetails) []string {
 	add("Site", rev.Site)
 	add("Commit", rev.Commit)
 	add("Author", rev.Author)
+	add("Environment", rev.Environment)
+	add("Kind", string(rev.Kind))
+	add("Promotes", joinNumbers(rev.Promotes))
+	add("Awaited by", strings.Join(rev.AwaitedBy, ", "))
 	add("Rollout", rev.Rollout)
 	add("Reverts", strconv.Itoa(rev.Reverts))
 	add("Reverted by", strconv.Itoa(rev.RevertedBy))
@@ -250,21 +267,26 @@ func showRevisionDiff(s *session, op client.Op) error {
 		return s.printDocument(model.ToJSON(diff))
 	}
 
-	if !s.tabular() {
-		return printStructs(s, diff.Objects, columns("NAME", "name", "ACTION", "action", "NOTE", "note", "DIFF", "diff"))
-	}
-
-	if len(diff.Objects) == 0 {
+	if len(diff.Objects) == 0 && s.tabular() {
 		s.note("revision %d has no diff: see muster revision show %[1]d", diff.Number)
 	}
 
+	return s.printRevisionObjects(diff.Objects, diff.MoreObjects)
+}
+
+// printRevisionObjects prints changed objects with their diffs. more is the number of objects that are not listed.
+func (s *session) printRevisionObjects(objects []model.RevisionObject, more int) error {
+	if !s.tabular() {
+		return printStructs(s, objects, columns("NAME", "name", "ACTION", "action", "NOTE", "note", "DIFF", "diff"))
+	}
+
 	var b strings.Builder
-	for _, object := range diff.Objects {
+	for _, object := range objects {
 		writeRevisionObject(&b, object)
 	}
 
-	if diff.MoreObjects > 0 {
-		fmt.Fprintf(&b, "and %d more\n", diff.MoreObjects)
+	if more > 0 {
+		fmt.Fprintf(&b, "and %d more\n", more)
 	}
 
 	_, err := io.WriteString(s.w, b.String())
@@ -285,11 +307,30 @@ func writeRevisionObject(b *strings.Builder, object model.RevisionObject) {
 	}
 }
 
-// revertRevision implements "muster revert". Unless the command is a dry run or names a reviewed plan, it first shows
-// the plan and asks. The request is then bound to that plan, so that the server does what was shown or nothing.
-func revertRevision(s *session, op client.Op) error {
+// revert implements "muster revert".
+func revert(s *session) error {
+	switch hasTime := s.peek("to") != ""; {
+	case hasTime == (len(s.args) > 0):
+		return usagef("specify either the number of a revision or --to TIME: see muster revision list")
+	case hasTime:
+		return revertToTime(s)
+	case s.peek("env") != "":
+		return usagef("--env applies only to --to, because a revision is reverted wherever it was made: omit --env")
+	}
+
+	op := client.Op{Name: "revisions.revert"}
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	return s.sendReviewed(op, "This reverts revision "+oneLine(s.args[0])+".", s.callRollout)
+}
+
+// sendReviewed calls send with a request. Unless the command is a dry run or names a reviewed plan, it first shows the
+// plan and asks a question. The request is then bound to that plan, so that the server does what was shown or nothing.
+func (s *session) sendReviewed(op client.Op, question string, send func(client.Op) error) error {
 	if s.on("dry-run") || s.peek("plan") != "" {
-		return s.callRollout(op)
+		return send(op)
 	}
 
 	// The client returns the plan as an error.
@@ -310,7 +351,7 @@ func revertRevision(s *session, op client.Op) error {
 		return err
 	}
 
-	if err := s.confirm("yes", "This reverts revision "+oneLine(op.Params["revision"])+"."); err != nil {
+	if err := s.confirm("yes", question); err != nil {
 		return err
 	}
 
@@ -318,7 +359,7 @@ func revertRevision(s *session, op client.Op) error {
 		op.Query.Set(spec.ParamPlan, dryRun.Plan.ID)
 	}
 
-	return s.callRollout(op)
+	return send(op)
 }
 
 // hostRevisionLines says by which revisions a host is ahead or behind.
@@ -370,8 +411,17 @@ func joinNumbers(numbers []int) string {
 // createdRevisions collects the numbers of the revisions that a command's requests create. It is safe for concurrent
 // use.
 type createdRevisions struct {
-	mu      sync.Mutex
-	numbers []int
+	mu       sync.Mutex
+	numbers  []int
+	awaiting []string // names of the environments that get them only by promotion
+
+	title string // of the command's only revision, if it is known; not protected by mu
+}
+
+func (c *createdRevisions) addAwaiting(environment string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.awaiting = model.Union(c.awaiting, []string{environment})
 }
 
 func (c *createdRevisions) add(number int) {
@@ -380,26 +430,37 @@ func (c *createdRevisions) add(number int) {
 	c.numbers = append(c.numbers, number)
 }
 
-// take returns the numbers in ascending order, and forgets them.
-func (c *createdRevisions) take() []int {
+// take returns the numbers in ascending order and the awaiting environments, and forgets them.
+func (c *createdRevisions) take() (numbers []int, awaiting []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	numbers := slices.Sorted(slices.Values(c.numbers))
+	numbers = slices.Sorted(slices.Values(c.numbers))
+	awaiting = c.awaiting
 	c.numbers = nil
-	return numbers
+	c.awaiting = nil
+	return numbers, awaiting
 }
 
 // noteRevisions prints the numbers of the revisions that the command has created so far.
 func (s *session) noteRevisions() {
 	const maxListed = 5
-	switch numbers := s.revisions.take(); {
-	case len(numbers) == 0 || !s.tabular():
+	numbers, awaiting := s.revisions.take()
+	if !s.tabular() {
+		return
+	}
+
+	switch {
+	case len(numbers) == 0:
 	case len(numbers) == 1:
-		s.note("Revision %d", numbers[0])
+		s.note("%s", oneLine(strings.TrimSuffix(fmt.Sprintf("Revision %d: %s", numbers[0], s.revisions.title), ": ")))
 	case len(numbers) <= maxListed:
 		s.note("Revisions %s", joinNumbers(numbers))
 	default:
 		s.note("%d revisions, from %d to %d", len(numbers), numbers[0], numbers[len(numbers)-1])
+	}
+
+	for _, env := range awaiting {
+		s.note("%s", oneLine(env+" is waiting for promotion: muster promote "+model.ShellWord(env)))
 	}
 }

@@ -110,7 +110,7 @@ func refuseUnknownTopics(root *cobra.Command) {
 // clientCommands returns the commands that share the connection flags, and those for logins.
 func clientCommands(env func(string) string) []*cobra.Command {
 	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(),
-		rolloutCommand(), revisionCommand(), revertCommand(), inventoryCommand(), hostCommand(),
+		rolloutCommand(), revisionCommand(), revertCommand(), promoteCommand(), inventoryCommand(), hostCommand(),
 		accountCommand(), logCommand(), clusterCommand(), webCommand(), sshCommand())
 	var cmds []*cobra.Command
 	for _, c := range slices.Concat(all, directoryCommands(), siteCommands()) {

@@ -164,14 +164,15 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 	}
 
 	cfg := client.Config{
-		URL:      apiRoot,
-		User:     s.value("user"),
-		RetryFor: writeTimeout,
-		DryRun:   s.peek("dry-run") == "true",
-		Waves:    query,
-		Warn:     s.noteWarnings,
-		Revision: s.revisions.add,
-		HTTP:     s.http,
+		URL:       apiRoot,
+		User:      s.value("user"),
+		RetryFor:  writeTimeout,
+		DryRun:    s.peek("dry-run") == "true",
+		Waves:     query,
+		Warn:      s.noteWarnings,
+		Revision:  s.revisions.add,
+		AwaitedBy: s.revisions.addAwaiting,
+		HTTP:      s.http,
 	}
 
 	cfg.Plan = s.peek("plan")

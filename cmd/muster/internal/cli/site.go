@@ -223,6 +223,8 @@ type siteComparison struct {
 	sitedir.SiteComparison
 	checkout *sitedir.Checkout
 	last     model.SiteApply // the site's last apply; zero if there is none
+	owners   sitedir.Owners
+	hotfix   string // name of the environment that alone receives the differences, or ""
 }
 
 // siteRecords returns the server's records of an organization's sites, or nil if the organization does not exist.
@@ -256,7 +258,12 @@ func (s *session) compareSite(local, server *sitedir.Tree, records []model.Site)
 		c.last = record.LastApply
 	}
 
+	c.owners = owners
 	c.SiteComparison = sitedir.CompareSite(local, server, owners)
+	if s.peek("hotfix") != "" {
+		return c, nil // the rest concerns the site as a whole
+	}
+
 	s.noteWarnings(c.Warnings)
 
 	// A directory that equals the server undoes nothing, whatever its history is. That is the case after a rebase.
@@ -287,6 +294,11 @@ func (s *session) siteRequest(c comparison) (model.SiteWrites, error) {
 	doc.SiteSource = c.site.checkout.Source
 	doc.Message = cmp.Or(s.text("message"), doc.Message)
 	doc.TakeOver = s.on("take-over")
+	doc.Hotfix = c.site.hotfix
+	if doc.Hotfix != "" {
+		doc.Base = "" // the versions in the requests protect a hotfix
+	}
+
 	doc.Override, _ = s.cmd.Flags().GetIntSlice("override") // the flag exists
 	return doc, err
 }
@@ -448,7 +460,10 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 	}
 
 	// Record the apply first. It may take effect without this command: after an approval, or if the response is lost.
-	s.rememberApply(c.site.checkout, doc.ID)
+	if doc.Hotfix == "" {
+		s.rememberApply(c.site.checkout, doc.ID)
+	}
+
 	if err := s.cl.Call(s.ctx, op, nil); err != nil {
 		return nil, err
 	}

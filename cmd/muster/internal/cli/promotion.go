@@ -1,0 +1,260 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// promoteCommand declares "muster promote".
+func promoteCommand() command {
+	return command{
+		use:   "promote [ENVIRONMENT]",
+		short: "Promote released changes to an environment, or list what is waiting",
+		long: `Deliver the changes that another environment has released, such as Staging, to an environment whose
+promoteFrom names it. The command shows the plan and asks before it changes anything. The promotion is a revision, and
+passes the environment's gates and waves like any other change.
+
+It is refused if it would replace a hotfix, restore something that was canceled or reverted in the environment, or
+deliver a revision that is failing in the source. The error names the revision to pass to --override.
+
+Without an environment, list the revision and commit that each environment runs, and what is waiting.`,
+		example: "  muster promote\n  muster promote Prod --diff\n  muster promote Prod --canary web1 --wait\n" +
+			"  muster promote Prod --to 41 --yes",
+		run:   promote,
+		in:    []string{"org"},
+		waits: waitsForAll,
+		flags: func(f *pflag.FlagSet) {
+			f.Int("to", 0, "promote only the revisions up to this `NUMBER`")
+			f.IntSlice("override", nil, "promote despite the `REVISION` that an error has named; may be repeated")
+			f.Bool("diff", false, "show how applications, roles and settings would change, and promote nothing")
+			f.BoolP("yes", "y", false, "promote without asking for confirmation")
+		},
+	}
+}
+
+// promote implements "muster promote".
+func promote(s *session) error {
+	if len(s.args) == 0 {
+		return listTracks(s)
+	}
+
+	if s.on("diff") {
+		return showPromotionDiff(s)
+	}
+
+	op := client.Op{Name: "promotion.start"}
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	op.Query.Del("override")
+	overrides, _ := s.cmd.Flags().GetIntSlice("override") // the flag exists
+	for _, number := range overrides {
+		op.Query.Add("override", strconv.Itoa(number))
+	}
+
+	return s.sendReviewed(op, "This promotes to "+oneLine(s.args[0])+".", s.callTrackChange)
+}
+
+// callTrackChange sends a promotion or a return to an earlier time, and says what it has started.
+func (s *session) callTrackChange(op client.Op) error {
+	var change model.TrackChange
+	if err := s.cl.Call(s.ctx, op, &change); err != nil {
+		return err
+	}
+
+	s.namedRollout = true
+	if !s.tabular() {
+		return s.printOne(model.ToJSON(change), columns("ROLLOUT", "rollout", "TITLE", "title"))
+	}
+
+	s.revisions.title = change.Title
+	s.noteRevisions()
+	switch {
+	case change.Rollout == "":
+		s.note("no host needs a change")
+	case !s.on("wait"):
+		s.note("  to follow it: muster rollout show %s --wait", change.Rollout)
+	}
+
+	return nil
+}
+
+func showPromotionDiff(s *session) error {
+	op := client.Op{Name: "promotion.diff.show"}
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	var diff model.PromotionDiff
+	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
+		return err
+	}
+
+	if s.whole() {
+		return s.printDocument(model.ToJSON(diff))
+	}
+
+	if len(diff.Objects)+diff.MoreObjects == 0 {
+		s.note("%s", oneLine("a promotion would change nothing in "+s.args[0]))
+	}
+
+	return s.printRevisionObjects(diff.Objects, diff.MoreObjects)
+}
+
+// listTracks prints what each environment runs, followed by the revisions that are waiting.
+func listTracks(s *session) error {
+	for _, name := range []string{"to", "override", "diff", "yes", "wait"} {
+		if s.cmd.Flags().Changed(name) {
+			return usagef("--%s needs the environment to promote to, as in muster promote Prod --%[1]s", name)
+		}
+	}
+
+	params := map[string]string{}
+	if err := s.named("org", params); err != nil {
+		return err
+	}
+
+	tracks, err := s.cl.ListTracks(s.ctx, params["org"])
+	if err != nil {
+		return err
+	}
+
+	if len(tracks) == 0 && s.tabular() {
+		s.note("every environment receives changes directly: to promote them instead, " +
+			"run muster environment update Prod --promote-from Staging")
+		return nil
+	}
+
+	var waiting strings.Builder
+	items := make([]json.RawMessage, len(tracks))
+	for i, track := range tracks {
+		items[i] = model.ToJSON(track)
+		if s.tabular() {
+			items[i] = trackRow(track)
+			writeWaiting(&waiting, track)
+		}
+	}
+
+	err = s.printList(items, columns("ENVIRONMENT", "environment", "FROM", "promoteFrom", "REVISION", "revision.number",
+		"COMMIT", "commit", "HOTFIXES", "hotfixes", "WAITING", "waiting"))
+	if err != nil {
+		return err
+	}
+
+	_, err = io.WriteString(s.w, waiting.String())
+	return err
+}
+
+// trackRow returns a track as a table shows it.
+func trackRow(track model.Track) json.RawMessage {
+	var hotfixes []int
+	for _, rev := range track.Hotfixes {
+		hotfixes = append(hotfixes, rev.Number)
+	}
+
+	row := map[string]any{
+		"environment": track.Environment,
+		"promoteFrom": track.PromoteFrom,
+		"revision":    track.Revision,
+		"commit":      abbreviated(model.Revision{Commit: track.Commit}).Commit,
+		"hotfixes":    joinNumbers(hotfixes),
+	}
+
+	if track.PromoteFrom != "" {
+		row["waiting"] = len(track.Waiting) + track.MoreWaiting
+	}
+
+	return model.ToJSON(row)
+}
+
+func writeWaiting(b *strings.Builder, track model.Track) {
+	if len(track.Waiting) == 0 {
+		return
+	}
+
+	fmt.Fprintf(b, "\n%s\n", oneLine("Waiting for promotion to "+track.Environment+":"))
+	if track.MoreWaiting > 0 {
+		fmt.Fprintf(b, "  %d more\n", track.MoreWaiting)
+	}
+
+	for _, rev := range track.Waiting {
+		rev = abbreviated(rev)
+		line := strings.Join(strings.Fields(fmt.Sprint(rev.Number, " ", rev.Commit, " ", rev.Title)), " ")
+		if rev.State == model.RevisionOpen {
+			line += " (not released in " + track.PromoteFrom + " yet)"
+		}
+
+		fmt.Fprintf(b, "  %s\n", oneLine(line))
+	}
+}
+
+// revertToTime implements "muster revert --to".
+func revertToTime(s *session) error {
+	moment, err := parsePastTime(s.text("to"), time.Now())
+	if err != nil {
+		return err
+	}
+
+	// The login's default environment does not count, because it would change what is reverted.
+	op := client.Op{Name: "tracks.main.revert"}
+	subject := "all environments without promoteFrom"
+	var args []string
+	if env := s.text("env"); env != "" {
+		op.Name = "tracks.environment.revert"
+		subject = env
+		args = []string{env}
+	}
+
+	if err := s.fill(&op, args); err != nil {
+		return err
+	}
+
+	op.Query.Set("to", moment.UTC().Format(time.RFC3339Nano))
+	question := oneLine("This returns " + subject + " to the state of " + moment.Local().Format(readableLayout) + ".")
+	return s.sendReviewed(op, question, s.callTrackChange)
+}
+
+// parsePastTime parses what parseTime accepts, and also "HH:MM" and "DAY HH:MM", such as "tue 09:00". These mean the
+// last such time in the zone of now.
+func parsePastTime(text string, now time.Time) (time.Time, error) {
+	day, clock, hasDay := strings.Cut(strings.ToLower(text), " ")
+	if !hasDay {
+		clock = day
+	}
+
+	at, err := time.Parse("15:04", clock)
+	if err != nil {
+		if at, err = time.Parse(time.RFC3339Nano, text); err == nil {
+			return at, nil
+		}
+
+		return parseTime(text, now)
+	}
+
+	if date, err := time.ParseInLocation("2006-01-02 15:04", text, now.Location()); err == nil {
+		return date, nil
+	}
+
+	for daysAgo := range 8 {
+		moment := time.Date(now.Year(), now.Month(), now.Day()-daysAgo, at.Hour(), at.Minute(), 0, 0, now.Location())
+		weekday := strings.ToLower(moment.Weekday().String())
+		names := []string{weekday, weekday[:3], map[int]string{0: "today", 1: "yesterday"}[daysAgo]}
+		if !moment.After(now) && (!hasDay || slices.Contains(names, day)) {
+			return moment, nil
+		}
+	}
+
+	return time.Time{}, usagef("%q is not a time in the past: specify one like \"tue 09:00\", "+
+		"2026-01-31T12:00:00Z or 24h", text)
+}

@@ -1,0 +1,172 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+)
+
+const stagedSite = `site: shop
+organization: acme
+settings:
+  greeting: hello
+environments:
+  Dev:
+    settings: {port: 80}
+  Alpha:
+    promoteFrom: Dev
+    settings: {port: 443}
+`
+
+// stagedShop returns a site in Git whose environment Alpha, with the hosts h00 and h01, is promoted from Dev, with the
+// host h02. Both run the returned commit. Alpha sorts before its source.
+func stagedShop(t *testing.T) (e exported, hosts *rulestest.Site, commit string) {
+	t.Helper()
+	e = newShell(t).writeSite("muster.yaml", stagedSite)
+	e.git("init", "-b", "main")
+	commit = e.commit("Add the site")
+	e.ok("apply -f " + e.folder)
+	e.ok("promote Alpha --yes")
+
+	world := &rulestest.World{T: t, DB: e.db}
+	world.Org, world.Env = e.ids()
+	hosts = world.EnrollHosts(3)
+	e.ok("host move Dev/h00 Alpha")
+	e.ok("host move Dev/h01 Alpha")
+	hosts.Settle()
+	hosts.ExpectFiles("h00", "hello v1 443")
+	return e, hosts, commit
+}
+
+func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
+	t.Parallel()
+	e, hosts, running := stagedShop(t)
+	apply := "apply --wait -f " + e.folder
+	e.edit("applications/web.yaml", "v1", "http2")
+	e.commit("Enable HTTP/2")
+	e.expectWhile(hosts.Settle, apply, exitDone, "Alpha is waiting for promotion: muster promote Alpha")
+	e.ok("diff --detailed-exitcode " + e.folder)
+	expectPrinted(e.shell, "promote", running[:7], "Waiting for promotion to Alpha:", "Enable HTTP/2")
+	expectPrinted(e.shell, "promote Alpha --diff", "+${greeting} http2 ${port}")
+
+	e.git("switch", "-c", "hotfix", running)
+	e.edit("applications/web.yaml", "${port}\n", "${port} limit\n")
+	fixCommit := e.commit("Raise the upload limit")
+	e.expectWhile(hosts.Settle, apply+" --hotfix Alpha", exitDone, "Revision ")
+	e.expectWhile(hosts.Settle, apply+" --hotfix Alpha", exitDone, "Alpha has this hotfix already")
+	fix := e.newestRevision()
+	expectPrinted(e.shell, "revision show "+fix, "hotfix", "Alpha", fixCommit, "Raise the upload limit")
+
+	e.git("switch", "main")
+	e.git("merge", "-X", "ours", "hotfix", "-m", "Merge")
+	e.edit("applications/web.yaml", "${port}\n", "${port} limit\n")
+	merge := e.commit("Merge branch 'hotfix'")
+	e.expectWhile(hosts.Settle, apply, exitDone, "Alpha is waiting for promotion")
+	tuesday := e.db.Local().Now()
+
+	e.expect("promote Alpha --canary h00 --yes", exitConflict, "If Dev includes that fix, add --override "+fix)
+	e.expect("promote Alpha --override "+fix, exitUsage, "--yes")
+	e.expectWhile(hosts.Settle, "promote Alpha --canary h00 --yes --wait --override "+fix, exitDone, " to Alpha")
+	expectPrinted(e.shell, "promote -o json", merge)
+
+	e.expectWhile(hosts.Settle, "revert --env Alpha --yes --wait --to "+tuesday.Format(time.RFC3339Nano), exitDone,
+		"Return Alpha to revision "+fix)
+	expectPrinted(e.shell, "promote", fixCommit[:7])
+	hosts.ExpectFiles("h01", "hello v1 443", "hello v1 443 limit", "hello http2 443 limit", "hello v1 443 limit")
+	hosts.ExpectFiles("h02", "hello http2 80", "hello http2 80 limit")
+}
+
+func (sh *shell) newestRevision() string {
+	sh.t.Helper()
+	return strings.TrimSpace(sh.ok("revision list --limit 1 -o name"))
+}
+
+func TestHotfixSendsOnlyItsOwnEdits(t *testing.T) {
+	t.Parallel()
+	e, hosts, _ := stagedShop(t)
+	hotfix := "apply --hotfix Alpha -f " + e.folder
+	e.edit("applications/web.yaml", "v1", "v2")
+	e.commit("Edit the template")
+	e.ok("apply -f " + e.folder)
+	e.ok("setting set port 8443 -E Alpha")
+	hosts.Settle()
+	e.expect(hotfix, exitConflict, "has no edits since commit")
+
+	// The branch has the unpromoted template, and lacks the manual edit of the port.
+	e.edit("muster.yaml", "hello", "hi")
+	e.commit("Shorten the greeting")
+	e.ok(hotfix)
+	hosts.Settle()
+	hosts.ExpectFiles("h00", "hello v1 443", "hello v1 8443", "hi v1 8443")
+	e.expectGreeting("hello")
+
+	e.edit("applications/web.yaml", "v2", "v3")
+	e.expect(hotfix, exitConflict, "Alpha has another version of application web")
+	e.git("checkout", ".")
+	e.edit("muster.yaml", "443", "444")
+	e.expect(hotfix, exitConflict, "Alpha has another version of setting port of environment Alpha")
+	e.expect("apply --hotfix Dev -f "+e.folder, exitConflict, "has no promoteFrom")
+	e.expect("apply --hotfix Alpha -f "+e.copyTo("copy").withoutGit().folder, exitUsage, "needs a site in Git")
+}
+
+func (e exported) withoutGit() exported {
+	e.remove(".git")
+	return e
+}
+
+func TestApplyDoesNotWaitForAPausedPromotion(t *testing.T) {
+	t.Parallel()
+	e, hosts, _ := stagedShop(t)
+	e.ok("setting set greeting hi")
+	hosts.Settle()
+	e.ok("promote Alpha --batch 1 --yes")
+	e.ok("rollout pause " + strings.Fields(e.ok("rollout list --state open -o name"))[0])
+
+	e.edit("applications/web.yaml", "v1", "v2")
+	e.commit("Edit the template")
+	e.expectWhile(hosts.Settle, "apply --wait -f "+e.folder, exitDone, "Alpha is waiting for promotion")
+}
+
+func TestPromoteFromIsExportedAndCanBeRemoved(t *testing.T) {
+	t.Parallel()
+	e, _, _ := stagedShop(t)
+	site := exported{e.shell, e.dir + "/exported"}
+	e.ok("export --site " + site.folder)
+	e.ok("diff --detailed-exitcode " + site.folder)
+	site.edit("muster.yaml", "promoteFrom: Dev", "description: direct")
+	e.expect("diff --detailed-exitcode "+site.folder, exitDifferences, "")
+
+	e.ok("export " + e.dir + "/layout")
+	e.ok("import -O copy " + e.dir + "/layout")
+	expectPrinted(e.shell, "promote -O copy", "Alpha")
+
+	if _, stderr, code := e.runArgs("environment", "update", "Alpha", "--promote-from", ""); code != exitDone {
+		t.Fatalf("exit %d, %s", code, stderr)
+	}
+
+	expectPrinted(e.shell, "promote", "every environment receives changes directly")
+}
+
+func TestPastTimesAreParsedInTheLocalZone(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2026, 3, 3, 8, 0, 0, 0, time.FixedZone("", 3600)) // a Tuesday
+	for text, want := range map[string]string{
+		"tue 09:00":              "2026-02-24T08:00:00Z",
+		"Tuesday 07:30":          "2026-03-03T06:30:00Z",
+		"mon 09:00":              "2026-03-02T08:00:00Z",
+		"09:00":                  "2026-03-02T08:00:00Z",
+		"yesterday 23:00":        "2026-03-02T22:00:00Z",
+		"2026-01-31 12:00":       "2026-01-31T11:00:00Z",
+		"2026-01-31T12:00:00.5Z": "2026-01-31T12:00:00.5Z",
+		"2h":                     "2026-03-03T05:00:00Z",
+		"today 09:00":            "",
+		"soon":                   "",
+	} {
+		got, err := parsePastTime(text, now)
+		if (err != nil) != (want == "") || (err == nil && got.UTC().Format(time.RFC3339Nano) != want) {
+			t.Errorf("%s: got %v, %v, want %s", text, got, err, want)
+		}
+	}
+}
