@@ -18,6 +18,7 @@ const routes = [
   ["/o/:org/rollouts/:rollout", "rollout", "Rollouts"],
   ["/o/:org/revisions", "revisions", "Rollouts"],
   ["/o/:org/revisions/:revision", "revision", "Rollouts"],
+  ["/o/:org/promotion", "promotion", "Rollouts"],
   ["/o/:org/requests/:id?", "requests", "Rollouts"],
   ["/o/:org/orchestrations/:name?/:run?", "orchestrations", "Rollouts"],
   ["/o/:org/pipelines/:name?/:run?", "pipelines", "Rollouts"],

@@ -50,6 +50,8 @@ export async function write(request, title = "") {
   }
   const rollout = answer.headers.get("X-Muster-Rollout");
   if (rollout) notify(title, org, rollout);
+  const awaitedBy = answer.headers.get("X-Muster-Awaited-By")?.split(/, */).map(decodeURIComponent);
+  if (awaitedBy) notify(`This change is waiting for promotion to ${awaitedBy.join(", ")}.`);
   return answer;
 }
 

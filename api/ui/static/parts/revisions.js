@@ -1,12 +1,39 @@
-// Parts that show revisions on the pages of revisions, rollouts and hosts.
+// Parts that show revisions on the pages of revisions, promotion, rollouts and hosts.
 import { html } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
+import { useData } from "../live.js";
 import { orgURL } from "../router.js";
 import { may } from "../session.js";
-import { command } from "../text.js";
+import { command, count, sentence } from "../text.js";
 import { CommandLine } from "./copy.js";
+import { Diff } from "./diff.js";
+import { Card } from "./page.js";
 
 /** The options of useData for revisions. They have no events of their own, and many kinds of objects create them. */
 export const onRevisions = { on: ["rollout", "change", "presence", "host", "setting", "application", "role", "hostgroup", "context"] };
+
+/** useTracks returns what each environment runs and what is waiting for it. The list is empty unless one has promoteFrom. */
+export const useTracks = (org) => useData(orgPath(org, "tracks", ""), { on: [...onRevisions.on, "environment"] });
+
+/** waitingCount returns how many revisions are waiting for promotion to a track. */
+export const waitingCount = ({ waiting, moreWaiting = 0 }) => waiting.length + moreWaiting;
+
+/** summaryOf returns the subject of a revision's commit, or else its title. */
+export const summaryOf = ({ commit, message, title }) => (commit && message ? message.split("\n")[0] : title);
+
+/** ChangedObjects shows a card for each object in the diff of a revision or a promotion. diff is undefined while it loads. */
+export function ChangedObjects({ diff }) {
+  const change = ({ name, action, diff: text, note }, i) => html`
+    <${Card} key=${i} title=${sentence(name)} note=${action}>
+      ${text && html`<${Diff} text=${text} label="Difference in ${name}" />`}
+      ${note && html`<p class="padded muted">${sentence(note)}.</p>`}
+    <//>
+  `;
+  return html`
+    ${diff?.objects.map(change)}
+    ${diff?.moreObjects && html`<p class="muted">And ${count(diff.moreObjects, "more change")}.</p>`}
+  `;
+}
 
 /** revisionKind returns the kind of Status that shows the state of a revision. */
 export const revisionKind = (state) => ({ released: "ok", open: "running" })[state] ?? "none";

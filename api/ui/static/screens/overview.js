@@ -10,6 +10,7 @@ import { Activity } from "../parts/activity.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card, usePage } from "../parts/page.js";
 import { parseResource } from "../parts/resource.js";
+import { useTracks, waitingCount } from "../parts/revisions.js";
 import { Screen } from "../parts/screen.js";
 import { HostStatus, ProgressBar } from "../parts/status.js";
 import { Table } from "../parts/table.js";
@@ -169,6 +170,17 @@ function OpenRollouts({ org }) {
   `;
 }
 
+function WaitingRevisions({ org }) {
+  const tracks = useTracks(org).data?.items.filter(waitingCount) ?? [];
+  if (tracks.length === 0) return null;
+  const line = (track) => html`<p key=${track.environment}>${count(waitingCount(track), "revision")} for <b>${track.environment}</b></p>`;
+  return html`
+    <${Card} title="Waiting for promotion" actions=${link(orgURL(org, "promotion"), "Review promotion")}>
+      <div class="padded">${tracks.map(line)}</div>
+    <//>
+  `;
+}
+
 /** Overview answers: is anything wrong, what is running, and what happened? Without hosts it is the guide, until the user leaves that. */
 export default function Overview({ org }) {
   const fleet = useFleet(org);
@@ -186,6 +198,7 @@ export default function Overview({ org }) {
         </div>
         <div class="stack">
           <${OpenRollouts} org=${org} />
+          <${WaitingRevisions} org=${org} />
           <${Card} title="Updates" actions=${link(orgURL(org, "inventory", "updates"), "All updates")}>
             <div class="padded"><${UpdateCounts} org=${org} /></div>
           <//>

@@ -3,10 +3,9 @@ import { orgPath } from "../api.js";
 import { useData } from "../live.js";
 import { hostURL, navigate, orgURL } from "../router.js";
 import { clock, command, count, sentence } from "../text.js";
-import { Diff } from "../parts/diff.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card, Page } from "../parts/page.js";
-import { onRevisions, revisionKind, RevisionLinks } from "../parts/revisions.js";
+import { ChangedObjects, onRevisions, revisionKind, RevisionLinks } from "../parts/revisions.js";
 import { StatusTag } from "../parts/status.js";
 import { Table } from "../parts/table.js";
 import { Time } from "../parts/time.js";
@@ -28,7 +27,7 @@ function confirmRevert(org, { number, state }) {
 }
 
 function Origin({ org, revision }) {
-  const { actor, author, commit, created, reverts, revertedBy, rollout, site } = revision;
+  const { actor, author, commit, created, environment, kind, promotes, reverts, revertedBy, rollout, site } = revision;
   return html`
     <div class="meta">
       ${actor && html`<span>by <b>${actor}</b></span>`}
@@ -36,6 +35,8 @@ function Origin({ org, revision }) {
       ${site && html`<span>site <b>${site}</b></span>`}
       ${commit && html`<span>commit <b class="mono" title=${commit}>${commit.slice(0, 7)}</b></span>`}
       ${author && html`<span>written by <b>${author}</b></span>`}
+      ${environment && html`<span>${kind === "hotfix" ? "hotfix of" : "only in"} <b>${environment}</b></span>`}
+      ${promotes && html`<span>promotes <${RevisionLinks} org=${org} numbers=${promotes} /></span>`}
       ${reverts && html`<span>reverts revision <${RevisionLinks} org=${org} numbers=${[reverts]} /></span>`}
       ${revertedBy && html`<span>reverted by revision <${RevisionLinks} org=${org} numbers=${[revertedBy]} /></span>`}
       ${rollout && html`<a class="link" href=${orgURL(org, "rollouts", rollout)}>View rollout</a>`}
@@ -61,17 +62,7 @@ function Hosts({ org, title, hosts }) {
 
 function Changes({ org, number }) {
   const { data, error } = useData(orgPath(org, "revisions", number, "diff"), { on: [] });
-  const change = ({ name, action, diff, note }, i) => html`
-    <${Card} key=${i} title=${sentence(name)} note=${action}>
-      ${diff && html`<${Diff} text=${diff} label="Difference in ${name}" />`}
-      ${note && html`<p class="padded muted">${sentence(note)}.</p>`}
-    <//>
-  `;
-  return html`
-    <${ErrorMessage} error=${error} />
-    ${data?.objects.map(change)}
-    ${data?.moreObjects && html`<p class="muted">And ${count(data.moreObjects, "more change")}.</p>`}
-  `;
+  return html`<${ErrorMessage} error=${error} /><${ChangedObjects} diff=${data} />`;
 }
 
 /** Revision shows what one revision changes, and which hosts have it. */
@@ -88,6 +79,7 @@ export default function Revision({ org, revision: number }) {
     <//>
     ${revision && html`<${Origin} org=${org} revision=${revision} />`}
     <${ErrorMessage} error=${error} />
+    ${revision?.awaitedBy && html`<p class="notice">This revision is <a href=${orgURL(org, "promotion")}>waiting for promotion</a> to ${revision.awaitedBy.join(", ")}.</p>`}
     ${stranded && html`<p class="notice drift">This revision was canceled, but some hosts still have it. Revert it to return them to the released state.</p>`}
     ${
       revision &&

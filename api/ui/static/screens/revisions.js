@@ -5,15 +5,12 @@ import { orgURL, param, urlWith } from "../router.js";
 import { command, sentence } from "../text.js";
 import { List } from "../parts/list.js";
 import { EmptyState } from "../parts/page.js";
-import { onRevisions, revisionKind } from "../parts/revisions.js";
+import { onRevisions, revisionKind, summaryOf } from "../parts/revisions.js";
 import { RolloutsPage } from "../parts/rollout-tabs.js";
 import { Status } from "../parts/status.js";
 import { Time } from "../parts/time.js";
 
 const maxLimit = 1000;
-
-/** summaryOf returns the subject of a revision's commit, or else its title. */
-const summaryOf = ({ commit, message, title }) => (commit && message ? message.split("\n")[0] : title);
 
 const columnsOf = (org) => [
   { title: "Number", class: "num", width: 76, value: (revision) => revision.number },

@@ -98,6 +98,18 @@ function editWaves(org, { name, path }) {
   });
 }
 
+function editSource(org, { name, path }) {
+  const description = "Changes to applications, roles and shared settings then wait until you promote them. Leave it empty to receive them directly.";
+  openEdit({
+    title: `Promotion to ${name}`,
+    path,
+    schema: formOf({ promoteFrom: { type: "string", pretty: "Promote from environment", description } }),
+    pick: ({ promoteFrom = "" }) => ({ promoteFrom }),
+    toRequest: ({ promoteFrom = "" }) => ({ body: { promoteFrom } }),
+    command: command("environment", "edit", name, { org }),
+  });
+}
+
 function Levels({ org, level, environments, roles, groups }) {
   const link = (other) => html`
     <a href=${other.url} aria-current=${other.path === level?.path ? "page" : undefined}><span class="truncate">${other.name}</span></a>
@@ -139,7 +151,7 @@ export default function Settings({ org }) {
   }
   const { kind, name } = level;
   const objects = { environment: environments, hostgroup: groups, role: roles }[kind];
-  const { hosts, waves, gates, site } = objects?.find((object) => object.name === name) ?? {};
+  const { hosts, waves, gates, promoteFrom, site } = objects?.find((object) => object.name === name) ?? {};
   const typeName = kind === "environment" && hosts?.length > 10 ? name : "";
   const actions = namedActions({
     org,
@@ -150,6 +162,7 @@ export default function Settings({ org }) {
     clones: kind === "environment" && may("operate", org),
   });
   if (kind === "environment") actions.splice(1, 0, { label: "Waves", run: () => editWaves(org, level), refused: "" });
+  if (kind === "environment") actions.splice(2, 0, { label: "Promotion", run: () => editSource(org, level), refused: "" });
   if (kind === "environment" && may("manage", org, name))
     actions.splice(2, 0, { label: "Gates", run: () => editGates(org, level), refused: "" });
   const note = html`
@@ -157,6 +170,7 @@ export default function Settings({ org }) {
     <${SiteTag} site=${site} />
     ${hosts && html`<a class="link" href=${hostsURL(org, term(kind, name))}>${count(hosts.length, "host")}</a>`}
     ${waves && html`<span class="tag" title="How a write reaches the hosts of this environment">${wavesText(waves)}</span>`}
+    ${promoteFrom && html`<a class="link" href=${orgURL(org, "promotion")}>Promoted from ${promoteFrom}</a>`}
     ${gatesTexts(gates ?? {}).map((text) => html`<span class="tag">${text}</span>`)}
     ${kind === "role" && html`<a class="link" href=${hostsURL(org, term(kind, name))}>Its hosts</a>`}
   `;
