@@ -94,6 +94,9 @@ func notProbed() []string {
 
 		"host.drift.adopt", "host.ssh.request", "requests.approve",
 
+		// These need a history of their own. TestApprovalsOfProdApplyToWhatReachesProd in test/revisions covers them.
+		"promotion.start", "tracks.environment.revert", "tracks.main.revert",
+
 		// The site's runs are still open, so these fail. The last five can reach machines: see
 		// TestRunsGoOnOnlyThroughTheGates.
 		"pipelines.delete", "webhooks.delete",

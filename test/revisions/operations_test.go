@@ -50,6 +50,9 @@ type generator struct {
 	rows   []row // that earlier operations write
 	tokens int
 	writes int // number of operations that may start a rollout
+
+	isStaged bool // Prod is promoted from Staging
+	returns  bool // Prod returns to earlier times
 }
 
 func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
@@ -68,7 +71,14 @@ func generate(seed uint64, length int) (sequence []operation) {
 		weighted = append(weighted, slices.Repeat([]func() operation{kind.generate}, kind.weight)...)
 	}
 
-	if seed%4 == 0 {
+	g.isStaged = seed%2 == 1
+	g.returns = seed%4 == 3
+	if g.isStaged {
+		weighted = append(weighted, g.trackOperations()...)
+		sequence = append(sequence, g.stage())
+	}
+
+	if seed%4 == 0 || seed%10 == 1 {
 		sequence = append(sequence, g.window())
 	}
 
@@ -100,7 +110,14 @@ func (g *generator) waves() waves {
 		return waves{}
 	}
 
-	return waves{canary: pick(g, "", "", "p1", pick(g, g.hosts...)), batch: pick(g, 0, 1, 1, 2), check: g.IntN(5) == 0}
+	w := waves{canary: pick(g, "", "", "p1", pick(g, g.hosts...)), batch: pick(g, 0, 1, 1, 2), check: g.IntN(5) == 0}
+
+	// The server refuses a canary in the wrong track, so use fewer of them.
+	if g.isStaged && g.IntN(2) == 0 {
+		w.canary = ""
+	}
+
+	return w
 }
 
 // row returns a random row. It prefers the rows of recent operations, so that rollouts often join.
@@ -177,19 +194,7 @@ func (g *generator) edit() operation {
 
 // edit writes the rows that differ from the latest state. The server may refuse the request.
 func (o *oracle) edit(rows desired, w waves) response {
-	latest := o.latest()
-	changed := desired{}
-	var requests []request
-	for _, r := range rows.sortedRows() {
-		isHostRow := strings.ContainsAny(r.owner, "0123456789")
-		if rows[r] == latest[r] || (isHostRow && o.machine(r.owner) == nil) {
-			continue
-		}
-
-		changed[r] = rows[r]
-		requests = append(requests, o.requestFor(r, rows[r]))
-	}
-
+	changed, requests := o.requestsFor(rows, o.latest())
 	if len(requests) == 0 {
 		return response{}
 	}
@@ -203,15 +208,32 @@ func (o *oracle) edit(rows desired, w waves) response {
 	if result.isSuccess() {
 		o.seen[fmt.Sprintf("write of %d rows", len(changed))]++
 		o.seen["write of "+changed.sortedRows()[0].kind]++
-		o.recordWrite(o.addRevision(changed), result.rollout(), w)
+		o.recordWrite(o.addWrite(changed), result.rollout(), w)
 	}
 
 	return result
 }
 
+// requestsFor returns the rows that differ from the current state, and the requests that write them.
+func (o *oracle) requestsFor(rows, current desired) (changed desired, requests []request) {
+	changed = desired{}
+	for _, r := range rows.sortedRows() {
+		isHostRow := strings.ContainsAny(r.owner, "0123456789")
+		if rows[r] == current[r] || (isHostRow && o.machine(r.owner) == nil) {
+			continue
+		}
+
+		changed[r] = rows[r]
+		requests = append(requests, o.requestFor(r, rows[r]))
+	}
+
+	return changed, requests
+}
+
 // attempt sends a request, and notes in the log if it is refused.
 func (o *oracle) attempt(req request) response {
 	result := o.try(req)
+	o.lastResponse = result
 	if !result.isSuccess() {
 		o.log = append(o.log, fmt.Sprintf("    refused: %s", result.message()))
 	}
@@ -289,7 +311,7 @@ func (o *oracle) tracked(id string) *trackedRollout {
 // control applies a verb to a rollout, and returns the ID of the revert if there is one, or else id.
 func (o *oracle) control(id, verb string, w waves) string {
 	t := o.tracked(id)
-	if id == "" || (t == nil && verb == "revert") {
+	if id == "" || (verb == "revert" && (t == nil || !t.canRevert())) {
 		return id
 	}
 
@@ -400,6 +422,10 @@ func (g *generator) selection() operation {
 	selector := g.selector()
 	w := waves{batch: pick(g, 0, 1, 2)}
 	token := pick(g, "", g.token("x"))
+	if g.returns {
+		token = ""
+	}
+
 	req := action(selector, "reapply", nil)
 	if token != "" {
 		req = action(selector, "set", object{"key": "x", "value": token})
@@ -425,7 +451,7 @@ func (g *generator) selection() operation {
 		}
 
 		if len(written) > 0 {
-			o.recordWrite(o.addRevision(written), id, w)
+			o.recordWrite(o.addWrite(written), id, w)
 			return
 		}
 
@@ -507,10 +533,14 @@ func (o *oracle) finish() {
 
 	o.observe()
 	o.correctMistakes()
-	for range 6 {
-		o.settle()
-		if !o.unblockRollouts() {
-			break
+	o.finishRollouts()
+	if o.isStaged {
+		o.log = append(o.log, "    promote")
+		o.promote(0, true, waves{})
+		o.observe()
+		o.finishRollouts()
+		if rows := o.changesTo(o.latest()); len(rows) > 0 {
+			o.violated(9, "Prod still lacks %v", rows)
 		}
 	}
 
@@ -526,6 +556,15 @@ func (o *oracle) finish() {
 
 	for _, m := range o.machines {
 		o.checkMachine(m)
+	}
+}
+
+func (o *oracle) finishRollouts() {
+	for range 6 {
+		o.settle()
+		if !o.unblockRollouts() {
+			return
+		}
 	}
 }
 

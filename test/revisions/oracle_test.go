@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
@@ -19,6 +21,7 @@ import (
 //  4. Open rollouts never share a row.
 //  5. An unreleased value that stopped a rollout goes to no further host until someone resumes it.
 //  6. A host has at most one unsent configuration change, and it leads to the current view.
+//  7. Promotion delivers only what the source has released (tracks_test.go).
 //  8. Nothing outside a revision's reach renders differently, so no revision slips past a closed window.
 //  9. Once hosts are online, windows are open and mistakes are corrected, every rollout ends.
 //
@@ -31,6 +34,8 @@ type revision struct {
 	number     int
 	rows       desired
 	withdraws  []*revision // the canceled revisions that it reverts
+	route      route
+	directRows desired // the rows that it also writes to the latest state, if its route is only in Prod
 	isReleased bool
 	isCanceled bool
 	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
@@ -61,6 +66,11 @@ func (t *trackedRollout) rows() desired {
 	return stateOf(t.revisions, func(*revision) bool { return true })
 }
 
+// changesProd reports whether the rollout belongs to the track of Prod.
+func (t *trackedRollout) changesProd() bool {
+	return slices.ContainsFunc(t.revisions, func(r *revision) bool { return r.route.changesProd() })
+}
+
 // quarantine is a bad value that has stopped a rollout.
 type quarantine struct {
 	token    string
@@ -75,6 +85,11 @@ type oracle struct {
 	rollouts    []*trackedRollout
 	selections  map[string]*selection // by the ID of the rollout
 	quarantines []quarantine
+
+	isStaged     bool              // Prod is promoted from Staging
+	moments      []moment          // one for each operation since then
+	numbered     map[int]*revision // by the server's number
+	lastResponse response
 
 	hasWindow   bool
 	isNight     bool // the window is open, if Prod has one
@@ -103,7 +118,7 @@ func (o *oracle) violated(invariant int, format string, args ...any) {
 }
 
 func (o *oracle) latest() desired {
-	return stateOf(o.revisions, func(r *revision) bool { return !r.isCanceled })
+	return o.latestOf(func(*revision) bool { return true })
 }
 
 func (o *oracle) isClosedFor(m *machine) bool { return m.env == "Prod" && o.hasWindow && !o.isNight }
@@ -130,6 +145,10 @@ func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
 	if first.isCanceled {
 		revert := o.addRevision(desired{})
 		revert.withdraws = t.revisions
+		if slices.ContainsFunc(t.revisions, func(r *revision) bool { return r.route.isOnlyInProd() }) {
+			revert.route = returned
+		}
+
 		o.recordWrite(revert, id, w)
 		return
 	}
@@ -144,15 +163,29 @@ func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
 		maps.Copy(rows, stateOf(r.withdraws, func(*revision) bool { return true }))
 	}
 
+	if first.route.isOnlyInProd() {
+		target := o.prodHead()
+		maps.Copy(target, rows)
+		revert := o.addRevision(o.changesTo(target))
+		revert.route = returned
+		o.recordWrite(revert, id, w)
+		return
+	}
+
 	latest := o.latest()
 	maps.DeleteFunc(rows, func(written row, value string) bool { return value == latest[written] })
-	o.recordWrite(o.addRevision(rows), id, w)
+	o.recordWrite(o.addWrite(rows), id, w)
 }
 
 // valueBefore returns the value that a row had before the first revision of a rollout wrote it.
 func (o *oracle) valueBefore(t *trackedRollout, written row) (value string) {
 	for _, r := range o.revisions {
-		switch next, ok := r.rows[written]; {
+		rows := r.inLatest()
+		if t.revisions[0].route.isOnlyInProd() {
+			rows = stateOf([]*revision{r}, func(r *revision) bool { return r.reaches("Prod") })
+		}
+
+		switch next, ok := rows[written]; {
 		case ok && r.rollout == t:
 			return value
 		case ok && !r.isCanceled:
@@ -168,6 +201,8 @@ func (o *oracle) recordWrite(added *revision, id string, w waves) {
 	t := &trackedRollout{id: id, waves: w, isGated: o.hasWindow, state: model.RolloutRunning}
 	t.hosts = map[string]model.RolloutState{}
 	t.sawWindow = !o.hasWindow || o.isNight
+	number, _ := strconv.Atoi(o.lastResponse.header.Get(spec.HeaderRevision))
+	o.numbered[number] = added
 	for _, old := range o.rollouts {
 		if old.isOver {
 			continue
@@ -176,7 +211,7 @@ func (o *oracle) recordWrite(added *revision, id string, w waves) {
 		status := o.rollout(old.id)
 		if status.ReplacedBy != "" {
 			o.join(t, old)
-		} else if old.rows().overlaps(added.rows) {
+		} else if old.changesProd() == added.route.changesProd() && old.rows().overlaps(added.rows) {
 			o.violated(4, "revision %d overlaps the rollout of revision %d, which is still %s",
 				added.number, old.revisions[0].number, status.State)
 		}
@@ -379,7 +414,9 @@ func (o *oracle) release(t *trackedRollout) {
 func (o *oracle) changesHost(t *trackedRollout, m *machine) bool {
 	for includes := range o.views(m) {
 		before := stateOf(o.revisions, includes)
-		after := stateOf(o.revisions, func(r *revision) bool { return includes(r) || r.rollout == t })
+		after := stateOf(o.revisions, func(r *revision) bool {
+			return includes(r) || (r.rollout == t && r.reaches(m.env))
+		})
 
 		// A revision may undo a change that was never sent.
 		if files := after.render(m); maps.Equal(files, before.render(m)) || maps.Equal(files, o.sent[m.name]) {
@@ -392,8 +429,8 @@ func (o *oracle) changesHost(t *trackedRollout, m *machine) bool {
 
 // changesFutureHosts reports whether releasing a rollout changes what a new host in Prod would receive.
 func (o *oracle) changesFutureHosts(t *trackedRollout) bool {
-	before := stateOf(o.revisions, func(r *revision) bool { return r.isReleased })
-	after := stateOf(o.revisions, func(r *revision) bool { return r.isReleased || r.rollout == t })
+	before := stateOf(o.revisions, func(r *revision) bool { return r.isReleased && r.reaches("Prod") })
+	after := stateOf(o.revisions, func(r *revision) bool { return (r.isReleased || r.rollout == t) && r.reaches("Prod") })
 	future := &machine{name: "future", env: "Prod"}
 	return slices.ContainsFunc(tiers(), func(tier string) bool {
 		before[row{labelRow, future.name, ""}] = tier

@@ -237,6 +237,24 @@ func TestDirectRolloutContinuesWhenAWaitingRevisionEditsItsSetting(t *testing.T)
 	s.expectFile("web", "T1 v3 w1", s.prodHosts()...)
 }
 
+func TestCanceledSettingOfProdDoesNotReturnWithALaterCancel(t *testing.T) {
+	for _, directFirst := range []bool{true, false} {
+		t.Run(fmt.Sprint(directFirst), func(t *testing.T) {
+			s := newStagedShop(t)
+			s.do(set(prod, "v", "v2"))
+			ids := []string{s.hold(set(prod, "v", "v3")), s.hold(site(set(prod, "v", "v4"), setTemplate("motd", "M2")))}
+			if !directFirst {
+				slices.Reverse(ids)
+			}
+
+			s.do(control(ids[0], "cancel"))
+			s.do(control(ids[1], "cancel"))
+			s.expectSetting(prod, "v", "v2")
+			s.expectConflict(promote(prod), "nothing to promote")
+		})
+	}
+}
+
 func TestApplicationsAndRolesAreCreatedAndDeletedOnlyByPromotion(t *testing.T) {
 	s := newStagedShop(t)
 	s.do(set(installation(s.p1, "web"), "v", "own"))
@@ -385,6 +403,10 @@ func TestWindowOfProdDelaysOnlyThePromotion(t *testing.T) {
 func TestApprovalsOfProdApplyToWhatReachesProd(t *testing.T) {
 	s := newStagedShop(t)
 	s.addBalancerByPromotion("role:web")
+	earlier := s.now()
+	s.do(set(prod, "w", "w3"))
+	s.do(setTier(s.s1, "spare"))
+	s.forget()
 	s.do(request{"PUT", prod, object{"gates": model.Gates{ApprovalAbove: new(0)}}})
 	needsApproval := func(r request) bool {
 		got := s.send(r.method, r.path, r.body, "Prefer", spec.PreferAsync)
@@ -404,7 +426,9 @@ func TestApprovalsOfProdApplyToWhatReachesProd(t *testing.T) {
 		"a promotion":                       promote(prod),
 		"a hotfix":                          hotfix("Prod", setTemplate("motd", "M2")),
 		"a setting of Prod":                 set(prod, "w", "w2"),
-		"a label that changes Prod's list":  setTier(s.s1, "spare"),
+		"a label that changes Prod's list":  setTier(s.s1, "web"),
+		"a return of Prod":                  revertTo(prod, earlier),
+		"a return that changes Prod's list": revertTo(org, earlier),
 		"a role that changes Prod's list":   updateRole("web", "env:Prod", "web"),
 		"a host that moves into Prod":       moveHost(s.s1, "Prod"),
 		"a host that moves out of its gate": moveHost(s.p2, "Staging"),

@@ -19,7 +19,7 @@ const fixedSeeds = 200
 // sequenceLength returns the number of operations for a seed, not counting the steps of the leader and the agents.
 func sequenceLength(seed uint64) int {
 	if seed < fixedSeeds {
-		return 12
+		return 12 + 6*int(seed%2) // a promotion needs a few revisions before it
 	}
 
 	return 10 + int(seed%21)
@@ -64,6 +64,7 @@ func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 	for _, event := range []string{
 		"turn", "release", "join", "stop", "pause", "resume", "cancel", "retry", "revert", "action", "repair",
 		"write of setting", "write of app", "write of role", "write of label", "write of install", "write of 3 rows",
+		"promotion", "partial promotion", "hotfix", "protected hotfix", "direct write", "return", "move",
 	} {
 		if ran >= fixedSeeds && seen[event] < 10 {
 			t.Errorf("the event %q happened only %d times", event, seen[event])
@@ -105,6 +106,9 @@ func (s *server) play(t *testing.T, sequence []operation, seen map[string]int) (
 			o.log = append(o.log, "  "+op.text)
 			op.run(o)
 			o.observe()
+			if o.isStaged {
+				o.rememberMoment()
+			}
 		}
 
 		o.log = append(o.log, "  remove all obstacles")
@@ -148,6 +152,7 @@ func newOracle(c *cluster, seen map[string]int) *oracle {
 		installing:  map[string]bool{},
 		sent:        map[string]map[string]string{},
 		started:     map[int]string{},
+		numbered:    map[int]*revision{},
 		seen:        seen,
 	}
 

@@ -11,12 +11,16 @@ import (
 // mayHave reports whether a host's view may contain a revision.
 func (r *revision) mayHave(m *machine) bool {
 	_, hadTurn := r.turns[m.name]
-	return r.isReleased || hadTurn
+	return (r.isReleased || hadTurn) && r.reaches(m.env)
 }
 
 // mustHave reports whether a host's view must contain a revision. A host keeps a canceled revision only until
 // someone edits one of the objects of its rollout.
 func (o *oracle) mustHave(r *revision, m *machine) bool {
+	if !r.reaches(m.env) {
+		return false
+	}
+
 	if !r.isCanceled {
 		return r.isReleased || r.turns[m.name]
 	}
@@ -118,6 +122,10 @@ func (o *oracle) checkTokens(m *machine, content string) {
 			continue
 		}
 
+		if o.revisions[first].route == waiting && m.env == "Prod" {
+			o.violated(7, "%s receives %s of revision %d, which no promotion has brought to it", m.name, token, first)
+		}
+
 		if o.revisions[first].isCanceled {
 			o.violated(1, "%s receives %s of the canceled revision %d", m.name, token, first)
 		}
@@ -157,7 +165,7 @@ func (o *oracle) valuesSeen(m *machine, of row) (values []string) {
 func (o *oracle) checkQuarantine(m *machine, token string) {
 	for _, q := range o.quarantines {
 		_, hadTurn := q.exempt[m.name]
-		isExempt := hadTurn || (q.revision.rollout.isJoined && m.hasFailed)
+		isExempt := hadTurn || !q.revision.reaches(m.env) || (q.revision.rollout.isJoined && m.hasFailed)
 		if q.token == token && !isExempt && o.isFailing(token, q.exempt) {
 			o.violated(5, "%s receives %s, which has stopped the rollout of revision %d", m.name, token, q.revision.number)
 		}

@@ -23,8 +23,10 @@ func TestWaitingRevisionIsFoundFromTheOverviewAndPromoted(t *testing.T) {
 	p.See("Promoted from Canary")
 
 	setPort := func(port string) string {
-		return `{"method": "POST", "path": "/organizations/Promotion/settings/", "body": {"key": "port", "value": ` + port + `}}`
+		return `{"method": "POST", "path": "/organizations/Promotion/settings/", "body": {"key": "port", "value": ` +
+			port + `}}`
 	}
+
 	m.Do("POST", "{O}/_apply", `{"site": "shop", "hotfix": "Production", "commit": "`+strings.Repeat("b7a40c1d", 5)+
 		`", "message": "Move the port", "writes": [`+setPort("81")+`]}`)
 	m.Do("POST", "{O}/_apply", `{"site": "shop", "commit": "`+strings.Repeat("9c1e2ab0", 5)+

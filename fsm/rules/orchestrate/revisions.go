@@ -520,15 +520,17 @@ func CancelRevisions(tx *state.Tx, ro *model.RolloutRow) error {
 	ro.Unreleased = false
 	ro.Windows = nil
 	tx.Note(historyOnly{})
+	earlier := tx.Snapshot()
 	if err := revision.Cancel(tx, u, restorer()); err != nil {
 		return err
 	}
 
 	// The rows have changed in the latest state, but in no view that the rollout applies to. The other tracks can have
 	// read the rows of a direct revision through links.
-	w := takeWrite(tx, ro.OrgID)
+	markDelivered(tx)
 	if u.Track != model.MainTrack {
-		if err := w.planRows(tx, w.names, model.WriteOptions{}); err != nil {
+		w := &write{orgID: ro.OrgID, earlier: earlier}
+		if err := w.planRows(tx, state.MustRowSet(tx, u.OrgID, u.Before).Names(), model.WriteOptions{}); err != nil {
 			return err
 		}
 	}

@@ -55,6 +55,10 @@ func PlanReturn(r state.Reader, orgID string, track model.TrackID, at time.Time)
 	before, after := back.Diff.States(head)
 	edited := DiffOf(after, head, orgID, back.Diff.Names())
 	all := DiffOf(before, head, orgID, back.Diff.Names())
+	if track != model.MainTrack {
+		all = all.For(head, track) // a host may have left it since
+	}
+
 	back.Diff = all.Only(r, func(name state.RowName) bool {
 		return !edited.Before.Has(name) && !isSecret(head, all.After.Row(r, name)) &&
 			!hasEnrolledSince(r, all.HostOf(head, name), at)

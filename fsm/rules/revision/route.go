@@ -121,10 +121,11 @@ func DetachDirect(tx *state.Tx, route model.Route, diff Diff) (names []state.Row
 // Rewind returns the head of a track to the rows from before a diff. The rows for which isDirect returns true were
 // written to the latest state too, and are restored there, unless they have been edited since.
 func (rs Restorer) Rewind(tx *state.Tx, track model.TrackID, diff Diff, isDirect func(state.RowName) bool) error {
+	held := withoutRedundant(tx, tx, diff.OrgID, track, heldRows(tx, track))
 	direct := diff.Only(tx, func(name state.RowName) bool {
 		installed, isInstallation := diff.Before.Row(tx, name).(*model.ContextRow)
 		hasApplication := !isInstallation || exists(tx, tableApplication, installed.AppID)
-		return isDirect(name) && hasApplication && !Holds(tx, track, name) && diff.isCurrent(tx, name)
+		return isDirect(name) && hasApplication && !held.Has(name) && diff.isCurrent(tx, name)
 	})
 
 	if err := rs.restore(tx, direct); err != nil {
@@ -175,10 +176,75 @@ func (rs Restorer) cancelInTrack(tx *state.Tx, u *model.UnreleasedRow) error {
 
 		// The rows of a new machine were not held, and stay.
 		diff := LoadDiff(tx, u.OrgID, row.Before, row.After).Only(tx, state.MustRowSet(tx, u.OrgID, u.Before).Has)
-		if err := rs.Rewind(tx, u.Track, diff, directRowsOf(row)); err != nil {
+		direct, err := rebaseLater(tx, row, diff.Only(tx, directRowsOf(row)))
+		if err != nil {
+			return err
+		}
+
+		if err := rs.Rewind(tx, u.Track, diff, direct.Before.Has); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// rebaseLater takes the rows that a canceled revision has written to the latest state out of the later revisions that
+// have overwritten them there. Those revisions are waiting for promotion. Canceling or reverting one, or promoting
+// without it, would otherwise bring the canceled values back. It returns the rest of the diff.
+func rebaseLater(tx *state.Tx, canceled *model.RevisionRow, diff Diff) (Diff, error) {
+	var later []*model.RevisionRow
+	for _, row := range Newest(tx.Before(), canceled.OrgID, 0) {
+		if row.ID == canceled.ID {
+			break
+		}
+
+		if row.Waits && !row.Canceled {
+			later = append(later, row)
+		}
+	}
+
+	// Only the first revision that has overwritten a row has the canceled value as its earlier one.
+	for _, committed := range slices.Backward(later) {
+		row, _ := state.Edit[model.RevisionRow](tx, committed.Key())
+		rows := state.MustRowSet(tx, row.OrgID, row.Before)
+		earlier := subset(tx, diff.Before, rows.Has)
+		if len(earlier.Names()) == 0 {
+			continue
+		}
+
+		if err := rebase(tx, row, earlier); err != nil {
+			return diff, err
+		}
+
+		diff = diff.Only(tx, func(name state.RowName) bool { return !rows.Has(name) })
+	}
+
+	return diff, nil
+}
+
+// rebase replaces some of the earlier rows of a revision, and of its rollout if that is open.
+func rebase(tx *state.Tx, row *model.RevisionRow, earlier *state.RowSet) (err error) {
+	replaceIn := func(digest string) (string, error) {
+		rows := &state.RowSet{}
+		rows.Merge(earlier)
+		rows.Merge(state.MustRowSet(tx, row.OrgID, digest))
+		return state.PutList(tx, row.OrgID, rows.Encode())
+	}
+
+	if row.Before, err = replaceIn(row.Before); err != nil {
+		return err
+	}
+
+	if u, ok := state.Edit[model.UnreleasedRow](tx, model.RolloutKey(row.OrgID, row.Rollout)); ok && u.Open {
+		if u.Before, err = replaceIn(u.Before); err != nil {
+			return err
+		}
+
+		if err := state.Put(tx, u); err != nil {
+			return err
+		}
+	}
+
+	return state.Put(tx, row)
 }

@@ -225,13 +225,13 @@ func (h History) awaitedBy(row *model.RevisionRow) (names []string) {
 	return names
 }
 
-// PromotionDiff shows how promoting up to a revision, or everything for 0, would change an environment. It returns a
-// Conflict error if the environment has no source, or if that revision cannot be promoted.
+// PromotionDiff shows how promoting up to a revision, or everything for 0, would change an environment. The diff is
+// empty if the environment has no source. It returns a Conflict error if that revision cannot be promoted.
 func (h History) PromotionDiff(env *model.EnvironmentRow, upTo int) (doc model.PromotionDiff, err error) {
 	r := h.viewer.State
-	track, err := orchestrate.OwnTrack(r, env)
-	if err != nil {
-		return doc, err
+	track, hasOwn := state.Get[model.TrackRow](r, env.ID)
+	if !hasOwn {
+		return model.PromotionDiff{Revisions: []int{}, Objects: []model.RevisionObject{}}, nil
 	}
 
 	p, err := revision.PlanPromotion(r, track, upTo)

@@ -13,10 +13,8 @@ import (
 // applyHotfix implements "muster apply --hotfix". It sends the edits between the applied commit from which the checkout
 // has branched and the checkout itself, and they change only one environment.
 func applyHotfix(s *session, env string) ([]sitedir.Difference, error) {
-	for _, name := range []string{"only", "take-over", "base"} {
-		if s.cmd.Flags().Changed(name) {
-			return nil, usagef("--hotfix sends the edits since an applied commit and nothing else: omit --%s", name)
-		}
+	if name := s.firstPassed([]string{"only", "take-over", "base"}); name != "" {
+		return nil, usagef("--hotfix sends the edits since an applied commit and nothing else: omit --%s", name)
 	}
 
 	local, err := s.readDirectory(s.text("file"))

@@ -90,7 +90,25 @@ func (s *session) callTrackChange(op client.Op) error {
 	return nil
 }
 
+// deliveryFlags returns the flags that mean something only if the command promotes.
+func deliveryFlags() []string {
+	return []string{"override", "wait", "batch", "max-failures", "canary", "check", "soak"}
+}
+
+// firstPassed returns the first of some flags that the user has passed, or "".
+func (s *session) firstPassed(flags []string) string {
+	if i := slices.IndexFunc(flags, s.cmd.Flags().Changed); i >= 0 {
+		return flags[i]
+	}
+
+	return ""
+}
+
 func showPromotionDiff(s *session) error {
+	if name := s.firstPassed(deliveryFlags()); name != "" {
+		return usagef("--diff promotes nothing: omit --diff or --%s", name)
+	}
+
 	op := client.Op{Name: "promotion.diff.show"}
 	if err := s.fill(&op, s.args); err != nil {
 		return err
@@ -114,10 +132,8 @@ func showPromotionDiff(s *session) error {
 
 // listTracks prints what each environment runs, followed by the revisions that are waiting.
 func listTracks(s *session) error {
-	for _, name := range []string{"to", "override", "diff", "yes", "wait"} {
-		if s.cmd.Flags().Changed(name) {
-			return usagef("--%s needs the environment to promote to, as in muster promote Prod --%[1]s", name)
-		}
+	if name := s.firstPassed(append(deliveryFlags(), "to", "diff")); name != "" {
+		return usagef("--%s needs the environment to promote to, as in muster promote Prod --%[1]s", name)
 	}
 
 	params := map[string]string{}
