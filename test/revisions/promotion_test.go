@@ -174,6 +174,15 @@ func TestPromotionUpToARevisionLeavesTheLaterOnesWaiting(t *testing.T) {
 	s.expectFile("motd", "M2", s.machines...)
 }
 
+func TestPromotionUpToARevisionKeepsOnlyTheSettingsThatWereEditedDirectlySince(t *testing.T) {
+	s := newStagedShop(t)
+	first := s.commit(site(setTemplate("web", "T2 ${v} ${w}"), set(prod, "v", "v2"), set(prod, "w", "w2")))
+	s.do(site(setTemplate("web", "T3"), unset(prod, "v"), unset(prod, "w")))
+	s.do(set(prod, "w", "direct"))
+	s.do(promote(prod).with(fmt.Sprint("to=", first)))
+	s.expectFile("web", "T2 v2 direct", s.prodHosts()...)
+}
+
 func TestChangesPassThroughAChainOfEnvironments(t *testing.T) {
 	s := newStagedShop(t)
 	s.write("POST", org+"/environments/", object{"name": "Dev"})

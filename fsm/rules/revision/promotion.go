@@ -25,14 +25,14 @@ func PlanPromotion(r state.Reader, track *model.TrackRow, upTo int) (Promotion, 
 	source := SourceOf(r, track.ID)
 	index := NewIndex(history, track.OrgID)
 	p := Promotion{Standing: StandingOf(history, track)}
-	var omitted []*state.RowSet
+	var omitted []Diff
 	for _, row := range p.Waiting {
 		switch {
 		case IsOpen(r, row):
 			p.Remaining = append(p.Remaining, row)
 		case upTo > 0 && index.Number(row.ID) > upTo:
 			p.Remaining = append(p.Remaining, row)
-			omitted = append(omitted, state.MustRowSet(r, row.OrgID, row.Before))
+			omitted = append(omitted, LoadDiff(r, row.OrgID, row.Before, row.After))
 		default:
 			p.Promotes = append(p.Promotes, row)
 		}
@@ -44,22 +44,39 @@ func PlanPromotion(r state.Reader, track *model.TrackRow, upTo int) (Promotion, 
 		}
 	}
 
-	// The oldest set comes first, and so takes precedence.
-	target := state.Overlay(At(r, track.OrgID, source), withLiveParts, omitted...)
-	names := namesIn(r, track.OrgID, track.ID, source)
-	for _, rows := range omitted {
-		// The track has a row of an omitted revision already if a hotfix has made the same edit.
-		names = append(names, rows.Names()...)
-	}
-
-	p.Diff = DiffOf(Head(r, track.ID), target, track.OrgID, names).For(r, track.ID)
-	p.Diff = p.Diff.Only(r, func(name state.RowName) bool {
-		// If no track holds one of the environment's own rows, its last edit went there directly.
-		return p.Diff.environmentOf(r, name) != string(track.ID) || Holds(r, track.ID, name) || Holds(r, source, name)
-	})
-
+	p.Diff = promotedRows(r, track, omitted)
 	_, p.Commit = Running(history, track.OrgID, source, upTo)
 	return p, nil
+}
+
+// promotedRows returns the diff from the head of a track to the released state of its source without some revisions,
+// which are ordered from the oldest.
+func promotedRows(r state.Reader, track *model.TrackRow, omitted []Diff) Diff {
+	source := SourceOf(r, track.ID)
+	names := namesIn(r, track.OrgID, track.ID, source)
+	for _, diff := range omitted {
+		// The track does not hold a row that has returned to its earlier value, or that a hotfix has made the same.
+		names = append(names, diff.Names()...)
+	}
+
+	// If neither track holds one of the environment's own rows, it may have a direct edit that is not released yet.
+	head := Head(r, track.ID)
+	released := At(r, track.OrgID, source)
+	all := DiffOf(head, released, track.OrgID, names)
+	direct := all.Only(r, func(name state.RowName) bool {
+		return all.environmentOf(r, name) == string(track.ID) && !Holds(r, track.ID, name) && !Holds(r, source, name)
+	})
+
+	// A row that is not as an omitted revision has left it was edited directly afterward, and keeps that value.
+	rows := direct.Before
+	for _, diff := range slices.Backward(omitted) {
+		target := state.Overlay(released, withLiveParts, rows)
+		earlier := subset(r, diff.Before, func(name state.RowName) bool { return diff.isCurrent(target, name) })
+		earlier.Merge(rows)
+		rows = earlier
+	}
+
+	return DiffOf(head, state.Overlay(released, withLiveParts, rows), track.OrgID, names).For(r, track.ID)
 }
 
 // checkEndsAt returns a Conflict error unless the revision with a number is the last one that the promotion delivers,
