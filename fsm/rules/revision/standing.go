@@ -37,7 +37,7 @@ func StandingOf(r state.Reader, track *model.TrackRow) (s Standing) {
 		}
 	}
 
-	// What is left in undone is older than the last promotion, and was reverted on its own.
+	// The remaining revisions in undone are older than the last promotion, and were reverted one by one.
 	for _, row := range rowsByID(r, track.OrgID, slices.Sorted(maps.Keys(undone))) {
 		s.Undone = append(s.Undone, row)
 		older = slices.Concat(older, row.Promotes)
