@@ -25,8 +25,8 @@ func (s *shop) expectOrder(prefixes ...string) {
 	}
 }
 
-// expectWaiting checks that both a host's page and its row in a rollout say what it waits for.
-func (s *shop) expectWaiting(id string, m *machine, reason string) {
+// expectReason checks that both a host's page and its row in a rollout say what it waits for.
+func (s *shop) expectReason(id string, m *machine, reason string) {
 	s.t.Helper()
 	hosts := s.rolloutHosts(id)
 	i := slices.IndexFunc(hosts, func(h model.RolloutHost) bool { return h.Host == m.name })
@@ -143,7 +143,7 @@ func TestHostLeavesItsListBeforeALabelRemovesItsRole(t *testing.T) {
 	s.lead()
 	s.work(s.p1)
 	s.expectUntouched(s.p1)
-	s.expectWaiting(id, s.p1, "read its host lists")
+	s.expectReason(id, s.p1, "read its host lists")
 
 	s.settle()
 	s.expectFile("lb", "L1 p2 p3", lb)
@@ -254,7 +254,7 @@ func TestDatabaseFinishesBeforeTheApplicationStarts(t *testing.T) {
 			}
 
 			s.expectUntouched(a1, a2)
-			s.expectWaiting(id, a1, " db")
+			s.expectReason(id, a1, " db")
 			s.settle()
 			s.expectState(id, model.RolloutSucceeded)
 			s.expectFile("db", "D1 w2", z1)
@@ -359,7 +359,7 @@ func TestMigrationRunsOnceAcrossALeaderChange(t *testing.T) {
 	}
 
 	s.expectUntouched(a2)
-	s.expectWaiting(id, a2, "waits for a1 to run the command migrate")
+	s.expectReason(id, a2, "waits for a1 to run the command migrate")
 	s.settle()
 	s.expectState(id, model.RolloutSucceeded)
 	s.expectFile("app", "A2", a1, a2)
@@ -451,4 +451,18 @@ func TestOnceIsRefusedWithACheckOrAHandler(t *testing.T) {
 			t.Errorf("got %d %.300s, want a refusal with %q", got.status, got.body, message)
 		}
 	}
+}
+
+func TestPromotionKeepsTheOrderAndMigratesOncePerEnvironment(t *testing.T) {
+	s, _, _, _ := newStack(t)
+	s.addHost("Staging", "sz", "db")
+	s.addHost("Staging", "sa", "app")
+	s.do(promoteFrom(prod, "Staging"))
+	s.forget()
+
+	s.do(site(set(org, "x", "x2"), setTemplate("db", "D2"), setTemplate("app", "A2")))
+	s.expectMigrations("sa: migrate x2")
+	s.do(promote(prod))
+	s.expectMigrations("sa: migrate x2", "a1: migrate x2")
+	s.expectOrder("sz: write /etc/db D2", "sa: migrate", "z1: write /etc/db D2", "a1: migrate", "a2: write /etc/app A2")
 }

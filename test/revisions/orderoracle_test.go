@@ -18,6 +18,7 @@ import (
 //   - A command with once runs on one host of a role and environment, and no other host goes past it before that.
 //
 // The server fixes a host's place when it lists the host, so the first two are checked only while a rollout is alone.
+// None is checked once Prod has its own track.
 
 func (o *oracle) violatedOrder(format string, args ...any) {
 	o.fatalf("order: %s", fmt.Sprintf(format, args...))
@@ -85,7 +86,7 @@ type places map[*machine]place
 
 // placesIn returns the places of the hosts for which include returns true, or nil if the oracle cannot know them.
 func (o *oracle) placesIn(t *trackedRollout, include func(*machine) bool) places {
-	if !t.isAlone || o.revisions[len(o.revisions)-1].rollout != t {
+	if !t.isAlone || o.isStaged || o.revisions[len(o.revisions)-1].rollout != t {
 		return nil
 	}
 
@@ -140,7 +141,7 @@ func (o *oracle) mayPrecede(t *trackedRollout, m *machine, name string) bool {
 		})
 	}
 
-	return m.env == o.machine(name).env && slices.ContainsFunc(o.revisions, changesOrder)
+	return o.isStaged || (m.env == o.machine(name).env && slices.ContainsFunc(o.revisions, changesOrder))
 }
 
 // isAvailable reports whether a host could work before the last commit.
@@ -217,7 +218,7 @@ func (o *oracle) hasStableRoles(m *machine) bool {
 
 // checkListed checks that a member of a host list has started to install the role of its tier.
 func (o *oracle) checkListed(member *machine) {
-	if member.orders > 0 || !o.hasStableRoles(member) {
+	if member.orders > 0 || o.isStaged || !o.hasStableRoles(member) {
 		return
 	}
 
@@ -236,7 +237,7 @@ func (o *oracle) checkListed(member *machine) {
 
 // checkInstallation checks that a new host installs an application only after the roles that come first are in use.
 func (o *oracle) checkInstallation(m *machine, app string) {
-	if !o.installing[m.name] || !o.hasStableRoles(m) {
+	if !o.installing[m.name] || o.isStaged || !o.hasStableRoles(m) {
 		return
 	}
 
@@ -273,7 +274,7 @@ func (g migration) hasSucceeded() bool { return g.host.migratedIn[g.ordinal] }
 // checkMigration checks a new order that has the command migrate.
 func (o *oracle) checkMigration(m *machine, steps []step) {
 	stores := slices.IndexFunc(steps, func(s step) bool { return s.isMigration() && s.Verb == "apply" })
-	if stores < 0 {
+	if stores < 0 || o.isStaged {
 		return
 	}
 
