@@ -66,7 +66,8 @@ func fullParts() []part {
 			summary: "each application of the library, a rolling upgrade, and a host with 10,000 resources",
 			setup:   []string{setupLab},
 			tests: []selector{
-				lab("./test/machine", "TestLibraryApplication*", "TestRollingUpgrade*", "TestThousandsOfResources*"),
+				lab("./test/machine", "TestLibraryApplication*", "TestRollingUpgrade*", "TestStagedExample*",
+					"TestThousandsOfResources*"),
 			},
 		},
 		{

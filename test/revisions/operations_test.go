@@ -626,7 +626,7 @@ func (o *oracle) correctMistakes() {
 	for _, r := range o.revisions {
 		for written, value := range r.rows {
 			if strings.Contains(value, bad) || strings.Contains(value, sick) {
-				corrections[written] = fmt.Sprintf("fix%d.", r.number)
+				corrections[written] = o.correction(written, r.number)
 			}
 
 			// The role that comes first may have no host.
@@ -648,6 +648,17 @@ func (o *oracle) correctMistakes() {
 	}
 
 	o.observe()
+}
+
+// correction returns a harmless value for a row. It keeps the command migrate as it is, because a site may not repeat
+// a canceled edit of a resource.
+func (o *oracle) correction(of row, number int) string {
+	token := fmt.Sprintf("fix%d.", number)
+	if hasOnce(o.latest()[of]) {
+		return oncePrefix + token
+	}
+
+	return token
 }
 
 // unblockRollouts resumes the paused and stuck rollouts, and retries the stopped ones. It reports whether there were

@@ -44,7 +44,7 @@ func (s listSite) setting() model.Setting {
 	return doc
 }
 
-// enroll adds a backend whose machine reports an address.
+// enroll adds a backend that has installed its role, and whose machine reports an address.
 func (s listSite) enroll(name, address string) {
 	s.IDs[name] = s.Enroll(name, name)
 	s.Do(s.label(name, `"role": "web"`))
@@ -52,6 +52,10 @@ func (s listSite) enroll(name, address string) {
 		return inventory.Put(tx, s.HostRow(s.IDs[name]), model.DocumentFacts,
 			model.ToJSON(map[string]string{"address": address}))
 	})
+
+	for len(s.Open(s.IDs[name])) > 0 {
+		s.Finish(s.IDs[name], -1)
+	}
 }
 
 // pass runs the duty for some seconds.

@@ -111,6 +111,15 @@ func OrderKey(envID string, order *model.HostOrder) string {
 	return fmt.Sprint(envID, order.Roles, order.After, order.Gains, order.Loses, order.Needs)
 }
 
+// paceForOrder sets ro.Paced if the order of its hosts is a reason for waves.
+func paceForOrder(tx *state.Tx, ro *model.RolloutRow, u *model.UnreleasedRow, hosts []string) (err error) {
+	if ro.Ordered && !ro.Paced {
+		ro.Paced, err = needsOrder(tx, ro, u, hosts)
+	}
+
+	return err
+}
+
 // needsOrder reports whether the hosts of a rollout must not all change at the same time.
 func needsOrder(tx *state.Tx, ro *model.RolloutRow, u *model.UnreleasedRow, hosts []string) (bool, error) {
 	r := tx.Untracked()

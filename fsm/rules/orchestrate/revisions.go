@@ -214,10 +214,8 @@ func (w *write) hold(
 	MarkPaced(tx, ro, hosts)
 	ro.Paced = ro.Paced || len(ro.Windows) > 0 || len(others) > 0
 	ro.Ordered = isOrdered(tx.Untracked(), diff, others)
-	if ro.Ordered && !ro.Paced {
-		if ro.Paced, err = needsOrder(tx, ro, u, hosts); err != nil {
-			return err
-		}
+	if err := paceForOrder(tx, ro, u, hosts); err != nil {
+		return err
 	}
 
 	SetWaves(tx.Untracked(), ro, waves, len(hosts) > 1)

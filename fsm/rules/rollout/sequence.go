@@ -42,8 +42,8 @@ type wait struct {
 	isStuck bool                  // it may go on forever unless a person acts
 }
 
-// sequence returns the order of the rollout's hosts. Of the pending hosts, it considers only the eligible ones, because
-// nobody can wait for a host that is not allowed to start.
+// sequence returns the order of the rollout's hosts. It omits the pending hosts that are not eligible, because nobody
+// can wait for a host that is not allowed to start.
 func (s status) sequence(r state.Reader, eligible []*model.RolloutHostRow) *sequence {
 	q := &sequence{status: s, r: r}
 	if !s.Ordered {

@@ -349,3 +349,31 @@ func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 	e.ok("apply -O shop -f " + e.folder)
 	e.ok("diff -O shop --detailed-exitcode " + e.folder)
 }
+
+func TestSiteSetsRenamesAndClearsAfter(t *testing.T) {
+	t.Parallel()
+	e := exported{newShell(t), filepath.Join("..", "..", "..", "..", "examples", "staged")}.copyTo("site")
+	apply := func(edits ...string) {
+		t.Helper()
+		for i := 0; i < len(edits); i += 2 {
+			e.edit("muster.yaml", edits[i], edits[i+1])
+		}
+
+		t.Log(e.ok("apply -O acme --wait -f " + e.folder))
+		e.ok("diff -O acme --detailed-exitcode " + e.folder)
+	}
+
+	apply()
+	t.Log(e.ok("promote -O acme"))
+	e.prints("host role list -O acme", exitDone, "AFTER", "db")
+	e.expect("host role update db -O acme --after web", exitUsage, "db after web after db")
+
+	apply("\n  db:\n", "\n  sql:\n    renamedFrom: db\n", "after: [db]", "after: [sql]",
+		"role:db env:Staging", "role:sql env:Staging", "role:db env:Prod", "role:sql env:Prod")
+	e.prints("host role show web -O acme -o json", exitDone, `"sql"`)
+
+	apply("    after: [sql]\n", "")
+	if got := e.ok("host role show web -O acme -o json"); strings.Contains(got, `"after"`) {
+		t.Errorf("the role is %s, want it without after", got)
+	}
+}
