@@ -38,7 +38,7 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	r.enrollIn(repo, "Prod", "web3", "spare")
 
 	r.muster("apply", "-f", "site", "--wait")
-	t.Log(r.tryMuster("promote", "Prod", "--yes", "--wait"))
+	r.muster("promote", "Prod", "--yes", "--wait")
 	r.wait("the first release", func() error { return lb.balances("web1 1.0", "web2 1.0") })
 	db.expect(migrationsQuery, "1")
 	stop := lb.sendRequests()

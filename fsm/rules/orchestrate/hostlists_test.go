@@ -53,9 +53,7 @@ func (s listSite) enroll(name, address string) {
 			model.ToJSON(map[string]string{"address": address}))
 	})
 
-	for len(s.Open(s.IDs[name])) > 0 {
-		s.Finish(s.IDs[name], -1)
-	}
+	s.Finish(s.IDs[name])
 }
 
 // pass runs the duty for some seconds.

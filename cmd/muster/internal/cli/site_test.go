@@ -359,14 +359,13 @@ func TestSiteSetsRenamesAndClearsAfter(t *testing.T) {
 			e.edit("muster.yaml", edits[i], edits[i+1])
 		}
 
-		t.Log(e.ok("apply -O acme --wait -f " + e.folder))
+		e.ok("apply -O acme --wait -f " + e.folder)
 		e.ok("diff -O acme --detailed-exitcode " + e.folder)
 	}
 
 	apply()
-	t.Log(e.ok("promote -O acme"))
 	e.prints("host role list -O acme", exitDone, "AFTER", "db")
-	e.expect("host role update db -O acme --after web", exitUsage, "db after web after db")
+	e.expect("host role update db -O acme --after web", exitFailed, "db after web after db")
 
 	apply("\n  db:\n", "\n  sql:\n    renamedFrom: db\n", "after: [db]", "after: [sql]",
 		"role:db env:Staging", "role:sql env:Staging", "role:db env:Prod", "role:sql env:Prod")
