@@ -273,6 +273,9 @@ func (o *oracle) observe() {
 // observeOrders checks the new orders and the unsent changes. An agent's commit moves no view, so it needs no more.
 func (o *oracle) observeOrders() {
 	o.lastIndex = o.db.Local().Index()
+
+	// A quarantine ends for good, because a later promotion may deliver its value again with an override.
+	o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool { return !o.isFailing(q.token, q.exempt) })
 	for _, m := range o.machines {
 		if id, steps := o.openOrder(m); id != "" && !o.judged[id] {
 			o.judged[id] = true

@@ -9,7 +9,7 @@ import (
 
 func TestWaitingRevisionIsFoundFromTheOverviewAndPromoted(t *testing.T) {
 	t.Parallel()
-	m := startMachines(lab.Organization(t, "Promotion"), "web1", "web2")
+	m := startMachines(lab.Organization(t, "Staged"), "web1", "web2")
 	m.Do("POST", "{O}/environments/", `{"name": "Canary"}`)
 	p := m.Open("{O}/revisions")
 	p.See("Requests")
@@ -23,7 +23,7 @@ func TestWaitingRevisionIsFoundFromTheOverviewAndPromoted(t *testing.T) {
 	p.See("Promoted from Canary")
 
 	setPort := func(port string) string {
-		return `{"method": "POST", "path": "/organizations/Promotion/settings/", "body": {"key": "port", "value": ` +
+		return `{"method": "POST", "path": "/organizations/Staged/settings/", "body": {"key": "port", "value": ` +
 			port + `}}`
 	}
 

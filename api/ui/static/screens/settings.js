@@ -99,7 +99,8 @@ function editWaves(org, { name, path }) {
 }
 
 function editSource(org, { name, path }) {
-  const description = "Changes to applications, roles and shared settings then wait until you promote them. Leave it empty to receive them directly.";
+  const description =
+    "Changes to applications, roles and shared settings then wait until you promote them. Leave it empty to receive them directly.";
   openEdit({
     title: `Promotion to ${name}`,
     path,
