@@ -23,7 +23,8 @@ func TestWaitingRevisionIsFoundFromTheOverviewAndPromoted(t *testing.T) {
 	p.See("Promoted from Canary")
 
 	setPort := func(port string) string {
-		return `{"method": "POST", "path": "/organizations/Staged/settings/", "body": {"key": "port", "value": ` +
+		return `{"method": "PUT", "path": "/organizations/Staged/settings/?no_delete=true",
+			"body": {"newOrUpdatedSettings": [{"key": "port", "value": ` + port + `}]}}`
 			port + `}}`
 	}
 
