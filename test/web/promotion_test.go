@@ -25,7 +25,6 @@ func TestWaitingRevisionIsFoundFromTheOverviewAndPromoted(t *testing.T) {
 	setPort := func(port string) string {
 		return `{"method": "PUT", "path": "/organizations/Staged/settings/?no_delete=true",
 			"body": {"newOrUpdatedSettings": [{"key": "port", "value": ` + port + `}]}}`
-			port + `}}`
 	}
 
 	m.Do("POST", "{O}/_apply", `{"site": "shop", "hotfix": "Production", "commit": "`+strings.Repeat("b7a40c1d", 5)+
