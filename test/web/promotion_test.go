@@ -9,7 +9,7 @@ import (
 
 func TestWaitingRevisionIsFoundFromTheOverviewAndPromoted(t *testing.T) {
 	t.Parallel()
-	m := startMachines(lab.Organization(t, "Promotion"), "web1", "web2")
+	m := startMachines(lab.Organization(t, "Staged"), "web1", "web2")
 	m.Do("POST", "{O}/environments/", `{"name": "Canary"}`)
 	p := m.Open("{O}/revisions")
 	p.See("Requests")
@@ -23,8 +23,8 @@ func TestWaitingRevisionIsFoundFromTheOverviewAndPromoted(t *testing.T) {
 	p.See("Promoted from Canary")
 
 	setPort := func(port string) string {
-		return `{"method": "POST", "path": "/organizations/Promotion/settings/", "body": {"key": "port", "value": ` +
-			port + `}}`
+		return `{"method": "PUT", "path": "/organizations/Staged/settings/?no_delete=true",
+			"body": {"newOrUpdatedSettings": [{"key": "port", "value": ` + port + `}]}}`
 	}
 
 	m.Do("POST", "{O}/_apply", `{"site": "shop", "hotfix": "Production", "commit": "`+strings.Repeat("b7a40c1d", 5)+
