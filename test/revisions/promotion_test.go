@@ -687,3 +687,15 @@ func TestPromotionShowsNoSecretToAReader(t *testing.T) {
 		t.Errorf("a reader promotes: %d %s", got.status, got.body)
 	}
 }
+
+func TestPartialPromotionKeepsTheSettingsThatAHostHasBroughtAlong(t *testing.T) {
+	s := newShop(t)
+	s.do(promoteFrom(prod, "Staging"))
+	first := s.try(setTemplate("motd", "M2")).header.Get("X-Muster-Revision")
+	s.settle()
+	s.do(site(setTemplate("web", "T2 ${v} ${w}"), set(s.s1.path(), "v", "own")))
+	s.do(moveHost(s.s1, "Prod"))
+	s.do(promote(prod).with("to=" + first))
+	s.expectFile("motd", "M2", s.s1)
+	s.expectFile("web", "T1 own w1", s.s1)
+}

@@ -44,9 +44,28 @@ func PlanPromotion(r state.Reader, track *model.TrackRow, upTo int) (Promotion, 
 		}
 	}
 
-	p.Diff = promotedRows(r, track, omitted)
+	p.Diff = promotedRows(r, track, p.withoutMovedRows(r, track, omitted))
 	_, p.Commit = Running(history, track.OrgID, source, upTo)
 	return p, nil
+}
+
+// withoutMovedRows removes from omitted revisions the rows that a host has brought along when it moved to the track.
+// The track already has those rows, so a promotion that omits their revision must not take them away.
+func (p Promotion) withoutMovedRows(r state.Reader, track *model.TrackRow, omitted []Diff) (kept []Diff) {
+	isPromoted := func(name state.RowName) bool {
+		return slices.ContainsFunc(p.Promotes, func(row *model.RevisionRow) bool {
+			return row.Before != "" && state.MustRowSet(r, row.OrgID, row.Before).Has(name)
+		})
+	}
+
+	for _, diff := range omitted {
+		kept = append(kept, diff.Only(r, func(name state.RowName) bool {
+			isOwn := diff.HostOf(r, name) != "" && diff.environmentOf(r, name) == string(track.ID)
+			return !isOwn || Holds(r, track.ID, name) || isPromoted(name)
+		}))
+	}
+
+	return kept
 }
 
 // promotedRows returns the diff from the head of a track to the released state of its source without some revisions,
