@@ -213,7 +213,7 @@ func inFile() map[string]string {
 		"alertmark": machine, "unlisted": machine, "machinework": machine, "hypervisor": machine, "machinetimeline": machine,
 		"hostsession": work, "applied": work, "notapplied": work, "waiver": work, "question": work,
 		"rollout": work, "rollouthost": work, "execution": work, "pipelinerun": work,
-		"storedrequest": work, "gateuse": work, "sitefolder": own,
+		"storedrequest": work, "gateuse": work, "once": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work,
 		"revision": work, "unreleased": work, "position": work, "hostlist": work, "track": work,
 		"deferredcounter": work, "deferredprogress": work,

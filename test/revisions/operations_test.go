@@ -84,7 +84,9 @@ func generate(seed uint64, length int) (sequence []operation) {
 	}
 
 	if seed%3 == 1 {
-		sequence = append(sequence, g.after(), g.once(), operation{"settle", func(o *oracle) { o.settle() }})
+		settle := operation{"settle", func(o *oracle) { o.settle() }}
+		webAfterEdge := g.write(desired{{roleRow, "", "web"}: "label.tier:a web>edge"})
+		sequence = append(sequence, webAfterEdge, g.once(), settle, g.enroll(), settle, g.relabel(), settle)
 	}
 
 	for range length {
