@@ -86,7 +86,8 @@ func generate(seed uint64, length int) (sequence []operation) {
 	if seed%3 == 1 {
 		settle := operation{"settle", func(o *oracle) { o.settle() }}
 		webAfterEdge := g.write(desired{{roleRow, "", "web"}: "label.tier:a web>edge"})
-		sequence = append(sequence, webAfterEdge, g.once(), settle, g.enroll(), settle, g.relabel(), settle)
+		enroll := operation{"enroll p0 in tier a", func(o *oracle) { o.addHost("Prod", "p0", "a") }}
+		sequence = append(sequence, webAfterEdge, g.once(), settle, enroll, settle, g.relabel(), settle)
 	}
 
 	for range length {
