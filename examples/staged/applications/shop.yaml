@@ -22,7 +22,7 @@ resources:
       once: true
       environment:
         SCHEMA: "${schema?c}"
-        PGHOST: "${databases[0].address}"
+        PGHOST: "${(databases[0].address)!''}" # the list is still empty when the first apply is planned
         PGPASSWORD: "${postgresql_password}"
       run: |
         psql -Xq -U shop -v ON_ERROR_STOP=1 -v schema="$SCHEMA" <<'END'
