@@ -274,7 +274,7 @@ func (o *oracle) observe() {
 func (o *oracle) observeOrders() {
 	o.lastIndex = o.db.Local().Index()
 
-	// A quarantine ends for good, because a later promotion may deliver its value again with an override.
+	// A quarantine never restarts, because a later promotion may deliver its value again with an override.
 	o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool { return !o.isFailing(q.token, q.exempt) })
 	for _, m := range o.machines {
 		if id, steps := o.openOrder(m); id != "" && !o.judged[id] {
