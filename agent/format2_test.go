@@ -90,6 +90,7 @@ func TestOriginalFileSurvivesTheReplacementOfAnApplication(t *testing.T) {
 
 			return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "one", orchestrate.Trigger{Handlers: true})
 		})
+
 		r.work()
 		if !maps.Equal(installed, r.facts()) {
 			t.Errorf("the machine has %v, want %v\n%s", r.facts(), installed, &r.log)

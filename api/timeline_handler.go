@@ -106,6 +106,7 @@ func (t *timeline) addEdits() {
 			rolloutOfRequest[rolloutRow.Cause.Request] = rolloutRow
 		}
 	})
+
 	t.scan(auditLog(t.at), func(l state.LogRecord) {
 		rec, err := model.DecodeAudit(l.Data)
 		if err != nil || rec.Read || !filter.may(rec.EnvID, rec.HostID) {

@@ -33,7 +33,8 @@ type writeState struct {
 
 	repeatedRollout string // ID of the open rollout that is already delivering what the request writes
 
-	revision *model.RevisionRow // nil if the transaction does not change the desired state
+	revision  *model.RevisionRow // nil if the transaction does not change the desired state
+	awaitedBy []string           // names of the environments that get the revision only by promotion
 
 	warnings        []string // sent as headers after the commit
 	machineWarnings []string // from Platforms.CheckWrite
@@ -204,6 +205,7 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 	}
 
 	c.revision = createdRevision(tx)
+	c.awaitedBy = awaitingEnvironments(tx.Untracked(), at, c.revision)
 
 	// Hosts that are changed later are compared with their reviewed digests again at that time.
 	if err := bindRollout(c, tx, hostDigests); err != nil {

@@ -281,6 +281,10 @@ func (e *Entry) checkFields() error {
 		return fmt.Errorf("restart has no effect with place %s: restart the service in a handler", AfterServices)
 	}
 
+	if e.Collection == collection.Commands {
+		return collection.CheckOnce(e.attributes())
+	}
+
 	return nil
 }
 

@@ -45,6 +45,7 @@ type cluster struct {
 	planner  *orchestrate.Planner
 	lister   *orchestrate.HostLister
 	machines []*machine
+	timeline []string // the events of all machines, each after the machine's name and a colon
 
 	user       string                           // who sends the requests
 	deferPlans bool                             // requests leave their planning to the leader, as large ones do
@@ -142,6 +143,9 @@ func (c *cluster) update(fn func(*state.Tx) error) {
 }
 
 func (c *cluster) advance(d time.Duration) { c.clock.Add(int64(d)) }
+
+// now returns a time after all commits so far, and before all later ones.
+func (c *cluster) now() time.Time { return time.Unix(0, c.clock.Add(int64(time.Microsecond))) }
 
 // response is the API's response to a request.
 type response struct {

@@ -30,6 +30,8 @@ type machine struct {
 	env       string
 	hostID    string
 	isOffline bool
+	// waitsForRole is set if the oracle has last seen a change of the host wait for a role.
+	waitsForRole bool
 
 	files     map[string]string // contents by path
 	packages  map[string]bool
@@ -37,6 +39,10 @@ type machine struct {
 	due       map[string]bool   // handlers that were notified and have not succeeded yet
 	alerts    uint64
 	hasFailed bool // an order or a check has ever failed
+
+	schema     string       // the variable SCHEMA of the command migrate, as it was last applied
+	migratedIn map[int]bool // the orders in which migrate has succeeded, by the value of orders
+	interrupts bool         // the agent is killed while it runs the command migrate
 
 	orders int      // number of orders that it has received
 	events []string // what the orders did, such as "write /etc/web T1 v1 w1" or "run reload-web"
@@ -56,6 +62,7 @@ func (c *cluster) enroll(env, name string, labels model.Labels) *machine {
 	c.t.Helper()
 	m := &machine{name: name, env: env, files: map[string]string{}, packages: map[string]bool{}, due: map[string]bool{}}
 	m.commands = map[string]string{}
+	m.migratedIn = map[int]bool{}
 	envID := get[struct{ UUID string }](c, org+"/environments/"+env).UUID
 	request := rulestest.Enrollment(name, name, name)
 	request.Facts = map[string]string{"ip.eth0": fmt.Sprintf("192.0.2.%d", 10+len(c.machines))}
@@ -177,7 +184,12 @@ func (c *cluster) work(m *machine) {
 		return
 	}
 
+	before := len(m.events)
 	outcomes := m.run(steps)
+	for _, event := range m.events[before:] {
+		c.timeline = append(c.timeline, m.name+": "+event)
+	}
+
 	c.update(func(tx *state.Tx) error { return agents.RecordResult(tx, m.name, id, outcomes) })
 	c.afterAgent()
 }
@@ -228,7 +240,8 @@ func (m *machine) run(steps []step) (outcomes []agents.StepOutcome) {
 		if err := m.runStep(s); err != nil {
 			m.hasFailed = true
 			m.failed = append(m.failed, s)
-			outcomes = append(outcomes, agents.StepOutcome{Step: i, Error: err.Error()})
+			isKilled := errors.Is(err, errKilled)
+			outcomes = append(outcomes, agents.StepOutcome{Step: i, Error: err.Error(), Interrupted: isKilled})
 			continue
 		}
 
@@ -247,6 +260,8 @@ func (m *machine) runStep(s step) error {
 	switch {
 	case s.Fail != "":
 		return errors.New(s.Fail)
+	case s.isMigration():
+		return m.migrate(s)
 	case s.Verb == "act":
 		return m.runHandler(s)
 	case s.Collection == "files":
@@ -257,6 +272,36 @@ func (m *machine) runStep(s step) error {
 		m.commands[s.Resource] = string(s.Want)
 	}
 
+	return nil
+}
+
+var errKilled = errors.New("the agent was killed")
+
+func (s step) isMigration() bool { return strings.HasPrefix(s.Resource, "migrate#") }
+
+// schema returns the variable SCHEMA of a step that applies the command migrate.
+func (s step) schema() string {
+	var want struct{ Environment map[string]string }
+	_ = json.Unmarshal(s.Want, &want) // a step that runs the command has no attributes
+	return want.Environment["SCHEMA"]
+}
+
+// migrate stores or runs the command migrate, which fails if its schema is bad.
+func (m *machine) migrate(s step) error {
+	if s.Verb != "act" {
+		m.schema = s.schema()
+		return nil
+	}
+
+	m.events = append(m.events, "migrate "+m.schema)
+	switch {
+	case m.interrupts:
+		return errKilled
+	case strings.Contains(m.schema, bad):
+		return errors.New("the migration failed")
+	}
+
+	m.migratedIn[m.orders] = true
 	return nil
 }
 

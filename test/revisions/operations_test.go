@@ -2,6 +2,7 @@ package revisions
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -50,6 +51,9 @@ type generator struct {
 	rows   []row // that earlier operations write
 	tokens int
 	writes int // number of operations that may start a rollout
+
+	isStaged bool // Prod is promoted from Staging
+	returns  bool // Prod returns to earlier times
 }
 
 func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
@@ -63,13 +67,28 @@ func generate(seed uint64, length int) (sequence []operation) {
 		generate func() operation
 	}{
 		{16, g.edit}, {9, g.control}, {2, g.enroll}, {3, g.presence}, {1, g.pauseHost}, {2, g.window},
-		{2, g.selection}, {1, g.drift}, {1, g.leaderChange}, {2, g.lateHost},
+		{2, g.selection}, {1, g.drift}, {1, g.leaderChange}, {2, g.after}, {1, g.once}, {2, g.relabel},
+		{2, g.lateHost},
 	} {
 		weighted = append(weighted, slices.Repeat([]func() operation{kind.generate}, kind.weight)...)
 	}
 
-	if seed%4 == 0 {
+	g.isStaged = seed%2 == 1
+	g.returns = seed%4 == 3
+	if g.isStaged {
+		weighted = append(weighted, g.trackOperations()...)
+		sequence = append(sequence, g.stage())
+	}
+
+	if seed%4 == 0 || seed%10 == 1 {
 		sequence = append(sequence, g.window())
+	}
+
+	if seed%3 == 1 {
+		settle := operation{"settle", func(o *oracle) { o.settle() }}
+		webAfterEdge := g.write(desired{{roleRow, "", "web"}: "label.tier:a web>edge"})
+		enroll := operation{"enroll p0 in tier a", func(o *oracle) { o.addHost("Prod", "p0", "a") }}
+		sequence = append(sequence, webAfterEdge, g.once(), settle, enroll, settle, g.relabel(), settle)
 	}
 
 	for range length {
@@ -100,7 +119,14 @@ func (g *generator) waves() waves {
 		return waves{}
 	}
 
-	return waves{canary: pick(g, "", "", "p1", pick(g, g.hosts...)), batch: pick(g, 0, 1, 1, 2), check: g.IntN(5) == 0}
+	w := waves{canary: pick(g, "", "", "p1", pick(g, g.hosts...)), batch: pick(g, 0, 1, 1, 2), check: g.IntN(5) == 0}
+
+	// The server refuses a canary in the wrong track, so use fewer of them.
+	if g.isStaged && g.IntN(2) == 0 {
+		w.canary = ""
+	}
+
+	return w
 }
 
 // row returns a random row. It prefers the rows of recent operations, so that rollouts often join.
@@ -131,6 +157,8 @@ func (g *generator) row() row {
 // value returns a new value for a row, or "" to delete it.
 func (g *generator) value(r row) string {
 	switch {
+	case r.kind == appRow && r.name == "web":
+		return pick(g, "", oncePrefix) + g.riskyToken("T")
 	case r.kind == appRow:
 		return g.riskyToken("T")
 	case r.kind == roleRow && r.name == "spare":
@@ -158,6 +186,36 @@ func (g *generator) edit() operation {
 		rows[r] = g.value(r)
 	}
 
+	return g.write(rows)
+}
+
+// once adds the command migrate to the application web.
+func (g *generator) once() operation {
+	return g.write(desired{{appRow, "", "web"}: oncePrefix + g.token("T")})
+}
+
+// relabel takes one host out of a tier, and puts another one into it.
+func (g *generator) relabel() operation {
+	rows := desired{{labelRow, pick(g, g.hosts...), ""}: "a"}
+	rows[row{labelRow, pick(g, g.hosts...), ""}] = pick(g, "b", "c", "c")
+	return g.write(rows)
+}
+
+// after makes a role come after another one, and leaves the rest of the role as it is.
+func (g *generator) after() operation {
+	role := pick(g, "web", "web", "web", "edge", "base", "spare")
+	first := pick(g, "edge", "edge", "edge", "web", "spare", "base")
+	w := g.waves()
+	g.writes++
+	number := g.writes
+	return operation{fmt.Sprintf("#%d: %s comes after %s ?%s", number, role, first, w.query()), func(o *oracle) {
+		written := row{roleRow, "", role}
+		o.started[number] = o.edit(desired{written: withAfter(o.latest()[written], first)}, w).rollout()
+	}}
+}
+
+// write returns the operation that writes some rows.
+func (g *generator) write(rows desired) operation {
 	g.rows = append(g.rows, rows.sortedRows()...)
 	w := g.waves()
 	isDeferred := g.IntN(6) == 0
@@ -196,19 +254,7 @@ func (g *generator) lateHost() operation {
 
 // edit writes the rows that differ from the latest state. The server may refuse the request.
 func (o *oracle) edit(rows desired, w waves) response {
-	latest := o.latest()
-	changed := desired{}
-	var requests []request
-	for _, r := range rows.sortedRows() {
-		isHostRow := strings.ContainsAny(r.owner, "0123456789")
-		if rows[r] == latest[r] || (isHostRow && o.machine(r.owner) == nil) {
-			continue
-		}
-
-		changed[r] = rows[r]
-		requests = append(requests, o.requestFor(r, rows[r]))
-	}
-
+	changed, requests := o.requestsFor(rows, o.latest())
 	if len(requests) == 0 {
 		return response{}
 	}
@@ -222,15 +268,35 @@ func (o *oracle) edit(rows desired, w waves) response {
 	if result.isSuccess() {
 		o.seen[fmt.Sprintf("write of %d rows", len(changed))]++
 		o.seen["write of "+changed.sortedRows()[0].kind]++
-		o.recordWrite(o.addRevision(changed), result.rollout(), w)
+		o.recordWrite(o.addWrite(changed), result.rollout(), w)
 	}
 
 	return result
 }
 
+// requestsFor returns the rows that differ from the current state, and the requests that write them.
+func (o *oracle) requestsFor(rows, current desired) (changed desired, requests []request) {
+	changed = desired{}
+	for _, r := range rows.sortedRows() {
+		isHostRow := strings.ContainsAny(r.owner, "0123456789")
+		if rows[r] == current[r] || (isHostRow && o.machine(r.owner) == nil) {
+			continue
+		}
+
+		changed[r] = rows[r]
+		requests = append(requests, o.requestFor(r, rows[r]))
+		if r.kind == appRow && hasOnce(rows[r]) != hasOnce(current[r]) {
+			requests = append(requests, setMigration(r.name, hasOnce(rows[r])))
+		}
+	}
+
+	return changed, requests
+}
+
 // attempt sends a request, and notes in the log if it is refused.
 func (o *oracle) attempt(req request) response {
 	result := o.try(req)
+	o.lastResponse = result
 	if !result.isSuccess() {
 		o.log = append(o.log, fmt.Sprintf("    refused: %s", result.message()))
 	}
@@ -246,7 +312,9 @@ func (o *oracle) requestFor(r row, value string) request {
 		return setTemplate(r.name, template(r.name, value))
 	case r.kind == roleRow:
 		selector, apps := parseRole(value)
-		return updateRole(r.name, selector, apps...)
+		req := updateRole(r.name, selector, apps...)
+		req.body.(object)["after"] = strings.Fields(afterOf(value))
+		return req
 	case r.kind == labelRow:
 		return setTier(m, value)
 	case r.kind == installRow && value == "":
@@ -267,6 +335,16 @@ func (o *oracle) requestFor(r row, value string) request {
 	}
 
 	return set(owner, r.name, value)
+}
+
+// setMigration returns the request that adds the command migrate to an application, or removes it.
+func setMigration(name string, isPresent bool) request {
+	app := application(name)
+	if isPresent {
+		app = withMigration(app, "w")
+	}
+
+	return request{"PUT", org + "/applications/" + name, object{"resources": app["resources"]}}
 }
 
 // control pauses, resumes, cancels, retries or reverts the rollout that carries a recent write.
@@ -308,7 +386,7 @@ func (o *oracle) tracked(id string) *trackedRollout {
 // control applies a verb to a rollout, and returns the ID of the revert if there is one, or else id.
 func (o *oracle) control(id, verb string, w waves) string {
 	t := o.tracked(id)
-	if id == "" || (t == nil && verb == "revert") {
+	if id == "" || (verb == "revert" && (t == nil || !t.canRevert())) {
 		return id
 	}
 
@@ -420,6 +498,10 @@ func (g *generator) selection() operation {
 	selector := g.selector()
 	w := waves{batch: pick(g, 0, 1, 2)}
 	token := pick(g, "", g.token("x"))
+	if g.returns {
+		token = ""
+	}
+
 	req := action(selector, "reapply", nil)
 	if token != "" {
 		req = action(selector, "set", object{"key": "x", "value": token})
@@ -445,7 +527,7 @@ func (g *generator) selection() operation {
 		}
 
 		if len(written) > 0 {
-			o.recordWrite(o.addRevision(written), id, w)
+			o.recordWrite(o.addWrite(written), id, w)
 			return
 		}
 
@@ -527,11 +609,14 @@ func (o *oracle) finish() {
 
 	o.observe()
 	o.correctMistakes()
-	for round := range 10 {
-		// Two stopped rollouts can hold back each other's retries, until someone resumes one of them.
-		o.settle()
-		if !o.unblockRollouts(round < 6) {
-			break
+	o.finishRollouts()
+	if o.isStaged {
+		o.log = append(o.log, "    promote")
+		o.promote(0, true, waves{})
+		o.observe()
+		o.finishRollouts()
+		if rows := o.changesTo(o.latest()); len(rows) > 0 {
+			o.violated(9, "Prod still lacks %v", rows)
 		}
 	}
 
@@ -550,17 +635,34 @@ func (o *oracle) finish() {
 	}
 }
 
+func (o *oracle) finishRollouts() {
+	for round := range 10 {
+		// Two stopped rollouts can hold back each other's retries, until someone resumes one of them.
+		o.settle()
+		if !o.unblockRollouts(round < 6) {
+			return
+		}
+	}
+}
+
 // correctMistakes overwrites every row that has ever had a harmful value, because a host may still be ahead with it.
 func (o *oracle) correctMistakes() {
 	corrections := desired{}
 	for _, r := range o.revisions {
 		for written, value := range r.rows {
 			if strings.Contains(value, bad) || strings.Contains(value, sick) {
-				corrections[written] = fmt.Sprintf("fix%d.", r.number)
+				corrections[written] = o.correction(written, r.number)
+			}
+
+			// The role that comes first may have no host.
+			if afterOf(value) != "" {
+				corrections[written] = withAfter(o.latest()[written], "")
 			}
 		}
 	}
 
+	latest := o.latest()
+	maps.DeleteFunc(corrections, func(written row, value string) bool { return value == latest[written] })
 	if len(corrections) == 0 {
 		return
 	}
@@ -573,12 +675,23 @@ func (o *oracle) correctMistakes() {
 	o.observe()
 }
 
-// unblockRollouts resumes the paused rollouts and retries or resumes the stopped ones. It reports whether there were
-// any.
+// correction returns a harmless value for a row. It keeps the command migrate as it is, because a site may not repeat
+// a canceled edit of a resource.
+func (o *oracle) correction(of row, number int) string {
+	token := fmt.Sprintf("fix%d.", number)
+	if hasOnce(o.latest()[of]) {
+		return oncePrefix + token
+	}
+
+	return token
+}
+
+// unblockRollouts resumes the paused and stuck rollouts, and retries or resumes the stopped ones. It reports whether
+// there were any.
 func (o *oracle) unblockRollouts(mayRetry bool) (found bool) {
 	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
 		verb := map[model.RolloutState]string{model.RolloutPaused: "resume", model.RolloutStopped: "retry"}[open.State]
-		if verb == "" {
+		if verb == "" && !strings.Contains(open.Reason, "no reachable host provides") {
 			continue
 		}
 

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
@@ -20,6 +22,7 @@ import (
 //  5. An unreleased value that stopped a rollout goes to no further host until someone resumes it. A paused or
 //     stopped rollout also holds its released values back from the hosts that missed their turn.
 //  6. A host has at most one unsent configuration change, and it leads to the current view.
+//  7. Promotion delivers only what the source has released (tracks_test.go).
 //  8. Nothing outside a revision's reach renders differently, so no revision slips past a closed window.
 //  9. Once hosts are online, windows are open and mistakes are corrected, every rollout ends.
 //
@@ -32,7 +35,10 @@ type revision struct {
 	number     int
 	rows       desired
 	withdraws  []*revision // the canceled revisions that it reverts
+	route      route
+	directRows desired // the rows that it also writes to the latest state, if its route is only in Prod
 	isReleased bool
+	releasedAt int // the number of the newest revision at its release
 	isCanceled bool
 	isRevert   bool
 	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
@@ -48,6 +54,7 @@ type trackedRollout struct {
 	revisions    []*revision
 	waves        waves
 	isJoined     bool     // it has taken over the revisions of another rollout
+	isAlone      bool     // no other rollout was open when it started
 	isGated      bool     // Prod has had a window ever since the rollout started
 	failedBefore []string // hosts that had failed in the rollouts that it took over
 	isPaused     bool
@@ -67,6 +74,11 @@ func (t *trackedRollout) rows() desired {
 	return stateOf(t.revisions, func(*revision) bool { return true })
 }
 
+// changesProd reports whether the rollout belongs to the track of Prod.
+func (t *trackedRollout) changesProd() bool {
+	return slices.ContainsFunc(t.revisions, func(r *revision) bool { return r.route.changesProd() })
+}
+
 // quarantine is a bad value that has stopped a rollout.
 type quarantine struct {
 	token    string
@@ -81,6 +93,12 @@ type oracle struct {
 	rollouts    []*trackedRollout
 	selections  map[string]*selection // by the ID of the rollout
 	quarantines []quarantine
+	migrations  []migration
+
+	isStaged     bool              // Prod is promoted from Staging
+	moments      []moment          // one for each operation since then
+	numbered     map[int]*revision // by the server's number
+	lastResponse response
 
 	hasWindow   bool
 	isNight     bool // the window is open, if Prod has one
@@ -109,7 +127,7 @@ func (o *oracle) violated(invariant int, format string, args ...any) {
 }
 
 func (o *oracle) latest() desired {
-	return stateOf(o.revisions, func(r *revision) bool { return !r.isCanceled })
+	return o.latestOf(func(*revision) bool { return true })
 }
 
 func (o *oracle) isClosedFor(m *machine) bool { return m.env == "Prod" && o.hasWindow && !o.isNight }
@@ -139,6 +157,10 @@ func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
 	if first.isCanceled {
 		revert := o.addRevision(desired{})
 		revert.withdraws = t.revisions
+		if slices.ContainsFunc(t.revisions, func(r *revision) bool { return r.route.isOnlyInProd() }) {
+			revert.route = returned
+		}
+
 		o.recordWrite(revert, id, w)
 		return
 	}
@@ -153,15 +175,29 @@ func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
 		maps.Copy(rows, stateOf(r.withdraws, func(*revision) bool { return true }))
 	}
 
+	if first.route.isOnlyInProd() {
+		target := o.prodHead()
+		maps.Copy(target, rows)
+		revert := o.addRevision(o.changesTo(target))
+		revert.route = returned
+		o.recordWrite(revert, id, w)
+		return
+	}
+
 	latest := o.latest()
 	maps.DeleteFunc(rows, func(written row, value string) bool { return value == latest[written] })
-	o.recordWrite(o.addRevision(rows), id, w)
+	o.recordWrite(o.addWrite(rows), id, w)
 }
 
 // valueBefore returns the value that a row had before the first revision of a rollout wrote it.
 func (o *oracle) valueBefore(t *trackedRollout, written row) (value string) {
 	for _, r := range o.revisions {
-		switch next, ok := r.rows[written]; {
+		rows := r.inLatest()
+		if t.revisions[0].route.isOnlyInProd() {
+			rows = stateOf([]*revision{r}, func(r *revision) bool { return r.reaches("Prod") })
+		}
+
+		switch next, ok := rows[written]; {
 		case ok && r.rollout == t:
 			return value
 		case ok && !r.isCanceled:
@@ -177,6 +213,9 @@ func (o *oracle) recordWrite(added *revision, id string, w waves) {
 	t := &trackedRollout{id: id, waves: w, isGated: o.hasWindow, state: model.RolloutRunning}
 	t.hosts = map[string]model.RolloutState{}
 	t.sawWindow = !o.hasWindow || o.isNight
+	t.isAlone = !slices.ContainsFunc(o.revisions, func(r *revision) bool { return r != added && !r.isReleased })
+	number, _ := strconv.Atoi(o.lastResponse.header.Get(spec.HeaderRevision))
+	o.numbered[number] = added
 	for _, old := range o.rollouts {
 		if old.isOver {
 			continue
@@ -185,7 +224,7 @@ func (o *oracle) recordWrite(added *revision, id string, w waves) {
 		status := o.rollout(old.id)
 		if status.ReplacedBy != "" {
 			o.join(t, old)
-		} else if old.rows().overlaps(added.rows) {
+		} else if old.changesProd() == added.route.changesProd() && old.rows().overlaps(added.rows) {
 			o.violated(4, "revision %d overlaps the rollout of revision %d, which is still %s",
 				added.number, old.revisions[0].number, status.State)
 		}
@@ -274,6 +313,9 @@ func (o *oracle) observeLateHosts(t *trackedRollout) {
 // observeOrders checks the new orders and the unsent changes. An agent's commit moves no view, so it needs no more.
 func (o *oracle) observeOrders() {
 	o.lastIndex = o.db.Local().Index()
+
+	// A quarantine never restarts, because a later promotion may deliver its value again with an override.
+	o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool { return !o.isFailing(q.token, q.exempt) })
 	for _, m := range o.machines {
 		if id, steps := o.openOrder(m); id != "" && !o.judged[id] {
 			o.judged[id] = true
@@ -349,6 +391,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		return
 	}
 
+	o.checkPlace(t, m)
 	canary := t.hosts[t.waves.canary]
 	awaitsCanary := canary != "" && canary != model.RolloutSucceeded && canary != model.RolloutSkipped
 	reason := ""
@@ -366,9 +409,9 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		// Resuming continues without the hosts that the rollout was waiting for.
 	case t.waves.batch > 0 && running > t.waves.batch:
 		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
-	case awaitsRecovery && !m.hasFailed:
+	case awaitsRecovery && !m.hasFailed && !o.mayPrecedeRecovery(t, m):
 		o.violated(5, "%s has its turn for revision %d before %v have passed", m.name, last.number, t.failedBefore)
-	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m):
+	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m) && !o.mayPrecede(t, m, t.waves.canary):
 		reason = "the canary is " + string(canary)
 	}
 
@@ -381,6 +424,18 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 func (o *oracle) mayBeRecovering(t *trackedRollout, m *machine) bool {
 	return slices.ContainsFunc(o.revisions, func(r *revision) bool {
 		return r.turns[m.name] && (r.isCanceled || r.rollout == t)
+	})
+}
+
+// mayPrecedeRecovery reports whether a host that already has the failed revisions may go before the hosts that failed.
+func (o *oracle) mayPrecedeRecovery(t *trackedRollout, m *machine) bool {
+	hasFailedRevisions := slices.ContainsFunc(o.revisions, func(r *revision) bool {
+		_, hadTurn := r.turns[m.name]
+		return hadTurn && (r.isCanceled || r.rollout == t)
+	})
+
+	return hasFailedRevisions && slices.ContainsFunc(t.failedBefore, func(name string) bool {
+		return o.mayPrecede(t, m, name)
 	})
 }
 
@@ -405,9 +460,14 @@ func (o *oracle) release(t *trackedRollout) {
 		o.violated(8, "revision %d is released and changes future hosts of Prod, although the window is closed", last.number)
 	}
 
+	if len(t.hosts) == 0 {
+		o.checkNeedsNoOrder(t)
+	}
+
 	t.isOver = true
 	for _, r := range t.revisions {
 		r.isReleased = true
+		r.releasedAt = len(o.revisions) - 1
 	}
 }
 
@@ -421,7 +481,7 @@ func (o *oracle) isOutOfReach(m *machine) bool {
 
 	isHeld := func(c *model.Change) bool { return c.Order == "" && slices.ContainsFunc(c.Rollouts(), isHalted) }
 
-	return m.isOffline || o.pausedHosts[m.name] ||
+	return !o.isAvailable(m) ||
 		slices.ContainsFunc(state.List[model.Change](view, model.OpenChangesOf(m.hostID)), isHeld)
 }
 
@@ -429,7 +489,9 @@ func (o *oracle) isOutOfReach(m *machine) bool {
 func (o *oracle) changesHost(t *trackedRollout, m *machine) bool {
 	for includes := range o.views(m) {
 		before := stateOf(o.revisions, includes)
-		after := stateOf(o.revisions, func(r *revision) bool { return includes(r) || r.rollout == t })
+		after := stateOf(o.revisions, func(r *revision) bool {
+			return includes(r) || (r.rollout == t && r.reaches(m.env))
+		})
 
 		// A revision may undo a change that was never sent.
 		if files := after.render(m); maps.Equal(files, before.render(m)) || maps.Equal(files, o.sent[m.name]) {
@@ -442,8 +504,8 @@ func (o *oracle) changesHost(t *trackedRollout, m *machine) bool {
 
 // changesFutureHosts reports whether releasing a rollout changes what a new host in Prod would receive.
 func (o *oracle) changesFutureHosts(t *trackedRollout) bool {
-	before := stateOf(o.revisions, func(r *revision) bool { return r.isReleased })
-	after := stateOf(o.revisions, func(r *revision) bool { return r.isReleased || r.rollout == t })
+	before := stateOf(o.revisions, func(r *revision) bool { return r.isReleased && r.reaches("Prod") })
+	after := stateOf(o.revisions, func(r *revision) bool { return (r.isReleased || r.rollout == t) && r.reaches("Prod") })
 	future := &machine{name: "future", env: "Prod"}
 	return slices.ContainsFunc(tiers(), func(tier string) bool {
 		before[row{labelRow, future.name, ""}] = tier
@@ -505,6 +567,7 @@ func (o *oracle) checkUnsent(m *machine) {
 		delete(o.installing, m.name)
 	}
 
+	m.waitsForRole = slices.ContainsFunc(open, func(change *model.Change) bool { return change.Waits != "" })
 	unsent := 0
 	for _, change := range open {
 		if change.Order == "" && len(lookup.WithTasks(view, change).Tasks) > 0 {

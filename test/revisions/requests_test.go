@@ -2,6 +2,7 @@ package revisions
 
 import (
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -54,6 +55,14 @@ func application(name string) object {
 	}
 }
 
+// withMigration adds the command migrate to an application. It has once, and its text is the setting with a key.
+func withMigration(app object, key string) object {
+	attributes := object{"run": "migrate", "once": true, "environment": object{"SCHEMA": "${" + key + "}"}}
+	migrate := object{"collection": "commands", "name": "migrate", "attributes": attributes}
+	app["resources"] = append(app["resources"].([]object), migrate)
+	return app
+}
+
 func createApplication(doc object) request { return request{"POST", org + "/applications/", doc} }
 
 func deleteApplication(name string) request {
@@ -68,9 +77,9 @@ func setTemplate(app, template string) request {
 	return request{"POST", org + "/applications/" + app + "/files/conf/content", upload(template)}
 }
 
-// putSetting creates or replaces a setting of the object at the path owner.
-func putSetting(owner string, setting object) request {
-	return request{"PUT", owner + "/settings/?no_delete=true", object{"newOrUpdatedSettings": []object{setting}}}
+// putSetting creates or replaces settings of the object at the path owner.
+func putSetting(owner string, settings ...object) request {
+	return request{"PUT", owner + "/settings/?no_delete=true", object{"newOrUpdatedSettings": settings}}
 }
 
 func set(owner, key, value string) request {
@@ -87,6 +96,10 @@ func createRole(name, selector string, apps ...string) request {
 
 func updateRole(name, selector string, apps ...string) request {
 	return request{"PUT", rolePath(name), object{"q": selector, "applications": append([]string{}, apps...)}}
+}
+
+func setAfter(name string, after ...string) request {
+	return request{"PUT", rolePath(name), object{"after": append([]string{}, after...)}}
 }
 
 func setTier(m *machine, tier string) request {
@@ -134,6 +147,29 @@ func site(requests ...request) request {
 	}
 
 	return request{"POST", org + "/_apply", object{"site": "shop", "writes": writes}}
+}
+
+// hotfix is like site, but changes only one environment.
+func hotfix(env string, requests ...request) request {
+	r := site(requests...)
+	r.body.(object)["hotfix"] = env
+	return r
+}
+
+// promoteFrom sets the source of the environment at a path, or removes it if source is "".
+func promoteFrom(env, source string) request {
+	return request{"PUT", env, object{"promoteFrom": source}}
+}
+
+func promote(env string) request { return request{"POST", env + "/_promote", nil} }
+
+// revertTo returns the environment or the organization at a path to an earlier time.
+func revertTo(path string, at time.Time) request {
+	return request{"POST", path + "/_revert?to=" + at.UTC().Format(time.RFC3339Nano), nil}
+}
+
+func moveHost(m *machine, env string) request {
+	return request{"PUT", m.path(), object{"environment": env}}
 }
 
 // with adds query parameters to a request.

@@ -96,6 +96,7 @@ func TestFullQuotaDeletesTheOldestHistoryFirst(t *testing.T) {
 
 		return set(org, "unused", value.String())
 	}
+
 	for len(s.keptRevisions()) < 59 {
 		s.start(large())
 	}

@@ -11,12 +11,16 @@ import (
 // mayHave reports whether a host's view may contain a revision.
 func (r *revision) mayHave(m *machine) bool {
 	_, hadTurn := r.turns[m.name]
-	return r.isReleased || hadTurn
+	return (r.isReleased || hadTurn) && r.reaches(m.env)
 }
 
 // mustHave reports whether a host's view must contain a revision. A host keeps a canceled revision only until
 // someone edits one of the objects of its rollout.
 func (o *oracle) mustHave(r *revision, m *machine) bool {
+	if !r.reaches(m.env) {
+		return false
+	}
+
 	if !r.isCanceled {
 		return r.isReleased || r.turns[m.name]
 	}
@@ -63,6 +67,7 @@ func filesOf(m *machine) map[string]string {
 // checkOrder checks that a new order brings a machine to one of the views that its host may have.
 func (o *oracle) checkOrder(m *machine, steps []step) {
 	o.seen["order"]++
+	o.checkMigration(m, steps)
 	uncertain := o.uncertain[m.name]
 	for _, s := range m.failed {
 		uncertain[s.Origin.Application] = true
@@ -75,6 +80,10 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 	for _, s := range steps {
 		if s.Fail != "" {
 			o.fatalf("planning error: %s on %s: %s", s.Resource, m.name, s.Fail)
+		}
+
+		if app, ok := strings.CutPrefix(s.Origin.Name, "install-"); ok && s.Verb == "act" {
+			o.checkInstallation(m, app)
 		}
 
 		if s.Collection != "files" {
@@ -119,6 +128,10 @@ func (o *oracle) checkTokens(m *machine, content string) {
 			continue
 		}
 
+		if o.revisions[first].route == waiting && m.env == "Prod" {
+			o.violated(7, "%s receives %s of revision %d, which no promotion has brought to it", m.name, token, first)
+		}
+
 		if o.revisions[first].isCanceled {
 			o.violated(1, "%s receives %s of the canceled revision %d", m.name, token, first)
 		}
@@ -128,6 +141,7 @@ func (o *oracle) checkTokens(m *machine, content string) {
 
 	// A list follows its members with a delay, so it is enough that each member has matched at some time.
 	for member := range strings.FieldsSeq(members) {
+		o.checkListed(o.machine(member))
 		memberTiers := o.valuesSeen(o.machine(member), row{labelRow, member, ""})
 		if !slices.ContainsFunc(o.valuesSeen(m, hostList()), func(t string) bool { return slices.Contains(memberTiers, t) }) {
 			o.violated(2, "%s receives a list with %s, which has never matched in their views", m.name, member)
@@ -196,7 +210,7 @@ func (o *oracle) valuesSeen(m *machine, of row) (values []string) {
 func (o *oracle) checkQuarantine(m *machine, token string) {
 	for _, q := range o.quarantines {
 		_, hadTurn := q.exempt[m.name]
-		isExempt := hadTurn || (q.revision.rollout.isJoined && m.hasFailed)
+		isExempt := hadTurn || !q.revision.reaches(m.env) || (q.revision.rollout.isJoined && m.hasFailed)
 		if q.token == token && !isExempt && o.isFailing(token, q.exempt) {
 			o.violated(5, "%s receives %s, which has stopped the rollout of revision %d", m.name, token, q.revision.number)
 		}

@@ -129,6 +129,7 @@ func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) mode
 		Hosts:        []string{},
 		Waves:        e.Waves,
 		Gates:        e.Gates,
+		PromoteFrom:  e.PromoteFrom,
 		DriftRule:    e.DriftRule,
 		Settings:     lookup.Settings(r, lookup.OwnerOf(e), show),
 	}
@@ -320,6 +321,7 @@ func Role(r state.Reader, role *model.RoleRow, show lookup.Show) model.Role {
 		Query:        role.Query,
 		Labels:       role.Labels,
 		Applications: []string{},
+		After:        role.After,
 		Settings:     lookup.Settings(r, lookup.OwnerOf(role), show),
 	}
 

@@ -52,8 +52,8 @@ type names struct {
 // summarizer completes records with what hosts have in common.
 type summarizer struct {
 	names    func(profile) *names
-	rules    *rules                     // of the latest state
-	rulesOf  func(hostID string) *rules // of a host's view
+	rules    *rules                      // of the latest state
+	rulesOf  func(*model.HostRow) *rules // of a host's view
 	deferred []deferred
 }
 
@@ -72,14 +72,21 @@ func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*na
 		deferred: readDeferred(shared, orgID),
 	}
 
-	s.rulesOf = func(string) *rules { return s.rules }
-	if len(revision.ListUnreleased(shared, orgID)) > 0 {
-		rulesAt := memoize(func(position string) *rules {
-			return readRules(own, revision.At(shared, orgID, strings.Fields(position)...), orgID)
-		})
+	s.rulesOf = func(*model.HostRow) *rules { return s.rules }
+	if len(revision.ListUnreleased(shared, orgID)) == 0 && len(revision.ListTracks(shared, orgID)) == 0 {
+		return s
+	}
 
+	byPosition := map[string]*rules{}
+	s.rulesOf = func(host *model.HostRow) *rules {
 		// The host's record already depends on its position.
-		s.rulesOf = func(hostID string) *rules { return rulesAt(revision.PositionKey(own, orgID, hostID)) }
+		key := revision.PositionKey(own, orgID, host.ID)
+		if byPosition[key] == nil {
+			view := revision.At(shared, orgID, revision.TrackOf(shared, host.EnvID()), revision.PositionOf(own, host.ID)...)
+			byPosition[key] = readRules(own, view, orgID)
+		}
+
+		return byPosition[key]
 	}
 
 	return s
@@ -99,7 +106,7 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	same := old != nil && old.awaited == awaits && old.names == sharedNames
 
 	// Without label rules, nothing else can differ.
-	labelRules := s.rulesOf(rec.Row.ID)
+	labelRules := s.rulesOf(rec.Row)
 	if same && len(labelRules.list) == 0 && !old.isAffectedByRules() {
 		return old
 	}

@@ -18,18 +18,24 @@ import (
 func CheckNoUndo(tx *state.Tx, orgID string, override []int) error {
 	r := tx.Untracked()
 	diff := DiffOf(tx.Before(), r, orgID, state.WrittenSince(tx, tx.Before(), IsInput))
-	all := state.List[model.RevisionRow](tx, model.UndoneRevisionsOf(orgID))
+	undone := state.List[model.RevisionRow](tx, model.UndoneRevisionsOf(orgID))
+	return diff.CheckRestoresNone(r, slices.DeleteFunc(undone, (*model.RevisionRow).EditsTrack), override)
+}
+
+// CheckRestoresNone is like CheckNoUndo for a diff and the given canceled or reverted revisions.
+func (d Diff) CheckRestoresNone(r state.Reader, all []*model.RevisionRow, override []int) error {
 	if len(all) == 0 {
 		return nil
 	}
 
-	created := createdRows(r, diff)
+	orgID := d.OrgID
+	created := createdRows(r, d)
 	for _, undone := range all {
-		if undone.Before == "" {
+		if undone.Before == "" || undone.Kind == model.RevisionRevert {
 			continue
 		}
 
-		what := restoredPart(r, diff, LoadDiff(r, orgID, undone.Before, undone.After), created)
+		what := restoredPart(r, d, LoadDiff(r, orgID, undone.Before, undone.After), created)
 		if what == "" {
 			continue
 		}
@@ -44,8 +50,13 @@ func CheckNoUndo(tx *state.Tx, orgID string, override []int) error {
 			how = "canceled"
 		}
 
+		remedy := "Remove that edit"
+		if undone.Kind == model.RevisionPromotion {
+			remedy = "Correct it before you promote again"
+		}
+
 		return model.Errorf(model.Conflict, "this would %s from revision %d, which was %s. "+
-			"Remove that edit, or add --override %d to deliver it anyway", what, numbers[0], how, numbers[0])
+			"%s, or add --override %[2]d to deliver it anyway", what, numbers[0], how, remedy)
 	}
 
 	return nil
@@ -71,6 +82,7 @@ func restoredPart(r state.Reader, diff, undone Diff, created map[string]state.Ro
 			good:    withLiveParts(r, undoneName, undone.Before.Row(r, undoneName)),
 			bad:     withLiveParts(r, undoneName, undone.After.Row(r, undoneName)),
 		}
+
 		switch part, deletes, ok := rows.repeatedEdit(r); {
 		case ok && deletes:
 			return "repeat the deletion of " + part + diff.Describe(r, name)
@@ -144,6 +156,7 @@ func (v rowVersions) fileWithRestoredLines(r state.Reader) string {
 
 			return ""
 		}
+
 		if digest(v.good) == digest(bad) || digest(v.old) == digest(v.current) {
 			continue
 		}

@@ -234,12 +234,16 @@ func deleteSome(tx *state.Tx, key string) bool {
 }
 
 // deleteOldRevisions deletes the revisions that are older than maxAge, or not among the newest keep. Unreleased
-// revisions stay.
+// revisions stay, and so do the hotfixes that a promotion must not replace silently.
 func deleteOldRevisions(ctx context.Context, store orchestrate.Store, limits *retention, orgID string, keep int) error {
 	view := limits.view
-	var unreleased, expired []string
+	var needed, expired []string
 	for _, u := range revision.ListUnreleased(view, orgID) {
-		unreleased = append(unreleased, u.Revisions...)
+		needed = append(needed, u.Revisions...)
+	}
+
+	for _, track := range revision.ListTracks(view, orgID) {
+		needed = append(needed, revision.IDs(revision.StandingOf(view, track).Hotfixes)...)
 	}
 
 	for row := range state.InOrder[model.RevisionRow](view, model.ObjectsOf(orgID), model.RevisionsByAge(orgID), "") {
@@ -247,7 +251,7 @@ func deleteOldRevisions(ctx context.Context, store orchestrate.Store, limits *re
 		switch {
 		case keep >= 0 && view.Now().Sub(row.Created) < maxAge:
 			limits.checkAgainAt(row.Created.Add(maxAge))
-		case !slices.Contains(unreleased, row.ID):
+		case !slices.Contains(needed, row.ID):
 			expired = append(expired, row.Key())
 		}
 	}

@@ -1,0 +1,47 @@
+# Plans on a pull request, applies to Staging on merge, and promotes to Prod on request.
+# docs/how-to/site.md explains the API key and the plan.
+name: site
+on:
+  pull_request:
+  push: {branches: [main]}
+  workflow_dispatch:
+    inputs:
+      revision:
+        description: Promote the revisions up to this number
+        required: true
+        type: number
+permissions: {contents: read, pull-requests: write}
+concurrency: site-${{ github.ref }}
+jobs:
+  site:
+    runs-on: self-hosted
+    env:
+      MUSTER_API: https://muster.example.org:8000/api
+    steps:
+      - uses: actions/checkout@v4
+        with: {fetch-depth: 0} # apply looks for the last applied commit
+      - run: muster validate .
+      - name: Log in
+        env: {KEY: "${{ secrets.MUSTER_KEY }}"}
+        run: |
+          (umask 077; printenv KEY > "$RUNNER_TEMP/key")
+          echo "MUSTER_APPKEY_FILE=$RUNNER_TEMP/key" >> "$GITHUB_ENV"
+      - name: Plan
+        if: github.event_name == 'pull_request'
+        env: {GH_TOKEN: "${{ github.token }}"}
+        run: |
+          muster diff . -o markdown > "$RUNNER_TEMP/plan.md" || status=$?
+          gh pr comment ${{ github.event.number }} --body-file "$RUNNER_TEMP/plan.md"
+          exit "${status:-0}"
+      - name: Apply
+        if: github.event_name == 'push'
+        env: {GH_TOKEN: "${{ github.token }}"}
+        run: |
+          pr=$(gh api "repos/$GITHUB_REPOSITORY/commits/$GITHUB_SHA/pulls" --jq '.[0].number')
+          plan=$(gh pr view "$pr" --json comments --jq '.comments[] | select(.author.login == "github-actions") | .body' |
+            sed -n 's/^To do exactly this or nothing: --plan //p' | tail -n 1)
+          muster apply -f . --prune --plan "$plan" --wait
+      - name: Promote
+        if: github.event_name == 'workflow_dispatch'
+        env: {REVISION: "${{ inputs.revision }}"}
+        run: muster promote Prod -O acme --to "$REVISION" --yes --wait

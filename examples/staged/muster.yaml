@@ -1,0 +1,52 @@
+# A load balancer, two web servers and a database, in Staging and in Prod. Staging receives every change first.
+#
+#   muster apply -f examples/staged --wait
+#   muster promote Prod -O acme --wait
+#   muster enroll-token create -O acme -E Staging --label role=db     # likewise for role=web and role=lb, and for Prod
+#
+# The machines can enroll in any order. To release, change `release` and `schema` below, and then:
+#
+#   muster apply -f examples/staged --wait
+#   muster promote Prod -O acme --wait
+#
+# .github/workflows/site.yml does the same from a repository that has this directory as its root.
+site: staged
+organization: acme
+library: [postgresql, nginx, haproxy]
+
+settings:
+  release: "1.0"
+  schema: 1
+
+environments:
+  Staging:
+    settings:
+      postgresql_password: !setting {generate: 32}
+      databases: !hosts "role:db env:Staging"
+      backends: !hosts "role:web env:Staging"
+  Prod:
+    promoteFrom: Staging
+    waves: {batch: 1}
+    settings:
+      postgresql_password: !setting {generate: 32}
+      databases: !hosts "role:db env:Prod"
+      backends: !hosts "role:web env:Prod"
+
+roles:
+  db:
+    hosts: label.role:db
+    applications: [postgresql]
+    settings:
+      postgresql_addresses: ["*"]
+      postgresql_users: [{name: shop}]
+      postgresql_databases: [{name: shop, owner: shop}]
+      postgresql_access: [{database: shop, user: shop, address: samenet}]
+  web:
+    hosts: label.role:web
+    after: [db]
+    applications: [nginx, shop]
+    settings:
+      sites: [{name: shop, port: 8080, root: /srv/shop}]
+  balancer:
+    hosts: label.role:lb
+    applications: [haproxy]
