@@ -81,13 +81,7 @@ func runAgents(ctx context.Context, r *run) (err error) {
 
 	defer func() { err = errors.Join(err, os.RemoveAll(states)) }()
 
-	c.site, err = site.Start(ctx, site.Config{
-		Bin: r.bin,
-		Dir: r.dir,
-		Place: func(i int) site.Place {
-			return site.Place{Prefix: []string{"env", fmt.Sprint("MUSTER_PPROF=127.0.0.1:", c.profiles[i])}}
-		},
-	})
+	c.site, err = site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Place: withProfiles(c.profiles)})
 	if err != nil {
 		return err
 	}

@@ -132,35 +132,54 @@ func (c *crowd) measureMemory(ctx context.Context) error {
 	return err
 }
 
-// liveMemory returns the total size of the heaps and stacks of all running nodes. It reads the totals from each node's
-// heap profile, which runs a garbage collection first.
+// liveMemory returns the total size of the heaps and stacks of all running nodes.
 func (c *crowd) liveMemory(ctx context.Context) (bytes float64, err error) {
 	for i, n := range c.site.Nodes {
 		if !n.Running() {
 			continue
 		}
 
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet,
-			fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/heap?gc=1&debug=1", c.profiles[i]), nil)
+		size, err := nodeMemory(ctx, c.profiles[i])
 		if err != nil {
-			return 0, err
+			return 0, fmt.Errorf("%s: %w", n.Name, err)
 		}
 
-		res, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return 0, err
-		}
+		bytes += size
+	}
 
-		profile, err := io.ReadAll(res.Body)
-		found := regexp.MustCompile(`(?m)^# (?:HeapAlloc|Stack) = (\d+)`).FindAllSubmatch(profile, -1)
-		if err = errors.Join(err, res.Body.Close()); err != nil || len(found) != 2 {
-			return 0, errors.Join(fmt.Errorf("the heap profile of %s has no totals", n.Name), err)
-		}
+	return bytes, nil
+}
 
-		for _, match := range found {
-			size, _ := strconv.ParseFloat(string(match[1]), 64) // digits
-			bytes += size
-		}
+// withProfiles makes each node of a site serve its profiles on one of the ports.
+func withProfiles(ports []int) func(i int) site.Place {
+	return func(i int) site.Place {
+		return site.Place{Prefix: []string{"env", fmt.Sprint("MUSTER_PPROF=127.0.0.1:", ports[i])}}
+	}
+}
+
+// nodeMemory returns the size of the heap and stacks of the node that serves its profiles on a port. It reads the totals
+// from the heap profile, which runs a garbage collection first.
+func nodeMemory(ctx context.Context, port int) (bytes float64, err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/heap?gc=1&debug=1", port), nil)
+	if err != nil {
+		return 0, err
+	}
+
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return 0, err
+	}
+
+	profile, err := io.ReadAll(res.Body)
+	found := regexp.MustCompile(`(?m)^# (?:HeapAlloc|Stack) = (\d+)`).FindAllSubmatch(profile, -1)
+	if err = errors.Join(err, res.Body.Close()); err != nil || len(found) != 2 {
+		return 0, errors.Join(errors.New("the heap profile has no totals"), err)
+	}
+
+	for _, match := range found {
+		size, _ := strconv.ParseFloat(string(match[1]), 64) // digits
+		bytes += size
 	}
 
 	return bytes, nil

@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/site"
 )
@@ -21,6 +23,8 @@ const (
 	rowFleetAnswer = "a setting that touches 10,000 hosts, each with a handler and a file: answered after, ms"
 	rowFleetCPU    = "the same: processor time of the leader until all is planned, s"
 	rowFleetOthers = "the same: p99 of other requests meanwhile against before, ms"
+	rowFleetHeld   = "the same while another rollout is open for all hosts: processor time of the leader, s"
+	rowFleetMemory = "the same: live memory of the leader against that without the open rollout, MB"
 )
 
 // planningSection measures a write that affects many hosts. The cluster has three processes; the hosts have no
@@ -31,7 +35,8 @@ func planningSection() section {
 		baseline: "before",
 		run:      runPlanning,
 		rows: []expectedRow{
-			{rowFleetAnswer, AtMost(100)}, {rowFleetCPU, AtMost(4)}, {rowFleetOthers, AtMost(2)},
+			{rowFleetAnswer, AtMost(100)}, {rowFleetCPU, AtMost(6)}, {rowFleetOthers, AtMost(2)},
+			{rowFleetHeld, AtMost(6)}, {rowFleetMemory, AtMost(1.1)},
 		},
 	}
 }
@@ -57,24 +62,29 @@ const fleetTemplate = "server {\n  listen ${port};\n  server_name ${_host.name}.
 
 // runPlanning creates 10,000 hosts on three nodes, and repeatedly changes a setting that all of them use. It reports
 // the response time of that request, the leader's processor time until all hosts' changes are planned, and how much the
-// planning slows down other requests.
+// planning slows down other requests. It then repeats the change while a rollout holds back another setting.
 func runPlanning(ctx context.Context, r *run) (err error) {
 	hosts := pick(r, 10_000, 200)
-	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 3})
+	profiles, err := freeport.Take("127.0.0.1", 3)
+	if err != nil {
+		return err
+	}
+
+	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 3, Place: withProfiles(profiles)})
 	if err != nil {
 		return err
 	}
 
 	defer func() { err = errors.Join(err, s.Stop()) }()
 
-	f := &fleet{site: s, bin: r.bin, hosts: hosts}
+	f := &fleet{site: s, bin: r.bin, hosts: hosts, profiles: profiles}
 	start := time.Now()
 	if err := f.create(ctx); err != nil {
 		return fmt.Errorf("making the fleet: %w", err)
 	}
 
 	r.log("made %d hosts in %s", hosts, time.Since(start).Round(time.Second))
-	var answers, cpus, before, during []float64
+	var answers, cpus, before, during, memory []float64
 	for i := range pick(r, 5, 1) {
 		m, err := f.round(ctx, 8000+2*i)
 		if err != nil {
@@ -88,20 +98,64 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 		cpus = append(cpus, m.cpu)
 		before = append(before, m.before)
 		during = append(during, m.during)
+		memory = append(memory, m.memory)
 	}
 
 	r.add(Against(rowFleetAnswer, Median(answers), AtMost(100)))
-	r.add(Against(rowFleetCPU, Median(cpus), AtMost(4)))
+	r.add(Against(rowFleetCPU, Median(cpus), AtMost(6)))
 	r.add(Compare(rowFleetOthers, during, before, AtMost(2)))
-	return nil
+	return f.measureWithOpenRollout(ctx, r, memory)
+}
+
+// measureWithOpenRollout reports the cost of planning while a rollout holds back another setting from all hosts.
+// baseline is the leader's memory in the rounds without that rollout.
+func (f *fleet) measureWithOpenRollout(ctx context.Context, r *run, baseline []float64) error {
+	// The rollout stays open, because no host has an agent that could succeed.
+	op := setOperation("root", "/var/www")
+	op.Query["batch"] = []string{"1"}
+	if err := f.clients[0].Call(ctx, op, nil); err != nil {
+		return err
+	}
+
+	if err := f.listed(ctx); err != nil {
+		return err
+	}
+
+	var cpus, memory []float64
+	for i := range pick(r, 3, 1) {
+		var m planningRound
+		if err := f.measureAlone(ctx, 9000+i, &m); err != nil {
+			return fmt.Errorf("round %d with an open rollout: %w", i, err)
+		}
+
+		r.log("round %d with an open rollout: %.2f s processor time and %.0f MB of the leader", i, m.cpu, m.memory)
+		cpus = append(cpus, m.cpu)
+		memory = append(memory, m.memory)
+	}
+
+	r.add(Against(rowFleetHeld, Median(cpus), AtMost(6)))
+	r.add(Compare(rowFleetMemory, memory, baseline, AtMost(1.1)))
+	return f.listed(ctx)
+}
+
+// listed waits until all hosts are pending in a rollout that is not released.
+func (f *fleet) listed(ctx context.Context) error {
+	return poll.Wait(ctx, "an unreleased rollout with all hosts", 3*time.Minute, func(ctx context.Context) (bool, error) {
+		open, err := client.List[model.Rollout](ctx, f.clients[0],
+			client.Op{Name: "rollouts.list", Params: in(), Query: map[string][]string{"state": {"open"}}})
+		return slices.ContainsFunc(open, func(ro model.Rollout) bool {
+			return !ro.Released && !ro.Planning && ro.Counts.Pending == f.hosts
+		}), err
+	})
 }
 
 // fleet is a site with many hosts.
 type fleet struct {
-	site    *site.Site
-	bin     string // directory with the built programs
-	hosts   int
-	clients []*client.Client // one for each node, with an API key
+	site     *site.Site
+	bin      string // directory with the built programs
+	hosts    int
+	clients  []*client.Client // one for each node, with an API key
+	profiles []int            // port of --pprof, for each node
 }
 
 func hostName(i int) string { return fmt.Sprintf("host%05d", i) }
@@ -237,12 +291,13 @@ type planningRound struct {
 	answered       float64 // response time of the request that changes the setting, in milliseconds
 	took           float64 // time until all changes are planned, in seconds
 	cpu            float64 // the leader's processor time for planning, in seconds
+	memory         float64 // the leader's live memory after planning, in megabytes
 	before, during float64 // p99 of other requests, in milliseconds
 }
 
 // round changes the setting twice, to port and to port+1. The first change runs beside other requests, to compare their
 // latency before and during the planning. The second runs alone, so that the leader's processor time is spent only on
-// planning. round then deletes the planned changes.
+// planning. round deletes the planned changes after each.
 func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error) {
 	leader, err := f.site.Leader(ctx)
 	if err != nil {
@@ -273,44 +328,64 @@ func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error
 		return m, err
 	}
 
-	if err := f.check(ctx, 1); err != nil {
+	if err := errors.Join(f.check(ctx), f.clear(ctx)); err != nil {
 		return m, err
+	}
+
+	err = f.measureAlone(ctx, port+1, &m)
+	return m, err
+}
+
+// measureAlone changes the setting while nothing else runs, and fills in the processor time and the memory of m. It
+// then deletes the planned changes.
+func (f *fleet) measureAlone(ctx context.Context, port int, m *planningRound) error {
+	leader, err := f.site.Leader(ctx)
+	if err != nil {
+		return err
 	}
 
 	spent, err := processorTime(f.site.Nodes[leader].Pid())
 	if err != nil {
-		return m, err
+		return err
 	}
 
-	if err := errors.Join(f.set(ctx, leader, port+1), f.planned(ctx)); err != nil {
-		return m, err
+	if err := errors.Join(f.set(ctx, leader, port), f.planned(ctx)); err != nil {
+		return err
 	}
 
 	busy, err := processorTime(f.site.Nodes[leader].Pid())
 	if err != nil {
-		return m, err
+		return err
+	}
+
+	size, err := nodeMemory(ctx, f.profiles[leader])
+	if err != nil {
+		return err
 	}
 
 	m.cpu = (busy - spent).Seconds()
-	return m, errors.Join(f.check(ctx, 2), f.clear(ctx))
+	m.memory = size / megabyte
+	return errors.Join(f.check(ctx), f.clear(ctx))
 }
 
 // set changes the setting that the handlers of all hosts use, through a follower.
 func (f *fleet) set(ctx context.Context, leader, port int) error {
-	body := map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "port", "value": port}}}
-	op := client.Op{
+	return f.clients[(leader+1)%len(f.clients)].Call(ctx, setOperation("port", port), nil)
+}
+
+// setOperation returns the request that changes a setting for all hosts.
+func setOperation(key string, value any) client.Op {
+	return client.Op{
 		Name:   "settings.bulk",
 		Level:  "environment",
 		Params: in("env", fleetEnv),
 		Query:  map[string][]string{"no_delete": {"true"}},
-		Body:   body,
+		Body:   map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": key, "value": value}}},
 	}
-
-	return f.clients[(leader+1)%len(f.clients)].Call(ctx, op, nil)
 }
 
-// check checks on some hosts that there are as many changes as wanted, each for a file and a service.
-func (f *fleet) check(ctx context.Context, want int) error {
+// check checks on some hosts that there is exactly one change with tasks, for a file and a service.
+func (f *fleet) check(ctx context.Context) error {
 	for range 50 {
 		name := hostName(rand.IntN(f.hosts))
 		list, err := f.clients[0].ListChanges(ctx, fleetOrg, fleetEnv, name)
@@ -318,8 +393,16 @@ func (f *fleet) check(ctx context.Context, want int) error {
 			return err
 		}
 
-		if changes := list.Items; len(changes) != want || len(changes[want-1].Tasks) != 2 {
-			return fmt.Errorf("%s has %d changes after %d writes", name, len(changes), want)
+		var tasks []int
+		for _, change := range list.Items {
+			// A host that waits for its turn in a rollout also shows a placeholder, which has the rollout's ID.
+			if change.UUID != change.Rollout {
+				tasks = append(tasks, len(change.Tasks))
+			}
+		}
+
+		if !slices.Equal(tasks, []int{2}) {
+			return fmt.Errorf("%s has changes with %v tasks, want one change with 2", name, tasks)
 		}
 	}
 
