@@ -262,3 +262,43 @@ func TestReaderSeesNoSecretThatOnlyAViewOrOnlyTheLatestStateHas(t *testing.T) {
 		})
 	}
 }
+
+func TestDeletedApplicationComesBackWithItsModulesAndRepositories(t *testing.T) {
+	deletion := site(updateRole("web", webSelector), deleteApplication("web"))
+	for name, deleteAndUndo := range map[string]func(s *shop){
+		"cancel": func(s *shop) { s.do(control(s.hold(deletion), "cancel")) },
+		"revert": func(s *shop) { s.do(control(s.do(deletion), "revert")) },
+		"cancel after a join": func(s *shop) {
+			s.hold(setTemplate("web", "T2"))
+			s.do(control(s.do(deletion), "cancel"))
+		},
+		"revert to a time": func(s *shop) {
+			before := s.now()
+			s.do(deletion)
+			s.do(revertTo(org, before))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const app = org + "/applications/web"
+			s := newShop(t)
+			s.write("POST", app+"/rpmmodules/", object{"name": "nodejs", "stream": "20"})
+			s.write("POST", app+"/gits/", object{"name": "code", "endpoint": "https://example.org/git", "token": "s3cret"})
+
+			deleteAndUndo(s)
+			if module := get[model.RpmModule](s.cluster, app+"/rpmmodules/nodejs"); module.Stream != "20" {
+				t.Errorf("the module is %+v, want stream 20", module)
+			}
+
+			if git := get[model.Git](s.cluster, app+"/gits/code"); git.Token != "s3cret" {
+				t.Errorf("the repository is %+v, want it with its token", git)
+			}
+
+			for number := 1; number <= len(s.keptRevisions()); number++ {
+				got := s.send("GET", fmt.Sprint(org, "/revisions/", number, "/diff"), nil)
+				if strings.Contains(got.body, "s3cret") {
+					t.Errorf("revision %d shows the token: %s", number, got.body)
+				}
+			}
+		})
+	}
+}

@@ -296,7 +296,7 @@ func mustStayStopped(r state.Reader, ro *model.RolloutRow, other *model.Unreleas
 	}
 
 	isKept := func(name state.RowName) bool { return !diff.Before.Has(name) }
-	if !slices.ContainsFunc(state.MustRowSet(r, other.OrgID, other.Before).Names(), isKept) {
+	if !slices.ContainsFunc(revision.LoadDiff(r, other.OrgID, other.Before, other.After).Names(), isKept) {
 		return false
 	}
 

@@ -33,6 +33,12 @@ func (rs Restorer) restore(tx *state.Tx, diff Diff) error {
 		if err := putNextVersion(tx, old, current); err != nil {
 			return err
 		}
+
+		if name.Table == tableApplication && current == nil {
+			if err := restoreBelongings(tx, diff.Before, name.Key); err != nil {
+				return err
+			}
+		}
 	}
 
 	return nil

@@ -22,7 +22,8 @@ const (
 	tableSetting     = "setting"
 )
 
-// Diff is a set of versioned rows, before and after one or more revisions. Both sets have the same names.
+// Diff is a set of versioned rows, before and after one or more revisions. Both sets have the same names, apart from
+// the belongings of applications.
 type Diff struct {
 	OrgID         string
 	Before, After *state.RowSet
@@ -39,6 +40,14 @@ func DiffOf(before, after state.Reader, orgID string, names []state.RowName) Dif
 			capture(diff.Before, before, name)
 			capture(diff.After, after, name)
 		}
+
+		switch {
+		case name.Table != tableApplication:
+		case old != nil && current == nil:
+			captureBelongings(diff.Before, before, name.Key)
+		case old == nil && current != nil:
+			captureBelongings(diff.After, after, name.Key)
+		}
 	}
 
 	return diff
@@ -49,8 +58,8 @@ func LoadDiff(r state.Reader, orgID, before, after string) Diff {
 	return Diff{OrgID: orgID, Before: state.MustRowSet(r, orgID, before), After: state.MustRowSet(r, orgID, after)}
 }
 
-// Names returns the sorted names of the rows.
-func (d Diff) Names() []state.RowName { return d.Before.Names() }
+// Names returns the sorted names of the versioned rows.
+func (d Diff) Names() []state.RowName { return slices.DeleteFunc(d.Before.Names(), isBelonging) }
 
 // IsEmpty reports whether the diff has no rows.
 func (d Diff) IsEmpty() bool { return len(d.Names()) == 0 }
@@ -60,10 +69,11 @@ func (d Diff) States(r state.Reader) (before, after state.Reader) {
 	return state.Overlay(r, withLiveParts, d.Before), state.Overlay(r, withLiveParts, d.After)
 }
 
-// Only returns the part of the diff for whose rows keep returns true.
+// Only returns the part of the diff for whose rows keep returns true. It retains all belongings.
 func (d Diff) Only(r state.Reader, keep func(state.RowName) bool) Diff {
-	before := subset(r, d.Before, keep)
-	return Diff{OrgID: d.OrgID, Before: before, After: subset(r, d.After, before.Has)}
+	before := subset(r, d.Before, func(name state.RowName) bool { return isBelonging(name) || keep(name) })
+	after := subset(r, d.After, func(name state.RowName) bool { return isBelonging(name) || before.Has(name) })
+	return Diff{OrgID: d.OrgID, Before: before, After: after}
 }
 
 // Inverse returns the diff that undoes d.
