@@ -302,3 +302,36 @@ func TestDeletedApplicationComesBackWithItsModulesAndRepositories(t *testing.T) 
 		})
 	}
 }
+
+func TestOfflineHostNeverGetsAValueThatWasCorrectedWithoutHandlers(t *testing.T) {
+	for name, test := range map[string]struct {
+		correction request
+		want       []string
+	}{
+		"new value":     {set(prod, "v", "v3"), []string{"write /etc/web T1 v3 w1", "run reload-web"}},
+		"in waves":      {set(prod, "v", "v3").with("batch=1"), []string{"write /etc/web T1 v3 w1", "run reload-web"}},
+		"earlier value": {set(prod, "v", "v1"), nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.setOffline(s.p3, true)
+			s.do(set(prod, "v", bad))
+			s.forget()
+
+			s.do(test.correction.with("trigger_application_handler=false"))
+			s.reconnect(s.p3)
+			s.expectEvents(s.p3, test.want...)
+			s.expectUntouched(s.p1, s.p2)
+		})
+	}
+}
+
+func TestKeyWrittenWithoutHandlersRunsNoneInAnUnsentChange(t *testing.T) {
+	s := newShop(t)
+	s.addScript()
+	s.setOffline(s.p3, true)
+	s.do(set(prod, "w", "w2"))
+	s.do(set(prod, "v", "v2").with("trigger_application_handler=false"))
+	s.reconnect(s.p3)
+	s.expectEvents(s.p3, "write /etc/web T1 v2 w2", "run reload-web")
+}

@@ -183,14 +183,18 @@ func (p *hostPlanner) planChange(moves []*move) error {
 		transition.Compare = true
 	}
 
-	if len(transition.Tasks) > 0 {
-		if err := p.queue(transition.Draft, moves); err != nil {
-			return err
-		}
+	var err error
+	switch {
+	case len(transition.Tasks) > 0:
+		err = p.queue(transition.Draft, moves)
+	case len(unsent) > 0 && scope.Delta.Unsent && scope.Affects(was, is):
+		// The unsent change must not deliver a value that has been replaced. It does not record these moves, because
+		// their keys count as sent.
+		err = p.merge(unsent, nil, was)
 	}
 
-	if !transition.Compare {
-		return nil
+	if err != nil || !transition.Compare {
+		return err
 	}
 
 	return agents.CompareApplied(p.tx, p.hostID)
@@ -238,6 +242,12 @@ func (p *hostPlanner) replan(unsent []*model.Change, moves []*move, isAffected b
 	}
 
 	_, previous, _ := p.views(moves)
+	return p.merge(unsent, moves, previous)
+}
+
+// merge plans the first unsent change again, from what the host was last sent to its current view. The change takes
+// over the other unsent changes, and moves, which may be empty. previous is the view for which they were last planned.
+func (p *hostPlanner) merge(unsent []*model.Change, moves []*move, previous revision.View) error {
 	change := unsent[0]
 	for _, later := range unsent[1:] {
 		change.Moves = slices.Concat(change.Moves, later.Moves)
@@ -322,9 +332,9 @@ func (p *hostPlanner) store(change *model.Change, draft plan.Draft, moves []*mov
 		return errTooManyBytes
 	}
 
-	// Without a deferred move, moves has the transaction's own.
-	first := cmp.Or(moves[0].from, &model.DeferredPlan{Actor: p.tx.Actor()})
 	if change.ID == "" {
+		// Without a deferred move, moves has the transaction's own.
+		first := cmp.Or(moves[0].from, &model.DeferredPlan{Actor: p.tx.Actor()})
 		change.Actor = first.Actor
 		change.Cause = first.Cause
 	}
@@ -334,7 +344,8 @@ func (p *hostPlanner) store(change *model.Change, draft plan.Draft, moves []*mov
 		err = storeDraft(p.tx, p.host, change, failedDraft(draft, err))
 	}
 
-	if err != nil {
+	// A change that has gained no move stays with the rollouts that it has.
+	if err != nil || len(moves) == 0 {
 		return err
 	}
 
