@@ -107,3 +107,66 @@ func TestRevertOfAReleasedRolloutSendsItsLateHostsNothing(t *testing.T) {
 	s.expectFile("web", "T1 v1 w1", s.p1)
 	s.expectUntouched(s.p2, s.p3)
 }
+
+func TestHostThatMissedTwoRevertedRolloutsGetsNeither(t *testing.T) {
+	s := newShop(t)
+	s.setOffline(s.p3, true)
+	first := s.do(set(prod, "v", "v2").with("batch=1"))
+	second := s.do(setTemplate("motd", "M2").with("batch=1"))
+
+	// p1 holds up the first revert, so that it is still open when p3 has its turn in the second.
+	s.start(control(first, "revert"))
+	s.lead()
+	s.start(control(second, "revert"))
+	s.setOffline(s.p3, false)
+	for range 4 {
+		s.lead()
+		for _, m := range []*machine{s.p2, s.p3, s.s1} {
+			s.work(m)
+		}
+	}
+
+	s.settle()
+	s.expectUntouched(s.p3)
+	s.expectFile("web", "T1 v1 w1", s.machines...)
+	s.expectFile("motd", "M1", s.machines...)
+}
+
+func TestCanceledRevertSendsTheRevertedValueToNoLateHost(t *testing.T) {
+	s := newShop(t)
+	revert := s.hold(control(s.stopAfterRelease(), "revert"))
+	s.do(control(revert, "cancel"))
+	s.expectUntouched(s.machines...)
+
+	s.do(setTemplate("motd", "M2"))
+	s.expectFile("motd", "M2", s.p2, s.p3)
+	s.expectNever(bad, s.p2, s.p3)
+}
+
+func TestCanceledRevertLeavesItsUnsentChangesInAPausedRollout(t *testing.T) {
+	for _, next := range []string{"resume", "correct"} {
+		t.Run(next, func(t *testing.T) {
+			s := newShop(t)
+
+			// The cancel comes before the leader has given any host its turn in the revert.
+			s.do(control(s.start(control(s.stopAfterRelease(), "revert")), "cancel"))
+			s.expectUntouched(s.machines...)
+			open := list[model.Rollout](s.cluster, org+"/rollouts/?state=open")
+			if len(open) != 1 || open[0].State != model.RolloutPaused {
+				t.Fatalf("the open rollouts are %+v, want one that is paused", open)
+			}
+
+			if next == "resume" {
+				s.do(control(open[0].ID, "resume"))
+				s.expectFile("web", "T1 bad w1", s.p2)
+				s.expectUntouched(s.p3)
+				return
+			}
+
+			s.do(set(prod, "v", "v3"))
+			s.expectFile("web", "T1 v3 w1", s.p1, s.p2, s.p3)
+			s.expectNever(bad, s.p2, s.p3)
+			s.expectState(open[0].ID, model.RolloutSucceeded)
+		})
+	}
+}

@@ -165,6 +165,15 @@ func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
 		return
 	}
 
+	// The views of the hosts that have missed the release move without a turn.
+	defer func() {
+		for _, h := range o.rolloutHosts(t.id) {
+			if h.State == model.RolloutPending {
+				o.revisions[len(o.revisions)-1].skip(h.Host)
+			}
+		}
+	}()
+
 	rows := desired{}
 	for written := range t.rows() {
 		rows[written] = o.valueBefore(t, written)

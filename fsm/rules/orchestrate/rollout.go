@@ -491,23 +491,18 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 
 	change.OtherRollouts = slices.DeleteFunc(change.Rollouts(), func(key string) bool { return key == ro.Key() })
 
-	// The host's view keeps a reverted value until the host's turn in the revert, so the change must wait for that turn.
-	if successor := unreleasedSuccessor(tx, ro); successor != nil {
+	last := lastSuccessor(tx, ro)
+	if last.ID != ro.ID && last.Unreleased {
+		return awaitSuccessor(tx, ro, last, &change)
+	}
+
+	unreverted := undoneByCanceled(tx, last)
+	if change.Rollout == ro.Key() {
 		change.Rollout = ""
-		if err := state.Put(tx, &change); err != nil {
-			return err
-		}
-
-		return Enlist(tx, successor, change.ID)
 	}
 
-	if change.Rollout != ro.Key() && change.Rollout != "" {
-		change.OtherRollouts = slices.DeleteFunc(change.OtherRollouts, func(key string) bool { return key == change.Rollout })
-		return state.Put(tx, &change)
-	}
-
-	change.Rollout = ""
-	if err := state.Put(tx, &change); err != nil {
+	change.OtherRollouts = slices.DeleteFunc(change.OtherRollouts, func(key string) bool { return key == change.Rollout })
+	if err := state.Put(tx, &change); err != nil || (change.Rollout != "" && len(unreverted) == 0) {
 		return err
 	}
 
@@ -518,6 +513,15 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 	rest.Environments = ro.Environments
 	rest.Waves = model.Waves{Batch: ro.Waves.Batch, MaxFailures: ro.Waves.MaxFailures}
 	rest.Active = rest.InWaves()
+
+	// A cancel changes no machine, and the reverted rollout may have been stopped. The revisions let a correction pass.
+	if len(unreverted) > 0 {
+		rest.Revisions = unreverted
+		rest.Active = true
+		rest.Halt = model.RolloutPaused
+		rest.Reason = "a revert was canceled: resume this rollout to update the hosts that were waiting for it"
+	}
+
 	if err := state.Put(tx, rest); err != nil {
 		return err
 	}
@@ -525,15 +529,49 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 	return Enlist(tx, rest, change.ID)
 }
 
-// unreleasedSuccessor returns the unreleased rollout that has reverted or replaced ro, directly or not, or nil.
-func unreleasedSuccessor(r state.Reader, ro *model.RolloutRow) *model.RolloutRow {
-	next, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.ReplacedBy))
-	switch {
-	case !ok:
-		return nil
-	case next.Unreleased:
-		return next
+// awaitSuccessor makes an unsent configuration change of ro wait for the host's turn in the unreleased rollout that has
+// reverted or replaced ro.
+//
+// If that rollout only reverts the released revisions of ro, the host's view moves now. The machine has never had those
+// revisions, and while its change contained them, another rollout of the change could deliver them.
+func awaitSuccessor(tx *state.Tx, ro, successor *model.RolloutRow, change *model.Change) error {
+	change.Rollout = ""
+	if err := state.Put(tx, change); err != nil {
+		return err
 	}
 
-	return unreleasedSuccessor(r, next)
+	if u, ok := state.Get[model.UnreleasedRow](tx, successor.Key()); ok && onlyRevertsReleased(tx, u, ro) {
+		if _, err := takeTurn(tx, u, change.HostID, false); err != nil {
+			return err
+		}
+	}
+
+	// Enlist does nothing if the change has turned out to be empty.
+	return Enlist(tx, successor, change.ID)
+}
+
+// onlyRevertsReleased reports whether u has a single revision, which reverts ro after its release.
+func onlyRevertsReleased(r state.Reader, u *model.UnreleasedRow, ro *model.RolloutRow) bool {
+	revert, ok := state.Get[model.RevisionRow](r, model.RevisionKey(u.OrgID, u.Revisions[0]))
+	return ok && len(u.Revisions) == 1 && !revert.Withdraws && slices.Contains(ro.Revisions, revert.Reverts)
+}
+
+// lastSuccessor returns the newest rollout that has reverted or replaced ro, directly or not, or else ro itself.
+func lastSuccessor(r state.Reader, ro *model.RolloutRow) *model.RolloutRow {
+	if next, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.ReplacedBy)); ok {
+		return lastSuccessor(r, next)
+	}
+
+	return ro
+}
+
+// undoneByCanceled returns the IDs of the revisions that the canceled reverts of a rollout had undone.
+func undoneByCanceled(r state.Reader, ro *model.RolloutRow) (ids []string) {
+	for _, id := range ro.Revisions {
+		if row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(ro.OrgID, id)); ok && row.Canceled {
+			ids = append(ids, row.Undoes...)
+		}
+	}
+
+	return ids
 }
