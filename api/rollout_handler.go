@@ -295,6 +295,8 @@ func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 	switch {
 	case resumesBoundPlan && tx.IsDryRun():
 		c.selection, err = c.rolloutServices().PreviewRest(tx, *ro, at.mayRead)
+	case verb == rollout.VerbResume && tx.IsDryRun(): // resuming may have added hosts
+		c.selection = c.rolloutViewer(tx.Untracked(), at).Preview(c.rollout, verb, hostID)
 	case tx.IsDryRun():
 		c.selection = c.rolloutViewer(tx.Before(), at).Preview(ro, verb, hostID)
 	case resumesBoundPlan && !c.query.Has(spec.ParamPlan):

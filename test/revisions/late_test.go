@@ -1,6 +1,8 @@
 package revisions
 
 import (
+	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 
@@ -169,4 +171,48 @@ func TestCanceledRevertLeavesItsUnsentChangesInAPausedRollout(t *testing.T) {
 			s.expectState(open[0].ID, model.RolloutSucceeded)
 		})
 	}
+}
+
+func TestHaltedRolloutListsTheHostsThatEnrollOrMove(t *testing.T) {
+	for name, halt := range map[string]func(s *shop) string{
+		"paused":  func(s *shop) string { return s.pauseAfter(s.p1, set(prod, "v", "v2")) },
+		"stopped": (*shop).failCanary,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			id := halt(s)
+			p4 := s.addHost("Prod", "p4", "web")
+			s.addHost("Prod", "p5", "spare")
+			s.do(moveHost(s.s1, "Prod"))
+			s.expectFile("web", "T1 v1 w1", p4, s.s1)
+			if got := s.rollout(id); got.Counts.Pending != 4 {
+				t.Errorf("the rollout has the hosts %+v, want p2, p3, p4 and s1 pending", s.rolloutHosts(id))
+			}
+
+			if host := get[model.Host](s.cluster, p4.path()); host.Sync == model.InSync {
+				t.Errorf("p4 is %s, although it is waiting for its turn", host.Sync)
+			}
+		})
+	}
+}
+
+func TestPlanOfAResumeCoversAHostThatHasJustEnrolled(t *testing.T) {
+	s := newShop(t)
+	resume := control(s.pauseAfter(s.p1, set(prod, "v", "v2")), "resume")
+	dryRun := func() (plan model.Plan) {
+		s.must(json.Unmarshal([]byte(s.try(resume.with("dry_run=true")).body), &plan))
+		return plan
+	}
+
+	reviewed := dryRun()
+	p4 := s.enroll("Prod", "p4", model.Labels{"tier": "web"})
+	s.expectConflict(resume.with("plan="+reviewed.ID), "plan")
+
+	current := dryRun()
+	if !slices.Contains(current.Selected, "Prod/p4") {
+		t.Fatalf("the plan has the hosts %v, want p4 among them", current.Selected)
+	}
+
+	s.do(resume.with("plan=" + current.ID))
+	s.expectFile("web", "T1 v2 w1", p4)
 }

@@ -256,22 +256,9 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		ro.Halt = model.RolloutPaused
 		ro.Reason = ""
 	case VerbResume:
-		// The remaining hosts must pass their environments' approval rules again.
-		if err := current.declareRemainingHosts(tx); err != nil {
+		if err := current.resume(tx, &ro); err != nil {
 			return nil, err
 		}
-
-		// Resuming a rollout that stopped by itself accepts the failed and unreachable hosts so far.
-		if ro.Halt != model.RolloutPaused {
-			ro.Accepted = ro.Wave
-			ro.SkipsStuck = ro.SkipsStuck || current.isStuck(tx.Before())
-			if err := current.stopWaitingForRecovery(tx); err != nil {
-				return nil, err
-			}
-		}
-
-		ro.Halt = ""
-		ro.Reason = ""
 	case VerbCancel:
 		ro.Halt = model.RolloutCanceled
 		ro.Outcome = model.RolloutCanceled
@@ -287,6 +274,32 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	}
 
 	return &ro, state.Put(tx, &ro)
+}
+
+// resume lets a rollout continue, and adds the hosts that it has yet to find. The caller stores ro.
+func (s status) resume(tx *state.Tx, ro *model.RolloutRow) error {
+	found, err := findNewHosts(tx, ro)
+	if err != nil {
+		return err
+	}
+
+	// The remaining hosts must pass their environments' approval rules again.
+	if err := s.declareRemainingHosts(tx, found...); err != nil {
+		return err
+	}
+
+	// Resuming a rollout that stopped by itself accepts the failed and unreachable hosts so far.
+	if ro.Halt != model.RolloutPaused {
+		ro.Accepted = ro.Wave
+		ro.SkipsStuck = ro.SkipsStuck || s.isStuck(tx.Before())
+		if err := s.stopWaitingForRecovery(tx); err != nil {
+			return err
+		}
+	}
+
+	ro.Halt = ""
+	ro.Reason = ""
+	return orchestrate.ListHosts(tx, ro, found)
 }
 
 // isStuck reports whether the order keeps hosts waiting until a person acts. A rollout that has stopped for another

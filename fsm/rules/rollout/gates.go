@@ -139,13 +139,14 @@ func changesNoMachine(ro *model.RolloutRow, waves model.Waves) bool {
 
 // declareRemainingHosts declares the remaining hosts of a rollout to the gates when it continues, so that they count
 // toward the limits for approval. Otherwise someone could collect small paused rollouts and resume them together.
-func (s status) declareRemainingHosts(tx *state.Tx) error {
+func (s status) declareRemainingHosts(tx *state.Tx, unlisted ...string) error {
 	cleared := s.Clearance.Approved || s.Clearance.Emergency || s.Clearance.AnyTime
 	if cleared || changesNoMachine(s.RolloutRow, s.Waves) || len(orchestrate.GatesOf(tx, s.OrgID)) == 0 {
 		return nil
 	}
 
 	ids, err := awaitingTurn(tx.Before(), s.RolloutRow)
+	ids = append(ids, unlisted...)
 	for _, row := range s.where(func(row *model.RolloutHostRow) bool { return s.stateOf(row).Open() }) {
 		ids = append(ids, row.HostID)
 	}

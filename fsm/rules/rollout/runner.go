@@ -40,12 +40,15 @@ type Runner struct {
 	World World
 	Log   *slog.Logger
 
-	slow *limits.Background // nil outside of Run
+	// Both are nil outside of Run.
+	slow     *limits.Background
+	searches *searchSchedule
 }
 
 // Run works until ctx ends. A step with slow templates delays only its own organization.
 func (u Runner) Run(ctx context.Context) error {
 	u.slow = &limits.Background{}
+	u.searches = &searchSchedule{next: map[string]time.Time{}}
 	defer u.slow.Wait()
 	repeatSteps(ctx, u.Step, func(err error) { u.Log.Warn("a rollout cannot continue yet", "error", err) })
 	return nil
@@ -198,6 +201,8 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 	case !next.at.IsZero():
 		// There is nothing to do yet. Wake up earlier if a maintenance window opens, because that changes no row.
 		return gate.UntilWindow(view, ro.OrgID, next.at.Sub(view.Now())), nil
+	case next.rollout == nil && ro.Unreleased && ro.Halt != "":
+		return u.searchWhileHalted(ctx, view, ro)
 	case next.rollout == nil:
 		return gate.UntilWindow(view, ro.OrgID, maxIdle), nil
 	}
@@ -234,10 +239,7 @@ func (u Runner) finish(ctx context.Context, view *state.View, next step) (time.D
 	// The dry run's reads are watched, so a host that enrolls later wakes the Runner.
 	var found []string
 	err := state.DryRun(view, "").Try(func(tx *state.Tx) (err error) {
-		if unreleased, ok := state.Get[model.UnreleasedRow](tx, next.rollout.Key()); ok {
-			found, err = orchestrate.FindHosts(tx, unreleased)
-		}
-
+		found, err = findNewHosts(tx, next.rollout)
 		return err
 	})
 	if err != nil {

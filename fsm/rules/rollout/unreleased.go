@@ -45,7 +45,7 @@ func (s status) finish(found []string) func(*state.Tx, *model.RolloutRow) error 
 	isUntried := s.has(model.RolloutPending) || s.has(model.RolloutRunning)
 	switch {
 	case len(found) > 0:
-		return func(tx *state.Tx, ro *model.RolloutRow) error { return orchestrate.ListHosts(tx, ro, found) }
+		return listFound(found)
 	case len(s.Windows) > 0:
 		return nil
 	case s.has(model.RolloutSucceeded):
