@@ -216,3 +216,35 @@ func TestPlanOfAResumeCoversAHostThatHasJustEnrolled(t *testing.T) {
 	s.do(resume.with("plan=" + current.ID))
 	s.expectFile("web", "T1 v2 w1", p4)
 }
+
+func TestStoppedRolloutNoticesThatAnotherRevisionHasRepairedItsCanary(t *testing.T) {
+	for name, test := range map[string]struct {
+		value      string
+		wantReason string
+	}{
+		"repaired":      {"v2", "its failed hosts are repaired: resume it"},
+		"still failing": {bad + "2", "the canary failed"},
+		"fails check":   {sick, "the canary failed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			id := s.do(set(org, "v", bad).with("canary=p1&check=true"))
+			s.do(set(prod, "v", test.value))
+			if got := s.rollout(id); got.State != model.RolloutStopped || got.Reason != test.wantReason {
+				t.Fatalf("the rollout is %+v, want it stopped with the reason %q", got, test.wantReason)
+			}
+
+			s.expectUntouched(s.s1)
+		})
+	}
+}
+
+func TestRolloutWithARepairedCanarySucceedsAfterAResume(t *testing.T) {
+	s := newShop(t)
+	s.do(set(org, "x", bad))
+	id := s.do(setTemplate("web", "T2 ${x}").with("canary=p1"))
+	s.do(set(org, "x", "x1"))
+	s.do(control(id, "resume"))
+	s.expectFile("web", "T2 x1", s.machines...)
+	s.expectState(id, model.RolloutSucceeded)
+}
