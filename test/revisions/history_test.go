@@ -335,3 +335,17 @@ func TestKeyWrittenWithoutHandlersRunsNoneInAnUnsentChange(t *testing.T) {
 	s.reconnect(s.p3)
 	s.expectEvents(s.p3, "write /etc/web T1 v2 w2", "run reload-web")
 }
+
+func TestPlanOfARevertShowsNoDiffForAFileThatWasNeverWritten(t *testing.T) {
+	s := newShop(t)
+	s.do(site(createApplication(application("api")), setTemplate("api", "A1")))
+	s.do(updateRole("web", webSelector, "web", "api"))
+	id := s.do(site(set(prod, "v", bad), setTemplate("api", "A2")).with("canary=p1"))
+	s.expectFile("api", "A1", s.p1)
+	s.do(control(id, "cancel"))
+
+	plan := s.try(control(id, "revert").with("dry_run=true")).body
+	if !strings.Contains(plan, "-T1 bad w1") || strings.Contains(plan, "-A2") {
+		t.Errorf("the plan must have a diff for web, and none for api: %s", plan)
+	}
+}

@@ -136,6 +136,8 @@ type HostPlan struct {
 	Budget     *int                 // remaining bytes for diffs
 	Renderers  map[string]*Renderer // cache by state and context
 	NewMachine bool                 // the machine does not exist yet
+
+	applied map[resourceKey]*model.Task // read on first use
 }
 
 // masked is the See for rendering files in a dry run. It hides all secrets, and the settings that the caller may not
@@ -184,6 +186,11 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 	if task.Collection == model.TypeFiles && task.Verb == VerbApply && doc.Error == "" {
 		doc.Diff, doc.Note = o.diff(task)
 		doc.File = task.Origin.Name
+		if doc.Diff != "" && o.hasApplied(task) {
+			doc.Diff = ""
+			doc.Note = "the host has already applied this content"
+		}
+
 		if bytes.Contains(task.Want, []byte(`"keepContent":true`)) {
 			doc.Note = cmp.Or(doc.Note, "the content is written only if the file is missing")
 		}
@@ -202,6 +209,23 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 	}
 
 	return doc
+}
+
+// hasApplied reports whether a task writes the content that the machine has last applied. The earlier view can differ
+// from that, for example if a failure has kept its version from being written. The result is false for a file that
+// reads a secret, because it would confirm a guess.
+func (o *HostPlan) hasApplied(task *model.Task) bool {
+	isSent := func(change *model.Change) bool { return change.Order != "" }
+	if o.NewMachine || slices.ContainsFunc(state.List[model.Change](o.Before, model.OpenChangesOf(o.Host.ID)), isSent) {
+		return false
+	}
+
+	if o.applied == nil {
+		o.applied = appliedTo(o.Before, o.Host.ID)
+	}
+
+	last, ok := o.applied[keyOfTask(task)]
+	return ok && !last.Secret && !task.Secret && last.Content == task.Content
 }
 
 // diff renders a task's file, or the attributes of another kind of resource, in the states before and after the
