@@ -244,3 +244,37 @@ func TestRoleForFutureHostsWaitsForTheWindow(t *testing.T) {
 	s.openWindow()
 	s.expectFile("web", "T1 v1 w1", p4)
 }
+
+func TestHeldHostSettingDoesNotKeepASecretFromBeingGenerated(t *testing.T) {
+	for _, verb := range []string{"resume", "cancel", "promote"} {
+		t.Run(verb, func(t *testing.T) {
+			s := newShop(t)
+			app := application("db")
+			app["parameters"] = append(app["parameters"].([]object), object{"key": "password", "generate": 20})
+			s.do(site(createApplication(app), setTemplate("db", "${password}")))
+			held := site(setSecret(s.p1.path(), "password", "chosen"), setTemplate("motd", "M2"))
+			next := promote(prod)
+			if verb == "promote" {
+				s.do(promoteFrom(prod, "Staging"))
+				s.do(held)
+			} else {
+				next = control(s.hold(held), verb)
+			}
+
+			s.do(install(s.p1, "db"))
+			want := s.p1.files[fileOf("db")]
+			if len(want) != 20 {
+				t.Fatalf("the file of db is %q, want a generated secret; p1 ran %q", want, s.p1.events)
+			}
+
+			s.do(next)
+			if verb != "cancel" {
+				want = "chosen"
+			}
+
+			s.expectFile("db", want, s.p1)
+			s.do(request{"PUT", installation(s.p1, "db") + "/files/conf/_update", nil})
+			s.expectFile("db", want, s.p1)
+		})
+	}
+}

@@ -20,14 +20,14 @@ func generateSecrets(tx *state.Tx, view revision.View, earlier *state.RowSet) er
 	for _, installed := range plan.ContextsByPosition(view, view.HostID()) {
 		owner := model.Owner{Level: model.LevelHost, OrgID: installed.OrgID, ID: installed.HostID}
 		for _, param := range plan.MissingSecrets(view, installed) {
-			// The latest state may have a value that the host has yet to receive, which must not be overwritten.
+			// Another application may have the same parameter.
 			name := state.NameOf(&model.SettingRow{Owner: owner, Name: param.Key})
-			if _, exists := state.GetRow(tx, name.Table, name.Key); exists || isImporting(tx, owner.OrgID) {
+			if earlier.Has(name) || isImporting(tx, owner.OrgID) {
 				continue
 			}
 
 			earlier.PutAbsent(name)
-			if err := putGeneratedSetting(tx, owner, param.Key, param.Generate); err != nil {
+			if err := revision.PutGenerated(tx, newGeneratedSetting(tx, owner, param.Key, param.Generate)); err != nil {
 				return err
 			}
 		}
@@ -36,9 +36,9 @@ func generateSecrets(tx *state.Tx, view revision.View, earlier *state.RowSet) er
 	return nil
 }
 
-// putGeneratedSetting stores a setting whose value is a new secret of the given length.
-func putGeneratedSetting(tx *state.Tx, owner model.Owner, key string, length int) error {
-	return state.Put(tx, &model.SettingRow{
+// newGeneratedSetting returns a setting whose value is a new secret of the given length. It does not store it.
+func newGeneratedSetting(tx *state.Tx, owner model.Owner, key string, length int) *model.SettingRow {
+	return &model.SettingRow{
 		ID:        model.NewID(),
 		Owner:     owner,
 		Name:      key,
@@ -46,7 +46,7 @@ func putGeneratedSetting(tx *state.Tx, owner model.Owner, key string, length int
 		Value:     generateSecret(tx, key, length),
 		Schema:    model.SecretSchema(nil),
 		Generated: true,
-	})
+	}
 }
 
 // generateSecret returns a random secret of n characters. In a dry run it derives the secret from the key instead, so

@@ -513,6 +513,7 @@ func derive(tx *state.Tx, host *model.HostRow, delta *model.Delta, was, is revis
 	}
 
 	markDelivered(tx)
+	is = revision.ViewOf(tx, host.ID) // a secret may have changed one of its layers
 	m.delta = revision.DeltaOf(is.Earlier(m.rows), is, host.OrgID, names)
 	return m, nil
 }

@@ -105,6 +105,8 @@ func InstallAll(tx *state.Tx, hostID string) error {
 		}
 	}
 
+	view = revision.ViewOf(tx, hostID) // a secret may have changed one of its layers
+
 	// Each application gets a change of its own, so that one failure doesn't keep the others from being installed.
 	for _, installed := range plan.ContextsByPosition(view, hostID) {
 		change := &model.Change{Moves: []model.Move{{Installs: installed.ID}}}

@@ -225,19 +225,12 @@ func rebaseLater(tx *state.Tx, canceled *model.RevisionRow, diff Diff) (Diff, er
 
 // rebase replaces some of the earlier rows of a revision, and of its rollout if that is open.
 func rebase(tx *state.Tx, row *model.RevisionRow, earlier *state.RowSet) (err error) {
-	replaceIn := func(digest string) (string, error) {
-		rows := &state.RowSet{}
-		rows.Merge(earlier)
-		rows.Merge(state.MustRowSet(tx, row.OrgID, digest))
-		return state.PutList(tx, row.OrgID, rows.Encode())
-	}
-
-	if row.Before, err = replaceIn(row.Before); err != nil {
+	if row.Before, err = storeReplaced(tx, row.OrgID, row.Before, earlier); err != nil {
 		return err
 	}
 
 	if u, ok := state.Edit[model.UnreleasedRow](tx, model.RolloutKey(row.OrgID, row.Rollout)); ok && u.Open {
-		if u.Before, err = replaceIn(u.Before); err != nil {
+		if u.Before, err = storeReplaced(tx, u.OrgID, u.Before, earlier); err != nil {
 			return err
 		}
 
@@ -247,4 +240,12 @@ func rebase(tx *state.Tx, row *model.RevisionRow, earlier *state.RowSet) (err er
 	}
 
 	return state.Put(tx, row)
+}
+
+// storeReplaced stores a copy of the row set with a digest in which some rows are replaced, and returns its digest.
+func storeReplaced(tx *state.Tx, orgID, digest string, replacements *state.RowSet) (string, error) {
+	rows := &state.RowSet{}
+	rows.Merge(replacements)
+	rows.Merge(state.MustRowSet(tx, orgID, digest))
+	return state.PutList(tx, orgID, rows.Encode())
 }
