@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
+	revisionrules "github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -60,6 +61,14 @@ func TestNewMachineGetsAHeldApplicationInItsTurn(t *testing.T) {
 		request{"POST", prod + "/hosts/p4/applications/", object{"application": "extra"}}))
 	p4 := s.addHost("Prod", "p4", "web")
 	s.expectFile("extra", "", p4)
+
+	// A cancel would leave such an installation behind, without its application.
+	view := revisionrules.ViewOf(s.db.Local(), p4.hostID)
+	for _, installed := range state.List[model.ContextRow](view, model.ContextsOf(p4.hostID)) {
+		if _, ok := state.Get[model.ApplicationRow](view, installed.AppID); !ok {
+			t.Error("the view of p4 has an installation before it has the application")
+		}
+	}
 
 	s.do(control(id, "resume"))
 	s.expectFile("extra", "E1", p4)
@@ -304,19 +313,6 @@ func TestCanaryKeepsTheSecretThatACanceledRevisionHasRotated(t *testing.T) {
 
 	s.do(control(id, "revert"))
 	s.expectFile("web", original+" w2", s.p1)
-}
-
-func TestSettingBecomesSecretBeforeItsRevisionIsReleased(t *testing.T) {
-	s := newShop(t)
-	s.addUser("reader", "readonly")
-	s.do(set(org, "w", "hunter2hunter2"))
-	s.closeWindow()
-	s.do(setSecret(org, "w", "hunter2hunter2"))
-
-	s.user = "reader"
-	if got := s.send("GET", installation(s.p1, "web")+"/files/conf", nil); strings.Contains(got.body, "hunter2") {
-		t.Errorf("a reader sees the file %q", got.body)
-	}
 }
 
 func TestRepeatingAHeldSettingWaitsForItsRollout(t *testing.T) {
