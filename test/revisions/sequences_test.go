@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
-	revisionrules "github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	revisionrules "github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

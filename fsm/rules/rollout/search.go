@@ -63,6 +63,7 @@ func (s *searchSchedule) delay(key string, now time.Time) time.Duration {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	maps.DeleteFunc(s.next, func(_ string, next time.Time) bool { return !next.After(now) })
 	if next, ok := s.next[key]; ok {
 		return next.Sub(now)
