@@ -262,3 +262,90 @@ func TestReaderSeesNoSecretThatOnlyAViewOrOnlyTheLatestStateHas(t *testing.T) {
 		})
 	}
 }
+
+func TestDeletedApplicationComesBackWithItsModulesAndRepositories(t *testing.T) {
+	deletion := site(updateRole("web", webSelector), deleteApplication("web"))
+	for name, deleteAndUndo := range map[string]func(s *shop){
+		"cancel": func(s *shop) { s.do(control(s.hold(deletion), "cancel")) },
+		"revert": func(s *shop) { s.do(control(s.do(deletion), "revert")) },
+		"cancel after a join": func(s *shop) {
+			s.hold(setTemplate("web", "T2"))
+			s.do(control(s.do(deletion), "cancel"))
+		},
+		"revert to a time": func(s *shop) {
+			before := s.now()
+			s.do(deletion)
+			s.do(revertTo(org, before))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const app = org + "/applications/web"
+			s := newShop(t)
+			s.write("POST", app+"/rpmmodules/", object{"name": "nodejs", "stream": "20"})
+			s.write("POST", app+"/gits/", object{"name": "code", "endpoint": "https://example.org/git", "token": "s3cret"})
+
+			deleteAndUndo(s)
+			if module := get[model.RpmModule](s.cluster, app+"/rpmmodules/nodejs"); module.Stream != "20" {
+				t.Errorf("the module is %+v, want stream 20", module)
+			}
+
+			if git := get[model.Git](s.cluster, app+"/gits/code"); git.Token != "s3cret" {
+				t.Errorf("the repository is %+v, want it with its token", git)
+			}
+
+			for number := 1; number <= len(s.keptRevisions()); number++ {
+				got := s.send("GET", fmt.Sprint(org, "/revisions/", number, "/diff"), nil)
+				if strings.Contains(got.body, "s3cret") {
+					t.Errorf("revision %d shows the token: %s", number, got.body)
+				}
+			}
+		})
+	}
+}
+
+func TestOfflineHostNeverGetsAValueThatWasCorrectedWithoutHandlers(t *testing.T) {
+	for name, test := range map[string]struct {
+		correction request
+		want       []string
+	}{
+		"new value":     {set(prod, "v", "v3"), []string{"write /etc/web T1 v3 w1", "run reload-web"}},
+		"in waves":      {set(prod, "v", "v3").with("batch=1"), []string{"write /etc/web T1 v3 w1", "run reload-web"}},
+		"earlier value": {set(prod, "v", "v1"), nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.setOffline(s.p3, true)
+			s.do(set(prod, "v", bad))
+			s.forget()
+
+			s.do(test.correction.with("trigger_application_handler=false"))
+			s.reconnect(s.p3)
+			s.expectEvents(s.p3, test.want...)
+			s.expectUntouched(s.p1, s.p2)
+		})
+	}
+}
+
+func TestKeyWrittenWithoutHandlersRunsNoneInAnUnsentChange(t *testing.T) {
+	s := newShop(t)
+	s.addScript()
+	s.setOffline(s.p3, true)
+	s.do(set(prod, "w", "w2"))
+	s.do(set(prod, "v", "v2").with("trigger_application_handler=false"))
+	s.reconnect(s.p3)
+	s.expectEvents(s.p3, "write /etc/web T1 v2 w2", "run reload-web")
+}
+
+func TestPlanOfARevertShowsNoDiffForAFileThatWasNeverWritten(t *testing.T) {
+	s := newShop(t)
+	s.do(site(createApplication(application("api")), setTemplate("api", "A1")))
+	s.do(updateRole("web", webSelector, "web", "api"))
+	id := s.do(site(set(prod, "v", bad), setTemplate("api", "A2")).with("canary=p1"))
+	s.expectFile("api", "A1", s.p1)
+	s.do(control(id, "cancel"))
+
+	plan := s.try(control(id, "revert").with("dry_run=true")).body
+	if !strings.Contains(plan, "-T1 bad w1") || strings.Contains(plan, "-A2") {
+		t.Errorf("the plan must have a diff for web, and none for api: %s", plan)
+	}
+}

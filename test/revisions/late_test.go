@@ -1,6 +1,8 @@
 package revisions
 
 import (
+	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 
@@ -106,4 +108,143 @@ func TestRevertOfAReleasedRolloutSendsItsLateHostsNothing(t *testing.T) {
 	s.expectState(revert, model.RolloutSucceeded)
 	s.expectFile("web", "T1 v1 w1", s.p1)
 	s.expectUntouched(s.p2, s.p3)
+}
+
+func TestHostThatMissedTwoRevertedRolloutsGetsNeither(t *testing.T) {
+	s := newShop(t)
+	s.setOffline(s.p3, true)
+	first := s.do(set(prod, "v", "v2").with("batch=1"))
+	second := s.do(setTemplate("motd", "M2").with("batch=1"))
+
+	// p1 holds up the first revert, so that it is still open when p3 has its turn in the second.
+	s.start(control(first, "revert"))
+	s.lead()
+	s.start(control(second, "revert"))
+	s.setOffline(s.p3, false)
+	for range 4 {
+		s.lead()
+		for _, m := range []*machine{s.p2, s.p3, s.s1} {
+			s.work(m)
+		}
+	}
+
+	s.settle()
+	s.expectUntouched(s.p3)
+	s.expectFile("web", "T1 v1 w1", s.machines...)
+	s.expectFile("motd", "M1", s.machines...)
+}
+
+func TestCanceledRevertSendsTheRevertedValueToNoLateHost(t *testing.T) {
+	s := newShop(t)
+	revert := s.hold(control(s.stopAfterRelease(), "revert"))
+	s.do(control(revert, "cancel"))
+	s.expectUntouched(s.machines...)
+
+	s.do(setTemplate("motd", "M2"))
+	s.expectFile("motd", "M2", s.p2, s.p3)
+	s.expectNever(bad, s.p2, s.p3)
+}
+
+func TestCanceledRevertLeavesItsUnsentChangesInAPausedRollout(t *testing.T) {
+	for _, next := range []string{"resume", "correct"} {
+		t.Run(next, func(t *testing.T) {
+			s := newShop(t)
+
+			// The cancel comes before the leader has given any host its turn in the revert.
+			s.do(control(s.start(control(s.stopAfterRelease(), "revert")), "cancel"))
+			s.expectUntouched(s.machines...)
+			open := list[model.Rollout](s.cluster, org+"/rollouts/?state=open")
+			if len(open) != 1 || open[0].State != model.RolloutPaused {
+				t.Fatalf("the open rollouts are %+v, want one that is paused", open)
+			}
+
+			if next == "resume" {
+				s.do(control(open[0].ID, "resume"))
+				s.expectFile("web", "T1 bad w1", s.p2)
+				s.expectUntouched(s.p3)
+				return
+			}
+
+			s.do(set(prod, "v", "v3"))
+			s.expectFile("web", "T1 v3 w1", s.p1, s.p2, s.p3)
+			s.expectNever(bad, s.p2, s.p3)
+			s.expectState(open[0].ID, model.RolloutSucceeded)
+		})
+	}
+}
+
+func TestHaltedRolloutListsTheHostsThatEnrollOrMove(t *testing.T) {
+	for name, halt := range map[string]func(s *shop) string{
+		"paused":  func(s *shop) string { return s.pauseAfter(s.p1, set(prod, "v", "v2")) },
+		"stopped": (*shop).failCanary,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			id := halt(s)
+			p4 := s.addHost("Prod", "p4", "web")
+			s.addHost("Prod", "p5", "spare")
+			s.do(moveHost(s.s1, "Prod"))
+			s.expectFile("web", "T1 v1 w1", p4, s.s1)
+			if got := s.rollout(id); got.Counts.Pending != 4 {
+				t.Errorf("the rollout has the hosts %+v, want p2, p3, p4 and s1 pending", s.rolloutHosts(id))
+			}
+
+			if host := get[model.Host](s.cluster, p4.path()); host.Sync == model.InSync {
+				t.Errorf("p4 is %s, although it is waiting for its turn", host.Sync)
+			}
+		})
+	}
+}
+
+func TestPlanOfAResumeCoversAHostThatHasJustEnrolled(t *testing.T) {
+	s := newShop(t)
+	resume := control(s.pauseAfter(s.p1, set(prod, "v", "v2")), "resume")
+	dryRun := func() (plan model.Plan) {
+		s.must(json.Unmarshal([]byte(s.try(resume.with("dry_run=true")).body), &plan))
+		return plan
+	}
+
+	reviewed := dryRun()
+	p4 := s.enroll("Prod", "p4", model.Labels{"tier": "web"})
+	s.expectConflict(resume.with("plan="+reviewed.ID), "plan")
+
+	current := dryRun()
+	if !slices.Contains(current.Selected, "Prod/p4") {
+		t.Fatalf("the plan has the hosts %v, want p4 among them", current.Selected)
+	}
+
+	s.do(resume.with("plan=" + current.ID))
+	s.expectFile("web", "T1 v2 w1", p4)
+}
+
+func TestStoppedRolloutNoticesThatAnotherRevisionHasRepairedItsCanary(t *testing.T) {
+	for name, test := range map[string]struct {
+		value      string
+		wantReason string
+	}{
+		"repaired":      {"v2", "its failed hosts are repaired: resume it"},
+		"still failing": {bad + "2", "the canary failed"},
+		"fails check":   {sick, "the canary failed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			id := s.do(set(org, "v", bad).with("canary=p1&check=true"))
+			s.do(set(prod, "v", test.value))
+			if got := s.rollout(id); got.State != model.RolloutStopped || got.Reason != test.wantReason {
+				t.Fatalf("the rollout is %+v, want it stopped with the reason %q", got, test.wantReason)
+			}
+
+			s.expectUntouched(s.s1)
+		})
+	}
+}
+
+func TestRolloutWithARepairedCanarySucceedsAfterAResume(t *testing.T) {
+	s := newShop(t)
+	s.do(set(org, "x", bad))
+	id := s.do(setTemplate("web", "T2 ${x}").with("canary=p1"))
+	s.do(set(org, "x", "x1"))
+	s.do(control(id, "resume"))
+	s.expectFile("web", "T2 x1", s.machines...)
+	s.expectState(id, model.RolloutSucceeded)
 }
