@@ -33,6 +33,7 @@ func rolloutEndpoints() map[string]endpoint {
 
 			return viewer.Progress(ro), nil
 		}),
+		"hostlists.undelivered.list": reading(auth.SeeName, noSecrets, listUndeliveredHostLists),
 	}
 
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {

@@ -3850,6 +3850,13 @@ func (c *Client) ListSites(ctx context.Context, org string, opts ...Option) ([]m
 	return items[model.Site](ctx, c.request("sites.list", "", opts, org))
 }
 
+// ListUndeliveredLists returns the host lists whose current members have not reached all the hosts that read them.
+//
+//	GET /organizations/{org}/undelivered-lists
+func (c *Client) ListUndeliveredLists(ctx context.Context, org string, opts ...Option) ([]spec.UndeliveredList, error) {
+	return items[spec.UndeliveredList](ctx, c.request("hostlists.undelivered.list", "", opts, org))
+}
+
 // ListActions returns the actions that rollouts and jobs can run on hosts.
 //
 //	GET /organizations/{org}/actions

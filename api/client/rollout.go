@@ -48,6 +48,17 @@ func (f *Rollout) HasChanges() bool {
 	return len(f.writes) > 0
 }
 
+// Last returns the ID of the rollout that was tracked last, or "".
+func (f *Rollout) Last() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.writes) == 0 {
+		return ""
+	}
+
+	return f.writes[len(f.writes)-1].id
+}
+
 // InWaves returns the ids of the writes that reach their hosts in waves.
 func (f *Rollout) InWaves() (ids []string) {
 	f.mu.Lock()

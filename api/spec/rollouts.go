@@ -138,6 +138,15 @@ func rollouts() []Section {
 			Doc:      "returns each site with the objects that it owns and its last apply.",
 		},
 		{
+			Name:     "hostlists.undelivered.list",
+			Method:   GET,
+			Path:     "{O}/undelivered-lists/",
+			Status:   200,
+			Response: unpagedListOf[UndeliveredList](),
+			Func:     "ListUndeliveredLists",
+			Doc:      "returns the host lists whose current members have not reached all the hosts that read them.",
+		},
+		{
 			Name:     "actions.list",
 			Method:   GET,
 			Path:     "{O}/actions/",
@@ -239,6 +248,28 @@ func rollouts() []Section {
 			Doc:  "returns the latest entries in a host's timeline, oldest first.",
 		},
 	}}}
+}
+
+// UndeliveredList is a host list whose current members have not reached all the hosts that read it.
+type UndeliveredList struct {
+	Key     string       `json:"key,omitempty"` // key of its setting; missing if the caller may not see the setting
+	Members []HostOfList `json:"members"`       // hosts that are in the list, or are about to be
+	Readers []ListReader `json:"readers"`       // hosts that read the list, and may lack its current members
+}
+
+// HostOfList identifies a host that is in a host list, or reads one.
+type HostOfList struct {
+	UUID        string `json:"uuid"`
+	Environment string `json:"environment"`
+	Host        string `json:"host"`
+}
+
+// ListReader is a host that may lack the current members of a host list.
+type ListReader struct {
+	HostOfList
+	// State is running if the list is on its way to the host, pending if it cannot advance for now, or failed.
+	State  model.RolloutState `json:"state"`
+	Reason string             `json:"reason,omitempty"` // why the host lacks the list
 }
 
 // The kinds of entries in the timeline of a host.

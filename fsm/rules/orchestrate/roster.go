@@ -42,6 +42,7 @@ func NewRoster(r state.Reader, orgID string) *Roster {
 type hostList struct {
 	selector string
 	settings []model.OwnerKeys // the settings that have the list as their value
+	value    json.RawMessage
 	members  map[hostName]bool
 	problem  string // why it cannot be updated, or ""
 }
@@ -52,7 +53,7 @@ type hostName struct{ environment, name string }
 func newHostList(selector string, value json.RawMessage, settings ...model.OwnerKeys) *hostList {
 	var hosts []model.ListedHost
 	_ = json.Unmarshal(value, &hosts) // a new list has no value
-	list := &hostList{selector: selector, settings: settings, members: map[hostName]bool{}}
+	list := &hostList{selector: selector, settings: settings, value: value, members: map[hostName]bool{}}
 	for _, host := range hosts {
 		list.members[hostName{host.Environment, host.Name}] = true
 	}
@@ -286,10 +287,8 @@ func (o *Roster) readersOf(list *hostList, rollout string) (progress Unlisting) 
 		return UnlistingBusy
 	}
 
-	delta := &model.Delta{Settings: list.settings}
-	scope := plan.NewScope(o.r, o.orgID, delta)
-	delta.Readers = scope.Readers()
-	for _, id := range scope.Hosts() {
+	hostIDs, appIDs := o.findReaders(list)
+	for _, id := range hostIDs {
 		row, isInRollout := state.Get[model.RolloutHostRow](o.r, model.RolloutHostKey(rollout, id))
 		first := agents.FirstOpen(o.r, id)
 		switch {
@@ -301,7 +300,7 @@ func (o *Roster) readersOf(list *hostList, rollout string) (progress Unlisting) 
 			// A host refuses an empty list if that would remove a resource, and there is no other host to fail over to.
 		case isInRollout && row.State != model.RolloutSucceeded && row.State != model.RolloutSkipped:
 			// Its own turn may be what repairs it.
-		case hasFailedIn(o.r, id, delta.Readers):
+		case hasFailedIn(o.r, id, appIDs):
 			return UnlistingFailed
 		}
 	}

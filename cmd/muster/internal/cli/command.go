@@ -335,7 +335,8 @@ func (c command) shouldWaitForRollout(s *session, hasSelector bool) bool {
 	return usesRollout && s.on("wait")
 }
 
-// waitForAllHosts waits for the command's rollouts, and then for the hosts of its expectation.
+// waitForAllHosts waits for the command's rollouts, then for the hosts of its expectation, and then for the readers of
+// their host lists.
 func (s *session) waitForAllHosts() error {
 	if err := s.waitForRollout(); err != nil {
 		return err
@@ -346,7 +347,11 @@ func (s *session) waitForAllHosts() error {
 		return err
 	}
 
-	return s.waitForExpected()
+	if err := s.waitForExpected(); err != nil {
+		return err
+	}
+
+	return s.waitForHostLists()
 }
 
 // call calls the command's route and prints the response. If the command changes one host and --wait is set, it then

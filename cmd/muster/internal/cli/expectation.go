@@ -29,7 +29,12 @@ type expectation struct {
 	promoted  func(environment string) bool
 	roles     []string // their hosts are concerned, too
 	withDrift bool     // a drifted host counts as a failure
+
+	hostIDs map[string]bool // the hosts that the last survey has selected
 }
+
+// includes reports whether the last survey has selected a host.
+func (e *expectation) includes(host spec.HostOfList) bool { return e.hostIDs[host.UUID] }
 
 // expectDesiredState makes --wait check the hosts that are affected by the object that op changes.
 func (s *session) expectDesiredState(op client.Op) {
@@ -194,8 +199,17 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 		return err
 	}
 
+	gaps, err := s.listGaps(s.ctx, s.expected.org, s.expected.includes)
+	if err != nil {
+		return err
+	}
+
 	if ahead != "" {
 		s.note("%s", ahead)
+	}
+
+	if len(gaps) > 0 {
+		s.note("%s", someListGaps(gaps))
 	}
 
 	if len(hosts.updating) > 0 {
@@ -210,7 +224,7 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 		s.note("%s", oneLine("not all hosts are in their desired state: "+someHosts(hosts.behind)))
 	}
 
-	if len(unfinished)+len(hosts.behind)+len(hosts.updating) > 0 {
+	if len(unfinished)+len(hosts.behind)+len(hosts.updating)+len(gaps) > 0 {
 		return errDifferences
 	}
 
@@ -292,12 +306,17 @@ func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (
 		return survey, err
 	}
 
+	expected.hostIDs = map[string]bool{}
 	for _, h := range hosts {
+		// Skip hosts that the command does not affect.
+		isPromoted := expected.promoted != nil && expected.promoted(h.Environment)
+		if isPromoted || (!expected.concerns(h) && !inRoles[h.UUID]) {
+			continue
+		}
+
+		expected.hostIDs[h.UUID] = true
 		name := h.Environment + "/" + h.Name
 		switch {
-		// Skip hosts that the command does not affect.
-		case !expected.concerns(h) && !inRoles[h.UUID]:
-		case expected.promoted != nil && expected.promoted(h.Environment):
 		case h.Status == model.StatusUpdating || h.Sync == model.SyncPending:
 			survey.updating[h.UUID] = name
 		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied,

@@ -74,6 +74,7 @@ func (s *session) callTrackChange(op client.Op) error {
 	}
 
 	s.namedRollout = true
+	s.release = &release{org: op.Params["org"], rollout: change.Rollout}
 	if !s.tabular() {
 		return s.printOne(model.ToJSON(change), columns("ROLLOUT", "rollout", "TITLE", "title"))
 	}

@@ -251,6 +251,10 @@ func (s *session) callRollout(op client.Op) error {
 	}
 
 	s.namedRollout = true
+	if op.Name == "revisions.revert" || op.Name == "rollouts.revert" {
+		s.release = &release{org: op.Params["org"], rollout: ro.ID}
+	}
+
 	if !s.tabular() {
 		return s.printOne(model.ToJSON(ro),
 			columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))

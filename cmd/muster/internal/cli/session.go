@@ -31,6 +31,7 @@ type session struct {
 	expected *expectation // what --wait checks besides these changes; may be nil
 
 	revisions createdRevisions
+	release   *release // nil unless the command has applied a site, promoted or reverted
 
 	namedRollout bool // the command has printed the id of its rollout
 	reported     bool // the command has printed what it wrote

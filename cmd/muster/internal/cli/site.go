@@ -530,6 +530,7 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 		return nil, err
 	}
 
+	s.release = &release{org: c.local.Organization, rollout: s.rollout.Last()}
 	return all, s.printApplied(all)
 }
 

@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// listGap is a host that lacks the current members of a host list.
+type listGap struct {
+	key string // of the list, or "" if the user may not see it
+	spec.ListReader
+}
+
+func (g listGap) String() string {
+	list := "a host list"
+	if g.key != "" {
+		list = "the host list " + g.key
+	}
+
+	return oneLine(strings.TrimSuffix(fmt.Sprintf("%s/%s lacks %s: %s", g.Environment, g.Host, list, g.Reason), ": "))
+}
+
+// listGaps returns the hosts that lack a host list, if concerns is true for them or for a member of that list.
+func (s *session) listGaps(ctx context.Context, org string, concerns func(spec.HostOfList) bool) ([]listGap, error) {
+	op := client.Op{Name: "hostlists.undelivered.list", Params: map[string]string{"org": org}}
+	var lists spec.List[spec.UndeliveredList]
+	if err := s.cl.Call(ctx, op, &lists); err != nil {
+		return nil, err
+	}
+
+	var gaps []listGap
+	for _, list := range lists.Items {
+		hasMember := slices.ContainsFunc(list.Members, concerns)
+		for _, reader := range list.Readers {
+			if hasMember || concerns(reader.HostOfList) {
+				gaps = append(gaps, listGap{list.Key, reader})
+			}
+		}
+	}
+
+	return gaps, nil
+}
+
+// waitForHostLists waits until the host lists that the command may have changed have reached the hosts that read them.
+// A host enters its lists only after its own change, so the command's rollouts end earlier.
+func (s *session) waitForHostLists() error {
+	if s.on("dry-run") || (s.expected == nil && s.release == nil) {
+		return nil
+	}
+
+	return s.wait(func(ctx context.Context) error {
+		line := newStatusLine(s.cmd.ErrOrStderr())
+		defer line.clear()
+
+		var watch blockedWatch
+		for {
+			gaps, err := s.ownListGaps(ctx)
+			isOnItsWay := func(g listGap) bool { return g.State == model.RolloutRunning }
+			switch {
+			case err != nil && ctx.Err() == nil && !isTransient(err):
+				return err
+			case err != nil:
+			case len(gaps) == 0:
+				return nil
+			case watch.givesUp(!slices.ContainsFunc(gaps, isOnItsWay)):
+				return listGapError(gaps)
+			default:
+				line.set(gaps[0].String())
+			}
+
+			if !sleep(ctx, pollInterval) {
+				return context.Cause(ctx)
+			}
+		}
+	})
+}
+
+// ownListGaps returns the gaps in the host lists of the expected hosts, and of the environments that the command's
+// revision changes without an expectation for them.
+func (s *session) ownListGaps(ctx context.Context) ([]listGap, error) {
+	if s.release == nil {
+		return s.listGaps(ctx, s.expected.org, s.expected.includes)
+	}
+
+	hosts, err := s.releaseHosts(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	return s.listGaps(ctx, s.release.org, func(host spec.HostOfList) bool {
+		if s.expected != nil && (s.expected.promoted == nil || !s.expected.promoted(host.Environment)) {
+			return s.expected.includes(host)
+		}
+
+		return len(hosts[host.Environment]) > 0
+	})
+}
+
+// listGapError ends the wait for hosts that have failed to apply a host list, or cannot receive it for now.
+func listGapError(gaps []listGap) error {
+	if i := slices.IndexFunc(gaps, func(g listGap) bool { return g.State == model.RolloutFailed }); i >= 0 {
+		return &statusError{status: exitTasksFailed, err: fmt.Errorf("%s; see muster host show", gaps[i])}
+	}
+
+	return &statusError{status: exitWaitOver, err: fmt.Errorf("%s; the work continues later", someListGaps(gaps))}
+}
+
+func someListGaps(gaps []listGap) string {
+	if len(gaps) == 1 {
+		return gaps[0].String()
+	}
+
+	return fmt.Sprintf("%s (and %d more)", gaps[0], len(gaps)-1)
+}

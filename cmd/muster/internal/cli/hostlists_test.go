@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const (
+	balancedSite = `site: shop
+organization: acme
+settings:
+  greeting: hello
+  backends: !hosts "role:backend"
+environments:
+  Dev: {}
+roles:
+  balancer: {hosts: "label.id:h00", applications: [balancer]}
+  backend: {hosts: "label.id:h01", applications: [backend]}
+`
+	balancerFile = `format: 2
+parameters: [{key: backends}]
+files: [{name: conf, path: /etc/lb, content: "<#list backends as b>${b.name};</#list>"}]
+`
+	backendFile = `format: 2
+files: [{name: page, path: /srv/page, content: page}]
+`
+)
+
+// balancedShop returns an applied site in which h00 reads a host list that contains h01. The site has been edited to
+// add h02. settle runs the agents and the leader, and also updates the host lists.
+func balancedShop(t *testing.T, isPromoted bool) (e exported, hosts *rulestest.Site, settle func()) {
+	t.Helper()
+	e, hosts = shop(t, 3, "applications/balancer.yaml", balancerFile, "applications/backend.yaml", backendFile)
+	for i, name := range hosts.Names {
+		e.ok("host label Dev/" + name + " id=" + name)
+		hosts.Do(func(tx *state.Tx) error {
+			instance, _ := state.Edit[model.InstanceRow](tx, hosts.IDs[name])
+			instance.Properties = append(instance.Properties,
+				model.Property{Key: "ip.eth0", Value: fmt.Sprint("192.0.2.", i+1)})
+			return state.Put(tx, instance)
+		})
+	}
+
+	lister := orchestrate.NewHostLister(e.db)
+	settle = func() {
+		for range 2 {
+			hosts.Settle()
+			hosts.Must(lister.Step(t.Context()))
+			hosts.Advance(6 * time.Second)
+		}
+
+		hosts.Settle()
+	}
+
+	e.writeSite("muster.yaml", balancedSite)
+	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
+	if isPromoted {
+		e.edit("muster.yaml", "Dev: {}", "Test: {}\n  Dev: {promoteFrom: Test}")
+		e.ok("apply -f " + e.folder)
+	}
+
+	e.edit("muster.yaml", "label.id:h01", "label.id:h01,h02")
+	return e, hosts, settle
+}
+
+func TestSiteIsNotAppliedUntilTheReadersOfAHostListHaveItsNewMember(t *testing.T) {
+	t.Parallel()
+	e, hosts, settle := balancedShop(t, false)
+	e.ok("apply -f " + e.folder)
+	hosts.Settle()
+	hosts.ExpectFiles("h02", "page")
+	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "Dev/h00 lacks the host list backends")
+	e.expect("apply --wait --timeout 1s -f "+e.folder, exitWaitOver, "not done after 1s")
+
+	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
+	hosts.ExpectFiles("h00", "", "h01;", "h01;h02;")
+	e.ok("diff --detailed-exitcode " + e.folder)
+}
+
+func TestPromotionDoesNotSucceedWhileAReaderOfAHostListIsOffline(t *testing.T) {
+	t.Parallel()
+	e, hosts, settle := balancedShop(t, true)
+	hosts.SetOnline("h00", false)
+	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "waiting for promotion")
+	e.expectWhile(settle, "promote Dev --yes --wait", exitWaitOver, "Dev/h00 lacks the host list backends")
+}
+
+func TestRevertFailsIfAReaderOfAHostListFails(t *testing.T) {
+	t.Parallel()
+	e, hosts, settle := balancedShop(t, false)
+	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
+	e.edit("muster.yaml", "label.id:h01,h02", "label.id:h01")
+	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
+
+	hosts.Failing = []string{"h00"}
+	e.expectWhile(settle, "revert --yes --wait "+e.newestRevision(), exitTasksFailed,
+		"Dev/h00 lacks the host list backends: an application that reads the list has failed tasks")
+}
