@@ -50,6 +50,10 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 		return nil, err
 	}
 
+	if err := transfer.CheckExport(view, at.org.ID); err != nil {
+		return nil, err
+	}
+
 	// Limit how many large downloads the organization runs at the same time.
 	if err := c.reserveTransfer(); err != nil {
 		return nil, err
@@ -73,7 +77,6 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 	}
 
 	c.addWarnings(unreleasedWarnings(view, at.org.ID))
-	c.addWarnings(trackWarnings(view, at.org.ID))
 
 	// The export may outlast the request's timeout. It still ends if the client stops reading.
 	w := &streamWriter{c: c, name: "organization.muster"}
@@ -104,20 +107,6 @@ func unreleasedWarnings(r state.Reader, orgID string) []string {
 
 	return []string{"the export contains only the released state, so it omits the changes of these open rollouts: " +
 		strings.Join(ids, ", ")}
-}
-
-// trackWarnings returns a warning for each environment whose released state differs from the one in an export.
-func trackWarnings(r state.Reader, orgID string) (warnings []string) {
-	exported := revision.At(r, orgID, model.MainTrack)
-	for _, track := range revision.ListTracks(r, orgID) {
-		released := revision.At(r, orgID, track.ID)
-		if !revision.DiffOf(released, exported, orgID, revision.HeldNames(r, track.ID)).IsEmpty() {
-			warnings = append(warnings, "after an import, "+revision.TrackName(r, track.ID)+" will have the revisions "+
-				"that are waiting for promotion, and will lack its hotfixes: promote first, or save a snapshot instead")
-		}
-	}
-
-	return warnings
 }
 
 // importOrganization creates an organization from an exported file, reading it as it arrives. The caller becomes the

@@ -19,6 +19,9 @@ const (
 	PictureFile = "thumb"
 	FilesDir    = "files" // contents of the object's files
 	TreesDir    = "trees" // contents of an application's trees: a directory or an archive for each
+
+	TracksDir = "tracks"     // a directory for each environment with promoteFrom that has its own released state
+	TrackFile = "track.json" // what such an environment lacks, or has in another version
 )
 
 // Layout defines the paths of objects, from the object types.
@@ -50,7 +53,7 @@ func IsFlat(t model.Type) bool { return t.Owner == "host" }
 func Paths(t model.Type, owner, name string) (file, home string) {
 	switch {
 	case t.Owner == "":
-		return Definition, ""
+		return path.Join(owner, Definition), owner
 	case t.Single:
 		home = path.Join(owner, t.Path)
 		return home + ".json", home
@@ -83,15 +86,29 @@ func (l Layout) Find(owner model.Type, file string) (model.Type, bool) {
 	return model.Type{}, false
 }
 
+// SplitTrack splits a path into the directory of the track that it belongs to, or "", and the path within that
+// directory.
+func SplitTrack(file string) (track, rest string) {
+	below, isInTrack := strings.CutPrefix(file, TracksDir+"/")
+	if !isInTrack {
+		return "", file
+	}
+
+	name, rest, _ := strings.Cut(below, "/")
+	return TracksDir + "/" + name, rest
+}
+
 // IsDocument reports whether a file is the document of an object.
 func IsDocument(file string) bool {
+	_, file = SplitTrack(file)
 	content, _ := path.Match("*/*/"+FilesDir+"/*", file)
 	return !content && !isTree(file) && strings.HasSuffix(file, ".json") &&
-		!slices.Contains([]string{GroupsFile, QuotaFile}, path.Base(file))
+		!slices.Contains([]string{GroupsFile, QuotaFile, TrackFile}, path.Base(file))
 }
 
 // isTree reports whether a file is the archive of a tree.
 func isTree(file string) bool {
+	_, file = SplitTrack(file)
 	ok, _ := path.Match("applications/*/"+TreesDir+"/*", file)
 	return ok
 }

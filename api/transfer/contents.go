@@ -27,7 +27,7 @@ func (i *importer) fileContent(ctx context.Context, owner *objectDir, name strin
 		}
 	}
 
-	i.res.Imported["content"]++
+	i.count("content", 1)
 	if i.uploads[owner] == nil {
 		i.batch = append(i.batch, step{f.Name, func(tx *state.Tx) error {
 			return orchestrate.PutFileContents(tx, i.orgID, owner.id, func(yield func(string, []byte) bool) {
@@ -61,7 +61,7 @@ func (i *importer) tree(ctx context.Context, of *objectDir, name string, f *arch
 		return err
 	}
 
-	i.res.Imported["tree"]++
+	i.count("tree", 1)
 	return i.add(ctx, f.Name, batchBytes, func(tx *state.Tx) error {
 		return orchestrate.PutTree(tx, i.orgID, of.id, name, tree)
 	})

@@ -28,13 +28,13 @@ import (
 )
 
 // Export writes a consistent archive of an organization to w, from a single view of the state.
-// The archive has the released state, without the revisions of open rollouts.
+// The archive has the released state of each track, without the revisions of open rollouts.
 //
 // Secrets are masked in all documents. If seal has a passphrase or recipients, the archive also contains a second,
 // encrypted archive with the unmasked versions of those documents.
 //
 // The error is NotFound if the organization does not exist, Invalid if seal is invalid, TooLarge if a file exceeds the
-// archive's limits, or an error from w or ctx.
+// archive's limits, an error of CheckExport, or an error from w or ctx.
 func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io.Writer) error {
 	recipients, err := seal.recipients()
 	if err != nil {
@@ -46,11 +46,17 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 		return err
 	}
 
+	tracks, err := trackDifferences(view, orgID)
+	if err != nil {
+		return err
+	}
+
 	// An export only lists objects, so it needs no actor for creating jobs.
 	e := &exporter{
 		ctx:        ctx,
 		r:          revision.At(view, orgID, model.MainTrack),
 		org:        org,
+		tracks:     tracks,
 		layout:     archive.NewLayout(),
 		operations: operationsByType(model.JobActor{}),
 	}
@@ -87,6 +93,9 @@ type exporter struct {
 	operations map[string]operations
 	out        *archive.Writer
 	secrets    bool // write only documents with secrets, in plaintext
+
+	tracks     []*trackDifference
+	difference *trackDifference // write only what this track has of its own; nil for the main track
 }
 
 // write writes an archive, with the files of first at its beginning.
@@ -103,15 +112,22 @@ func (e *exporter) write(w io.Writer, m archive.Manifest, first ...archive.File)
 		}
 	}
 
-	if err := e.all(); err != nil {
+	if err := e.organization(""); err != nil {
 		return err
+	}
+
+	for _, track := range e.tracks {
+		if err := e.track(track); err != nil {
+			return err
+		}
 	}
 
 	return e.out.Close()
 }
 
-func (e *exporter) all() error {
-	return e.object(e.layout.Organization(), "", object{e.org.ID, func(show lookup.Show) any {
+// organization writes the organization and all its objects to a directory.
+func (e *exporter) organization(home string) error {
+	return e.object(e.layout.Organization(), home, object{e.org.ID, func(show lookup.Show) any {
 		doc := document.Organization(e.r, e.org, show)
 		doc.Access = nil // credentials of this cluster's agents and boot media
 		return doc
@@ -144,13 +160,13 @@ func (e *exporter) object(t model.Type, owner string, o object) error {
 
 // children writes the objects of type t that belong to the object with the given directory and ID.
 func (e *exporter) children(t model.Type, ownerDir, ownerID string) error {
-	if !e.secrets && !t.Single {
+	if !e.secrets && !t.Single && e.difference == nil {
 		if err := e.out.Dir(path.Join(ownerDir, t.Path)); err != nil {
 			return err
 		}
 	}
 
-	children, err := e.operations[t.Name].list(e.r, e.org.ID, ownerID)
+	children, err := e.list(t, ownerID)
 	if err != nil {
 		return err
 	}
@@ -164,10 +180,30 @@ func (e *exporter) children(t model.Type, ownerDir, ownerID string) error {
 	return nil
 }
 
+// list returns the objects of type t to write for the object with an ID.
+func (e *exporter) list(t model.Type, ownerID string) ([]object, error) {
+	all, err := e.operations[t.Name].list(e.r, e.org.ID, ownerID)
+	if e.difference == nil {
+		return all, err
+	}
+
+	return slices.DeleteFunc(all, func(o object) bool { return !e.difference.visited[o.id] }), err
+}
+
+// encode returns the document to write for an object.
+func (e *exporter) encode(o object, show lookup.Show) ([]byte, error) {
+	text, err := json.Marshal(o.doc(show))
+	if err != nil || e.difference == nil {
+		return text, err
+	}
+
+	return e.difference.withOwnSettings(o.id, text)
+}
+
 // document writes an object's document, and returns the masked document and the object's directory. When writing the
 // archive of secrets, it writes the unmasked document instead, and only if that differs.
 func (e *exporter) document(t model.Type, owner string, o object) (doc *ordered.Object, home string, err error) {
-	text, err := json.Marshal(o.doc(lookup.Show{AsGiven: true, Obfuscate: true}))
+	text, err := e.encode(o, lookup.Show{AsGiven: true, Obfuscate: true})
 	if err == nil {
 		doc, err = ordered.DecodeObject(text)
 	}
@@ -182,7 +218,7 @@ func (e *exporter) document(t model.Type, owner string, o object) (doc *ordered.
 		return doc, home, e.out.JSON(file, doc)
 	}
 
-	clear, err := json.Marshal(o.doc(lookup.Show{AsGiven: true}))
+	clear, err := e.encode(o, lookup.Show{AsGiven: true})
 	if err != nil || bytes.Equal(clear, text) {
 		return doc, home, err
 	}
@@ -210,7 +246,7 @@ func (e *exporter) contents(t model.Type, home, id string, doc *ordered.Object) 
 		}
 	}
 
-	if !t.Picture {
+	if !t.Picture || e.difference != nil {
 		return nil
 	}
 
@@ -229,6 +265,10 @@ func (e *exporter) contents(t model.Type, home, id string, doc *ordered.Object) 
 // extras writes the members of the object's user groups. For the organization, it also writes the quota, unless that is
 // the default.
 func (e *exporter) extras(t model.Type, home, id string) error {
+	if e.difference != nil {
+		return nil // all tracks share them
+	}
+
 	// Only the organization has the empty directory name.
 	if quota, hasQuota := state.Get[model.QuotaRow](e.r, id); hasQuota && home == "" {
 		if err := e.out.JSON(archive.QuotaFile, quota.Quota); err != nil {

@@ -76,6 +76,7 @@ func Import(ctx context.Context, store Store, r io.Reader, options Options) (spe
 	}
 
 	i.uploads = map[*objectDir][]upload{}
+	i.objects = map[string]*objectDir{}
 
 	// run opens i.secrets if the archive has secrets and the caller has a key.
 	err = i.run(ctx)
@@ -116,6 +117,9 @@ type importer struct {
 	uploads    map[*objectDir][]upload // of the batch
 	bytes      int
 	at         string // the file to name in an error, if any
+
+	objects map[string]*objectDir // of the main track, by directory
+	track   *importedTrack        // nil until the objects of the main track have been read
 }
 
 // objectDir is an imported object whose directory is still being read.
@@ -236,6 +240,21 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 		return err
 	}
 
+	track, inTrack := archive.SplitTrack(f.Name)
+	switch {
+	case track != "" && inTrack == archive.TrackFile:
+		return i.beginTrack(ctx, f)
+	case i.track != nil && track != i.track.home:
+		return model.Errorf(model.Invalid, "unexpected file after the directory %s", i.track.home)
+	case i.track != nil && inTrack == archive.Definition:
+		return i.document(ctx, i.layout.Organization(), i.open[0], f)
+	}
+
+	return i.objectFile(ctx, f)
+}
+
+// objectFile imports a file that belongs to the innermost open directory.
+func (i *importer) objectFile(ctx context.Context, f *archive.File) error {
 	dir := i.open[len(i.open)-1]
 	relative := strings.TrimPrefix(strings.TrimPrefix(f.Name, dir.home), "/")
 	tree, isTree := strings.CutPrefix(relative, archive.TreesDir+"/")
@@ -246,7 +265,7 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 	case isTree && dir.t.Name == "application":
 		return i.tree(ctx, dir, tree, f)
 	case relative == archive.PictureFile && dir.t.Picture:
-		i.res.Imported["content"]++
+		i.count("content", 1)
 		return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
 			return orchestrate.PutThumb(tx, i.orgID, dir.id, f.Content)
 		})
@@ -334,20 +353,11 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *objectDir,
 		return err
 	}
 
-	if owner == nil {
-		err = i.begin(ctx, dir, text)
-	} else {
-		err = i.add(ctx, f.Name, len(text), func(tx *state.Tx) (err error) {
-			dir.id, err = i.operations[t.Name].create(tx, i.orgID, owner.id, text)
-			return err
-		})
-	}
-
-	if err != nil {
+	if err := i.create(ctx, dir, owner, f.Name, text); err != nil {
 		return err
 	}
 
-	i.res.Imported[t.Name]++
+	i.count(t.Name, 1)
 	if !archive.IsFlat(t) {
 		i.open = append(i.open, dir)
 	}
@@ -359,6 +369,33 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *objectDir,
 	}
 
 	return nil
+}
+
+// create adds the step that creates the object of dir from its document, unless a track keeps that object.
+func (i *importer) create(ctx context.Context, dir, owner *objectDir, file string, text []byte) error {
+	if kept := i.keptObject(dir.home); kept != nil {
+		return i.keep(ctx, dir, kept, file, text)
+	}
+
+	if i.track == nil {
+		i.objects[dir.home] = dir
+	}
+
+	if owner == nil {
+		return i.begin(ctx, dir, text)
+	}
+
+	return i.add(ctx, file, len(text), func(tx *state.Tx) (err error) {
+		dir.id, err = i.operations[dir.t.Name].create(tx, i.orgID, owner.id, text)
+		return err
+	})
+}
+
+// count adds imported objects of a kind to the result. A track's versions of objects don't count.
+func (i *importer) count(kind string, n int) {
+	if i.track == nil {
+		i.res.Imported[kind] += n
+	}
 }
 
 // homeOf returns the directory of the object that a file describes, "" for the organization.
@@ -437,7 +474,7 @@ func (i *importer) setting(ctx context.Context, of *objectDir, file string, item
 		return err
 	}
 
-	i.res.Imported["setting"]++
+	i.count("setting", 1)
 	return i.add(ctx, file, len(text), func(tx *state.Tx) error {
 		_, err := orchestrate.CreateSetting(tx, ownerOf(of.t, i.orgID, of.id), doc, orchestrate.Trigger{})
 		return err
@@ -451,7 +488,7 @@ func (i *importer) groups(ctx context.Context, owner *objectDir, f *archive.File
 		return err
 	}
 
-	i.res.Imported["group"] += len(members)
+	i.count("group", len(members))
 	return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
 		for group, usernames := range members {
 			if err := i.setGroupMembers(tx, owner, group, usernames); err != nil {
@@ -506,7 +543,7 @@ func (i *importer) quota(ctx context.Context, f *archive.File) error {
 		return nil
 	}
 
-	i.res.Imported["quota"]++
+	i.count("quota", 1)
 	return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
 		return orchestrate.SetQuota(tx, i.orgID, f.Content)
 	})
@@ -526,10 +563,11 @@ func (i *importer) add(ctx context.Context, file string, size int, do func(tx *s
 	return i.grow(ctx, size)
 }
 
-// grow adds size, plus an allowance for overhead, to the batch's byte count, and commits the batch if it is full.
+// grow adds size, plus an allowance for overhead, to the batch's byte count, and commits the batch if it is full. A
+// track is always one batch.
 func (i *importer) grow(ctx context.Context, size int) error {
 	i.bytes += size + 512
-	if i.bytes < batchBytes && len(i.batch) < batchSteps {
+	if i.track != nil || (i.bytes < batchBytes && len(i.batch) < batchSteps) {
 		return nil
 	}
 
@@ -559,15 +597,11 @@ func (i *importer) commit(ctx context.Context, batch []step) error {
 			return err
 		}
 
-		for _, s := range batch {
-			i.at = s.file
-			if err := s.do(tx); err != nil {
-				return err
-			}
+		if i.track == nil {
+			return i.runSteps(tx, batch)
 		}
 
-		i.at = ""
-		return nil
+		return orchestrate.ImportTrack(tx, i.orgID, i.track.envID, func() error { return i.runSteps(tx, batch) })
 	})
 
 	// If i.at is set, one step failed, and splitting the batch would not help.
@@ -575,7 +609,7 @@ func (i *importer) commit(ctx context.Context, batch []step) error {
 		return err
 	}
 
-	if len(batch) == 1 {
+	if len(batch) == 1 || i.track != nil {
 		i.at = batch[0].file
 		return err
 	}
@@ -586,6 +620,18 @@ func (i *importer) commit(ctx context.Context, batch []step) error {
 	}
 
 	return i.commit(ctx, batch[half:])
+}
+
+func (i *importer) runSteps(tx *state.Tx, batch []step) error {
+	for _, s := range batch {
+		i.at = s.file
+		if err := s.do(tx); err != nil {
+			return err
+		}
+	}
+
+	i.at = ""
+	return nil
 }
 
 // withFile prefixes err with the name of the file that is being imported. It changes the codes Conflict and NotFound to

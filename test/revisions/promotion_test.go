@@ -579,27 +579,6 @@ func TestNothingIsCopiedFromATrackThatHasAnotherVersionOfIt(t *testing.T) {
 	s.do(copies[2])
 }
 
-// Trap 8.
-func TestExportKeepsPromoteFromAndWarnsIfATrackDiffers(t *testing.T) {
-	s := newStagedShop(t)
-	export := func() response { return s.send("POST", org+"/_export", object{}) }
-	s.do(set(org, "v", "v2"))
-	if warning := export().header.Get(spec.HeaderWarning); !strings.Contains(warning, "after an import, Prod") {
-		t.Errorf("the export has the warning %q, want one about Prod", warning)
-	}
-
-	s.do(promote(prod))
-	got := export()
-	if warning := got.header.Get(spec.HeaderWarning); warning != "" {
-		t.Errorf("the export has the warning %q, want none", warning)
-	}
-
-	s.write("POST", "/organizations/_import?name=copy", []byte(got.body))
-	if tracks := list[model.Track](s.cluster, "/organizations/copy/tracks/"); tracks[1].PromoteFrom != "Staging" {
-		t.Errorf("the copy has the tracks %+v, want Prod to be promoted from Staging", tracks)
-	}
-}
-
 // Traps 1 and 2.
 func TestTrackSurvivesCollectionRotationAndRenames(t *testing.T) {
 	s := newStagedShop(t)

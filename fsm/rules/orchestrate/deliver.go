@@ -228,14 +228,13 @@ func takeWrite(tx *state.Tx, orgID string) *write {
 // diff returns the versioned part of the write. It is empty while the organization is being created or imported,
 // because its history starts afterward.
 func (w *write) diff(tx *state.Tx) revision.Diff {
-	names := w.names
+	r := tx.Untracked()
 	if org, ok := state.Get[model.OrganizationRow](tx.Before(), w.orgID); !ok || org.Importing != nil {
-		names = nil
+		return revision.DiffOf(w.earlier, r, w.orgID, nil)
 	}
 
-	r := tx.Untracked()
 	if w.edit == nil {
-		return revision.DiffOf(w.earlier, r, w.orgID, names)
+		return revision.DiffOf(w.earlier, r, w.orgID, w.names)
 	}
 
 	return revision.DiffOf(revision.Head(w.earlier, w.edit.track), revision.Head(r, w.edit.track), w.orgID, w.allNames())

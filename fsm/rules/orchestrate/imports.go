@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -54,6 +55,77 @@ func ContinueImport(tx *state.Tx, orgID string) error {
 	o, _ = state.Edit[model.OrganizationRow](tx, orgID)
 	o.Importing = &model.Importing{Name: o.Importing.Name, By: o.Importing.By, Seen: tx.Now()}
 	return state.Put(tx, o)
+}
+
+// ImportTrack runs writes that turn the imported state into the state of one environment with PromoteFrom, and changes
+// that environment's track alone. Unlike a hotfix, it records no revision. It returns a Conflict error if the
+// environment has no PromoteFrom.
+func ImportTrack(tx *state.Tx, orgID, envID string, writes func() error) error {
+	env, err := lookup.EnvironmentByID(tx, orgID, envID)
+	if err != nil {
+		return err
+	}
+
+	track, err := OwnTrack(tx, env)
+	if err != nil {
+		return err
+	}
+
+	tx.AllowLarge()
+	var diff revision.Diff
+	err = tx.Scratch(func() error {
+		earlier := tx.Snapshot()
+		if err := writeImportedTrack(tx, orgID, writes); err != nil {
+			return err
+		}
+
+		diff = revision.DiffOf(earlier, tx.Untracked(), orgID, state.WrittenSince(tx, earlier, revision.IsInput))
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	diff = diff.For(tx.Untracked(), track.ID)
+	editTrack(tx, orgID, trackEdit{track: track.ID, names: diff.Names()})
+	if err := revision.SetRows(tx, track.ID, diff); err != nil {
+		return err
+	}
+
+	return keepTrackLists(tx, diff)
+}
+
+// writeImportedTrack runs the writes of ImportTrack, and checks the roles only in the final state.
+func writeImportedTrack(tx *state.Tx, orgID string, writes func() error) error {
+	tx.Note(applyingSite(true))
+	if err := writes(); err != nil {
+		return err
+	}
+
+	// A role that was created again has kept the settings that both tracks share.
+	for _, role := range lookup.All[model.RoleRow](tx, orgID) {
+		if err := followRoleSettings(tx, role.ID); err != nil {
+			return err
+		}
+	}
+
+	tx.Note(applyingSite(false))
+	return checkRoles(tx, orgID)
+}
+
+// ImportLabels replaces the labels of a host inside ImportTrack. It can fail with an Invalid error.
+func ImportLabels(tx *state.Tx, hostID string, labels model.Labels) error {
+	if err := labels.Validate(); err != nil {
+		return err
+	}
+
+	host, ok := state.Edit[model.HostRow](tx, hostID)
+	if !ok {
+		return model.Errorf(model.NotFound, "host not found")
+	}
+
+	host.Labels = labels
+	return state.Put(tx, host)
 }
 
 // FinishImport makes an imported organization visible under its real name. An import runs in many commits, under a

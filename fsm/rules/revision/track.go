@@ -116,6 +116,11 @@ func Difference(r state.Reader, orgID string, track model.TrackID) Diff {
 	return DiffOf(Head(r, track), r, orgID, HeldNames(r, track))
 }
 
+// ReleasedDifference returns the diff from the released state of the main track to the released state of another one.
+func ReleasedDifference(r state.Reader, orgID string, track model.TrackID) Diff {
+	return DiffOf(At(r, orgID, model.MainTrack), At(r, orgID, track), orgID, namesIn(r, orgID, track)).For(r, track)
+}
+
 // environmentOf returns the ID of the environment that a row of the diff belongs to, directly or through its host. It
 // returns "" if the row is shared between environments.
 func (d Diff) environmentOf(r state.Reader, name state.RowName) string {
