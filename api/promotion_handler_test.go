@@ -14,7 +14,7 @@ func TestTrackRoutes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	const prod = inAcme + "/environments/Live"
-	s.play([]exchange{{"POST", inAcme + "/environments/", `{"name": "Live", "promoteFrom": "Dev"}`, 200, ""}})
+	s.play([]exchange{{"POST", inAcme + "/environments/", `{"name": "Live", "promoteFrom": "Dev"}`, 201, ""}})
 
 	s.revisePort(inAcme, "81", "")
 	s.revise("POST", prod+"/_promote", "")
