@@ -66,7 +66,7 @@ func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 			if err != nil {
 				host.Warning = "what would be removed, restored or refused is unknown, since the machine cannot be asked: " +
 					err.Error()
-			} else if len(state.Keys[model.Change](r, model.OpenChangesOf(host.ID))) > 0 {
+			} else if state.Any[model.Change](r, model.OpenChangesOf(host.ID)) {
 				host.Warning = "this describes the machine as it is now, but earlier changes are not done yet"
 			}
 		})

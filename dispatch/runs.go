@@ -52,7 +52,7 @@ func (d *Dispatcher) runInventory(ctx context.Context) error {
 		view := d.cfg.Store.Local()
 		ws := state.NewWatchSet()
 		pause := time.Hour
-		if len(state.Keys[model.RunRow](view.Watched(ws), model.OpenRuns)) > 0 {
+		if state.Any[model.RunRow](view.Watched(ws), model.OpenRuns) {
 			pause = d.cfg.MinBackoff / 2
 		}
 

@@ -69,6 +69,9 @@ func trackDifferences(r state.Reader, orgID string) (all []*trackDifference, err
 
 			d.add(main, shared)
 			d.add(d.released, own)
+			if app, ok := own.(*model.ApplicationRow); ok && shared == nil {
+				d.addInstallations(app)
+			}
 		}
 
 		if len(d.visited) > 0 && d.environment != "" {
@@ -117,6 +120,16 @@ func (d *trackDifference) add(r state.Reader, row state.Row) {
 
 	if host, ok := state.Get[model.HostRow](r, id); ok {
 		d.visited[host.EnvID()] = true
+	}
+}
+
+// addInstallations adds the settings of the installations of an application that the main track lacks. Both tracks
+// can share those rows, but the archive has no place for them in the main track.
+func (d *trackDifference) addInstallations(app *model.ApplicationRow) {
+	for _, id := range state.Keys[model.ContextRow](d.released, model.ContextsOfApplication(app.ID)) {
+		for _, setting := range state.List[model.SettingRow](d.released, model.SettingsOf(id)) {
+			d.add(d.released, setting)
+		}
 	}
 }
 

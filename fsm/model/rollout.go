@@ -50,6 +50,8 @@ type RolloutRow struct {
 	Revisions []string `json:"revisions,omitempty"`
 	// Unreleased is set until its revisions are released or canceled, or another rollout takes them over.
 	Unreleased bool `json:"unreleased,omitempty"`
+	// HostList is the key of the host list whose new members it delivers, or "".
+	HostList string `json:"hostList,omitempty"`
 	// Windows has the IDs of the environments whose maintenance window must open before the revisions are released.
 	Windows []string `json:"windows,omitempty"`
 

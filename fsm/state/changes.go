@@ -158,6 +158,11 @@ func RangeChanged[T any, P rowPtr[T]](d *Difference, rng string) bool {
 	return d.Affects(Dependencies{changeKeyOf(changeMembers, table, rng), changeKeyOf(changeContent, table, rng)})
 }
 
+// RowChanged reports whether the row with a key may differ between the two states of d.
+func RowChanged[T any, P rowPtr[T]](d *Difference, key string) bool {
+	return d.Affects(Dependencies{changeKeyOf(changeRow, P(nil).Table(), key)})
+}
+
 // EventCursor lets a background task follow the events from one view to the next. The zero value is before all states.
 type EventCursor struct{ at Position }
 

@@ -247,7 +247,24 @@ func (o *overlay) unique(table, rng string) *record {
 }
 
 func (o *overlay) keys(table, rng string) []string {
-	keys := o.Reader.keys(table, rng)
+	return o.withRows(o.Reader.keys(table, rng), table, rng)
+}
+
+func (o *overlay) firstKeys(table, rng string, n int) []string {
+	// Each row of the overlay may remove one key.
+	needed := n
+	for _, set := range o.sets {
+		if set.tables[table] {
+			needed += len(set.records)
+		}
+	}
+
+	keys := o.withRows(o.Reader.firstKeys(table, rng, needed), table, rng)
+	return keys[:min(len(keys), n)]
+}
+
+// withRows returns the sorted keys of a range after the overlay's rows have entered or left it.
+func (o *overlay) withRows(keys []string, table, rng string) []string {
 	if !o.hasTable(table) {
 		return keys
 	}

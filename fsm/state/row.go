@@ -58,7 +58,8 @@ type Reader interface {
 	unique(table, rng string) *record
 	members(table, rng string) []*record
 	keys(table, rng string) []string
-	peek(table, key string) *record // row, but the read is not recorded
+	firstKeys(table, rng string, n int) []string // the first n results of keys, without reading the others
+	peek(table, key string) *record              // row, but the read is not recorded
 	store() *Store
 	admitted() Admission
 	transaction() *Tx // the transaction that is read, or nil
@@ -149,6 +150,19 @@ func List[T any, P rowPtr[T]](r Reader, rng string) []*T {
 // range, but not with edits.
 func Keys[T any, P rowPtr[T]](r Reader, rng string) []string {
 	return r.keys(P(nil).Table(), rng)
+}
+
+// Any reports whether a range has a row. It reads at most one key, and conflicts like Keys.
+func Any[T any, P rowPtr[T]](r Reader, rng string) bool { return Exceeds[T, P](r, rng, 0) }
+
+// Exceeds reports whether a range has more than n rows. It reads at most n+1 keys, and conflicts like Keys.
+func Exceeds[T any, P rowPtr[T]](r Reader, rng string, n int) bool {
+	return len(r.firstKeys(P(nil).Table(), rng, n+1)) > n
+}
+
+// CountUpTo returns the number of rows in a range, or limit if there are more. It conflicts like Keys.
+func CountUpTo[T any, P rowPtr[T]](r Reader, rng string, limit int) int {
+	return len(r.firstKeys(P(nil).Table(), rng, limit))
 }
 
 // VersionOf returns the committed version of a row, or false if there is no such row. For a row that this transaction

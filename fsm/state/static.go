@@ -61,6 +61,11 @@ func (s *Static) keys(table, rng string) []string {
 	return slices.Sorted(slices.Values(s.ranges[[2]string{table, rng}]))
 }
 
+func (s *Static) firstKeys(table, rng string, n int) []string {
+	keys := s.keys(table, rng)
+	return keys[:min(len(keys), n)]
+}
+
 func (s *Static) members(table, rng string) (out []*record) {
 	for _, key := range s.keys(table, rng) {
 		out = append(out, s.row(table, key))

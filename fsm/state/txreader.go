@@ -85,10 +85,12 @@ func (r *txReader) keys(table, rng string) []string {
 }
 
 // FirstKeys is like RowKeys, but returns only the first n keys. It does not read the others.
-func FirstKeys(tx *Tx, table, rng string, n int) []string {
-	tx.track(ReadMembers, table, rng)
-	written := tx.writtenIn(table, rng)
-	keys := withWrites(tx.base.firstKeys(table, rng, n+len(written)), written, rng)
+func FirstKeys(r Reader, table, rng string, n int) []string { return r.firstKeys(table, rng, n) }
+
+func (r *txReader) firstKeys(table, rng string, n int) []string {
+	r.track(ReadMembers, table, rng)
+	written := r.writtenIn(table, rng)
+	keys := withWrites(r.tx.base.firstKeys(table, rng, n+len(written)), written, rng)
 	return keys[:min(len(keys), n)]
 }
 

@@ -79,10 +79,6 @@ func (v *View) row(table, key string) *record {
 }
 
 func (v *View) unique(table, rng string) *record {
-	if v.ws != nil {
-		v.ws.add(v, changeMembers, table, rng)
-	}
-
 	keys := v.firstKeys(table, rng, 1)
 	if len(keys) == 0 {
 		return nil
@@ -102,29 +98,16 @@ func (v *View) members(table, rng string) []*record {
 	return recs
 }
 
-func (v *View) keys(table, rng string) []string {
+func (v *View) keys(table, rng string) []string { return v.firstKeys(table, rng, math.MaxInt) }
+
+func (v *View) firstKeys(table, rng string, n int) []string {
 	if v.ws != nil {
 		v.ws.add(v, changeMembers, table, rng)
 	}
 
-	return v.firstKeys(table, rng, math.MaxInt)
-}
-
-// firstKeys returns at most n keys of a range. The read is not watched.
-func (v *View) firstKeys(table, rng string, n int) []string {
 	keys := v.pub.keys(table, rng, n)
 	v.st.noteRead(table+KeysSuffix, max(len(keys), 1))
 	return keys
-}
-
-// Exceeds reports whether a range has more than n rows. It reads at most n+1 keys, and is watched like Keys.
-func Exceeds[T any, P rowPtr[T]](v *View, rng string, n int) bool {
-	table := P(nil).Table()
-	if v.ws != nil {
-		v.ws.add(v, changeMembers, table, rng)
-	}
-
-	return len(v.firstKeys(table, rng, n+1)) > n
 }
 
 func (*View) transaction() *Tx { return nil }

@@ -157,8 +157,8 @@ func withProfiles(ports []int) func(i int) site.Place {
 	}
 }
 
-// nodeMemory returns the size of the heap and stacks of the node that serves its profiles on a port. It reads the totals
-// from the heap profile, which runs a garbage collection first.
+// nodeMemory returns the size of the heap and stacks of the node that serves its profiles on a port. It reads the
+// totals from the heap profile, which runs a garbage collection first.
 func nodeMemory(ctx context.Context, port int) (bytes float64, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet,
 		fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/heap?gc=1&debug=1", port), nil)

@@ -160,6 +160,19 @@ func (d desired) overlaps(other desired) bool {
 	return false
 }
 
+// withNamedRoles returns the rows together with the roles that they come after.
+func (d desired) withNamedRoles() desired {
+	all := maps.Clone(d)
+	for written, value := range d {
+		if written.kind == roleRow && afterOf(value) != "" {
+			named := row{roleRow, "", afterOf(value)}
+			all[named] = d[named]
+		}
+	}
+
+	return all
+}
+
 // sortedRows returns the rows in a fixed order.
 func (d desired) sortedRows() []row {
 	return slices.SortedFunc(maps.Keys(d), func(a, b row) int { return strings.Compare(a.String(), b.String()) })

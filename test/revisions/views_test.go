@@ -15,7 +15,7 @@ func (r *revision) mayHave(m *machine) bool {
 }
 
 // mustHave reports whether a host's view must contain a revision. A host keeps a canceled revision only until
-// someone edits one of the objects of its rollout.
+// someone edits one of the objects of its rollout, or a role that is ordered with one of them.
 func (o *oracle) mustHave(r *revision, m *machine) bool {
 	if !r.reaches(m.env) {
 		return false
@@ -25,9 +25,9 @@ func (o *oracle) mustHave(r *revision, m *machine) bool {
 		return r.isReleased || r.turns[m.name]
 	}
 
-	rows := r.rollout.rows()
+	rows := r.rollout.rows().withNamedRoles()
 	return r.turns[m.name] && !slices.ContainsFunc(o.revisions[r.number:], func(later *revision) bool {
-		return later.rollout != r.rollout && later.mayHave(m) && later.rows.overlaps(rows)
+		return later.rollout != r.rollout && later.mayHave(m) && later.rows.withNamedRoles().overlaps(rows)
 	})
 }
 

@@ -150,7 +150,7 @@ func DeleteUser(tx *state.Tx, userID string) error {
 // FirstStart creates the first administrator of a new cluster and returns true. If any user exists, it does nothing and
 // returns false. It returns an Invalid error for an invalid name.
 func FirstStart(tx *state.Tx, username, passwordHash string) (bool, error) {
-	if len(state.Keys[model.UserRow](tx, model.AllUsers)) > 0 {
+	if state.Any[model.UserRow](tx, model.AllUsers) {
 		return false, nil
 	}
 

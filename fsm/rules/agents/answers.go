@@ -56,9 +56,9 @@ func awaitsChanges(r state.Reader, orgID, hostID string) bool {
 		return ok && ro.Unlisted > 0
 	}
 
-	return len(state.Keys[model.Change](r, model.OpenChangesOf(hostID))) > 0 ||
-		len(state.Keys[model.DeferredPlan](r, model.DeferredPlansOf(orgID))) > 0 ||
-		len(state.Keys[model.RolloutHostRow](r, model.AwaitedTurnsOf(hostID))) > 0 ||
+	return state.Any[model.Change](r, model.OpenChangesOf(hostID)) ||
+		state.Any[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) ||
+		state.Any[model.RolloutHostRow](r, model.AwaitedTurnsOf(hostID)) ||
 		slices.ContainsFunc(revision.ListUnreleased(r, orgID), isListingHosts)
 }
 

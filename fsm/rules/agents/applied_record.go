@@ -159,7 +159,7 @@ func CompareApplied(tx *state.Tx, hostID string) error {
 // differs. It does nothing in a dry run, or while the host has open changes, because they would make the result stale.
 // The caller stores applied.
 func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
-	if !applied.Compare || tx.IsDryRun() || len(state.Keys[model.Change](tx, model.OpenChangesOf(applied.HostID))) > 0 {
+	if !applied.Compare || tx.IsDryRun() || state.Any[model.Change](tx, model.OpenChangesOf(applied.HostID)) {
 		return nil
 	}
 

@@ -84,13 +84,18 @@ func isHaltedFor(r state.Reader, ro *model.RolloutRow, c *model.Change) bool {
 }
 
 // MayPass reports whether ro may send a change that holder is holding back. That is the case if ro is the holder, is
-// an emergency, or corrects the holder's revisions.
+// an emergency, or corrects the holder's revisions or host list.
 func MayPass(r state.Reader, ro, holder *model.RolloutRow) bool {
 	if ro.ID == holder.ID || ro.Clearance.Emergency {
 		return true
 	}
 
-	return !ro.Created.Before(holder.Created) && revision.AnyOverlap(r, ro.OrgID, holder.Revisions, ro.Revisions)
+	if ro.Created.Before(holder.Created) {
+		return false
+	}
+
+	isSameList := ro.HostList != "" && ro.HostList == holder.HostList
+	return isSameList || revision.AnyOverlap(r, ro.OrgID, holder.Revisions, ro.Revisions)
 }
 
 // MaySend reports whether an order should be created for the first open change of an agent's host. A configuration

@@ -15,7 +15,7 @@ import (
 const unlistedText = "reports of drift were deleted or too many to list, and their resources were not reapplied"
 
 func hasUnlistedDrift(r state.Reader, hostID string) bool {
-	return len(state.Keys[model.UnlistedDrift](r, model.UnlistedDriftOf(hostID))) > 0
+	return state.Any[model.UnlistedDrift](r, model.UnlistedDriftOf(hostID))
 }
 
 // UnwaivedDrift returns a host's compliance errors, except the waived ones, which don't affect its state.
@@ -192,7 +192,7 @@ func unappliedResources(
 // enforcedResources returns the ids of the resources whose mode is enforce, if the host has compliance errors.
 func enforcedResources(r state.Reader, h *model.HostRow) map[string]bool {
 	ids := map[string]bool{}
-	drifted := len(state.Keys[model.ComplianceRow](r, model.ComplianceOf(h.ID))) > 0
+	drifted := state.Any[model.ComplianceRow](r, model.ComplianceOf(h.ID))
 	for _, res := range agents.Enforcement(r, h, drifted).Resources {
 		ids[res.ID] = res.Drift == model.DriftEnforce
 	}

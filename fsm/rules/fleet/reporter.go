@@ -18,6 +18,9 @@ const (
 	// After a report, an organization pauses pauseFactor times as long as it computed, but at most maxPause.
 	pauseFactor = 4
 	maxPause    = time.Second
+	// planningPauseFactor replaces pauseFactor during a deferred plan. Every report looks at all hosts, so one report for
+	// each batch of the plan would cost more than the plan itself.
+	planningPauseFactor = 50
 	// maxConcurrentReports is the number of organizations that are reported concurrently.
 	maxConcurrentReports = 16
 	// sweepInterval is how often all summaries are checked for changes that caused no event.
@@ -212,13 +215,19 @@ func (r *Reporter) report(
 
 	// The progress of deferred plans changes summaries without events.
 	// A deferred plan is an edit whose changes are computed host by host in the background.
-	planning := len(state.Keys[model.DeferredPlan](view, model.DeferredPlansOf(orgID))) > 0
+	planning := state.Any[model.DeferredPlan](view, model.DeferredPlansOf(orgID))
+
+	// Pause in proportion to the time spent, so that a large organization cannot keep the leader busy.
+	pause := pauseFactor * time.Since(start)
+	if planning {
+		pause = planningPauseFactor * time.Since(start)
+	}
+
 	o = outcome{
-		last:  fleet.snapshot,
-		hosts: done,
-		more:  postponed || planning,
-		// Pause in proportion to the time spent, so that a large organization cannot keep the leader busy.
-		pausedUntil: time.Now().Add(min(pauseFactor*time.Since(start), maxPause)),
+		last:        fleet.snapshot,
+		hosts:       done,
+		more:        postponed || planning,
+		pausedUntil: time.Now().Add(min(pause, maxPause)),
 	}
 
 	if len(rows) > 0 {

@@ -127,5 +127,5 @@ func Busy(r state.Reader, hostID string) bool {
 		return true
 	}
 
-	return len(state.Keys[model.Change](r, model.OpenChangesOf(hostID))) > 0
+	return state.Any[model.Change](r, model.OpenChangesOf(hostID))
 }

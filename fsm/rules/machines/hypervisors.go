@@ -95,7 +95,7 @@ func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Ma
 	leavesHost := oldHost != nil && (host == nil || host.ID != oldHost.ID)
 	if leavesHost &&
 		(orchestrate.HasMachines(tx, platform) ||
-			len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(platform.ID))) > 0) {
+			state.Any[model.MachineWork](tx, model.MachineWorkOfPlatform(platform.ID))) {
 		return model.Errorf(model.Conflict,
 			"platform %q has machines on the host %q, which it could not destroy elsewhere: create another platform, "+
 				"or delete or forget their instances first", platform.Name, oldHost.Name)

@@ -433,7 +433,7 @@ func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string
 	// If the installation queued any changes, record where they end, so that a rollout that provisions the host can
 	// wait for them.
 	counter, ok := state.Get[model.ChangeCounter](tx, host.ID)
-	if !ok || len(state.Keys[model.Change](tx, model.OpenChangesOf(host.ID))) == 0 {
+	if !ok || !state.Any[model.Change](tx, model.OpenChangesOf(host.ID)) {
 		return host, nil
 	}
 

@@ -28,7 +28,7 @@ func CheckAddresses(r state.Reader, instanceID string, addresses []string) error
 				"mac_address: %s belongs to the machine of another host: correct it, or destroy or forget that machine", mac)
 		}
 
-		if len(state.Keys[model.MachineWork](r, model.WithAddress(mac))) > 0 {
+		if state.Any[model.MachineWork](r, model.WithAddress(mac)) {
 			return model.Errorf(model.Unavailable,
 				"mac_address: the previous machine with %s is still being destroyed: see muster machine operation list", mac)
 		}

@@ -90,7 +90,7 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 	// The id comes from a hypervisor that the tenant may control. All organizations share one namespace of instance ids,
 	// so make sure that this one is well formed and unused.
 	_, hasWork := state.Get[model.MachineWork](tx, orphan.ID)
-	taken := hasWork || len(state.Keys[model.InstanceRow](tx, model.InstanceWithID(orphan.ID))) > 0
+	taken := hasWork || state.Any[model.InstanceRow](tx, model.InstanceWithID(orphan.ID))
 	if id, err := hex.DecodeString(orphan.ID); err != nil || len(id) != 16 || taken || len(orphan.Handle) > maxHandle {
 		return model.Errorf(model.Conflict, "the machine is not an orphan of this organization")
 	}

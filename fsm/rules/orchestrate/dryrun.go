@@ -166,7 +166,7 @@ func distinctHostsFirst(r state.Reader, places []hostPlace) []hostPlace {
 	seen := map[string]bool{}
 	for _, p := range places {
 		kind := string(model.ToJSON([]any{p.env, p.host.Labels}))
-		if !seen[kind] || len(state.Keys[model.SettingRow](r, model.SettingsOf(p.host.ID))) > 0 {
+		if !seen[kind] || state.Any[model.SettingRow](r, model.SettingsOf(p.host.ID)) {
 			first = append(first, p)
 		} else {
 			rest = append(rest, p)

@@ -27,7 +27,7 @@ const (
 // HasPendingFacts reports whether any host has reported facts that have not been planned yet. Use it with a watched
 // view.
 func HasPendingFacts(r state.Reader) bool {
-	return len(state.Keys[model.FactsRow](r, model.PendingFacts)) > 0
+	return state.Any[model.FactsRow](r, model.PendingFacts)
 }
 
 // WorkOnFacts calls PlanFacts every second until ctx ends or the store fails. wait must block until there may be

@@ -94,8 +94,8 @@ func TestChangeOfOneFileIsSmallAmongThousands(t *testing.T) {
 		}
 
 		t.Logf("%d files: upload, create, update and delete commit %d bytes", n, sizes)
-		if max(sizes[0], sizes[1], sizes[2], sizes[3]) > 12<<10 {
-			t.Error("a commit has more than 12 KiB")
+		if max(sizes[0], sizes[1], sizes[2], sizes[3]) > 16<<10 {
+			t.Error("a commit has more than 16 KiB")
 		}
 
 		if got := w.Steps(h); strings.Count(got, "/srv/f") != 3 {

@@ -462,10 +462,16 @@ func refreshHostList(tx *state.Tx, key string) error {
 		return err
 	}
 
-	ro := NewRollout(tx, row.Owner.OrgID)
-	ro.Clearance.AnyTime = true
-	_, err = BeginRollout(tx, ro, model.Waves{})
+	_, err = BeginRollout(tx, newListRollout(tx, row.Owner.OrgID, key), model.Waves{})
 	return err
+}
+
+// newListRollout returns the row of a rollout that delivers the new members of a host list. It does not store it.
+func newListRollout(tx *state.Tx, orgID, key string) *model.RolloutRow {
+	ro := NewRollout(tx, orgID)
+	ro.HostList = key
+	ro.Clearance.AnyTime = true
+	return ro
 }
 
 // refreshOlderList is like refreshHostList, for a selector that only some hosts have. It deletes the row once no host
@@ -490,9 +496,7 @@ func refreshOlderList(tx *state.Tx, row *model.HostListRow) (err error) {
 		return err
 	}
 
-	ro := NewRollout(tx, row.OrgID)
-	ro.Clearance.AnyTime = true
-	_, err = w.beginRollout(tx, ro, model.Waves{})
+	_, err = w.beginRollout(tx, newListRollout(tx, row.OrgID, row.Key()), model.Waves{})
 	return err
 }
 

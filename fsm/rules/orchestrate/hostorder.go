@@ -39,7 +39,7 @@ func mayNeedOrder(r state.Reader, diff revision.Diff) bool {
 		return true
 	}
 
-	return hosts+installations > 0 && len(state.Keys[model.SettingRow](r, model.HostListsOf(diff.OrgID))) > 0
+	return hosts+installations > 0 && state.Any[model.SettingRow](r, model.HostListsOf(diff.OrgID))
 }
 
 func applicationsWithOnce(r state.Reader, orgID string) []string {

@@ -159,7 +159,7 @@ func (p *hostPlanner) planMoves(moves []*move) error {
 // HasLinks reports whether any version of an organization's settings contains a link.
 func HasLinks(r state.Reader, orgID string) bool {
 	return slices.ContainsFunc(revision.Versions(r, orgID), func(r state.Reader) bool {
-		return len(state.Keys[model.SettingRow](r, model.LinksOf(orgID))) > 0
+		return state.Any[model.SettingRow](r, model.LinksOf(orgID))
 	})
 }
 

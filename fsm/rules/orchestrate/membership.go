@@ -63,7 +63,7 @@ func isSameMembership(a, b model.MembershipRow) bool { return reflect.DeepEqual(
 func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
 	type key struct{ orgID, rows string }
 	var rows strings.Builder
-	if len(state.Keys[model.RoleRow](r, model.AssignedRolesOf(orgID))) > 0 {
+	if state.Any[model.RoleRow](r, model.AssignedRolesOf(orgID)) {
 		for _, role := range state.List[model.RoleRow](r, model.ObjectsOf(orgID)) {
 			fmt.Fprintln(&rows, role.ID, role.Assigned, role.AppIDs, role.Labels,
 				strconv.Quote(role.Name), strconv.Quote(role.Query))
@@ -257,7 +257,7 @@ func checkRoleConflicts(tx *state.Tx, w *write) error {
 	// The hosts are read untracked, so that the write does not conflict with every change to a host. A conflict that is
 	// missed because of that is stored as the host's problem.
 	r := tx.Untracked()
-	if len(w.names) == 0 || len(state.Keys[model.RoleRow](r, model.AssignedRolesOf(w.orgID))) == 0 {
+	if len(w.names) == 0 || !state.Any[model.RoleRow](r, model.AssignedRolesOf(w.orgID)) {
 		return nil
 	}
 

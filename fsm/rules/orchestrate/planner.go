@@ -17,8 +17,8 @@ import (
 // Limits of the batches in which a deferred plan is run. Each batch is one commit. Larger commits cost less in total,
 // but delay other writes for longer.
 const (
-	firstBatch       = 8  // hosts
-	maxBatch         = 40 // hosts
+	firstBatch       = 8   // hosts
+	maxBatch         = 128 // hosts
 	targetBatchBytes = 192 << 10
 	maxBatchTime     = time.Second // after this, a batch takes no more hosts, because other organizations are waiting
 )
@@ -83,7 +83,7 @@ func NewPlanner(s Store) *Planner { return &Planner{store: s} }
 
 // HasDeferredPlans reports whether a Planner has anything to do. Use it with a watched view.
 func HasDeferredPlans(r state.Reader) bool {
-	return len(state.Keys[model.DeferredPlan](r, model.AllDeferredPlans)) > 0
+	return state.Any[model.DeferredPlan](r, model.AllDeferredPlans)
 }
 
 // Step runs one batch of each organization's oldest deferred plan, which is a write that affects too many hosts for one

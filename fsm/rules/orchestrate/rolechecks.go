@@ -19,7 +19,7 @@ import (
 func CheckRoles(tx *state.Tx, orgID string) error {
 	// There is nothing to check if the write was unrelated or deleted the organization, or if no role assigns anything.
 	if isApplyingSite(tx) || !mayAffectRoles(tx) || !lookup.OrganizationExists(tx.Untracked(), orgID) ||
-		len(state.Keys[model.RoleRow](tx, model.AssignedRolesOf(orgID))) == 0 {
+		!state.Any[model.RoleRow](tx, model.AssignedRolesOf(orgID)) {
 		return nil
 	}
 

@@ -10,7 +10,7 @@ import (
 )
 
 func hasOrderedRoles(r state.Reader, orgID string) bool {
-	return len(state.Keys[model.RoleRow](r, model.OrderedRolesOf(orgID))) > 0
+	return state.Any[model.RoleRow](r, model.OrderedRolesOf(orgID))
 }
 
 // checkRoleOrder returns an Invalid error if a role comes after itself, or after a role that does not exist. Both roles

@@ -107,7 +107,7 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 
 // hasAssignments reports whether a role has applications or settings. Memberships are stored only for such roles.
 func hasAssignments(r state.Reader, role *model.RoleRow) bool {
-	return len(role.AppIDs) > 0 || len(state.Keys[model.SettingRow](r, model.SettingsOf(role.ID))) > 0
+	return len(role.AppIDs) > 0 || state.Any[model.SettingRow](r, model.SettingsOf(role.ID))
 }
 
 // DeleteRole deletes a role with its settings. Its hosts lose the applications that no other role assigns. It can fail

@@ -283,7 +283,7 @@ func (o *Roster) UnlistingOf(leaving []*model.RolloutHostRow) map[string]Unlisti
 // readersOf returns whether the hosts that read a list have applied its stored value. It omits the ones that the
 // rollout with the key rollout could wait for forever.
 func (o *Roster) readersOf(list *hostList, rollout string) (progress Unlisting) {
-	if len(state.Keys[model.DeferredPlan](o.r, model.DeferredPlansOf(o.orgID))) > 0 {
+	if state.Any[model.DeferredPlan](o.r, model.DeferredPlansOf(o.orgID)) {
 		return UnlistingBusy
 	}
 

@@ -200,7 +200,7 @@ func (w *write) endTrack(tx *state.Tx, env *model.EnvironmentRow) error {
 		}
 	}
 
-	hasHosts := len(state.Keys[model.HostRow](w.earlier, model.ObjectsOf(env.ID))) > 0
+	hasHosts := state.Any[model.HostRow](w.earlier, model.ObjectsOf(env.ID))
 	if hasHosts && revision.HasOwnRows(tx, w.earlier, w.orgID, track) {
 		return model.Errorf(model.Conflict, "cannot remove promoteFrom from %s, because it does not have the latest "+
 			"revisions: run muster promote %s first", env.Name, model.ShellWord(env.Name))
@@ -213,7 +213,7 @@ func (w *write) endTrack(tx *state.Tx, env *model.EnvironmentRow) error {
 // checkNothingDeferred returns an Unavailable error while the leader is planning a large change. A deferred plan finds
 // its hosts by their current track, so it would miss the ones that change tracks.
 func checkNothingDeferred(tx *state.Tx, orgID string) error {
-	if len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(orgID))) > 0 {
+	if state.Any[model.DeferredPlan](tx, model.DeferredPlansOf(orgID)) {
 		return errStillPlanning()
 	}
 

@@ -117,7 +117,7 @@ func (o *HostPlan) replacedType(owner model.Owner, content []byte) string {
 
 // unknownProperties returns a note if a file may fail because the properties of its machine are unknown, or "".
 func (o *HostPlan) unknownProperties() string {
-	if len(state.Keys[model.SettingRow](o.After, model.PropertiesOf(o.Host.OrgID))) == 0 {
+	if !state.Any[model.SettingRow](o.After, model.PropertiesOf(o.Host.OrgID)) {
 		return ""
 	}
 

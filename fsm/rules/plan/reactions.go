@@ -286,7 +286,7 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 // overdueNotifications returns the notifications whose actions have failed or were skipped.
 func (p *planner) overdueNotifications() map[string]bool {
 	due := map[string]bool{}
-	if len(state.Keys[model.Change](p.r, model.FailedChangesOf(p.host.ID))) == 0 {
+	if !state.Any[model.Change](p.r, model.FailedChangesOf(p.host.ID)) {
 		return due
 	}
 

@@ -76,7 +76,7 @@ func installedBelow(r state.Reader, o model.Owner) (apps []string) {
 		}
 	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
 		for _, id := range state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.OrgID)) {
-			if len(state.Keys[model.ContextRow](r, model.ContextsOfApplication(id))) > 0 {
+			if state.Any[model.ContextRow](r, model.ContextsOfApplication(id)) {
 				apps = append(apps, id)
 			}
 		}

@@ -251,7 +251,7 @@ func (b *deltaBuilder) addProperties(old, current, row *model.InstanceRow) {
 func (b *deltaBuilder) addEnvironment(old, current, row *model.EnvironmentRow) {
 	// A selector with a pattern may match the environment under only one of its names.
 	renamed := old.ID == current.ID && old.Name != current.Name
-	if renamed && len(state.Keys[model.RoleRow](b.after, model.AssignedRolesOf(b.orgID))) > 0 {
+	if renamed && state.Any[model.RoleRow](b.after, model.AssignedRolesOf(b.orgID)) {
 		b.delta.Roles = true
 	}
 

@@ -172,7 +172,7 @@ func canceledOfSite(r state.Reader, orgID, site string) (canceled []*model.Rollo
 		case !ok || !isOfSite(r, ro, site):
 		case u.Open:
 			replaced = append(replaced, u.Replaces...)
-		case len(state.Keys[model.PositionRow](r, model.AheadWith(u.Rollout))) > 0:
+		case state.Any[model.PositionRow](r, model.AheadWith(u.Rollout)):
 			canceled = append(canceled, ro)
 		}
 	}

@@ -38,6 +38,7 @@ type Cleaner struct {
 	at        state.Position       // position of the state at the last call
 	due       map[string]time.Time // by organization: when the next rollout or revision expires
 	trimmed   map[string]time.Time // by organization: when revisions were last deleted because of its quota
+	stored    map[string]int64     // by organization: its stored bytes when they were last found to fit its quota
 	outputDue time.Time
 }
 
@@ -57,6 +58,7 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 
 	changed := view.DifferenceFrom(c.at)
 	due := map[string]time.Time{}
+	stored := map[string]int64{}
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		// Read an organization's rollouts again only if one has reached an age limit, or if any has changed.
 		orgDue, hasDue := c.due[orgID]
@@ -65,7 +67,14 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 		hasChanged := state.RangeChanged[model.RolloutRow](changed, orgRange) ||
 			state.RangeChanged[model.PipelineRunRow](changed, orgRange) ||
 			state.RangeChanged[model.RevisionRow](changed, orgRange)
-		if keep := c.revisionLimit(view, orgID); isDue || hasChanged || keep < maxRollouts {
+		keep := maxRollouts
+		if size := state.StoredBytes(view, orgID); c.hasRoom(view, changed, orgID, size) {
+			stored[orgID] = size
+		} else {
+			keep = c.trimmedLimit(view, orgID)
+		}
+
+		if isDue || hasChanged || keep < maxRollouts {
 			var n int
 			n, orgDue, err = deleteOldOf(ctx, store, view, orgID, keep)
 			deleted += n
@@ -81,14 +90,25 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 
 	c.at = view.Position()
 	c.due = due
+	c.stored = stored
 	return deleted, cleanInterval, nil
 }
 
-// revisionLimit returns how many revisions an organization keeps now. History counts against the byte quota, so an
-// organization with less than a tenth of its quota left loses the older half, at most once in trimInterval.
-func (c *Cleaner) revisionLimit(view *state.View, orgID string) int {
+// hasRoom reports whether an organization that stores size bytes has a tenth of its byte quota left. It reads nothing
+// if that was so at the last call, and neither the size nor the quota has changed.
+func (c *Cleaner) hasRoom(view *state.View, changed *state.Difference, orgID string, size int64) bool {
+	if earlier, ok := c.stored[orgID]; ok && size <= earlier && !state.RowChanged[model.QuotaRow](changed, orgID) {
+		return true
+	}
+
 	quota := int64(orchestrate.QuotaOf(view, orgID).Bytes)
-	if state.StoredBytes(view, orgID) <= quota-quota/10 || view.Now().Before(c.trimmed[orgID].Add(trimInterval)) {
+	return size <= quota-quota/10
+}
+
+// trimmedLimit returns how many revisions an organization keeps if its byte quota is nearly used up. History counts
+// against that quota, so the organization loses the older half, at most once in trimInterval.
+func (c *Cleaner) trimmedLimit(view *state.View, orgID string) int {
+	if view.Now().Before(c.trimmed[orgID].Add(trimInterval)) {
 		return maxRollouts
 	}
 

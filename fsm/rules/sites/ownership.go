@@ -77,7 +77,7 @@ func title(r state.Reader, row state.Row) string {
 // transaction has changed or deleted. It only considers the settings of the owners for which isTarget returns true,
 // because other settings change only as a side effect, as a list of hosts does.
 func EditWarnings(tx *state.Tx, orgID string, isTarget func(model.Owner) bool) (warnings []string) {
-	if len(state.Keys[model.SiteRow](tx.Untracked(), model.ObjectsOf(orgID))) == 0 {
+	if !state.Any[model.SiteRow](tx.Untracked(), model.ObjectsOf(orgID)) {
 		return nil
 	}
 
