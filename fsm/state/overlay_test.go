@@ -3,6 +3,7 @@ package state_test
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -66,6 +67,14 @@ func TestOverlayShowsEarlierRowsOverLaterState(t *testing.T) {
 
 	if got := organizationsOf(db.Local()); got != "four three zwei " {
 		t.Errorf("the present is %q", got)
+	}
+
+	table := (*model.OrganizationRow)(nil).Table()
+	for n := range 4 {
+		want := []string{"1", "2", "4"}[:n]
+		if got := state.FirstKeys(past, table, model.AllOrganizations, n); !slices.Equal(got, want) {
+			t.Errorf("the first %d keys of the past are %v, want %v", n, got, want)
+		}
 	}
 
 	if _, err := lookup.OrganizationByName(past, "zwei"); model.CodeOf(err) != model.NotFound {

@@ -160,11 +160,6 @@ func Exceeds[T any, P rowPtr[T]](r Reader, rng string, n int) bool {
 	return len(r.firstKeys(P(nil).Table(), rng, n+1)) > n
 }
 
-// CountUpTo returns the number of rows in a range, or limit if there are more. It conflicts like Keys.
-func CountUpTo[T any, P rowPtr[T]](r Reader, rng string, limit int) int {
-	return len(r.firstKeys(P(nil).Table(), rng, limit))
-}
-
 // VersionOf returns the committed version of a row, or false if there is no such row. For a row that this transaction
 // has put, it is the version before that, or zero for a new row.
 func VersionOf[T any, P rowPtr[T]](r Reader, key string) (Version, bool) {

@@ -142,7 +142,7 @@ func (q *query) newResolver(key, path string) *resolver {
 	})
 
 	// A usage is a setting as it applies to one application. A final setting cannot be overridden by a more specific one.
-	r.final = memoize(func(u usage) bool { return plan.IsFinal(u.row, application(u.appID)) })
+	r.final = memoize(func(u usage) bool { return plan.IsFinal(q.shared, u.row, application(u.appID)) })
 	r.values = memoize(func(u usage) []string { return scalars(string(r.value(u.row, application(u.appID)))) })
 	return r
 }

@@ -196,8 +196,7 @@ func checkHostLists(tx *state.Tx, orgID string) error {
 
 // HasHostLists reports whether a HostLister has anything to do. Use it with a watched view.
 func HasHostLists(r state.Reader) bool {
-	return len(state.Keys[model.SettingRow](r, model.AllHostLists))+
-		len(state.Keys[model.HostListRow](r, model.AllHostLists)) > 0
+	return state.Any[model.SettingRow](r, model.AllHostLists) || state.Any[model.HostListRow](r, model.AllHostLists)
 }
 
 // HostLister is the leader's background task that keeps host lists up to date. Its only state is how long each list has

@@ -270,7 +270,7 @@ func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 			continue
 		}
 
-		if plan.IsFinal(row, p.chain.Templated) {
+		if plan.IsFinal(r, row, p.chain.Templated) {
 			return model.Errorf(model.Conflict, "setting %q is final at %s: it cannot be overridden below",
 				key, lookup.OwnerPath(r, above))
 		}

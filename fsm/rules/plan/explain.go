@@ -129,7 +129,7 @@ func defaultCandidate(r state.Reader, c Chain, key string, overridden bool) (mod
 		From:   parameterPath(r, c.Templated, p),
 		Kind:   "default",
 		Value:  p.Value,
-		Final:  schemaIsFinal(p.Schema),
+		Final:  parsedSchema(r, p.Schema).Final,
 		Counts: !overridden,
 	}
 
@@ -150,13 +150,13 @@ func candidate(r state.Reader, chain Chain, row *model.SettingRow, applies bool,
 		Value:    row.Value,
 		Link:     row.Link,
 		Property: row.Property,
-		Final:    IsFinal(row, chain.Templated),
+		Final:    IsFinal(r, row, chain.Templated),
 		Counts:   applies,
 	}
 
 	if !applies {
 		doc.Why = "a nearer one applies"
-		if chosen := ActiveSetting(r, chain, row.Name); chosen != nil && IsFinal(chosen, chain.Templated) {
+		if chosen := ActiveSetting(r, chain, row.Name); chosen != nil && IsFinal(r, chosen, chain.Templated) {
 			doc.Why = "the one at " + lookup.OwnerPath(r, chosen.Owner) + " is final"
 		}
 	}

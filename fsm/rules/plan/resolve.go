@@ -218,7 +218,7 @@ func resolveKey(r state.Reader, chain Chain, key string, seen []string) (Effecti
 			return effective, false
 		}
 
-		effective.Value = asTyped(param.Value, param.Schema)
+		effective.Value = asTyped(r, param.Value, param.Schema)
 		effective.From = parameterPath(r, chain.Templated, param)
 		return effective, true
 	}
@@ -232,10 +232,10 @@ func resolveKey(r state.Reader, chain Chain, key string, seen []string) (Effecti
 	}
 
 	if param != nil {
-		effective.Value = asTyped(effective.Value, param.Schema)
+		effective.Value = asTyped(r, effective.Value, param.Schema)
 	}
 
-	effective.Value = asTyped(effective.Value, row.Schema)
+	effective.Value = asTyped(r, effective.Value, row.Schema)
 	return effective, len(effective.Value) > 0
 }
 
@@ -274,12 +274,12 @@ func (e *Effective) readSetting(r state.Reader, hostID string, row *model.Settin
 
 // asTyped quotes a JSON number or boolean if the schema asks for a string. Otherwise the version number 3.10 would be
 // rendered as 3.1.
-func asTyped(value, schema json.RawMessage) json.RawMessage {
+func asTyped(r state.Reader, value, schema json.RawMessage) json.RawMessage {
 	if len(value) == 0 || strings.IndexByte(`"[{n`, value[0]) >= 0 {
 		return value
 	}
 
-	if s, err := model.ParseSchema(schema); err != nil || s.Type != "string" {
+	if parsedSchema(r, schema).Type != "string" {
 		return value
 	}
 
@@ -301,7 +301,7 @@ func ActiveSetting(r state.Reader, c Chain, key string) *model.SettingRow {
 		}
 
 		found = row
-		if IsFinal(row, c.Templated) {
+		if IsFinal(r, row, c.Templated) {
 			break
 		}
 	}
@@ -457,16 +457,30 @@ func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSet
 	}, nil
 }
 
-// schemaIsFinal reports whether a schema forbids overriding the setting.
-func schemaIsFinal(raw json.RawMessage) bool {
-	s, err := model.ParseSchema(raw)
-	return err == nil && s.Final
+// schemaText is the cache key of a parsed schema.
+type schemaText string
+
+// parsedSchema returns a schema, or the zero value if it is invalid. It parses each schema once for all the hosts of a
+// transaction.
+func parsedSchema(r state.Reader, raw json.RawMessage) model.Schema {
+	if len(raw) == 0 {
+		return model.Schema{}
+	}
+
+	return state.Cached(r, schemaText(raw), func() model.Schema {
+		schema, err := model.ParseSchema(raw)
+		if err != nil {
+			return model.Schema{}
+		}
+
+		return schema
+	})
 }
 
 // IsFinal reports whether a setting cannot be overridden. Its own schema decides, or else the schema of its parameter.
-func IsFinal(row *model.SettingRow, of model.TemplatedRow) bool {
+func IsFinal(r state.Reader, row *model.SettingRow, of model.TemplatedRow) bool {
 	if len(row.Schema) > 0 {
-		return schemaIsFinal(row.Schema)
+		return parsedSchema(r, row.Schema).Final
 	}
 
 	if of == nil {
@@ -474,5 +488,5 @@ func IsFinal(row *model.SettingRow, of model.TemplatedRow) bool {
 	}
 
 	p := model.ParameterFor(of, row.Name)
-	return p != nil && schemaIsFinal(p.Schema)
+	return p != nil && parsedSchema(r, p.Schema).Final
 }

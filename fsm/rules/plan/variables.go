@@ -118,7 +118,7 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 		}
 
 		var decoded *freemarker.Value
-		value = asTyped(value, param.Schema)
+		value = asTyped(re.r, value, param.Schema)
 		if err == nil {
 			decoded, err = freemarker.DecodeJSON(value)
 		}
@@ -233,7 +233,7 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 	sources := []model.Source{}
 	renderer.bound = binding
 	value, err := renderer.evaluator(&sources)(binding.Secret)
-	text := textOf(asTyped(value, json.RawMessage(`{"type":"string"}`)))
+	text := textOf(asTyped(p.r, value, json.RawMessage(`{"type":"string"}`)))
 	switch r := r.(type) {
 	case *model.UserResource:
 		u := *r
