@@ -272,18 +272,29 @@ func (w *write) hold(
 
 	ro.Revisions = u.Revisions
 	ro.Unreleased = true
+	if err := joinRollouts(tx, ro, others, diff, len(hosts)); err != nil {
+		return err
+	}
+
+	return ListHosts(tx, ro, hosts)
+}
+
+// joinRollouts makes ro, which delivers diff to a number of hosts, take the place of other rollouts.
+func joinRollouts(
+	tx *state.Tx, ro *model.RolloutRow, others []*model.UnreleasedRow, diff revision.Diff, hosts int,
+) error {
 	for _, other := range others {
 		if ro.Halt == "" && mustStayStopped(tx.Untracked(), ro, other, diff) {
 			ro.Halt = model.RolloutStopped
 			ro.Reason = "it has joined a stopped rollout, and no host that failed there is left to try it"
 		}
 
-		if err := replaceRollout(tx, ro, other, len(hosts)); err != nil {
+		if err := replaceRollout(tx, ro, other, hosts); err != nil {
 			return err
 		}
 	}
 
-	return ListHosts(tx, ro, hosts)
+	return nil
 }
 
 // mustStayStopped reports whether ro, by joining the rollout of other, would send the values that have stopped it to a

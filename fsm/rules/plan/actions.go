@@ -332,6 +332,7 @@ func replan(
 		if task.Watch != nil { // an action has asked for a particular version
 			return nil, nil, false
 		}
+
 	default: // a task for a service may be an action that deliberately differs from the desired state
 		return nil, nil, false
 	}

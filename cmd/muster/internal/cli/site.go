@@ -441,7 +441,7 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 func (s *session) checkLeftovers(site *siteComparison) error {
 	leftovers := site.Leftovers()
 	if s.on("prune") || len(leftovers) == 0 || site.Refusal != nil {
-		return nil
+		return nil //nolint:nilerr // the caller reports the refusal
 	}
 
 	unfinished, err := s.unfinishedRollouts()
