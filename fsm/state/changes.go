@@ -160,7 +160,8 @@ func RangeChanged[T any, P rowPtr[T]](d *Difference, rng string) bool {
 
 // RowChanged reports whether the row with a key may differ between the two states of d.
 func RowChanged[T any, P rowPtr[T]](d *Difference, key string) bool {
-	return d.Affects(Dependencies{changeKeyOf(changeRow, P(nil).Table(), key)})
+	table := P(nil).Table()
+	return d.Affects(Dependencies{changeKeyOf(changeExists, table, key), changeKeyOf(changeRow, table, key)})
 }
 
 // EventCursor lets a background task follow the events from one view to the next. The zero value is before all states.

@@ -2,6 +2,7 @@ package revisions
 
 import (
 	"encoding/base64"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -40,8 +41,8 @@ func (s *shop) imported() *shop {
 func (s *shop) expectSameFiles(original *shop) {
 	s.t.Helper()
 	for i, m := range original.machines {
-		if got, want := model.ToJSON(s.machines[i].files), model.ToJSON(m.files); string(got) != string(want) {
-			s.t.Fatalf("%s has the files %s, want %s", m.name, got, want)
+		if got := s.machines[i].files; !maps.Equal(got, m.files) {
+			s.t.Fatalf("%s has the files %v, want %v", m.name, got, m.files)
 		}
 	}
 }

@@ -18,7 +18,7 @@ settings:
   greeting: hello
   backends: !hosts "role:backend"
 environments:
-  Dev: {}
+  Dev: {settings: {port: 80}}
 roles:
   balancer: {hosts: "label.id:h00", applications: [balancer]}
   backend: {hosts: "label.id:h01", applications: [backend]}
@@ -61,7 +61,7 @@ func balancedShop(t *testing.T, isPromoted bool) (e exported, hosts *rulestest.S
 	e.writeSite("muster.yaml", balancedSite)
 	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
 	if isPromoted {
-		e.edit("muster.yaml", "Dev: {}", "Test: {}\n  Dev: {promoteFrom: Test}")
+		e.edit("muster.yaml", "Dev: {", "Test: {}\n  Dev: {promoteFrom: Test, ")
 		e.ok("apply -f " + e.folder)
 	}
 
@@ -79,7 +79,7 @@ func TestSiteIsNotAppliedUntilTheReadersOfAHostListHaveItsNewMember(t *testing.T
 	e.expect("apply --wait --timeout 1s -f "+e.folder, exitWaitOver, "not done after 1s")
 
 	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
-	hosts.ExpectFiles("h00", "", "h01;", "h01;h02;")
+	hosts.ExpectFiles("h00", "h01;", "h01;h02;")
 	e.ok("diff --detailed-exitcode " + e.folder)
 }
 
