@@ -270,6 +270,8 @@ func (c command) execute(s *session) error {
 		if waitErr := s.waitForAllHosts(); waitErr != nil {
 			err = waitErr
 		}
+
+		s.noteRelease()
 	}
 
 	if isSuccess(err) {

@@ -79,7 +79,7 @@ func (s *session) callTrackChange(op client.Op) error {
 		return s.printOne(model.ToJSON(change), columns("ROLLOUT", "rollout", "TITLE", "title"))
 	}
 
-	s.revisions.title = change.Title
+	s.revisions.known.Title = change.Title
 	s.noteRevisions()
 	switch {
 	case change.Rollout == "":

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -45,8 +46,14 @@ func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 	e, hosts, running := stagedShop(t)
 	apply := "apply --wait -f " + e.folder
 	e.edit("applications/web.yaml", "v1", "http2")
-	e.commit("Enable HTTP/2")
-	e.expectWhile(hosts.Settle, apply, exitDone, "Alpha is waiting for promotion: muster promote Alpha")
+	first := e.commit("Enable HTTP/2")
+	output := e.expectWhile(hosts.Settle, apply, exitDone,
+		"Dev    released to 1 host\nAlpha  waiting for promotion: muster promote Alpha\n")
+	heading := regexp.MustCompile(`(?m)^Revision ` + e.newestRevision() + ` \(` + first[:7] + `, [^<>]+\): Enable HTTP/2$`)
+	if !heading.MatchString(output) {
+		t.Errorf("apply prints %q, want a line that matches %s", output, heading)
+	}
+
 	e.ok("diff --detailed-exitcode " + e.folder)
 	expectPrinted(e.shell, "promote", running[:7], "Waiting for promotion to Alpha:", "Enable HTTP/2")
 	expectPrinted(e.shell, "promote Alpha --diff", "+${greeting} http2 ${port}")
@@ -54,7 +61,7 @@ func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 	e.git("switch", "-c", "hotfix", running)
 	e.edit("applications/web.yaml", "${port}\n", "${port} limit\n")
 	fixCommit := e.commit("Raise the upload limit")
-	e.expectWhile(hosts.Settle, apply+" --hotfix Alpha", exitDone, "Revision ")
+	e.expectWhile(hosts.Settle, apply+" --hotfix Alpha", exitDone, "Alpha  released to 2 hosts\n")
 	e.expectWhile(hosts.Settle, apply+" --hotfix Alpha", exitDone, "Alpha has this hotfix already")
 	fix := e.newestRevision()
 	expectPrinted(e.shell, "revision show "+fix, "hotfix", "Alpha", fixCommit, "Raise the upload limit")
@@ -63,18 +70,23 @@ func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 	e.git("merge", "-X", "ours", "hotfix", "-m", "Merge")
 	e.edit("applications/web.yaml", "${port}\n", "${port} limit\n")
 	merge := e.commit("Merge branch 'hotfix'")
-	e.expectWhile(hosts.Settle, apply, exitDone, "Alpha is waiting for promotion")
+	e.expectWhile(hosts.Settle, apply, exitDone, "Alpha  waiting for promotion")
 	tuesday := e.db.Local().Now()
 
 	e.expect("promote Alpha --canary h00 --yes", exitConflict, "If Dev includes that fix, add --override "+fix)
 	e.expect("promote Alpha --override "+fix, exitUsage, "--yes")
-	e.expectWhile(hosts.Settle, "promote Alpha --canary h00 --yes --wait --override "+fix, exitDone, " to Alpha")
+	hosts.SetOnline("h01", false)
+	e.expectWhile(hosts.Settle, "promote Alpha --canary h00 --yes --wait --override "+fix, exitWaitOver,
+		"Alpha  released to 1 host; h01 will catch up\n")
 	expectPrinted(e.shell, "promote -o json", merge)
 
 	e.expectWhile(hosts.Settle, "revert --env Alpha --yes --wait --to "+tuesday.Format(time.RFC3339Nano), exitDone,
 		"Return Alpha to revision "+fix)
 	expectPrinted(e.shell, "promote", fixCommit[:7])
-	hosts.ExpectFiles("h01", "hello v1 443", "hello v1 443 limit", "hello http2 443 limit", "hello v1 443 limit")
+	hosts.SetOnline("h01", true)
+	hosts.Settle()
+	hosts.ExpectFiles("h01", "hello v1 443", "hello v1 443 limit")
+	hosts.ExpectFiles("h00", "hello v1 443", "hello v1 443 limit", "hello http2 443 limit", "hello v1 443 limit")
 	hosts.ExpectFiles("h02", "hello http2 80", "hello http2 80 limit")
 }
 
@@ -126,7 +138,7 @@ func TestApplyDoesNotWaitForAPausedPromotion(t *testing.T) {
 
 	e.edit("applications/web.yaml", "v1", "v2")
 	e.commit("Edit the template")
-	e.expectWhile(hosts.Settle, "apply --wait -f "+e.folder, exitDone, "Alpha is waiting for promotion")
+	e.expectWhile(hosts.Settle, "apply --wait -f "+e.folder, exitDone, "Alpha  waiting for promotion")
 }
 
 func TestPromoteFromIsExportedAndCanBeRemoved(t *testing.T) {

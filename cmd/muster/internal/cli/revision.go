@@ -415,7 +415,9 @@ type createdRevisions struct {
 	numbers  []int
 	awaiting []string // names of the environments that get them only by promotion
 
-	title string // of the command's only revision, if it is known; not protected by mu
+	// known has the title and the commit of the command's only revision, as far as they are known. It is not protected
+	// by mu.
+	known model.Revision
 }
 
 func (c *createdRevisions) addAwaiting(environment string) {
@@ -453,14 +455,33 @@ func (s *session) noteRevisions() {
 	switch {
 	case len(numbers) == 0:
 	case len(numbers) == 1:
-		s.note("%s", oneLine(strings.TrimSuffix(fmt.Sprintf("Revision %d: %s", numbers[0], s.revisions.title), ": ")))
+		s.note("%s", oneLine(revisionHeading(numbers[0], s.revisions.known)))
 	case len(numbers) <= maxListed:
 		s.note("Revisions %s", joinNumbers(numbers))
 	default:
 		s.note("%d revisions, from %d to %d", len(numbers), numbers[0], numbers[len(numbers)-1])
 	}
 
+	// After the wait, noteRelease lists these environments with the others.
+	if s.release != nil && s.peek("wait") == "true" {
+		s.release.awaiting = model.Union(s.release.awaiting, awaiting)
+		return
+	}
+
 	for _, env := range awaiting {
 		s.note("%s", oneLine(env+" is waiting for promotion: muster promote "+model.ShellWord(env)))
 	}
+}
+
+// revisionHeading returns a line such as "Revision 41 (9c1e2ab, alice): Enable HTTP/2", without the parts that rev
+// lacks.
+func revisionHeading(number int, rev model.Revision) string {
+	rev = abbreviated(rev)
+	heading := fmt.Sprintf("Revision %d", number)
+	if rev.Commit != "" {
+		author, _, _ := strings.Cut(rev.Author, " <")
+		heading += " (" + strings.TrimSuffix(rev.Commit+", "+author, ", ") + ")"
+	}
+
+	return strings.TrimSuffix(heading+": "+rev.Title, ": ")
 }
