@@ -484,6 +484,9 @@ func TestLinkIntoProdDoesNotReadAHeldSetting(t *testing.T) {
 	id := s.hold(set(prod, "x", "x2"))
 	s.do(setTemplate("web", "T2 ${v}"))
 	s.expectFile("web", "T2 x1", s.s1)
+
+	// A waiting edit of the same setting would take the rollout out of Staging's view.
+	s.expectConflict(site(setTemplate("motd", "M2"), set(prod, "x", "x3")), "environments/Staging/settings/v")
 	s.do(control(id, "resume"))
 	s.expectFile("web", "T2 x2", s.s1)
 }

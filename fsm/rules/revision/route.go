@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -99,11 +100,18 @@ func holdBack(tx *state.Tx, tracks []*model.TrackRow, diff Diff) error {
 // rows. A direct rollout lies below the rows that its track holds. Once the track holds one of its rows, it must lie
 // above them, or it would lose control of its hosts.
 //
-// The rows are then released for the other tracks, which can read them through links, so the caller must plan them.
+// The other tracks then see those rows as the latest state has them, so the caller must plan them. It returns a Conflict
+// error if that would let another track read an unreleased setting through a link.
 func DetachDirect(tx *state.Tx, route model.Route, diff Diff) (names []state.RowName, err error) {
 	for _, u := range Overlapping(tx, model.MainTrack, diff) {
 		if u.Direct == model.MainTrack || (!route.Waits && u.Direct != route.Track) {
 			continue
+		}
+
+		if link, ok := linkFromOtherTrack(tx, u); ok {
+			return nil, model.Errorf(model.Conflict, "this overlaps rollout %s, whose unreleased value the link %s/settings/%s "+
+				"would then deliver outside %s: let that rollout finish or cancel it first",
+				u.Rollout, lookup.OwnerPath(tx, link.Owner), link.Key, TrackName(tx, u.Direct))
 		}
 
 		detached := *u
@@ -116,6 +124,32 @@ func DetachDirect(tx *state.Tx, route model.Route, diff Diff) (names []state.Row
 	}
 
 	return names, nil
+}
+
+// linkFromOtherTrack returns a link through which hosts outside the track of an open direct rollout may read one of
+// its settings.
+func linkFromOtherTrack(r state.Reader, u *model.UnreleasedRow) (Place, bool) {
+	if !u.Open {
+		return Place{}, false
+	}
+
+	diff := LoadDiff(r, u.OrgID, u.Before, u.After)
+	before, after := diff.States(r)
+	written := DeltaOf(before, after, u.OrgID, diff.Names()).Settings
+	for _, place := range Places(u.OrgID, written, Versions(r, u.OrgID)...) {
+		track := model.MainTrack // a shared setting has readers in every track
+		if place.Owner.Level == model.LevelEnvironment {
+			track = TrackOf(r, place.Owner.ID)
+		} else if hostID := hostOfOwner(place.Owner, before, after); hostID != "" {
+			track = TrackOfHost(r, hostID)
+		}
+
+		if track != u.Direct {
+			return place, true
+		}
+	}
+
+	return Place{}, false
 }
 
 // Rewind returns the head of a track to the rows from before a diff. The rows for which isDirect returns true were
