@@ -83,9 +83,13 @@ func TestCancelWhileAgentIsDisconnected(t *testing.T) {
 	r := newRig(t)
 	a := r.newAgent()
 	a.enroll(r.newToken(0), "web1")
+	_, lost := a.connect()
 	id := r.queueChange(a, 1)
 	poll.Until(r.t, "the order is in the state", func() bool { return r.getChange(id).Order != "" })
 	r.cancel(id)
+
+	// An order is published once at a time, so after this no earlier copy can still be on its way to a hub.
+	a.nextCancellation(lost, r.getChange(id).Order)
 	r.hub.Load().Kill()
 	r.startHub()
 	var o wire.Order
