@@ -5,10 +5,12 @@ package machine
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/guest"
 )
@@ -51,6 +53,7 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	db.expect(migrationsQuery, "1")
 
 	r.muster("promote", "Prod", "--yes", "--wait")
+	r.expectOneHostAtATime()
 	r.wait("the second release", func() error { return lb.balances("web1 2.0", "web2 2.0") })
 	db.expect(migrationsQuery, "1\n2")
 
@@ -64,6 +67,29 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	stop()
 	db.expect(migrationsQuery, "1\n2")
 	stagingDB.expect(migrationsQuery, "1\n2")
+}
+
+// expectOneHostAtATime checks that the newest revision has reached several hosts, and that their turns did not overlap.
+func (r *rig) expectOneHostAtATime() {
+	r.t.Helper()
+	api, err := r.site.Client(0)
+	r.must(err)
+	revisions, err := api.ListRevisions(r.t.Context(), r.site.Org)
+	r.must(err)
+	hosts, err := api.ListRolloutHosts(r.t.Context(), r.site.Org, revisions[0].Rollout)
+	r.must(err)
+
+	hosts = slices.DeleteFunc(hosts, func(h model.RolloutHost) bool { return h.State != model.RolloutSucceeded })
+	slices.SortFunc(hosts, func(a, b model.RolloutHost) int { return a.Wave - b.Wave })
+	if len(hosts) < 2 {
+		r.t.Errorf("the revision has changed %+v, want several hosts", hosts)
+	}
+
+	for i := 1; i < len(hosts); i++ {
+		if hosts[i].Wave == hosts[i-1].Wave || hosts[i].Started < hosts[i-1].Ended {
+			r.t.Errorf("the turns of %+v and %+v overlap", hosts[i-1], hosts[i])
+		}
+	}
 }
 
 // enrollIn boots a guest, and enrolls it in an environment with the label role.
