@@ -278,3 +278,42 @@ func TestHeldHostSettingDoesNotKeepASecretFromBeingGenerated(t *testing.T) {
 		})
 	}
 }
+
+func TestSecretIsRefusedWhileSomeHostsHaveASelectorThatMachinesChoose(t *testing.T) {
+	const refusal = `on the hosts that lack a revision, the role "web" selects by name`
+	secret := setSecret(rolePath("web"), "password", "hunter2")
+	t.Run("open rollout", func(t *testing.T) {
+		s := newShop(t)
+		s.do(updateRole("web", "name:p*", "web"))
+		id := s.hold(updateRole("web", webSelector, "web"))
+		s.expectConflict(secret, refusal)
+		s.do(control(id, "resume"))
+		s.do(secret)
+	})
+
+	t.Run("waiting for promotion", func(t *testing.T) {
+		s := newStagedShop(t)
+		s.do(updateRole("web", "name:p*", "web"))
+		s.do(promote(prod))
+		s.do(updateRole("web", webSelector, "web"))
+		s.expectConflict(setSecret(prod, "w", "hunter2"), refusal)
+		s.do(promote(prod))
+		s.do(setSecret(prod, "w", "hunter2"))
+	})
+}
+
+func TestLabelCannotReachSecretsThroughAnOlderSelector(t *testing.T) {
+	s := newShop(t)
+	s.do(site(createRole("vault", "label.tier:vault"), setSecret(rolePath("vault"), "w", "hunter2")))
+	s.addHost("Prod", "vault1", "vault")
+	s.do(install(s.machine("vault1"), "web"))
+	s.hold(updateRole("vault", "label.tier:safe"))
+
+	s.write("POST", "/users/", object{"username": "dev", "password": password})
+	s.write("PUT", prod+"/groups/users", object{"users": []object{{"username": "dev"}}})
+	s.user = "dev"
+	s.start(setTier(s.p2, "other"))
+	if got := s.try(setTier(s.p1, "vault")); !strings.Contains(got.message(), "has secrets that you may not see") {
+		t.Errorf("the label is answered with %d %s", got.status, got.body)
+	}
+}

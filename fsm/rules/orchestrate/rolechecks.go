@@ -2,6 +2,7 @@ package orchestrate
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -18,8 +19,12 @@ import (
 // write of every request, so that no route can bypass it. It can fail with an Invalid or Conflict error.
 func CheckRoles(tx *state.Tx, orgID string) error {
 	// There is nothing to check if the write was unrelated or deleted the organization, or if no role assigns anything.
-	if isApplyingSite(tx) || !mayAffectRoles(tx) || !lookup.OrganizationExists(tx.Untracked(), orgID) ||
-		!state.Any[model.RoleRow](tx, model.AssignedRolesOf(orgID)) {
+	if isApplyingSite(tx) || !mayAffectRoles(tx) || !lookup.OrganizationExists(tx.Untracked(), orgID) {
+		return nil
+	}
+
+	hasRoles := func(r state.Reader) bool { return state.Any[model.RoleRow](r, model.AssignedRolesOf(orgID)) }
+	if !slices.ContainsFunc(revision.Versions(tx, orgID), hasRoles) {
 		return nil
 	}
 
@@ -94,19 +99,56 @@ func checkRoles(tx *state.Tx, orgID string) error {
 		if role.Err != nil {
 			return model.Errorf(model.Invalid, "the selector of the role %q would not work: %v", role.Name, role.Err)
 		}
+	}
 
+	if exposure := exposedByRole(tx, orgID); exposure != "" {
+		return model.Errorf(model.Conflict, "%s: select only by env: and label.KEY:", exposure)
+	}
+
+	if err := checkOlderRoles(tx, orgID); err != nil {
+		return err
+	}
+
+	return checkRoleSettings(tx, matcher)
+}
+
+// exposedByRole describes a secret that a machine could obtain by selecting itself into a role of r, or returns "".
+func exposedByRole(r state.Reader, orgID string) string {
+	for _, role := range roleMatcher(r, orgID).Roles {
 		if role.Untrusted == "" {
 			continue
 		}
 
-		if secrets := plan.RoleSecrets(tx, role.RoleRow); len(secrets) > 0 {
-			return model.Errorf(model.Conflict,
-				"the role %q selects by %s, which a machine can choose, so it may not give %s: select only by env: and label.KEY:",
+		if secrets := plan.RoleSecrets(r, role.RoleRow); len(secrets) > 0 {
+			return fmt.Sprintf("the role %q selects by %s, which a machine can choose, so it may not give %s",
 				role.Name, role.Untrusted, secrets[0].What)
 		}
 	}
 
-	return checkRoleSettings(tx, matcher)
+	return ""
+}
+
+// checkOlderRoles returns a Conflict error if a role would expose a secret to the hosts that lack some revision. A
+// selector and a secret are different rows, so one can be released while the other is held.
+func checkOlderRoles(r state.Reader, orgID string) error {
+	versions := revision.Versions(r, orgID)
+	hasUntrusted := slices.ContainsFunc(versions, func(version state.Reader) bool {
+		return slices.ContainsFunc(roleMatcher(version, orgID).Roles, func(role fleet.AssignedRole) bool {
+			return role.Untrusted != ""
+		})
+	})
+	if !hasUntrusted {
+		return nil
+	}
+
+	for _, version := range slices.Concat(versions[1:], revision.WithoutEachRollout(r, orgID)) {
+		if exposure := exposedByRole(version, orgID); exposure != "" {
+			return model.Errorf(model.Conflict, "on the hosts that lack a revision, %s: "+
+				"finish, revert or promote the revisions of that role first", exposure)
+		}
+	}
+
+	return nil
 }
 
 // checkRoleSettings returns Conflict if a setting that the transaction wrote to a role disagrees with another role of
@@ -151,6 +193,12 @@ func checkNoCommonHost(r state.Reader, a, b *model.RoleRow) error {
 // RoleGuard keeps a user from putting a host into a role whose secrets the user may not see, because they could then
 // read the secrets on that host. It is not safe for concurrent use.
 type RoleGuard struct {
+	r        state.Reader
+	versions []*roleVersion
+}
+
+// roleVersion checks the roles as some hosts have them.
+type roleVersion struct {
 	r       state.Reader
 	see     plan.See
 	matcher *fleet.RoleMatcher
@@ -159,31 +207,47 @@ type RoleGuard struct {
 
 // NewRoleGuard returns a RoleGuard for a user whose permissions are described by see.
 func NewRoleGuard(r state.Reader, orgID string, see plan.See) *RoleGuard {
-	return &RoleGuard{r, see, roleMatcher(r, orgID), map[string][]plan.RoleSecret{}}
+	g := &RoleGuard{r: r}
+	for _, version := range revision.Versions(r, orgID) {
+		g.versions = append(g.versions,
+			&roleVersion{version, see, roleMatcher(version, orgID), map[string][]plan.RoleSecret{}})
+	}
+
+	return g
 }
 
 // CheckHost returns Forbidden if changing a host from old to updated makes it match a role with secrets that the user
-// may not see. old is nil for a new host. The rows do not have to be stored.
+// may not see, in any version that hosts have. old is nil for a new host. The rows do not have to be stored.
 func (g *RoleGuard) CheckHost(old, updated *model.HostRow) error {
-	var before map[string]fleet.Match
-	if old != nil {
-		before = g.matcher.Match(g.r, old)
+	for _, version := range g.versions {
+		if err := version.checkHost(old, updated); err != nil {
+			return err
+		}
 	}
 
-	after := g.matcher.Match(g.r, updated)
-	for _, role := range g.matcher.Roles {
+	return nil
+}
+
+func (v *roleVersion) checkHost(old, updated *model.HostRow) error {
+	var before map[string]fleet.Match
+	if old != nil {
+		before = v.matcher.Match(v.r, old)
+	}
+
+	after := v.matcher.Match(v.r, updated)
+	for _, role := range v.matcher.Roles {
 		if after[role.ID] != fleet.Matches || before[role.ID] == fleet.Matches {
 			continue
 		}
 
-		if _, known := g.secrets[role.ID]; !known {
-			g.secrets[role.ID] = plan.RoleSecrets(g.r, role.RoleRow)
+		if _, known := v.secrets[role.ID]; !known {
+			v.secrets[role.ID] = plan.RoleSecrets(v.r, role.RoleRow)
 		}
 
-		for _, secret := range g.secrets[role.ID] {
+		for _, secret := range v.secrets[role.ID] {
 			// An environment's secret reaches only the hosts in that environment.
 			reachesHost := secret.Owner.Level != model.LevelEnvironment || secret.Owner.ID == updated.EnvID()
-			if reachesHost && !g.see(secret.Owner, true) {
+			if reachesHost && !v.see(secret.Owner, true) {
 				return model.Errorf(model.Forbidden, "this would put a host into the role %q, which has secrets that you may "+
 					"not see: ask an administrator of the organization", role.Name)
 			}

@@ -121,6 +121,26 @@ func versionsOf(r state.Reader, orgID string, track model.TrackID) []state.Reade
 	return versions
 }
 
+// WithoutEachRollout returns, for each track and each of its open rollouts, the state of a host that has had its turn
+// in all the other open rollouts.
+func WithoutEachRollout(r state.Reader, orgID string) (versions []state.Reader) {
+	r = Latest(r)
+	for _, track := range TrackIDs(r, orgID) {
+		var open []string
+		for _, u := range ListUnreleased(r, orgID) {
+			if u.Open && AppliesTo(u, track) {
+				open = append(open, u.Rollout)
+			}
+		}
+
+		for i := range open {
+			versions = append(versions, At(r, orgID, track, slices.Concat(open[:i], open[i+1:])...))
+		}
+	}
+
+	return versions
+}
+
 // AppliesTo reports whether unreleased revisions are part of the views of a track's hosts. The ones that edit the
 // latest state always are, although the track may hold its own version of their rows.
 func AppliesTo(u *model.UnreleasedRow, track model.TrackID) bool {
