@@ -18,7 +18,7 @@ import (
 //   - A command with once runs on one host of a role and environment, and no other host goes past it before that.
 //
 // The server fixes a host's place when it lists the host, so the first two are checked only while a rollout is alone.
-// None is checked once Prod has its own track.
+// The third is not checked once Prod has its own track.
 
 func (o *oracle) violatedOrder(format string, args ...any) {
 	o.fatalf("order: %s", fmt.Sprintf(format, args...))
@@ -58,7 +58,9 @@ type place struct {
 func (o *oracle) placeIn(t *trackedRollout, m *machine) (p place, ok bool) {
 	for includes := range o.views(m) {
 		before := stateOf(o.revisions, func(r *revision) bool { return includes(r) && r.rollout != t })
-		after := stateOf(o.revisions, func(r *revision) bool { return includes(r) || r.rollout == t })
+		after := stateOf(o.revisions, func(r *revision) bool {
+			return includes(r) || (r.rollout == t && r.reaches(m.env))
+		})
 		if ok && (!maps.Equal(before, p.before) || !maps.Equal(after, p.after)) {
 			return p, false
 		}
@@ -86,7 +88,7 @@ type places map[*machine]place
 
 // placesIn returns the places of the hosts for which include returns true, or nil if the oracle cannot know them.
 func (o *oracle) placesIn(t *trackedRollout, include func(*machine) bool) places {
-	if !t.isAlone || o.isStaged || o.revisions[len(o.revisions)-1].rollout != t {
+	if !t.isAlone || o.revisions[len(o.revisions)-1].rollout != t {
 		return nil
 	}
 
@@ -264,6 +266,7 @@ func (o *oracle) checkInstallation(m *machine, app string) {
 // migration is an order that runs the command migrate.
 type migration struct {
 	host    *machine
+	env     string // of the host at that time
 	ordinal int    // among the orders of its machine, from 1
 	roles   string // the roles that assign web to the host, or "" if they are not certain
 	schema  string
@@ -274,13 +277,13 @@ func (g migration) hasSucceeded() bool { return g.host.migratedIn[g.ordinal] }
 // checkMigration checks a new order that has the command migrate.
 func (o *oracle) checkMigration(m *machine, steps []step) {
 	stores := slices.IndexFunc(steps, func(s step) bool { return s.isMigration() && s.Verb == "apply" })
-	if stores < 0 || o.isStaged {
+	if stores < 0 {
 		return
 	}
 
-	own := migration{host: m, ordinal: m.orders + 1, roles: o.rolesWithWeb(m), schema: steps[stores].schema()}
+	own := migration{host: m, env: m.env, ordinal: m.orders + 1, roles: o.rolesWithWeb(m), schema: steps[stores].schema()}
 	same := slices.DeleteFunc(slices.Clone(o.migrations), func(earlier migration) bool {
-		return earlier.host.env != m.env || earlier.schema != own.schema
+		return earlier.env != m.env || earlier.schema != own.schema
 	})
 	if !slices.ContainsFunc(steps, func(s step) bool { return s.isMigration() && s.Verb == "act" }) {
 		o.seen["skipped migration"]++
