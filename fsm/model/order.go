@@ -15,6 +15,8 @@ type HostOrder struct {
 	After []string `json:"after,omitempty"` // the roles that those come after, directly or indirectly
 	Gains []string `json:"gains,omitempty"` // the roles that it gains in its turn
 	Loses []string `json:"loses,omitempty"` // the roles that it loses in its turn
+	// Reorders is set if its turn changes After.
+	Reorders bool `json:"reorders,omitempty"`
 	// Needs has the roles that must already work on some host before this host can install the roles that it gains.
 	Needs []string `json:"needs,omitempty"`
 	// Leaves has the selectors of the host lists that it must leave before its turn.

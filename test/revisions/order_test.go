@@ -466,3 +466,13 @@ func TestPromotionKeepsTheOrderAndMigratesOncePerEnvironment(t *testing.T) {
 	s.expectMigrations("sa: migrate x2", "a1: migrate x2")
 	s.expectOrder("sz: write /etc/db D2", "sa: migrate", "z1: write /etc/db D2", "a1: migrate", "a2: write /etc/app A2")
 }
+
+func TestRemovingAfterFreesAWaitingCanary(t *testing.T) {
+	s, _, _, _ := newStack(t)
+	s.do(setTemplate("app", "A2"))
+	sa := s.addHost("Staging", "sa", "app")
+	s.expectHostWaiting(sa, "has installed the role db")
+
+	s.expectState(s.do(site(setAfter("app"), setTemplate("app", "A3")).with("canary=sa")), model.RolloutSucceeded)
+	s.expectFile("app", "A3", sa)
+}

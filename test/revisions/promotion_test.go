@@ -681,3 +681,12 @@ func TestPartialPromotionKeepsTheSettingsThatAHostHasBroughtAlong(t *testing.T) 
 	s.expectFile("motd", "M2", s.s1)
 	s.expectFile("web", "T1 own w1", s.s1)
 }
+
+func TestRolloutThatAReturnHasUndoneCannotBeReverted(t *testing.T) {
+	s := newStagedShop(t)
+	earlier := s.now()
+	s.do(set(org, "v", "v2"))
+	id := s.do(promote(prod))
+	s.do(revertTo(prod, earlier))
+	s.expectConflict(control(id, "revert"), "already reverted")
+}

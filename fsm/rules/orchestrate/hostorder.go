@@ -80,6 +80,8 @@ func (o *Roster) OrderIn(ro *model.RolloutRow, hostID string) *model.HostOrder {
 		return nil
 	}
 
+	order.Reorders = !slices.Equal(order.After, rolesBefore(was, lookup.Roles(was, old.Roles)...))
+
 	// The turn also takes over an installation that is still waiting.
 	installing := order.Gains
 	if RoleWaitReason(o.r, hostID) != "" && ChangesRoles(order) {
@@ -90,9 +92,9 @@ func (o *Roster) OrderIn(ro *model.RolloutRow, hostID string) *model.HostOrder {
 	return order
 }
 
-// ChangesRoles reports whether a host gains or loses a role in its turn. order may be nil.
+// ChangesRoles reports whether a host's turn changes its roles, or the roles that those come after. order may be nil.
 func ChangesRoles(order *model.HostOrder) bool {
-	return order != nil && len(order.Gains)+len(order.Loses) > 0
+	return order != nil && (len(order.Gains)+len(order.Loses) > 0 || order.Reorders)
 }
 
 // MustFollow returns the ID of a role that makes a host wait for another host of its environment, or "". isMove is set

@@ -693,15 +693,21 @@ func unmarkReverted(tx *state.Tx, u *model.UnreleasedRow) error {
 func RevertRevisions(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
 	tx.AllowLarge() // as the site that made the revisions could
 	tx.Note(historyOnly{})
+	hasEffect := false
 	for _, id := range slices.Backward(ids) {
 		row, ok := state.Get[model.RevisionRow](tx, model.RevisionKey(ro.OrgID, id))
 		if !ok {
 			return model.Errorf(model.Conflict, "the revision has expired: make the opposite change instead")
 		}
 
+		hasEffect = hasEffect || row.RevertedBy == ""
 		if err := revertRevision(tx, row); err != nil {
 			return err
 		}
+	}
+
+	if !hasEffect {
+		return model.Errorf(model.Conflict, "its revisions were already reverted: see muster revision list")
 	}
 
 	if _, err := BeginRollout(tx, ro, waves); err != nil {
