@@ -262,6 +262,7 @@ func (o *oracle) edit(rows desired, w waves) response {
 	req := requests[0]
 	if len(requests) > 1 {
 		req = site(requests...)
+		req.body.(object)["override"] = o.overrides
 	}
 
 	result := o.attempt(req.with(w.query()))
@@ -408,7 +409,10 @@ func (o *oracle) control(id, verb string, w waves) string {
 		t.isResumed = true
 		t.holds = nil
 		t.state = model.RolloutRunning
-		o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool { return q.revision.rollout == t })
+		o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool {
+			// A promotion with an override carries the value of a canceled one.
+			return q.revision.rollout == t || slices.Contains(slices.Collect(maps.Values(t.rows())), q.token)
+		})
 	case "cancel":
 		t.cancel()
 	case "revert":
@@ -668,7 +672,14 @@ func (o *oracle) correctMistakes() {
 	}
 
 	o.log = append(o.log, fmt.Sprintf("    write %v", corrections))
-	if result := o.edit(corrections, waves{}); !result.isSuccess() {
+	result := o.edit(corrections, waves{})
+	for number := overrideIn(result); number != 0 && !slices.Contains(o.overrides, number); number = overrideIn(result) {
+		// The harmless value of a role is also in the revision that has reverted its harmful one.
+		o.overrides = append(o.overrides, number)
+		result = o.edit(corrections, waves{})
+	}
+
+	if !result.isSuccess() {
 		o.violated(9, "the correction is refused: %s", result.body)
 	}
 
@@ -691,7 +702,11 @@ func (o *oracle) correction(of row, number int) string {
 func (o *oracle) unblockRollouts(mayRetry bool) (found bool) {
 	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
 		verb := map[model.RolloutState]string{model.RolloutPaused: "resume", model.RolloutStopped: "retry"}[open.State]
-		if verb == "" && !strings.Contains(open.Reason, "no reachable host provides") {
+
+		// A host that has moved to Prod may wait for a role there, until the correction is promoted.
+		awaitsMovedHost := o.isStaged && strings.Contains(open.Reason, "must go first are unreachable") &&
+			slices.ContainsFunc(o.machines, func(m *machine) bool { return m.waitsForRole })
+		if verb == "" && !awaitsMovedHost && !strings.Contains(open.Reason, "no reachable host provides") {
 			continue
 		}
 

@@ -476,3 +476,15 @@ func TestRemovingAfterFreesAWaitingCanary(t *testing.T) {
 	s.expectState(s.do(site(setAfter("app"), setTemplate("app", "A3")).with("canary=sa")), model.RolloutSucceeded)
 	s.expectFile("app", "A3", sa)
 }
+
+func TestRemovingAfterFreesAHostThatWaitsInAnotherRollout(t *testing.T) {
+	s, _, _, _ := newStack(t)
+	s.do(setTemplate("app", "A2"))
+	sa := s.addHost("Staging", "sa", "app")
+	late := s.do(set(org, "v", "v2").with("batch=1"))
+	s.do(setTemplate("motd", "M2").with("batch=1"))
+
+	s.expectState(s.do(site(setAfter("app"), setTemplate("app", "A3")).with("batch=1")), model.RolloutSucceeded)
+	s.expectState(late, model.RolloutSucceeded)
+	s.expectFile("app", "A3", sa)
+}

@@ -690,3 +690,12 @@ func TestRolloutThatAReturnHasUndoneCannotBeReverted(t *testing.T) {
 	s.do(revertTo(prod, earlier))
 	s.expectConflict(control(id, "revert"), "already reverted")
 }
+
+func TestActionThatOnlyWaitsForPromotionHasARollout(t *testing.T) {
+	s := newStagedShop(t)
+	s.hold(set(s.p1.path(), "v", "held"))
+	s.do(updateRole("web", "env:Prod", "web"))
+	id := s.do(action("label.tier:web", "set", object{"key": "v", "value": "all"}))
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectNever("all", s.p1, s.p2, s.p3)
+}

@@ -178,6 +178,7 @@ func (o *oracle) promote(omitted int, overrides bool, w waves) string {
 		return ""
 	}
 
+	o.omitKeptHotfixes(rows, later, overridden)
 	if fix := o.replacedHotfix(rows); fix != nil && !slices.Contains(overridden, fix) {
 		o.fatalf("silent undo: the promotion replaces the hotfix %d", fix.number)
 	}
@@ -191,6 +192,20 @@ func (o *oracle) promote(omitted int, overrides bool, w waves) string {
 	added.route = promoted
 	o.recordWrite(added, result.rollout(), w)
 	return result.rollout()
+}
+
+// omitKeptHotfixes deletes the hosts' own rows from a promotion that only an omitted revision has made the same as a
+// hotfix. Unless it is overridden, Prod keeps such a row.
+func (o *oracle) omitKeptHotfixes(rows desired, omitted, overridden []*revision) {
+	head := o.prodHead()
+	for _, r := range omitted {
+		for written, value := range r.rows {
+			fix := o.replacedHotfix(desired{written: value})
+			if o.machine(written.owner) != nil && value == head[written] && fix != nil && !slices.Contains(overridden, fix) {
+				delete(rows, written)
+			}
+		}
+	}
 }
 
 // changesTo returns the rows in which a state differs from Prod's, apart from the rows of Staging.
@@ -213,8 +228,8 @@ func (o *oracle) changesTo(target desired) desired {
 func (o *oracle) attemptWithOverrides(req request, overrides bool) (result response, overridden []*revision) {
 	for {
 		result = o.attempt(req)
-		match := regexp.MustCompile(`--override (\d+)`).FindStringSubmatch(result.message())
-		if result.isSuccess() || match == nil {
+		number := overrideIn(result)
+		if number == 0 {
 			return result, overridden
 		}
 
@@ -226,11 +241,19 @@ func (o *oracle) attemptWithOverrides(req request, overrides bool) (result respo
 			return result, nil
 		}
 
-		var number int
-		_, _ = fmt.Sscan(match[1], &number) // it has only digits
 		overridden = append(overridden, o.numbered[number])
-		req = req.with("override=" + match[1])
+		req = req.with(fmt.Sprint("override=", number))
 	}
+}
+
+// overrideIn returns the number of the revision that a refusal suggests to override, or 0.
+func overrideIn(result response) (number int) {
+	match := regexp.MustCompile(`--override (\d+)`).FindStringSubmatch(result.message())
+	if !result.isSuccess() && match != nil {
+		_, _ = fmt.Sscan(match[1], &number) // it has only digits
+	}
+
+	return number
 }
 
 // replacedHotfix returns a hotfix since the last promotion whose value Prod still has in one of the rows, or nil.

@@ -108,8 +108,13 @@ func (w World) startAsEdit(
 	preview.Description = ro.Title
 	ro.Action = nil
 	ro.Subjects = nil
-	_, err = orchestrate.BeginRollout(tx, ro, waves)
-	return preview, err
+	isStored, err := orchestrate.BeginRollout(tx, ro, waves)
+	if err != nil || isStored {
+		return preview, err
+	}
+
+	// The edit changes no host for now, but the response to an action always names a rollout.
+	return preview, state.Put(tx, ro)
 }
 
 // writeAll runs an action that edits the desired state on each host, without delivering the result. The plan lists the

@@ -555,6 +555,9 @@ func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) strin
 		why := agents.WithheldReason(r, change)
 		isHeld := why != "" && isUnsent(change)
 		switch takesTurn := s.Unreleased && row.State != model.RolloutRunning; {
+		case waitsForRole(change):
+			// This turn may end the wait, and no other rollout can send the change until then.
+			return ""
 		case isHeld && row.State != model.RolloutRunning && orchestrate.IsHeldByOther(r, change, s.RolloutRow):
 			// The turn would send the other rollout's values too, beyond that rollout's batch size.
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
