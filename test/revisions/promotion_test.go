@@ -699,3 +699,14 @@ func TestActionThatOnlyWaitsForPromotionHasARollout(t *testing.T) {
 	s.expectState(id, model.RolloutSucceeded)
 	s.expectNever("all", s.p1, s.p2, s.p3)
 }
+
+func TestPromotionRemovesARoleWhoseApplicationWasInstalledAndUninstalledMeanwhile(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(site(setTier(s.p1, "none"), setTemplate("motd", "M2")))
+	s.do(site(install(s.p1, "web"), setTemplate("motd", "M3")))
+	s.do(site(uninstall(s.p1, "web"), setTemplate("motd", "M4")))
+	s.expectFile("web", "T1 v1 w1", s.p1)
+
+	s.do(promote(prod))
+	s.expectFile("web", "", s.p1)
+}

@@ -216,5 +216,14 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 
 	noteOptions(tx, orgID, options)
 	deleteRow(tx, installed)
-	return nil
+	if !slices.Contains(lookup.Membership(tx, hostID).AppIDs, installed.AppID) {
+		return nil
+	}
+
+	// The host has yet to receive the revision that takes it out of a role, and has the application until then.
+	assigned := newContext(tx, orgID, hostID, installed.AppID)
+	assigned.ByRole = true
+	assigned.Position = installed.Position
+	assigned.Version = installed.Version + 1
+	return state.Put(tx, assigned)
 }
