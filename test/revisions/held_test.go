@@ -317,3 +317,14 @@ func TestLabelCannotReachSecretsThroughAnOlderSelector(t *testing.T) {
 		t.Errorf("the label is answered with %d %s", got.status, got.body)
 	}
 }
+
+func TestCanaryCoversHostsThatADeferredPlanIsAboutToGiveTheApplication(t *testing.T) {
+	s := newShop(t)
+	s.do(site(createApplication(application("db")), setTemplate("db", "D1")))
+	s.deferPlans = true
+	s.start(createRole("db", "env:Prod", "db"))
+	s.deferPlans = false
+
+	s.expectState(s.do(setTemplate("db", "D2 "+bad).with("canary=p1")), model.RolloutStopped)
+	s.expectFile("db", "D1", s.p2, s.p3)
+}

@@ -378,6 +378,11 @@ func (o *oracle) observeTurns(t *trackedRollout) {
 			}
 		}
 
+		// A check can also fail by expiring, which the machine never learns.
+		if h.State == model.RolloutFailed {
+			o.machine(h.Host).hasFailed = true
+		}
+
 		t.hosts[h.Host] = h.State
 	}
 
@@ -405,7 +410,6 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	canary := t.hosts[t.waves.canary]
 	awaitsCanary := canary != "" && canary != model.RolloutSucceeded && canary != model.RolloutSkipped
 	reason := ""
-	hasFailed := m.hasFailed || slices.Contains(t.failedBefore, m.name) // a check can fail by expiring
 	awaitsRecovery := slices.ContainsFunc(t.failedBefore, func(host string) bool {
 		return t.hosts[host] != model.RolloutSucceeded
 	})
@@ -420,7 +424,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		// Resuming continues without the hosts that the rollout was waiting for.
 	case t.waves.batch > 0 && running > t.waves.batch:
 		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
-	case awaitsRecovery && !hasFailed && !o.mayPrecedeRecovery(t, m):
+	case awaitsRecovery && !m.hasFailed && !o.mayPrecedeRecovery(t, m):
 		o.violated(5, "%s has its turn for revision %d before %v have passed", m.name, last.number, t.failedBefore)
 	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m) && !o.mayPrecede(t, m, t.waves.canary):
 		reason = "the canary is " + string(canary)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
@@ -437,7 +438,7 @@ func FindHosts(tx *state.Tx, u *model.UnreleasedRow) ([]string, error) {
 		case listed || !HasMachine(r, id):
 		case FailingIn(r, ro, id) == model.FailingThis:
 			failing = append(failing, id)
-		case Affects(r, u, id):
+		case Affects(r, u, id) || awaitsRoles(tx, u.OrgID, id):
 			affected = append(affected, id)
 		}
 	}
@@ -463,13 +464,24 @@ func FindHosts(tx *state.Tx, u *model.UnreleasedRow) ([]string, error) {
 	return model.Union(failing), nil
 }
 
+// awaitsRoles reports whether a deferred plan has yet to change a host's roles or installations. Until then, its stored
+// rows cannot tell whether a revision affects it.
+func awaitsRoles(tx *state.Tx, orgID, hostID string) bool {
+	return slices.ContainsFunc(document.UpcomingPlans(tx.Untracked(), orgID, hostID), func(p *model.DeferredPlan) bool {
+		return mayChangeRoles(p) && isOutdated(tx, deferredMove(tx, p), hostID)
+	})
+}
+
+func mayChangeRoles(p *model.DeferredPlan) bool { return p.Delta.Roles || len(p.Delta.HostIDs) > 0 }
+
 // candidatesFor returns the hosts whose turn in an open rollout may change something.
 func candidatesFor(tx *state.Tx, u *model.UnreleasedRow) []string {
 	r := tx.Untracked()
 	released := revision.At(r, u.OrgID, u.Track)
 	delta := revision.DeltaOf(released, revision.At(r, u.OrgID, u.Track, u.Rollout), u.OrgID, revision.RowsOf(r, u))
 	delta.WriteOptions = u.Options
-	if delta.Roles {
+	deferred := state.List[model.DeferredPlan](r, model.DeferredPlansOf(u.OrgID))
+	if delta.Roles || slices.ContainsFunc(deferred, mayChangeRoles) {
 		// Matching every host is expensive, so wait until the organization may start such work.
 		state.Admit(tx, u.OrgID)
 		return state.Keys[model.HostRow](r, model.HostsOfOrganization(u.OrgID))
