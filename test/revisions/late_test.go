@@ -248,3 +248,14 @@ func TestRolloutWithARepairedCanarySucceedsAfterAResume(t *testing.T) {
 	s.expectFile("web", "T2 x1", s.machines...)
 	s.expectState(id, model.RolloutSucceeded)
 }
+
+func TestOfflineHostThatRegainsARoleGetsWhatChangedInBetween(t *testing.T) {
+	s := newShop(t)
+	s.setOffline(s.p3, true)
+	s.do(setTier(s.p3, "none"))
+	s.do(set(org, "v", "v2"))
+	s.do(setTier(s.p3, "web"))
+	s.reconnect(s.p3)
+	s.expectFile("web", "T1 v2 w1", s.p3)
+	s.expectNever("uninstall", s.p3)
+}

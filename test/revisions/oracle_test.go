@@ -41,6 +41,7 @@ type revision struct {
 	releasedAt int // the number of the newest revision at its release
 	isCanceled bool
 	isRevert   bool
+	isUndone   bool            // Prod has returned to a time before it
 	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
 
 	// turns has the hosts that had their turn. A host that was skipped has the value false, because its view may or may
@@ -313,7 +314,7 @@ func (o *oracle) observeLateHosts(t *trackedRollout) {
 
 	t.holds = map[string]bool{}
 	for _, h := range o.rolloutHosts(t.id) {
-		if h.State == model.RolloutPending && (t.isPaused || h.Wave == 0) {
+		if h.State == model.RolloutPending && len(h.Changes) > 0 && (t.isPaused || h.Wave == 0) {
 			o.seen["late host held"]++
 			t.holds[h.Host] = true
 		}

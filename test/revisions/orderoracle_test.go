@@ -305,14 +305,23 @@ func (o *oracle) checkMigration(m *machine, steps []step) {
 }
 
 // rolesWithWeb returns the roles that assign web to a host, or "" if there are none or its possible views disagree.
+// Earlier views count too, because an unsent change keeps the roles with which it was planned.
 func (o *oracle) rolesWithWeb(m *machine) string {
-	found := map[string]bool{}
-	for includes := range o.views(m) {
-		state := stateOf(o.revisions, includes)
-		found[strings.Join(slices.DeleteFunc(state.rolesOf(m), func(role string) bool {
+	rolesIn := func(state desired) string {
+		return strings.Join(slices.DeleteFunc(state.rolesOf(m), func(role string) bool {
 			_, apps := parseRole(state[row{roleRow, "", role}])
 			return !slices.Contains(apps, "web")
-		}), " ")] = true
+		}), " ")
+	}
+
+	found := map[string]bool{}
+	for includes := range o.views(m) {
+		found[rolesIn(stateOf(o.revisions, includes))] = true
+		for end := range o.revisions {
+			if earlier := rolesIn(stateOf(o.revisions[:end], includes)); earlier != "" {
+				found[earlier] = true
+			}
+		}
 	}
 
 	if len(found) > 1 {

@@ -261,7 +261,7 @@ func (o *oracle) replacedHotfix(rows desired) *revision {
 	remaining := maps.Clone(rows)
 	for _, r := range slices.Backward(o.revisions) {
 		switch {
-		case r.isCanceled || !r.reaches("Prod"):
+		case r.isCanceled || !r.reaches("Prod") || (r.isUndone && r.route == hotfixed):
 		case r.route == promoted:
 			return nil
 		case r.route == hotfixed && r.rows.overlaps(remaining):
@@ -353,6 +353,10 @@ func (o *oracle) returnTo(then moment, w waves) string {
 
 	directRows := maps.Clone(rows)
 	maps.DeleteFunc(directRows, func(r row, _ string) bool { return !o.wasOnlyWrittenDirectly(r, then) })
+	for _, r := range o.revisions {
+		r.isUndone = !then.released[r]
+	}
+
 	added := o.addRevision(rows)
 	added.route = returned
 	added.directRows = directRows

@@ -128,7 +128,10 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 
 // matchListsAgainstViews computes the host lists that a transaction has written again, now that its revision is hidden
 // from some hosts. A host enters or leaves a list only when it has the labels or roles that cause that.
-func matchListsAgainstViews(tx *state.Tx, orgID string) error {
+//
+// isHeld says that the revision is hidden from all hosts. A list with the same selector then keeps its members, because
+// an update that is due for another reason would otherwise have to wait for the turns of its readers.
+func matchListsAgainstViews(tx *state.Tx, orgID string, isHeld bool) error {
 	for _, written := range state.Changed[model.SettingRow](tx) {
 		if written.New == nil || written.New.Hosts == "" {
 			continue
@@ -141,6 +144,10 @@ func matchListsAgainstViews(tx *state.Tx, orgID string) error {
 		}
 
 		list.Value = value
+		if isHeld && written.Old != nil && written.Old.Hosts == list.Hosts {
+			list.Value = written.Old.Value
+		}
+
 		if err := state.Put(tx, &list); err != nil {
 			return err
 		}

@@ -263,6 +263,10 @@ func (p *hostPlanner) merge(unsent []*model.Change, moves []*move, previous revi
 
 	// The planner must not mistake the old tasks for work that is under way.
 	state.Delete[model.Change](p.tx, change.ID)
+	if stale := p.staleInstallations(slices.Concat(all, moves), previous); stale != nil {
+		moves = append(slices.Clip(moves), stale)
+	}
+
 	scope, was, is := p.views(append(all, moves...))
 	scope.Delta.Unsent = false
 	scope.Delta.ByMachine = false
@@ -276,6 +280,41 @@ func (p *hostPlanner) merge(unsent []*model.Change, moves []*move, previous revi
 	}
 
 	return p.refreshActions(change.OrderNum, previous, is)
+}
+
+// staleInstallations returns a move that applies some applications completely, or nil. These are the ones that an
+// unsent change was about to remove, that the view has again, and that differ from the machine. While the view lacked
+// them, their settings and templates may have changed without a move for this host.
+func (p *hostPlanner) staleInstallations(moves []*move, previous revision.View) *move {
+	_, was, is := p.views(moves)
+	returned := slices.DeleteFunc(plan.ContextsByPosition(is, p.hostID), func(installed *model.ContextRow) bool {
+		_, isOnMachine := state.Find[model.ContextRow](was, model.ContextOf(p.hostID, installed.AppID))
+		_, wasKept := state.Find[model.ContextRow](previous, model.ContextOf(p.hostID, installed.AppID))
+		return !isOnMachine || wasKept
+	})
+
+	applied, ok := state.Get[model.AppliedRow](p.tx, p.hostID)
+	if len(returned) == 0 || !ok {
+		return nil
+	}
+
+	stale := &move{orgID: p.host.OrgID, rows: &state.RowSet{}, isDerived: true}
+	differences := plan.NotApplied(p.tx, applied)
+	for _, installed := range returned {
+		name := lookup.ApplicationName(is, installed.AppID)
+		differs := slices.ContainsFunc(differences, func(d plan.Unapplied) bool { return d.Origin.Application == name })
+
+		// A dry run must not reveal whether a secret differs.
+		if differs || p.tx.IsDryRun() {
+			stale.delta.ForcedApps = model.Union(stale.delta.ForcedApps, []string{installed.AppID})
+		}
+	}
+
+	if len(stale.delta.ForcedApps) == 0 {
+		return nil
+	}
+
+	return stale
 }
 
 // replace gives an unsent change new tasks, or deletes it if there are none.

@@ -237,7 +237,7 @@ func (w *write) hold(
 		return err
 	}
 
-	if err := matchListsAgainstViews(tx, ro.OrgID); err != nil {
+	if err := matchListsAgainstViews(tx, ro.OrgID, true); err != nil {
 		return err
 	}
 

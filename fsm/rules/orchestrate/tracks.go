@@ -56,7 +56,7 @@ func (w *write) route(tx *state.Tx) (_ revision.Diff, err error) {
 		return diff, err
 	}
 
-	return diff, matchListsAgainstViews(tx, w.orgID)
+	return diff, matchListsAgainstViews(tx, w.orgID, false)
 }
 
 // describeRoute records in a new revision which tracks receive it.

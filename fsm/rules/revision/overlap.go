@@ -119,8 +119,16 @@ func Overlapping(r state.Reader, track model.TrackID, diff Diff) (overlapping []
 	}
 
 	own := footprintOf(r, diff)
+	var ids []string
 	for _, u := range unreleased {
 		if u.Track == track && own.overlaps(footprintOf(r, LoadDiff(r, u.OrgID, u.Before, u.After))) {
+			ids = append(ids, u.Revisions...)
+		}
+	}
+
+	// A rollout that was joined stands for its successor, although their combined diff may overlap nothing.
+	for _, u := range unreleased {
+		if u.Track == track && slices.ContainsFunc(u.Revisions, func(id string) bool { return slices.Contains(ids, id) }) {
 			overlapping = append(overlapping, u)
 		}
 	}

@@ -448,7 +448,8 @@ func (s status) queue(r state.Reader, onlyRetries bool) []*model.RolloutHostRow 
 		pending = s.where(s.retries)
 	}
 
-	if first := s.nextToRecover(r); len(first) > 0 {
+	// A host that is retried has had its turn, so it need not wait for the hosts that go first.
+	if first := s.nextToRecover(r); len(first) > 0 && !onlyRetries {
 		pending = s.recoveryQueue(r, pending, first)
 	}
 
