@@ -232,6 +232,20 @@ func TestCanceledPromotionWaitsAgainAndNeedsAnOverride(t *testing.T) {
 	s.expectFile("web", "T2 v1 w1", s.s1)
 }
 
+func TestPromotionTakesACanceledPromotionOffItsCanary(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(set(org, "v", "v2"))
+	s.do(control(s.pauseAfter(s.p1, promote(prod)), "cancel"))
+
+	// Staging takes the change back, so the next promotion has no rows in common with the canceled one.
+	s.do(set(org, "v", "v1"))
+	s.expectFile("web", "T1 v2 w1", s.p1)
+	s.forget()
+	s.do(promote(prod))
+	s.expectFile("web", "T1 v1 w1", s.machines...)
+	s.expectUntouched(s.p2, s.p3)
+}
+
 func TestDirectRolloutContinuesWhenAWaitingRevisionEditsItsSetting(t *testing.T) {
 	s := newStagedShop(t)
 	id := s.pauseAfter(s.p1, set(prod, "v", "v2"))

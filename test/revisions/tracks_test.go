@@ -189,8 +189,23 @@ func (o *oracle) promote(omitted int, overrides bool, w waves) string {
 
 	added := o.addRevision(rows)
 	added.route = promoted
+	added.withdraws = o.canceledPromotions()
 	o.recordWrite(added, result.rollout(), w)
 	return result.rollout()
+}
+
+// canceledPromotions returns the canceled promotions that hosts may still have, with the revisions that joined them.
+func (o *oracle) canceledPromotions() (canceled []*revision) {
+	for _, r := range o.revisions {
+		isWithdrawn := slices.ContainsFunc(o.revisions, func(later *revision) bool {
+			return later.isReleased && slices.Contains(later.withdraws, r)
+		})
+		if r.route == promoted && r.isCanceled && !isWithdrawn {
+			canceled = append(canceled, r.rollout.revisions...)
+		}
+	}
+
+	return canceled
 }
 
 // changesTo returns the rows in which a state differs from Prod's, apart from the rows of Staging.

@@ -41,9 +41,10 @@ func (w *write) withdrawals(tx *state.Tx, diff revision.Diff) (others []*model.U
 		add(UnreleasedIn(tx, diff.OrgID, model.TrackID(track)), func(u *model.UnreleasedRow) bool { return !u.Open })
 	}
 
-	// If one promotion could pass another, a host would have a state that the source has never released.
+	// If one promotion could pass another, a host would have a state that the source has never released. That is
+	// also true of a canceled one, which need not overlap: the source may have taken its changes back.
 	if w.edit != nil && w.edit.kind == model.RevisionPromotion {
-		add(UnreleasedIn(tx, diff.OrgID, w.Track), func(u *model.UnreleasedRow) bool { return u.Open && promotes(tx, u) })
+		add(UnreleasedIn(tx, diff.OrgID, w.Track), func(u *model.UnreleasedRow) bool { return promotes(tx, u) })
 	}
 
 	return others, recorded
