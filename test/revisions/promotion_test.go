@@ -174,6 +174,28 @@ func TestPromotionUpToARevisionLeavesTheLaterOnesWaiting(t *testing.T) {
 	s.expectFile("motd", "M2", s.machines...)
 }
 
+func TestPartialPromotionDoesNotLiftTheGuardOnOtherRevertedPromotions(t *testing.T) {
+	s := newStagedShop(t)
+	earlier := s.now()
+	harmless := s.commit(set(org, "w", "w2"))
+	first := s.commit(promote(prod))
+	s.do(set(org, "v", "v2"))
+	second := s.commit(promote(prod))
+	s.do(revertTo(prod, earlier))
+
+	s.do(promote(prod).with(fmt.Sprint("to=", harmless, "&", override(first))))
+	s.expectFile("web", "T1 v1 w2", s.prodHosts()...)
+	s.expectConflict(promote(prod), fmt.Sprintf("from revision %d, which was reverted", second))
+	s.do(promote(prod).with(override(second)))
+
+	// A complete promotion ends the guard.
+	s.do(set(org, "v", "v3"))
+	s.do(promote(prod))
+	s.do(set(org, "v", "v2"))
+	s.do(promote(prod))
+	s.expectFile("web", "T1 v2 w2", s.prodHosts()...)
+}
+
 func TestPromotionUpToARevisionKeepsOnlyTheSettingsThatWereEditedDirectlySince(t *testing.T) {
 	s := newStagedShop(t)
 	first := s.commit(site(setTemplate("web", "T2 ${v} ${w}"), set(prod, "v", "v2"), set(prod, "w", "w2")))

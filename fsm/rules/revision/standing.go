@@ -14,7 +14,7 @@ import (
 type Standing struct {
 	Waiting  []*model.RevisionRow // revisions of the source that have not been promoted, including open ones
 	Hotfixes []*model.RevisionRow // hotfixes that are in effect
-	Undone   []*model.RevisionRow // revisions of the track that were canceled or reverted
+	Undone   []*model.RevisionRow // canceled or reverted revisions of the track that a promotion could bring back
 }
 
 // StandingOf reads the history back to the last promotion that is in effect in a track.
@@ -22,7 +22,8 @@ func StandingOf(r state.Reader, track *model.TrackRow) (s Standing) {
 	source := SourceOf(r, track.ID)
 	undone := map[string]bool{}
 	var older []string // IDs of waiting revisions from before the last promotion
-	for _, row := range Newest(r, track.OrgID, 0) {
+	last := 0          // number of the last promotion
+	for number, row := range Newest(r, track.OrgID, 0) {
 		if row.ID == track.Since {
 			break
 		}
@@ -33,6 +34,7 @@ func StandingOf(r state.Reader, track *model.TrackRow) (s Standing) {
 
 		if row.Track == track.ID && s.addOwn(row, undone) {
 			older = row.Remaining
+			last = number
 			break
 		}
 	}
@@ -46,6 +48,10 @@ func StandingOf(r state.Reader, track *model.TrackRow) (s Standing) {
 	s.Waiting = append(s.Waiting, slices.DeleteFunc(rowsByID(r, track.OrgID, older), func(row *model.RevisionRow) bool {
 		return row.Canceled
 	})...)
+
+	if last > 0 {
+		s.addEarlierUndone(r, track, last)
+	}
 
 	index := NewIndex(r, track.OrgID)
 	for _, rows := range [][]*model.RevisionRow{s.Waiting, s.Hotfixes, s.Undone} {
@@ -73,6 +79,26 @@ func (s *Standing) addOwn(row *model.RevisionRow, undone map[string]bool) bool {
 	}
 
 	return row.Kind == model.RevisionPromotion
+}
+
+// addEarlierUndone adds the revisions that were undone before the promotion with the number last, as far back as the
+// promotions have omitted something that is still waiting. Nobody has decided yet whether that part may come back.
+func (s *Standing) addEarlierUndone(r state.Reader, track *model.TrackRow, last int) {
+	waiting := IDs(s.Waiting)
+	isWaiting := func(id string) bool { return slices.Contains(waiting, id) }
+	for _, row := range Newest(r, track.OrgID, last+1) {
+		switch {
+		case row.ID == track.Since:
+			return
+		case row.Track != track.ID:
+		case row.Canceled || row.RevertedBy != "":
+			if !slices.Contains(IDs(s.Undone), row.ID) {
+				s.Undone = append(s.Undone, row)
+			}
+		case row.Kind == model.RevisionPromotion && !slices.ContainsFunc(row.Remaining, isWaiting):
+			return
+		}
+	}
 }
 
 // isPromotable reports whether the tracks that are promoted from a revision's track need a promotion to get it.
