@@ -365,6 +365,16 @@ func TestPromotionKeepsAMergedHotfixWithoutAnOverride(t *testing.T) {
 	s.expectFile("other", "new", s.machines...)
 }
 
+func TestGuardOfAHotfixNamesAllItsPartsAndAnOmittedMerge(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(hotfix("Prod", setTemplate("web", "T1 ${v} fixed"), set(org, "v", "fixed")))
+	feature := s.commit(setTemplate("web", "T2 ${v}"))
+	merge := s.commit(setTemplate("web", "T2 ${v} fixed"))
+	s.expectConflict(promote(prod), "files /etc/web of application web")
+	s.expectConflict(promote(prod), "setting v")
+	s.expectConflict(promote(prod).with(fmt.Sprint("to=", feature)), fmt.Sprint("omits revision ", merge))
+}
+
 func TestHotfixChangesNothingThatAllEnvironmentsShare(t *testing.T) {
 	s := newStagedShop(t)
 	for _, write := range []request{

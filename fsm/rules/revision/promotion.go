@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -129,18 +130,41 @@ func (p Promotion) CheckKeepsHotfixes(r state.Reader, source string, override []
 	index := NewIndex(state.Committed(r), p.Diff.OrgID)
 	for _, hotfix := range p.Hotfixes {
 		number := index.Number(hotfix.ID)
-		what := replacedPart(r, p.Diff, LoadDiff(r, hotfix.OrgID, hotfix.Before, hotfix.After))
-		if what != "" && !slices.Contains(override, number) {
-			return model.Errorf(model.Conflict, "this would replace hotfix %d (%s). If %s includes that fix, "+
-				"add --override %[1]d. Otherwise apply the fix there first", number, what, source)
+		fix := LoadDiff(r, hotfix.OrgID, hotfix.Before, hotfix.After)
+		parts := replacedParts(r, p.Diff, fix)
+		if len(parts) == 0 || slices.Contains(override, number) {
+			continue
+		}
+
+		// The override applies to the whole hotfix, so the caller must see everything that it gives up.
+		what := strings.Join(parts, ", ")
+		if merge := p.omittedEditOf(r, fix); merge != nil {
+			return model.Errorf(model.Conflict, "this would replace hotfix %d (%s). The promotion omits revision %d, "+
+				"which changes the same and may be the merge of that fix: promote that revision too. "+
+				"Add --override %[1]d only if the earlier revisions include the whole fix",
+				number, what, index.Number(merge.ID))
+		}
+
+		return model.Errorf(model.Conflict, "this would replace hotfix %d (%s). If %s includes that whole fix, "+
+			"add --override %[1]d. Otherwise apply the fix there first", number, what, source)
+	}
+
+	return nil
+}
+
+// omittedEditOf returns the newest revision that stays waiting and changes something that a hotfix has changed, or nil.
+func (p Promotion) omittedEditOf(r state.Reader, hotfix Diff) *model.RevisionRow {
+	for _, row := range slices.Backward(p.Remaining) {
+		if diff, ok := storedDiff(r, row.OrgID, row.ID); ok && len(replacedParts(r, diff, hotfix)) > 0 {
+			return row
 		}
 	}
 
 	return nil
 }
 
-// replacedPart describes something that both diffs change, or returns "".
-func replacedPart(r state.Reader, diff, hotfix Diff) string {
+// replacedParts describes everything that both diffs change.
+func replacedParts(r state.Reader, diff, hotfix Diff) (parts []string) {
 	for _, name := range hotfix.Names() {
 		if !diff.Before.Has(name) {
 			continue
@@ -149,12 +173,12 @@ func replacedPart(r state.Reader, diff, hotfix Diff) string {
 		changed := changedParts(r, diff, name)
 		for _, part := range changedParts(r, hotfix, name) {
 			if slices.Contains(changed, part) {
-				return part + diff.Describe(r, name)
+				parts = append(parts, part+diff.Describe(r, name))
 			}
 		}
 	}
 
-	return ""
+	return parts
 }
 
 // changedParts returns the sorted keys of partsOf in which a diff changes a row.

@@ -73,7 +73,7 @@ func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 	e.expectWhile(hosts.Settle, apply, exitDone, "Alpha  waiting for promotion")
 	tuesday := e.db.Local().Now()
 
-	e.expect("promote Alpha --canary h00 --yes", exitConflict, "If Dev includes that fix, add --override "+fix)
+	e.expect("promote Alpha --canary h00 --yes", exitConflict, "If Dev includes that whole fix, add --override "+fix)
 	e.expect("promote Alpha --override "+fix, exitUsage, "--yes")
 	hosts.SetOnline("h01", false)
 	e.expectWhile(hosts.Settle, "promote Alpha --canary h00 --yes --wait --override "+fix, exitWaitOver,
