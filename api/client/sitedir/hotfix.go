@@ -67,7 +67,9 @@ func (h Hotfix) IsEmpty() bool { return len(h.changedUnits()) == 0 }
 //
 // It sets c.Refusal if the environment has another version of something that the hotfix changes. The hotfix would then
 // deliver more than its own edit, or undo another one.
-func (h Hotfix) Restrict(c *SiteComparison, base SiteComparison, environment string) {
+//
+// It returns a description of everything else that the site declares and the environment lacks.
+func (h Hotfix) Restrict(c *SiteComparison, base SiteComparison, environment string) (lacking []string) {
 	changed := h.changedUnits()
 	outdated := map[unit]bool{}
 	for _, d := range base.Differences {
@@ -77,8 +79,18 @@ func (h Hotfix) Restrict(c *SiteComparison, base SiteComparison, environment str
 	}
 
 	restricted := SiteComparison{site: c.site}
+	for _, warning := range c.Warnings {
+		if !slices.Contains(base.Warnings, warning) {
+			restricted.Warnings = append(restricted.Warnings, warning)
+		}
+	}
+
 	for _, d := range c.Differences {
 		isConcerned := d.Action == Create && hasChangedSetting(changed, d.Path)
+		if !isConcerned {
+			lacking = append(lacking, d.lackingIn(environment, changed)...)
+		}
+
 		d.Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f Field) bool { return !changed[unitOf(d.Path, f)] })
 		if !isConcerned && !slices.ContainsFunc(d.units(), func(u unit) bool { return changed[u] }) {
 			continue
@@ -93,6 +105,58 @@ func (h Hotfix) Restrict(c *SiteComparison, base SiteComparison, environment str
 	}
 
 	*c = restricted
+	return lacking
+}
+
+// lackingIn describes the units of a difference that the site declares for an environment and that have a version for
+// each environment, apart from the changed ones.
+func (d *Difference) lackingIn(environment string, changed map[unit]bool) (lacking []string) {
+	if d.Action == Delete || !d.local.isVersionedIn(environment) {
+		return nil
+	}
+
+	// Of these objects, only the settings and labels have versions.
+	isLive := d.local.owner == nil || d.local.Type.Name == "environment" || d.local.Type.Name == "host"
+	if d.Action == Create && !isLive && !changed[unit{path: d.Path}] {
+		return []string{d.Title()}
+	}
+
+	for _, f := range d.Fields {
+		u := unitOf(d.Path, f)
+		isVersioned := !isLive || u.setting != "" || f.Name == "labels"
+		if isVersioned && !f.extra && !changed[u] {
+			lacking = append(lacking, d.describe(u))
+		}
+	}
+
+	return slices.Compact(lacking)
+}
+
+// isVersionedIn reports whether a promotion or a hotfix can change an object, or its settings, for an environment.
+func (o *Object) isVersionedIn(environment string) bool {
+	if o.owner == nil {
+		return true
+	}
+
+	switch o.Type.Name {
+	case "application", "role", "hostgroup":
+		return true
+	case "environment":
+		return o.name == environment
+	case "host", "context":
+		return o.owner.isVersionedIn(environment)
+	}
+
+	return false
+}
+
+// describe names a unit of the difference, such as "setting port of environment Prod".
+func (d *Difference) describe(u unit) string {
+	if u.setting != "" {
+		return "setting " + u.setting + " of " + d.Title()
+	}
+
+	return d.Title()
 }
 
 func hasChangedSetting(changed map[unit]bool, path string) bool {
@@ -106,13 +170,10 @@ func hasChangedSetting(changed map[unit]bool, path string) bool {
 }
 
 func errOtherVersion(d Difference, u unit, environment string) error {
-	what := d.Title()
-	if u.setting != "" {
-		what = "setting " + u.setting + " of " + what
-	}
-
 	return model.Errorf(model.Conflict, "%s has another version of %s than the commit that this hotfix starts from; "+
-		"nothing was done: start from the commit that %[1]s runs, which muster promote lists", environment, what)
+		"nothing was done: start from the commit that %[1]s runs, or from the commit of its unfinished promotion, "+
+		"which muster promote lists. If that version went to %[1]s directly, change it directly again, "+
+		"and omit it from the hotfix", environment, d.describe(u))
 }
 
 // IsPromoted reports whether the tree declares an environment with promoteFrom.

@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"errors"
 	"net/url"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/sitedir"
@@ -37,7 +39,12 @@ func applyHotfix(s *session, env string) ([]sitedir.Difference, error) {
 		concerns: func(h model.HostSummary) bool { return h.Environment == env && local.Concerns(h) },
 	}
 
-	prunedSecrets := c.site.Select(s.on("prune"))
+	s.noteWarnings(c.site.Warnings)
+	if c.site.Refusal == nil {
+		c.site.Refusal = s.checkHotfixIsComplete(c.site)
+	}
+
+	prunedSecrets := c.site.Select(true) // without --prune, a deletion was refused
 	all := c.site.Differences
 	if s.on("dry-run") || s.whole() {
 		if err := s.printDifferences(all); err != nil {
@@ -49,13 +56,75 @@ func applyHotfix(s *session, env string) ([]sitedir.Difference, error) {
 	case c.site.Refusal != nil:
 		return nil, c.site.Refusal
 	case len(all) > 0:
+		if len(c.site.lacking) > 0 {
+			s.note("warning: %s", oneLine(lackingText(c.site)))
+		}
+
 		return s.sendSite(c, prunedSecrets)
+	case len(c.site.lacking) > 0:
+		return nil, model.Errorf(model.Conflict, "%s; nothing was done: promote that, or start from the commit that %s "+
+			"runs. To replace a secret from !env or !file, run muster setting set KEY --secret -E %s",
+			lackingText(c.site), env, model.ShellWord(env))
 	case s.peek("plan") != "":
 		return nil, model.Errorf(model.Conflict, "the plan has changed: %s has this hotfix already; nothing was done", env)
 	}
 
+	if err := s.checkNoneCanceled(latest, local, env); err != nil {
+		return nil, err
+	}
+
 	s.note("%s", oneLine(env+" has this hotfix already"))
 	return nil, nil
+}
+
+// checkHotfixIsComplete returns a Conflict error unless the hotfix delivers exactly the edits up to its commit. The next
+// hotfix starts from that commit, so it could neither deliver an omitted edit nor take back an additional one.
+func (s *session) checkHotfixIsComplete(site *siteComparison) error {
+	if leftovers := site.Leftovers(); len(leftovers) > 0 && !s.on("prune") {
+		names := make([]string, len(leftovers))
+		for i, leftover := range leftovers {
+			names[i] = string(leftover)
+		}
+
+		return model.Errorf(model.Conflict, "this hotfix deletes %s; nothing was done: pass --prune to allow that",
+			strings.Join(names, ", "))
+	}
+
+	if source := site.checkout.Source; source.Dirty && !s.on("dry-run") {
+		return model.Errorf(model.Conflict, "the site has changes that are not in commit %.7s; nothing was done: "+
+			"commit them, because a hotfix is identified by its commit", source.Commit)
+	}
+
+	return nil
+}
+
+// lackingText says in what the environment of a hotfix will still differ from the checkout.
+func lackingText(site *siteComparison) string {
+	return site.hotfix + " differs from this checkout in what no commit of the hotfix edits: " +
+		strings.Join(site.lacking, ", ")
+}
+
+// checkNoneCanceled returns an error if a host still has a canceled hotfix or promotion of an environment.
+func (s *session) checkNoneCanceled(cl *client.Client, local *sitedir.Tree, env string) error {
+	op := client.Op{Name: "revisions.list", Params: map[string]string{"org": local.Organization}}
+	revisions, err := readPages[model.Revision](s, cl, op, 0)
+	if err != nil {
+		return err
+	}
+
+	var canceled model.Rollout
+	for _, rev := range revisions {
+		if rev.Environment == env && rev.State == model.RevisionCanceled {
+			canceled.Revisions = append(canceled.Revisions, rev.Number)
+		}
+	}
+
+	reason, err := s.hostsAheadReason([]model.Rollout{canceled})
+	if err != nil || reason == "" {
+		return err
+	}
+
+	return &statusError{status: exitTasksFailed, err: errors.New(reason)}
 }
 
 // compareHotfix compares a site with an environment's version of the desired state, and keeps only the differences that
@@ -89,8 +158,15 @@ func (s *session) compareHotfix(latest *client.Client, local *sitedir.Tree, env 
 		return c, err
 	}
 
-	before := sitedir.CompareSite(hotfix.Base, c.server, c.site.owners)
-	hotfix.Restrict(&c.site.SiteComparison, before, env)
+	// The site's record lacks what an earlier hotfix has created, and what the latest state has pruned since.
+	owners := c.site.owners
+	if c.server != nil {
+		owners.Exported = c.server.DeclaredIDs(hotfix.Base)
+	}
+
+	before := sitedir.CompareSite(hotfix.Base, c.server, owners)
+	c.site.SiteComparison = sitedir.CompareSite(local, c.server, owners)
+	c.site.lacking = hotfix.Restrict(&c.site.SiteComparison, before, env)
 	c.site.hotfix = env
 	return c, nil
 }

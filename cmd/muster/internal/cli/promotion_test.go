@@ -109,9 +109,11 @@ func TestHotfixSendsOnlyItsOwnEdits(t *testing.T) {
 	// The branch has the unpromoted template, and lacks the manual edit of the port.
 	e.edit("muster.yaml", "hello", "hi")
 	e.commit("Shorten the greeting")
-	e.ok(hotfix)
+	e.expect(hotfix, exitDone, "warning: Alpha differs from this checkout")
 	hosts.Settle()
 	hosts.ExpectFiles("h00", "hello v1 443", "hello v1 8443", "hi v1 8443")
+	e.expect(hotfix, exitConflict, "setting port of environment Alpha")
+	e.expect(hotfix, exitConflict, "application web")
 	e.expectGreeting("hello")
 
 	e.edit("applications/web.yaml", "v2", "v3")
@@ -121,6 +123,69 @@ func TestHotfixSendsOnlyItsOwnEdits(t *testing.T) {
 	e.expect(hotfix, exitConflict, "Alpha has another version of setting port of environment Alpha")
 	e.expect("apply --hotfix Dev -f "+e.folder, exitConflict, "has no promoteFrom")
 	e.expect("apply --hotfix Alpha -f "+e.copyTo("copy").withoutGit().folder, exitUsage, "needs a site in Git")
+}
+
+func TestHotfixNeverOmitsADeletion(t *testing.T) {
+	t.Parallel()
+	e, hosts, _ := stagedShop(t)
+	hotfix := "apply --hotfix Alpha -f " + e.folder
+	e.edit("muster.yaml", "{port: 443}", "{port: 443, greeting: hi}")
+	e.commit("Greet Alpha")
+	e.ok(hotfix)
+	hosts.Settle()
+
+	// The site's record does not have the setting, because a hotfix has created it.
+	e.edit("muster.yaml", "{port: 443, greeting: hi}", "{port: 444}")
+	e.commit("Change the port and drop the greeting")
+	e.refuses(" --hotfix Alpha", exitConflict, "deletes setting greeting of environment Alpha")
+	e.ok(hotfix + " --prune")
+	hosts.Settle()
+	hosts.ExpectFiles("h00", "hello v1 443", "hi v1 443", "hello v1 444")
+	e.expect(hotfix, exitDone, "Alpha has this hotfix already")
+}
+
+func TestHotfixMustBeCommitted(t *testing.T) {
+	t.Parallel()
+	e, _, _ := stagedShop(t)
+	hotfix := "apply --hotfix Alpha -f " + e.folder
+	e.edit("muster.yaml", "hello", "hi")
+	e.ok(hotfix + " --dry-run")
+	e.expect(hotfix, exitConflict, "commit them")
+}
+
+func TestHotfixDoesNotClaimToHaveRotatedASecret(t *testing.T) {
+	t.Parallel()
+	e, hosts, _ := stagedShop(t)
+	e.env["WORD"] = "first secret"
+	e.edit("muster.yaml", "greeting: hello", "greeting: hello\n  word: !env WORD")
+	e.commit("Add a secret")
+	e.ok("apply -f " + e.folder)
+	hosts.Settle()
+	e.ok("promote Alpha --yes")
+
+	hotfix := "apply --hotfix Alpha -f " + e.folder
+	e.expect(hotfix, exitDone, "Alpha has this hotfix already")
+	e.env["WORD"] = "second secret"
+	e.expect(hotfix, exitConflict, "setting word of")
+}
+
+func TestHotfixThatRevertsACanceledOneNamesItsCanary(t *testing.T) {
+	t.Parallel()
+	e, hosts, _ := stagedShop(t)
+	hotfix := "apply --hotfix Alpha -f " + e.folder
+	e.edit("muster.yaml", "hello", "broken")
+	e.commit("Break the greeting")
+	e.ok(hotfix + " --canary h00")
+	hosts.Settle()
+	canceled := e.newestRevision()
+	e.ok("rollout cancel")
+
+	e.edit("muster.yaml", "broken", "hello")
+	e.commit("Restore the greeting")
+	e.expect(hotfix, exitTasksFailed, "is still on Alpha/h00: run muster revert "+canceled)
+	e.ok("revert --yes " + canceled)
+	hosts.Settle()
+	e.expect(hotfix, exitDone, "Alpha has this hotfix already")
 }
 
 func (e exported) withoutGit() exported {

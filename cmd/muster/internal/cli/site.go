@@ -224,7 +224,8 @@ type siteComparison struct {
 	checkout *sitedir.Checkout
 	last     model.SiteApply // the site's last apply; zero if there is none
 	owners   sitedir.Owners
-	hotfix   string // name of the environment that alone receives the differences, or ""
+	hotfix   string   // name of the environment that alone receives the differences, or ""
+	lacking  []string // what that environment lacks of the site, and the hotfix does not deliver
 }
 
 // siteRecords returns the server's records of an organization's sites, or nil if the organization does not exist.
