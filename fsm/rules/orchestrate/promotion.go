@@ -25,19 +25,14 @@ func OwnTrack(r state.Reader, env *model.EnvironmentRow) (*model.TrackRow, error
 }
 
 // Promote copies the released state of a track's source to the track, and begins ro to deliver it. It returns a
-// Conflict error if there is nothing to promote, or if the promotion would replace a hotfix or restore something that
-// was canceled or reverted in the track, unless override has that revision's number.
+// Conflict error if the promotion would replace a hotfix or restore something that was canceled or reverted in the
+// track, unless override has that revision's number.
 func Promote(
 	tx *state.Tx, ro *model.RolloutRow, track *model.TrackRow, p revision.Promotion, override []int, waves model.Waves,
 ) (begun bool, err error) {
 	r := tx.Untracked()
 	target := revision.TrackName(r, track.ID)
 	source := revision.SourceEnvironment(r, track.ID).Name
-	if len(p.Promotes) == 0 && p.Diff.IsEmpty() {
-		return false, model.Errorf(model.Conflict, "nothing to promote: %s has everything that %s has released",
-			target, source)
-	}
-
 	if err := p.CheckKeepsHotfixes(r, source, override); err != nil {
 		return false, err
 	}

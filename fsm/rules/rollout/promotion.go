@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -23,8 +24,8 @@ type PromotionRequest struct {
 // Promote delivers the released state of an environment's source to the environment. It returns the promotion's
 // rollout, which is stored only if begun is true, because a promotion may change no host.
 //
-// Besides the errors of orchestrate.Promote, it returns a Conflict error if the environment has no source, or if a
-// revision is failing or unfinished there.
+// Besides the errors of orchestrate.Promote, it returns a Conflict error if the environment has no source, if a
+// revision is failing or unfinished there, or if there is nothing to promote.
 func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *model.RolloutRow, begun bool, _ error) {
 	track, err := orchestrate.OwnTrack(tx, env)
 	if err != nil {
@@ -36,6 +37,10 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 		return nil, false, err
 	}
 
+	if len(p.Promotes) == 0 && p.Diff.IsEmpty() {
+		return nil, false, model.Errorf(model.Conflict, "nothing to promote: %s", nothingToPromoteReason(tx.Before(), env, p))
+	}
+
 	if err := checkProven(tx.Before(), revision.SourceEnvironment(tx, track.ID), p.Promotes, req.Override); err != nil {
 		return nil, false, err
 	}
@@ -43,6 +48,43 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 	ro := orchestrate.NewRollout(tx, env.OrgID)
 	begun, err = orchestrate.Promote(tx, ro, track, p, req.Override, req.Waves)
 	return ro, begun, err
+}
+
+// nothingToPromoteReason says why a promotion is empty. That need not mean that the hosts have everything.
+func nothingToPromoteReason(r state.Reader, env *model.EnvironmentRow, p revision.Promotion) string {
+	track := revision.TrackOf(r, env.ID)
+	var ids []string
+	for _, u := range orchestrate.UnreleasedIn(r, env.OrgID, track) {
+		if u.Open {
+			ids = append(ids, u.Rollout)
+		}
+	}
+
+	if last, _ := revision.Running(r, env.OrgID, track, 0); last != nil {
+		ids = append(ids, last.Rollout)
+	}
+
+	for _, id := range ids {
+		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(env.OrgID, id))
+		if ok && (ro.Unreleased || load(r, ro).isUnfinished(r)) {
+			return fmt.Sprintf("%s has released nothing new, but rollout %s has not succeeded on all hosts of %s: "+
+				"see muster rollout show %[2]s", env.PromoteFrom, id, env.Name)
+		}
+	}
+
+	if len(p.Remaining) > 0 {
+		return fmt.Sprintf("%s has not released its newest revisions: see muster rollout show %s",
+			env.PromoteFrom, p.Remaining[0].Rollout)
+	}
+
+	return fmt.Sprintf("%s has everything that %s has released", env.Name, env.PromoteFrom)
+}
+
+// isUnfinished reports whether a host of a rollout has yet to finish its turn, or has failed it and is still failing.
+func (s status) isUnfinished(r state.Reader) bool {
+	return s.planning || slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		return row.State.Open() || (row.State == model.RolloutFailed && hasFailures(r, row.HostID))
+	})
 }
 
 // checkProven returns a Conflict error if a released revision is failing or unfinished on the hosts of an environment,

@@ -77,8 +77,8 @@ func applyHotfix(s *session, env string) ([]sitedir.Difference, error) {
 	return nil, nil
 }
 
-// checkHotfixIsComplete returns a Conflict error unless the hotfix delivers exactly the edits up to its commit. The next
-// hotfix starts from that commit, so it could neither deliver an omitted edit nor take back an additional one.
+// checkHotfixIsComplete returns a Conflict error unless the hotfix delivers exactly the edits up to its commit. The
+// next hotfix starts from that commit, so it could neither deliver an omitted edit nor take back an additional one.
 func (s *session) checkHotfixIsComplete(site *siteComparison) error {
 	if leftovers := site.Leftovers(); len(leftovers) > 0 && !s.on("prune") {
 		names := make([]string, len(leftovers))

@@ -159,6 +159,7 @@ func listTracks(s *session) error {
 		items[i] = model.ToJSON(track)
 		if s.tabular() {
 			items[i] = trackRow(track)
+			s.writeUnfinished(&waiting, params["org"], track)
 			writeWaiting(&waiting, track)
 		}
 	}
@@ -193,6 +194,40 @@ func trackRow(track model.Track) json.RawMessage {
 	}
 
 	return model.ToJSON(row)
+}
+
+// writeUnfinished describes the rollout that keeps the hosts of an environment with promoteFrom from having what was
+// promoted, if there is one.
+func (s *session) writeUnfinished(b *strings.Builder, org string, track model.Track) {
+	id := track.Rollout
+	if id == "" && track.Revision != nil {
+		id = track.Revision.Rollout
+	}
+
+	if id == "" || track.PromoteFrom == "" {
+		return
+	}
+
+	// The rollout may have expired, or the user may read none of its hosts.
+	progress, err := s.cl.GetRollout(s.ctx, org, id)
+	ro := progress.Rollout
+	if err != nil || (ro.Released && ro.Counts.Succeeded+ro.Counts.Skipped == ro.Hosts) {
+		return
+	}
+
+	fmt.Fprintf(b, "\n%s\n", oneLine("Unfinished in "+track.Environment+": "+ro.Description))
+	fmt.Fprintf(b, "  %s\n", oneLine("rollout "+id+": "+progressText(ro)))
+	if track.Rollout == "" || len(ro.Revisions) == 0 {
+		return
+	}
+
+	// A hotfix must start from the commit of the open rollout, which the table does not show.
+	var rev model.Revision
+	op := client.Op{Name: "revisions.show", Params: map[string]string{"org": org}}
+	op.Params["revision"] = strconv.Itoa(slices.Max(ro.Revisions))
+	if err := s.cl.Call(s.ctx, op, &rev); err == nil && rev.Commit != "" {
+		fmt.Fprintf(b, "  %s\n", oneLine("commit "+abbreviated(rev).Commit))
+	}
 }
 
 func writeWaiting(b *strings.Builder, track model.Track) {

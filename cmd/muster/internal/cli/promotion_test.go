@@ -193,6 +193,37 @@ func (e exported) withoutGit() exported {
 	return e
 }
 
+func TestUnfinishedPromotionIsNamed(t *testing.T) {
+	t.Parallel()
+	e, hosts, _ := stagedShop(t)
+	e.edit("muster.yaml", "hello", "broken")
+	commit := e.commit("Break the greeting")
+	e.ok("apply -f " + e.folder)
+	hosts.Settle()
+	e.ok("promote Alpha --canary h00 --yes --override " + e.newestRevision())
+	hosts.Settle()
+	expectPrinted(e.shell, "promote", "Unfinished in Alpha: Promote", "stopped", "commit "+commit[:7])
+	e.expect("promote Alpha --yes", exitConflict, "has not succeeded on all hosts of Alpha")
+	expectPrinted(e.shell, "rollout cancel", "the next promotion is refused")
+
+	e.edit("muster.yaml", "broken", "hi")
+	e.commit("Correct the greeting")
+	e.ok("apply -f " + e.folder)
+	hosts.Settle()
+	hosts.SetOnline("h01", false)
+	e.ok("promote Alpha --yes")
+	hosts.Settle()
+	expectPrinted(e.shell, "promote", "Unfinished in Alpha: Promote")
+	e.expect("promote Alpha --yes", exitConflict, "has not succeeded on all hosts of Alpha")
+
+	hosts.SetOnline("h01", true)
+	hosts.Settle()
+	e.expect("promote Alpha --yes", exitConflict, "Alpha has everything that Dev has released")
+	if listed := e.ok("promote"); strings.Contains(listed, "Unfinished") {
+		t.Errorf("promote prints %q after the rollout has succeeded", listed)
+	}
+}
+
 func TestApplyDoesNotWaitForAPausedPromotion(t *testing.T) {
 	t.Parallel()
 	e, hosts, _ := stagedShop(t)

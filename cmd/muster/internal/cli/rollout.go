@@ -304,7 +304,10 @@ func (s *session) noteAfterCancel(org string, ro model.Rollout) {
 	}
 
 	s.note("  to return them to the released state: muster revert %d -O %s", number, oneLine(model.ShellWord(org)))
-	if rev.Commit != "" {
+	switch {
+	case rev.Kind == model.RevisionPromotion:
+		s.note("  its revisions are waiting again: correct them in the source environment, or the next promotion is refused")
+	case rev.Commit != "":
 		s.note("  revert the commit in Git too, or the next apply is refused")
 	}
 }
