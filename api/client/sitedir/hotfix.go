@@ -115,7 +115,7 @@ func (d *Difference) lackingIn(environment string, changed map[unit]bool) (lacki
 		return nil
 	}
 
-	// Of these objects, only the settings and labels have versions.
+	// These objects have no versions themselves, but their settings and labels do.
 	isLive := d.local.owner == nil || d.local.Type.Name == "environment" || d.local.Type.Name == "host"
 	if d.Action == Create && !isLive && !changed[unit{path: d.Path}] {
 		return []string{d.Title()}

@@ -38,7 +38,8 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 	}
 
 	if len(p.Promotes) == 0 && p.Diff.IsEmpty() {
-		return nil, false, model.Errorf(model.Conflict, "nothing to promote: %s", nothingToPromoteReason(tx.Before(), env, p))
+		reason := nothingToPromoteReason(tx.Before(), env, p)
+		return nil, false, model.Errorf(model.Conflict, "nothing to promote: %s", reason)
 	}
 
 	if err := checkProven(tx.Before(), revision.SourceEnvironment(tx, track.ID), p.Promotes, req.Override); err != nil {

@@ -78,7 +78,7 @@ func applyHotfix(s *session, env string) ([]sitedir.Difference, error) {
 }
 
 // checkHotfixIsComplete returns a Conflict error unless the hotfix delivers exactly the edits up to its commit. The
-// next hotfix starts from that commit, so it could neither deliver an omitted edit nor take back an additional one.
+// next hotfix starts from that commit, so it could neither deliver an omitted edit nor revert an additional one.
 func (s *session) checkHotfixIsComplete(site *siteComparison) error {
 	if leftovers := site.Leftovers(); len(leftovers) > 0 && !s.on("prune") {
 		names := make([]string, len(leftovers))
@@ -106,7 +106,7 @@ func lackingText(site *siteComparison) string {
 
 // checkNoneCanceled returns an error if a host still has a canceled hotfix or promotion of an environment.
 func (s *session) checkNoneCanceled(cl *client.Client, local *sitedir.Tree, env string) error {
-	op := client.Op{Name: "revisions.list", Params: map[string]string{"org": local.Organization}}
+	op := client.Op{Name: "revisions.list", Params: map[string]string{"org": local.Organization}, Query: url.Values{}}
 	revisions, err := readPages[model.Revision](s, cl, op, 0)
 	if err != nil {
 		return err
