@@ -106,9 +106,13 @@ func predict(
 	texts = plan.MaskTexts(r, hostID, texts...)
 	for i, t := range shown {
 		// An error that the plan already has takes precedence, because the agent does not try a task that is known to fail.
-		t.Effect = model.PlainText(predictions[i].Effect)
-		t.Detail = texts[2*i]
 		t.Error = cmp.Or(t.Error, texts[2*i+1])
+
+		// The agent only stores a command with once, and cannot know whether the server will have it run.
+		if !tasks[i].Once || tasks[i].Verb != plan.VerbApply {
+			t.Effect = model.PlainText(predictions[i].Effect)
+			t.Detail = texts[2*i]
+		}
 	}
 
 	return nil

@@ -372,5 +372,12 @@ func (machineReader) Sensor(context.Context, string, string, string) (json.RawMe
 }
 
 func (machineReader) Preview(_ context.Context, _ string, tasks []model.Task) ([]api.Prediction, error) {
-	return make([]api.Prediction, len(tasks)), nil
+	predictions := make([]api.Prediction, len(tasks))
+	for i, task := range tasks {
+		if task.Once {
+			predictions[i].Effect = "unchanged" // an agent only stores such a command
+		}
+	}
+
+	return predictions, nil
 }

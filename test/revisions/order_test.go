@@ -392,6 +392,17 @@ func TestMigrationIsNotRepeatedByARevertOrAReapply(t *testing.T) {
 	s.expectMigrations("a1: migrate x2")
 }
 
+func TestPlanSaysWhetherAMigrationWillRun(t *testing.T) {
+	s, _, _, _ := newStack(t)
+	s.do(set(org, "x", "x2"))
+	for value, want := range map[string]string{"x1": "it has already run", "x3": "it will run on one host"} {
+		got := s.try(set(org, "x", value).with("dry_run=true"))
+		if !strings.Contains(got.body, want) || strings.Contains(got.body, `"unchanged"`) {
+			t.Errorf("the plan for %s is %s, want %q and no effect", value, got.body, want)
+		}
+	}
+}
+
 func TestFailedMigrationStopsTheRolloutAndRunsAgainOnRetry(t *testing.T) {
 	s, _, a2, _ := newStack(t)
 	id := s.do(site(set(org, "x", bad), setTemplate("app", "A2")))

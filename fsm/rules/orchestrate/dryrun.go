@@ -257,13 +257,33 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 		}
 
 		for _, c := range changes {
-			doc.Changes = append(doc.Changes, hostPlan.Change(c))
+			described := hostPlan.Change(c)
+			noteOnceCommands(tx.Untracked(), place.host, c, described.Tasks)
+			doc.Changes = append(doc.Changes, described)
 		}
 
 		out.Hosts = append(out.Hosts, doc)
 	}
 
 	return nil
+}
+
+// noteOnceCommands says in the plan of a change whether each of its commands with once will run. shown has one entry
+// for each task of the change.
+func noteOnceCommands(r state.Reader, host *model.HostRow, c *model.Change, shown []model.PlanTask) {
+	for i, task := range c.Tasks {
+		for _, command := range agents.OnceCommands(r, host, c.Tasks[i:i+1]) {
+			note := "it will run on one host"
+			switch {
+			case task.Secret: // the answer would confirm a guess
+				note += ", unless it has already run with the same values"
+			case agents.HasRun(r, command):
+				note = "it has already run, and will not run again"
+			}
+
+			shown[i].Note = strings.TrimSuffix(note+"; "+shown[i].Note, "; ")
+		}
+	}
 }
 
 // hostsInDryRun returns the sorted IDs of the hosts that a transaction affects: hosts with a planned change, hosts

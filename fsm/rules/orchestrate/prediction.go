@@ -66,6 +66,7 @@ func taskForPrediction(task model.Task, offset int) model.Task {
 		Action:     task.Action,
 		Purge:      task.Purge,
 		Dropped:    task.Dropped,
+		Once:       task.Once,
 	}
 
 	// The desired state of a user may hold a password hash, and an entry in a file may be secret.
