@@ -169,10 +169,8 @@ func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
 
 	// The views of the hosts that have missed the release move without a turn.
 	defer func() {
-		for _, h := range o.rolloutHosts(t.id) {
-			if h.State == model.RolloutPending {
-				o.revisions[len(o.revisions)-1].skip(h.Host)
-			}
+		for _, name := range o.hostsWithoutTurn(t) {
+			o.revisions[len(o.revisions)-1].skip(name)
 		}
 	}()
 
@@ -252,6 +250,24 @@ func (o *oracle) recordWrite(added *revision, id string, w waves) {
 	}
 
 	o.rollouts = append(o.rollouts, t)
+}
+
+// hostsWithoutTurn returns the names of the pending hosts of a rollout. While the leader is planning, that includes the
+// hosts that are not listed yet.
+func (o *oracle) hostsWithoutTurn(t *trackedRollout) (names []string) {
+	states := map[string]model.RolloutState{}
+	for _, h := range o.rolloutHosts(t.id) {
+		states[h.Host] = h.State
+	}
+
+	isPlanning := state.Any[model.DeferredPlan](o.db.Local(), model.AllDeferredPlans)
+	for _, m := range o.machines {
+		if states[m.name] == model.RolloutPending || (states[m.name] == "" && isPlanning) {
+			names = append(names, m.name)
+		}
+	}
+
+	return names
 }
 
 // join moves the revisions of an old rollout to the rollout that replaces it.

@@ -392,6 +392,17 @@ func TestMigrationIsNotRepeatedByARevertOrAReapply(t *testing.T) {
 	s.expectMigrations("a1: migrate x2")
 }
 
+func TestPlanSaysWhetherAMigrationWillRun(t *testing.T) {
+	s, _, _, _ := newStack(t)
+	s.do(set(org, "x", "x2"))
+	for value, want := range map[string]string{"x1": "it has already run", "x3": "it will run on one host"} {
+		got := s.try(set(org, "x", value).with("dry_run=true"))
+		if !strings.Contains(got.body, want) || strings.Contains(got.body, `"unchanged"`) {
+			t.Errorf("the plan for %s is %s, want %q and no effect", value, got.body, want)
+		}
+	}
+}
+
 func TestFailedMigrationStopsTheRolloutAndRunsAgainOnRetry(t *testing.T) {
 	s, _, a2, _ := newStack(t)
 	id := s.do(site(set(org, "x", bad), setTemplate("app", "A2")))
@@ -487,4 +498,19 @@ func TestRemovingAfterFreesAHostThatWaitsInAnotherRollout(t *testing.T) {
 	s.expectState(s.do(site(setAfter("app"), setTemplate("app", "A3")).with("batch=1")), model.RolloutSucceeded)
 	s.expectState(late, model.RolloutSucceeded)
 	s.expectFile("app", "A3", sa)
+}
+
+func TestRenamedHostLeavesItsListBeforeItsRoleIsRemoved(t *testing.T) {
+	s, lb, _ := newMove(t)
+	s.start(request{"PUT", s.p1.path(), object{"name": "www"}})
+	s.p1.name = "www"
+	s.start(setTier(s.p1, "none"))
+	s.lead()
+	s.workAll()
+	s.expectFile("lb", "L1 p1 p2 p3", lb)
+	s.expectFile("web", "T1 v1 w1", s.p1)
+
+	s.settle()
+	s.expectFile("web", "", s.p1)
+	s.expectFile("lb", "L1 p2 p3", lb)
 }

@@ -174,6 +174,28 @@ func TestPromotionUpToARevisionLeavesTheLaterOnesWaiting(t *testing.T) {
 	s.expectFile("motd", "M2", s.machines...)
 }
 
+func TestPartialPromotionDoesNotLiftTheGuardOnOtherRevertedPromotions(t *testing.T) {
+	s := newStagedShop(t)
+	earlier := s.now()
+	harmless := s.commit(set(org, "w", "w2"))
+	first := s.commit(promote(prod))
+	s.do(set(org, "v", "v2"))
+	second := s.commit(promote(prod))
+	s.do(revertTo(prod, earlier))
+
+	s.do(promote(prod).with(fmt.Sprint("to=", harmless, "&", override(first))))
+	s.expectFile("web", "T1 v1 w2", s.prodHosts()...)
+	s.expectConflict(promote(prod), fmt.Sprintf("from revision %d, which was reverted", second))
+	s.do(promote(prod).with(override(second)))
+
+	// A complete promotion ends the guard.
+	s.do(set(org, "v", "v3"))
+	s.do(promote(prod))
+	s.do(set(org, "v", "v2"))
+	s.do(promote(prod))
+	s.expectFile("web", "T1 v2 w2", s.prodHosts()...)
+}
+
 func TestPromotionUpToARevisionKeepsOnlyTheSettingsThatWereEditedDirectlySince(t *testing.T) {
 	s := newStagedShop(t)
 	first := s.commit(site(setTemplate("web", "T2 ${v} ${w}"), set(prod, "v", "v2"), set(prod, "w", "w2")))
@@ -230,6 +252,20 @@ func TestCanceledPromotionWaitsAgainAndNeedsAnOverride(t *testing.T) {
 	s.do(control(id, "revert"))
 	s.expectFile("web", "T1 v1 w2", s.prodHosts()...)
 	s.expectFile("web", "T2 v1 w1", s.s1)
+}
+
+func TestPromotionTakesACanceledPromotionOffItsCanary(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(set(org, "v", "v2"))
+	s.do(control(s.pauseAfter(s.p1, promote(prod)), "cancel"))
+
+	// Staging takes the change back, so the next promotion has no rows in common with the canceled one.
+	s.do(set(org, "v", "v1"))
+	s.expectFile("web", "T1 v2 w1", s.p1)
+	s.forget()
+	s.do(promote(prod))
+	s.expectFile("web", "T1 v1 w1", s.machines...)
+	s.expectUntouched(s.p2, s.p3)
 }
 
 func TestDirectRolloutContinuesWhenAWaitingRevisionEditsItsSetting(t *testing.T) {
@@ -327,6 +363,16 @@ func TestPromotionKeepsAMergedHotfixWithoutAnOverride(t *testing.T) {
 	s.do(setTemplate("web", "fixed"))
 	s.do(promote(prod))
 	s.expectFile("other", "new", s.machines...)
+}
+
+func TestGuardOfAHotfixNamesAllItsPartsAndAnOmittedMerge(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(hotfix("Prod", setTemplate("web", "T1 ${v} fixed"), set(org, "v", "fixed")))
+	feature := s.commit(setTemplate("web", "T2 ${v}"))
+	merge := s.commit(setTemplate("web", "T2 ${v} fixed"))
+	s.expectConflict(promote(prod), "files /etc/web of application web")
+	s.expectConflict(promote(prod), "setting v")
+	s.expectConflict(promote(prod).with(fmt.Sprint("to=", feature)), fmt.Sprint("omits revision ", merge))
 }
 
 func TestHotfixChangesNothingThatAllEnvironmentsShare(t *testing.T) {

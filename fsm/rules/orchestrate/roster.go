@@ -265,6 +265,12 @@ func (o *Roster) UnlistingOf(leaving []*model.RolloutHostRow) map[string]Unlisti
 		}
 
 		readers := o.readersOf(list, rows[0].Rollout)
+
+		// A host that was renamed or moved is still listed under its old name.
+		if list.problem == "" && len(o.memberIDs(list, nil)) < len(list.members) {
+			readers = UnlistingBusy
+		}
+
 		for _, row := range rows {
 			switch isMember := list.members[o.nameOf(row.HostID)]; {
 			case isMember && list.problem != "":
