@@ -112,11 +112,14 @@ func addCatalog(tx *state.Tx, applied *model.AppliedRow, catalog model.Catalog, 
 	}
 
 	var reached []model.Task
-	for _, t := range tasks {
+	for i, t := range tasks {
 		// Restart refers to other tasks by position, which would be wrong in the shorter list.
 		t.Restart = nil
 		switch {
 		case t.Monitor == nil:
+		case plan.HasFailedRun(tasks, i): // the failure must outlive the change, which can be deleted
+			t.Fail = "its run has not succeeded"
+			reached = append(reached, t)
 		case t.Status == model.TaskOK:
 			reached = append(reached, t)
 		case t.Attempted() && *t.Monitor: // the resource may be in neither its old nor its desired state

@@ -142,7 +142,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 		}
 
 		// Whether this host runs a command with once is decided again when the retry is sent.
-		if (task.Once && task.Verb == verbAct) || filter.skips(&task, hasFailedRun(old, i)) {
+		if (task.Once && task.Verb == verbAct) || filter.skips(&task, HasFailedRun(old.Tasks, i)) {
 			continue
 		}
 

@@ -43,13 +43,13 @@ func WithRun(tasks []model.Task, i int) []model.Task {
 	return tasks
 }
 
-// hasFailedRun reports whether task number i stores a command with once, and the change has failed to run it.
-func hasFailedRun(c *model.Change, i int) bool {
-	if !c.Tasks[i].Once || i+1 == len(c.Tasks) {
+// HasFailedRun reports whether tasks[i] stores a command with once, and the next task has failed to run it.
+func HasFailedRun(tasks []model.Task, i int) bool {
+	if !tasks[i].Once || i+1 == len(tasks) {
 		return false
 	}
 
-	next := &c.Tasks[i+1]
+	next := &tasks[i+1]
 	return next.Once && next.Verb == verbAct && next.Status == model.TaskError
 }
 
