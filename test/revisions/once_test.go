@@ -26,3 +26,26 @@ func TestDeletingAFailedChangeDoesNotSkipItsMigration(t *testing.T) {
 	s.expectMigrations("a1: migrate bad")
 	s.expectNever("reload-app", a1)
 }
+
+func TestMigrationOfACanceledRevisionDoesNotRun(t *testing.T) {
+	s, a1, a2, _ := newStack(t)
+	canceled := s.failMigration()
+	s.do(control(canceled, "cancel"))
+
+	unrelated := s.do(set(prod, "v", "v2"))
+	s.expectNever("reload-app", a1)
+	s.expectFile("app", "A1 v2 z1", a2)
+	s.do(control(unrelated, "retry"))
+	s.expectMigrations()
+
+	s.do(control(canceled, "revert"))
+	s.expectOrder("a1: run reload-app")
+	s.expectMigrations()
+}
+
+func TestHostWithACanceledRevisionRunsOtherMigrations(t *testing.T) {
+	s, a1, _, _ := newStack(t)
+	s.do(control(s.pauseAfter(a1, setTemplate("app", "A2")), "cancel"))
+	s.expectState(s.do(set(org, "x", "x2")), model.RolloutSucceeded)
+	s.expectMigrations("a1: migrate x2")
+}

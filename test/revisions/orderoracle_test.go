@@ -277,7 +277,7 @@ func (g migration) hasSucceeded() bool { return g.host.migratedIn[g.ordinal] }
 // checkMigration checks a new order that has the command migrate.
 func (o *oracle) checkMigration(m *machine, steps []step) {
 	stores := slices.IndexFunc(steps, func(s step) bool { return s.isMigration() && s.Verb == "apply" })
-	if stores < 0 {
+	if stores < 0 || steps[stores].Fail != "" {
 		return
 	}
 

@@ -128,6 +128,12 @@ func claimOnceCommands(tx *state.Tx, changeID string) error {
 			continue
 		}
 
+		// The task fails, because the rest of the change may depend on the command.
+		if why := canceledReason(tx.Untracked(), change.HostID, &change.Tasks[i]); why != "" {
+			change.Tasks[i].Fail = why
+			continue
+		}
+
 		row, ok := state.Edit[model.OnceRow](tx, command.Row)
 		if !ok {
 			envID, _, _ := strings.Cut(command.Row, "/")
@@ -143,6 +149,23 @@ func claimOnceCommands(tx *state.Tx, changeID string) error {
 	}
 
 	return CreateChange(tx, change)
+}
+
+// canceledReason returns why a host must not run the command with once that a task stores, if its text comes from a
+// canceled revision. Otherwise it returns "". The host keeps such a revision, but the command acts for its whole role.
+func canceledReason(r state.Reader, hostID string, task *model.Task) string {
+	host, ok := state.Get[model.HostRow](r, hostID)
+	if !ok {
+		return ""
+	}
+
+	id := revision.CanceledRolloutOf(r, host)
+	if id == "" || onceDigest(plan.DeclaredWant(revision.WithoutCanceled(r, host), task)) == onceDigest(task.Want) {
+		return ""
+	}
+
+	return fmt.Sprintf("command %s was not run, because it comes from the canceled rollout %s: revert that rollout, "+
+		"or make its change again", task.Origin.Name, id)
 }
 
 // putOnce stores a row, unless its environment was deleted after the host had moved away from it.

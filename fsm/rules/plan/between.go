@@ -476,7 +476,7 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 			continue
 		}
 
-		if want := declaredWant(is, task); want != nil && string(declaredWant(was, task)) == string(task.Want) {
+		if want := DeclaredWant(is, task); want != nil && string(DeclaredWant(was, task)) == string(task.Want) {
 			task.Want = want
 		}
 	}
@@ -484,8 +484,8 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 	return draft
 }
 
-// declaredWant returns the attributes that a view declares for the resource of a task, or nil.
-func declaredWant(view revision.View, task *model.Task) []byte {
+// DeclaredWant returns the attributes that a view declares for the resource of a task, or nil.
+func DeclaredWant(view revision.View, task *model.Task) []byte {
 	installed, ok := state.Find[model.ContextRow](view, model.ContextOf(view.HostID(), task.AppID))
 	if !ok {
 		return nil

@@ -208,17 +208,36 @@ func PositionOf(r state.Reader, hostID string) []string {
 // CanceledRolloutOf returns the ID of a rollout whose revisions a host still has although they were canceled, or "".
 func CanceledRolloutOf(r state.Reader, host *model.HostRow) string {
 	for _, u := range ListUnreleased(r, host.OrgID) {
-		if u.Open || !slices.Contains(PositionOf(r, host.ID), u.Rollout) {
-			continue
-		}
-
-		// A rollout is also closed when another one takes over its revisions.
-		if row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(u.OrgID, u.Revisions[0])); ok && row.Canceled {
-			return row.Rollout
+		if id := canceledRollout(r, u); id != "" && slices.Contains(PositionOf(r, host.ID), u.Rollout) {
+			return id
 		}
 	}
 
 	return ""
+}
+
+// canceledRollout returns the ID of the rollout in which unreleased revisions were canceled, or "" if they were not.
+func canceledRollout(r state.Reader, u *model.UnreleasedRow) string {
+	if u.Open {
+		return ""
+	}
+
+	// A rollout is also closed when another one takes over its revisions.
+	if row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(u.OrgID, u.Revisions[0])); ok && row.Canceled {
+		return row.Rollout
+	}
+
+	return ""
+}
+
+// WithoutCanceled returns the view that a host would have without the canceled revisions that it has kept.
+func WithoutCanceled(r state.Reader, host *model.HostRow) View {
+	latest := Latest(r)
+	ahead := slices.DeleteFunc(slices.Clone(PositionOf(latest, host.ID)), func(id string) bool {
+		u, ok := state.Get[model.UnreleasedRow](latest, model.RolloutKey(host.OrgID, id))
+		return ok && canceledRollout(latest, u) != ""
+	})
+	return View{reader: At(latest, host.OrgID, TrackOf(latest, host.EnvID()), ahead...), latest: latest, hostID: host.ID}
 }
 
 // CheckCurrent returns a Conflict error if a host's view differs from the latest state in its own rows or in the named
