@@ -2,6 +2,7 @@ package revisions
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -48,4 +49,52 @@ func TestHostWithACanceledRevisionRunsOtherMigrations(t *testing.T) {
 	s.do(control(s.pauseAfter(a1, setTemplate("app", "A2")), "cancel"))
 	s.expectState(s.do(set(org, "x", "x2")), model.RolloutSucceeded)
 	s.expectMigrations("a1: migrate x2")
+}
+
+// newStagedStack is like newStack, but Prod is promoted from Staging, whose hosts have no migration.
+func newStagedStack(t *testing.T) (s *shop, z1 *machine) {
+	s, _, _, z1 = newStack(t)
+	s.do(promoteFrom(prod, "Staging"))
+	return s, z1
+}
+
+// revertLast reverts the newest revision that is neither a promotion nor a revert, and has not been reverted.
+func (s *shop) revertLast() {
+	s.t.Helper()
+	last := 0
+	for _, r := range list[model.Revision](s.cluster, org+"/revisions/") {
+		if r.Kind == "" && r.Reverts+r.RevertedBy == 0 {
+			last = max(last, r.Number)
+		}
+	}
+
+	s.do(request{"POST", fmt.Sprint(org, "/revisions/", last, "/_revert"), nil})
+}
+
+func TestRevertRunsAMigrationOnlyIfNoNewerOneHasRun(t *testing.T) {
+	// Each step is a promotion, a revert, or a value for x. Prod starts with x1.
+	for steps, want := range map[string][]string{
+		"x2 x3 promote revert promote":            {"a1: migrate x3"},
+		"x2 x3 x4 promote revert revert promote":  {"a1: migrate x4"},
+		"x2 x3 promote revert x4 promote":         {"a1: migrate x3", "a1: migrate x4"},
+		"x2 x3 revert promote":                    {"a1: migrate x2"},
+		"x2 x1 revert promote":                    {"a1: migrate x2"},
+		"x3 x2 promote x3 promote revert promote": {"a1: migrate x2", "a1: migrate x3"},
+	} {
+		t.Run(steps, func(t *testing.T) {
+			s, _ := newStagedStack(t)
+			for step := range strings.FieldsSeq(steps) {
+				switch step {
+				case "promote":
+					s.expectState(s.do(promote(prod)), model.RolloutSucceeded)
+				case "revert":
+					s.revertLast()
+				default:
+					s.do(set(org, "x", step))
+				}
+			}
+
+			s.expectMigrations(want...)
+		})
+	}
 }

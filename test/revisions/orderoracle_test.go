@@ -287,7 +287,7 @@ func (o *oracle) checkMigration(m *machine, steps []step) {
 	})
 	if !slices.ContainsFunc(steps, func(s step) bool { return s.isMigration() && s.Verb == "act" }) {
 		o.seen["skipped migration"]++
-		if !slices.ContainsFunc(same, migration.hasSucceeded) {
+		if !slices.ContainsFunc(same, migration.hasSucceeded) && !o.mayHaveGoneBack(m) {
 			o.violatedOrder("%s goes past the migration to %s, which has not succeeded", m.name, own.schema)
 		}
 
@@ -302,6 +302,18 @@ func (o *oracle) checkMigration(m *machine, steps []step) {
 			o.violatedOrder("%s repeats the migration to %s of %s", m.name, own.schema, earlier.host.name)
 		}
 	}
+}
+
+// mayHaveGoneBack reports whether a revert may have taken a host back from a migration that has succeeded.
+func (o *oracle) mayHaveGoneBack(m *machine) bool {
+	revertsText := func(r *revision) bool {
+		return (r.isRevert || r.route == returned) && slices.ContainsFunc(r.rows.sortedRows(), func(written row) bool {
+			return written.kind == settingRow || written.kind == appRow
+		})
+	}
+
+	return slices.ContainsFunc(o.revisions, revertsText) &&
+		slices.ContainsFunc(o.migrations, func(g migration) bool { return g.env == m.env && g.hasSucceeded() })
 }
 
 // rolesWithWeb returns the roles that assign web to a host, or "" if there are none or its possible views disagree.

@@ -21,6 +21,9 @@ import (
 // maxOnceDigests is how many successful runs of one command are remembered.
 const maxOnceDigests = 500
 
+// maxOnceHistory is how many revisions are searched for the earlier texts of a command.
+const maxOnceHistory = 100
+
 // OnceCommands returns the commands with once among the tasks that are planned for a host, in order.
 func OnceCommands(r state.Reader, host *model.HostRow, tasks []model.Task) (commands []model.OnceCommand) {
 	for i := range tasks {
@@ -140,15 +143,62 @@ func claimOnceCommands(tx *state.Tx, changeID string) error {
 			row = &model.OnceRow{ID: command.Row, OrgID: change.OrgID, EnvID: envID}
 		}
 
-		row.Claim = model.OnceClaim{ChangeID: change.ID, Digest: command.Digest}
+		if isOvertaken(revision.ViewOf(tx.Untracked(), change.HostID), &change.Tasks[i], row.Done) {
+			addDone(row, command.Digest)
+		} else {
+			row.Claim = model.OnceClaim{ChangeID: change.ID, Digest: command.Digest}
+			change.Tasks = plan.WithRun(change.Tasks, i)
+		}
+
 		if err := putOnce(tx, row); err != nil {
 			return err
 		}
-
-		change.Tasks = plan.WithRun(change.Tasks, i)
 	}
 
 	return CreateChange(tx, change)
+}
+
+// isOvertaken reports whether reverts have led back to the text that a task stores, from a newer text whose digest is
+// in done. That happens to a text that the environment has skipped, for example in a promotion of several revisions.
+//
+// Being reached by a revert is not enough. The environment may not have run the reverted text either, or the revert
+// may undo a rollback and so lead forward. In doubt the command runs.
+func isOvertaken(view revision.View, task *model.Task, done []string) bool {
+	if len(done) == 0 {
+		return false
+	}
+
+	own := onceDigest(task.Want)
+	history := []string{own} // the newest text first
+	var reverted []string
+	for row, past := range view.Past(maxOnceHistory) {
+		digest := onceDigest(plan.DeclaredWant(past, task))
+		if digest == history[len(history)-1] {
+			continue
+		}
+
+		// Only the reverts since the last ordinary edit count.
+		if len(row.Undoes) > 0 && len(reverted) == len(history)-1 {
+			reverted = append(reverted, digest)
+		}
+
+		if len(reverted) == 0 {
+			return false
+		}
+
+		history = append(history, digest)
+	}
+
+	// A text is as old as its first appearance. The age of the oldest one is unknown, because the history is limited.
+	slices.Reverse(history)
+	first := slices.Index(history, own)
+	return first > 0 && slices.ContainsFunc(reverted, func(digest string) bool {
+		return slices.Index(history, digest) > first && slices.Contains(done, digest)
+	})
+}
+
+func addDone(row *model.OnceRow, digest string) {
+	row.Done = append(slices.Clip(row.Done[max(len(row.Done)+1-maxOnceDigests, 0):]), digest)
 }
 
 // canceledReason returns why a host must not run the command with once that a task stores, if its text comes from a
@@ -218,7 +268,7 @@ func endClaims(tx *state.Tx, c *model.Change, decide func(run *model.Task) (ends
 		}
 
 		if hasRun {
-			row.Done = append(slices.Clip(row.Done[max(len(row.Done)+1-maxOnceDigests, 0):]), row.Claim.Digest)
+			addDone(row, row.Claim.Digest)
 		}
 
 		row.Claim = model.OnceClaim{}

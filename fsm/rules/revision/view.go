@@ -6,6 +6,7 @@
 package revision
 
 import (
+	"iter"
 	"slices"
 	"strings"
 
@@ -54,6 +55,54 @@ func (v View) HostID() string { return v.hostID }
 func (v View) Earlier(rows ...*state.RowSet) View {
 	v.reader = state.Overlay(v.reader, nil, rows...)
 	return v
+}
+
+// Past yields the newest revisions that have changed a setting or an application, each with the view as it was before
+// that revision. Only those two kinds of rows go back in time. It examines at most limit revisions, and omits the
+// canceled ones, hotfixes and promotions.
+func (v View) Past(limit int) iter.Seq2[*model.RevisionRow, View] {
+	return func(yield func(*model.RevisionRow, View) bool) {
+		host, ok := state.Get[model.HostRow](v.latest, v.hostID)
+		if !ok {
+			return
+		}
+
+		track := TrackOf(v.latest, host.EnvID())
+		rows := &state.RowSet{}
+		remaining := limit
+		for _, row := range Newest(v.latest, host.OrgID, 0) {
+			remaining--
+			if remaining < 0 {
+				return
+			}
+
+			older := pastRows(v.latest, row, track)
+			if len(older.Names()) == 0 {
+				continue
+			}
+
+			older.Merge(rows)
+			rows = older
+			past := v
+			past.reader = state.Overlay(v.reader, rowInView, rows)
+			if !yield(row, past) {
+				return
+			}
+		}
+	}
+}
+
+// pastRows returns the settings and applications from before a revision, if Past includes it for a track.
+func pastRows(r state.Reader, row *model.RevisionRow, track model.TrackID) *state.RowSet {
+	isOwnRevert := row.Kind == model.RevisionRevert && row.Track == track
+	wasNeverReleased := row.Canceled || row.Withdraws
+	if row.Before == "" || wasNeverReleased || (row.EditsTrack() && !isOwnRevert) {
+		return &state.RowSet{}
+	}
+
+	return subset(r, state.MustRowSet(r, row.OrgID, row.Before), func(name state.RowName) bool {
+		return name.Table == tableSetting || name.Table == tableApplication
+	})
 }
 
 // Next returns the view that a host would have after its turn in an open rollout.
