@@ -98,3 +98,42 @@ func TestRevertRunsAMigrationOnlyIfNoNewerOneHasRun(t *testing.T) {
 		})
 	}
 }
+
+func TestPromotionIsRefusedWhileAnEarlierRoleHasFailed(t *testing.T) {
+	s, _ := newStagedStack(t)
+	s.do(setTemplate("db", bad))
+	s.do(promote(prod))
+
+	// Hosts that don't come after the database are not held up.
+	s.do(setTemplate("web", "T2"))
+	s.expectState(s.do(promote(prod)), model.RolloutSucceeded)
+
+	s.do(set(org, "x", "x2"))
+	s.expectConflict(promote(prod), "has failed on Prod/z1")
+
+	s.do(setTemplate("db", "D2"))
+	s.expectState(s.do(promote(prod)), model.RolloutSucceeded)
+	s.expectOrder("z1: write /etc/db D2", "a1: migrate x2")
+}
+
+func TestPromotionIsRefusedWhileAnEarlierRoleIsChanging(t *testing.T) {
+	for _, overrides := range []bool{false, true} {
+		t.Run(fmt.Sprint(overrides), func(t *testing.T) {
+			s, z1 := newStagedStack(t)
+			s.do(setTemplate("db", "D2"))
+			first := s.start(promote(prod))
+			s.dispatch(z1)
+			s.start(set(org, "x", "x2"))
+			s.expectConflict(promote(prod), "has not finished on Prod/z1")
+
+			query := fmt.Sprint("override=", s.rollout(first).Revisions[0])
+			if !overrides {
+				s.settle()
+				query = ""
+			}
+
+			s.do(promote(prod).with(query))
+			s.expectMigrations("a1: migrate x2")
+		})
+	}
+}

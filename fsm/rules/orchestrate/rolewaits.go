@@ -93,6 +93,22 @@ func (o *Roster) hostsOfRole(envID, roleID string) (hosts []*model.HostRow) {
 	return hosts
 }
 
+// Predecessors returns the hosts of an environment that some of its other hosts come after, directly or indirectly.
+// isLater selects those other hosts by ID. The result may have duplicates.
+func (o *Roster) Predecessors(env *model.EnvironmentRow, isLater func(hostID string) bool) (hosts []*model.HostRow) {
+	head := revision.Head(o.r, revision.TrackOf(o.r, env.ID))
+	later := lookup.Roles(head, state.Keys[model.RoleRow](head, model.OrderedRolesOf(env.OrgID)))
+	later = slices.DeleteFunc(later, func(role *model.RoleRow) bool {
+		return !slices.ContainsFunc(o.hostsOfRole(env.ID, role.ID), func(h *model.HostRow) bool { return isLater(h.ID) })
+	})
+
+	for _, id := range rolesBefore(head, later...) {
+		hosts = append(hosts, o.hostsOfRole(env.ID, id)...)
+	}
+
+	return hosts
+}
+
 // missingRoles returns the roles that a waiting change of a host still lacks.
 func (o *Roster) missingRoles(host *model.HostRow, change *model.Change) []*model.RoleRow {
 	return slices.DeleteFunc(neededRoles(o.r, host, change.Installs), func(role *model.RoleRow) bool {

@@ -322,7 +322,7 @@ func (t *transition) withFailedWork(parts []part, removed []*model.ContextRow, r
 	}
 
 	host, _ := state.Get[model.HostRow](t.is, t.is.HostID())
-	for _, change := range unresolvedChanges(t.is, host.ID) {
+	for _, change := range UnresolvedChanges(t.is, host.ID) {
 		failed := slices.IndexFunc(change.Tasks, func(task model.Task) bool { return task.Status == model.TaskError })
 
 		// Only a user can decide whether an interrupted action must run again, so an edit must not resolve its failure.
@@ -424,9 +424,9 @@ func applicationsOf(tasks []model.Task) (ids []string) {
 	return ids
 }
 
-// unresolvedChanges returns, with their tasks and the oldest first, the changes of a host whose failure still counts.
+// UnresolvedChanges returns, with their tasks and the oldest first, the changes of a host whose failure still counts.
 // Changes that a user has canceled are omitted.
-func unresolvedChanges(r state.Reader, hostID string) (changes []*model.Change) {
+func UnresolvedChanges(r state.Reader, hostID string) (changes []*model.Change) {
 	failed := state.List[model.Change](r, model.FailedChangesOf(hostID))
 	if len(failed) == 0 {
 		return nil
@@ -455,7 +455,7 @@ func unresolvedChanges(r state.Reader, hostID string) (changes []*model.Change) 
 // hasFailedInstallation reports whether the installation of the current application has failed, and was not completed
 // since.
 func (p *planner) hasFailedInstallation() bool {
-	return slices.ContainsFunc(unresolvedChanges(p.r, p.host.ID), func(change *model.Change) bool {
+	return slices.ContainsFunc(UnresolvedChanges(p.r, p.host.ID), func(change *model.Change) bool {
 		return slices.Contains(change.Installs, p.app.ID) && slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
 			return task.AppID == p.app.ID && task.Status == model.TaskError
 		})

@@ -24,7 +24,7 @@ type PromotionRequest struct {
 // rollout, which is stored only if begun is true, because a promotion may change no host.
 //
 // Besides the errors of orchestrate.Promote, it returns a Conflict error if the environment has no source, or if a
-// revision is failing or unfinished there.
+// revision is failing or unfinished there or on a host that the promotion's hosts come after.
 func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *model.RolloutRow, begun bool, _ error) {
 	track, err := orchestrate.OwnTrack(tx, env)
 	if err != nil {
@@ -42,7 +42,11 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 
 	ro := orchestrate.NewRollout(tx, env.OrgID)
 	begun, err = orchestrate.Promote(tx, ro, track, p, req.Override, req.Waves)
-	return ro, begun, err
+	if err != nil || !begun {
+		return ro, begun, err
+	}
+
+	return ro, true, load(tx, ro).checkPredecessors(tx.Untracked(), env, req.Override)
 }
 
 // checkProven returns a Conflict error if a released revision is failing or unfinished on the hosts of an environment,
