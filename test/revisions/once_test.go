@@ -44,6 +44,13 @@ func TestMigrationOfACanceledRevisionDoesNotRun(t *testing.T) {
 	s.expectMigrations()
 }
 
+func TestMigrationRunsWhenItsCanceledChangeIsMadeAgain(t *testing.T) {
+	s, _, _, _ := newStack(t)
+	s.do(control(s.failMigration(), "cancel"))
+	s.do(set(org, "x", bad))
+	s.expectMigrations("a1: migrate bad")
+}
+
 func TestHostWithACanceledRevisionRunsOtherMigrations(t *testing.T) {
 	s, a1, _, _ := newStack(t)
 	s.do(control(s.pauseAfter(a1, setTemplate("app", "A2")), "cancel"))

@@ -159,7 +159,7 @@ func claimOnceCommands(tx *state.Tx, changeID string) error {
 }
 
 // isOvertaken reports whether reverts have led back to the text that a task stores, from a newer text whose digest is
-// in done. That happens to a text that the environment has skipped, for example in a promotion of several revisions.
+// in done. The environment may have skipped the older text, for example in a promotion of several revisions.
 //
 // Being reached by a revert is not enough. The environment may not have run the reverted text either, or the revert
 // may undo a rollback and so lead forward. In doubt the command runs.
@@ -189,7 +189,7 @@ func isOvertaken(view revision.View, task *model.Task, done []string) bool {
 		history = append(history, digest)
 	}
 
-	// A text is as old as its first appearance. The age of the oldest one is unknown, because the history is limited.
+	// The first appearance decides which text is older. The oldest may have appeared before the history begins.
 	slices.Reverse(history)
 	first := slices.Index(history, own)
 	return first > 0 && slices.ContainsFunc(reverted, func(digest string) bool {

@@ -286,6 +286,7 @@ func WithoutCanceled(r state.Reader, host *model.HostRow) View {
 		u, ok := state.Get[model.UnreleasedRow](latest, model.RolloutKey(host.OrgID, id))
 		return ok && canceledRollout(latest, u) != ""
 	})
+
 	return View{reader: At(latest, host.OrgID, TrackOf(latest, host.EnvID()), ahead...), latest: latest, hostID: host.ID}
 }
 
