@@ -690,3 +690,23 @@ func TestRolloutThatAReturnHasUndoneCannotBeReverted(t *testing.T) {
 	s.do(revertTo(prod, earlier))
 	s.expectConflict(control(id, "revert"), "already reverted")
 }
+
+func TestActionThatOnlyWaitsForPromotionHasARollout(t *testing.T) {
+	s := newStagedShop(t)
+	s.hold(set(s.p1.path(), "v", "held"))
+	s.do(updateRole("web", "env:Prod", "web"))
+	id := s.do(action("label.tier:web", "set", object{"key": "v", "value": "all"}))
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectNever("all", s.p1, s.p2, s.p3)
+}
+
+func TestPromotionRemovesARoleWhoseApplicationWasInstalledAndUninstalledMeanwhile(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(site(setTier(s.p1, "none"), setTemplate("motd", "M2")))
+	s.do(site(install(s.p1, "web"), setTemplate("motd", "M3")))
+	s.do(site(uninstall(s.p1, "web"), setTemplate("motd", "M4")))
+	s.expectFile("web", "T1 v1 w1", s.p1)
+
+	s.do(promote(prod))
+	s.expectFile("web", "", s.p1)
+}

@@ -448,7 +448,8 @@ func (s status) queue(r state.Reader, onlyRetries bool) []*model.RolloutHostRow 
 		pending = s.where(s.retries)
 	}
 
-	if first := s.nextToRecover(r); len(first) > 0 {
+	// A host that is retried has had its turn, so it need not wait for the hosts that go first.
+	if first := s.nextToRecover(r); len(first) > 0 && !onlyRetries {
 		pending = s.recoveryQueue(r, pending, first)
 	}
 
@@ -555,6 +556,9 @@ func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) strin
 		why := agents.WithheldReason(r, change)
 		isHeld := why != "" && isUnsent(change)
 		switch takesTurn := s.Unreleased && row.State != model.RolloutRunning; {
+		case waitsForRole(change):
+			// This turn may end the wait, and no other rollout can send the change until then.
+			return ""
 		case isHeld && row.State != model.RolloutRunning && orchestrate.IsHeldByOther(r, change, s.RolloutRow):
 			// The turn would send the other rollout's values too, beyond that rollout's batch size.
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
