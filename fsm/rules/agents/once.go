@@ -21,6 +21,9 @@ import (
 // maxOnceDigests is how many successful runs of one command are remembered.
 const maxOnceDigests = 500
 
+// maxOnceHistory is how many revisions are searched for the earlier texts of a command.
+const maxOnceHistory = 100
+
 // OnceCommands returns the commands with once among the tasks that are planned for a host, in order.
 func OnceCommands(r state.Reader, host *model.HostRow, tasks []model.Task) (commands []model.OnceCommand) {
 	for i := range tasks {
@@ -128,21 +131,91 @@ func claimOnceCommands(tx *state.Tx, changeID string) error {
 			continue
 		}
 
+		// The task fails, because the rest of the change may depend on the command.
+		if why := canceledReason(tx.Untracked(), change.HostID, &change.Tasks[i]); why != "" {
+			change.Tasks[i].Fail = why
+			continue
+		}
+
 		row, ok := state.Edit[model.OnceRow](tx, command.Row)
 		if !ok {
 			envID, _, _ := strings.Cut(command.Row, "/")
 			row = &model.OnceRow{ID: command.Row, OrgID: change.OrgID, EnvID: envID}
 		}
 
-		row.Claim = model.OnceClaim{ChangeID: change.ID, Digest: command.Digest}
+		if isOvertaken(revision.ViewOf(tx.Untracked(), change.HostID), &change.Tasks[i], row.Done) {
+			addDone(row, command.Digest)
+		} else {
+			row.Claim = model.OnceClaim{ChangeID: change.ID, Digest: command.Digest}
+			change.Tasks = plan.WithRun(change.Tasks, i)
+		}
+
 		if err := putOnce(tx, row); err != nil {
 			return err
 		}
-
-		change.Tasks = plan.WithRun(change.Tasks, i)
 	}
 
 	return CreateChange(tx, change)
+}
+
+// isOvertaken reports whether reverts have led back to the text that a task stores, from a newer text whose digest is
+// in done. The environment may have skipped the older text, for example in a promotion of several revisions.
+//
+// Being reached by a revert is not enough. The environment may not have run the reverted text either, or the revert
+// may undo a rollback and so lead forward. In doubt the command runs.
+func isOvertaken(view revision.View, task *model.Task, done []string) bool {
+	if len(done) == 0 {
+		return false
+	}
+
+	own := onceDigest(task.Want)
+	history := []string{own} // the newest text first
+	var reverted []string
+	for row, past := range view.Past(maxOnceHistory) {
+		digest := onceDigest(plan.DeclaredWant(past, task))
+		if digest == history[len(history)-1] {
+			continue
+		}
+
+		// Only the reverts since the last ordinary edit count.
+		if len(row.Undoes) > 0 && len(reverted) == len(history)-1 {
+			reverted = append(reverted, digest)
+		}
+
+		if len(reverted) == 0 {
+			return false
+		}
+
+		history = append(history, digest)
+	}
+
+	// The first appearance decides which text is older. The oldest may have appeared before the history begins.
+	slices.Reverse(history)
+	first := slices.Index(history, own)
+	return first > 0 && slices.ContainsFunc(reverted, func(digest string) bool {
+		return slices.Index(history, digest) > first && slices.Contains(done, digest)
+	})
+}
+
+func addDone(row *model.OnceRow, digest string) {
+	row.Done = append(slices.Clip(row.Done[max(len(row.Done)+1-maxOnceDigests, 0):]), digest)
+}
+
+// canceledReason returns why a host must not run the command with once that a task stores, if its text comes from a
+// canceled revision. Otherwise it returns "". The host keeps such a revision, but the command acts for its whole role.
+func canceledReason(r state.Reader, hostID string, task *model.Task) string {
+	host, ok := state.Get[model.HostRow](r, hostID)
+	if !ok {
+		return ""
+	}
+
+	id := revision.CanceledRolloutOf(r, host)
+	if id == "" || onceDigest(plan.DeclaredWant(revision.WithoutCanceled(r, host), task)) == onceDigest(task.Want) {
+		return ""
+	}
+
+	return fmt.Sprintf("command %s was not run, because it comes from the canceled rollout %s: revert that rollout, "+
+		"or make its change again", task.Origin.Name, id)
 }
 
 // putOnce stores a row, unless its environment was deleted after the host had moved away from it.
@@ -195,7 +268,7 @@ func endClaims(tx *state.Tx, c *model.Change, decide func(run *model.Task) (ends
 		}
 
 		if hasRun {
-			row.Done = append(slices.Clip(row.Done[max(len(row.Done)+1-maxOnceDigests, 0):]), row.Claim.Digest)
+			addDone(row, row.Claim.Digest)
 		}
 
 		row.Claim = model.OnceClaim{}

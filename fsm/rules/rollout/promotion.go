@@ -24,8 +24,8 @@ type PromotionRequest struct {
 // Promote delivers the released state of an environment's source to the environment. It returns the promotion's
 // rollout, which is stored only if begun is true, because a promotion may change no host.
 //
-// Besides the errors of orchestrate.Promote, it returns a Conflict error if the environment has no source, if a
-// revision is failing or unfinished there, or if there is nothing to promote.
+// Besides the errors of orchestrate.Promote, it returns a Conflict error if the environment has no source, if there is
+// nothing to promote, or if a revision is failing or unfinished there or on a host of an earlier role.
 func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *model.RolloutRow, begun bool, _ error) {
 	track, err := orchestrate.OwnTrack(tx, env)
 	if err != nil {
@@ -48,7 +48,11 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 
 	ro := orchestrate.NewRollout(tx, env.OrgID)
 	begun, err = orchestrate.Promote(tx, ro, track, p, req.Override, req.Waves)
-	return ro, begun, err
+	if err != nil || !begun {
+		return ro, begun, err
+	}
+
+	return ro, true, load(tx, ro).checkPredecessors(tx.Untracked(), env, req.Override)
 }
 
 // nothingToPromoteReason says why a promotion is empty. That need not mean that the hosts have everything.
