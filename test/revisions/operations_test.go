@@ -612,6 +612,7 @@ func (o *oracle) finish() {
 	}
 
 	o.observe()
+	o.revertCanceledMigrations()
 	o.correctMistakes()
 	o.finishRollouts()
 	if o.isStaged {
@@ -645,6 +646,23 @@ func (o *oracle) finishRollouts() {
 		o.settle()
 		if !o.unblockRollouts(round < 6) {
 			return
+		}
+	}
+}
+
+// revertCanceledMigrations reverts the canceled rollouts that may have changed the command migrate, because their hosts
+// refuse to run it until then.
+func (o *oracle) revertCanceledMigrations() {
+	web := row{appRow, "", "web"}
+	hasMigration := slices.ContainsFunc(o.revisions, func(r *revision) bool { return hasOnce(r.rows[web]) })
+	for _, t := range slices.Clone(o.rollouts) {
+		changesMigration := slices.ContainsFunc(t.rows().sortedRows(), func(written row) bool {
+			return written.kind != settingRow || written.name == "w"
+		})
+		if hasMigration && changesMigration && t.revisions[0].isCanceled && t.revisions[0].rollout == t {
+			o.log = append(o.log, fmt.Sprintf("    revert revision %d", t.revisions[0].number))
+			o.control(t.id, "revert", waves{})
+			o.observe()
 		}
 	}
 }

@@ -304,6 +304,12 @@ func (o *oracle) checkMigration(m *machine, steps []step) {
 	}
 }
 
+// isCanceledMigration reports whether a step refuses to migrate a host that has a canceled revision.
+func (o *oracle) isCanceledMigration(m *machine, s step) bool {
+	return s.isMigration() && strings.Contains(s.Fail, "comes from the canceled rollout") &&
+		slices.ContainsFunc(o.revisions, func(r *revision) bool { return r.isCanceled && r.mayHave(m) })
+}
+
 // mayHaveGoneBack reports whether a revert may have taken a host back from a migration that has succeeded.
 func (o *oracle) mayHaveGoneBack(m *machine) bool {
 	revertsText := func(r *revision) bool {

@@ -215,7 +215,7 @@ func (o *oracle) canceledPromotions() (canceled []*revision) {
 		isWithdrawn := slices.ContainsFunc(o.revisions, func(later *revision) bool {
 			return later.isReleased && slices.Contains(later.withdraws, r)
 		})
-		if r.route == promoted && r.isCanceled && !isWithdrawn {
+		if r.route == promoted && r.isCanceled && len(r.turns) > 0 && !isWithdrawn {
 			canceled = append(canceled, r.rollout.revisions...)
 		}
 	}

@@ -78,7 +78,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 	sentBefore := maps.Clone(sent)
 	hasFiles := false
 	for _, s := range steps {
-		if s.Fail != "" {
+		if s.Fail != "" && !o.isCanceledMigration(m, s) {
 			o.fatalf("planning error: %s on %s: %s", s.Resource, m.name, s.Fail)
 		}
 
@@ -208,9 +208,12 @@ func (o *oracle) valuesSeen(m *machine, of row) (values []string) {
 // If two stopped rollouts join, the failed hosts of both go first. One of them then receives the other rollout's value,
 // because no view may contain only part of a rollout's revisions.
 func (o *oracle) checkQuarantine(m *machine, token string) {
+	isJoined := slices.ContainsFunc(o.revisions, func(r *revision) bool {
+		return r.rollout != nil && r.rollout.isJoined && r.contains(token)
+	})
 	for _, q := range o.quarantines {
 		_, hadTurn := q.exempt[m.name]
-		isExempt := hadTurn || !q.revision.reaches(m.env) || (q.revision.rollout.isJoined && m.hasFailed)
+		isExempt := hadTurn || !q.revision.reaches(m.env) || (isJoined && m.hasFailed)
 		if q.token == token && !isExempt && o.isFailing(token, q.exempt) {
 			o.violated(5, "%s receives %s, which has stopped the rollout of revision %d", m.name, token, q.revision.number)
 		}
