@@ -259,3 +259,25 @@ func TestOfflineHostThatRegainsARoleGetsWhatChangedInBetween(t *testing.T) {
 	s.expectFile("web", "T1 v2 w1", s.p3)
 	s.expectNever("uninstall", s.p3)
 }
+
+func TestCanceledActionNeverReachesAnOfflineHost(t *testing.T) {
+	for name, arguments := range map[string]object{
+		"set":     {"key": "v", "value": bad},
+		"install": {"application": "db"},
+	} {
+		for _, verb := range []string{"cancel", "revert"} {
+			t.Run(name+" and "+verb, func(t *testing.T) {
+				s := newShop(t)
+				s.do(site(createApplication(application("db")), setTemplate("db", bad)))
+				s.setOffline(s.p3, true)
+				id := s.do(action("name:p3", name, arguments))
+				s.do(set(org, "w", "w2"))
+				s.do(control(id, verb))
+
+				s.reconnect(s.p3)
+				s.expectFile("web", "T1 v1 w2", s.p3)
+				s.expectNever(bad, s.p3)
+			})
+		}
+	}
+}

@@ -535,7 +535,7 @@ func (g *generator) selection() operation {
 			return
 		}
 
-		o.selections[id] = &selection{token: token, written: map[string]bool{}}
+		o.selections[id] = &selection{token: token, earlier: map[string]string{}}
 		if token == "" {
 			o.expectActions(id)
 		}

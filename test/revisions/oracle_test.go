@@ -121,7 +121,7 @@ type oracle struct {
 // selection is an action that sets x on many hosts. It writes the row of each host in that host's turn.
 type selection struct {
 	token   string
-	written map[string]bool
+	earlier map[string]string // by host, the value that the action has overwritten there
 }
 
 func (o *oracle) violated(invariant int, format string, args ...any) {
@@ -550,13 +550,17 @@ func (o *oracle) changesFutureHosts(t *trackedRollout) bool {
 func (o *oracle) observeSelection(id string) {
 	s := o.selections[id]
 	for _, h := range o.rolloutHosts(id) {
-		if s.written[h.Host] || (h.State == model.RolloutPending && len(h.Changes) == 0) {
-			continue
-		}
-
-		if o.hasOwnX(o.machine(h.Host), s.token) {
-			s.written[h.Host] = true
-			o.addRevision(desired{{settingRow, h.Host, "x"}: s.token}).isReleased = true
+		m := o.machine(h.Host)
+		own := row{settingRow, h.Host, "x"}
+		earlier, isWritten := s.earlier[h.Host]
+		switch {
+		case h.State == model.RolloutPending && len(h.Changes) == 0:
+		case !isWritten && o.hasOwnX(m, s.token):
+			s.earlier[h.Host] = o.latest()[own]
+			o.addRevision(desired{own: s.token}).isReleased = true
+		case isWritten && h.State == model.RolloutCanceled && o.latest()[own] == s.token && !o.hasOwnX(m, s.token):
+			// A cancel undoes an edit that was not sent.
+			o.addRevision(desired{own: earlier}).isReleased = true
 		}
 	}
 

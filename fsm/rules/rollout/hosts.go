@@ -231,7 +231,7 @@ func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Chan
 }
 
 // withdraw cancels the work that a host has not started. A requested retry of a failed host is dropped.
-func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+func (w World) withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	switch e, waits := unclaimed(tx, row); {
 	case waits:
 		return agents.CancelExecution(tx, e)
@@ -240,7 +240,7 @@ func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) err
 		row.Leaving = false
 		return state.Put(tx, row)
 	case slices.ContainsFunc(agents.ChangesOf(tx, row), isUnsent):
-		return orchestrate.DropChanges(tx, ro, row)
+		return w.withdrawChanges(tx, ro, row)
 	case row.State == model.RolloutPending && ro.Outcome == model.RolloutReplaced:
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, "rollout "+ro.ReplacedBy+" took over")
 	case row.State == model.RolloutPending:
@@ -248,6 +248,34 @@ func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) err
 	}
 
 	return nil
+}
+
+// withdrawChanges takes a host's unsent changes out of a rollout. An action may have edited a host whose agent then got
+// no order, for example because it is offline. That edit is undone, or the host would receive it after the cancel.
+func (w World) withdrawChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	hasStarted := slices.ContainsFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
+	if row.Undo == nil || hasStarted || !actionOf(ro).reversible {
+		return orchestrate.DropChanges(tx, ro, row)
+	}
+
+	undo := *ro
+	undo.Action = &model.HostAction{Action: actionRevert}
+	undo.Replaces = ro.ID
+
+	// The undo fails if a later revision has edited the same thing, which then decides what the host gets.
+	if _, err := w.runAction(tx, &undo, row.HostID); err != nil {
+		return orchestrate.DropChanges(tx, ro, row)
+	}
+
+	// The change remains if it has other work too.
+	row, _ = state.Edit[model.RolloutHostRow](tx, row.Key())
+	if err := orchestrate.DropChanges(tx, ro, row); err != nil {
+		return err
+	}
+
+	row, _ = state.Edit[model.RolloutHostRow](tx, row.Key())
+	row.Undo = nil
+	return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "")
 }
 
 // failForService fails a host if one of its services has broken after its turn started.

@@ -78,7 +78,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 		// must not run twice, so they fail.
 		return s.nextAfterRestore(r)
 	case ro.Halt == model.RolloutCanceled:
-		return s.cancellation(r)
+		return w.cancellation(r, s)
 	case !s.state().Open():
 		ro.Active = false
 		ro.Halt = ""
@@ -105,8 +105,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 
 // cancellation returns the step that withdraws the work of a canceled rollout that no agent has started. When none is
 // left, the step clears Halt, so that the rollout ends when its running hosts do.
-func (s status) cancellation(r state.Reader) step {
-
+func (w World) cancellation(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	rows := s.where(func(row *model.RolloutHostRow) bool {
 		_, waits := unclaimed(r, row)
@@ -118,7 +117,7 @@ func (s status) cancellation(r state.Reader) step {
 		ro.Halt = ""
 	}
 
-	return step{rollout: &ro, rows: rows, each: withdraw}
+	return step{rollout: &ro, rows: rows, each: w.withdraw}
 }
 
 func isUnsent(c *model.Change) bool { return !c.Done && c.Order == "" }
