@@ -110,10 +110,9 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	r.waitDrift(0)
 
 	r.create(`{"name": "rival", "resources": [{"collection": "timezone", "name": "zone", "attributes": {"zone": "Asia/Tokyo"}}]}`)
-	for _, flag := range []string{"--dry-run", "--wait"} {
-		r.contains(r.muster("host", "install", host, "rival", flag), "warning: ",
-			"applications rival and shop describe timezone differently")
-	}
+	const conflict = "applications rival and shop describe timezone differently"
+	r.contains(r.muster("host", "install", host, "rival", "--dry-run"), "warning: ", conflict)
+	r.contains(r.musterFails("host", "install", host, "rival", "--wait"), "not in the desired state", conflict)
 
 	r.muster("host", "uninstall", host, "rival", "--wait")
 

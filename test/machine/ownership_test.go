@@ -257,7 +257,8 @@ func restoresConffiles(r *rig) {
 func handsOver(r *rig) {
 	const shared = `"packages":[{"name":"t-shared"}],"users":[{"name":"both"}],"files":[{"name":"c","path":"/etc/t-shared.conf"}]`
 	r.install(`{"name":"one","services":[{"name":"t-shared","enabled":true}],`+shared+`}`, "c", "one")
-	r.install(`{"name":"two","services":[{"name":"t-shared.service","enabled":true}],`+shared+`}`, "c", "two")
+	r.create(`{"name":"two","services":[{"name":"t-shared.service","enabled":true}],`+shared+`}`, "c", "two")
+	r.contains(r.musterFails("host", "install", host, "two", "--wait"), "describe /etc/t-shared.conf differently")
 	r.uninstallAsPredicted("two", "Keep package t-shared as application one describes it")
 	r.expect("id -un both; systemctl is-active t-shared; cat /run/t-shared.conf", "both\nactive\none")
 	r.sh("echo drift >/etc/t-shared.conf")

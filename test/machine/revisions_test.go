@@ -3,6 +3,7 @@
 package machine
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -68,7 +69,17 @@ func (w *week) enroll(name string) {
 	token, err := w.asAdministrator("muster", "enroll-token", "create", "--token-only", "--label", "tier=web").Output()
 	w.must(err)
 	on.startAgent(w.local("token", string(token)))
-	w.waitMuster([]string{"host", "show", name, "-o", "wide"}, "READY")
+
+	// A host that enrolls during a stopped rollout is not in sync afterward.
+	w.wait("the first changes of "+name, func() error {
+		out, err := w.tryMuster("host", "show", name)
+		if err == nil && !regexp.MustCompile(`STATUS +(in-sync|not-applied)`).MatchString(out) {
+			return errors.New(out)
+		}
+
+		return err
+	})
+
 	w.hosts[name] = &on
 }
 

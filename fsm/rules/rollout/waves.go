@@ -141,6 +141,10 @@ func (w World) nextWave(r state.Reader, s status) step {
 	// The canary and the hosts of the last two waves are still watched after they have succeeded. They fail after all if
 	// one of their services has broken since.
 	broken := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && brokenServiceReason(r, row) != "" })
+	if until := endOfRepairWatch(broken); r.Now().Before(until) {
+		return step{at: until}
+	}
+
 	if len(broken) > 0 {
 		return step{rollout: &ro, rows: broken, each: failForService}
 	}
@@ -263,6 +267,18 @@ func (s status) watches(row *model.RolloutHostRow) bool {
 	recent := row.Wave >= s.Wave-1 || row.HostID == s.Waves.Canary
 	hasRevisions := len(row.Changes) > 0 || row.Failing == model.FailingThis
 	return row.State == model.RolloutSucceeded && row.Wave > s.Accepted && hasRevisions && recent
+}
+
+// endOfRepairWatch returns until when to wait before the hosts with a broken service fail, or the zero time. A host
+// whose turn was meant to repair the service reports the end of that drift only after the result of its change.
+func endOfRepairWatch(broken []*model.RolloutHostRow) (until time.Time) {
+	for _, row := range broken {
+		if end := row.Ended.Add(canaryWatch); row.Failing == model.FailingThis && len(row.Changes) > 0 && end.After(until) {
+			until = end
+		}
+	}
+
+	return until
 }
 
 // brokenServiceReason returns what is wrong with a service that has drifted since a host's turn began, or "".

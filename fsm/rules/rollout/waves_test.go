@@ -190,6 +190,32 @@ func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {
 	s.Expect(control(s, id, rollout.VerbResume), "failed", counts{Failed: 1, Succeeded: 2})
 }
 
+func TestCorrectionWaitsForTheCanaryToReportItsRepairedService(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 3)
+	id := s.Begin(waves{Canary: "h01"}, s.SetPort("81"))
+	s.Lead()
+	s.Work()
+	s.Do(func(tx *state.Tx) error {
+		service := model.Origin{Application: "web", Type: "services", Name: "nginx"}
+		return agents.PutCompliance(tx, s.IDs["h01"], service, rulestest.Value(`{"running":true}`),
+			rulestest.Value(`{"running":false}`))
+	})
+
+	s.Expect(id, "stopped", counts{Failed: 1, Pending: 2})
+
+	// The result of the change arrives before the end of the drift.
+	correction := s.Begin(waves{}, s.SetPort("82"))
+	s.Lead()
+	s.Work()
+	s.Must(rulestest.Err(s.Runner().Step(t.Context(), state.NewWatchSet())))
+	s.Do(func(tx *state.Tx) error {
+		return agents.Dismiss(tx, state.List[model.ComplianceRow](tx, model.ComplianceOf(s.IDs["h01"]))[0])
+	})
+
+	s.Expect(correction, "succeeded", counts{Succeeded: 3})
+}
+
 func TestWavesAreNotOvertakenByARevert(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 3)
