@@ -100,8 +100,8 @@ func holdBack(tx *state.Tx, tracks []*model.TrackRow, diff Diff) error {
 // rows. A direct rollout lies below the rows that its track holds. Once the track holds one of its rows, it must lie
 // above them, or it would lose control of its hosts.
 //
-// The other tracks then see those rows as the latest state has them, so the caller must plan them. It returns a Conflict
-// error if that would let another track read an unreleased setting through a link.
+// The other tracks then see those rows as the latest state has them, so the caller must plan them. It returns a
+// Conflict error if that would let another track read an unreleased setting through a link.
 func DetachDirect(tx *state.Tx, route model.Route, diff Diff) (names []state.RowName, err error) {
 	for _, u := range Overlapping(tx, model.MainTrack, diff) {
 		if u.Direct == model.MainTrack || (!route.Waits && u.Direct != route.Track) {
