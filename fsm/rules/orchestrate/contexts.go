@@ -216,7 +216,7 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 
 	noteOptions(tx, orgID, options)
 	deleteRow(tx, installed)
-	if !slices.Contains(lookup.Membership(tx, hostID).AppIDs, installed.AppID) {
+	if !isStillAssigned(tx, installed) {
 		return nil
 	}
 
@@ -226,4 +226,17 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 	assigned.Position = installed.Position
 	assigned.Version = installed.Version + 1
 	return state.Put(tx, assigned)
+}
+
+// isStillAssigned reports whether a role that a host matches in its own view assigns an installation's application. A
+// role that the host only keeps after a change of its facts does not count, because uninstalling is how to leave it.
+func isStillAssigned(r state.Reader, installed *model.ContextRow) bool {
+	membership := lookup.Membership(r, installed.HostID)
+	if !slices.Contains(membership.AppIDs, installed.AppID) {
+		return false
+	}
+
+	return !slices.ContainsFunc(lookup.Roles(r, membership.Kept), func(role *model.RoleRow) bool {
+		return slices.Contains(role.AppIDs, installed.AppID)
+	})
 }
