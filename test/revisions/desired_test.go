@@ -89,6 +89,18 @@ func (d desired) hasRole(m *machine, role string) bool {
 	return selector == "*" || selector == "env:"+m.env || selector == "label.tier:"+d[row{labelRow, m.name, ""}]
 }
 
+// assignsWithRole reports whether a role has applications or settings.
+func (d desired) assignsWithRole(role string) bool {
+	for written, value := range d {
+		if written.kind == settingRow && written.owner == role && value != "" {
+			return true
+		}
+	}
+
+	_, apps := parseRole(d[row{roleRow, "", role}])
+	return len(apps) > 0
+}
+
 func (d desired) hasApp(m *machine, app string) bool {
 	for _, role := range roleNames() {
 		if _, apps := parseRole(d[row{roleRow, "", role}]); slices.Contains(apps, app) && d.hasRole(m, role) {
