@@ -41,7 +41,7 @@ type revision struct {
 	releasedAt int // the number of the newest revision at its release
 	isCanceled bool
 	isRevert   bool
-	isUndone   bool            // Prod has returned to a time before it
+	isUndone   bool            // Prod has returned to a time before it, or it is a reverted hotfix
 	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
 
 	// turns has the hosts that had their turn. A host that was skipped has the value false, because its view may or may
@@ -189,6 +189,12 @@ func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
 		maps.Copy(target, rows)
 		revert := o.addRevision(o.changesTo(target))
 		revert.route = returned
+
+		// A reverted hotfix needs no protection, even if the earlier value happens to be the same.
+		for _, r := range t.revisions {
+			r.isUndone = r.isUndone || r.route == hotfixed
+		}
+
 		o.recordWrite(revert, id, w)
 		return
 	}

@@ -325,3 +325,19 @@ func TestRepeatingAHeldSettingWaitsForItsRollout(t *testing.T) {
 
 	s.expectConflict(set(prod, "v", "v2").with("emergency=outage"), "not released yet")
 }
+
+func TestCorrectionFinishesAnInstallationThatTwoFailedChangesHaveSkipped(t *testing.T) {
+	s := newShop(t)
+	s.do(site(createApplication(application("lb")), setTemplate("lb", "L1"), setTemplate("motd", "M1 ${w}")))
+	s.do(site(setTemplate("lb", bad), setTemplate("motd", bad+" ${w}"), set(org, "w", "w2")).with("canary=p1"))
+	s.do(updateRole("web", "label.tier:none", "web"))
+	s.do(updateRole("web", webSelector, "lb", "web"))
+	s.forget()
+
+	s.do(site(setTemplate("lb", "L2"), setTemplate("motd", "M2 ${w}")))
+	s.expectFile("web", "T1 v1 w2", s.p1)
+	installed := slices.Index(s.p1.events, "install web")
+	if installed < 0 || installed > slices.Index(s.p1.events, "run reload-web") {
+		t.Errorf("p1 ran %q, want the package of web before its handlers", s.p1.events)
+	}
+}

@@ -322,6 +322,7 @@ func (t *transition) withFailedWork(parts []part, removed []*model.ContextRow, r
 	}
 
 	host, _ := state.Get[model.HostRow](t.is, t.is.HostID())
+	planned := slices.Clone(parts)
 	for _, change := range UnresolvedChanges(t.is, host.ID) {
 		failed := slices.IndexFunc(change.Tasks, func(task model.Task) bool { return task.Status == model.TaskError })
 
@@ -337,7 +338,7 @@ func (t *transition) withFailedWork(parts []part, removed []*model.ContextRow, r
 		for _, appID := range applicationsOf(rest.Tasks) {
 			// An uninstallation cleans up after failed tasks by itself.
 			if !slices.ContainsFunc(removed, func(old *model.ContextRow) bool { return old.AppID == appID }) {
-				parts = t.addRetry(parts, appID, rest)
+				parts = t.addRetry(parts, appID, rest, indexOfPart(planned, appID) >= 0)
 			}
 		}
 
@@ -349,22 +350,25 @@ func (t *transition) withFailedWork(parts []part, removed []*model.ContextRow, r
 	return parts
 }
 
-// addRetry adds the tasks of one application from the retry of a failed change. If the application already has a part,
-// that part applies the failed resources, and only gains the handlers that failed.
-func (t *transition) addRetry(parts []part, appID string, rest Draft) []part {
+// addRetry adds the tasks of one application from the retry of a failed change. If the application is planned anyway,
+// its part applies the failed resources, and only gains the handlers that failed.
+func (t *transition) addRetry(parts []part, appID string, rest Draft, isPlanned bool) []part {
 	rest.Retries = ""
 	i := indexOfPart(parts, appID)
-	isPlanned := i >= 0
-	if !isPlanned {
+	if i < 0 {
 		i = len(parts)
-		parts = append(parts, part{appID, Draft{Description: rest.Description}})
+		parts = append(parts, part{appID: appID})
 	}
 
-	done := map[string]bool{}
-	for _, task := range parts[i].Tasks {
-		done[doneKey(&task)] = true
+	// A part that is not planned has the tasks of an older failed change. They go last, because the newer change may
+	// install what they need.
+	var older Draft
+	if !isPlanned {
+		older = parts[i].Draft
+		parts[i].Draft = Draft{Description: rest.Description}
 	}
 
+	done := doneKeys(parts[i].Tasks)
 	parts[i].append(rest, func(task *model.Task) bool {
 		if task.AppID != appID || done[doneKey(task)] {
 			return false
@@ -377,7 +381,19 @@ func (t *transition) addRetry(parts []part, appID string, rest Draft) []part {
 		return (!isPlanned || !task.IfNotified) && t.hasAction(task)
 	})
 
+	done = doneKeys(parts[i].Tasks)
+	parts[i].append(older, func(task *model.Task) bool { return !done[doneKey(task)] })
 	return slices.DeleteFunc(parts, func(p part) bool { return len(p.Tasks) == 0 })
+}
+
+// doneKeys returns the set of the doneKey of each task.
+func doneKeys(tasks []model.Task) map[string]bool {
+	keys := map[string]bool{}
+	for i := range tasks {
+		keys[doneKey(&tasks[i])] = true
+	}
+
+	return keys
 }
 
 // hasAction reports whether the action of a failed task still makes sense in the later view.
