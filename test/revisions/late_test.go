@@ -281,3 +281,22 @@ func TestCanceledActionNeverReachesAnOfflineHost(t *testing.T) {
 		}
 	}
 }
+
+func TestRolloutCanBeRevertedAgainAfterItsRevertWasCanceled(t *testing.T) {
+	for want, start := range map[model.RolloutState]func(*shop) string{
+		model.RolloutSucceeded: func(s *shop) string { return s.do(set(prod, "v", "v2")) },
+		model.RolloutCanceled:  func(s *shop) string { return s.pauseAfter(s.p1, set(prod, "v", "v2")) },
+	} {
+		t.Run(string(want), func(t *testing.T) {
+			s := newShop(t)
+			id := start(s)
+			s.do(control(s.hold(control(id, "revert")), "cancel"))
+			s.expectFile("web", "T1 v2 w1", s.p1)
+			s.expectState(id, want)
+
+			s.do(control(id, "revert"))
+			s.expectFile("web", "T1 v1 w1", s.machines...)
+			s.expectState(id, model.RolloutReverted)
+		})
+	}
+}

@@ -37,6 +37,7 @@ type revision struct {
 	withdraws  []*revision // the canceled revisions that it reverts
 	route      route
 	directRows desired // the rows that it also writes to the latest state, if its route is only in Prod
+	kept       desired // its rows that a promotion without it has left in Prod, because a hotfix has the same values
 	isReleased bool
 	releasedAt int // the number of the newest revision at its release
 	isCanceled bool
@@ -135,7 +136,7 @@ func (o *oracle) latest() desired {
 func (o *oracle) isClosedFor(m *machine) bool { return m.env == "Prod" && o.hasWindow && !o.isNight }
 
 func (o *oracle) addRevision(rows desired) *revision {
-	r := &revision{number: len(o.revisions), rows: rows, turns: map[string]bool{}}
+	r := &revision{number: len(o.revisions), rows: rows, kept: desired{}, turns: map[string]bool{}}
 	o.revisions = append(o.revisions, r)
 	return r
 }

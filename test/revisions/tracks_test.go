@@ -203,8 +203,12 @@ func (o *oracle) omitKeptHotfixes(rows desired, omitted, overridden []*revision)
 	for _, r := range omitted {
 		for written, value := range r.rows {
 			fix := o.replacedHotfix(desired{written: value})
-			if o.machine(written.owner) != nil && value == head[written] && fix != nil && !slices.Contains(overridden, fix) {
+			isProtected := fix != nil && !slices.Contains(overridden, fix)
+
+			// A hotfix that an earlier promotion has kept is still protected.
+			if o.machine(written.owner) != nil && value == head[written] && (isProtected || r.kept[written] != "") {
 				delete(rows, written)
+				r.kept[written] = value
 			}
 		}
 	}

@@ -684,16 +684,52 @@ func unmarkReverted(tx *state.Tx, u *model.UnreleasedRow) error {
 			return err
 		}
 
-		if original.Canceled {
-			continue
+		if err := reinstate(tx, original); err != nil {
+			return err
 		}
+	}
 
-		// If the original is a revert too, it is in effect again.
-		for _, id := range original.Undoes {
-			err = revision.Update(tx, u.OrgID, id, func(row *model.RevisionRow) { row.RevertedBy = original.ID })
-			if err != nil {
-				return err
-			}
+	return nil
+}
+
+// reinstateRollout undoes the mark on a rollout whose revert was canceled. A released rollout that some host has not
+// finished keeps the mark, because the revert has taken over that host's change.
+func reinstateRollout(tx *state.Tx, original *model.RevisionRow) error {
+	ro, ok := state.Edit[model.RolloutRow](tx, model.RolloutKey(original.OrgID, original.Rollout))
+	if !ok || ro.Outcome != model.RolloutReverted {
+		return nil
+	}
+
+	isUnfinished := func(row *model.RolloutHostRow) bool { return row.State != model.RolloutSucceeded }
+	switch {
+	case original.Canceled:
+		ro.Outcome = model.RolloutCanceled
+	case slices.ContainsFunc(state.List[model.RolloutHostRow](tx.Untracked(), model.ObjectsOf(ro.Key())), isUnfinished):
+		return nil
+	default:
+		ro.Outcome = ""
+		ro.Halt = ""
+	}
+
+	ro.ReplacedBy = ""
+	return state.Put(tx, ro)
+}
+
+// reinstate updates what depends on a revision whose revert was canceled. If the revision is a revert too, it is in
+// effect again.
+func reinstate(tx *state.Tx, original *model.RevisionRow) error {
+	if err := reinstateRollout(tx, original); err != nil {
+		return err
+	}
+
+	if original.Canceled {
+		return nil
+	}
+
+	for _, id := range original.Undoes {
+		err := revision.Update(tx, original.OrgID, id, func(row *model.RevisionRow) { row.RevertedBy = original.ID })
+		if err != nil {
+			return err
 		}
 	}
 
