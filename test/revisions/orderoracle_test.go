@@ -214,7 +214,7 @@ func (o *oracle) hasStableRoles(m *machine) bool {
 		changesRoles := slices.ContainsFunc(r.rows.sortedRows(), func(written row) bool {
 			return written.kind != appRow && (written.kind != settingRow || written.owner == "web")
 		})
-		return changesRoles && r.rollout != nil && (r.number > enrolled || !r.isReleased || r.releasedAt > enrolled)
+		return changesRoles && r.rollout != nil && (r.number > enrolled || !r.isReleased || r.releasedAt >= enrolled)
 	})
 }
 
