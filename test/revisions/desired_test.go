@@ -89,18 +89,6 @@ func (d desired) hasRole(m *machine, role string) bool {
 	return selector == "*" || selector == "env:"+m.env || selector == "label.tier:"+d[row{labelRow, m.name, ""}]
 }
 
-// assignsWithRole reports whether a role has applications or settings.
-func (d desired) assignsWithRole(role string) bool {
-	for written, value := range d {
-		if written.kind == settingRow && written.owner == role && value != "" {
-			return true
-		}
-	}
-
-	_, apps := parseRole(d[row{roleRow, "", role}])
-	return len(apps) > 0
-}
-
 func (d desired) hasApp(m *machine, app string) bool {
 	for _, role := range roleNames() {
 		if _, apps := parseRole(d[row{roleRow, "", role}]); slices.Contains(apps, app) && d.hasRole(m, role) {
@@ -172,13 +160,19 @@ func (d desired) overlaps(other desired) bool {
 	return false
 }
 
-// withNamedRoles returns the rows together with the roles that they come after.
+// withNamedRoles returns the rows together with the roles that they depend on: the ones that they come after, and the
+// ones that own their settings. A role without applications has members only while it has a setting.
 func (d desired) withNamedRoles() desired {
 	all := maps.Clone(d)
 	for written, value := range d {
 		if written.kind == roleRow && afterOf(value) != "" {
 			named := row{roleRow, "", afterOf(value)}
 			all[named] = d[named]
+		}
+
+		if written.kind == settingRow && slices.Contains(roleNames(), written.owner) {
+			owner := row{roleRow, "", written.owner}
+			all[owner] = d[owner]
 		}
 	}
 

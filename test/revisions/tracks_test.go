@@ -84,7 +84,6 @@ func (o *oracle) environmentOf(r row) string {
 // addWrite adds the revision of the last request, which has written rows to the latest state. It learns from the
 // response whether the revision waits for promotion, and checks that it had to.
 func (o *oracle) addWrite(rows desired) *revision {
-	o.addRewrittenRole(rows)
 	envs := map[string]bool{}
 	isHeld := false
 	wasHeld := false
@@ -448,18 +447,4 @@ func (t *trackedRollout) canRevert() bool {
 		return first.isReleased &&
 			(withdrawsFromProd || len(r.directRows) > 0 || r.route.isOnlyInProd() != first.route.isOnlyInProd())
 	})
-}
-
-// addRewrittenRole adds the role web to the rows of a write if they add its first setting or remove its last one while
-// it has no applications. A role's row says whether it assigns anything, so the server then writes that row too. Only
-// hosts that still have a canceled version of the role can tell, because they now receive the latest version.
-func (o *oracle) addRewrittenRole(rows desired) {
-	role := row{roleRow, "", "web"}
-	before := o.latest()
-	after := maps.Clone(before)
-	maps.Copy(after, rows)
-	wasCanceled := slices.ContainsFunc(o.revisions, func(r *revision) bool { return r.isCanceled && r.rows[role] != "" })
-	if wasCanceled && after[role] != "" && before.assignsWithRole("web") != after.assignsWithRole("web") {
-		rows[role] = after[role]
-	}
 }
