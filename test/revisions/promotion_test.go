@@ -756,3 +756,34 @@ func TestPromotionRemovesARoleWhoseApplicationWasInstalledAndUninstalledMeanwhil
 	s.do(promote(prod))
 	s.expectFile("web", "", s.p1)
 }
+
+func TestHostThatMovedToProdDoesNotBlockTheCorrectionInStaging(t *testing.T) {
+	s := newStagedShop(t)
+	s2 := s.addHost("Staging", "s2", "web")
+	s.do(setTemplate("motd", sick))
+	s.do(promote(prod))
+	s.do(setTemplate("web", "T2").with("canary=s2&check=true"))
+	s.do(moveHost(s2, "Prod"))
+	s2.env = "Prod"
+
+	// The correction cannot reach s2 before it is promoted, so s2 would fail its check forever.
+	id := s.do(site(setTemplate("web", "T3"), setTemplate("motd", "M2")))
+	if s.rollout(id).State == model.RolloutPaused {
+		s.do(control(id, "resume"))
+	}
+
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectFile("web", "T3", s.s1)
+}
+
+func TestHostLosesACanceledRevisionOfStagingWhenItMovesToProd(t *testing.T) {
+	s := newStagedShop(t)
+	s.addHost("Staging", "s2", "web")
+	s.do(control(s.pauseAfter(s.s1, setTemplate("web", "T2")), "cancel"))
+	s.do(setTemplate("motd", "M2"))
+	s.do(promote(prod))
+	s.expectFile("web", "T2", s.s1)
+
+	s.do(moveHost(s.s1, "Prod"))
+	s.expectFile("web", "T1 v1 w1", s.s1)
+}

@@ -391,7 +391,7 @@ func ListHosts(tx *state.Tx, ro *model.RolloutRow, hosts []string) (err error) {
 // host has, because the rollout that delivered them may have been replaced several times since.
 func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing model.Failing) {
 	own, ok := state.Get[model.UnreleasedRow](r, ro.Key())
-	if !ok {
+	if !ok || isBehindPromotion(r, own, hostID) {
 		return ""
 	}
 
@@ -417,11 +417,21 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 	return failing
 }
 
+// isBehindPromotion reports whether the revisions of u can reach a host only through a promotion. Such a host may have
+// failed an earlier version of u before it moved, but a correction can no longer repair it.
+func isBehindPromotion(r state.Reader, u *model.UnreleasedRow, hostID string) bool {
+	return u.Waits && revision.TrackOfHost(r, hostID) != u.Track
+}
+
 // HasFailedReplaced reports whether a host has revisions of a rollout that ro replaces, and has failed its turn there.
 // Unlike FailingIn, it does not count a turn that is merely unfinished.
 func HasFailedReplaced(r state.Reader, ro *model.RolloutRow, hostID string) bool {
 	own, ok := state.Get[model.UnreleasedRow](r, ro.Key())
-	return ok && slices.ContainsFunc(revision.PositionOf(r, hostID), func(id string) bool {
+	if !ok || isBehindPromotion(r, own, hostID) {
+		return false
+	}
+
+	return slices.ContainsFunc(revision.PositionOf(r, hostID), func(id string) bool {
 		row, hadTurn := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(model.RolloutKey(ro.OrgID, id), hostID))
 		return hadTurn && row.State == model.RolloutFailed && slices.Contains(own.Replaces, id)
 	})

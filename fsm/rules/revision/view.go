@@ -198,6 +198,14 @@ func AppliesTo(u *model.UnreleasedRow, track model.TrackID) bool {
 
 // overlay returns the state of a host in a track that is ahead with the given rollouts.
 func overlay(latest state.Reader, track model.TrackID, unreleased []*model.UnreleasedRow, ahead []string) state.Reader {
+	if track != model.MainTrack {
+		// A host may have had its turn in Staging before it moved here. Once that rollout is canceled, this track no longer
+		// holds rows that hide it, but it was never promoted.
+		unreleased = slices.DeleteFunc(slices.Clone(unreleased), func(u *model.UnreleasedRow) bool {
+			return u.Track == model.MainTrack && u.Waits && !u.Open
+		})
+	}
+
 	sets := rolloutRows(latest, model.MainTrack, unreleased, ahead)
 	if track != model.MainTrack {
 		sets = slices.Concat(rolloutRows(latest, track, unreleased, ahead), []*state.RowSet{heldRows(latest, track)}, sets)
