@@ -18,8 +18,11 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 		t.Helper()
 		line = strings.ReplaceAll(line+" -O "+info.Organization, " - ", " -E "+info.Environment+" ")
 		out, errs, code := muster(t, n.as(info.Admin.PasswordFile, strings.Fields(line)...)...)
+
+		// A table wraps its last column at a place that depends on the length of the machine's random address.
+		unwrapped := strings.Join(strings.Fields(out+errs), " ")
 		for _, w := range append(want, "") {
-			if (code == exitDone) != succeeds || !strings.Contains(out+errs, w) {
+			if (code == exitDone) != succeeds || !strings.Contains(unwrapped, w) {
 				t.Errorf("muster %s: status %d, expected %q in:\n%s%s", line, code, w, out, errs)
 				return
 			}
