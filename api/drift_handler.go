@@ -55,6 +55,16 @@ func fileDiff(c *call, r state.Reader, at scope, app, file string, repair bool) 
 		return out, err
 	}
 
+	if !repair && c.flag("reveal", false) {
+		// The file on the machine may contain any secret that the host has received.
+		if !c.revealsSecrets(at) || !c.sees(r, at).Secrets(plan.HostSecrets(r, at.host.ID)) {
+			return out, model.Errorf(model.Forbidden,
+				"you don't have permission to see all secrets of host %s, so its diffs can only be shown masked", at.host.Name)
+		}
+
+		versions.Reveal()
+	}
+
 	out.Path = versions.Path
 	actual, err := readMachineFile(c, at, out.Path)
 	missing := model.CodeOf(err) == model.NotFound

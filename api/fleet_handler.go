@@ -73,7 +73,9 @@ func listFleet(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	// fleetAccess restricts the selection to the hosts that the caller may read.
-	selection, err := c.fleet(r, at).Select(c.query.Get("q"), c.fleetAccess(r, at))
+	visible := c.fleetAccess(r, at)
+	visible.Output = at.sees(r, c.maskSecrets)
+	selection, err := c.fleet(r, at).Select(c.query.Get("q"), visible)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +98,7 @@ func listFleet(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	for i, h := range hosts {
-		response.Items[i] = h.Summary
+		response.Items[i] = h.SummaryFor(visible.Output)
 	}
 
 	if key := c.query.Get("group"); key != "" {

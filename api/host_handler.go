@@ -15,6 +15,10 @@ func hostEndpoints() map[string]endpoint {
 	doc := func(c *call, r state.Reader, at scope, row *model.HostRow) model.Host {
 		host := document.Host(r, row, c.showOptions(at.grants.At(row.EnvID(), row.ID)))
 
+		if len(host.Failed) > 0 {
+			host.Failure = document.Failure(r, row.ID).For(at.sees(r, c.maskSecrets).Secrets)
+		}
+
 		// Labels that roles assign are computed, and are not stored in the host's row.
 		host.RuleLabels = ruleLabels(c, r, at, row.ID)
 		if c.route.Name == "hosts.show" {

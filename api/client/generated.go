@@ -3331,6 +3331,9 @@ func (c *Client) GetSyncStatus(ctx context.Context, org string, env string, host
 // DiffMachineFile compares a file on a host with its desired content.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/applications/{app}/files/{file}/diff
+//
+// Options:
+//   - [WithReveal]: Don't mask secrets. Requires permission to see all secrets of the host.
 func (c *Client) DiffMachineFile(ctx context.Context, org string, env string, host string, app string, file string, opts ...Option) (spec.FileDiff, error) {
 	return result[spec.FileDiff](ctx, c.request("host.applications.files.diff.show", "", opts, org, env, host, app, file))
 }
@@ -5333,6 +5336,9 @@ func WithResource(value string) Option { return withQuery("resource", value) }
 
 // WithResources sets the query parameter resources.
 func WithResources(value bool) Option { return withQuery("resources", value) }
+
+// WithReveal sets the query parameter reveal.
+func WithReveal(value bool) Option { return withQuery("reveal", value) }
 
 // WithSealedDigests sets the query parameter sealed_digests.
 func WithSealedDigests(value bool) Option { return withQuery("sealed_digests", value) }

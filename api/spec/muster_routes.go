@@ -170,6 +170,7 @@ func own() []Section {
 				Path:     "{H}/applications/{app}/files/{file}/diff",
 				Status:   200,
 				Response: jsonOf[FileDiff](),
+				Query:    []Param{param[bool]("reveal", "Don't mask secrets. Requires permission to see all secrets of the host.")},
 				Func:     "DiffMachineFile",
 				Doc:      "compares a file on a host with its desired content.",
 			},

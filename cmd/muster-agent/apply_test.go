@@ -115,7 +115,7 @@ func TestInvalidApplicationChangesNothing(t *testing.T) {
 		{webApplication, "", "--set prot=1", 1, "its parameters are: port, version"},
 		{webApplication, "", "--secret port=/nowhere", 1, "takes the name of a file"},
 		{two, "${missing}", "", 1, "--set KEY=VALUE"},
-		{two, "<#if>", "", 1, "file conf: "},
+		{two, "<#if>", "", 1, "conf: "},
 		{two, "\xe4 ${x}", "", 1, "not UTF-8"},
 		{two + `parameters: [{name: p, key: p, schema: {secret: true}, value: "********"}]`, "", "", 1, "--secret p=FILE"},
 		{two + `users: [{name: u, password: "********"}]`, "", "", 1, "masked the password"},

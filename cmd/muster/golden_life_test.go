@@ -93,7 +93,7 @@ func goldenApplications() []golden {
 
 	n := 3
 	for _, a := range [][2]string{
-		{`run|` + w + `|reload|--wait`, "Update file site.conf"}, {`update-file|` + w + `|site.conf`, "site.conf"},
+		{`run|` + w + `|reload|--wait`, "Update file /etc/nginx/site.conf"}, {`update-file|` + w + `|site.conf`, "site.conf"},
 		{`restart-service|` + w + `|nginx`, "nginx"},
 		{`update-service|` + w + `|nginx`, "nginx"}, {`disable-service|` + w + `|nginx`, "nginx"},
 		{`enable-service|` + w + `|nginx`, "nginx"},

@@ -2,8 +2,9 @@ package model
 
 import (
 	"encoding/json"
-	"strings"
 	"time"
+
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // TaskStatus is the status of a task (contract section 3.3).
@@ -165,11 +166,26 @@ type Cause struct {
 	HostID  string `json:"host,omitempty"`
 }
 
-// Title returns the description of the task, with the path of a file in the place of its name.
+// Title returns the task's description followed by its application, such as "Restart service nginx (web)".
 func (t *Task) Title() string {
-	if t.Collection != TypeFiles || t.Origin.Name == "" {
+	if t.Origin.Application == "" {
 		return t.Description
 	}
 
-	return strings.Replace(t.Description, "file "+t.Origin.Name, "file "+t.Resource, 1)
+	return t.Description + " (" + t.Origin.Application + ")"
+}
+
+// Label names the task's resource as it appears on the machine, such as "file /etc/motd" or "command migrate". It
+// returns "" for a task that doesn't belong to a resource, such as a reboot.
+func (t *Task) Label() string {
+	switch {
+	case t.Origin.Type == TypeFiles: // the collection differs if the file is executed
+		return "file " + t.Resource
+	case IsEntryType(t.Origin.Type): // its ID may be a digest
+		return collection.Noun(t.Origin.Type) + " " + t.Origin.Name
+	case ListOf(t.Origin.Type) != "":
+		return collection.Noun(t.Origin.Type) + " " + t.Resource
+	}
+
+	return ""
 }

@@ -121,9 +121,9 @@ type TaskView struct {
 	Output      string     `json:"output,omitempty"`      // what its program printed
 	Started     string     `json:"started,omitempty"`
 	Ended       string     `json:"ended,omitempty"`
-	Title       string     `json:"title,omitempty"`   // the description with the path of a file, if that differs
-	Diff        string     `json:"diff,omitempty"`    // if requested, a diff from the previously written file
-	Waiting     string     `json:"waiting,omitempty"` // while it is pending: why it is not done yet
+	Application string     `json:"application,omitempty"` // the application that the task belongs to
+	Diff        string     `json:"diff,omitempty"`        // if requested, a diff from the previously written file
+	Waiting     string     `json:"waiting,omitempty"`     // while it is pending: why it is not done yet
 }
 
 // Rollouts returns the keys of all rollouts that wait for the change.

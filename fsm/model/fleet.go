@@ -10,10 +10,11 @@ type Facet struct {
 // HostCount describes the hosts with one value of a key.
 type HostCount struct {
 	Facet
-	States       StatusCounts `json:"states"`          // number of hosts with each status
-	Environments []string     `json:"environments"`    // names of the environments of these hosts
-	Hosts        []string     `json:"hosts"`           // the first names
-	Since        string       `json:"since,omitempty"` // the earliest of the hosts
+	States       StatusCounts `json:"states"`            // number of hosts with each status
+	Environments []string     `json:"environments"`      // names of the environments of these hosts
+	Hosts        []string     `json:"hosts"`             // the first names
+	Since        string       `json:"since,omitempty"`   // the earliest of the hosts
+	Failure      *Failure     `json:"failure,omitempty"` // in groups by reason: the failure on the first host
 }
 
 // HostCounts are the numbers of hosts at one time.

@@ -43,8 +43,10 @@ type Host struct {
 	// FactReview is set while the machine's name or facts are not accepted, because they would deliver new secrets.
 	FactReview ReviewState `json:"factReview,omitempty" readonly:"true"`
 	// Failed are the numbers of the changes with unresolved failures.
-	Failed []int  `json:"failedChanges,omitempty" readonly:"true"`
-	Pause  *Pause `json:"pause,omitempty" readonly:"true"`
+	Failed []int `json:"failedChanges,omitempty" readonly:"true"`
+	// Failure is the latest of those failures.
+	Failure *Failure `json:"failure,omitempty" readonly:"true"`
+	Pause   *Pause   `json:"pause,omitempty" readonly:"true"`
 	// Revisions lists the revisions by which the host is ahead or behind. It is absent if there are none, and in lists.
 	Revisions *HostRevisions `json:"revisions,omitempty" readonly:"true"`
 	DriftRule

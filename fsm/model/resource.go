@@ -135,10 +135,10 @@ func (f *File) Ref() ResourceRef { return ResourceRef{TypeFiles, f.Path, f.Name}
 
 func (f *File) Apply() (string, map[string]any) {
 	if f.Ensure == Absent {
-		return removal("file " + f.Name)
+		return removal("file " + f.Path)
 	}
 
-	return "Update file " + f.Name, present(map[string]any{
+	return "Update file " + f.Path, present(map[string]any{
 		"owner":       f.Owner,
 		"group":       f.Group,
 		"mode":        f.Mode,

@@ -316,8 +316,9 @@ type RolloutHost struct {
 	Changes     []int        `json:"changes"`        // numbers of its changes
 	Step        string       `json:"step,omitempty"` // the running or failed one
 	Error       string       `json:"error,omitempty"`
-	Reason      string       `json:"reason,omitempty"` // why it waits, or was skipped or canceled
-	Check       CheckState   `json:"check,omitempty"`  // progress of the health check and soak
+	Failure     *Failure     `json:"failure,omitempty"` // set if a task of one of its changes failed
+	Reason      string       `json:"reason,omitempty"`  // why it waits, or was skipped or canceled
+	Check       CheckState   `json:"check,omitempty"`   // progress of the health check and soak
 
 	Packages []PackageChange `json:"packages,omitempty"` // packages to upgrade, and their dependencies
 	Reboot   RebootOutcome   `json:"reboot,omitempty"`

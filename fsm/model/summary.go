@@ -31,7 +31,8 @@ func HostStatuses() []HostStatus {
 // StatusCounts are numbers of hosts by status.
 type StatusCounts map[HostStatus]int
 
-// HostSummary is a host's entry in an organization's host list. Anyone who may read the host may see all of its fields.
+// HostSummary is a host's entry in an organization's host list. Anyone who may read the host may see all of its fields,
+// but the details of Failure depend on the caller.
 type HostSummary struct {
 	UUID        string     `json:"uuid"`
 	Name        string     `json:"name"`
@@ -58,6 +59,8 @@ type HostSummary struct {
 	Drift        int           `json:"drift"`             // number of compliance errors
 	Updates      *HostUpdates  `json:"updates,omitempty"` // missing without a machine
 	LastChange   *LastChange   `json:"lastChange,omitempty"`
+	// Failure says why a change has failed, if that is the reason for the status.
+	Failure *Failure `json:"failure,omitempty"`
 }
 
 // LastChange describes the newest change of a host.

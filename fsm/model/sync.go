@@ -40,6 +40,16 @@ type SyncResource struct {
 // ID returns the identifier of a resource in contract section 4.4.
 func (o Origin) ID() string { return "applications/" + o.Application + "/" + o.Type + "/" + o.Name }
 
+// Title names a resource in a message. path is the path of a file or directory, and otherwise "". Their names in the
+// application mean nothing to someone who hasn't read it, so the path takes their place.
+func (o Origin) Title(path string) string {
+	if path == "" {
+		return o.ID()
+	}
+
+	return path + " of application " + o.Application
+}
+
 // AppliedRow records which tasks have reached a host's machine. It remains after the changes are deleted.
 type AppliedRow struct {
 	OrgID  string `json:"orgId"`

@@ -19,13 +19,15 @@ const Mask = "***"
 type Secrets struct {
 	Attributes []string `json:"attributes"`      // names of attributes rendered from secrets
 	Texts      []string `json:"texts,omitempty"` // secret strings within those attributes
+	// Listed names the Attributes whose secrets are all in Texts, so that their other strings may be shown.
+	Listed []string `json:"listed,omitempty"`
 
 	public []string // names of the other attributes that are set
 }
 
 // CutSecrets removes SecretsMember from the desired attributes want. It returns the remaining attributes and the
-// Secrets, to which it adds every string found in a secret attribute. If the member is missing or malformed, it returns
-// want unchanged and the zero Secrets.
+// Secrets, to which it adds every string found in a secret attribute that is not Listed. If the member is missing or
+// malformed, it returns want unchanged and the zero Secrets.
 func CutSecrets(want json.RawMessage) (json.RawMessage, Secrets) {
 	var secrets Secrets
 
@@ -46,14 +48,22 @@ func CutSecrets(want json.RawMessage) (json.RawMessage, Secrets) {
 			continue
 		}
 
-		// MapTexts is used only to visit every string in the value.
-		MapTexts(value, func(text string) any {
-			secrets.Texts = append(secrets.Texts, text)
-			return nil
-		})
+		if !slices.Contains(secrets.Listed, name) {
+			secrets.Texts = append(secrets.Texts, TextsOf(value)...)
+		}
 	}
 
 	return encode(attributes), secrets
+}
+
+// TextsOf returns the strings in a decoded JSON value.
+func TextsOf(value any) (texts []string) {
+	MapTexts(value, func(text string) any {
+		texts = append(texts, text)
+		return nil
+	})
+
+	return texts
 }
 
 // MaskState returns an expected or observed state with its secrets masked. Attributes that the resource does not set

@@ -281,6 +281,7 @@ func (r *lbRig) get() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
 	return string(text), err
@@ -355,7 +356,7 @@ func (r *lbRig) changeUpstream(upstream string) {
 		did = append(did, fmt.Sprintf("%s: %s", t.Description, t.Status))
 	}
 
-	if want := []string{"Update file nginx.conf: OK", "Restart service nginx: OK"}; !slices.Equal(did, want) {
+	if want := []string{"Update file " + lbConf + ": OK", "Restart service nginx: OK"}; !slices.Equal(did, want) {
 		r.t.Errorf("the change did %q, expected %q", did, want)
 	}
 

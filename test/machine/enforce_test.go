@@ -40,7 +40,7 @@ func TestEnforcementHonorsPausesAndGivesUp(t *testing.T) {
 	r.waitMuster(show, "ERROR", "gave up")
 	r.contains(r.waitDrift(1), "gave up correcting it after 2 attempts", "read-only")
 	r.contains(r.muster("host", "timeline", host), "packages/daemon was corrected",
-		"files/conf is not corrected: the agent gave up", "at the console")
+		"/etc/daemon.conf of application daemon is not corrected: the agent gave up", "at the console")
 	r.sh("umount /etc/daemon.conf")
 	r.muster("host", "reapply", host, "--wait")
 	r.sh("echo edited >/etc/daemon.conf")

@@ -43,5 +43,5 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	r.muster("drift", "reapply", "applications/shop/files/conf", "-q", "app:shop", "--wait")
 	t.Log(r.waitMuster([]string{"host", "timeline", host},
 		"Edit file /etc/shop.sh of application shop, by admin", "failed", "reverted rollout",
-		"files/conf has drifted", "files/conf is in sync again"))
+		"/etc/shop.sh of application shop has drifted", "/etc/shop.sh of application shop is in sync again"))
 }

@@ -380,3 +380,32 @@ func endsWithContext(t *testing.T, c *services.Collection) {
 
 	systemctl(t, "stop", "slow")
 }
+
+func TestFailedStartShowsTheLastLinesBeforeTheExit(t *testing.T) {
+	if !guest.Inside() {
+		t.Parallel()
+		guest.Boot(t, guest.Options{}).RunInside(t)
+		return
+	}
+
+	m, err := sys.New(sys.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// The first run fails after many lines. systemd restarts the unit, and the second run logs as many and hangs.
+	script := "seq -f 'loading plugin %g' 40\n" +
+		"if [ -e /run/chatty ]; then exec sleep infinity; fi\n" +
+		"touch /run/chatty\nprintf '\\033[31mfailed to start daemon: no iptables\\n'\nexit 1\n"
+	if err := os.WriteFile("/etc/chatty.sh", []byte(script), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	unitFile(t, "chatty.service", "[Service]\nType=notify\nRestart=always\nExecStart=/bin/sh /etc/chatty.sh\n")
+	systemctl(t, "daemon-reload")
+	_, err = services.New(m, services.Options{}).Apply(t.Context(), "chatty", json.RawMessage(`{"running":true}`))
+	if err == nil || !strings.HasSuffix(err.Error(), "failed to start daemon: no iptables") ||
+		!strings.Contains(err.Error(), "loading plugin 39\nloading plugin 40\n") {
+		t.Errorf("Apply = %v", err)
+	}
+}

@@ -17,13 +17,14 @@ import (
 // The tags of a site.
 const (
 	tagFile    = "!file"
+	tagText    = "!text"
 	tagEnv     = "!env"
 	tagSetting = "!setting"
 	tagHosts   = "!hosts"
 	tagSealed  = "!sealed"
 )
 
-func allTags() []string { return []string{tagFile, tagEnv, tagSetting, tagHosts, tagSealed} }
+func allTags() []string { return []string{tagFile, tagText, tagEnv, tagSetting, tagHosts, tagSealed} }
 
 // shape describes the values that are allowed at one place in a site. Shapes are derived from the model's types, and
 // drive validation, export and the JSON Schema.
@@ -119,8 +120,8 @@ func objectShape(t model.Type) *shape {
 			doc:  "Settings by key.",
 			item: &shape{
 				tags: allTags(),
-				doc: "Any value, or !hosts SELECTOR, !sealed TEXT, !file PATH, !env NAME, or !setting with fields like " +
-					"generate and schema.",
+				doc: "Any value, or !hosts SELECTOR, !sealed TEXT, !file PATH, !text PATH, !env NAME, or !setting with " +
+					"fields like generate and schema.",
 			},
 		})
 	}
@@ -195,7 +196,7 @@ func siteShape() *shape {
 func settingShape() *shape {
 	s := shapeOf(reflect.TypeFor[model.Setting](), false)
 	s.remove("key")
-	s.fields["value"].tags = []string{tagFile, tagEnv}
+	s.fields["value"].tags = []string{tagFile, tagText, tagEnv}
 	return s
 }
 

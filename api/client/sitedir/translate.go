@@ -176,6 +176,8 @@ func (r *siteReader) value(n *node) any {
 	switch {
 	case n.tag == tagFile || n.tag == tagEnv:
 		return r.secret(n)
+	case n.tag == tagText:
+		return r.publicText(n)
 	case n.kind == "array":
 		list := []any{}
 		for _, item := range n.items {
@@ -228,16 +230,39 @@ func (r *siteReader) secret(n *node) string {
 		_ = f.Close()
 	}
 
-	// Editors end a file with a newline, which is not part of a one-line secret.
-	text := string(b)
-	if line := strings.TrimRight(text, "\r\n"); !strings.Contains(line, "\n") {
-		text = line
-	}
-
+	text := trimSingleLine(string(b))
 	if err != nil {
 		r.add(n, "!file: %v: put the secret there", err)
 	} else if text == "" || len(b) > maxSecret || !utf8.Valid(b) {
 		r.add(n, "!file: %s must have UTF-8 text of 1 to %d bytes: encode binary secrets with base64", name, maxSecret)
+	}
+
+	return text
+}
+
+// publicText returns the content of the file that a !text node refers to, and records a mistake if it can't be read.
+// Everyone who may read the setting sees that content, so unlike a secret, the file must be inside the site.
+func (r *siteReader) publicText(n *node) string {
+	name := path.Clean(n.text())
+	if !filepath.IsLocal(name) {
+		r.add(n, "!text: %s is outside the site: move the file into the site, or use !file if it is a secret", name)
+		return ""
+	}
+
+	content, err := r.file(name, maxSecret)
+	if err != nil {
+		r.add(n, "!text: %v", err)
+	} else if !utf8.Valid(content) {
+		r.add(n, "!text: %s is not UTF-8 text: encode it with base64", name)
+	}
+
+	return trimSingleLine(string(content))
+}
+
+// trimSingleLine removes the newline that editors add to a file, if the file has only one line.
+func trimSingleLine(text string) string {
+	if line := strings.TrimRight(text, "\r\n"); !strings.Contains(line, "\n") {
+		return line
 	}
 
 	return text

@@ -178,7 +178,7 @@ func isWaived(r state.Reader, c *model.ComplianceRow) bool {
 func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.ComplianceRow, error) {
 	state.Delete[model.WaiverRow](tx, w.Key())
 	if err := notify.Host(tx, model.NotificationLogOf, "", w.HostID,
-		OriginOf(tx, &w.HostResource).ID()+": the waiver "+why); err != nil {
+		TitleOf(tx, &w.HostResource)+": the waiver "+why); err != nil {
 		return nil, err
 	}
 
@@ -221,7 +221,7 @@ func CloseQuestion(tx *state.Tx, q model.QuestionRow, answer string) error {
 	}
 
 	return notify.Host(tx, model.NotificationLogOf, model.NoticeQuestion, q.HostID,
-		OriginOf(tx, &q.HostResource).ID()+": "+q.String())
+		TitleOf(tx, &q.HostResource)+": "+q.String())
 }
 
 // DeleteAnswers deletes the waivers and questions about the host's matching resources.

@@ -172,6 +172,16 @@ func declaredKey(latest state.Reader, c *model.ComplianceRow) string {
 	return c.Name
 }
 
+// TitleOf names a host's resource in a message, with the path of a file or directory.
+func TitleOf(r state.Reader, res *model.HostResource) string {
+	path := ""
+	if res.Type == model.TypeFiles || res.Type == model.TypeDirectories {
+		path = declaredKey(r, &model.ComplianceRow{HostID: res.HostID, AppID: res.AppID, Type: res.Type, Name: res.Name})
+	}
+
+	return OriginOf(r, res).Title(path)
+}
+
 // complianceIsFull reports whether a host has reached its limit of compliance errors. If there is room for exactly one
 // more, it logs a warning for the host.
 func complianceIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
@@ -264,12 +274,13 @@ func clearCompliance(tx *state.Tx, hostID string, o Observation, by *model.Alert
 		}
 	}
 
-	if lastReported(tx, row) == nil {
+	last := lastReported(tx, row)
+	if last == nil {
 		return nil
 	}
 
 	state.Delete[model.ComplianceRow](tx, row.Key())
-	return reportCompliant(tx, hostID, o)
+	return reportCompliant(tx, hostID, o, last.Path)
 }
 
 // ComplianceErrors lists the compliance errors of a host by application, type and name. A file's digest is masked if

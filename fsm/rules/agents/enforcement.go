@@ -169,16 +169,17 @@ func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) e
 		action = model.NoticeError
 	}
 
-	return notify.Host(tx, model.NotificationLogOf, action, row.HostID, o.Origin.ID()+" is not corrected: "+c.String())
+	text := o.Origin.Title(row.Path) + " is not corrected: " + c.String()
+	return notify.Host(tx, model.NotificationLogOf, action, row.HostID, text)
 }
 
 // reportCompliant logs that a resource no longer drifts. If the agent corrected it, the message has the machine's time,
 // because the correction may have happened while the agent was offline.
-func reportCompliant(tx *state.Tx, hostID string, o Observation) error {
+func reportCompliant(tx *state.Tx, hostID string, o Observation, path string) error {
 	if o.Correction.Attempts <= 0 {
-		return notify.Compliant(tx, hostID, o.Origin)
+		return notify.Compliant(tx, hostID, o.Origin, path)
 	}
 
-	text := fmt.Sprintf("%s was corrected by the agent at %s", o.Origin.ID(), o.At.UTC().Format(time.RFC3339))
+	text := fmt.Sprintf("%s was corrected by the agent at %s", o.Origin.Title(path), o.At.UTC().Format(time.RFC3339))
 	return notify.Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, text)
 }

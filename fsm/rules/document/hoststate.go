@@ -3,13 +3,11 @@ package document
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -151,7 +149,7 @@ func setIdleState(
 
 	// missesActions means that a failed change still has actions to run, such as a restart.
 	failed, missesActions := failedChanges(r, instance)
-	doc.Failed = failed
+	doc.Failed = nil
 
 	// The quarantine comes first, because it can be the cause of the failures.
 	var reasons []string
@@ -160,10 +158,9 @@ func setIdleState(
 		reasons = append(reasons, "not applied: "+quarantine.Reason())
 	}
 
-	for _, num := range failed {
-		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num)); ok {
-			reasons = append(reasons, failureReason(r, c))
-		}
+	for _, change := range failed {
+		doc.Failed = append(doc.Failed, change.OrderNum)
+		reasons = append(reasons, change.reason())
 	}
 
 	doc.State = model.HostReady
@@ -240,27 +237,5 @@ func roleReasons(r state.Reader, hostID string) (reasons []string) {
 	return reasons
 }
 
-// failureReason names a failed change, and says why the agent undid it.
-func failureReason(r state.Reader, c *model.Change) string {
-	text := fmt.Sprintf("change %d failed (%s)", c.OrderNum, c.Description)
-	if undone := lookup.WithTasks(r, c).UndoneSummary(); undone != "" {
-		text += " and was " + undone
-	}
-
-	return text
-}
-
 // upcomingChangesReason is the reason that is shown while a deferred plan has yet to create a host's changes.
 const upcomingChangesReason = "its changes are being planned, one host after the other"
-
-// failedChanges returns the numbers of the changes with failures that nothing has resolved yet, in ascending order.
-// actions reports whether the machine lacks an action of one, such as a restart.
-func failedChanges(r state.Reader, i *model.InstanceRow) (nums []int, actions bool) {
-	for _, f := range plan.Failures(r, i) {
-		nums = append(nums, f.Num)
-		actions = actions || f.Action != nil
-	}
-
-	slices.Sort(nums)
-	return slices.Compact(nums), actions
-}

@@ -132,7 +132,7 @@ func errCannotDeclare(name string) error {
 }
 
 // noun names the resource for messages, such as "file motd".
-func (p *Proposal) noun() string { return collection.Noun(p.Drift.Type) + " " + p.Drift.Name }
+func (p *Proposal) noun() string { return collection.Noun(p.Drift.Type) + " " + p.Drift.Title() }
 
 // remove deletes a resource from the application.
 func (p *Proposal) remove(res model.Resource) {

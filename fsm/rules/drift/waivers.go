@@ -123,7 +123,7 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 
 	// The empty action means that this is only logged, and not sent to notification channels.
 	return waiver, notify.Host(tx, model.NotificationLogOf, "", h.ID,
-		agents.OriginOf(tx, &waiver.HostResource).ID()+" is "+waiver.String())
+		agents.TitleOf(tx, &waiver.HostResource)+" is "+waiver.String())
 }
 
 // endOfWaiver returns when a waiver (a temporary acceptance of drift) expires. Exactly one of a.For, a duration, and

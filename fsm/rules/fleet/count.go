@@ -2,12 +2,15 @@ package fleet
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"unique"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/selector"
 )
 
 // Limits of counts.
@@ -120,7 +123,7 @@ func urgency(status model.HostStatus) int { return slices.Index(model.HostStatus
 // term that selects its hosts. States are sorted by urgency, and other groups by size. GroupBy returns an Invalid error
 // for an unknown key, for too many groups, or if the query has exceeded its limit on computation.
 func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
-	f, err := s.query.field(key)
+	f, err := s.query.groupField(key)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "group: %v", err)
 	}
@@ -141,6 +144,9 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 		}
 
 		addToCount(g, &h.Summary)
+		if f.key == keyReason && g.Hosts[0] == h.Summary.Name {
+			g.Failure = h.SummaryFor(s.query.access.Output).Failure
+		}
 	}
 
 	var values []string
@@ -165,6 +171,39 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 		return cmp.Or(compareFacets(f.key, a.Facet, b.Facet), strings.Compare(a.Query, b.Query))
 	})
 	return sorted, s.query.checkWork()
+}
+
+// groupField returns the field to group by. A host has no list of all its roles, because a role that assigns nothing
+// is only a selector, so grouping by role tests each host against each role.
+func (q *query) groupField(key string) (*field, error) {
+	if key != keyRole {
+		return q.field(key)
+	}
+
+	if !q.access.Read("", "") {
+		return nil, errors.New("roles belong to the organization, which you may not read")
+	}
+
+	names := objectNames[model.RoleRow](q, nil)
+	hasRole := make([]predicate, len(names))
+	for i, name := range names {
+		var err error
+		if hasRole[i], err = q.role(selector.Value{Text: name}); err != nil {
+			return nil, fmt.Errorf("role %s: %w", name, err)
+		}
+	}
+
+	values := func(h *Host, list []string) []string {
+		for i, name := range names {
+			if hasRole[i](h) {
+				list = append(list, name)
+			}
+		}
+
+		return list
+	}
+
+	return &field{key: keyRole, values: values}, nil
 }
 
 func addToCount(g *model.HostCount, h *model.HostSummary) {

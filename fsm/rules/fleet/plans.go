@@ -70,5 +70,6 @@ func (h *Host) addAwaited() {
 		s.Status = model.StatusUpdating
 		s.Reason = doc.Reason
 		s.Since = ""
+		s.Failure = nil
 	}
 }

@@ -40,6 +40,7 @@ type record struct {
 	halt         model.RolloutState // the rollout's halted state, or ""
 
 	instance  *model.InstanceRow // nil without a machine
+	failure   *model.HostFailure // nil unless a failed change determines the status
 	contexts  []*model.ContextRow
 	settings  []*model.SettingRow // settings of the host and its applications
 	drift     []*model.ComplianceRow
@@ -283,8 +284,12 @@ func (rec *record) readStatus(r state.Reader) {
 	// host.Failed holds the numbers of the failed changes. Report the latest.
 	case len(host.Failed) > 0:
 		summary.Status = model.StatusFailed
-		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(summary.UUID, slices.Max(host.Failed))); ok {
-			summary.Reason = failedStep(r, c) + " failed"
+		rec.failure = document.Failure(r, summary.UUID)
+		summary.Failure = &rec.failure.Public
+
+		// The reason omits the error, which often differs between hosts in details such as a time or an address.
+		summary.Reason = summary.Failure.Summary + " failed"
+		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(summary.UUID, summary.Failure.Change)); ok {
 			since = c.Created
 		}
 
@@ -339,17 +344,6 @@ func currentStep(r state.Reader, c *model.Change) string {
 	}
 
 	return ""
-}
-
-// failedStep describes the step at which a change failed. It leaves out the error, which may contain secrets.
-func failedStep(r state.Reader, c *model.Change) string {
-	for _, t := range lookup.WithTasks(r, c).Tasks {
-		if t.Status == model.TaskError && !t.Resolved && t.Error != model.SkippedText && !t.Secret {
-			return t.Title()
-		}
-	}
-
-	return c.Description
 }
 
 func driftReason(drift []*model.ComplianceRow) (reason string, since time.Time) {

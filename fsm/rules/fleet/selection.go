@@ -15,7 +15,8 @@ type Access struct {
 	Read     func(envID, hostID string) bool
 	Secrets  func(envID, hostID string) bool
 	Settings plan.See
-	Complete bool // nothing in the organization is hidden, except perhaps secrets
+	Output   plan.See // for the output of machines, whose known secrets are already masked; nil hides all secrets
+	Complete bool     // nothing in the organization is hidden, except perhaps secrets
 }
 
 // FullAccess returns an Access that hides nothing, for the server's own use.

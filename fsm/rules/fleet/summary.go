@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -135,6 +136,17 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	}
 
 	return h
+}
+
+// SummaryFor returns the host's summary with the details of its failure that a caller may see. With a nil see, it
+// returns what every reader may see.
+func (h *Host) SummaryFor(see plan.See) model.HostSummary {
+	summary := h.Summary
+	if summary.Failure != nil && see != nil {
+		summary.Failure = h.failure.For(see.Secrets)
+	}
+
+	return summary
 }
 
 // isAffectedByRules reports whether label rules left any trace in h.

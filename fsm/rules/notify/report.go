@@ -65,22 +65,12 @@ func HostWithoutHistory(tx *state.Tx, log func(orgID string) string, action, hos
 
 // ChangeEnded reports a finished change if any of its tasks failed.
 func ChangeEnded(tx *state.Tx, c *model.Change) error {
-	failed := 0
-	for i := range c.Tasks {
-		if c.Tasks[i].Status == model.TaskError {
-			failed++
-		}
-	}
-
-	if failed == 0 {
+	failure := c.Failure(nil)
+	if failure == nil {
 		return nil
 	}
 
-	text := fmt.Sprintf("change %d (%s) failed: %d of %d tasks", c.OrderNum, c.Description, failed, len(c.Tasks))
-	if len(c.Secrets) > 0 { // Which tasks failed could reveal something about a secret.
-		text = fmt.Sprintf("change %d (%s) failed", c.OrderNum, c.Description)
-	}
-
+	text := fmt.Sprintf("change %d (%s) failed: %s", c.OrderNum, c.Description, &failure.Public)
 	if undone := c.UndoneSummary(); undone != "" {
 		text = fmt.Sprintf("change %d (%s) failed and was %s", c.OrderNum, c.Description, undone)
 	}
@@ -90,7 +80,7 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 
 // Drift reports that a resource has drifted or cannot be checked. Waived drift is only logged.
 func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
-	what := o.ID()
+	what := o.Title(c.Path)
 	if c.Sync == model.SyncWaived {
 		return Host(tx, model.NotificationLogOf, "", c.HostID, what+" has drifted, which is waived: "+c.Message)
 	}
@@ -107,7 +97,7 @@ func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
 	return Host(tx, model.NotificationLogOf, model.NoticeDrift, c.HostID, text)
 }
 
-// Compliant reports that a resource is in sync again.
-func Compliant(tx *state.Tx, hostID string, o model.Origin) error {
-	return Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, o.ID()+" is in sync again")
+// Compliant reports that a resource is in sync again. path is the path of a file or directory, and otherwise "".
+func Compliant(tx *state.Tx, hostID string, o model.Origin, path string) error {
+	return Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, o.Title(path)+" is in sync again")
 }

@@ -246,15 +246,12 @@ func changeView(r state.Reader, host *model.HostRow, oldestOpen, change *model.C
 		doc.Tasks[i] = model.TaskView{
 			OrderNum:    t.OrderNum,
 			Description: t.Description,
+			Application: t.Origin.Application,
 			Status:      t.Status,
 			Error:       t.Error,
 			Interrupted: t.Interrupted,
 			Changed:     t.Changed,
 			Output:      t.Output,
-		}
-
-		if title := t.Title(); title != t.Description {
-			doc.Tasks[i].Title = title
 		}
 
 		if t.Status != model.TaskPending {

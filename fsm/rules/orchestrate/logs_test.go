@@ -134,7 +134,7 @@ func TestHostLogs(t *testing.T) {
 	}
 
 	got := lines(model.NotificationLogOf(w.Org))
-	if len(got) != 3 || !strings.Contains(got[0], "failed: 1 of") ||
+	if len(got) != 3 || !strings.Contains(got[0], " of application web: ") ||
 		!strings.HasPrefix(got[1], "Default/h1: applications/web/services/httpd has drifted: service httpd: ") ||
 		got[2] != "Default/h1: applications/web/services/httpd is in sync again" {
 		t.Errorf("notices: %q", got)

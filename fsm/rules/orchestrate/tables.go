@@ -251,7 +251,7 @@ func waivers() state.TableDef {
 		func(w *model.WaiverRow) string { return w.OrgID })
 	o.Masked = []string{"covers"}
 	o.Note = func(r state.Reader, w *model.WaiverRow) string {
-		return document.EventNote(r, w.HostID, model.SyncWaived, agents.OriginOf(r, &w.HostResource).ID()+": "+w.String())
+		return document.EventNote(r, w.HostID, model.SyncWaived, agents.TitleOf(r, &w.HostResource)+": "+w.String())
 	}
 	return state.Define(o)
 }
@@ -261,7 +261,7 @@ func questions() state.TableDef {
 	o := organizationOptions[model.QuestionRow](plaintext, state.AuditContent,
 		func(q *model.QuestionRow) string { return q.OrgID })
 	o.Note = func(r state.Reader, q *model.QuestionRow) string {
-		return document.EventNote(r, q.HostID, "", agents.OriginOf(r, &q.HostResource).ID()+": "+q.String())
+		return document.EventNote(r, q.HostID, "", agents.TitleOf(r, &q.HostResource)+": "+q.String())
 	}
 	return state.Define(o)
 }

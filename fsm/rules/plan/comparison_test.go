@@ -314,6 +314,7 @@ func TestDiffMasksPresentAndFormerSecrets(t *testing.T) {
 		{"key ${pw?upper_case}\n", "key HUNTER1\nmore\n", "+key ********\n+more\n"},
 		{"top\n${pw?upper_case}\n", "top\nHUNTER1\n", " top\n-********\n+********\n"},
 		{`<#if pw?length != 7><#stop "short"></#if>x ${pw?upper_case}`, "x HUNTER1\n", "+********\n"},
+		{`<#if pw == ""><#stop "no pw"></#if>listen 80`, "listen 81", "+listen 81\n"},
 		{"public\n", "public\nhunter1\n", " public\n+********\n"},
 	} {
 		w := rulestest.NewSynced(t)

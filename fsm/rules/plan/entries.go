@@ -104,17 +104,20 @@ func (re *Renderer) entry(
 		}
 
 		secret := definition.IsSecret(name)
+		literals := want[name]
+		var results []templateResult
 
 		// afterRender runs for each template in the attribute. It notes the secrets that were read, and enforces the
 		// size limit.
-		afterRender := func(uses freemarker.Uses, text string, read []model.Source, err error) error {
-			if secretOwners := SecretOwners(read); len(secretOwners) > 0 {
+		afterRender := func(result templateResult, err error) error {
+			results = append(results, result)
+			if secretOwners := SecretOwners(result.read); len(secretOwners) > 0 {
 				secret = true
 				owners = model.AddOwners(owners, secretOwners)
-				secrets.Texts = append(secrets.Texts, re.secretsIn(text, uses)...)
+				secrets.Texts = append(secrets.Texts, re.secretsIn(result.text, result.uses)...)
 			}
 
-			re.entryBytes += len(text)
+			re.entryBytes += len(result.text)
 			if re.entryBytes > maxRenderedEntries {
 				return fmt.Errorf("the templates of the application's resources give more than %d bytes together",
 					maxRenderedEntries)
@@ -131,6 +134,11 @@ func (re *Renderer) entry(
 		if secret {
 			secrets.Attributes = append(secrets.Attributes, name)
 		}
+
+		if secret && !definition.IsSecret(name) {
+			secrets.Listed = append(secrets.Listed, name)
+			secrets.Texts = model.Union(secrets.Texts, re.secretTextsOf(want[name], literals, results))
+		}
 	}
 
 	return secrets, owners, nil
@@ -138,34 +146,35 @@ func (re *Renderer) entry(
 
 // attribute renders the templates in the value of one attribute. In format 1, the older application format, the results
 // are strings. In format 2, whose resources are marked as Expanded, they keep their JSON types. afterRender is called
-// with the variables of each template, its result, the settings that it read and its error, and returns the error to
-// report.
+// with the result and the error of each template, and returns the error to report.
 func (re *Renderer) attribute(
 	definition collection.Definition,
 	name string,
 	value any,
-	afterRender func(freemarker.Uses, string, []model.Source, error) error,
+	afterRender func(templateResult, error) error,
 ) (any, error) {
 	if !re.bound.Expanded {
 		return definition.Render(name, value, func(template string) (string, error) {
 			p := re.parseAttribute(template)
 			if p.err != nil {
-				return "", afterRender(p.uses, "", re.settle(nil, p.err), p.err)
+				return "", afterRender(templateResult{uses: p.uses, read: re.settle(nil, p.err)}, p.err)
 			}
 
 			text, read, err := re.render(p.template)
-			return text, afterRender(p.uses, text, read, err)
+			return text, afterRender(templateResult{template: template, uses: p.uses, read: read, text: text}, err)
 		})
 	}
 
 	return definition.Evaluate(name, value, func(template string) (json.RawMessage, error) {
 		p := re.parseAttribute(template)
 		if p.err != nil {
-			return nil, afterRender(p.uses, "", re.settle(nil, p.err), p.err)
+			return nil, afterRender(templateResult{uses: p.uses, read: re.settle(nil, p.err)}, p.err)
 		}
 
-		result, read, err := re.evaluate(p.template)
-		return result, afterRender(p.uses, cmp.Or(textOf(result), string(result)), read, err)
+		value, read, err := re.evaluate(p.template)
+		result := templateResult{template: template, uses: p.uses, read: read, value: value}
+		result.text = cmp.Or(textOf(value), string(value))
+		return value, afterRender(result, err)
 	})
 }
 

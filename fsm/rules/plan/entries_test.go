@@ -2,6 +2,8 @@ package plan_test
 
 import (
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -10,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 func entry(collection, name, attributes string, more ...string) string {
@@ -166,6 +169,35 @@ func TestContradictingApplicationsGetAWarning(t *testing.T) {
 
 		if got := strings.Join(w.Change(w.HostID).Warnings, "\n"); !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("%s: the warning is %q, want %q", list, got, want)
+		}
+	}
+}
+
+func TestOnlyTheSecretsOfAnAttributeAreMasked(t *testing.T) {
+	t.Parallel()
+	const output = `status 2: server at "db.example.org", port 5432 failed for `
+	for _, c := range []struct{ template, printed, want string }{
+		{"${pw}", "sesame<street", "***"},
+		{"postgres://shop:${pw}@${db}/shop", "postgres://shop:sesame<street@db.example.org", "postgres://shop:***@db.example.org"},
+		{"${pw?upper_case}", "SESAME<STREET", "***"},
+		{"${pw}-${pw?upper_case}", "SESAME<STREET", "***"},
+		{"<#assign x = pw?upper_case>${x}", "SESAME<STREET", "***"},
+		{"${loud}", "SESAME<STREET", "***"},
+		{"pin ${pin}", "pin 7654310", "***"},
+	} {
+		w := newAdapting(t, `{"format": 2, "name": "shop",
+			"parameters": [{"key": "pw", "value": "sesame<street", "schema": {"secret": true}},
+				{"key": "pin", "value": 7654310, "schema": {"secret": true}},
+				{"key": "db", "value": "db.example.org"}, {"key": "port", "value": 5432},
+				{"key": "loud", "value": "${pw?upper_case}"}],
+			"resources": [{"collection": "commands", "name": "migrate", "attributes": {"run": "migrate", "check": "false",
+				"environment": {"V": "2", "HOST": "${db}", "PORT": "${port}", "SECRET": `+strconv.Quote(c.template)+`}}}]}`)
+
+		tasks := w.Open(w.HostID)[0].Tasks
+		i := slices.IndexFunc(tasks, func(task model.Task) bool { return task.Collection == collection.Commands })
+		_, secrets := collection.CutSecrets(tasks[i].Want)
+		if got := secrets.MaskText(output + c.printed); got != output+c.want {
+			t.Errorf("with %s, the agent reports %q (planning error %q)", c.template, got, tasks[i].Fail)
 		}
 	}
 }

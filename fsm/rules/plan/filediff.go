@@ -55,13 +55,13 @@ func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see Se
 	content, sources, err := newRenderer(r, host, lookup.OwnerOf(installed), nil).file(app, declared)
 	if !see.All(sources) {
 		return nil, model.Errorf(model.Forbidden,
-			"file %q reads settings that you may not see: ask a member of the organization's group users", file)
+			"file %s reads settings that you may not see: ask a member of the organization's group users", declared.Path)
 	}
 
 	versions := &FileVersions{Path: declared.Path, desired: version{"as described", content, err == nil}} // words:allow
 	last, applied := appliedTo(r, hostID)[resourceKey{model.TypeFiles, declared.Path}]
 	if err != nil && !applied {
-		return nil, model.Errorf(model.Invalid, "file %q: %v", file, err)
+		return nil, model.Errorf(model.Invalid, "file %s: %v", declared.Path, err)
 	}
 
 	// A task without a content digest wrote an empty file.
@@ -80,7 +80,11 @@ func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see Se
 			public = nil
 		}
 
-		versions.mask.locateSecrets(string(content), string(public))
+		// A file that only tests whether a secret is set looks the same with masks, so it has no secret to hide.
+		appliedIsPublic := !applied || !last.Secret || bytes.Equal(versions.applied.content, public)
+		if err != nil || !versions.desired.exists || !appliedIsPublic || !bytes.Equal(content, public) {
+			versions.mask.locateSecrets(string(content), string(public))
+		}
 	}
 
 	return versions, nil
@@ -141,6 +145,9 @@ func (v *FileVersions) MaskUnknownLines() {
 
 	v.mask.known = known
 }
+
+// Reveal makes Diff mask nothing. Use it only for a caller who may see all secrets that the host has ever received.
+func (v *FileVersions) Reveal() { v.mask = lineMask{} }
 
 func (v version) label(path string) string {
 	if !v.exists {

@@ -67,7 +67,7 @@ func (p *planner) action(handler *model.Handler, do model.Action, edit func(*mod
 }
 
 func (p *planner) execute(f *model.File) model.Task {
-	t := p.taskFor(f, verbAct, "Execute file "+f.Name)
+	t := p.taskFor(f, verbAct, "Execute file "+f.Path)
 	t.Collection = collectionExecutables
 	t.Action = "run"
 	t.Args = model.ToJSON(map[string]any{"argv": []string{f.Path}})

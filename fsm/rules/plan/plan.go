@@ -8,7 +8,6 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
@@ -384,7 +383,7 @@ func (p *planner) apply(res model.Resource) {
 		}
 
 		if err != nil {
-			task.Fail = collection.Noun(task.Collection) + " " + task.Origin.Name + ": " + err.Error()
+			task.Fail = task.Label() + ": " + err.Error()
 		}
 
 		// A service restarts when a file of its application changed: its package may have started it before the file was

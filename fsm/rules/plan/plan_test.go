@@ -128,7 +128,7 @@ func TestTemplateErrorBecomesTheTasks(t *testing.T) {
 		return err
 	})
 
-	if fail := w.Change(h).Tasks[4].Fail; !strings.Contains(fail, "file a: line 2, column") ||
+	if fail := w.Change(h).Tasks[4].Fail; !strings.Contains(fail, "file /a: line 2, column") ||
 		!strings.Contains(fail, "missing") {
 		t.Errorf("got %q", fail)
 	}

@@ -141,7 +141,7 @@ func TestMissingTemplateValueFailsTheChange(t *testing.T) {
 
 	c := w.Change(h)
 	fail := c.Tasks[1].Fail
-	if !strings.Contains(fail, "file b: line 2, column") || !strings.Contains(fail, "who") || c.Tasks[0].Fail != "" {
+	if !strings.Contains(fail, "file /b: line 2, column") || !strings.Contains(fail, "who") || c.Tasks[0].Fail != "" {
 		t.Fatalf("the plan says %q", fail)
 	}
 

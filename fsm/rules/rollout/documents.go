@@ -544,8 +544,11 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 			doc.Reason = agents.ChangeWaitReason(v.State, agents.FirstOpen(v.State, row.HostID), change)
 		}
 	case row.State == model.RolloutFailed:
-		_, task := v.findStep(&doc, row, model.TaskError)
+		change, task := v.findStep(&doc, row, model.TaskError)
 		doc.Error = cmp.Or(row.Reason, task.Error, deletedFailure)
+		if change != nil {
+			doc.Failure = lookup.WithTasks(v.State, change).Failure(nil).For(v.See.Secrets)
+		}
 	default:
 		doc.Reason = row.Reason
 	}
