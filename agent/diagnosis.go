@@ -52,7 +52,7 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 	switch id := o.Identity; {
 	case id == nil && o.Token.ID == "":
 		d.Unknown = "This machine needs a token to trust the bus and to log in. " +
-			"Save the output of muster enroll-token create --token-only to a file, and pass it with --token-file."
+			"Save the output of muster token create --token-only to a file, and pass it with --token-file."
 	case id == nil:
 		if o.Token.CA != "" {
 			cfg.TLS = (&bus.Pin{Digest: o.Token.CA}).Config()
@@ -60,9 +60,9 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 
 		cfg.Login = tokenLogin(o.Token, o.Now)
 		d.Permission = o.checkEnrollment
-		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster enroll-token create"
+		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster token create"
 		if o.Token.IsDiscovery() {
-			d.Unknown = "Discovery may be off, or its name misspelled. Compare the settings with: muster environment discovery"
+			d.Unknown = "Discovery may be off, or its name misspelled. Compare the settings with: muster agent discovery"
 		}
 	default:
 		bound, actual, err := machineIDs(o.State, o.Root)
@@ -83,7 +83,7 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 
 		cfg.Login = o.login
 		d.Permission = o.checkAgentPermissions
-		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster enroll-token create, " +
+		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster token create, " +
 			"or if the host still has a machine, from: " + id.reenrollCommand()
 	}
 
@@ -147,7 +147,7 @@ func (o DiagnoseOptions) checkEnrollment(ctx context.Context, session *bus.Sessi
 	var refused *RefusedError
 	switch {
 	case errors.As(err, new(notYetError)), errors.As(err, new(*otherKeyError)):
-		return bus.Failed(err, "Compare the settings with: muster environment discovery")
+		return bus.Failed(err, "Compare the settings with: muster agent discovery")
 	case !errors.As(err, &refused):
 		return denied(fmt.Errorf("ask for the enrollment: %w", err))
 	case !refused.deleted:
@@ -173,6 +173,7 @@ func Running(dir string) bool {
 	if err != nil {
 		return false
 	}
+
 	defer f.Close() // a starting agent waits for this
 	return errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }

@@ -160,8 +160,8 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		"deleted token": {func(s *setup) {
 			s.Identity = nil
 			s.Token.ID = "other"
-		}, "login", "muster enroll-token create"},
-		"deleted agent":  {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster machine reenroll "web1"`},
+		}, "login", "muster token create"},
+		"deleted agent":  {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster agent reenroll "web1"`},
 		"no permissions": {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent permission"},
 		"used token": {func(s *setup) {
 			s.Identity = nil

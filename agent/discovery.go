@@ -56,7 +56,7 @@ func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool,
 	switch trust {
 	case "":
 		return token, false, errors.New(
-			"trust is missing: specify the fingerprint that muster environment discovery prints, or " + TrustFirstUse)
+			"trust is missing: specify the fingerprint that muster agent discovery prints, or " + TrustFirstUse)
 	case TrustFirstUse:
 		source = filepath.Join(stateDir, trustFile)
 		data, err := os.ReadFile(source)
@@ -101,7 +101,7 @@ type otherKeyError struct{ keys wire.OrganizationKeys }
 
 func (*otherKeyError) Error() string {
 	return "the organization has another key than this machine trusts: " +
-		"set trust to the fingerprint that muster environment discovery prints"
+		"set trust to the fingerprint that muster agent discovery prints"
 }
 
 // Discover enrolls a machine that has no enrollment token. It asks to join an environment, at growing intervals, until
@@ -178,7 +178,7 @@ func logWaitingStatus(log *slog.Logger, status string, err error) {
 func (s *State) waitingStatus(name string, err error) string {
 	switch {
 	case errors.Is(err, notYetError("")):
-		return fmt.Sprintf("Waiting to be accepted; run: muster host accept %s", s.code())
+		return fmt.Sprintf("Waiting to be accepted; run: muster agent accept %s", s.code())
 	case bus.IsRefused(err):
 		err = errors.New("the bus refuses the login: discovery is off there, the name is misspelled, " +
 			"or this machine's clock is wrong by hours")
@@ -222,6 +222,7 @@ func (s *State) requestOnce(ctx context.Context, o EnrollOptions, pinned *bus.Pi
 	if err != nil {
 		return err
 	}
+
 	defer session.Close()
 
 	id, err := requestMembership(ctx, s, o, session)

@@ -77,10 +77,10 @@ func (s *State) BindToMachine(root string, token wire.EnrollToken) error {
 
 func (id *Identity) otherMachineAdvice() string {
 	return fmt.Sprintf(
-		"If this machine is a copy of %s, assign it its own host name and paste the line from: muster enroll-token create. "+
+		"If this machine is a copy of %s, assign it its own host name and paste the line from: muster token create. "+
 			"If it replaces %[1]s, paste the line from: %s", id.Host, id.reenrollCommand())
 }
 
 func (id *Identity) reenrollCommand() string {
-	return fmt.Sprintf("muster machine reenroll %q -O %q -E %q", id.Host, id.Organization, id.Environment)
+	return fmt.Sprintf("muster agent reenroll %q --org %q --env %q", id.Host, id.Organization, id.Environment)
 }

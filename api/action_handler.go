@@ -241,7 +241,7 @@ func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts
 	// made here, because the action is first tried on the state before this transaction, which would not have it.
 	if req.Action == "install" && isOnlyInLibrary(view, at, req.Application) {
 		return nil, model.Errorf(model.Invalid,
-			"only the library has the application %q: add it first, with muster application library add %[1]s", req.Application)
+			"only the library has the application %q: add it first, with muster library add %[1]s", req.Application)
 	}
 
 	if c.rollout, c.selection, err = c.rolloutServices().Start(tx, at.org.ID, req, hosts, waves); err != nil {

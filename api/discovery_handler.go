@@ -263,7 +263,7 @@ func candidatesOf(
 		})
 		if i < 0 || !fetched[i].Pending(r) {
 			return nil, model.Errorf(model.NotFound,
-				"no machine with the code %s is pending in environment %q: see muster host list --pending; "+
+				"no machine with the code %s is pending in environment %q: see muster agent list; "+
 					"after a change of leader, a machine is back within a minute", code, at.env.Name)
 		}
 

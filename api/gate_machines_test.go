@@ -148,7 +148,7 @@ func TestFileLinkDoesNotRevealAGatedMachineToken(t *testing.T) {
 	g.Must(json.Unmarshal([]byte(g.ask("ann", "GET", host+"/platform/files/seed/link", "", 200, "").body), &link))
 	_, secret, _ := strings.Cut(link.URL, "/links/")
 	path := "/links/" + secret
-	g.ask("ann", "GET", path, "", 403, "muster machine token")
+	g.ask("ann", "GET", path, "", 403, "muster token create --machine")
 
 	g.ask("bob", "PUT", g.store("ann", "POST", host+"/machine/token", "", "")+"/_approve", "", 200, `"state":"done"`)
 	g.ask("ann", "GET", path, "", 200, "")

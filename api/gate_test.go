@@ -363,7 +363,7 @@ func TestSessionOnFakeMachineNeedsApprovalAtZero(t *testing.T) {
 	const mayOpen = 426 // all is checked, and only the WebSocket is missing
 	g.ask("ann", "GET", ssh+"?account=root", "", mayOpen, "")
 	g.write("PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`)
-	g.ask("ann", "GET", ssh+"?account=root", "", 403, "muster host session request")
+	g.ask("ann", "GET", ssh+"?account=root", "", 403, "muster session request")
 	g.ask("bob", "PUT", g.store("ann", "PUT", ssh+"/_request", "", "Allow sessions for an hour on Dev/h00")+"/_approve",
 		"", 200, `"state":"done"`)
 	g.ask("ann", "GET", ssh+"?account=root", "", mayOpen, "")

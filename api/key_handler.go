@@ -143,5 +143,5 @@ func keyExpiryWarnings(c *call, r state.Reader) []string {
 	}
 
 	return []string{fmt.Sprintf("API key %s expires at %s, and its jobs, webhooks and tokens stop with it. "+
-		"To renew it, run: muster key reset %[1]s --expires default", key.Name, model.FormatTime(expiry))}
+		"To renew it, run: muster api-key rotate %[1]s --expires default", key.Name, model.FormatTime(expiry))}
 }

@@ -154,7 +154,7 @@ func addIfMissing(c *call, tx *state.Tx, at scope, name string) error {
 
 	if !at.grants.At("", "").Has(model.PermEdit) {
 		return model.Errorf(model.Forbidden, "only the library has the application %q, and your groups do not allow "+
-			"adding it: ask for muster application library add %[1]s", name)
+			"adding it: ask for muster library add %[1]s", name)
 	}
 
 	app, err := library.Get(name)

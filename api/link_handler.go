@@ -144,7 +144,7 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 
 		if link.Owner.Level != model.LevelContext && !gate.MayHaveToken(tx, host, gate.Person(tx, link.OwnedBy)) {
 			return model.Errorf(model.Forbidden, "this file can contain the machine's enrollment token, which needs "+
-				"approval: the person who created the link can ask for it with muster machine token")
+				"approval: the person who created the link can ask for it with muster token create --machine")
 		}
 
 		content, renderErr = orchestrate.UseFileLink(tx, digest, boot)

@@ -32,7 +32,7 @@ func isPolicyError(err error) bool { return errors.As(err, new(policyError)) }
 // errReauthenticate returns the error after which a client confirms its login and repeats the request.
 func errReauthenticate() error {
 	return model.Errorf(model.Reauthenticate, "this requires a login from the last %.0f minutes, and nothing was done: "+
-		"send a one-time code with muster account codes verify, or log in again", model.RecentLogin.Minutes())
+		"send a one-time code with muster account mfa verify, or log in again", model.RecentLogin.Minutes())
 }
 
 // authentication returns how and when the caller proved their identity. It returns false for callers to whom no policy
@@ -78,7 +78,7 @@ func (c caller) checkLogin(r state.Reader, orgID string) error {
 
 	advice := "set up one-time codes with a link from an administrator"
 	if _, hasCodes := account.TOTP(r, c.user.ID); hasCodes {
-		advice = "send a one-time code with muster account codes verify"
+		advice = "send a one-time code with muster account mfa verify"
 	}
 
 	if policy.Login == model.LoginMFA {

@@ -73,7 +73,7 @@ func setLoginPolicy(c *call, tx *state.Tx, at scope, doc model.LoginPolicy) (any
 
 	if keys := lookup.All[model.ApplicationKeyRow](tx, orgID); !hadPolicy && doc.Login != model.LoginAny && len(keys) > 0 {
 		c.addWarnings([]string{"existing API keys keep working, although a password may have been enough to create them: " +
-			"review them with muster key list"})
+			"review them with muster api-key list"})
 	}
 
 	c.summary = "set the login policy to " + string(doc.Login)

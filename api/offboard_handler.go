@@ -56,7 +56,7 @@ func offboardMember(c *call, tx *state.Tx, at scope) (any, error) {
 // errNoMember is the same for an unknown name as for an account that the organization has no trace of.
 func errNoMember(c *call, at scope) error {
 	return model.Errorf(model.NotFound, "organization %q has no member %.100q, and nothing that belongs to such a user: "+
-		"check the name with muster group tree", at.org.Name, c.params["member"])
+		"check the name with muster group list --all", at.org.Name, c.params["member"])
 }
 
 // offboardRequest validates the user in the path and the query parameter transfer_to.

@@ -20,7 +20,7 @@ func TestAdoptedMachineIsOperatedAndNotAdoptedTwice(t *testing.T) {
 		{"PUT", at + "new/machine/_adopt", "", 400, "specify the id"},
 		{"PUT", at + "new/machine/_adopt?machine=x", "", 409, "not an orphan"},
 		{"PUT", at + "idle/machine/_adopt?machine=" + orphanID, "", 409, "has an instance already"},
-		{"PUT", at + "new/machine/_adopt?machine=" + orphanID, "", 200, "muster machine reenroll"},
+		{"PUT", at + "new/machine/_adopt?machine=" + orphanID, "", 200, "muster agent reenroll"},
 		{"PUT", at + "old/machine/_adopt?machine=" + orphanID, "", 409, "not an orphan"},
 		{"PUT", at + "new/machine/_reboot", "", 202, ""},
 		{"PUT", at + "new/machine/_reboot", "", 409, "at step reboot"},

@@ -181,7 +181,7 @@ func namedTrack(r state.Reader, at scope, name string) (*model.TrackRow, error) 
 
 	env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, name)
 	if err != nil {
-		return nil, model.Errorf(model.Invalid, "environment %.80q does not exist: see muster environment list", name)
+		return nil, model.Errorf(model.Invalid, "environment %.80q does not exist: see muster env list", name)
 	}
 
 	return orchestrate.OwnTrack(r, env)

@@ -33,7 +33,7 @@ func TestSeparateReturnsTokenOfHost(t *testing.T) {
 
 	var instance json.RawMessage
 	s.call(s.admin, client.Op{Name: "host.instance.show", Params: host()}, &instance)
-	if !strings.Contains(string(instance), "muster machine separate") {
+	if !strings.Contains(string(instance), "muster agent separate") {
 		t.Errorf("the instance does not say what it waits for: %s", instance)
 	}
 

@@ -359,7 +359,7 @@ func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
 func visibleSession(c *call, r state.Reader, at scope) (*model.HostSessionRow, error) {
 	row, ok := state.Get[model.HostSessionRow](r, c.params["id"])
 	if !ok || row.OrgID != at.org.ID || (row.CallerID != c.caller.party() && !isSessionAdmin(r, at, row)) {
-		return nil, model.Errorf(model.NotFound, "there is no session %.40q: see muster host session list", c.params["id"])
+		return nil, model.Errorf(model.NotFound, "there is no session %.40q: see muster session list", c.params["id"])
 	}
 
 	return row, nil
@@ -390,7 +390,7 @@ func deleteRecording(c *call, tx *state.Tx, at scope) (any, error) {
 	case seen.DeletedBy != "":
 		return nil, errRecordingDeleted(seen)
 	case !seen.Closed:
-		return nil, model.Errorf(model.Conflict, "the session is still being recorded: end it with muster host session kill")
+		return nil, model.Errorf(model.Conflict, "the session is still being recorded: end it with muster session kill")
 	}
 
 	row := *seen

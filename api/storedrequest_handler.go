@@ -53,7 +53,7 @@ func (at scope) mayAtRequest(row *model.StoredRequestRow, action model.Permissio
 func visibleRequest(c *call, r state.Reader, at scope) (*model.StoredRequestRow, error) {
 	row, ok := state.Get[model.StoredRequestRow](r, model.StoredRequestKey(at.org.ID, c.params["request"]))
 	if !ok || (!ownsRequest(c, r, row) && !at.mayAtRequest(row, model.PermView)) {
-		return nil, model.Errorf(model.NotFound, "there is no such request: use an id from muster rollout requests")
+		return nil, model.Errorf(model.NotFound, "there is no such request: use an id from muster approval list")
 	}
 
 	return row, nil
@@ -259,7 +259,7 @@ func runApproved(c *call) (any, error) {
 		// An error here concerns the store or the timeout. If the request itself fails, that is recorded in its row.
 		if err := c.srv.runStored(ctx, view, row); err != nil {
 			return nil, model.Errorf(model.Unknown,
-				"the request is approved, but it is not known yet whether it has run: see muster rollout requests %s", row.ID)
+				"the request is approved, but it is not known yet whether it has run: see muster approval show %s", row.ID)
 		}
 	}
 }

@@ -295,7 +295,7 @@ type KeyStatus struct {
 	Since    time.Time `json:"since,omitzero"`
 	Next     string    `json:"next,omitempty"` // id of the key that is being distributed
 	Rotating bool      `json:"rotating"`
-	Keys     int       `json:"keys"`      // data keys of organizations and of the site
+	Keys     int       `json:"keys"`      // data keys of organizations and of the cluster
 	Behind   int       `json:"behind"`    // data keys not yet wrapped with the active key
 	Resealed int       `json:"resealing"` // data keys whose rows are being re-encrypted
 	Replaced bool      `json:"replaced"`  // there are earlier cluster keys, so an export may be too old

@@ -116,7 +116,8 @@ func TestPendingMachineOutlastsLeaderAndRotationUntilItIsAccepted(t *testing.T) 
 	t.Parallel()
 	r := newRig(t)
 	c := r.discover("web1", r.startDiscovery("192.0.2.0/24").Trust())
-	if got := c.hears("muster host accept " + c.code).listed(); got.Name != "web1" || got.Address.String() != "127.0.0.1" {
+	if got := c.hears("muster agent accept " + c.code).listed(); got.Name != "web1" ||
+		got.Address.String() != "127.0.0.1" {
 		t.Errorf("the list has %+v", got)
 	}
 

@@ -18,7 +18,7 @@ import (
 // foreignKeyProblem is shown for an agent that would refuse every order.
 const foreignKeyProblem = "it trusts a key of the organization that this cluster cannot derive, " +
 	"as after a restore without the newest cluster key: " +
-	"restore with the newest exported keys, or run muster machine reenroll"
+	"restore with the newest exported keys, or run muster agent reenroll"
 
 // seal signs and encrypts a message for an agent. If the agent still trusts earlier keys of its organization, the
 // message includes a succession: the current keys, signed with the key that the agent trusts.
@@ -135,7 +135,7 @@ func (d *Dispatcher) exchangeKeys(
 	// Sealing keys are the ones that messages are encrypted with. Check that the agent's own and its copy of the
 	// organization's are well formed.
 	if wire.CheckSealingKey(reported.Sealing.Public) != nil || len(trusted.Sealing) != len(orgKey.Public.Sealing) {
-		return "its keys are damaged: run muster machine reenroll"
+		return "its keys are damaged: run muster agent reenroll"
 	}
 
 	// The agent only accepts new organization keys in a message that is signed with the key that it trusts now, which may

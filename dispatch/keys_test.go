@@ -146,7 +146,7 @@ func TestAgentWithForeignKeyShowsAProblemAndRotatesNothing(t *testing.T) {
 	beat := wire.Presence{Agent: a.id, Version: "1", Started: time.Now(), Keys: keys}
 	poll.Until(t, "the problem", func() bool {
 		a.send(s, wire.KindPresence, bus.TopicPresence, beat)
-		return strings.Contains(agents.Problem(r.db.Local(), r.hostOf(a)), "muster machine reenroll")
+		return strings.Contains(agents.Problem(r.db.Local(), r.hostOf(a)), "muster agent reenroll")
 	})
 
 	if g := r.orgKeys().Public.Generation; g != 0 {

@@ -356,7 +356,7 @@ func (d *Dispatcher) flushTransitions(ctx context.Context) {
 	for _, t := range transitions {
 		if t.Copied {
 			d.log.Warn("two machines run the same agent; it gets no orders until one of them stops, "+
-				"or muster machine separate separates them", "agent", t.AgentID)
+				"or muster agent separate separates them", "agent", t.AgentID)
 		}
 	}
 

@@ -35,7 +35,7 @@ func (r Reach) CheckProgram(class string) error {
 	}
 
 	return Final(fmt.Errorf("the driver %s runs on the server's own machine: "+
-		"the site's operator allows that with muster server --platform-allow %s", class, class))
+		"a cluster administrator allows that with muster server --platform-allow %s", class, class))
 }
 
 // CheckNetworkBoot returns a final error unless machines may be installed over the site's network.
@@ -45,7 +45,7 @@ func (r Reach) CheckNetworkBoot() error {
 	}
 
 	return Final(errors.New("PXE can erase any machine that boots from the site's network: " +
-		"the site's operator allows that with muster server --platform-allow ORGANIZATION=pxe"))
+		"a cluster administrator allows that with muster server --platform-allow ORGANIZATION=pxe"))
 }
 
 // CheckLocal returns a final error unless the node itself may be used. what names the thing, such as "the libvirt
@@ -54,7 +54,7 @@ func (r Reach) CheckLocal(what string) error {
 	switch {
 	case !r.Local:
 		return Final(
-			fmt.Errorf("%s belongs to the server's own machine: the site's operator allows that with muster server "+
+			fmt.Errorf("%s belongs to the server's own machine: a cluster administrator allows that with muster server "+
 				"--platform-allow local", what))
 	case r.Unapproved:
 		return Final(fmt.Errorf(

@@ -120,7 +120,7 @@ func page(t *testing.T, name string) string {
 		systems = append(systems, strings.TrimSpace(c.Type+" "+c.Version))
 	}
 
-	text := fmt.Sprintf("%s# %s\n\n%s. [Add it](../../how-to/library.md) with `muster application library add %[2]s`, "+
+	text := fmt.Sprintf("%s# %s\n\n%s. [Add it](../../how-to/library.md) with `muster library add %[2]s`, "+
 		"and give its hosts settings like these:\n\n%[4]s\n"+
 		"Tested on: %s. Other systems are refused until you add them to `compatibility` in your copy.\n\n"+
 		"## Parameters\n\n| key | type | default | meaning |\n|---|---|---|---|\n",

@@ -586,3 +586,23 @@ func isTemporary(err error) bool {
 	code := model.CodeOf(err)
 	return IsUnreachable(err) || code == model.Unavailable || code == model.Unknown
 }
+
+// Do sends a request to any path below the root of the API, and returns the body of the response. The path may have a
+// query. Unlike Call, it never retries, and does not add the options of Config to the query.
+func (c *Client) Do(ctx context.Context, method, path string, body []byte) ([]byte, error) {
+	return c.doPath(ctx, method, path, body, "application/json")
+}
+
+// DoUpload is like Do for a request whose body is a file.
+func (c *Client) DoUpload(ctx context.Context, method, path, filename string, content []byte) ([]byte, error) {
+	body, contentType := uploadForm(filename, content)
+	return c.doPath(ctx, method, path, body, contentType)
+}
+
+func (c *Client) doPath(ctx context.Context, method, path string, body []byte, contentType string) ([]byte, error) {
+	// The slash keeps the path from extending the server's name, which would send the credentials elsewhere.
+	resp, err := c.once(ctx, method, "/"+strings.TrimLeft(path, "/"), body, contentType, "", Op{})
+	c.reportRevision(resp.header)
+	c.warn(resp.header)
+	return resp.body, err
+}

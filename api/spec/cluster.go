@@ -89,7 +89,7 @@ type ClusterKey struct {
 	ID        string `json:"id"`             // "" if there is none yet; then no secrets can be stored
 	Next      string `json:"next,omitempty"` // id of the next key, which is being distributed
 	Rotating  bool   `json:"rotating"`       // a rotation is under way
-	Keys      int    `json:"keys"`           // data keys of organizations and of the site
+	Keys      int    `json:"keys"`           // data keys of organizations and of the cluster
 	Behind    int    `json:"behind"`         // data keys not yet encrypted with the current cluster key
 	Resealing int    `json:"resealing"`      // data keys that are being rotated
 }

@@ -226,7 +226,7 @@ func TestCollectionsAreInSync(t *testing.T) {
 	var page strings.Builder
 	page.WriteString("# Collections: attributes\n\nThis page is generated from the Go types (`go generate ./api/spec`). " +
 		"[Collections](collections/README.md) explains how to use them.\n" +
-		"`muster application collection show NAME --schema` prints a JSON schema. " +
+		"`muster app schema NAME --json-schema` prints a JSON schema. " +
 		"Attributes marked *id* identify a resource, and can be templates only in format 2.\n")
 	escape := strings.NewReplacer("|", `\|`).Replace
 	for _, c := range generateCollections(t) {

@@ -94,7 +94,7 @@ func (f *runFlags) defineConnection(fs *flag.FlagSet) {
 		"needed until this machine is enrolled (default: token beside the configuration file)")
 	fs.StringVar(&f.discovery.Name, "discover", "",
 		"without a token, ask to join `ORGANIZATION/ENVIRONMENT`, and wait until somebody accepts this machine")
-	fs.StringVar(&f.discovery.Trust, "trust", "", "with --discover: the `FINGERPRINT` that muster environment "+
+	fs.StringVar(&f.discovery.Trust, "trust", "", "with --discover: the `FINGERPRINT` that muster agent "+
 		"discovery prints, or first-use to trust the first cluster that responds")
 	f.defineState(fs)
 	fs.StringVar(&f.root, "root", "",
@@ -275,6 +275,7 @@ func runAgent(
 	if err != nil {
 		return err
 	}
+
 	defer state.Close()
 
 	service.Ready("Connecting to the bus") // an unreachable bus must not delay the boot
@@ -286,6 +287,7 @@ func runAgent(
 	if err != nil {
 		return err
 	}
+
 	defer closeCollections()
 
 	loadFirewall(ctx, collections, log)
@@ -294,6 +296,7 @@ func runAgent(
 	if err != nil {
 		return fmt.Errorf("open the machine: %w", err)
 	}
+
 	defer system.Close()
 
 	ctx, stop := context.WithCancel(ctx)
@@ -313,6 +316,7 @@ func runAgent(
 	if err != nil {
 		return err
 	}
+
 	defer stopFacts()
 
 	id := *state.Identity

@@ -139,7 +139,7 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 	}
 
 	if id == nil && err != nil && f.tokenFile != "" && !errors.Is(err, fs.ErrNotExist) {
-		return invalid(err, "Write the whole token of muster enroll-token create --token-only to this file.")
+		return invalid(err, "Write the whole token of muster token create --token-only to this file.")
 	}
 
 	if id == nil && f.usesDiscovery(err) {

@@ -237,7 +237,7 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 		slowest = max(slowest, time.Since(at)) // a write that is blocked never ends
 	}
 
-	if out := nodes[1].do(pw, "organization", "list", "-o", "name"); len(strings.Fields(out)) != 20 {
+	if out := nodes[1].do(pw, "org", "list", "-o", "name"); len(strings.Fields(out)) != 20 {
 		t.Errorf("the organizations are %q", out)
 	}
 

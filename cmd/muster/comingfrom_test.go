@@ -13,7 +13,8 @@ import (
 func TestPagesForUsersOfOtherToolsShowWhatMusterDoes(t *testing.T) {
 	t.Parallel()
 	shell := devShell(t)
-	shell("muster apply -f examples && muster host create web1 --platform simulated && muster machine provision web1 --wait")
+	shell("muster apply examples --detach && muster host create web1 --platform simulated && muster machine " +
+		"provision web1")
 	for page, file := range map[string]string{
 		"docs/how-to/from-ansible.md": "fail2ban.yaml",
 		"docs/how-to/from-puppet.md":  "forwarding.yaml",
@@ -41,7 +42,7 @@ func TestFreeMarkerFormsOfJinjaGiveWhatThePageSays(t *testing.T) {
 	}
 
 	for _, row := range rows {
-		p := begin(t, "template", "render", "--data", settings, "--template", textFile(t, "template", row[1]))
+		p := begin(t, "app", "render", "--data", settings, "--template", textFile(t, "template", row[1]))
 		if code := p.wait(); code != 0 || p.stdout.String() != row[2] {
 			t.Errorf("%s gives %q, not %q: %s", row[1], p.stdout.String(), row[2], p.stderr.String())
 		}

@@ -1,12 +1,16 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli"
 )
 
 // allCommands returns muster and all commands below it.
@@ -21,46 +25,6 @@ func allCommands() []*cobra.Command {
 	return all
 }
 
-func TestHelpFitsOneScreenAndNamesAtMost44Commands(t *testing.T) {
-	t.Parallel()
-	out, _, _ := muster(t, "--help")
-	lines := strings.Split(strings.TrimSuffix(out, "\n"), "\n")
-
-	// The prompt needs a line.
-	if len(lines) >= 24 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) {
-		t.Errorf("the help does not fit 24 lines of 80 columns:\n%s", out)
-	}
-
-	if again, _, _ := muster(t, "help"); again != out {
-		t.Errorf("muster help differs:\n%s", again)
-	}
-
-	commands := 0
-	for _, cmd := range allCommands()[0].Commands() {
-		if !cmd.IsAdditionalHelpTopicCommand() || cmd.Name() == "help" {
-			commands++
-		}
-
-		if !regexp.MustCompile(`(  |, |muster )` + cmd.Name() + `(,|\n|  | [A-Z])`).MatchString(out) {
-			t.Errorf("the help does not name %s", cmd.Name())
-		}
-	}
-
-	t.Logf("%d top-level commands", commands)
-	if commands > 44 {
-		t.Error("more than 44: make the new one a subcommand")
-	}
-}
-
-func TestLongListsOfCommandsAreGrouped(t *testing.T) {
-	t.Parallel()
-	for _, cmd := range allCommands()[1:] {
-		if len(cmd.Parent().Commands()) > 16 && cmd.GroupID == "" && cmd.IsAvailableCommand() {
-			t.Errorf("%s is in no group: add it to helpGroups", cmd.CommandPath())
-		}
-	}
-}
-
 func TestSummariesBeginWithCapitalAndHaveNoPeriod(t *testing.T) {
 	t.Parallel()
 	for _, cmd := range allCommands() {
@@ -70,65 +34,224 @@ func TestSummariesBeginWithCapitalAndHaveNoPeriod(t *testing.T) {
 	}
 }
 
-// The rule is described in muster help naming-hosts.
-func TestCommandsNameHostsByOneRule(t *testing.T) {
+// readLines returns the lines of a file in testdata, without comments and empty lines.
+func readLines(t *testing.T, name string) (lines []string) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("testdata", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for line := range strings.Lines(string(text)) {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			lines = append(lines, line)
+		}
+	}
+
+	return lines
+}
+
+// isListed reports whether the help shows a command.
+func isListed(cmd *cobra.Command) bool {
+	return !cmd.HasParent() || (cmd.IsAvailableCommand() && isListed(cmd.Parent()))
+}
+
+func TestCommandTreeMatchesItsList(t *testing.T) {
 	t.Parallel()
-	owned := regexp.MustCompile(
-		`^muster (setting|change|group|log|drift mode|rollout retry|rollout output|rollout orchestration|` +
-			`revision list|enroll-token|key|host accept)\b`)
-	for _, cmd := range allCommands() {
-		if cmd.HasSubCommands() && cmd.Name() != "audit" {
-			continue
-		}
-
-		path := cmd.CommandPath()
-		arguments := strings.Fields(strings.NewReplacer("[", "", "]", "").Replace(cmd.Use))[1:]
-		has := func(flag string) bool {
-			f := cmd.Flag(flag)
-			return f != nil && !f.Hidden
-		}
-
-		switch at := slices.Index(arguments, "HOST"); {
-		case at > 0:
-			t.Errorf("%s: HOST is not the first argument", path)
-		case has("host") && (at == 0 || !owned.MatchString(path)):
-			t.Errorf("%s: --host is only for what belongs to a host; take HOST as the first argument", path)
-		case has("node") && path != "muster inventory run",
-			has("hosts") && !strings.HasPrefix(path, "muster host group") && path != "muster setting set":
-			// there, hosts are the value
-			t.Errorf("%s: take HOST or -q", path)
-		case slices.Contains(arguments, "SELECTOR...") && path != "muster host list" && path != "muster host count":
-			t.Errorf("%s: take the selector with -q", path)
-		case has("query") && cmd.Flag("query").Shorthand != "q":
-			t.Errorf("%s: --query lacks -q", path)
-		case at == 0 && has("query"):
-			err := cmd.ParseFlags([]string{"-q", "*"})
-			if err != nil || cmd.ValidateArgs(arguments[1:]) != nil || cmd.ValidateArgs(arguments) == nil {
-				t.Errorf("%s: -q does not take the place of HOST: %v", path, err)
+	want := readLines(t, "commands.txt")
+	var have []string
+	for _, cmd := range allCommands()[1:] {
+		if path := strings.TrimPrefix(cmd.CommandPath(), "muster "); isListed(cmd) && cmd.Parent().Name() != "completion" {
+			have = append(have, path)
+			if !slices.Contains(want, path) {
+				t.Errorf("muster %s is new: add it to testdata/commands.txt, unless a flag of another command would do", path)
 			}
+		}
+	}
+
+	for _, path := range want {
+		if !slices.Contains(have, path) {
+			t.Errorf("muster %s is gone: remove it from testdata/commands.txt, and add it to synonyms.txt", path)
+		}
+	}
+
+	if len(have) > 320 {
+		t.Errorf("there are %d commands: aim for about 300", len(have))
+	}
+}
+
+func TestHelpListsEveryTopLevelCommandIn90Lines(t *testing.T) {
+	t.Parallel()
+	out, _, _ := muster(t, "--help")
+	lines := strings.Split(strings.TrimSuffix(out, "\n"), "\n")
+	if len(lines) > 90 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 110 }) {
+		t.Errorf("the help does not fit 90 lines of 110 columns:\n%s", out)
+	}
+
+	if again, _, _ := muster(t, "help"); again != out {
+		t.Errorf("muster help differs:\n%s", again)
+	}
+
+	for _, cmd := range allCommands()[0].Commands() {
+		if strings.Contains(out, "\n  "+cmd.Name()+"  ") != cmd.IsAvailableCommand() {
+			t.Errorf("the help is wrong about %s", cmd.Name())
 		}
 	}
 }
 
-func TestUnknownCommandSuggestsItsPlace(t *testing.T) {
+func TestEachTopLevelCommandHasItsFile(t *testing.T) {
 	t.Parallel()
-	for line, want := range map[string]string{
-		"snapshot":                     "did you mean muster cluster snapshot?",
-		"snapshot save file -O acme":   "did you mean muster cluster snapshot save?",
-		"debug bundle file":            "did you mean muster cluster debug bundle?",
-		"package list":                 "did you mean muster inventory package list?",
-		"host provision web1 --wait":   "did you mean muster machine provision?",
-		"host restart web1 shop nginx": "did you mean muster host service restart?",
-		"machine shwo":                 "did you mean muster machine show?",
-		"list":                         "see muster --help",
-		"host xyzzy":                   "see muster host --help",
-		"host --xyzzy":                 "unknown flag",
-		"log events --host web1":       "does not take it",
-		"host role list -E Prod":       "does not take it",
-	} {
-		if out, errs, code := muster(t, strings.Fields(line)...); code != exitUsage ||
-			out != "" || !strings.Contains(errs, want) {
-			t.Errorf("muster %s: status %d, %q; want %q", line, code, out+errs, want)
+	for _, cmd := range allCommands()[0].Commands() {
+		if !cmd.IsAvailableCommand() || slices.Contains([]string{"server", "dev", "completion"}, cmd.Name()) {
+			continue
+		}
+
+		name := strings.ReplaceAll(cmd.Name(), "-", "") + "_command.go"
+		if _, err := os.Stat(filepath.Join("internal", "cli", name)); err != nil {
+			t.Errorf("declare muster %s in %s", cmd.Name(), name)
+		}
+	}
+}
+
+// A site is only the directory with muster.yaml, and a maintenance window is only when changes may run.
+func TestHelpUsesSiteAndWindowForOneThingEach(t *testing.T) {
+	t.Parallel()
+	cluster := regexp.MustCompile(`(?i)administrators?\s+of\s+the\s+site|site's\s+(own\s+secrets|operator)|whole\s+site`)
+	for _, cmd := range allCommands() {
+		help := cmd.Short + "\n" + cmd.Long + "\n" + cmd.LocalFlags().FlagUsages()
+		if found := cluster.FindString(help); found != "" {
+			t.Errorf("%s says %q about the cluster", cmd.CommandPath(), found)
+		}
+
+		isPause := cmd.CommandPath() == "muster host pause" || cmd.CommandPath() == "muster host resume"
+		if isPause && strings.Contains(help, "window") {
+			t.Errorf("%s calls a pause a window", cmd.CommandPath())
+		}
+	}
+}
+
+// The rule is described in muster help naming-hosts.
+func TestCommandsNameHostsByOneRule(t *testing.T) {
+	t.Parallel()
+	for _, cmd := range allCommands() {
+		host := cmd.LocalFlags().Lookup("host")
+		hasArgument := regexp.MustCompile(` \[?HOST\b`).MatchString(cmd.Use)
+		selector := cmd.LocalFlags().Lookup("selector")
+		switch path := cmd.CommandPath(); {
+		case hasArgument && host != nil && !host.Hidden:
+			t.Errorf("%s has both HOST and --host", path)
+		case hasArgument && cmd.Flag("env") == nil:
+			t.Errorf("%s lacks --env", path)
+		case strings.Contains(cmd.Use, "HOST...") && selector == nil:
+			t.Errorf("%s takes several hosts, but no selector", path)
+		case selector != nil && selector.Shorthand != "l":
+			t.Errorf("%s: --selector lacks -l", path)
+		}
+	}
+}
+
+func TestOnlyCommandsThatChangeSomethingHaveRolloutFlags(t *testing.T) {
+	t.Parallel()
+	for _, cmd := range allCommands() {
+		if !slices.Contains([]string{"list", "show", "plan", "status", "whoami", "search"}, cmd.Name()) {
+			continue
+		}
+
+		for _, flag := range []string{"dry-run", "plan", "emergency", "batch", "detach"} {
+			if cmd.Flag(flag) != nil {
+				t.Errorf("%s has --%s", cmd.CommandPath(), flag)
+			}
+		}
+	}
+
+	out, _, _ := muster(t, "setting", "set", "--help")
+	own, rest, _ := strings.Cut(out, "Rollout flags:")
+	if !strings.Contains(rest, "--canary") || strings.Contains(own, "--canary") || !strings.Contains(own, "--role") {
+		t.Errorf("the rollout flags have no section of their own:\n%s", out)
+	}
+}
+
+// resolve returns the path of the command that a line would run, or else its error message.
+func resolve(line string) string {
+	cmd, err := parse(rootCommand(func(string) string { return "" }), words(line))
+	if err != nil {
+		return err.Error()
+	}
+
+	return cmd.CommandPath()
+}
+
+// checkOutcomes checks the lines of a file in testdata. "LINE = COMMAND" says that LINE runs COMMAND. "LINE -> TEXT"
+// says that LINE is refused, and that TEXT is the whole advice. It returns how many lines there are of each kind.
+func checkOutcomes(t *testing.T, name string) (working, refused int) {
+	t.Helper()
+	for _, entry := range readLines(t, name) {
+		if line, want, works := strings.Cut(entry, " = "); works {
+			working++
+			if got := resolve(line); got != "muster "+want {
+				t.Errorf("muster %s: %s; want it to run muster %s", line, got, want)
+			}
+
+			continue
+		}
+
+		refused++
+		line, want, _ := strings.Cut(entry, " -> ")
+		got := resolve(line)
+		if _, advice, _ := strings.Cut(got, ": "); strings.TrimPrefix(strings.TrimSuffix(advice, "?"), "did you mean ") != want {
+			t.Errorf("muster %s: %s; want the advice %s", line, got, want)
+		}
+
+		// The suggested commands must work as they are printed.
+		if suggested, ok := strings.CutPrefix(want, "muster "); ok {
+			for suggestion := range strings.SplitSeq(suggested, " or muster ") {
+				if got := resolve(suggestion); !regexp.MustCompile(`^muster[a-z -]*$`).MatchString(got) {
+					t.Errorf("muster %s suggests muster %s: %s", line, suggestion, got)
+				}
+			}
+		}
+	}
+
+	return working, refused
+}
+
+func TestEveryFormerCommandWorksOrNamesItsReplacement(t *testing.T) {
+	t.Parallel()
+	if working, refused := checkOutcomes(t, "former-commands.txt"); working+refused < 400 {
+		t.Errorf("only %d commands were tried", working+refused)
+	}
+
+	for _, entry := range readLines(t, "former-commands.txt") {
+		if strings.HasSuffix(entry, "--help") {
+			t.Errorf("there is no replacement for %s", entry)
+		}
+	}
+}
+
+func TestGuessesWorkOrSuggestTheRightCommand(t *testing.T) {
+	t.Parallel()
+	if working, refused := checkOutcomes(t, "guesses.txt"); working < 24 || refused < 12 {
+		t.Errorf("%d guesses work, and %d are refused", working, refused)
+	}
+}
+
+func TestSuggestionIsNeverRun(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{"verison", "destroy web1", "host role list", "version --quite"} {
+		if out, errs, code := muster(t, strings.Fields(line)...); code != exitUsage || out != "" ||
+			!strings.Contains(errs, "did you mean") {
+			t.Errorf("muster %s: status %d, %q", line, code, out+errs)
+		}
+	}
+}
+
+func TestNoSynonymHidesACommand(t *testing.T) {
+	t.Parallel()
+	all := allCommands()
+	for _, cmd := range all[1:] {
+		path := strings.Fields(cmd.CommandPath())[1:]
+		if got, err := cli.Normalize(all[0], append(path, "--help")); err != nil || !slices.Equal(got[:len(path)], path) {
+			t.Errorf("%s becomes %q: %v", cmd.CommandPath(), got, err)
 		}
 	}
 }

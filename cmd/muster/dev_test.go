@@ -246,7 +246,7 @@ func TestDevKeepsStateAfterRestart(t *testing.T) {
 		t.Errorf("dev.json was %s, it is %s", b, a)
 	}
 
-	if out := after.at(t, last).do(after.Admin.PasswordFile, "organization", "list", "-o", "name"); out != "Dev\nacme\n" {
+	if out := after.at(t, last).do(after.Admin.PasswordFile, "org", "list", "-o", "name"); out != "Dev\nacme\n" {
 		t.Errorf("the organizations are %q", out)
 	}
 

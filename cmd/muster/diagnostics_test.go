@@ -73,8 +73,8 @@ func (n *node) levels(pw string) (all []string) {
 func plantSecrets(t *testing.T, p *process, pw, marker string) []string {
 	t.Helper()
 	p.do(pw, "organization", "create", "acme")
-	p.do(pw, "environment", "create", "Prod", "-O", "acme")
-	p.do(pw, "setting", "set", "db", marker+"-setting", "-O", "acme")
+	p.do(pw, "env", "create", "Prod", "--org", "acme")
+	p.do(pw, "setting", "set", "db", marker+"-setting", "--org", "acme", "--detach")
 	guest, err := client.New(client.Config{URL: p.api()})
 	must(t, err)
 	poll.Until(t, "a registration", func() bool {
@@ -92,7 +92,7 @@ func plantSecrets(t *testing.T, p *process, pw, marker string) []string {
 
 	keys := strings.Fields(mustRead(t, cluster.ClusterKeyPath(filepath.Join(p.data, "cluster"))))
 	return []string{logged[1], mustRead(t, pw), keys[len(keys)-1], p.do(pw, "cluster", "token", "create"),
-		p.do(pw, "enroll-token", "create", "--token-only", "-O", "acme", "-E", "Prod")}
+		p.do(pw, "token", "create", "--token-only", "--org", "acme", "--env", "Prod")}
 }
 
 func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {

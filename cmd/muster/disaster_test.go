@@ -64,7 +64,7 @@ func (d *disaster) shell(n *node, commands string) *exec.Cmd {
 
 	cmd := exec.Command("bash", "-e", "-c", strings.NewReplacer(places...).Replace(commands))
 	cmd.Dir = d.dir
-	cmd.Env = []string{"PATH=" + d.bin + ":" + os.Getenv("PATH"), "HOME=" + d.dir, "MUSTER_API=" + n.api()}
+	cmd.Env = []string{"PATH=" + d.bin + ":" + os.Getenv("PATH"), "HOME=" + d.dir, "MUSTER_SERVER=" + n.api()}
 	for flag := range slices.Chunk(n.args[3:], 2) { // those after the name
 		cmd.Env = append(cmd.Env, "MUSTER_"+strings.ToUpper(strings.ReplaceAll(flag[0][2:], "-", "_"))+"="+flag[1])
 	}
@@ -140,7 +140,8 @@ func (d *disaster) startAgent(name string, n *node) (kill func()) {
 	return kill
 }
 
-const asFormerAdministrator = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=password MUSTER_ORGANIZATION=acme MUSTER_ENVIRONMENT=Prod\n"
+const asFormerAdministrator = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=password MUSTER_ORG=acme " +
+	"MUSTER_ENVIRONMENT=Prod\n"
 
 // describe creates an application with a secret, and a token for machines that are to have it.
 func (d *disaster) describe(first *node) {
@@ -151,9 +152,9 @@ files: [{name: conf, path: /conf, mode: "600", template: {name: conf}}]
 parameters:
   - {name: Key, key: key, schema: {type: string, secret: true}, value: s3cret}
   - {name: Round, key: round, schema: {type: string}, value: before}`)
-	d.run(first, asFormerAdministrator+`muster organization create acme; muster environment create Prod
-		muster application create -f web.yaml; muster file upload conf conf.ftl --application web
-		muster enroll-token create --application web --token-only > token`)
+	d.run(first, asFormerAdministrator+`muster org create acme; muster env create Prod
+		muster app create -f web.yaml; muster app edit web --upload conf=conf.ftl --detach
+		muster token create --app web --token-only > token`)
 }
 
 // have waits until the file of that application has a text on hosts.
@@ -189,7 +190,7 @@ func TestSnapshotAndKeysBringBackDataAndAgentsAfterLossOfAllDisks(t *testing.T) 
 	file := strings.Fields(export)[4]
 	d.run(first,
 		asFormerAdministrator+
-			"muster cluster key rotate; muster organization key rotate acme; muster setting set round rotated\nrm "+
+			"muster cluster key rotate; muster org rotate-keys acme; muster setting set round rotated --detach\nrm "+
 			file+"\n"+export)
 	d.have("s3cret rotated", "web0", "web1", "web2")
 
@@ -199,7 +200,7 @@ func TestSnapshotAndKeysBringBackDataAndAgentsAfterLossOfAllDisks(t *testing.T) 
 		t.Errorf("the restore does not ask for a new export:\n%s", out)
 	}
 
-	d.run(first, asFormerAdministrator+"muster setting set round after")
+	d.run(first, asFormerAdministrator+"muster setting set round after --detach")
 	d.startAgent("late", first) // with the token from before the loss
 	d.have("s3cret after", "web0", "web1", "web2", "late")
 	if now := first.status(filepath.Join(d.dir, "password")).Cluster; now != id {

@@ -27,13 +27,13 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 	leader.start().waitLogin(pw)
 	n.args = append(n.args, "--join", leader.cluster, "--token-file", leader.joinToken(pw))
 	n.start().waitLogin(pw)
-	do := func(line string) string { return n.do(pw, append(strings.Fields(line), "-O", "acme")...) }
+	do := func(line string) string { return n.do(pw, append(strings.Fields(line), "--org", "acme")...) }
 	n.do(pw, "organization", "create", "acme")
-	do("environment create Prod")
-	do("host create db1 -E Prod")
+	do("env create Prod")
+	do("host create db1 --env Prod")
 	var settings spec.Discovery
-	must(t, json.Unmarshal([]byte(do("environment discovery Prod on -o json")), &settings))
-	if line := do("environment discovery Prod"); !strings.Contains(line,
+	must(t, json.Unmarshal([]byte(do("agent discovery on --env Prod -o json")), &settings))
+	if line := do("agent discovery --env Prod"); !strings.Contains(line,
 		"--discover 'acme/Prod' --trust "+settings.Trust) {
 		t.Errorf("the line is %s", line)
 	}
@@ -50,7 +50,7 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 	}
 
 	poll.Until(t, "four pending machines", func() bool {
-		return len(strings.Fields(do("host list --pending -o name"))) == 4
+		return len(strings.Fields(do("agent list -o name"))) == 4
 	})
 	code := func(name string) string { return agent.ReadCode(filepath.Join(d.dir, name, "state")) }
 	if out := d.run(n, "muster-agent status "+flags("web2")); !strings.Contains(out, code("web2")) ||
@@ -58,16 +58,16 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 		t.Errorf("the status of a pending machine is %s", out)
 	}
 
-	do("host reject " + code("intruder"))
-	do("host accept -q * --yes")
-	if left := do("host list --pending"); !strings.Contains(left, "a host has this name") ||
+	do("agent reject " + code("intruder"))
+	do("agent accept -l * --yes")
+	if left := do("agent list"); !strings.Contains(left, "a host has this name") ||
 		strings.Count(strings.TrimSpace(left), "\n") != 1 {
 		t.Errorf("after a bulk acceptance the list is\n%s", left)
 	}
 
-	do("host accept " + code("db1") + " --host db1")
-	do("host reject --undo " + code("intruder") + " -E Prod")
-	do("environment discovery Prod --auto-accept 127.0.0.0/8")
+	do("agent accept " + code("db1") + " --host db1")
+	do("agent reject --undo " + code("intruder") + " --env Prod")
+	do("agent discovery --env Prod --auto-accept 127.0.0.0/8")
 	for name, kill := range kills {
 		kill()
 		d.spawn(n, "muster-agent run "+flags(name))

@@ -35,7 +35,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 	for _, b := range pages.Written(t, repository) {
 		switch b.Kind {
 		case "text": // output and drawings, and the jobs of CI systems
-			if !strings.Contains(b.Text, "MUSTER_API: ") {
+			if !strings.Contains(b.Text, "MUSTER_SERVER: ") {
 				continue
 			}
 

@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli"
 )
 
 // Every command has examples, and each line in them must have flags and arguments that the command accepts.
@@ -48,19 +50,39 @@ func TestExamplesAreValid(t *testing.T) {
 // checkLine reports a command line that place shows if its flags or arguments are not accepted.
 func checkLine(t *testing.T, root *cobra.Command, place, line string) {
 	t.Helper()
-	cmd, rest, err := root.Find(words(line)[1:])
-	if err == nil {
-		cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Changed = false })
-		err = cmd.ParseFlags(append(rest, "--")) // without arguments it would keep the previous line's arguments
-	}
-
-	if err == nil {
-		err = cmd.ValidateArgs(cmd.Flags().Args())
-	}
-
-	if err != nil {
+	if _, err := parse(root, words(line)[1:]); err != nil {
 		t.Errorf("%s shows %q: %v", place, line, err)
 	}
+}
+
+// parse returns the command that some arguments would run, or their usage error. It runs nothing.
+func parse(root *cobra.Command, args []string) (*cobra.Command, error) {
+	args, err := cli.Normalize(root, args)
+	if err != nil {
+		return nil, err
+	}
+
+	cmd, rest, err := root.Find(args)
+	if err != nil {
+		return nil, err
+	}
+
+	cmd.InitDefaultHelpFlag()
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Changed = false })
+	if err := cmd.ParseFlags(rest); err != nil {
+		return nil, cmd.FlagErrorFunc()(cmd, err)
+	}
+
+	if cmd.Flags().Changed("help") {
+		return cmd, nil
+	}
+
+	// Without any arguments, the flag set keeps those of the previous line.
+	if len(rest) == 0 {
+		return cmd, cmd.ValidateArgs(nil)
+	}
+
+	return cmd, cmd.ValidateArgs(cmd.Flags().Args())
 }
 
 // words splits a line as a shell does, without expansions.

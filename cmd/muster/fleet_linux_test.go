@@ -19,10 +19,10 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	_, info := startDev(t, dir, "--http", testPorts(t, 1)[0], "--simulate")
 	n := info.at(t, 0)
 	do := func(words ...string) string {
-		return n.do(info.Admin.PasswordFile, append(words, "-O", info.Organization)...)
+		return n.do(info.Admin.PasswordFile, append(words, "--org", info.Organization)...)
 	}
 	names := func(selector string) []string {
-		return strings.Fields(do("host", "list", selector, "-E", info.Environment, "--sort", "name", "-o", "name"))
+		return strings.Fields(do("host", "list", selector, "--env", info.Environment, "--sort", "name", "-o", "name"))
 	}
 	c, err := n.client(info.Admin.PasswordFile)
 	if err != nil {
@@ -77,19 +77,19 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 
 	poll.Until(t, "the drift", func() bool { return slices.Equal(names("-state:ready web*"), old) })
 	out := do("drift", "list")
-	t.Log("\n" + out + do("host", "list", "package.openssl<3.0.15") + do("host", "count", "--by", "package.openssl"))
+	t.Log("\n" + out + do("host", "list", "package.openssl<3.0.15") + do("status", "--by", "package.openssl"))
 	for _, want := range append(old, "/etc/old differs on 11 hosts", "mode 0600 instead of 0644") {
 		if strings.Count(out, want) != 1 {
 			t.Errorf("muster drift does not print %q once", want)
 		}
 	}
 
-	if rows, err := csv.NewReader(strings.NewReader(do("drift", "list", "-q", "web0*", "-o", "csv"))).
+	if rows, err := csv.NewReader(strings.NewReader(do("drift", "list", "-l", "web0*", "-o", "csv"))).
 		ReadAll(); err != nil || len(rows) != 1+10 {
 		t.Errorf("the drift as CSV is %q, %v", rows, err)
 	}
 
 	poll.Until(t, "an event for each drifted host", func() bool {
-		return strings.Count(do("log", "events"), "drifted: /etc/old drifted") >= len(old)
+		return strings.Count(do("events"), "drifted: /etc/old drifted") >= len(old)
 	})
 }

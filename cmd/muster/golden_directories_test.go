@@ -50,13 +50,13 @@ func TestPublishedClientFolders(t *testing.T) {
 	c.play(append(goldenWhole(), until(`hosts|show|acme|Dev|web 1`, " State: READY\n")))
 	ours := filepath.Join(c.home, "ours")
 	theirs := filepath.Join(c.home, "theirs")
-	n.do(password, "export", ours, "-O", "acme", "--with-secrets")
+	n.do(password, "comodit", "export", ours, "--org", "acme", "--with-secrets")
 	c.play(once([2]string{`organizations|export|acme|theirs`, "exporting web 1"}))
 	sameFolders(t, theirs, ours)
 
 	same := func(folder, org string) {
 		t.Helper()
-		out, errs, code := muster(t, n.as(password, "diff", folder, "-O", org, "--detailed-exitcode")...)
+		out, errs, code := muster(t, n.as(password, "plan", folder, "--org", org, "--detailed-exitcode")...)
 		if code != exitDone || out != "" {
 			t.Errorf("%s and %s differ: %d %s%s", folder, org, code, out, errs)
 		}
@@ -84,8 +84,8 @@ func TestPublishedClientFolders(t *testing.T) {
 	sameFolders(t, theirs, filepath.Join(c.home, "again"))
 
 	// Theirs into the server by ours: as a copy, and over what was changed since.
-	n.do(password, "import", theirs, "-O", "copy")
-	if out, _, _ := muster(t, n.as(password, "diff", theirs, "-O", "copy")...); strings.Join(strings.Fields(out),
+	n.do(password, "comodit", "import", theirs, "--org", "copy")
+	if out, _, _ := muster(t, n.as(password, "plan", theirs, "--org", "copy")...); strings.Join(strings.Fields(out),
 		" ") != "~ job night enabled: false -> true" {
 		t.Errorf("the copy must differ only by its paused job: %s", out)
 	}
@@ -97,7 +97,7 @@ func TestPublishedClientFolders(t *testing.T) {
 		{`environments|add|copy|-j|{"name": "More"}`, " Name: More\n"},
 	}...))
 
-	if out := n.do(password, "apply", "-f", theirs, "-O", "copy", "--prune"); !strings.Contains(out, "bare") {
+	if out := n.do(password, "apply", theirs, "--org", "copy", "--prune", "--detach"); !strings.Contains(out, "bare") {
 		t.Errorf("apply says %s", out)
 	}
 

@@ -20,9 +20,9 @@ func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
 	n.do(password, "organization", "create", "first")
 	n.do(password, "organization", "create", "second")
 	for name, field := range map[string]string{"nginx": "worker_processes ${workers}", "postgresql": `"generate"`} {
-		n.do(password, "application", "create", "-O", "first", "-f", filepath.Join("testdata", "format2", name+".yaml"))
+		n.do(password, "app", "create", "--org", "first", "-f", filepath.Join("testdata", "format2", name+".yaml"))
 		shown := func(org string) any {
-			text := n.do(password, "application", "show", name, "-O", org, "--contents", "-o", "json")
+			text := n.do(password, "app", "show", name, "--org", org, "--contents", "-o", "json")
 			var doc map[string]any
 			if err := json.Unmarshal([]byte(text), &doc); err != nil || !strings.Contains(text, field) {
 				t.Fatalf("%s lacks %s: %v", text, field, err)

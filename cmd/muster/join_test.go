@@ -21,7 +21,7 @@ func TestRunningServerJoins(t *testing.T) {
 
 	second.do(second.passwordFile(), "cluster", "join", first.cluster, "--token-file", token)
 	second.waitLogin(pw) // on the same port
-	if out := second.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
+	if out := second.do(pw, "org", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("n2 has the organizations %q", out)
 	}
 
@@ -67,7 +67,7 @@ func TestServerWithOrganizationsCannotJoin(t *testing.T) {
 		t.Errorf("status %d, %s", code, errs)
 	}
 
-	if out := second.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
+	if out := second.do(pw, "org", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("afterwards it has the organizations %q", out)
 	}
 
@@ -85,7 +85,7 @@ func TestFailedJoinChangesNothing(t *testing.T) {
 	foreign := third.joinToken(third.passwordFile())
 	before := second.status(pw)
 	password := mustRead(t, pw)
-	short := textFile(t, "short", first.do(first.passwordFile(), "cluster", "token", "--expires", "1ms"))
+	short := textFile(t, "short", first.do(first.passwordFile(), "cluster", "token", "create", "--expires", "1ms"))
 	cases := []struct {
 		name, addr, token string
 		want              string
@@ -127,7 +127,7 @@ func TestFailedJoinChangesNothing(t *testing.T) {
 	}
 
 	second.start().waitLogin(pw)
-	if out := second.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
+	if out := second.do(pw, "org", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("after a restart it has the organizations %q", out)
 	}
 }

@@ -36,14 +36,17 @@ func main() {
 // execute runs a command line and returns the exit status.
 func execute(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	root := rootCommand(os.Getenv)
-	root.SetArgs(cli.ProtectSelectors(root, args))
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	return cli.Execute(ctx, root)
+	return cli.Execute(ctx, root, args)
 }
 
 func rootCommand(getenv func(string) string) *cobra.Command {
-	return cli.Root(version, getenv, serve.ServerCommand(version, nil),
-		serve.DevCommand(version), serve.DriverTestCommand())
+	dev := serve.DevCommand(version)
+	dev.GroupID = "Get started"
+
+	server := serve.ServerCommand(version, nil)
+	server.GroupID = "Run Muster"
+	return cli.Root(version, getenv, dev, server, serve.DriverTestCommand())
 }

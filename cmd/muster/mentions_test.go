@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli"
 )
 
 // mentionedCommands returns the words after "muster" in a file: in text, in the strings of Go, and in calls that pass
@@ -93,7 +95,7 @@ func TestMentionedCommandsExist(t *testing.T) {
 
 		isTest := strings.HasSuffix(name, "_test.go") && !strings.HasPrefix(name, "test/") // these run their commands
 		if !slices.Contains([]string{".go", ".js", ".md", ".sh", ".txt"}, filepath.Ext(name)) ||
-			isTest || name == "CHANGELOG.md" {
+			isTest || name == "CHANGELOG.md" || strings.HasPrefix(name, "cmd/muster/testdata/") {
 			return nil
 		}
 
@@ -105,7 +107,9 @@ func TestMentionedCommandsExist(t *testing.T) {
 
 		for _, words := range mentionedCommands(name, string(text)) {
 			found++
-			if unknown := unknownWord(root, words); unknown != "" && !slices.Contains(strings.Fields(notCommands), unknown) {
+			if _, err := cli.Normalize(root, words); err != nil && !slices.Contains(strings.Fields(notCommands), words[0]) {
+				t.Errorf("%s names muster %s: %v", name, strings.Join(words, " "), err)
+			} else if unknown := unknownWord(root, words); unknown != "" && !slices.Contains(strings.Fields(notCommands), unknown) {
 				t.Errorf("%s names muster %s: there is no command %q", name, strings.Join(words, " "), unknown)
 			}
 		}
@@ -123,7 +127,7 @@ func TestMentionOfUnknownCommandIsFound(t *testing.T) {
 	for name, text := range map[string]string{
 		"a.go":      `const hint = "see\nmuster host provision web1"`,
 		"a.md":      "Run `muster snapshot save`.",
-		"a.js":      `command("inventory", "fact", "fly", host)`,
+		"a.js":      `command("inventory", "view", "fly", host)`,
 		"a_test.go": `r.muster("host", "instance", host)`,
 	} {
 		if all := mentionedCommands(name, text); len(all) != 1 || unknownWord(root, all[0]) == "" {

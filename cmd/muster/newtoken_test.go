@@ -24,12 +24,12 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	d := newDisaster(t)
 	n := d.nodes[0]
 	do := func(args ...string) string {
-		return n.do(n.passwordFile(), append(args, "-O", "acme", "-E", "Prod")...)
+		return n.do(n.passwordFile(), append(args, "--org", "acme", "--env", "Prod")...)
 	}
 	build := func() {
 		n.start().waitLogin(n.passwordFile())
 		n.do(n.passwordFile(), "organization", "create", "acme")
-		n.do(n.passwordFile(), "environment", "create", "Prod", "-O", "acme")
+		n.do(n.passwordFile(), "env", "create", "Prod", "--org", "acme")
 	}
 
 	state := filepath.Join(d.dir, "web1", "state")
@@ -42,13 +42,13 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	}
 
 	build()
-	d.write("token", do("enroll-token", "create", "--token-only"))
+	d.write("token", do("token", "create", "--token-only"))
 	kill := d.startAgent("web1", n)
 	first := id()
 	pinned := mustRead(t, filepath.Join(state, "ca.pem"))
 	kill()
 
-	wrong, err := wire.ParseEnrollToken(do("enroll-token", "create", "--take-over", "--token-only"))
+	wrong, err := wire.ParseEnrollToken(do("token", "create", "--take-over", "--token-only"))
 	must(t, err)
 	wrong.CA = strings.Repeat("0", 64)
 	s, err := agent.OpenState(state)
@@ -64,7 +64,7 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 		t.Fatalf("a token whose CA the bus does not have changed the pin: %v", err)
 	}
 
-	if list := do("enroll-token", "list", "-o", "json"); strings.Count(list, `"takeOver": true`) != 1 {
+	if list := do("token", "list", "-o", "json"); strings.Count(list, `"takeOver": true`) != 1 {
 		t.Errorf("the tokens are %s", list)
 	}
 
@@ -75,7 +75,7 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 		Bytes: other.Certificate().Raw,
 	})))
 
-	d.write("token", do("enroll-token", "create", "--token-only"))
+	d.write("token", do("token", "create", "--token-only"))
 	d.startAgent("web1", n)
 	poll.Until(t, "the CA of the new token", func() bool { return mustRead(t, filepath.Join(state, "ca.pem")) == pinned })
 	if id() != first {
@@ -86,9 +86,9 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	must(t, os.RemoveAll(n.data))
 	build()
 	do("host", "create", "db")
-	d.write("token", do("enroll-token", "create", "--host", "db", "--token-only")) // while the agent runs
+	d.write("token", do("token", "create", "--host", "db", "--token-only")) // while the agent runs
 	poll.Until(t, "a new enrollment", func() bool { return id() != first && id() != "" })
-	if list := do("enroll-token", "list", "-o", "json"); !strings.Contains(list, `"host": "db"`) ||
+	if list := do("token", "list", "-o", "json"); !strings.Contains(list, `"host": "db"`) ||
 		!strings.Contains(list, `"used": 1`) {
 		t.Errorf("the tokens are %s", list)
 	}

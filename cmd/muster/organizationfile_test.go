@@ -22,12 +22,14 @@ func organizationFiles(t *testing.T, path string) (names []string, contents map[
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer f.Close() //nolint:errcheck // read only
 
 	r, err := archive.NewReader(f)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer r.Close()
 
 	contents = map[string]string{}
@@ -57,7 +59,7 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 	fresh := startNode(t, "m1")
 	pw := old.passwordFile()
 	first := fresh.passwordFile()
-	old.do(pw, "organization", "create", "acme", "--populate")
+	old.do(pw, "org", "create", "acme", "--populate")
 	cl, err := old.client(pw)
 	if err != nil {
 		t.Fatal(err)
@@ -89,17 +91,17 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 	two := filepath.Join(dir, "two")
 	open := filepath.Join(dir, "open")
 	pass := textFile(t, "pass", "a passphrase of some length\n")
-	old.do(pw, "organization", "export", "acme", "--file", one, "--passphrase-file", pass)
+	old.do(pw, "org", "export", "acme", "--file", one, "--passphrase-file", pass)
 	if st, err := os.Stat(one); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("the file: %v, %v", st, err)
 	}
 
-	out := fresh.do(first, "organization", "import", one, "--passphrase-file", pass, "-o", "json")
+	out := fresh.do(first, "org", "import", one, "--passphrase-file", pass, "-o", "json")
 	if !strings.Contains(out, `"host": 50`) || !strings.Contains(out, `"leftOutCount": 0`) {
 		t.Errorf("import: %s", out)
 	}
 
-	fresh.do(first, "organization", "export", "acme", "--file", two, "--passphrase-file", pass)
+	fresh.do(first, "org", "export", "acme", "--file", two, "--passphrase-file", pass)
 	names, previous := organizationFiles(t, one)
 	again, is := organizationFiles(t, two)
 	if len(names) < 150 || !slices.Equal(names, again) {
@@ -112,18 +114,18 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 		}
 	}
 
-	shown := fresh.do(first, "setting", "show", "password", "-O", "acme", "-E", "Default", "--host",
+	shown := fresh.do(first, "setting", "show", "password", "--org", "acme", "--env", "Default", "--host",
 		"host 023", "-o", "json", "--show-secrets")
 	if !strings.Contains(shown, "s3cret-23") {
 		t.Errorf("a secret after the import: %s", shown)
 	}
 
-	_, errs, code := muster(t, old.as(pw, "organization", "export", "acme", "--file", open)...)
+	_, errs, code := muster(t, old.as(pw, "org", "export", "acme", "--file", open)...)
 	if code != exitDone || !strings.Contains(errs, "50 secrets are not in the file") {
 		t.Errorf("without a passphrase: status %d, %s", code, errs)
 	}
 
-	out, errs, code = muster(t, fresh.as(first, "organization", "import", open, "--name", "acme 2")...)
+	out, errs, code = muster(t, fresh.as(first, "org", "import", open, "--name", "acme 2")...)
 	if code != exitDone || !strings.Contains(out, "acme 2") || !strings.Contains(errs, "50 secrets were omitted") {
 		t.Errorf("import of it: status %d, %s%s", code, out, errs)
 	}
@@ -140,7 +142,7 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 
 	b[len(b)/2] ^= 4
 	if _, errs, code := muster(t,
-		fresh.as(first, "organization", "import", textFile(t, "bad", string(b)), "--name", "x")...); code != exitFailed {
+		fresh.as(first, "org", "import", textFile(t, "bad", string(b)), "--name", "x")...); code != exitFailed {
 		t.Errorf("a damaged file: status %d, %s", code, errs)
 	}
 

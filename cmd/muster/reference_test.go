@@ -200,7 +200,7 @@ func TestReferenceIsComplete(t *testing.T) {
 			walk(sub)
 		}
 
-		if !cmd.HasParent() || !cmd.IsAvailableCommand() || slices.Contains([]string{"help"}, cmd.Name()) {
+		if !cmd.HasParent() || !isListed(cmd) || slices.Contains([]string{"help"}, cmd.Name()) {
 			return
 		}
 

@@ -64,9 +64,9 @@ func TestCASigningKeysAndJoinSecretRotateUnderWrites(t *testing.T) {
 	d.write("web.yaml", `name: web
 files: [{name: conf, path: /conf, template: {name: conf}}]
 parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
-	admin(`muster organization create acme; muster environment create Prod; muster environment create Writes
-		muster application create -f web.yaml; muster file upload conf conf.ftl --application web
-		muster enroll-token create --application web --token-only > token`)
+	admin(`muster org create acme; muster env create Prod; muster env create Writes
+		muster app create -f web.yaml; muster app edit web --upload conf=conf.ftl --detach
+		muster token create --app web --token-only > token`)
 	read := func(host, file string) string {
 		text, _ := os.ReadFile(filepath.Join(d.dir, host, file))
 		return string(text)
@@ -100,7 +100,7 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 		return err == nil
 	})
 
-	admin("muster organization key rotate acme --agents; muster setting set round after")
+	admin("muster org rotate-keys acme --agents; muster setting set round after --detach")
 	have("after", "online")
 	after := first.status(first.passwordFile()).CA
 	if after.Nodes == before.Nodes || after.Bus == before.Bus || after.Phase != "" {
@@ -129,7 +129,7 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 
 	have("after", "offline", "late")
 	poll.Until(t, "all agents to have the new CA and new keys", func() bool {
-		behind := admin("muster organization key show acme -o jsonpath='{.agentsWithOldKeys}'")
+		behind := admin("muster org show acme --keys -o jsonpath='{.agentsWithOldKeys}'")
 		return strings.TrimSpace(behind) == "0" && first.status(first.passwordFile()).CA.Agents == 0
 	})
 

@@ -315,7 +315,7 @@ func (n *node) waitVoters(passwordFile string, want int) {
 // joinToken creates a join token and returns the path of a file with it.
 func (n *node) joinToken(passwordFile string) string {
 	n.t.Helper()
-	return textFile(n.t, "join-token", n.do(passwordFile, "cluster", "token", "--uses", "0"))
+	return textFile(n.t, "join-token", n.do(passwordFile, "cluster", "token", "create", "--uses", "0"))
 }
 
 // readSecret reads a secret from a file, without the final newline.

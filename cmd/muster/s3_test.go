@@ -300,7 +300,7 @@ func (s s3Server) loseAllDisks() {
 
 	_, export, _ := strings.Cut(d.backUp, "\n")
 	staleKey := first.status(pw).Key.ID
-	d.run(first, asFormerAdministrator+"muster cluster key rotate; muster setting set round rotated")
+	d.run(first, asFormerAdministrator+"muster cluster key rotate; muster setting set round rotated --detach")
 	d.have("s3cret rotated", "web")
 	d.moveLeadership(pw)
 	waitForBackup(first, pw)
@@ -341,7 +341,7 @@ func (s s3Server) loseAllDisks() {
 
 	d.run(first, d.restore)
 	if out := d.run(first, asFormerAdministrator+
-		"muster setting show round; muster setting set round after"); !strings.Contains(out, "rotated") {
+		"muster setting show round; muster setting set round after --detach"); !strings.Contains(out, "rotated") {
 		t.Errorf("the restored setting is\n%s", out)
 	}
 
@@ -354,11 +354,11 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	t := s.t
 	file := "/media/safe/muster.snapshot"
 	var all []backup.Object
-	must(t, json.Unmarshal([]byte(d.run(n, "muster cluster snapshot list -o json")), &all))
+	must(t, json.Unmarshal([]byte(d.run(n, "muster backup list -o json")), &all))
 	name := all[slices.IndexFunc(all, func(o backup.Object) bool { return o.Key == key })].Name
 	fails := func(command, want string) {
 		t.Helper()
-		out, err := d.shell(n, "muster cluster snapshot "+command).CombinedOutput()
+		out, err := d.shell(n, "muster backup "+command).CombinedOutput()
 		if _, absent := os.Stat(filepath.Join(d.dir, "refused")); err == nil ||
 			absent == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%s: %v, %s; want %q", command, err, out, want)

@@ -76,7 +76,7 @@ func TestScheduledSnapshots(t *testing.T) {
 	}
 
 	for _, f := range files {
-		if _, errs, code := muster(t, "cluster", "snapshot", "verify", f); code != exitDone {
+		if _, errs, code := muster(t, "backup", "verify", f); code != exitDone {
 			t.Errorf("%s: %s", f, errs)
 		}
 

@@ -122,7 +122,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 	call("users.create", "", nil,
 		map[string]any{"username": "eve", "password": marker + "eve", "email": "eve@example.org"}, "")
 	call("settings.delete", "host", map[string]string{"org": "acme", "env": "prod", "host": "h1", "key": "b"}, nil, "")
-	if out := n.do(pw, "organization", "list", "-o", "json"); !strings.Contains(out, "acme") {
+	if out := n.do(pw, "org", "list", "-o", "json"); !strings.Contains(out, "acme") {
 		t.Fatal(out)
 	}
 

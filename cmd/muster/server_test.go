@@ -68,7 +68,7 @@ func TestServerCreatesClusterInEmptyDirectory(t *testing.T) {
 	}
 
 	n.start().waitLogin(n.passwordFile())
-	if out := n.do(n.passwordFile(), "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
+	if out := n.do(n.passwordFile(), "org", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("after a restart the organizations are %q", out)
 	}
 }
@@ -120,7 +120,7 @@ func TestThreeNodesJoin(t *testing.T) {
 	}
 
 	nodes[1].do(pw, "organization", "create", "acme")
-	if out := nodes[2].do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
+	if out := nodes[2].do(pw, "org", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("n3 has the organizations %q", out)
 	}
 

@@ -141,21 +141,21 @@ func (m *machineTest) commands(info devInfo) {
 	m.t.Helper()
 	n := info.at(m.t, 0)
 	do := func(words ...string) string {
-		return n.do(info.Admin.PasswordFile, append(words, "-O", info.Organization, "-E", info.Environment)...)
+		return n.do(info.Admin.PasswordFile, append(words, "--org", info.Organization, "--env", info.Environment)...)
 	}
 	org := func(words ...string) string {
-		return n.do(info.Admin.PasswordFile, append(words, "-O", info.Organization)...)
+		return n.do(info.Admin.PasswordFile, append(words, "--org", info.Organization)...)
 	}
-	if out := do("machine", "fetch", m.host, "/etc/motd"); out != "" { // an empty file
-		m.t.Errorf("machine fetch prints %q", out)
-	}
-
-	if out := do("machine", "sensor", m.host, "services", "nginx"); !strings.Contains(out, `"running": true`) {
-		m.t.Errorf("machine sensor prints %s", out)
+	if out := do("host", "inspect", m.host, "/etc/motd"); out != "" { // an empty file
+		m.t.Errorf("host inspect prints %q", out)
 	}
 
-	if out := do("machine", "sensor", m.host, "hosts", "hostname"); !strings.Contains(out, m.host) {
-		m.t.Errorf("machine sensor prints %s", out)
+	if out := do("host", "inspect", m.host, "services", "nginx"); !strings.Contains(out, `"running": true`) {
+		m.t.Errorf("host inspect prints %s", out)
+	}
+
+	if out := do("host", "inspect", m.host, "hosts", "hostname"); !strings.Contains(out, m.host) {
+		m.t.Errorf("host inspect prints %s", out)
 	}
 
 	do("host", "create", "h2", "--platform", "cloud")
@@ -168,33 +168,34 @@ func (m *machineTest) commands(info devInfo) {
 		m.t.Errorf("host show after a dry run prints %s", out)
 	}
 
-	do("machine", "provision", "h2", "--wait")
+	do("machine", "provision", "h2")
 	if out := do("machine", "show", "h2"); !strings.Contains(out, "RUNNING") || !strings.Contains(out, "Up") {
 		m.t.Errorf("machine show prints %s", out)
 	}
 
-	do("machine", "pause", "h2", "--wait")
-	do("machine", "resume", "-q", "name:h2", "--wait")
-	if out := do("machine", "vnc", "h2"); !strings.HasSuffix(strings.TrimSpace(out), ":5900") {
-		m.t.Errorf("machine vnc prints %s", out)
+	do("machine", "pause", "h2")
+	do("machine", "resume", "-l", "name:h2")
+	if out := do("machine", "console", "h2", "--vnc"); !strings.HasSuffix(strings.TrimSpace(out), ":5900") {
+		m.t.Errorf("machine console --vnc prints %s", out)
 	}
 
 	do("machine", "lock", "h2")
 	_, errs, code := muster(m.t,
-		n.as(info.Admin.PasswordFile, "machine", "off", "h2", "-O", info.Organization, "-E", info.Environment)...)
+		n.as(info.Admin.PasswordFile, "machine", "stop", "h2", "--force", "--org", info.Organization, "--env",
+			info.Environment, "--detach")...)
 	if code != exitConflict || !strings.Contains(errs, "locked") {
 		m.t.Errorf("a locked machine is turned off: %d %s", code, errs)
 	}
 
 	do("machine", "unlock", "h2")
-	do("machine", "image", "h2", "gold", "--wait", "--setting", "comment=x")
+	do("machine", "image", "h2", "gold", "--setting", "comment=x")
 	if out := org("platform", "images", "cloud"); !strings.Contains(out, "gold") {
 		m.t.Errorf("platform images prints %s", out)
 	}
 
 	at := "organizations/" + info.Organization + "/environments/" + info.Environment + "/hosts/h2"
 	org("job", "create", "night", "--action", "STOP_HOST", "--input", at, "--cron", "0 22 * * mon-fri")
-	org("job", "run", "night", "--wait")
+	org("job", "run", "night")
 	if out := do("machine", "show", "h2"); !strings.Contains(out, "STOPPED") {
 		m.t.Errorf("after the job: %s", out)
 	}
@@ -203,18 +204,19 @@ func (m *machineTest) commands(info devInfo) {
 		m.t.Errorf("job list prints %s", out)
 	}
 
-	_, errs, code = muster(m.t, n.as(info.Admin.PasswordFile, "machine", "fetch", "h2", "/etc/motd",
-		"-O", info.Organization, "-E", info.Environment)...)
+	_, errs, code = muster(m.t, n.as(info.Admin.PasswordFile, "host", "inspect", "h2", "/etc/motd", "--org",
+		info.Organization, "--env",
+		info.Environment)...)
 	if code != exitConflict || !strings.Contains(errs, "is down since") {
 		m.t.Errorf("a file of a machine that is off: %d %s", code, errs)
 	}
 
-	do("machine", "start", "h2", "--wait")
+	do("machine", "start", "h2")
 	do("machine", "destroy", "h2")
 	poll.Until(m.t, "the machine to be destroyed", func() bool {
-		return org("machine", "operation", "list", "-o", "name") == ""
+		return org("machine", "list", "--operations", "-o", "name") == ""
 	})
-	do("machine", "provision", "h2", "--property", "ip.eth0=192.0.2.7", "--wait")
+	do("machine", "provision", "h2", "--property", "ip.eth0=192.0.2.7")
 	if out := do("machine", "show", "h2", "-o", "json"); !strings.Contains(out, "192.0.2.7") {
 		m.t.Errorf("a machine that was attached: %s", out)
 	}

@@ -27,7 +27,7 @@ func TestSnapshotCommands(t *testing.T) {
 		Tables map[string]struct{ Rows int }
 	}
 
-	if err := json.Unmarshal([]byte(old.do(pw, "cluster", "snapshot", "save", file, "-o", "json")), &saved); err != nil {
+	if err := json.Unmarshal([]byte(old.do(pw, "backup", "save", file, "-o", "json")), &saved); err != nil {
 		t.Fatal(err)
 	}
 
@@ -42,24 +42,24 @@ func TestSnapshotCommands(t *testing.T) {
 
 	// The first address does not answer: nothing listens on the discard port.
 	again := file + ".again"
-	out, errs, code := muster(t, "cluster", "snapshot", "save", again, "--server", "127.0.0.1:9,"+old.http,
-		"--user", adminName, "--password-file", pw)
+	out, errs, code := muster(t, "backup", "save", again, "--server", "127.0.0.1:9,"+old.http, "--user",
+		adminName, "--password-file", pw)
 	if code != exitDone || !strings.Contains(out, again) {
 		t.Errorf("save from the second of two nodes: status %d, %s%s", code, out, errs)
 	}
 
-	out, errs, code = muster(t, "cluster", "snapshot", "inspect", file, "-o", "json")
+	out, errs, code = muster(t, "backup", "verify", file, "--tables", "-o", "json")
 	if code != exitDone || json.Unmarshal([]byte(out), &seen) != nil || seen.SHA256 != saved.SHA256 ||
 		seen.Tables["organization"].Rows != 1 || seen.Epoch == 0 {
 		t.Errorf("inspect: status %d, %s%s", code, out, errs)
 	}
 
-	if out, _, code := muster(t, "cluster", "snapshot", "verify", file); code != exitDone ||
+	if out, _, code := muster(t, "backup", "verify", file); code != exitDone ||
 		!strings.Contains(out, saved.SHA256) {
 		t.Errorf("verify: status %d, %s", code, out)
 	}
 
-	if out, _, code := muster(t, "cluster", "snapshot", "inspect", file); code != exitDone ||
+	if out, _, code := muster(t, "backup", "verify", file, "--tables"); code != exitDone ||
 		!strings.Contains(out, "TABLE") {
 		t.Errorf("inspect: status %d, %s", code, out)
 	}
@@ -72,13 +72,13 @@ func TestSnapshotCommands(t *testing.T) {
 	b[len(b)/2] ^= 4
 	bad := textFile(t, "bad.snapshot", string(b))
 	for _, verb := range []string{"verify", "inspect"} {
-		if _, errs, code := muster(t, "cluster", "snapshot", verb, bad); code != exitFailed ||
+		if _, errs, code := muster(t, "backup", verb, bad); code != exitFailed ||
 			!strings.Contains(errs, "the snapshot is damaged ") {
 			t.Errorf("%s of a damaged one: status %d, %s", verb, code, errs)
 		}
 	}
 
-	if _, errs, code := muster(t, "cluster", "snapshot", "verify", t.TempDir()); code != exitUsage ||
+	if _, errs, code := muster(t, "backup", "verify", t.TempDir()); code != exitUsage ||
 		!strings.Contains(errs, "raft/snapshots") {
 		t.Errorf("verify of a directory: status %d, %s", code, errs)
 	}
@@ -91,7 +91,7 @@ func TestSnapshotCommands(t *testing.T) {
 		t.Errorf("without confirmation: status %d, %s", code, errs)
 	}
 
-	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", bad, "--yes")...); code !=
+	if _, errs, code := muster(t, fresh.as(first, "backup", "restore", bad, "--yes")...); code !=
 		exitFailed || !strings.Contains(errs, "damaged") {
 		t.Errorf("a damaged one: status %d, %s", code, errs)
 	}
@@ -114,27 +114,26 @@ func TestSnapshotCommands(t *testing.T) {
 	}
 
 	before := fresh.status(first)
-	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file, "--yes")...); code !=
+	if _, errs, code := muster(t, fresh.as(first, "backup", "restore", file, "--yes")...); code !=
 		exitConflict || len(saved.Keys) != 1 || !strings.Contains(errs, saved.Keys[0]) {
 		t.Errorf("without the other cluster's key: status %d, %s", code, errs)
 	}
 
 	keyFile := exportedKeys(t, old.data)
 	wrong := exportedKeys(t, fresh.data)
-	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file, "--yes", "--key-file",
-		wrong)...); code != exitConflict || !strings.Contains(errs, saved.Keys[0]) {
+	if _, errs, code := muster(t, fresh.as(first, "backup", "restore", file, "--yes", "--key-file", wrong)...); code != exitConflict || !strings.Contains(errs, saved.Keys[0]) {
 		t.Errorf("with another key: status %d, %s", code, errs)
 	}
 
 	for _, f := range []string{wrong, textFile(t, "no.keys", "muster-key-1.0.0")} {
-		if _, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", f); code == exitDone ||
+		if _, errs, code := muster(t, "backup", "verify", file, "--key-file", f); code == exitDone ||
 			errs == "" {
 			t.Errorf("verify with %s: status %d, %s", f, code, errs)
 		}
 	}
 
-	if out, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", keyFile, "-o",
-		"json"); code != exitDone || !strings.Contains(out, keyFile) {
+	if out, errs, code := muster(t, "backup", "verify", file, "--key-file", keyFile, "-o", "json"); code != exitDone ||
+		!strings.Contains(out, keyFile) {
 		t.Errorf("verify with the key: status %d, %s%s", code, out, errs)
 	}
 
@@ -145,19 +144,18 @@ func TestSnapshotCommands(t *testing.T) {
 		t.Fatalf("export of the keys: status %d, %s%s", code, out, errs)
 	}
 
-	if out, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", locked,
-		"--passphrase-file", pass); code != exitDone {
+	if out, errs, code := muster(t, "backup", "verify", file, "--key-file", locked, "--passphrase-file", pass); code != exitDone {
 		t.Errorf("verify with the encrypted keys: status %d, %s%s", code, out, errs)
 	}
 
-	fresh.do(first, "cluster", "snapshot", "restore", file, "--yes", "--key-file", locked, "--passphrase-file", pass)
+	fresh.do(first, "backup", "restore", file, "--yes", "--key-file", locked, "--passphrase-file", pass)
 	after := fresh.status(pw) // the users and the id come from the snapshot
 	if after.Epoch <= before.Epoch || after.Cluster == before.Cluster ||
 		len(after.Members) != 1 || after.Members[0].Name != "m1" {
 		t.Errorf("before %+v, after %+v", before, after)
 	}
 
-	if out := fresh.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
+	if out := fresh.do(pw, "org", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("it has the organizations %q", out)
 	}
 
@@ -166,8 +164,8 @@ func TestSnapshotCommands(t *testing.T) {
 	}
 
 	fresh.do(pw, "user", "create", "eve", "--new-password-file", textFile(t, "eve", "eve-password-1"))
-	_, errs, code = muster(t, "cluster", "snapshot", "save", file+"2", "--api", fresh.api(), "--user",
-		"eve", "--password-file", textFile(t, "eve", "eve-password-1"))
+	_, errs, code = muster(t, "backup", "save", file+"2", "--server", fresh.api(), "--user", "eve",
+		"--password-file", textFile(t, "eve", "eve-password-1"))
 	if code != exitNotAllowed || !strings.Contains(errs, "administrator") {
 		t.Errorf("a user who is not an administrator: status %d, %s", code, errs)
 	}
@@ -215,8 +213,8 @@ func TestKeyCommands(t *testing.T) {
 		t.Errorf("after the rotation of %s the key is %+v", old, now)
 	}
 
-	before := n.do(pw, "organization", "key", "show", "acme", "-o", "name")
-	if after := n.do(pw, "organization", "key", "rotate", "acme", "-o", "name"); after == before {
+	before := n.do(pw, "org", "show", "acme", "--keys", "-o", "name")
+	if after := n.do(pw, "org", "rotate-keys", "acme", "-o", "name"); after == before {
 		t.Errorf("the key of the organization is still %s", after)
 	}
 

@@ -54,7 +54,7 @@ func TestTemplateRender(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			var out, errs bytes.Buffer
-			status := execute(t.Context(), append([]string{"template", "render"}, c.args...),
+			status := execute(t.Context(), append([]string{"app", "render"}, c.args...),
 				strings.NewReader(c.stdin), &out, &errs)
 			if status != c.status || out.String() != c.out || !strings.Contains(errs.String(), c.errs) {
 				t.Errorf("status %d, stdout %q, stderr %q; want %d, %q, %q",

@@ -35,7 +35,7 @@ func TestDriverChecksFindAProgramThatCreatesTwice(t *testing.T) {
 
 		// The shell writes the program: a file that this process has had open may still be busy in one of its children.
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec",
-			`mkdir machines; cat >files; chmod +x files; exec "$0" platform test-driver files "$1"`,
+			`mkdir machines; cat >files; chmod +x files; exec "$0" platform test files "$1"`,
 			filepath.Join(testenv.Programs(t), "muster"), c.flag)
 		cmd.Dir = dir
 		cmd.Stdin = strings.NewReader(strings.Replace(fileDriver, "NAME", c.name, 1))

@@ -159,8 +159,8 @@ func devShellWith(t *testing.T, flags ...string) (run func(commands string) stri
 
 	dev, info := startDev(t, filepath.Join(dir, "muster-dev"), append(flags, "--http", testPorts(t, 1)[0])...)
 	env := append(os.Environ(), "PATH="+filepath.Dir(bin)+":"+os.Getenv("PATH"), "HOME="+dir,
-		"MUSTER_API="+info.API, "MUSTER_USER="+info.Admin.Username,
-		"MUSTER_PASSWORD_FILE="+info.Admin.PasswordFile, "MUSTER_ORGANIZATION="+info.Organization,
+		"MUSTER_SERVER="+info.API, "MUSTER_USER="+info.Admin.Username,
+		"MUSTER_PASSWORD_FILE="+info.Admin.PasswordFile, "MUSTER_ORG="+info.Organization,
 		"MUSTER_ENVIRONMENT="+info.Environment)
 	return func(commands string) string {
 		t.Helper()

@@ -136,7 +136,7 @@ func TestCopyOfALockedDataDirectoryYieldsNothing(t *testing.T) {
 	useLockedDirectoryOffline(t, first, exported, unlock)
 
 	first.start().waitLogin(pw)
-	if out := first.do(pw, "setting", "list", "-O", "acme", "--show-secrets"); !strings.Contains(out, "hunter2") {
+	if out := first.do(pw, "setting", "list", "--org", "acme", "--show-secrets"); !strings.Contains(out, "hunter2") {
 		t.Errorf("the recovered node has the settings %s", out)
 	}
 }

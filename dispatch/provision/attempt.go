@@ -459,7 +459,7 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 		res.Error = fmt.Sprintf("%s: the machine is %s after %s, not %s", a.w.Do, res.State, limit, wanted)
 		res.Final = true
 		if a.w.Do == model.ActionStop {
-			res.Error += "; muster machine off turns it off at once"
+			res.Error += "; muster machine stop --force turns it off at once"
 		}
 	default:
 		res.Next = model.StepBoot

@@ -162,7 +162,7 @@ func (d DriverQueries) Test(
 	// untested.
 	if !ok && strings.HasPrefix(doc.Driver.ClassName, drivers.ProgramPrefix) {
 		return model.Errorf(model.Invalid,
-			"this server has no driver %s: the site's operator installs programs with muster server --driver-dir",
+			"this server has no driver %s: a cluster administrator installs programs with muster server --driver-dir",
 			doc.Driver.ClassName)
 	}
 

@@ -144,7 +144,7 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 
 		if len(state.Keys[model.HostSessionRow](tx, model.OpenSessionsOfHost(s.row.HostID))) >= maxPerHost {
 			return model.Errorf(model.Conflict,
-				"the host has %d open sessions, which is the limit: see muster host session list --open", maxPerHost)
+				"the host has %d open sessions, which is the limit: see muster session list --open", maxPerHost)
 		}
 
 		// The transaction may run several times, so it works on a copy.
@@ -232,7 +232,7 @@ func (r *Relay) add(s *session) error {
 
 	if count >= maxPerOrganization {
 		return model.Errorf(model.Conflict,
-			"the organization has %d open sessions on this node, which is the limit: see muster host session list --open",
+			"the organization has %d open sessions on this node, which is the limit: see muster session list --open",
 			maxPerOrganization)
 	}
 

@@ -82,7 +82,7 @@ func isSHA256(s string) bool {
 // secret.
 func ParseEnrollToken(text string) (EnrollToken, error) {
 	var t EnrollToken
-	if _, rest, ok := strings.Cut(text, " MUSTER_ENROLL_TOKEN="); ok { // the whole line of muster enroll-token create
+	if _, rest, ok := strings.Cut(text, " MUSTER_ENROLL_TOKEN="); ok { // the whole line of muster token create
 		text, _, _ = strings.Cut(rest, " ")
 	}
 

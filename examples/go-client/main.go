@@ -3,7 +3,7 @@
 //
 // Usage:
 //
-//	export MUSTER_API=http://127.0.0.1:8000/api MUSTER_USER=admin MUSTER_PASSWORD_FILE=admin-password
+//	export MUSTER_SERVER=http://127.0.0.1:8000 MUSTER_USER=admin MUSTER_PASSWORD_FILE=admin-password
 //	go run ./examples/go-client ORGANIZATION ENVIRONMENT KEY VALUE
 package main
 
@@ -44,7 +44,7 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 	}
 
 	c, err := client.New(client.Config{
-		URL:      getenv("MUSTER_API"),
+		URL:      strings.TrimSuffix(getenv("MUSTER_SERVER"), "/api") + "/api",
 		User:     getenv("MUSTER_USER"),
 		Password: strings.TrimSpace(string(password)),
 		RetryFor: 30 * time.Second, // writes survive the election of a new leader

@@ -69,7 +69,7 @@ func startSite(t *testing.T) (s *site.Site, file string) {
 func TestSettingIsOnTheMachineWhenTheProgramEnds(t *testing.T) {
 	s, file := startSite(t)
 	env := map[string]string{
-		"MUSTER_API":           s.Nodes[0].API(),
+		"MUSTER_SERVER":        s.Nodes[0].API(),
 		"MUSTER_USER":          "admin",
 		"MUSTER_PASSWORD_FILE": s.AdminPasswordFile(),
 	}

@@ -1,10 +1,10 @@
 # nginx behind HAProxy, and an orchestration that upgrades one web server at a time, so that no request fails.
 #
-#   muster apply -f examples/rolling-upgrade --wait
-#   muster enroll-token create -O acme -E Prod --label role=lb      # paste its line on the balancer, whose name is lb,
-#   muster enroll-token create -O acme -E Prod --label role=web     # and this one on two or more web servers
-#   muster rollout orchestration run upgrade -O acme --dry-run
-#   muster rollout orchestration run upgrade -O acme --wait
+#   muster apply examples/rolling-upgrade
+#   muster token create --org acme --env Prod --label role=lb       # paste its line on the balancer, whose name is lb,
+#   muster token create --org acme --env Prod --label role=web      # and this one on two or more web servers
+#   muster rollout orchestration run upgrade --org acme --dry-run
+#   muster rollout orchestration run upgrade --org acme
 site: rolling-upgrade
 organization: acme
 library: [nginx, haproxy]

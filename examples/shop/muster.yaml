@@ -1,9 +1,9 @@
 # nginx on any number of hosts, HAProxy before them, and an administrator on all.
 #
-#   muster apply -f examples/shop --wait
-#   muster enroll-token create -O acme -E Prod --label role=lb                 # paste its line on the balancer,
-#   muster enroll-token create -O acme -E Prod --label role=web --host web1    # this one on web1,
-#   muster enroll-token create -O acme -E Prod --label role=web                # and this one on the other web servers
+#   muster apply examples/shop
+#   muster token create --org acme --env Prod --label role=lb                  # paste its line on the balancer,
+#   muster token create --org acme --env Prod --label role=web --host web1     # this one on web1,
+#   muster token create --org acme --env Prod --label role=web                 # and this one on the other web servers
 site: shop
 organization: acme
 library: [base, nginx, haproxy]
@@ -12,7 +12,7 @@ settings:
   base_admins:
     - name: ops
       keys: [] # the public SSH keys of this user
-  # haproxy_key: !sealed ...    made by: muster setting seal haproxy_key < site.key
+  # haproxy_key: !sealed ...    made by: muster secret seal haproxy_key < site.key
 
 environments:
   Prod:

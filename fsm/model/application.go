@@ -19,17 +19,17 @@ type Application struct {
 	Locked       bool      `json:"locked" readonly:"true"` // it cannot be changed
 	Packages     []Package `json:"packages"`               // packages to install
 	Services     []Service `json:"services"`               // services to run, or to stop
-	// Files is the list of files to write. Upload their contents with `muster file upload`
-	Files       []File      `json:"files" createonly:"muster file"`
+	// Files is the list of files to write. Upload their contents with `muster app edit --upload`
+	Files       []File      `json:"files" createonly:"muster app edit"`
 	Directories []Directory `json:"directories"` // directories to create
-	// Trees is the list of directory trees to copy. Upload their contents with `muster application tree upload`
+	// Trees is the list of directory trees to copy. Upload their contents with `muster app edit --upload-tree`
 	Trees        []Tree          `json:"trees"`
 	Users        []UserResource  `json:"users"`        // users of the machine
 	Groups       []GroupResource `json:"groups"`       // groups of the machine
 	Repositories []Repository    `json:"repositories"` // sources of packages
 	// Entries is the list of resources of all other types, including plugins. They are applied in this order
 	Entries    []Entry     `json:"resources"`
-	Parameters []Parameter `json:"parameters" createonly:"muster parameter"` // settings that the templates use
+	Parameters []Parameter `json:"parameters" createonly:"muster app edit"` // settings that the templates use
 	// Handlers is the list of actions to run when a setting changes, or when the application is installed or uninstalled
 	Handlers []Handler `json:"handlers"`
 	// Compatibility is the list of operating systems that the application supports. Only format 2 enforces it

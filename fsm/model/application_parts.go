@@ -193,7 +193,7 @@ type Action struct {
 // Handler runs its actions in order when a setting or a resource in its on list changes, and for _install and
 // _uninstall.
 type Handler struct {
-	Name string `json:"name"` // needed to run it by hand with `muster host run-handler`
+	Name string `json:"name"` // needed to run it by hand with `muster app run-handler`
 	// On is the list of triggers: setting keys, `_install` and `_uninstall`. Format 2 also accepts `file://NAME`,
 	// `tree://NAME`, `package://NAME` and `resource://COLLECTION/NAME`
 	On []string `json:"on"`

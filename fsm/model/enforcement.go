@@ -33,7 +33,7 @@ func (e EffectiveDrift) With(level string, r DriftRule) EffectiveDrift {
 type Enforcement struct {
 	EffectiveDrift
 	Agent          string `json:"agent" enum:"connected,disconnected,none"` // connected, disconnected or none
-	Pause          *Pause `json:"pause,omitempty"`                          // the maintenance window
+	Pause          *Pause `json:"pause,omitempty"`                          // the current pause
 	PauseConfirmed bool   `json:"pauseConfirmed"`                           // the agent knows of the window
 	// LocalPause describes a pause that was started on the machine itself.
 	LocalPause string             `json:"localPause,omitempty"`

@@ -19,10 +19,10 @@ import (
 // Entry is an element of an application's "resources" list, which holds the resources of plugins and of all types that
 // don't have a list of their own.
 type Entry struct {
-	// Collection is the resource type as shown by `muster application collection list`, or `plugin.NAME`; required
+	// Collection is the resource type as shown by `muster app schema`, or `plugin.NAME`; required
 	Collection string `json:"collection"`
 	Name       string `json:"name"` // unique among the application's resources of the collection; required
-	// Attributes is the object of attributes described by `muster application collection show`. Its strings are templates
+	// Attributes is the object of attributes described by `muster app schema`. Its strings are templates
 	Attributes json.RawMessage `json:"attributes"`
 	Verbatim   bool            `json:"verbatim"` // use the strings as they are, not as templates; default false
 	// Place is when the resource is applied: `before-packages`, `before-files`, `before-services` or `after-services`;

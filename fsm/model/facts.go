@@ -67,7 +67,7 @@ func (q *Quarantine) Reason() string {
 	}
 
 	return "the " + subject + " that its machine reports " + status + ", because they would deliver new secrets (" +
-		secrets + "): see muster inventory fact review"
+		secrets + "): see muster host facts --review"
 }
 
 // ReviewState says whether anybody has decided about a machine's report.

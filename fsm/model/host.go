@@ -26,14 +26,14 @@ type Host struct {
 	Description  string  `json:"description"`
 	Organization string  `json:"organization"`
 	Environment  string  `json:"environment"`
-	Platform     *string `json:"platform" createonly:"muster host platform set"`
-	Distribution *string `json:"distribution" createonly:"muster host distribution set"`
+	Platform     *string `json:"platform" createonly:"muster host edit --platform"`
+	Distribution *string `json:"distribution" createonly:"muster host edit --distribution"`
 	Labels       Labels  `json:"labels,omitempty"`                     // labels that selectors can match
 	RuleLabels   Labels  `json:"ruleLabels,omitempty" readonly:"true"` // labels that rules add
 	// Roles are the roles that assign applications or settings to the host.
 	Roles []string `json:"roles,omitempty" readonly:"true"`
 	// Applications are the names of the installed applications. Updates ignore this field.
-	Applications []string  `json:"applications" createonly:"muster host install and uninstall"`
+	Applications []string  `json:"applications" createonly:"muster app install and uninstall"`
 	Settings     []Setting `json:"settings" createonly:"muster setting"`
 	State        HostState `json:"state,omitempty" readonly:"true"`
 	Sync         Sync      `json:"sync,omitempty" readonly:"true"` // absent without a machine

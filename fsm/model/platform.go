@@ -19,8 +19,8 @@ type Platform struct {
 	Organization string      `json:"organization"`
 	Driver       Driver      `json:"driver"`
 	Settings     []Setting   `json:"settings" createonly:"muster setting"`
-	Parameters   []Parameter `json:"parameters" createonly:"muster parameter"` // the settings that its hosts can have
-	Files        []File      `json:"files" createonly:"muster file"`           // the platform's file templates
+	Parameters   []Parameter `json:"parameters" createonly:"muster apply"` // the settings that its hosts can have
+	Files        []File      `json:"files" createonly:"muster apply"`      // the platform's file templates
 	SiteMark
 
 	preserved
@@ -95,8 +95,8 @@ type Distribution struct {
 	Organization string      `json:"organization"`
 	Locked       bool        `json:"locked" readonly:"true"` // it cannot be changed
 	Settings     []Setting   `json:"settings" createonly:"muster setting"`
-	Parameters   []Parameter `json:"parameters" createonly:"muster parameter"` // the settings that its hosts can have
-	Files        []File      `json:"files" createonly:"muster file"`           // the distribution's file templates
+	Parameters   []Parameter `json:"parameters" createonly:"muster apply"` // the settings that its hosts can have
+	Files        []File      `json:"files" createonly:"muster apply"`      // the distribution's file templates
 	SiteMark
 
 	preserved // url, documentation, license, price and others

@@ -137,7 +137,6 @@ func MembersOf(roleID string) string { return "role/" + roleID }
 // MembershipProblemsOf returns the range of the memberships of an organization that have a problem.
 func MembershipProblemsOf(orgID string) string { return "problem/" + orgID }
 
-// roleType describes roles for Types: their routes, and the columns, flags and help of their CLI commands.
 func roleType() Type {
 	return Type{
 		Name:      "role",
@@ -149,43 +148,5 @@ func roleType() Type {
 		NameField: "name",
 		New:       func() any { return &Role{} },
 		Settings:  true,
-		Command: Command{
-			Noun:     "role",
-			Argument: "ROLE",
-			Summary:  "Roles: applications, settings and labels for all hosts that match, now and later",
-			Example: "  muster host role create web -q label.role:web --install nginx\n" +
-				"  muster setting set port 8080 --role web\n" +
-				"  muster host list role:web\n  muster host role create debian -q fact.os:debian --label family=deb",
-			Columns: []Column{
-				{"NAME", "name"},
-				{"APPLICATIONS", "applications"},
-				{"AFTER", "after"},
-				{"LABELS", "labels"},
-				{"DESCRIPTION", "description"},
-				{"QUERY", "q"},
-			},
-			Flags: []Flag{
-				descriptionFlag(), {Name: "query", Short: "q", Field: "q", Help: "which hosts: see muster help selectors"},
-				{
-					Name:  "install",
-					Field: "applications",
-					Help:  "application that the matching hosts get; may be repeated, and replaces the former ones",
-					List:  true,
-				},
-				{
-					Name:  "after",
-					Field: "after",
-					Help:  "role whose hosts receive changes first; may be repeated, and replaces the former ones",
-					List:  true,
-				},
-				{
-					Name:  "label",
-					Field: "labels",
-					Help:  "KEY=VALUE that the matching hosts get; may be repeated, and replaces the former labels",
-					List:  true,
-				},
-			},
-			Waits: true,
-		},
 	}
 }

@@ -20,7 +20,7 @@ type Setting struct {
 
 	// Hosts is a host selector. Muster keeps the value up to date as the list of matching hosts.
 	Hosts string `json:"hosts,omitempty"`
-	// Sealed is a secret value encrypted with muster setting seal. Setting a value replaces it.
+	// Sealed is a secret value encrypted with muster secret seal. Setting a value replaces it.
 	Sealed string `json:"sealed,omitempty"`
 	// Generate is the length of a random secret of letters and digits to store instead of a value. The field is never
 	// returned.

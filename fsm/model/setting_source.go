@@ -101,7 +101,7 @@ func (s *Setting) validateSource() error {
 	case len(sources) > 1 && sources[0] != "link":
 		return Errorf(Invalid, "setting %q has %s: keep one", s.Key, strings.Join(sources, " and "))
 	case s.Sealed != "" && !looksSealed(s.Sealed):
-		return Errorf(Invalid, "setting %q: this is not a sealed value: use the output of muster setting seal", s.Key)
+		return Errorf(Invalid, "setting %q: this is not a sealed value: use the output of muster secret seal", s.Key)
 	case len(s.Hosts) > maxRoleSelector || (s.Hosts != "" && strings.TrimSpace(s.Hosts) == ""):
 		return Errorf(Invalid, "setting %q: hosts: specify a selector of at most %d bytes, like role:web env:Prod",
 			s.Key, maxRoleSelector)

@@ -152,12 +152,12 @@ func ParseEventNote(note string) EventNote {
 
 // Flags returns the flags that name the host on the command line, quoted for a shell.
 func (h *Host) Flags() string {
-	return "--host " + ShellWord(h.Name) + " -E " + ShellWord(h.Environment) + " -O " + ShellWord(h.Organization)
+	return "--host " + ShellWord(h.Name) + " --env " + ShellWord(h.Environment) + " --org " + ShellWord(h.Organization)
 }
 
 // Arguments returns the end of a command line that takes the host as its argument, quoted for a shell.
 func (h *Host) Arguments() string {
-	scope := "-E " + ShellWord(h.Environment) + " -O " + ShellWord(h.Organization)
+	scope := "--env " + ShellWord(h.Environment) + " --org " + ShellWord(h.Organization)
 	if strings.HasPrefix(h.Name, "-") {
 		return scope + " -- " + ShellWord(h.Name)
 	}

@@ -25,14 +25,6 @@ func TestTypesComeAfterTheirOwners(t *testing.T) {
 func TestTypeFieldsExistInDocument(t *testing.T) {
 	for _, typ := range Types() {
 		fields := slices.Concat([]string{typ.NameField}, typ.Secrets)
-		for _, f := range typ.Command.Flags {
-			fields = append(fields, f.Field)
-		}
-
-		for _, c := range typ.Command.Columns {
-			fields = append(fields, c.Field)
-		}
-
 		doc := reflect.TypeOf(typ.New()).Elem()
 		for _, name := range fields {
 			name, _, _ = strings.Cut(name, ".")

@@ -19,7 +19,7 @@ func TestCanMatchAssumesEitherResultForUnknownTerms(t *testing.T) {
 		"env:test":                    false,
 		"env:test,prod":               true,
 		"-env:prod":                   false,
-		"env!=test":                   true,
+		"-env:test":                   true,
 		"label.a:b":                   true,
 		"-label.a:b":                  true,
 		"{cpus > 1}":                  true,
@@ -46,10 +46,10 @@ func TestCanMatchAssumesEitherResultForUnknownTerms(t *testing.T) {
 func TestReplaceValuesKeepsTheRestAsWritten(t *testing.T) {
 	rename := func(key, value string) (string, bool) { return `"new name"`, key == "env" && value != "test" }
 	for text, want := range map[string]string{
-		"env:prod":                    `env:"new name"`,
-		"  ( env:test,prod  OR  a:b)": `  ( env:test,"new name"  OR  a:b)`,
-		`-env:"prod" env!='pr od'`:    `-env:"new name" env!="new name"`,
-		`env:"prod*"`:                 `env:"new name"`,
+		"env:prod":                           `env:"new name"`,
+		"  ( env:test,prod  OR  a:b)":        `  ( env:test,"new name"  OR  a:b)`,
+		`-env:"prod" env:!='pr od' env=prod`: `-env:"new name" env:!="new name" env=prod`,
+		`env:"prod*"`:                        `env:"new name"`,
 
 		// Patterns, other keys, search words, expressions and invalid selectors stay.
 		"env:prod*":          "env:prod*",

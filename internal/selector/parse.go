@@ -219,6 +219,8 @@ func (p *parser) expression() (Node, error) {
 
 // term parses a key, an operator and a list of values, such as env:prod,test or cpus>=4. Without an operator, the input
 // is a list of bare search words, and the Term has no key. The operator != produces a Term inside a Not.
+//
+// As in Kubernetes, tier=web and tier!=web compare a label, and a comma joins such terms.
 func (p *parser) term() (Node, error) {
 	start := p.rest
 	key, err := p.word(":<>=!")
@@ -230,11 +232,16 @@ func (p *parser) term() (Node, error) {
 		return nil, fmt.Errorf("a key is missing before %.20q: write key:value or key<value without spaces", start)
 	}
 
+	isLabel := !strings.Contains(key.Text, ".") && (strings.HasPrefix(p.rest, "=") || strings.HasPrefix(p.rest, "!="))
+	if isLabel {
+		key.Text = "label." + key.Text
+	}
+
 	operator, negated := p.operator()
 	if operator == "" {
 		// The word was not a key after all, so parse it again as a value.
 		search := parser{rest: start} // without onValue, because search words have no key
-		values, err := search.values(key.Text)
+		values, err := search.values(key.Text, false)
 		p.rest = search.rest
 		return Term{Values: values}, err
 	}
@@ -253,7 +260,7 @@ func (p *parser) term() (Node, error) {
 		}
 	}
 
-	values, err := p.values(key.Text)
+	values, err := p.values(key.Text, isLabel)
 	if negated {
 		return Not{Term{key.Text, operator, values}}, err
 	}
@@ -278,9 +285,14 @@ func (p *parser) operator() (operator Operator, negated bool) {
 	return "", false
 }
 
-func (p *parser) values(key string) ([]Value, error) {
+// values parses a list of values. If isLabel is set, the list ends before another comparison, as in tier=web,zone=eu.
+func (p *parser) values(key string, isLabel bool) ([]Value, error) {
 	var values []Value
 	for more := true; more; more = p.take(",") {
+		if isLabel && len(values) > 0 && p.startsComparison() {
+			break
+		}
+
 		before := len(p.rest)
 		value, err := p.word(",")
 		if err != nil {
@@ -299,6 +311,13 @@ func (p *parser) values(key string) ([]Value, error) {
 	}
 
 	return values, nil
+}
+
+// startsComparison reports whether the next word is followed by = or !=.
+func (p *parser) startsComparison() bool {
+	ahead := *p
+	word, err := ahead.word(",=")
+	return err == nil && word.Text != "" && strings.HasPrefix(ahead.rest, "=")
 }
 
 // word parses a word up to a space, a closing parenthesis, or a character in stops. Within quotes, those characters and

@@ -35,8 +35,9 @@ func (l *commandLab) run(argv ...string) (string, float64) {
 	l.b.Helper()
 	cmd := l.net.Command(argv...)
 	cmd.Env = []string{
-		"PATH=" + l.bin + ":" + os.Getenv("PATH"), "HOME=" + l.dir, "LC_ALL=C.UTF-8", "MUSTER_API=" + l.site.Nodes[0].API(),
-		"MUSTER_ORGANIZATION=" + l.site.Org, "XDG_CONFIG_HOME=" + l.dir,
+		"PATH=" + l.bin + ":" + os.Getenv("PATH"), "HOME=" + l.dir, "LC_ALL=C.UTF-8",
+		"MUSTER_SERVER=" + l.site.Nodes[0].API(),
+		"MUSTER_ORG=" + l.site.Org, "XDG_CONFIG_HOME=" + l.dir,
 		"ANSIBLE_PIPELINING=true", "ANSIBLE_HOST_KEY_CHECKING=false",
 		"ANSIBLE_SSH_CONTROL_PATH_DIR=" + l.dir, "ANSIBLE_HOME=" + l.dir,
 		"ANSIBLE_SSH_ARGS=-o ControlMaster=auto -o ControlPersist=60s -o UserKnownHostsFile=/dev/null",

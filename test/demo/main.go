@@ -90,7 +90,7 @@ func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 const nextSteps = `
 What to try next:
   make demo KEEP=1            the same, and leave it running for your own commands and the browser
-  bin/muster application library list     the applications that come with Muster
+  bin/muster library list the applications that come with Muster
   bin/muster dev --simulate   your own installation in one process: docs/tutorial/first-steps.md
   docs/tutorial/cluster.md    three nodes with TLS, and a real host
 `
@@ -166,8 +166,8 @@ func (d *demo) restartNodes(ctx context.Context) error {
 // login returns the environment variables with which the command line reaches the first node.
 func (d *demo) login() []string {
 	return []string{
-		"MUSTER_API=" + d.site.Nodes[0].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + d.site.AdminPasswordFile(),
-		"MUSTER_ORGANIZATION=" + d.site.Org, "MUSTER_ENVIRONMENT=" + d.site.Env,
+		"MUSTER_SERVER=" + d.site.Nodes[0].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + d.site.AdminPasswordFile(),
+		"MUSTER_ORG=" + d.site.Org, "MUSTER_ENVIRONMENT=" + d.site.Env,
 	}
 }
 

@@ -112,7 +112,7 @@ func (d *demo) applySite(ctx context.Context) (string, error) {
 		shown += "\n$ cat " + f[0] + "\n" + f[1]
 	}
 
-	applied, err := d.muster(ctx, "apply -f site", "role web created")
+	applied, err := d.muster(ctx, "apply site --detach", "role web created")
 	if err != nil {
 		return "", err
 	}
@@ -263,7 +263,7 @@ func (d *demo) install(ctx context.Context) (string, error) {
 
 	shown := "both changes ended OK, both files on disk are the rendered template\n"
 	for _, a := range d.agents {
-		labeled, err := d.muster(ctx, "host label "+a.Host+" role=web", "")
+		labeled, err := d.muster(ctx, "host label "+a.Host+" role=web --detach", "")
 		if err != nil {
 			return "", err
 		}
@@ -358,7 +358,7 @@ func (d *demo) muster(ctx context.Context, arguments, want string) (string, erro
 
 func (d *demo) repair(ctx context.Context) (string, error) {
 	a := d.agents[0]
-	shown, err := d.muster(ctx, "drift reapply "+a.Host+" "+motdPath+" --wait", "")
+	shown, err := d.muster(ctx, "drift reapply "+a.Host+" "+motdPath, "")
 	if err != nil {
 		return "", err
 	}

@@ -18,9 +18,9 @@ func (r *rig) wantReadyWithoutAgent() {
 		"muster host timeline web1; muster machine console web1 2>&1 | tail -n 30 || :; muster host show web1 -o wide",
 		"reports: done", "READY", "no-agent"))
 	r.until(idle)
-	r.sh(`echo '{"name": "web"}' | muster application create -f -; ! muster host install web1 web`, "it has no agent")
-	r.sh("muster machine off web1 --wait; muster host show web1", "its machine is STOPPED")
-	r.sh("muster machine start web1 --wait; muster machine show web1", "RUNNING")
+	r.sh(`echo '{"name": "web"}' | muster app create -f -; ! muster app install web1 web`, "it has no agent")
+	r.sh("muster machine stop web1 --force; muster host show web1", "its machine is STOPPED")
+	r.sh("muster machine start web1; muster machine show web1", "RUNNING")
 	r.sh("muster machine destroy web1")
 	r.until(idle)
 }
@@ -30,12 +30,12 @@ func TestEC2GuestWithoutAgentFailsWithItsLogAndIsReadyAfterDone(t *testing.T) {
 	r := newEC2Rig(t, 1)
 	m := r.writeBox("")
 	r.addHost()
-	r.sh(`muster setting set provision.agent none --distribution cloud
-		muster file download user-data user-data --distribution cloud
+	r.sh(`muster setting set provision.agent none --distribution cloud --detach
+		muster distribution show cloud --download user-data > user-data
 		printf '<#if broken??>\n  - echo the disk is full; exit 1\n</#if>\n' >>user-data
-		muster file upload user-data user-data --distribution cloud
-		muster setting set broken yes --host web1
-		muster machine provision web1`)
+		muster distribution edit cloud --upload user-data=user-data --detach
+		muster setting set broken yes --host web1 --detach
+		muster machine provision web1 --detach`)
 	r.boot(m)
 	r.until("muster host show web1 -o wide | grep -E 'READY|ERROR'")
 	r.sh("muster host show web1; muster machine console web1", "the first boot has failed", "the disk is full")
@@ -43,7 +43,7 @@ func TestEC2GuestWithoutAgentFailsWithItsLogAndIsReadyAfterDone(t *testing.T) {
 	r.sh("virsh -c lxc:///system destroy box; muster machine destroy web1")
 	r.until(idle)
 
-	r.sh("muster setting delete broken --host web1; muster machine provision web1")
+	r.sh("muster setting delete broken --host web1 --detach; muster machine provision web1 --detach")
 	r.boot(m)
 	r.wantReadyWithoutAgent()
 	r.inContainer("[ ! -e /etc/muster-agent ]")
@@ -61,7 +61,7 @@ func TestVirtualMachineWithoutAgentIsReadyAfterDone(t *testing.T) {
 		muster distribution create plain --flavor cloud-init --setting image=plain.img --setting provision.agent=none --setting provision.timeout=60
 		muster host create box --platform containers --distribution plain
 		muster host create web1 --platform lab --distribution plain
-		muster machine provision web1
+		muster machine provision web1 --detach
 		! muster machine provision box`, "a container gets no user data")
 	r.until("muster machine console web1", "Cloud-init")
 	r.wantReadyWithoutAgent()
@@ -83,7 +83,7 @@ func TestLXDContainerWithoutAgentIsReadyAfterDone(t *testing.T) {
 
 	l.addImage("debian", "mkdir rootfs; mount -o loop debian.img rootfs")
 	r.sh(r.documented("drivers.md", "platform create") +
-		"muster setting set provision.agent none --host web1; muster machine provision web1")
+		"muster setting set provision.agent none --host web1 --detach; muster machine provision web1 --detach")
 	r.wantReadyWithoutAgent()
 }
 
@@ -102,12 +102,12 @@ func TestScriptForWindowsReportsFailedAndDoneInPowerShell(t *testing.T) {
 		muster distribution create win --flavor windows
 		muster host create win1 --platform byhand --distribution win
 		! muster setting set administrator_password "it's" --distribution win
-		muster setting set administrator_password 'a "$(secret)' --distribution win
-		muster machine provision win1`)
+		muster setting set administrator_password 'a "$(secret)' --distribution win --detach
+		muster machine provision win1 --detach`)
 	r.until("muster machine show win1", "first boot is to report done")
 	r.sh(run + " || :")
 	r.sh("muster host timeline win1; muster host show win1; muster machine console win1", "reports: started",
 		"the first boot has failed", "Get-LocalUser")
-	r.sh("muster setting delete administrator_password --distribution win; muster machine provision win1\n" + run)
+	r.sh("muster setting delete administrator_password --distribution win --detach; muster machine provision win1 --detach\n" + run)
 	r.until("muster host show win1 -o wide", "READY", "no-agent")
 }

@@ -74,7 +74,7 @@ func TestAnswerFilesAreValidInstallTheAgentAndReport(t *testing.T) {
 		muster platform create byhand --driver free
 		muster distribution create box --setting image=box.img
 		muster host create box --platform lab --distribution box
-		muster machine provision box`)
+		muster machine provision box --detach`)
 	r.until("virsh -c lxc:///system net-dhcp-leases default", "192.168.122.")
 	r.inContainer(
 		"chmod +x /usr/local/bin/*; ln -s / /target; ln -s / /mnt/sysroot; /lib/systemd/systemd-networkd-wait-online")
@@ -94,7 +94,7 @@ func (r *rig) install(f answerFile) {
 
 	r.sh(strings.ReplaceAll(`muster distribution create NAME --flavor NAME
 		muster host create NAME --platform byhand --distribution NAME
-		muster machine provision NAME
+		muster machine provision NAME --detach
 		mv dist away`, "NAME", host))
 	download()
 	r.inContainer("dpkg --purge muster-agent; rm -rf /etc/muster-agent; sh /commands || :")
@@ -104,9 +104,9 @@ func (r *rig) install(f answerFile) {
 		r.sh("muster machine console "+host, "the node has no package")
 	}
 
-	r.sh(strings.ReplaceAll(`muster setting set root_ssh_keys $'ssh-ed25519 AAAA a@b\nssh-ed25519 BBBB <c> & d' --distribution NAME
-		muster setting set root_password_hash '$6$salt$ha/sh.' --distribution NAME
-		muster machine provision NAME`, "NAME", host))
+	r.sh(strings.ReplaceAll(`muster setting set root_ssh_keys $'ssh-ed25519 AAAA a@b\nssh-ed25519 BBBB <c> & d' --distribution NAME --detach
+		muster setting set root_password_hash '$6$salt$ha/sh.' --distribution NAME --detach
+		muster machine provision NAME --detach`, "NAME", host))
 	download()
 	r.inContainer(`grep -F 'ssh-ed25519 BBBB' /answers; grep -F '$6$salt$ha/sh.' /answers
 		[ $(stat -c %a /etc/muster-agent/token) = 600 ]

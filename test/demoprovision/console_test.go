@@ -36,15 +36,15 @@ settings:
 - {key: pw, value: s3cret, schema: {secret: true}}`)
 	r.sh(`muster platform create lab --driver libvirt --setting libvirt.type=qemu --setting vm_memory=256
 		muster distribution create -f linux.yaml
-		muster file upload script script --distribution linux
+		muster distribution edit linux --upload script=script --detach
 		muster host create web1 --platform lab --distribution linux
-		muster machine provision web1`)
+		muster machine provision web1 --detach`)
 	follow := r.shell(t.Context(), "exec muster machine console web1 --follow >followed 2>&1")
 	r.must(follow.Start())
 	t.Cleanup(func() { _ = follow.Wait() })
 	r.until("cat followed", " pw=******** token=******** http://", "/api/boot/********/files/script\n")
 
-	r.sh("muster machine screen web1 screen.png")
+	r.sh("muster machine console web1 --screenshot screen.png")
 	if _, err := png.Decode(strings.NewReader(r.sh("cat screen.png"))); err != nil {
 		t.Errorf("the screenshot: %v", err)
 	}

@@ -57,7 +57,7 @@ func newRigOf(t *testing.T, h *hypervisor.Hypervisor, cfg site.Config) *rig {
 		_ = r.site.Stop()
 	})
 
-	r.sh("muster organization create acme; muster environment create Dev")
+	r.sh("muster org create acme; muster env create Dev")
 	return r
 }
 
@@ -125,17 +125,17 @@ func TestNewPlatformHasBothTemplatesAndWrongURLIsRefused(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, 1)
 	r.sh("muster platform create lab --driver libvirt --setting libvirt.connectUrl=test:///default --test")
-	r.sh("muster file download libvirt.domain.fmt - --platform lab", "<domain", "_mode")
-	r.sh("muster file download libvirt.disk.fmt - --platform lab", "<volume", "vm_capacity")
+	r.sh("muster platform show lab --download libvirt.domain.fmt", "<domain", "_mode")
+	r.sh("muster platform show lab --download libvirt.disk.fmt", "<volume", "vm_capacity")
 	for _, url := range []string{"nonsense", "qemu:///nowhere", "qemu+ssh://127.0.0.1:1/system"} {
 		r.sh("! muster platform create bad --driver libvirt --test --setting libvirt.connectUrl="+url, "libvirt.connectUrl")
 	}
 
 	r.sh("! muster platform show bad")
-	r.sh(`for flavor in $(muster distribution flavor list -o name); do
+	r.sh(`for flavor in $(muster distribution flavors -o name); do
 		muster distribution create $flavor --flavor $flavor $([ $flavor != cloud-init ] || echo --setting image=any)
 		muster host create $flavor --platform lab --distribution $flavor
-		for file in libvirt.domain.fmt libvirt.disk.fmt; do muster host platform render $flavor $file | xmllint --noout -; done
+		for file in libvirt.domain.fmt libvirt.disk.fmt; do muster machine render $flavor $file | xmllint --noout -; done
 	done`)
 }
 
@@ -146,13 +146,13 @@ func TestPlatformExportedIn2012CreatesAMachineUnchanged(t *testing.T) {
 	r.must(os.Symlink(samples, r.dir+"/samples"))
 	r.must(hypervisor.WriteInstaller(t.Context(), r.Pool))
 	r.sh(`muster platform create -f samples/Local.json
-		muster file upload libvirt.domain.fmt samples/libvirt.domain.fmt.nat --platform Local
-		muster setting set libvirt.type qemu --platform Local
+		muster platform edit Local --upload libvirt.domain.fmt=samples/libvirt.domain.fmt.nat --detach
+		muster setting set libvirt.type qemu --platform Local --detach
 		pool=` + hypervisor.PoolPath + `
 		sed "s,##vmlinuz##,$pool/vmlinuz,; s,##init_rd##,$pool/initrd,; s,##.*arch##,x86_64," samples/co6-Local.json.template | muster distribution create -f -
-		muster file upload co6.ks samples/co6.ks.template --distribution co6-Local
+		muster distribution edit co6-Local --upload co6.ks=samples/co6.ks.template --detach
 		muster host create web1 --platform Local --distribution co6-Local
-		muster machine provision web1`)
+		muster machine provision web1 --detach`)
 	r.until("muster host timeline web1; virsh -c qemu:///system suspend web1", "suspended", "installs comodit-agent")
 	r.sh("virsh -c qemu:///system dumpxml web1 | tee domain.xml", "cirrus",
 		"<kernel>"+hypervisor.PoolPath+"/vmlinuz<", "<on_reboot>destroy")
@@ -161,10 +161,10 @@ func TestPlatformExportedIn2012CreatesAMachineUnchanged(t *testing.T) {
 
 	// The hypervisor of the other export is elsewhere, so its files are only rendered.
 	r.sh(`muster platform create -f samples/Hyp3.json --default
-		muster file upload libvirt.domain.fmt samples/libvirt.domain.fmt.br --platform Hyp3
-		muster file upload libvirt.disk.fmt samples/libvirt.disk.fmt --platform Hyp3
+		muster platform edit Hyp3 --upload libvirt.domain.fmt=samples/libvirt.domain.fmt.br --detach
+		muster platform edit Hyp3 --upload libvirt.disk.fmt=samples/libvirt.disk.fmt --detach
 		muster distribution create -f samples/co6-Hyp3.json.template
 		muster host create web2 --platform Hyp3 --distribution co6-Hyp3
-		for file in libvirt.domain.fmt libvirt.disk.fmt; do muster host platform render web2 $file | xmllint -; done`,
+		for file in libvirt.domain.fmt libvirt.disk.fmt; do muster machine render web2 $file | xmllint -; done`,
 		"/centos/6/x86_64/vmlinuz", `bridge="br0"`, "/files/co6.ks", ".img</name>")
 }

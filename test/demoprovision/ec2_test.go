@@ -23,7 +23,7 @@ import (
 )
 
 // idle is a script that succeeds if no operation on a machine is left.
-const idle = `operations=$(muster machine operation list -o name); [ -z "$operations" ]`
+const idle = `operations=$(muster machine list --operations -o name); [ -z "$operations" ]`
 
 // ec2Rig is a lab beside moto, whose instances run nothing.
 type ec2Rig struct {
@@ -52,7 +52,7 @@ func (r *rig) documented(page, text string) string {
 // addHost creates the documented platform and distribution, and the host web1.
 func (r ec2Rig) addHost() {
 	r.sh(r.documented("ec2.md", "platform create") + "muster setting set ec2.endpoint " + r.cloud.URL + ` --platform aws
-		muster host create web1 --platform aws --distribution cloud`)
+		muster host create web1 --platform aws --distribution cloud` + " --detach")
 }
 
 // only waits for one running instance, and returns its id.
@@ -157,9 +157,9 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	r := newEC2Rig(t, 1)
 	m := r.writeBox(repository)
 	r.addHost()
-	r.sh(`muster setting set ec2.endpoint http://192.0.2.1 --host web1; muster machine provision web1 2>&1 || :`,
+	r.sh(`muster setting set ec2.endpoint http://192.0.2.1 --host web1 --detach; muster machine provision web1 --detach 2>&1 || :`,
 		"only the platform")
-	r.sh(`muster setting delete ec2.endpoint --host web1; muster setting set ec2.zone eu-west-1x --host web1; muster machine provision web1 2>&1 || :`, "has no zone")
+	r.sh(`muster setting delete ec2.endpoint --host web1 --detach; muster setting set ec2.zone eu-west-1x --host web1 --detach; muster machine provision web1 --detach 2>&1 || :`, "has no zone")
 
 	launches := 0
 	r.cloud.Hide(true)
@@ -172,7 +172,7 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 		return launches == 1
 	})
 
-	r.sh("muster setting delete ec2.zone --host web1; muster machine provision web1")
+	r.sh("muster setting delete ec2.zone --host web1 --detach; muster machine provision web1 --detach")
 	r.until("muster machine show web1 -o json", "ec2.instanceId")
 	r.cloud.Hide(false)
 	r.cloud.Break(nil)
@@ -183,8 +183,8 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	r.boot(m)
 	r.until("muster host show web1 -o wide", "READY")
 	r.until("muster machine console web1", "Linux version")
-	r.sh("muster machine pause web1 2>&1 || :", "does not have the action pause")
-	r.sh(r.documented("ec2.md", "machine image") + "muster machine forget web1")
+	r.sh("muster machine pause web1 --detach 2>&1 || :", "does not have the action pause")
+	r.sh(r.documented("ec2.md", "machine image") + "muster machine forget web1 --detach")
 	r.sh("muster platform machines aws; muster platform clean aws --yes", "orphan")
 	r.wantNothingLeft(1)
 	first := r.inContainer("cat /etc/machine-id; sync")
@@ -193,8 +193,8 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	for _, distribution := range []string{"gold", "cloud"} {
 		r.sh(strings.ReplaceAll(`virsh -c lxc:///system destroy box
 			muster host create from-NAME --platform aws --distribution NAME
-			muster setting set image "$(muster platform images aws -o 'jsonpath=$..id')" --host from-NAME
-			muster machine provision from-NAME`, "NAME", distribution))
+			muster setting set image "$(muster platform images aws -o 'jsonpath=$..id')" --host from-NAME --detach
+			muster machine provision from-NAME --detach`, "NAME", distribution))
 		r.boot(m)
 		r.until("muster host show -o wide from-"+distribution, "READY")
 		if id := r.inContainer("cloud-init status --wait >/dev/null || :; cat /etc/machine-id; sync"); id == first {
@@ -265,13 +265,13 @@ func TestEC2KeepsOneMachineWhenTheLeaderIsKilledInEachStep(t *testing.T) {
 	before := func(action string) moto.Request { return moto.Request{Action: action} }
 	after := func(action string) moto.Request { return moto.Request{Action: action, Done: true} }
 	r.addHost()
-	r.killLeaders("muster machine provision web1", before("DryRun"), before("RunInstances"),
+	r.killLeaders("muster machine provision web1 --detach", before("DryRun"), before("RunInstances"),
 		after("RunInstances"), after("GetConsoleOutput"))
 	r.until("muster machine show web1 -o json", "is to enroll")
 	r.enroll()
-	r.killLeaders("muster machine stop web1", after("StopInstances"))
+	r.killLeaders("muster machine stop web1 --detach", after("StopInstances"))
 	r.until(idle+"; muster machine show web1", "STOPPED")
-	r.killLeaders("muster machine image web1 gold", after("CreateImage"))
+	r.killLeaders("muster machine image web1 gold --detach", after("CreateImage"))
 	r.until(idle)
 	if images := moto.Texts(r.cloud.Call("DescribeImages", "Owner.1", "self"), "imageId"); len(images) != 1 {
 		t.Errorf("the images are %v", images)

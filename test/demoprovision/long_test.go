@@ -39,7 +39,7 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 	r.sh("mkdir .ssh; echo ssh-ed25519 AAAA me >.ssh/id.pub")
 	commands := strings.Replace(strings.Join(blocks[2:5], "\n"), " --test", " --test --setting libvirt.type=qemu", 1)
 	t.Log(r.sh("unset ${!MUSTER_*}\n"+commands+
-		"\nmuster host show web1 -o wide; muster machine fetch web1 /root/.ssh/authorized_keys",
+		"\nmuster host show web1 -o wide; muster host inspect web1 /root/.ssh/authorized_keys",
 		"reports: started", "READY", "AAAA me"))
 }
 
@@ -75,7 +75,7 @@ func newDebianRig(t *testing.T, missing string) (*rig, string) {
 
 	r.sh(`muster platform create lab --driver libvirt --setting libvirt.type=qemu
 		muster distribution create debian --flavor debian --setting mirror=` + suite + `
-		muster setting set kernelParams 'debian-installer/allow_unauthenticated=true mitigations=off ` + params + `' --distribution debian
+		muster setting set kernelParams --detach 'debian-installer/allow_unauthenticated=true mitigations=off ` + params + `' --distribution debian
 		muster host create web1 --platform lab --distribution debian`)
 	return r, suite
 }
@@ -112,16 +112,16 @@ func TestDebianInstallerReportsItsStepsAndLeadsToAReadyHost(t *testing.T) {
 
 	r, _ := newDebianRig(t, "")
 	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
-	r.sh(`echo '{"name": "hello", "packages": [{"name": "hello"}]}' | muster application create -f -
-		muster host install web1 hello
-		muster machine provision web1`)
+	r.sh(`echo '{"name": "hello", "packages": [{"name": "hello"}]}' | muster app create -f -
+		muster app install hello web1 --detach
+		muster machine provision web1 --detach`)
 	r.follow("at step download-installer", "at step bootstrap-base")
 	if console := r.sh("muster machine console web1"); strings.Contains(console, "1*installer") {
 		t.Errorf("the console has the status line of GNU screen:\n%s", console)
 	}
 
 	r.follow("at step pkgsel", "reports: done", "READY")
-	t.Log(r.sh("muster host timeline web1; muster host list; muster machine fetch web1 /var/lib/dpkg/info/hello.list",
+	t.Log(r.sh("muster host timeline web1; muster host list; muster host inspect web1 /var/lib/dpkg/info/hello.list",
 		"in-sync", "/usr/bin/hello"))
 }
 
@@ -131,7 +131,7 @@ func TestDebianInstallerShowsItsQuestion(t *testing.T) {
 	testenv.RequireLong(t)
 
 	r, _ := newDebianRig(t, "/debian/pool/apt-setup-udeb*")
-	r.sh("muster machine provision web1")
+	r.sh("muster machine provision web1 --detach")
 	r.follow("Downloading a file failed", "Prompt: '?'")
 	asked := time.Now()
 	r.until("muster machine show web1", "the installer waits at a question: ")
@@ -148,6 +148,6 @@ func TestDebianInstallerReadsThePreseedAndReportsABrokenMirror(t *testing.T) {
 	testenv.RequireLong(t)
 
 	r, suite := newDebianRig(t, "/debian/dists/*/*Release")
-	r.sh("muster machine provision web1")
+	r.sh("muster machine provision web1 --detach")
 	r.follow("STATE     ERROR", "downloaded preseed.cfg", "reports: started", "reports: failed", suite+"/Release")
 }

@@ -78,7 +78,7 @@ func TestLXDExamplePassesTheChecksOfDrivers(t *testing.T) {
 	l := newLXD(t)
 	l.addImage("busybox", `mkdir -p rootfs/bin rootfs/sbin rootfs/dev rootfs/proc rootfs/sys rootfs/etc; cp /bin/busybox rootfs/bin
 		printf '#!/bin/busybox sh\ntrap exit PWR\nbusybox sleep 9999 & wait\n' >rootfs/sbin/init; chmod +x rootfs/sbin/init`)
-	check := testenv.Programs(t) + "/muster platform test-driver " + l.driver + " --image "
+	check := testenv.Programs(t) + "/muster platform test " + l.driver + " --image "
 	if out, err := l.try(check + "missing"); err == nil || !strings.Contains(out, "image: LXD has no image") {
 		t.Errorf("with a missing image: %v\n%s", err, out)
 	}
@@ -105,7 +105,7 @@ func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 	}.Write(t.Context(), l.dir+"/debian.img"))
 
 	l.addImage("debian", "mkdir rootfs; mount -o loop debian.img rootfs")
-	r.sh(r.documented("drivers.md", "platform create") + "muster machine provision web1")
+	r.sh(r.documented("drivers.md", "platform create") + "muster machine provision web1 --detach")
 	containers := func() []string { return strings.Fields(l.sh("lxc list -f csv -c n")) }
 	leader, err := r.site.Leader(t.Context())
 	r.must(err)
@@ -120,7 +120,7 @@ func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 		t.Errorf("the containers are %v", all)
 	}
 
-	t.Log(r.sh(`muster machine stop web1 --wait; muster machine start web1 --wait; muster host timeline web1
+	t.Log(r.sh(`muster machine stop web1; muster machine start web1; muster host timeline web1
 		muster platform machines containers; muster machine destroy web1`, "used"))
 	r.until(idle)
 	if all := containers(); len(all) > 0 {

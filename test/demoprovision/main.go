@@ -80,6 +80,7 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 	if err != nil {
 		return err
 	}
+
 	defer os.RemoveAll(dir)
 
 	fmt.Fprintln(out, "Starting a private libvirtd and a node")
@@ -87,6 +88,7 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 	if err != nil {
 		return err
 	}
+
 	defer h.Close()
 
 	cfg := site.Config{Dir: dir, Nodes: 1}
@@ -115,6 +117,7 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 		if err != nil {
 			return err
 		}
+
 		defer stop()
 	}
 
@@ -161,8 +164,8 @@ func (l *lab) shell(ctx context.Context, script string, args ...string) *exec.Cm
 	cmd := l.Command(ctx, append([]string{"bash", "-euo", "pipefail", "-c", "cd; " + script, "bash"}, args...)...)
 	cmd.Env = []string{
 		"PATH=" + l.bin + ":" + os.Getenv("PATH"), "HOME=" + l.dir, "LANG=C.UTF-8",
-		"MUSTER_API=" + l.node.API(), "MUSTER_USER=admin",
-		"MUSTER_PASSWORD_FILE=" + l.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=acme", "MUSTER_ENVIRONMENT=Dev",
+		"MUSTER_SERVER=" + l.node.API(), "MUSTER_USER=admin",
+		"MUSTER_PASSWORD_FILE=" + l.site.AdminPasswordFile(), "MUSTER_ORG=acme", "MUSTER_ENVIRONMENT=Dev",
 	}
 
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -60,7 +60,7 @@ cat >.comoditrc <<END
 [client]
 default_profile = default
 [default]
-api = $MUSTER_API
+api = $MUSTER_SERVER
 username = admin
 password = $(cat "$MUSTER_PASSWORD_FILE")
 vnc_viewer_call = echo viewer of %h:%p

@@ -30,11 +30,11 @@ const (
 	standIn = `echo '{name: debian, files: [{name: installer}]}' >debian.yaml
 		muster distribution create -f debian.yaml --setting "mirror=$(cat mirror)" --setting vmlinuzPath=/vmlinuz --setting initrdPath=/initrd \
 			--setting parts=0 --setting 'kernelParams=console=ttyS0 quiet installer=${_urls["installer"]}'
-		muster file upload installer installer --distribution debian
+		muster distribution edit debian --upload installer=installer --detach
 		`
 	addWeb1 = `muster platform create rack --driver pxe --test
 		muster host create web1 --platform rack --distribution debian
-		muster setting set mac_address 52-54-00-12-34-56 --host web1
+		muster setting set mac_address 52-54-00-12-34-56 --host web1 --detach
 		`
 )
 
@@ -181,7 +181,7 @@ func TestEmptyBIOSMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 	t.Parallel()
 	r := newPXERig(t, 1)
 	r.must(os.WriteFile(r.Pool+"/part-0", bootSector("the installed system runs"), 0o644))
-	r.sh(standIn + addWeb1 + "muster machine provision web1")
+	r.sh(standIn + addWeb1 + "muster machine provision web1 --detach")
 	r.until("muster machine show web1 -o json", "turn the machine on")
 	r.sh(turnOn)
 	r.awaitConsole("the installed system runs")
@@ -203,7 +203,7 @@ func TestEmptyUEFIMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 	r.sh(`mformat -i pool/part-0 -C -t 32 -h 64 -s 32; mmd -i pool/part-0 ::EFI ::EFI/BOOT; mcopy -i pool/part-0 pool/vmlinuz ::EFI/BOOT/BOOTX64.EFI
 		sed -i "s,<os>.*</os>,<os><type machine='q35'>hvm</type><boot dev='hd'/><boot dev='network'/><loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE.fd</loader></os>,
 			s,</interface>,<rom enabled='no'/>&," metal.xml
-		` + standIn + addWeb1 + "muster machine provision web1")
+		` + standIn + addWeb1 + "muster machine provision web1 --detach")
 	r.until("muster machine show web1 -o json", "turn the machine on")
 	r.sh(turnOn)
 	r.awaitConsole("BdsDxe: starting Boot0001") // the first entry, which is the disk
@@ -251,7 +251,7 @@ func (r pxeRig) newBMC() *relayedBMC {
 	settings := b.Settings()
 	settings["power.address"] = listener.Addr().String()
 	for key, value := range settings {
-		b.settings += "echo -n " + value + " | muster setting set " + key + " - --host web1\n"
+		b.settings += "echo -n " + value + " | muster setting set " + key + " - --host web1 --detach\n"
 	}
 
 	return b
@@ -321,7 +321,7 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 
 	// The request leaves the check to the leader.
 	b.Update(func(m *bmctest.Machine) { m.Status = http.StatusServiceUnavailable })
-	r.sh(standIn + addWeb1 + b.settings + "muster machine provision web1")
+	r.sh(standIn + addWeb1 + b.settings + "muster machine provision web1 --detach")
 	r.killLeadersAt(b, func() {
 		b.Update(func(m *bmctest.Machine) { m.Status = 0 })
 	}, before("GET"), after("PATCH"), after("POST"))
@@ -359,7 +359,7 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 	r.wantDisk(0)
 	r.sh("curl -s -o /dev/null -w '%{http_code}' "+job+"/token", "404")
 	r.sh("muster host create web2 --platform rack --distribution debian; muster setting set mac_address " + metalMAC +
-		" --host web2; muster machine provision web2")
+		" --host web2 --detach; muster machine provision web2 --detach")
 	for _, n := range r.site.Nodes {
 		r.sh("! grep -e muster-enroll- -e " + job[strings.LastIndex(job, ".")+1:] + " -e " + bmctest.Password + " " + n.Log)
 	}

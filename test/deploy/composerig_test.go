@@ -179,6 +179,7 @@ func (r *composeRig) request(method, path string) (status int, body []byte) {
 		if err != nil {
 			return err
 		}
+
 		defer resp.Body.Close()
 
 		status = resp.StatusCode
@@ -197,7 +198,7 @@ func (r *composeRig) request(method, path string) (status int, body []byte) {
 // token. It does not run the line, which would install a package on this machine.
 func (r *composeRig) enroll(variables ...string) {
 	r.t.Helper()
-	r.sh("muster organization create acme; muster environment create Prod -O acme")
+	r.sh("muster org create acme; muster env create Prod --org acme")
 	c := r.client(composeLimit)
 	var token spec.EnrollToken
 	r.until("a token", func(ctx context.Context) (err error) {
@@ -247,5 +248,6 @@ func (r *composeRig) enroll(variables ...string) {
 func (r *composeRig) askAgent() {
 	r.t.Helper()
 	r.wait("a response of the agent",
-		"muster inventory run facts -n web1 -O acme -E Prod --full --wait --timeout 30s | grep 'kernelName: linux'")
+		"muster inventory run facts -n web1 --org acme --env Prod --full --timeout 30s --wait-offline | grep "+
+			"'kernelName: linux'")
 }

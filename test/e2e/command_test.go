@@ -152,7 +152,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	}
 
 	r.putFile("broken", `<#stop "no">`)
-	r.expectMuster(0, 3, "file upload f "+r.dir+"/broken --application db --canary h02 --wait", "the canary failed")
+	r.expectMuster(0, 3, "app edit db --upload f="+r.dir+"/broken --canary h02", "the canary failed")
 	before := r.expectMuster(0, 0, "host list -o csv") // all that follows runs beside a stopped rollout
 
 	r.putFile("root-h02/odd", "")
@@ -161,11 +161,11 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	r.expectMuster(0, 0, "rollout output "+rolloutIn(out),
 		"production/h00, production/h01: succeeded\n    same\n", "'echo same; ! test -e odd'")
 	r.must(os.Remove(r.dir + "/root-h02/odd"))
-	r.expectMuster(0, 0, "rollout retry --wait "+rolloutIn(out), "3 of 3 hosts succeeded")
+	r.expectMuster(0, 0, "rollout retry "+rolloutIn(out), "3 of 3 hosts succeeded")
 	r.expectMuster(0, 3, "run h00 -- false", "exit status 1")
 	r.expectMuster(0, 3, "run h00 -- no-such-program", "not run: no-such-program is not installed")
 	r.expectMuster(0, 0, "run h00 h01 -o csv -- echo $HOME", "production/h01,succeeded,0,,", "$HOME")
-	r.expectMuster(0, 0, "log audit", "Run echo on 2 host(s): echo '$HOME'")
+	r.expectMuster(0, 0, "audit", "Run echo on 2 host(s): echo '$HOME'")
 
 	p := r.shell("h00", "printf 'first hunter2'; sleep 1; echo hunter2; "+untilGo+`; printf 'last\033[2J'`).
 		prints("production/h00: first ")
@@ -175,7 +175,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 		t.Errorf("a line is repeated, or has the secret:\n%s", out)
 	}
 
-	out = r.expectMuster(0, 3, "run h00 --limit 2s -- yes", "longer than its limit of 2s", "bytes left out")
+	out = r.expectMuster(0, 3, "run h00 --max-runtime 2s -- yes", "longer than its limit of 2s", "bytes left out")
 	if stored := r.expectMuster(0, 0, "rollout output -o jsonpath=[0].output "+rolloutIn(out)); len(stored) > 66<<10 ||
 		strings.Count(out, "\n") > 500_000 {
 		t.Errorf("%d bytes are stored, and %d lines were shown", len(stored), strings.Count(out, "\n"))
@@ -187,14 +187,14 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	r.must(syscall.Kill(pid, syscall.SIGKILL)) // it still runs
 
 	r.putFile("script", "#!/bin/sh -e\necho \"got $1\"\n#"+strings.Repeat("x", model.MaxScript-64))
-	r.expectMuster(0, 0, "run -q name:h* --batch 1 --script "+r.dir+"/script -- --word",
+	r.expectMuster(0, 0, "run -l name:h* --batch 1 --script "+r.dir+"/script -- --word",
 		"got --word", "3 of 3 hosts succeeded")
-	r.expectMuster(0, 3, "run -q name:h* --batch 1 -- false", "stopped", "1 failed, 2 pending")
+	r.expectMuster(0, 3, "run -l name:h* --batch 1 -- false", "stopped", "1 failed, 2 pending")
 	if after := r.expectMuster(0, 0, "host list -o csv"); after != before {
 		t.Errorf("the hosts were\n%s\nand are\n%s", before, after)
 	}
 
-	r.expectMuster(0, 0, "host pause h01 -E production --for 1h")
+	r.expectMuster(0, 0, "host pause h01 --env production --for 1h")
 	r.expectMuster(0, 0, "run h00 h01 -- true", "production/h01: skipped: paused by admin")
 	r.expectMuster(0, 3, "run h01 -- true", "it ran on no host")
 }
@@ -239,7 +239,7 @@ func TestOfflineHostsAreNamedAndNeverRunLate(t *testing.T) {
 	r := startSite(t, site.Config{Nodes: 1})
 	r.startHosts(2)
 	r.startHosts(1, "--allow", "patch,sessions")
-	r.expectMuster(0, 0, "run -q name:h* --dry-run -- true",
+	r.expectMuster(0, 0, "run -l name:h* --dry-run -- true",
 		"production/h02: would fail: the machine does not allow commands")
 	r.expectMuster(0, 3, "run h02 -- touch ran", "refused: the machine does not allow commands")
 
@@ -252,7 +252,7 @@ func TestOfflineHostsAreNamedAndNeverRunLate(t *testing.T) {
 
 	r.must(away.Stop())
 	r.awaitMuster(0, "host list agent:offline", "h01")
-	r.expectMuster(0, 3, "run h00 h01 --expires 1s --wait -- touch expired",
+	r.expectMuster(0, 3, "run h00 h01 --expires 1s --wait-offline -- touch expired",
 		"production/h01: failed: not run: agent offline")
 	out := r.expectMuster(0, 4, "run h00 h01 -- touch joined", "production/h01: pending: agent offline")
 	r.must(away.Start())
@@ -275,15 +275,15 @@ func TestRestoreRunsNoCommandAgain(t *testing.T) {
 	r.startHosts(2)
 	p := r.shell("h00 h01 --batch 1 --stream", "echo line | tee -a lines; "+untilGo).prints("h00: line")
 	file := filepath.Join(r.dir, "open.snapshot")
-	r.muster("cluster", "snapshot", "save", file)
+	r.muster("backup", "save", file)
 	r.putFile("root-h00/go", "")
 	r.putFile("root-h01/go", "")
 	id := rolloutIn(p.ends(0))
-	r.muster("cluster", "snapshot", "restore", file, "--yes")
+	r.muster("backup", "restore", file, "--yes")
 	r.awaitMuster(0, "rollout output "+id, "production/h00: succeeded",
 		"production/h01: failed: interrupted: the cluster was restored")
-	r.expectMuster(0, 6, "rollout resume "+id)
-	r.expectMuster(0, 0, "run h00 h01 --wait -- true")
+	r.expectMuster(0, 6, "rollout resume "+id+" --detach")
+	r.expectMuster(0, 0, "run h00 h01 --wait-offline -- true")
 	a := r.fileOf("h00", "lines")
 	b := r.fileOf("h01", "lines")
 	if a != "line\n" || b != a {
@@ -299,7 +299,7 @@ func TestCommandRunsOnceWhileLeaderAndAgentsAreKilled(t *testing.T) {
 	leader, err := r.site.Leader(r.ctx)
 	r.must(err)
 	other := (leader + 1) % 3
-	p := r.begin(other, "run -q name:h* --wait --batch 50% --max-failures 50 -- sh -c",
+	p := r.begin(other, "run -l name:h* --batch 50% --max-failures 50 --wait-offline -- sh -c",
 		"echo line >>lines; test -e go || sleep 3")
 	for i, from := range []int{0, hosts / 2} { // in each wave, once its first command has begun
 		wave := r.site.Agents[from : from+hosts/2]

@@ -23,7 +23,7 @@ func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
 	}
 
 	r.waitState("web1", model.HostReady)
-	r.muster("machine", "forget", "web1", "-O", r.site.Org, "-E", r.site.Env)
+	r.muster("machine", "forget", "web1", "--org", r.site.Org, "--env", r.site.Env, "--detach")
 	err = poll.Wait(r.ctx, "the agent to say what to do", limit, func(context.Context) (bool, error) {
 		return strings.Contains(a.Tail(), "configure the agent with a new enrollment token"), nil
 	})

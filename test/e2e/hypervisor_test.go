@@ -40,7 +40,7 @@ func TestMigratedMachineKeepsItsDisk(t *testing.T) {
 	}
 
 	r.addBlankHost()
-	r.run("machine provision web1")
+	r.run("machine provision web1 --detach")
 	id := uuid(r.waitInstance("web1", awaitsAgent).UUID)
 	r.enroll("web1")
 	r.waitForWork("the cleaning up", noWork)
@@ -48,14 +48,14 @@ func TestMigratedMachineKeepsItsDisk(t *testing.T) {
 	r.virsh("qemu", migrate+id+" "+second.URL("qemu"))
 	for _, definition := range []string{"stays", "was deleted"} {
 		r.waitInstance("web1", "or migrated")
-		r.refused("machine provision web1", "its agent is connected", "muster machine forget")
+		r.refused("machine provision web1 --detach", "its agent is connected", "muster machine forget")
 		r.refused("machine destroy web1", "its agent is connected", "muster machine forget")
 		if definition == "stays" {
 			r.virsh("qemu", "undefine "+id)
 		}
 	}
 
-	r.run("machine forget web1")
+	r.run("machine forget web1 --detach")
 	r.refused("platform clean vms --yes", "in use by another process")
 	if state, err := second.Virsh(r.ctx, "qemu", "domstate", id); state != "running" || len(r.inPool("*.disk")) != 1 {
 		t.Errorf("the machine is %q (%v), and has the disks %v", state, err, r.inPool("*.disk"))
@@ -83,11 +83,11 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 	}
 
 	says(r.run("machine provision web1 --dry-run"), "<domain type='qemu'>")
-	r.run("machine provision web1")
+	r.run("machine provision web1 --detach")
 	r.waitInstance("web1", awaitsAgent)
 	r.enroll("web1")
-	says(r.run("setting set vm_memory 48 --host web1"), "next start")
-	r.run("machine off web1 --wait")
+	says(r.run("setting set vm_memory 48 --host web1 --detach"), "next start")
+	r.run("machine stop web1 --force")
 	err := poll.Wait(r.ctx, "the token's volumes to be deleted", limit, func(context.Context) (bool, error) {
 		return len(r.inPool("*.credentials-*")) == 0, nil
 	})
@@ -95,7 +95,7 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r.run("machine start web1 --wait")
+	r.run("machine start web1")
 	says(r.virsh("qemu", "dumpxml web1"), ">49152</memory>")
 
 	r.virsh("qemu", "vol-create-as default clone 1M --format qcow2 --backing-vol-format qcow2 --backing-vol "+
@@ -130,16 +130,16 @@ func TestMemberReachesNoFileOfTheHypervisor(t *testing.T) {
 	r.run("group add users anna --host " + r.site.Env + "/web1")
 	anna := *r
 	anna.login = []string{"MUSTER_USER=anna", "MUSTER_PASSWORD_FILE=" + password}
-	anna.refused("setting set image "+secret+" --host web1", "only a distribution")
-	anna.refused("setting set libvirt.connectUrl lxc:///system --host web1", "only a cluster administrator")
+	anna.refused("setting set image "+secret+" --host web1 --detach", "only a distribution")
+	anna.refused("setting set libvirt.connectUrl lxc:///system --host web1 --detach", "only a cluster administrator")
 
 	r.run("group add admin anna")
 	anna.refused("platform create mine --driver libvirt", "only a cluster administrator")
-	anna.refused("file upload libvirt.domain.fmt "+password+" --platform vms", "only a cluster administrator")
-	anna.run("setting set image " + secret + " --distribution os")
-	anna.refused("machine provision web1", "a cluster administrator must set it")
-	anna.run("setting set image " + secret + " --environment " + r.site.Env)
-	anna.refused("machine provision web1", "only the distribution itself")
+	anna.refused("platform edit vms --upload libvirt.domain.fmt="+password+" --detach", "only a cluster administrator")
+	anna.run("setting set image " + secret + " --distribution os --detach")
+	anna.refused("machine provision web1 --detach", "a cluster administrator must set it")
+	anna.run("setting set image " + secret + " --env " + r.site.Env + " --detach")
+	anna.refused("machine provision web1 --detach", "only the distribution itself")
 	r.wantOnly("qemu")
 	if stat() != before {
 		t.Errorf("the file was touched: %s, before: %s", stat(), before)

@@ -76,8 +76,8 @@ func startToolRig(t *testing.T, group string, programs ...string) *toolRig {
 		}
 	}
 
-	create := strings.Replace(r.printed("muster key create"), "readonly", group, 1)
-	r.sh(fmt.Sprintf("unset MUSTER_APPKEY_FILE; export MUSTER_USER=admin MUSTER_PASSWORD_FILE=%s\n%s",
+	create := strings.Replace(r.printed("muster api-key create"), "readonly", group, 1)
+	r.sh(fmt.Sprintf("unset MUSTER_API_KEY_FILE; export MUSTER_USER=admin MUSTER_PASSWORD_FILE=%s\n%s",
 		r.site.AdminPasswordFile(), create))
 	r.token = strings.TrimSpace(r.sh("cat muster-key"))
 	return r
@@ -104,8 +104,8 @@ func (r *toolRig) sh(script string, wanted ...string) string {
 	cmd.Env = append(os.Environ(),
 		"PATH="+testenv.Programs(r.t)+":"+os.Getenv("PATH"), "XDG_CONFIG_HOME="+r.dir, "LC_ALL=C.UTF-8",
 		"ANSIBLE_HOME="+r.dir, "ANSIBLE_INVENTORY_UNPARSED_FAILED=true",
-		"MUSTER_API="+r.site.Nodes[0].API(), "MUSTER_ORGANIZATION=acme",
-		"MUSTER_APPKEY_FILE="+filepath.Join(r.dir, "muster-key"))
+		"MUSTER_SERVER="+r.site.Nodes[0].API(), "MUSTER_ORG=acme",
+		"MUSTER_API_KEY_FILE="+filepath.Join(r.dir, "muster-key"))
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		r.t.Fatalf("%s: %v\n%s", script, err, out)
@@ -138,7 +138,7 @@ func TestPrometheusAndAnsibleFindHostsWithReadOnlyKey(t *testing.T) {
 
 	r.sh(`ansible env_Prod -i ./muster-inventory -m debug -a 'msg="{{ansible_host}} {{muster_labels.tier}} {{muster_os}}"'; test ! -e evaluated`,
 		"acme+Prod+web1.muster web "+hostileOS)
-	r.sh("if MUSTER_ORGANIZATION=rival ansible-inventory -i ./muster-inventory --graph; then exit 1; fi", `"rival"`)
+	r.sh("if MUSTER_ORG=rival ansible-inventory -i ./muster-inventory --graph; then exit 1; fi", `"rival"`)
 
 	r.awaitText(prometheus+"/api/v1/query?query=answer", `"environment":"Prod","host":"web1"`, `"tier":"web"`)
 	r.awaitText(prometheus+"/api/v1/query?query=count(prometheus_sd_http_failures_total>0)", `"1"]`)
@@ -200,6 +200,7 @@ func (r *toolRig) awaitText(url string, wanted ...string) (text string) {
 		if err != nil {
 			return false, err
 		}
+
 		defer resp.Body.Close()
 
 		body, err := io.ReadAll(resp.Body)

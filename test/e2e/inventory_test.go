@@ -19,8 +19,9 @@ import (
 // musterEnvironment returns the variables with which muster calls a node as the administrator.
 func (r *rig) musterEnvironment(node int) []string {
 	return []string{
-		"MUSTER_API=" + r.site.Nodes[node].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(),
-		"MUSTER_ORGANIZATION=" + r.site.Org, "XDG_CONFIG_HOME=" + r.dir,
+		"MUSTER_SERVER=" + r.site.Nodes[node].API(), "MUSTER_USER=admin",
+		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(),
+		"MUSTER_ORG=" + r.site.Org, "XDG_CONFIG_HOME=" + r.dir,
 	}
 }
 
@@ -113,17 +114,17 @@ func TestVogelerSession(t *testing.T) {
 	r.putFile("bin/rpm", "#!/bin/sh\necho bash-5.1-6.el9.x86_64")
 	r.putFile("root-node1/var/lib/dpkg/status", "Package: curl\nVersion: 7.9\n")
 	r.startWithPlugins("node1", published)
-	r.awaitMuster(0, "inventory package list curl --older-than 7.10", "node1", "before")
+	r.awaitMuster(0, "inventory packages curl --older-than 7.10", "node1", "before")
 	r.putFile("root-node1/var/lib/dpkg/status", "Package: curl\nVersion: 7.10\n")
 
 	r.expectMuster(0, 0, "inventory run -c facter -n all", "node1: changed, version 1", "kernel: Linux")
-	r.expectMuster(0, 0, "inventory document show node1 facter -o json", `"argument": "-y"`, `"format": "yaml"`)
+	r.expectMuster(0, 0, "inventory show node1 facter -o json", `"argument": "-y"`, `"format": "yaml"`)
 	r.expectMuster(0, 0, "inventory run get_facts -n node1", "unchanged, version 1")
 	r.expectMuster(0, 3, "inventory run broken -n all", "broken.cfg:5:")
 	r.expectMuster(0, 1, "inventory run facter -n node1 -n node9", `no host "node9"`)
-	r.expectMuster(0, 0, "inventory run ps -q node*", "PPID")
+	r.expectMuster(0, 0, "inventory run ps -l node*", "PPID")
 	r.expectMuster(0, 0, "inventory run ohai -n all -o json", `"total": 2`)
-	r.expectMuster(0, 0, "inventory run rpm -q document.ohai.cpu.total:2 -o csv", "bash-5.1")
+	r.expectMuster(0, 0, "inventory run rpm -l document.ohai.cpu.total:2 -o csv", "bash-5.1")
 
 	const views = "_design/system_records/views/"
 	r.putFile(views+"by_name/map.js",
@@ -133,7 +134,7 @@ func TestVogelerSession(t *testing.T) {
 	r.expectMuster(0, 0, "inventory view load "+r.dir+"/_design", "system_records/kernels")
 	r.expectMuster(0, 0, "inventory view query system_records/by_name --key node1", `{"curl":`)
 	r.expectMuster(0, 0, "inventory view query system_records/kernels --group -o csv", "Linux,1")
-	r.awaitMuster(0, "inventory document diff node1 packages --from yesterday -o csv", "curl,changed,7.9,7.10")
+	r.awaitMuster(0, "inventory diff node1 packages --from yesterday -o csv", "curl,changed,7.9,7.10")
 }
 
 func TestOfflineHostAnswersToNextLeader(t *testing.T) {
@@ -142,13 +143,13 @@ func TestOfflineHostAnswersToNextLeader(t *testing.T) {
 	r.putFile("plugins/large.cfg",
 		"[large]\nname = large\nresult_format = output\ncommand = sh -c 'head -c 1000000 /dev/urandom | base64'\n")
 	a := r.startWithPlugins("away", r.dir+"/plugins")
-	r.awaitMuster(0, "inventory fact list kernelName", "linux")
+	r.awaitMuster(0, "inventory facts kernelName", "linux")
 	if err := a.Stop(); err != nil {
 		t.Fatal(err)
 	}
 
 	r.awaitMuster(0, "host list agent:offline", "away")
-	id := regexp.MustCompile(`inventory runs show (\w+)`).
+	id := regexp.MustCompile(`inventory runs (\w+)`).
 		FindStringSubmatch(r.expectMuster(0, 0, "inventory run large -n all", "1 offline", "/away"))[1]
 	if err := r.site.WaitVoters(r.ctx, 3); err != nil {
 		t.Fatal(err)
@@ -164,5 +165,5 @@ func TestOfflineHostAnswersToNextLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r.expectMuster((leader+1)%3, 0, "inventory runs show --wait "+id, "away: changed, version 1", "17532 more lines")
+	r.expectMuster((leader+1)%3, 0, "inventory runs "+id+" --wait-offline", "away: changed, version 1", "17532 more lines")
 }

@@ -29,7 +29,7 @@ func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
 	r := startSite(t, site.Config{Nodes: 1})
 	r.startHosts(3)
 	r.putFile("site/muster.yaml", rollingSite)
-	r.expectMuster(0, 0, "apply -f "+r.dir+"/site")
+	r.expectMuster(0, 0, "apply "+r.dir+"/site --detach")
 	expectSteps := func(want ...string) {
 		t.Helper()
 		if got := r.fileOf("h00", "steps"); got != strings.Join(want, "\n")+"\n" {
@@ -42,26 +42,26 @@ func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
 	r.expectMuster(0, 0, "rollout orchestration run upgrade --dry-run", "production/h02\n  1. ", `>>steps' h02`)
 
 	r.putFile("root-h02/broken", "disk full\n")
-	out := r.expectMuster(0, 3, "rollout orchestration run upgrade --wait",
+	out := r.expectMuster(0, 3, "rollout orchestration run upgrade",
 		"production/h01: 3/3 ", "production/h02: 2/3 ", "    disk full\n", "1 of 2 hosts succeeded, 1 failed",
 		"next: muster rollout orchestration continue upgrade")
 	t.Log(out)
 	expectSteps("drain h01", "ready h01", "drain h02")
 	r.must(os.Remove(r.dir + "/root-h02/broken"))
-	r.expectMuster(0, 0, "rollout orchestration continue upgrade --wait", "2 of 2 hosts succeeded")
+	r.expectMuster(0, 0, "rollout orchestration continue upgrade", "2 of 2 hosts succeeded")
 	expectSteps("ready h02")
 
 	r.putFile("root-h01/broken", "disk full\n")
-	t.Log(r.expectMuster(0, 3, "rollout pipeline run release --wait",
+	t.Log(r.expectMuster(0, 3, "rollout pipeline run release",
 		"all/upgrade: production/h01: 2/3 ", "    disk full\n"))
-	t.Log(r.expectMuster(0, 0, "rollout pipeline continue release --skip --wait", "all/upgrade: production/h02: 3/3 "))
+	t.Log(r.expectMuster(0, 0, "rollout pipeline continue release --skip", "all/upgrade: production/h02: 3/3 "))
 	expectSteps("drain h01", "drain h02", "ready h02")
 
 	r.putFile("root-h02/hold", "")
-	r.expectMuster(0, 4, "rollout orchestration run upgrade --host h02 --wait --timeout 100ms",
+	r.expectMuster(0, 4, "rollout orchestration run upgrade --host h02 --timeout 100ms",
 		"muster rollout orchestration runs upgrade")
-	following := r.begin(0, "rollout orchestration runs upgrade --wait").prints("production/h02: 1/3 ")
-	r.expectMuster(0, 0, "rollout cancel --kill")
+	following := r.begin(0, "rollout orchestration runs upgrade --follow").prints("production/h02: 1/3 ")
+	r.expectMuster(0, 0, "rollout cancel --kill --detach")
 	t.Log(following.ends(3, "0 of 1 hosts succeeded"))
 	expectSteps("drain h02")
 	r.expectMuster(0, 0, "rollout orchestration runs upgrade", "succeeded", "canceled")

@@ -132,10 +132,10 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 		t.Errorf("the lines for DHCP servers are:\n%s", out)
 	}
 
-	r.run("organization create neighbor")
-	r.run("platform create metal --driver pxe -O neighbor")
-	r.refused("platform machines metal -O neighbor", "--platform-allow")
-	r.refused("platform show metal --dhcp -O neighbor", "--platform-allow")
+	r.run("org create neighbor")
+	r.run("platform create metal --driver pxe --org neighbor")
+	r.refused("platform machines metal --org neighbor", "--platform-allow")
+	r.refused("platform show metal --dhcp --org neighbor", "--platform-allow")
 	r.run("platform create other --driver free")
 	r.refused("platform show other --dhcp", "only the driver pxe")
 	checkISO(r)
@@ -149,7 +149,7 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 
 	r.run("host create web1 --platform metal --distribution os --setting mac_address=" + physicalMAC)
 	r.refused("machine adopt web1 "+physicalMAC, "set mac_address")
-	r.run("machine provision web1")
+	r.run("machine provision web1 --detach")
 	if out := r.waitForOutput("platform machines metal", r.site.Env+"/web1"); strings.Contains(out, "unknown") {
 		t.Errorf("the machine of a host is still unknown:\n%s", out)
 	}
@@ -252,10 +252,10 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	}
 
 	r.run("host create web1 --platform metal --distribution os", settings...)
-	setPassword := func(password string) { r.run("setting set power.password " + password + " --host web1") }
-	r.refused("machine provision web1", "power.password")
+	setPassword := func(password string) { r.run("setting set power.password " + password + " --host web1 --detach") }
+	r.refused("machine provision web1 --detach", "power.password")
 	setPassword("changed-s3cret")
-	r.run("machine provision web1")
+	r.run("machine provision web1 --detach")
 	waitBMC("a boot from the network", func(m bmctest.Machine) bool {
 		return slices.Equal(m.Boots, []string{"Pxe"}) && m.Override == "Disabled"
 	})

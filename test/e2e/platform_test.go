@@ -29,7 +29,7 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	r := startOn(t, startHypervisor(t), 1)
 	old := r.provision("web1")
 	agent := r.enroll("web1")
-	r.run("machine reboot web1")
+	r.run("machine reboot web1 --detach")
 	r.waitInstance("web1", "its agent to be back")
 	if err := errors.Join(agent.Stop(), agent.Start()); err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	}
 
 	r.waitInstance("web1", "agent Down")
-	r.run("machine provision web1")
+	r.run("machine provision web1 --detach")
 	second := r.waitInstance("web1", awaitsAgent).UUID
 	if out := r.run("platform clean lab --yes"); !strings.Contains(out, ".disk") {
 		t.Errorf("the disk of the deleted machine was no orphan:\n%s", out)
@@ -63,7 +63,7 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 
 	r.virsh("test", "destroy "+uuid(second)) // before its agent has enrolled
 	r.waitInstance("web1", "stopped before its agent enrolled")
-	r.run("machine provision web1")
+	r.run("machine provision web1 --detach")
 	r.waitInstance("web1", awaitsAgent)
 	r.virsh("test", "destroy "+uuid(second))
 	r.virsh("test", "undefine "+uuid(second))
@@ -88,7 +88,7 @@ func TestProvisionListsAllProblemsAndCreatesNothing(t *testing.T) {
 		"provision.timeout=soon")
 	r.addHost("web1", "lab", "os")
 	for _, flag := range []string{"--dry-run", "--wait"} {
-		r.refused("machine provision web1 "+flag, "is full", "libvirt.network",
+		r.refused("machine provision web1 "+flag+" --detach", "is full", "libvirt.network",
 			"missing.qcow2 does not exist", "image.checksum", "provision.timeout")
 	}
 
@@ -132,11 +132,11 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 	r.run("platform create vms --driver libvirt --setting libvirt.type=qemu --setting vm_memory=64")
 	r.run("distribution create os --setting image=" + url + " --setting image.checksum=" + checksum)
 	r.addHost("web1", "vms", "os")
-	r.run("machine provision web1")
+	r.run("machine provision web1 --detach")
 	old := r.waitInstance("web1", "copying image os.img").UUID
-	r.refused("machine provision web1", "in progress since", "at step image")
+	r.refused("machine provision web1 --detach", "in progress since", "at step image")
 	r.run("machine destroy web1")
-	r.run("machine provision web1")
+	r.run("machine provision web1 --detach")
 	r.waitInstance("web1", "copying image os.img")
 	close(release)
 	id := r.waitInstance("web1", awaitsAgent).UUID
@@ -164,7 +164,7 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 
 	r.set("distribution", "settings.update", r.params("dist", "os", "key", "image.checksum"),
 		"image.checksum", "sha256:"+strings.Repeat("0", 64))
-	r.refused("machine provision web1 --wait", "check", "image.checksum", "has another checksum")
+	r.refused("machine provision web1", "check", "image.checksum", "has another checksum")
 	r.wantOnly("qemu")
 }
 
@@ -200,8 +200,8 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 	r.waitInstance("web2", "ERROR")
 
 	use(strangeCertificate, strangeKey)
-	r.refused("machine off web1 --wait", "libvirt.clientCert")
-	r.refused("machine provision web2 --wait", "libvirt.clientCert")
+	r.refused("machine stop web1 --force", "libvirt.clientCert")
+	r.refused("machine provision web2", "libvirt.clientCert")
 	use(certificate, key)
 	r.waitInstance("web1", "STOPPED")
 	r.waitInstance("web2", awaitsAgent)
@@ -212,8 +212,8 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 func (r *platformRig) switchTo(organization string) {
 	r.t.Helper()
 	r.site.Org = organization
-	r.run("organization create " + organization)
-	r.run("environment create " + r.site.Env)
+	r.run("org create " + organization)
+	r.run("env create " + r.site.Env)
 }
 
 func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
@@ -225,14 +225,14 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 	r.switchTo("neighbor")
 	r.run("platform create lab --driver libvirt --setting libvirt.connectUrl=test:///default")
 	neighbors := r.provision("private")
-	r.run("machine forget private")
+	r.run("machine forget private --detach")
 	r.site.Org = "demo"
 	kept := r.provision("kept")
 	backup := filepath.Join(r.dir, "backup")
-	r.run("cluster snapshot save " + backup)
+	r.run("backup save " + backup)
 	needed := r.provision("needed")
 	unneeded := r.provision("unneeded")
-	r.run("cluster snapshot restore --yes " + backup)
+	r.run("backup restore --yes " + backup)
 
 	all := r.run("platform machines lab")
 	offered := r.run("platform clean lab --dry-run")
@@ -261,8 +261,8 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 	r.wantOnly("test", foreign, neighbors, kept, needed, unneeded)
 
 	r.run("machine adopt needed " + uuid(needed))
-	r.run("machine off needed --wait")
-	r.run("machine start needed --wait")
+	r.run("machine stop needed --force")
+	r.run("machine start needed")
 	r.enroll("needed")
 	r.run("platform clean lab --yes")
 	r.wantOnly("test", foreign, neighbors, kept, needed)
@@ -276,7 +276,7 @@ func TestTenantReachesNeitherSocketNorNetworkOfTheNode(t *testing.T) {
 	r.refused(create+" --test", "libvirt.connectUrl", "--platform-allow local")
 	r.run(create)
 	r.addHost("web1", "lab", nil)
-	r.refused("machine provision web1", "--platform-allow local")
+	r.refused("machine provision web1 --detach", "--platform-allow local")
 	r.refused("platform machines lab", "--platform-allow local")
 	r.refused("platform images lab", "--platform-allow local")
 	authority, certificate, key := newCertificates(t)

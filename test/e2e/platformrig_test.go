@@ -74,9 +74,9 @@ func startOn(t *testing.T, hv *hypervisor.Hypervisor, nodes int) *platformRig {
 func (r *platformRig) try(line string, more ...string) (string, error) {
 	cmd := r.hv.Command(r.ctx,
 		slices.Concat([]string{filepath.Join(testenv.Programs(r.t), "muster")}, strings.Fields(line), more)...)
-	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+r.dir, "MUSTER_API="+r.site.Nodes[0].API(), "MUSTER_USER=admin",
+	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+r.dir, "MUSTER_SERVER="+r.site.Nodes[0].API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE="+r.site.AdminPasswordFile(),
-		"MUSTER_ORGANIZATION="+r.site.Org, "MUSTER_ENVIRONMENT="+r.site.Env)
+		"MUSTER_ORG="+r.site.Org, "MUSTER_ENVIRONMENT="+r.site.Env)
 	cmd.Env = append(cmd.Env, r.login...)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
@@ -172,7 +172,7 @@ const awaitsAgent = "is to enroll"
 func (r *platformRig) provision(host string) string {
 	r.t.Helper()
 	r.addHost(host, "lab", nil)
-	r.run("machine provision " + host)
+	r.run("machine provision " + host + " --detach")
 	return r.waitInstance(host, awaitsAgent).UUID
 }
 

@@ -154,7 +154,7 @@ func (r *printedRig) startNode() {
 	config := pages.File(r.t, repository, "/etc/muster/server.yaml")
 	r.write(config.File, config.Text)
 	r.page("systemctl enable --now muster\n")
-	r.wait("the node", "muster organization create acme")
+	r.wait("the node", "muster org create acme")
 	if user := strings.TrimSpace(r.sh("stat -c %U /var/lib/muster/admin-password")); user != "muster" {
 		r.t.Errorf("the node runs as %q", user)
 	}
@@ -163,7 +163,7 @@ func (r *printedRig) startNode() {
 func (r *printedRig) startHAProxy(config pages.Block) {
 	r.sh("haproxy -c -f " + config.File)
 	r.sh("echo BUS_BIND=:5673 >> /etc/default/haproxy; systemctl restart haproxy") // the node has the usual port
-	r.wait("HAProxy", "muster organization update acme --description 'all of it' --api http://localhost/api")
+	r.wait("HAProxy", "muster org edit acme --description 'all of it' --server http://localhost")
 
 	const plain, mark = "bind :80 ", "# with TLS: "
 	_, rest, _ := strings.Cut(config.Text, plain)
@@ -180,9 +180,9 @@ func (r *printedRig) startHAProxy(config pages.Block) {
 }
 
 func (r *printedRig) startAgent() {
-	r.sh(`muster environment create Prod -O acme
-muster enroll-token create -O acme -E Prod --api http://n2.example.com/api | sh`)
-	r.wait("the agent", "muster host show n1 -O acme -E Prod -o jsonpath={.state} | grep READY")
+	r.sh(`muster env create Prod --org acme
+muster token create --org acme --env Prod --server http://n2.example.com | sh`)
+	r.wait("the agent", "muster host show n1 --org acme --env Prod -o jsonpath={.state} | grep READY")
 }
 
 // TestPrintedRabbitMQConfigurationStarts starts RabbitMQ with the configuration and the commands of its page, and lets

@@ -128,7 +128,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 
 	checkTap := r.tapBroker(b.URL, id.Agent)
 	r.queryMachine(a.Root)
-	r.expectMuster(0, 0, "inventory run facts -n victim --full --wait", "kernelName: linux")
+	r.expectMuster(0, 0, "inventory run facts -n victim --full --wait-offline", "kernelName: linux")
 	doc, texts := killApplication()
 	for name, text := range texts { // all scripts but the first wait for a file, which keeps the change from ending
 		if name != "s0.sh" {
@@ -151,7 +151,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	r.check(0)
 	checkTap("/opt/s1.sh", ">> lines", "/large", "0123456789abcdef", "kernelName", `"outcomes"`)
 	r.discoverThrough(b.AgentURL)
-	r.expectMuster(0, 0, "organization key rotate "+r.params()["org"], "GENERATION")
+	r.expectMuster(0, 0, "org rotate-keys "+r.params()["org"], "GENERATION")
 	count := func() (n int) {
 		for s := range scripts {
 			n += r.lines()[r.expectedLine(strconv.Itoa(s))]

@@ -61,7 +61,7 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 	set("settings.update", 8)
 	set("settings.update", 9)
 	file := filepath.Join(r.dir, "open.snapshot")
-	r.muster("cluster", "snapshot", "save", file)
+	r.muster("backup", "save", file)
 	set("settings.update", 1) // not in the snapshot
 	if err := a.Start(); err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 			}
 		}
 
-		if out := r.muster("cluster", "snapshot", "restore", file, "--yes"); strings.Count(out,
+		if out := r.muster("backup", "restore", file, "--yes"); strings.Count(out,
 			"muster rollout resume|cancel|revert") != 2 {
 			t.Errorf("the two open rollouts are not listed:\n%s", out)
 		}
@@ -124,11 +124,11 @@ func (r *rig) checkWaitReason(host string) {
 	}
 
 	for _, args := range [][]string{
-		{"change", "list", "--host", host, "-o", "wide"},
+		{"rollout", "list", "--host", host, "-o", "wide", "--state", "open"},
 		{"machine", "show", host},
 		{"drift", "list", host},
 	} {
-		out := r.muster(append(args, "-O", r.site.Org, "-E", r.site.Env)...)
+		out := r.muster(append(args, "--org", r.site.Org, "--env", r.site.Env)...)
 		if !strings.Contains(strings.Join(strings.Fields(out), " "), why) { // tables wrap long strings
 			r.t.Errorf("muster %s does not say why the host waits:\n%s", strings.Join(args, " "), out)
 		}

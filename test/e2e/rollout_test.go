@@ -39,11 +39,12 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	r.startHosts(50)
 	r.application(json.RawMessage(`{"name": "shop", "files": [{"name": "deploy", "path": "/deploy", "mode": "755"}],
 		"handlers": [{"name": "deploy", "on": ["_install"], "do": [{"action": "execute", "resource": "file://deploy"}]}]}`), map[string]string{"deploy": deployScript})
-	r.run(64, "host label tier=web -q web", "production/web49", "--yes")
-	r.run(0, "host label tier=web -q web --yes --wait", "50 of 50 hosts succeeded")
+	r.run(64, "host label tier=web -l web --detach", "production/web49", "--yes")
+	r.run(0, "host label tier=web -l web --yes", "50 of 50 hosts succeeded")
 
 	r.mark(true, "fail-web03", "hold-web12")
-	r.run(0, "host install shop -q label.tier:web -E production --batch 10% --max-failures 2", "the same on 50 hosts")
+	r.run(0, "app install shop -l label.tier:web --env production --batch 10% --max-failures 2 --detach",
+		"the same on 50 hosts")
 	r.waitUntil("the third wave", func() bool { return slices.Contains(r.runs(), "begin web12") })
 	leader, err := r.site.Leader(r.ctx)
 	if err != nil {
@@ -53,7 +54,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	r.site.Nodes[leader].Kill()
 	r.mark(false, "hold-web12")
 	r.call(client.Op{Name: "rollouts.list", Params: r.params()}, nil)
-	r.run(3, "rollout show --wait", "stopped", "2 failed", "the limit of failed hosts (2) was reached")
+	r.run(3, "rollout show --follow", "stopped", "2 failed", "the limit of failed hosts (2) was reached")
 	chosen, err := os.ReadDir(r.shared("chosen"))
 	if err != nil || len(chosen) != 1 {
 		t.Fatalf("hosts that chose to fail: %v, %v", chosen, err)
@@ -65,12 +66,12 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 
 	r.mark(false, "fail-web03", "fail-"+second)
 	before := len(r.runs())
-	r.run(0, "rollout retry --wait", "resume it")
+	r.run(0, "rollout retry", "resume it")
 	if again := r.runs()[before:]; len(again) != 4 {
 		t.Errorf("the retry ran %q, want only the two failed hosts", again)
 	}
 
-	r.run(0, "rollout resume --wait", "50 of 50 hosts succeeded")
+	r.run(0, "rollout resume", "50 of 50 hosts succeeded")
 	r.checkRuns(5, 50, "web03", second)
 	r.run(0, "rollout list --since yesterday --actor admin", "Install shop", "Label tier=web")
 }
@@ -120,8 +121,8 @@ func (r rolloutRig) run(status int, line string, parts ...string) {
 	node := r.site.Nodes[slices.IndexFunc(r.site.Nodes, (*site.Node).Running)]
 	cmd := exec.CommandContext(r.ctx, filepath.Join(testenv.Programs(r.t), "muster"), strings.Fields(line)...)
 	cmd.Env = []string{
-		"HOME=" + r.dir, "MUSTER_API=" + node.API(), "MUSTER_USER=admin",
-		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org,
+		"HOME=" + r.dir, "MUSTER_SERVER=" + node.API(), "MUSTER_USER=admin",
+		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORG=" + r.site.Org,
 	}
 
 	out, err := cmd.CombinedOutput()

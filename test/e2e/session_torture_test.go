@@ -62,9 +62,10 @@ func startCopyRig(t *testing.T) *copyRig {
 
 // upload returns a command that sends zeros to a command on the machine.
 func (r *copyRig) upload(bytes int64, command string) *exec.Cmd {
-	cmd := r.network.Command(filepath.Join(testenv.Programs(r.t), "muster"), "ssh",
-		"root@"+r.site.Env+"/web1", "-O", r.site.Org,
-		"--api", r.site.Nodes[0].API(), "--user", "admin", "--password-file", r.site.AdminPasswordFile(), "--", command)
+	cmd := r.network.Command(filepath.Join(testenv.Programs(r.t), "muster"), "ssh", "root@"+r.site.Env+"/web1",
+		"--org", r.site.Org, "--server",
+		r.site.Nodes[0].API(), "--user", "admin", "--password-file",
+		r.site.AdminPasswordFile(), "--", command)
 	zeros, err := os.Open("/dev/zero")
 	if err != nil {
 		r.t.Fatal(err)

@@ -27,13 +27,13 @@ func (r *rig) source(path string) string {
 
 func (r *rig) set(key, value string) {
 	r.t.Helper()
-	r.muster("setting", "set", key, value, "--host", host, "--wait")
+	r.muster("setting", "set", key, value, "--host", host)
 }
 
 // changeCount returns how many changes the host has had.
 func (r *rig) changeCount() int {
 	r.t.Helper()
-	return strings.Count(r.muster("change", "list", "--host", host, "--all", "-o", "json"), `"tasks"`)
+	return strings.Count(r.muster("rollout", "list", "--host", host, "-o", "json"), `"tasks"`)
 }
 
 func TestAdaptingApplicationsApplyWithoutAServer(t *testing.T) {
@@ -73,7 +73,7 @@ func TestAdaptingApplicationsOnAGuest(t *testing.T) {
 	r.behavior("DroppedDatabaseIsDriftAndReturnsOffline", restoresDatabase)
 	r.behavior("ChangedFactsRewriteAFileAndRemoveNothing", followsFacts)
 	r.behavior("UninstallKeepsTheDatabase", func(r *rig) {
-		r.muster("host", "uninstall", host, "postgresql", "--wait")
+		r.muster("app", "uninstall", "postgresql", host)
 		r.sh("test ! -e /usr/lib/postgresql/15/bin/postgres; test -d /var/lib/postgresql/15/main/base/$(cat /root/shop.oid)")
 	})
 }
@@ -83,8 +83,8 @@ func installsExamples(r *rig) {
 	r.set("backends", localBackend)
 	r.set("databases", `["shop"]`)
 	for _, name := range []string{"nginx", "postgresql"} {
-		r.muster("application", "create", "-f", r.local(name+".yaml", r.source("testdata/adapting/"+name+".yaml")))
-		r.muster("host", "install", host, name, "--wait")
+		r.muster("app", "create", "-f", r.local(name+".yaml", r.source("testdata/adapting/"+name+".yaml")))
+		r.muster("app", "install", name, host)
 	}
 
 	r.passes(shopAnswers + "; " + shopExists)
@@ -116,11 +116,11 @@ func restartsForOptions(r *rig) {
 
 func keepsValidContent(r *rig) {
 	before := r.sh("cat /etc/nginx/nginx.conf")
-	r.contains(r.musterFails("setting", "set", "workers", "many", "--host", host, "--wait"),
+	r.contains(r.musterFails("setting", "set", "workers", "many", "--host", host),
 		`"worker_processes" directive invalid value`, "it was not changed")
 	r.expect("cat /etc/nginx/nginx.conf", before)
 	r.passes(shopAnswers)
-	r.muster("setting", "delete", "workers", "--host", host, "--wait", "--yes")
+	r.muster("setting", "delete", "workers", "--host", host, "--yes")
 }
 
 func runsNoCode(r *rig) {
@@ -137,7 +137,7 @@ func correctsPassword(r *rig) {
 			./usr/lib/python3/dist-packages/ansible_collections/community/postgresql`)
 	r.set("ansible_interval", "5")
 	r.set("ansible_packages", `["python3-psycopg2"]`)
-	r.muster("host", "install", host, "ansible", "--wait")
+	r.muster("app", "install", "ansible", host)
 	r.install(`{"format": 2, "name": "reader", "parameters": [{"key": "reader_password", "value": "planted", "schema": {"type": "string", "secret": true}}],
 		"resources": [{"collection": "plugin.ansible", "name": "reader",
 			"attributes": {"module": "community.postgresql.postgresql_user", "user": "postgres", "args": {"name": "reader", "password": "${reader_password}"}}}]}`)
@@ -145,9 +145,9 @@ func correctsPassword(r *rig) {
 	r.sh(logsIn + `; su - postgres -c "psql -c \"alter role reader password 'another'\""`)
 	drift := r.waitDrift(1)
 	r.contains(drift, "postgresql_user would change something")
-	r.muster("drift", "reapply", host, "--wait")
+	r.muster("drift", "reapply", host)
 	r.waitDrift(0)
-	r.muster("host", "uninstall", host, "reader", "--purge", "--wait")
+	r.muster("app", "uninstall", "reader", host, "--purge")
 	r.sh(logsIn)
 	if strings.Contains(drift+r.sh("journalctl"), "planted") {
 		r.t.Error("the password is in the drift or in the journal")
@@ -157,7 +157,7 @@ func correctsPassword(r *rig) {
 func restoresDatabase(r *rig) {
 	text := strings.Replace(r.source("testdata/adapting/postgresql.yaml"), `      check: psql "$DB"`,
 		"      interval: 1\n"+`      check: psql "$DB"`, 1)
-	r.muster("application", "update", "-f", r.local("postgresql.yaml", text), "--wait")
+	r.muster("app", "edit", "-f", r.local("postgresql.yaml", text))
 	const drop = "su - postgres -c 'dropdb --force shop'"
 	r.sh(drop)
 	r.contains(r.waitDrift(1), "database[shop]", "does not exist")
@@ -175,7 +175,7 @@ func followsFacts(r *rig) {
 	r.sh(`seq 77 | sed 's/^/processor : /' >/root/cpuinfo; mount --bind /root/cpuinfo /proc/cpuinfo
 		sed -i 's/^VERSION_ID=.*/VERSION_ID="13"/' /usr/lib/os-release; systemctl restart muster-agent`)
 	r.waitSh("grep 'worker_processes 77;' /etc/nginx/nginx.conf")
-	r.waitMuster([]string{"drift", "status", host}, "not-applied", "postgresql")
+	r.waitMuster([]string{"drift", "show", host}, "not-applied", "postgresql")
 	r.passes(shopExists)
 	if got := r.changeCount() - changes; got != 1 {
 		r.t.Errorf("the facts caused %d changes, want 1", got)

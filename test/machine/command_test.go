@@ -12,7 +12,8 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 		"web1: deploy deploy logs /home/deploy a b", "Permission denied", "exit status 1")
 	r.contains(r.musterFails("run", host, "--as", "nobody-here", "--", "id"), `user "nobody-here" does not exist`)
 
-	r.contains(r.musterFails("run", host, "--limit", "2s", "--", "sh", "-c", "trap '' TERM; sleep 1001 & sleep 1002"),
+	r.contains(r.musterFails("run", host, "--max-runtime", "2s", "--", "sh", "-c",
+		"trap '' TERM; sleep 1001 & sleep 1002"),
 		"longer than its limit")
 	const sleeping = `cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\0' ' ' | grep -o 'sleep 100[0-9]' || true`
 	r.expect(sleeping, "")
@@ -30,17 +31,17 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 
 	// It seems to be online, so the broker holds the offer.
 	r.sh("systemctl kill -s STOP muster-agent")
-	r.contains(r.musterFails("run", host, "--wait", "--expires", "2s", "--", "touch", "/root/late"), "not run")
+	r.contains(r.musterFails("run", host, "--expires", "2s", "--wait-offline", "--", "touch", "/root/late"), "not run")
 	r.sh("mkdir /run/systemd/system/muster-agent.service.d; " +
 		"printf '[Service]\\nRestart=no\\n' >/run/systemd/system/muster-agent.service.d/no.conf\n" +
 		"systemctl daemon-reload; systemctl kill -s KILL muster-agent")
 	r.guest.Reboot(t)
-	r.muster("run", host, "--wait", "--", "true")
+	r.muster("run", host, "--wait-offline", "--", "true")
 	r.expect("test ! -e /root/late; wc -l </root/restarts", "1")
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
 
 	r.write("/etc/muster-agent/agent.yaml", "session-users: [deploy]\n")
 	r.sh("systemctl restart muster-agent")
-	r.contains(r.musterFails("run", host, "--wait", "--", "id"), `only as deploy, not as "root"`)
-	r.contains(r.muster("run", host, "--wait", "--as", "deploy", "--", "id", "-un"), "web1: deploy")
+	r.contains(r.musterFails("run", host, "--wait-offline", "--", "id"), `only as deploy, not as "root"`)
+	r.contains(r.muster("run", host, "--as", "deploy", "--wait-offline", "--", "id", "-un"), "web1: deploy")
 }

@@ -59,7 +59,7 @@ func TestNewerVersionIsNoDriftAfterPackageUpdate(t *testing.T) {
 	publish("1")
 	r.install(`{"name":"a","packages":[{"name":"demo"},{"name":"marker"}]}`)
 	publish("2")
-	r.muster("host", "package", "update", host, "a", "demo", "--wait")
+	r.muster("patch", host, "--app", "a", "--package", "demo")
 	r.expect("dpkg-query -W demo", "demo\t2")
 	publish("3")
 	r.sh("dpkg -r marker") // makes the agent check all packages
@@ -103,9 +103,9 @@ func TestNewContentKeepsACLAndExtendedAttributes(t *testing.T) {
 func TestTemplateInLatin1NeverReachesMachine(t *testing.T) {
 	r := start(t)
 	r.create(`{"name":"a","files":[{"name":"a","path":"/srv/a","template":{"name":"a"}}]}`, "a", "café ${_host.name}")
-	r.contains(r.musterFails("file", "upload", "a", r.local("latin1", "caf\xe9 ${_host.name}"), "--application", "a"),
+	r.contains(r.musterFails("app", "edit", "a", "--upload", "a="+r.local("latin1", "caf\xe9 ${_host.name}"), "--detach"),
 		"UTF-8", "line 1")
-	r.muster("host", "install", host, "a", "--wait")
+	r.muster("app", "install", "a", host)
 	r.expect("cat /srv/a", "café web1")
 }
 
@@ -118,14 +118,14 @@ func TestScriptsAndNamesThatCannotWorkSayWhy(t *testing.T) {
 	} {
 		r.create(`{"name":"`+c.name+`","files":[{"name":"s","path":"`+c.dir+c.name+`","mode":"755"}],
 			"handlers":[{"on":["_install"],"do":[{"action":"execute","resource":"file://s"}]}]}`, "s", c.script)
-		r.contains(r.musterFails("host", "install", host, c.name, "--wait"), c.advice)
+		r.contains(r.musterFails("app", "install", c.name, host), c.advice)
 	}
 
 	for resources, advice := range map[string]string{
 		`"packages":[{"name":"--purge"}]`:                "use letters, digits",
 		`"directories":[{"name":"d","path":"relative"}]`: "must be absolute",
 	} {
-		r.contains(r.musterFails("application", "create", "-f", r.local("bad.json", `{"name":"bad",`+resources+`}`)), advice)
+		r.contains(r.musterFails("app", "create", "-f", r.local("bad.json", `{"name":"bad",`+resources+`}`)), advice)
 	}
 }
 
@@ -136,11 +136,11 @@ func TestLocalUserCannotRedirectAgentWithLinks(t *testing.T) {
 		"a": `"directories":[{"name":"d","path":"/home/local/app/profile.d","owner":"local"}]`,
 		"b": `"files":[{"name":"f","path":"/home/local/app/passwd","owner":"local"}]`,
 	} {
-		r.contains(r.musterFails("host", "install", host, r.create(`{"name":"`+name+`",`+resources+`}`), "--wait"), "link")
-		_, _ = r.tryMuster("host", "uninstall", host, name, "--wait") // may be refused, too
+		r.contains(r.musterFails("app", "install", r.create(`{"name":"`+name+`",`+resources+`}`), host), "link")
+		_, _ = r.tryMuster("app", "uninstall", name, host) // may be refused, too
 	}
 
-	r.musterFails("machine", "fetch", host, "/home/local/app/passwd")
+	r.musterFails("host", "inspect", host, "/home/local/app/passwd")
 	r.expect("stat -c %U /etc/profile.d /etc/passwd; grep -c ^root /etc/passwd", "root\nroot\n1")
 }
 
@@ -150,6 +150,6 @@ func TestHugeSparseFileBlocksNoChange(t *testing.T) {
 	r.install(`{"name":"a","files":[{"name":"a","path":"/mnt/a","owner":"local"}]}`, "a", "text")
 	r.sh("su local -c 'truncate -s 15T /mnt/a'")
 	r.waitDrift(1)
-	r.muster("host", "reapply", host, "a", "a", "--wait")
+	r.muster("host", "reapply", host, "a", "a")
 	r.expect("stat -c %s /mnt/a", "4")
 }

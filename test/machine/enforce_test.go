@@ -10,21 +10,22 @@ func TestEnforcementHonorsPausesAndGivesUp(t *testing.T) {
 	r.install(daemonApplication, "conf", "described")
 	const corrections = `journalctl -o cat -u muster-agent | sed -n 's/.*a correction ended.*"collection":"\([a-z]*\).*/\1/p' | xargs`
 	show := []string{"host", "show", host, "-o", "wide"}
-	r.muster("drift", "mode", "enforce", "--no-environment")
-	r.muster("drift", "mode", "--application", "daemon", "--resource", "files/conf", "--attempts", "2", "--backoff", "1s")
-	r.contains(r.muster("drift", "mode", "--application", "daemon", "--resource", "services/daemon", "--attempts", "77"),
+	r.muster("drift", "mode", "enforce")
+	r.muster("drift", "mode", "--app", "daemon", "--resource", "files/conf", "--attempts", "2", "--backoff", "1s")
+	r.contains(r.muster("drift", "mode", "--app", "daemon", "--resource", "services/daemon", "--attempts", "77"),
 		"77")
-	r.contains(r.musterFails("drift", "mode", "report", "--application", "daemon", "--resource", "conf"),
+	r.contains(r.musterFails("drift", "mode", "report", "--app", "daemon", "--resource", "conf"),
 		"it has: packages/daemon, files/conf")
 	r.contains(r.muster("drift", "mode", "--host", host), "applications/daemon/files/conf", "enforce", "organization")
 
 	r.waitMuster([]string{"host", "pause", host, "--for", "2h", "--reason", "new disks"}, "has confirmed")
-	r.waitMuster([]string{"host", "pause", "-q", host + "*"}, "all agents have confirmed")
+	r.waitMuster([]string{"host", "pause", "-l", host + "*", "--detach"}, "all agents have confirmed")
 	r.sh("dpkg -P daemon; rm /run/loaded")
 	r.waitDrift(3)
 	r.sh("systemctl stop muster-agent")
 	r.contains(r.muster("host", "pause", host, "--for", "3h"), "has not confirmed", "muster-agent pause --for")
-	r.contains(r.muster("host", "pause", "-q", host+"*", "--for", "4h"), "no confirmation of the pause from 1 of")
+	r.contains(r.muster("host", "pause", "-l", host+"*", "--for", "4h", "--detach"),
+		"no confirmation of the pause from 1 of")
 	r.sh("muster-agent pause --for 1h --reason 'at the console'; systemctl start muster-agent")
 	r.muster("host", "resume", host)
 	r.waitMuster(show, "paused on the machine", "at the console")
@@ -42,22 +43,22 @@ func TestEnforcementHonorsPausesAndGivesUp(t *testing.T) {
 	r.contains(r.muster("host", "timeline", host), "packages/daemon was corrected",
 		"/etc/daemon.conf of application daemon is not corrected: the agent gave up", "at the console")
 	r.sh("umount /etc/daemon.conf")
-	r.muster("host", "reapply", host, "--wait")
+	r.muster("host", "reapply", host)
 	r.sh("echo edited >/etc/daemon.conf")
 	r.waitSh("grep -x described /etc/daemon.conf")
 
-	r.muster("host", "uninstall", host, "daemon", "--wait")
+	r.muster("app", "uninstall", "daemon", host)
 	r.sh("test ! -e /lib/systemd/system/daemon.service")
 }
 
 func TestEnforcementFollowsRestoredSnapshot(t *testing.T) {
 	r := start(t)
 	r.install(`{"name":"app","drift":"enforce","files":[{"name":"conf","path":"/srv/conf"}]}`, "conf", "described")
-	r.muster("cluster", "snapshot", "save", "unpaused")
+	r.muster("backup", "save", "unpaused")
 	r.waitMuster([]string{"host", "pause", host}, "has confirmed")
 	r.write("/srv/conf", "edited")
 	r.waitDrift(1)
-	r.muster("cluster", "snapshot", "restore", "unpaused", "--yes")
+	r.muster("backup", "restore", "unpaused", "--yes")
 	r.waitSh("grep -x described /srv/conf")
 	r.waitMuster([]string{"host", "pause", host}, "has confirmed")
 }
@@ -66,10 +67,10 @@ func TestDriftModesSurviveExportAndImport(t *testing.T) {
 	r := startNode(t)
 	r.muster("host", "create", host, "--drift", "report-only")
 	r.muster("drift", "mode", "--attempts", "77")
-	r.muster("drift", "mode", "--backoff", "88s", "--no-environment")
+	r.muster("drift", "mode", "--backoff", "88s")
 	r.contains(r.musterFails("drift", "mode", "enforce", "--host", ""), "--host is empty")
 	r.contains(r.musterFails("drift", "mode", host), "is not a drift mode")
-	r.muster("organization", "export", r.site.Org, "--file", "all.muster")
-	r.muster("organization", "import", "all.muster", "--name", "copy")
-	r.contains(r.muster("drift", "mode", "--host", host, "-O", "copy", "-E", r.site.Env), "report-only", "77", "88")
+	r.muster("org", "export", r.site.Org, "--file", "all.muster")
+	r.muster("org", "import", "all.muster", "--name", "copy")
+	r.contains(r.muster("drift", "mode", "--host", host, "--org", "copy", "--env", r.site.Env), "report-only", "77", "88")
 }

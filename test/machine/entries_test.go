@@ -86,46 +86,46 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	r.create(`{"name": "shop", "users": [{"name": "deploy"}], "directories": [{"name": "cache", "path": "/srv/cache", "mode": "755"}],
 		"parameters": [{"name": "port", "key": "port", "value": 8080}, {"name": "token", "key": "token", "schema": {"secret": true}}],
 		"resources": [` + strings.Join(entries, ",") + `]}`)
-	r.muster("setting", "set", "token", secret, "--host", host)
+	r.muster("setting", "set", "token", secret, "--host", host, "--detach")
 
-	r.contains(r.muster("application", "collection", "show", "ini"), "key (string, required, id)", "collection: ini")
+	r.contains(r.muster("app", "schema", "ini"), "key (string, required, id)", "collection: ini")
 
 	// A busy agent answers too late.
-	shown := r.waitMuster([]string{"host", "install", host, "shop", "--dry-run"}, "changed: ")
+	shown := r.waitMuster([]string{"app", "install", "shop", host, "--dry-run"}, "changed: ")
 	r.contains(shown, `changed: value from "80" to "8080"`, "+line: token ********")
 	if strings.Contains(shown, "would fail") || r.sh(entriesSnapshot) != before {
 		t.Errorf("the dry run predicts a failure, or has changed the machine:\n%s", shown)
 	}
 
-	shown += r.muster("host", "install", host, "shop", "--wait")
+	shown += r.muster("app", "install", "shop", host)
 	r.expect("head -1 /etc/shop.conf; cat /srv/cache/site/page /srv/code/page", "token CORRECT-HORSE\nhello\nhello")
-	r.contains(r.muster("machine", "sensor", host, "ini", "sample"), "8080")
-	r.contains(r.muster("machine", "sensor", host, "hosts", "db.example.com"), "192.0.2.7")
-	shown += r.muster("machine", "sensor", host, "lines", "sample")
+	r.contains(r.muster("host", "inspect", host, "ini", "sample"), "8080")
+	r.contains(r.muster("host", "inspect", host, "hosts", "db.example.com"), "192.0.2.7")
+	shown += r.muster("host", "inspect", host, "lines", "sample")
 
 	r.sh(strings.Join(drifts, "\n"))
 	shown += r.waitMuster([]string{"drift", "list", host}, ids...)
 	shown += r.muster("drift", "list", host, "-o", "json")
-	shown += r.muster("drift", "reapply", host, "--wait")
+	shown += r.muster("drift", "reapply", host)
 	r.waitDrift(0)
 
 	r.create(`{"name": "rival", "resources": [{"collection": "timezone", "name": "zone", "attributes": {"zone": "Asia/Tokyo"}}]}`)
 	const conflict = "applications rival and shop describe timezone differently"
-	r.contains(r.muster("host", "install", host, "rival", "--dry-run"), "warning: ", conflict)
-	r.contains(r.musterFails("host", "install", host, "rival", "--wait"), "not in the desired state", conflict)
+	r.contains(r.muster("app", "install", "rival", host, "--dry-run"), "warning: ", conflict)
+	r.contains(r.musterFails("app", "install", "rival", host), "not in the desired state", conflict)
 
-	r.muster("host", "uninstall", host, "rival", "--wait")
+	r.muster("app", "uninstall", "rival", host)
 
-	r.muster("export", "folder")
-	r.muster("diff", "folder")
+	r.muster("comodit", "export", "folder")
+	r.muster("plan", "folder")
 
-	shown += r.muster("host", "uninstall", host, "shop", "--dry-run")
-	shown += r.muster("host", "uninstall", host, "shop", "--wait")
+	shown += r.muster("app", "uninstall", "shop", host, "--dry-run")
+	shown += r.muster("app", "uninstall", "shop", host)
 	if diff := udiff.Unified("before", "after", before, r.sh(entriesSnapshot)); diff != "" {
 		t.Errorf("the machine is not as before:\n%s", diff)
 	}
 
-	shown += r.muster("log", "audit", "-o", "json") + r.sh("journalctl -u muster-agent") + r.site.Nodes[0].Tail()
+	shown += r.muster("audit", "list", "-o", "json") + r.sh("journalctl -u muster-agent") + r.site.Nodes[0].Tail()
 	for line := range strings.Lines(shown) {
 		if strings.Contains(strings.ToLower(line), secret) {
 			t.Errorf("the secret is shown: %s", line)

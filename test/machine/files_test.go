@@ -24,15 +24,15 @@ func TestApplicationWithMoreThanAThousandFilesIsUploadedAndInstalled(t *testing.
 	}
 
 	r.local("org/applications/many/definition.json", `{"name":"many","files":[`+strings.Join(files, ",")+`]}`)
-	r.muster("apply", "-f", "org") // uploads them one by one
-	r.muster("host", "install", host, "many", "--wait")
+	r.muster("apply", "org", "--detach") // uploads them one by one
+	r.muster("app", "install", "many", host)
 	r.expect("ls /srv/many | wc -l; cat /srv/many/* | sort -u | grep -c 'on web1'", "1100\n140")
 
-	r.muster("file", "upload", "f1099", r.local("content", "changed"), "--application", "many")
+	r.muster("app", "edit", "many", "--upload", "f1099="+r.local("content", "changed"), "--detach")
 	r.waitSh("grep -q changed /srv/many/f1099")
-	r.muster("host", "uninstall", host, "many", "--wait")
+	r.muster("app", "uninstall", "many", host)
 	r.expect("find /srv -path '/srv/many/*' | wc -l", "0")
-	r.muster("application", "delete", "many")
+	r.muster("app", "delete", "many")
 }
 
 func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
@@ -46,8 +46,8 @@ func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
 		printf '#!/bin/sh\ntouch ${X:-/ran}\n' > run; chmod 750 run; touch key; chmod 600 key; tar -czf ../t.tgz .`)
 	pack.Dir = r.dir
 	r.must(pack.Run())
-	r.muster("application", "tree", "upload", "t", "t.tgz", "--application", "site")
-	r.muster("host", "install", host, "site", "--wait")
+	r.muster("app", "edit", "site", "--upload-tree", "t=t.tgz", "--detach")
+	r.muster("app", "install", "site", host)
 	const list = `find /srv/site -mindepth 1 -user daemon -group adm -printf '%P %y %m\n' | LC_ALL=C sort | paste -sd,`
 	r.expect(list, "binary.conf f 644,d d 755,d/e d 755,d/e/50% a.conf f 644,empty d 755,key f 600,run f 750")
 	r.expect(`cd /srv/site; cat d/e/* binary.conf | tr '\0' 0`, "name=web1\n0${x}")
@@ -55,7 +55,7 @@ func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
 	r.sh("echo edited >> '/srv/site/d/e/50% a.conf'")
 	r.contains(r.waitDrift(1), "/srv/site/d/e/50% a.conf")
 	r.waitMuster([]string{"drift", "show", host, "applications/site/files/t/d/e/50% a.conf"}, "edited")
-	r.muster("host", "run-handler", host, "site", "repair", "--wait")
+	r.muster("app", "run-handler", "site", "repair", host)
 	r.waitDrift(0)
 	r.sh("test -e /ran")
 
@@ -68,13 +68,13 @@ func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
 
 	r.local("t/d", "file")
 	r.local("t/key/new", "new")
-	r.muster("application", "tree", "upload", "t", "t", "--application", "site", "--wait")
+	r.muster("app", "edit", "site", "--upload-tree", "t=t")
 	r.expect("cd /srv/site; echo * */*; cat d", "binary.conf d key run key/new\nfile")
 	if r.sh(invocation) == before {
 		t.Error("the service was not restarted")
 	}
 
 	r.waitDrift(0)
-	r.muster("host", "uninstall", host, "site", "--wait")
+	r.muster("app", "uninstall", "site", host)
 	r.sh("test ! -e /srv/site")
 }

@@ -47,8 +47,8 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.paste(piped+"--token-file /root/token", 0, "enrolled as host "+m.name)
 		r.contains(r.sh("muster-agent providers | grep ^services"), m.name, "exists")
 		r.contains(r.sh("cat /var/log/muster-agent.log"), `"collection":"services","provider":"`+m.name+`","reason":`)
-		r.waitMuster([]string{"host", "list", "-q", "fact.provider.services=" + m.name}, m.name, "in-sync")
-		r.muster("host", "install", m.name, "app", "--wait")
+		r.waitMuster([]string{"host", "list", "-l", "fact.provider.services=" + m.name}, m.name, "in-sync")
+		r.muster("app", "install", "app", m.name)
 
 		// The daemon outlives the agent, and the agent is started again after a crash.
 		r.sh("/etc/init.d/muster-agent restart")
@@ -57,15 +57,15 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.waitMuster([]string{"drift", "list", m.name}, "sleeper")
 
 		// After the reboot the agent cannot start until the guard has undone this.
-		r.muster("host", "install", m.name, "broken")
+		r.muster("app", "install", "broken", m.name, "--detach")
 		r.waitSh("grep nonsense /etc/muster-agent/agent.yaml")
 		r.guest.Reboot(t)
 		r.waitMuster([]string{"host", "timeline", m.name}, "undone: the machine was restarted")
 		r.waitUnguarded()
-		r.muster("host", "uninstall", m.name, "broken", "--wait")
+		r.muster("app", "uninstall", "broken", m.name)
 		r.checkBootJobs(m.init, m.name)
 		r.waitMuster([]string{"host", "show", m.name, "-o", "wide"}, "READY")
-		r.muster("host", "uninstall", m.name, "app", "--wait")
+		r.muster("app", "uninstall", "app", m.name)
 		r.paste(piped+"--uninstall", 0, "removed")
 		r.expect("find /etc /usr/bin /var -iname '*muster*' -o -name 'S*sleeper' -o -name sleeper", "")
 		r.waitSh("! pgrep 'muster|sleep'")
@@ -79,8 +79,8 @@ func (r *rig) checkBootJobs(init guest.Init, name string) {
 		r.sh("echo cr:2:once:/usr/sbin/cron >>/etc/inittab")
 	}
 
-	r.muster("host", "install", name, "wall", "--wait")
-	r.muster("host", "install", name, "broken")
+	r.muster("app", "install", "wall", name)
+	r.muster("app", "install", "broken", name, "--detach")
 	r.waitSh("grep nonsense /etc/muster-agent/agent.yaml")
 	r.sh("rm -f /etc/rc?.d/S*muster-agent /etc/runlevels/*/muster-agent; nft delete table inet muster")
 	r.sh("rm /var/lib/muster-firewall/boot") // or the agent, which the guard starts, would load the rules
@@ -88,6 +88,6 @@ func (r *rig) checkBootJobs(init guest.Init, name string) {
 	r.waitSh("nft list table inet muster | grep 81")
 	r.waitSh("! grep nonsense /etc/muster-agent/agent.yaml")
 	r.waitUnguarded()
-	r.muster("host", "uninstall", name, "broken", "--wait")
-	r.muster("host", "uninstall", name, "wall", "--wait")
+	r.muster("app", "uninstall", "broken", name)
+	r.muster("app", "uninstall", "wall", name)
 }

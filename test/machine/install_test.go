@@ -66,11 +66,11 @@ func (r *rig) paste(command string, status int, parts ...string) {
 	r.contains(string(out), parts...)
 }
 
-// createToken returns what muster enroll-token create prints to standard output.
+// createToken returns what muster token create prints to standard output.
 func (r *rig) createToken(flags ...string) string {
 	r.t.Helper()
 	return regexp.MustCompile(`.*muster-enroll-1.*`).
-		FindString(r.muster(append([]string{"enroll-token", "create"}, flags...)...))
+		FindString(r.muster(append([]string{"token", "create"}, flags...)...))
 }
 
 func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
@@ -93,7 +93,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	debs.Use(t, r.guest)
 	r.sh("apt-get -q update; apt-get -qy -o Dpkg::Options::=--force-unsafe-io --no-install-recommends install curl sudo rpm")
 	r.create(`{"name":"base","packages":[{"name":"tool"}],"users":[{"name":"ann","createHome":true}],"files":[{"name":"f","path":"/home/ann/f","owner":"ann"}]}`, "f", "hello")
-	line := r.createToken("--label", "role=web", "--application", "base")
+	line := r.createToken("--label", "role=web", "--app", "base")
 	piped := "curl -fsS " + strings.TrimSuffix(r.site.Nodes[0].API(), "/api") + "/agent/install.sh | sh -s -- "
 
 	r.paste(piped, 64, "token is missing")
@@ -141,9 +141,9 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	// A third machine has no token. The agent asks when it starts, so the second paste need not wait.
 	r.sh("hostname web3")
 	line = regexp.MustCompile(`.*--discover.*`).
-		FindString(r.muster("environment", "discovery", r.site.Params()["env"], "on"))
+		FindString(r.muster("agent", "discovery", "on", "--env", r.site.Params()["env"]))
 	r.paste(line, 0, "Waiting to be accepted")
-	r.muster("host", "accept",
+	r.muster("agent", "accept",
 		regexp.MustCompile(`\w{4}-\w{4}-\w{4}`).FindString(r.sh("systemctl show -P StatusText muster-agent")))
 	r.paste(line, 0, "enrolled as host web3")
 }
@@ -181,7 +181,7 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 func (r *rig) useDebianPackages() {
 	const (
 		login = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=/var/lib/muster/admin-password " +
-			"MUSTER_ORGANIZATION=acme MUSTER_ENVIRONMENT=Prod\n"
+			"MUSTER_ORG=acme MUSTER_ENVIRONMENT=Prod\n"
 		connected = "systemctl show -P StatusText muster-agent | grep ^Connected"
 	)
 	r.paste("apt-get -qqy install /root/old/*.deb", 0, "To enroll this machine", "To run a node here")
@@ -189,9 +189,9 @@ func (r *rig) useDebianPackages() {
 		"")
 	r.sh(login + `echo 'advertise: 127.0.0.1' >> /etc/muster/server.yaml
 systemctl enable --now muster
-muster organization create acme
-muster environment create Prod
-muster enroll-token create > /etc/muster-agent/token
+muster org create acme
+muster env create Prod
+muster token create > /etc/muster-agent/token
 echo 'bus: amqps://localhost:5671' > /etc/muster-agent/agent.yaml
 systemctl start muster-agent`)
 	r.waitSh(connected)

@@ -64,9 +64,9 @@ func TestLibraryApplicationOnAGuest(t *testing.T) {
 			r.sh(c.Prepare)
 			text, err := os.ReadFile(file)
 			r.must(err)
-			r.muster("application", "create", "-f", r.local(name+".yaml", string(text)))
+			r.muster("app", "create", "-f", r.local(name+".yaml", string(text)))
 			r.setAll(c.Settings, "")
-			r.muster("host", "install", host, name, "--wait")
+			r.muster("app", "install", name, host)
 			r.passes(c.Answers)
 			r.changesNothing()
 			check := c.Answers
@@ -77,7 +77,7 @@ func TestLibraryApplicationOnAGuest(t *testing.T) {
 			}
 
 			r.changesNothing()
-			r.muster("host", "uninstall", host, name, "--wait")
+			r.muster("app", "uninstall", name, host)
 			r.passes(c.Uninstalled)
 		})
 	}
@@ -89,6 +89,7 @@ func readTrial(t *testing.T, name string) (c trial) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer f.Close()
 
 	d := yaml.NewDecoder(f)
@@ -139,8 +140,8 @@ func (r *rig) take(s trialStep) {
 	r.sh(s.Run)
 	if s.Drift != "" {
 		r.sh(s.Drift)
-		r.waitMuster([]string{"drift", "status", host}, "drifted")
-		r.muster("drift", "reapply", host, "--wait")
+		r.waitMuster([]string{"drift", "show", host}, "drifted")
+		r.muster("drift", "reapply", host)
 		r.waitDrift(0)
 	}
 
@@ -167,7 +168,7 @@ func (r *rig) setAll(settings yaml.Node, fails string) {
 			value = strings.ReplaceAll(value, "$SSHKEY", strings.TrimSpace(r.sh("cat /root/key.pub")))
 		}
 
-		args := []string{"setting", "set", settings.Content[i].Value, "--host", host, "--wait", "--", value}
+		args := []string{"setting", "set", settings.Content[i].Value, "--host", host, "--", value}
 		if _, ok := decoded.(string); ok {
 			r.must(json.Unmarshal([]byte(value), &args[len(args)-1]))
 		}
@@ -221,7 +222,7 @@ func (r *rig) passes(script string) {
 // changesNothing applies everything again, and checks that no task changes the machine and that the host is in sync.
 func (r *rig) changesNothing() {
 	r.t.Helper()
-	r.muster("host", "reapply", host, "--wait")
+	r.muster("host", "reapply", host)
 	var changes []struct {
 		Tasks []struct {
 			Description string
@@ -229,12 +230,12 @@ func (r *rig) changesNothing() {
 		}
 	}
 
-	r.must(json.Unmarshal([]byte(r.muster("change", "list", "--host", host, "--all", "-o", "json")), &changes))
+	r.must(json.Unmarshal([]byte(r.muster("rollout", "list", "--host", host, "-o", "json")), &changes))
 	for _, task := range changes[len(changes)-1].Tasks {
 		if task.Changed {
 			r.t.Errorf("a second run changed the machine: %s", task.Description)
 		}
 	}
 
-	r.waitMuster([]string{"drift", "status", host}, "in-sync")
+	r.waitMuster([]string{"drift", "show", host}, "in-sync")
 }

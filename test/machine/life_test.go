@@ -64,7 +64,7 @@ func (r *rig) expectBinary(binary string) {
 
 func TestAgentIsUpgradedOverTheBus(t *testing.T) {
 	r, old, offer := startUpgradable(t)
-	r.contains(r.musterFails("machine", "upgrade-agent", host), "--agent-packages")
+	r.contains(r.musterFails("agent", "upgrade", host, "--detach"), "--agent-packages")
 	r.write("/root/p/DEBIAN/control",
 		"Package: muster-agent\nVersion: 1\nArchitecture: all\nMaintainer: a\nDescription: a\n")
 	r.sh("cp --parents /usr/bin/muster-agent /root/p; dpkg-deb -Znone -b /root/p")
@@ -74,13 +74,13 @@ func TestAgentIsUpgradedOverTheBus(t *testing.T) {
 
 	offer(old + "2")
 	for range 2 {
-		r.muster("machine", "upgrade-agent", host, "--wait")
+		r.muster("agent", "upgrade", host)
 		r.expectBinary(old + "2")
 	}
 
 	r.expect("journalctl --sync; journalctl -u muster-agent | grep -c 'trying a new binary'; "+
 		"systemctl show -P NRestarts muster-agent", "1\n0")
-	r.contains(r.muster("change", "show", "1", "--host", host, "-o", "json"),
+	r.contains(r.muster("rollout", "show", "1", "--host", host, "-o", "json"),
 		"Upgrade the agent to version 2.0", `"changed": true`)
 	r.sh("rm /etc/f")
 	r.waitDrift(1)
@@ -103,28 +103,28 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 			"2m", "replaced or removed"},
 	} {
 		offer(c.binary)
-		r.contains(r.musterFails("machine", "upgrade-agent", host, "--wait", "--trial", c.trial),
+		r.contains(r.musterFails("agent", "upgrade", host, "--trial", c.trial),
 			"the agent stays at version", c.reason)
 		r.expectBinary(old)
 	}
 
 	offer(hangs)
 	r.sh("rm -f /root/tried")
-	r.muster("machine", "upgrade-agent", host, "--trial", "1h")
+	r.muster("agent", "upgrade", host, "--trial", "1h", "--detach")
 	r.waitSh("test -e /root/tried")
 
 	// No time to clean up.
 	r.sh("kill -KILL $(systemctl show -P MainPID muster-agent); systemctl kill -s KILL muster-agent || true")
 	r.guest.Reboot(t)
-	r.waitMuster([]string{"change", "show", "6", "--host", host, "-o", "json"}, "restarted during its trial")
+	r.waitMuster([]string{"rollout", "show", "6", "--host", host, "-o", "json"}, "restarted during its trial")
 	r.expectBinary(old)
 
 	r.sh("systemctl stop muster-agent")
-	r.muster("machine", "upgrade-agent", host)
+	r.muster("agent", "upgrade", host, "--detach")
 	offer(old)
 	r.sh("rm -r /var/lib/muster-agent/contents; systemctl start muster-agent")
-	r.waitMuster([]string{"change", "show", "7", "--host", host, "-o", "json"}, "does not have this binary")
-	r.muster("machine", "upgrade-agent", host, "--wait")
+	r.waitMuster([]string{"rollout", "show", "7", "--host", host, "-o", "json"}, "does not have this binary")
+	r.muster("agent", "upgrade", host)
 	r.contains(r.muster("host", "show", host, "-o", "wide"), "READY")
 }
 
@@ -136,25 +136,25 @@ func TestReinstalledMachineKeepsItsHost(t *testing.T) {
 	r.musterFails("host", "show", host)
 	r.startService(host)
 	r.contains(r.sh("muster-agent doctor; muster-agent status"), "has its queue", "The agent is running")
-	r.muster("setting", "set", "word", "kept", "--host", host)
+	r.muster("setting", "set", "word", "kept", "--host", host, "--detach")
 	r.install(`{"name":"a","parameters":[{"key":"word","name":"word","value":"default"}],"files":[{"name":"f","path":"/etc/f"}]}`, "f", "${word}")
-	history := r.muster("change", "show", "0", "--host", host, "-o", "json")
+	history := r.muster("rollout", "show", "0", "--host", host, "-o", "json")
 	r.guest.Close()
-	r.muster("host", "reapply", host, "a", "f")
+	r.muster("host", "reapply", host, "a", "f", "--detach")
 
 	r.bootWithService(host, shared)
-	r.contains(r.sh("! muster-agent doctor"), "muster machine reenroll web1")
-	r.contains(r.muster("machine", "reenroll", host), "/agent/install.sh")
-	token, _, _ := strings.Cut(r.muster("machine", "reenroll", host, "--token-only"), "\n")
+	r.contains(r.sh("! muster-agent doctor"), "muster agent reenroll web1")
+	r.contains(r.muster("agent", "reenroll", host), "/agent/install.sh")
+	token, _, _ := strings.Cut(r.muster("agent", "reenroll", host, "--token-only"), "\n")
 
 	// The host has no agent now.
-	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster machine reenroll web1")
+	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster agent reenroll web1")
 	r.sh("test ! -e /etc/f")
 	r.write(agentToken, token)
 	r.startService(host)
 	r.expect("cat /etc/f", "kept")
-	r.contains(r.muster("change", "show", "0", "--host", host, "-o", "json"), history)
-	r.contains(r.muster("change", "show", "1", "--host", host, "-o", "json"), "the machine was reinstalled")
+	r.contains(r.muster("rollout", "show", "0", "--host", host, "-o", "json"), history)
+	r.contains(r.muster("rollout", "show", "1", "--host", host, "-o", "json"), "the machine was reinstalled")
 	r.contains(r.sh("! timeout 120 muster-agent run --state /root/other"), "used up")
 }
 
@@ -169,14 +169,14 @@ func TestCopiedMachineCannotActAsTheOriginal(t *testing.T) {
 	const state = "/var/lib/muster-agent"
 	r.must(os.CopyFS(r.guest.Root+state, os.DirFS(original.Root+state)))
 	for _, command := range []string{"run", "doctor"} {
-		r.contains(r.sh("! timeout 120 muster-agent "+command), "belongs to another machine", "muster enroll-token create")
+		r.contains(r.sh("! timeout 120 muster-agent "+command), "belongs to another machine", "muster token create")
 	}
 
 	r.write("/root/id", originalID)
 	r.sh("mount --bind /root/id /etc/machine-id; systemctl start muster-agent")
 	r.waitMuster([]string{"host", "show", host, "-o", "json"}, "ERROR", "two machines")
-	r.muster("host", "install", host, r.create(`{"name":"a","files":[{"name":"f","path":"/etc/f"}]}`))
-	r.contains(r.muster("change", "show", "0", "--host", host, "-o", "json"), "PENDING", "two machines")
+	r.muster("app", "install", r.create(`{"name":"a","files":[{"name":"f","path":"/etc/f"}]}`), host, "--detach")
+	r.contains(r.muster("rollout", "show", "0", "--host", host, "-o", "json"), "PENDING", "two machines")
 
 	r.sh("systemctl stop muster-agent; umount /etc/machine-id")
 	r.write(agentToken, r.manyUseToken())

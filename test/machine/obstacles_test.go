@@ -57,11 +57,11 @@ func missingMount(r *rig) {
 	})
 
 	logs := r.create(`{"name":"logs","directories":[{"name":"d","path":"/srv/data/logs"}]}`)
-	r.contains(r.musterFails("host", "install", host, logs, "--wait"), "it needs the mount /srv/data")
+	r.contains(r.musterFails("app", "install", logs, host), "it needs the mount /srv/data")
 	r.expect("ls /srv/data; systemctl is-active db || :", "inactive")
 	r.sh("mv /var/away /var/disk")
 	r.waitSh("mountpoint -q /srv/data; systemctl is-active db")
-	r.muster("host", "uninstall", host, logs, "--wait")
+	r.muster("app", "uninstall", logs, host)
 }
 
 func failedSuccessor(r *rig) {
@@ -71,9 +71,9 @@ func failedSuccessor(r *rig) {
 	const app = `{"name":"swap","files":[{"name":"s","path":"/etc/new.sh"}],"parameters":[{"name":"pw","key":"pw","value":"hunter22","schema":{"secret":true}}],
 		"services":[{"name":"old","enabled":true}]}`
 	r.install(app, "s", "echo no access with ${pw}; exit 1\n")
-	r.musterFails("application", "update", "swap", "--file",
-		r.local("swap.json", `{"services":[{"name":"new","enabled":true}]}`), "--wait")
-	changes := r.muster("change", "list", "--host", host, "--all", "-o", "json")
+	r.musterFails("app", "edit", "swap", "--file",
+		r.local("swap.json", `{"services":[{"name":"new","enabled":true}]}`))
+	changes := r.muster("rollout", "list", "--host", host, "-o", "json")
 	r.contains(changes, "no access with ***", "put back, since what replaces it failed")
 	if strings.Contains(changes+r.sh("journalctl -u muster-agent"), "hunter22") {
 		r.t.Error("a change or the agent's log has the secret")
@@ -94,8 +94,8 @@ esac`)
 		return `"resources":[{"collection":"plugin.flag","name":"` + name + `","attributes":{}}]}`
 	}
 	r.install(`{"name":"renamed",` + entries("one"))
-	r.muster("application", "update", "renamed", "--file", r.local("renamed.json", "{"+entries("two")), "--wait")
+	r.muster("app", "edit", "renamed", "--file", r.local("renamed.json", "{"+entries("two")))
 	r.sh("test -e /run/flag")
-	r.muster("host", "uninstall", host, "renamed", "--wait")
+	r.muster("app", "uninstall", "renamed", host)
 	r.sh("test ! -e /run/flag")
 }

@@ -39,7 +39,7 @@ func (r *rig) predicted(verb string, args ...string) string {
 func (r *rig) uninstallAsPredicted(args string, lines ...string) {
 	r.t.Helper()
 	r.contains(r.predicted("uninstall", strings.Fields(args)...), lines...)
-	r.muster(append([]string{"host", "uninstall", host, "--wait"}, strings.Fields(args)...)...)
+	r.muster(append([]string{"app", "uninstall", host}, strings.Fields(args)...)...)
 }
 
 func TestUninstallOfFilesAndAccounts(t *testing.T) {
@@ -52,7 +52,7 @@ func TestUninstallOfFilesAndAccounts(t *testing.T) {
 	r.behavior("DryRunSaysThatAgentCannotBeAsked", func(r *rig) {
 		r.install(`{"name":"down","files":[{"name":"f","path":"/srv/down"}]}`)
 		r.sh("systemctl stop muster-agent")
-		r.waitMuster([]string{"host", "uninstall", host, "down", "--dry-run"},
+		r.waitMuster([]string{"app", "uninstall", "down", host, "--dry-run"},
 			"is unknown, since the machine cannot be asked")
 	})
 }
@@ -66,7 +66,7 @@ func restoresFiles(r *rig) {
 		"files":[{"name":"old","path":"/srv/f/old","owner":"root","mode":"600"},{"name":"same","path":"/srv/f/same"},{"name":"link","path":"/srv/f/link"},
 		{"name":"x","path":"/srv/f/a/b/x"},{"name":"y","path":"/srv/f/a/y"},{"name":"z","path":"/srv/f/out/in/z"},{"name":"h","path":"/etc/hosts"}]}`, "same", "same")
 	r.sh("rm /srv/f/same; systemctl restart muster-agent")
-	r.muster("host", "reapply", host, "files", "same", "--wait")
+	r.muster("host", "reapply", host, "files", "same")
 	r.uninstallAsPredicted("files", "/srv/f/old => restored: content, owner daemon, mode 4750",
 		"/srv/f/same => stays: it was there before",
 		"/srv/f/link => restored: the link to old", "/srv/f/a/b/x => removed: with /srv/f/a/b/, /srv/f/a/\n",
@@ -88,7 +88,7 @@ func keepsData(r *rig) {
 		"user db => stays: it owns /srv/db", "group db => stays: user db is in it",
 		"user writer => stays: it owns /home/writer")
 	r.expect("stat -c '%U %a' /srv/db; ls /srv/db; cat /home/writer/.profile", "db 700\ntable\nmine")
-	r.muster("host", "install", host, "data", "--wait")
+	r.muster("app", "install", "data", host)
 	r.uninstallAsPredicted("data --purge", "user db => removed", "/srv/db => stays")
 	r.expect("cat /srv/db/table /home/writer/.profile; ! getent passwd db && ! getent group db", "rows\nmine")
 	r.sh("rm -r /srv/db /home/writer") // later users get the same numbers
@@ -112,10 +112,10 @@ func restoresAccounts(r *rig) {
 func restoresOldPath(r *rig) {
 	r.write("/srv/m/first", "original")
 	r.install(`{"name":"moved","files":[{"name":"f","path":"/srv/m/first"}]}`, "f", "ours")
-	r.muster("application", "update", "moved", "-f", r.local("edit.json", `{"name":"renamed"}`))
+	r.muster("app", "edit", "moved", "-f", r.local("edit.json", `{"name":"renamed"}`), "--detach")
 	for _, path := range []string{"/srv/m/sub/second", "/srv/m/sub/second/third"} {
-		r.muster("file", "update", "f", "--application", "renamed", "-f",
-			r.local("edit.json", `{"path":"`+path+`"}`), "--wait")
+		r.muster("api", "PUT", "organizations/{org}/applications/renamed/files/f", "-f",
+			r.local("edit.json", `{"path":"`+path+`"}`))
 		r.expect("cat /srv/m/first "+path, "originalours")
 	}
 
@@ -125,8 +125,8 @@ func restoresOldPath(r *rig) {
 
 func leavesUnreached(r *rig) {
 	r.write("/srv/h/a", "original")
-	r.musterFails("host", "install", host, "--wait", r.create(`{"name":"half","files":[{"name":"a","path":"/srv/h/a"},
-		{"name":"b","path":"/srv/h/b","owner":"unknown"},{"name":"c","path":"/srv/h/c"}]}`))
+	r.musterFails("app", "install", r.create(`{"name":"half","files":[{"name":"a","path":"/srv/h/a"},
+		{"name":"b","path":"/srv/h/b","owner":"unknown"},{"name":"c","path":"/srv/h/c"}]}`), host)
 	r.sh("printf B >/srv/h/b; printf C >/srv/h/c")
 	r.uninstallAsPredicted("half", "/srv/h/c => stays: the agent has no record")
 	r.expect("cat /srv/h/*", "originalBC")
@@ -196,7 +196,7 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 	r.behavior("HandsSharedResourcesToRemainingApplication", handsOver)
 	r.behavior("RemovesWhatKilledAgentInstalled", func(r *rig) {
 		r.install(`{"name":"killed","packages":[{"name":"t-dep-kill"},{"name":"t-dep-lib"}]}`)
-		r.muster("host", "uninstall", host, "killed", "--wait")
+		r.muster("app", "uninstall", "killed", host)
 		r.expect("test -d /run/killed;"+installedDebs("t-dep"), "")
 	})
 
@@ -208,7 +208,7 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 	})
 
 	r.behavior("PurgesWhatWasThere", func(r *rig) {
-		r.muster("host", "install", host, "old", "--wait")
+		r.muster("app", "install", "old", host)
 		r.uninstallAsPredicted("old --purge", "package t-old => removed: with its configuration",
 			"/etc/t-old.conf => removed: with package t-old")
 		r.expect("test ! -e /etc/t-old.conf; systemctl is-active t-old || "+installedDebs("t-old"), "inactive")
@@ -248,7 +248,7 @@ func removesPackage(r *rig) {
 func restoresConffiles(r *rig) {
 	r.sh("rm /etc/t-c")
 	r.install(`{"name":"conf","packages":[{"name":"t-conf"}],"files":[{"name":"a","path":"/etc/t-a"},{"name":"b","path":"/etc/t-b"},{"name":"c","path":"/etc/t-c"}]}`)
-	r.muster("host", "package", "update", host, "conf", "t-conf", "--wait")
+	r.muster("patch", host, "--app", "conf", "--package", "t-conf")
 	r.sh("rm /etc/t-b.dpkg-dist") // so that the package must be downloaded
 	r.uninstallAsPredicted("conf", "/etc/t-c => restored: the version of package t-conf")
 	r.expect("cat /etc/t-[abc]; dpkg --verify t-conf;"+installedDebs("t-conf"), "222t-conf=2")
@@ -258,7 +258,7 @@ func handsOver(r *rig) {
 	const shared = `"packages":[{"name":"t-shared"}],"users":[{"name":"both"}],"files":[{"name":"c","path":"/etc/t-shared.conf"}]`
 	r.install(`{"name":"one","services":[{"name":"t-shared","enabled":true}],`+shared+`}`, "c", "one")
 	r.create(`{"name":"two","services":[{"name":"t-shared.service","enabled":true}],`+shared+`}`, "c", "two")
-	r.contains(r.musterFails("host", "install", host, "two", "--wait"), "describe /etc/t-shared.conf differently")
+	r.contains(r.musterFails("app", "install", "two", host), "describe /etc/t-shared.conf differently")
 	r.uninstallAsPredicted("two", "Keep package t-shared as application one describes it")
 	r.expect("id -un both; systemctl is-active t-shared; cat /run/t-shared.conf", "both\nactive\none")
 	r.sh("echo drift >/etc/t-shared.conf")
@@ -270,7 +270,7 @@ func handsOver(r *rig) {
 func replacesPackages(r *rig) {
 	swap := func(name string) []string {
 		return []string{
-			"application", "update", "swap", "-f", r.local("swap.json", `{"packages":[{"name":"`+name+`"}]}`), "--wait",
+			"app", "edit", "swap", "-f", r.local("swap.json", `{"packages":[{"name":"`+name+`"}]}`),
 		}
 	}
 
@@ -280,7 +280,7 @@ func replacesPackages(r *rig) {
 	r.muster(swap("t-dep-lib")...)
 	r.expect(installedDebs("t-dep"), "t-dep-lib=1")
 	r.muster(swap("t-dep-tool")...)
-	r.muster("host", "uninstall", host, "swap", "--wait")
+	r.muster("app", "uninstall", "swap", host)
 	r.expect(installedDebs("t-dep"), "t-dep-lib=1")
 	r.sh("dpkg -P t-dep-lib")
 }
@@ -292,6 +292,6 @@ func showsRefusals(r *rig) {
 	r.contains(r.predicted("install", r.create(`{"name":"rival","packages":[{"name":"t-dep-rival"}]}`)),
 		"would fail", refusal)
 	r.contains(r.predicted("uninstall", "lib"), "would fail", refusal, "user lib => removed")
-	r.contains(r.musterFails("host", "uninstall", host, "lib", "--wait"), refusal)
+	r.contains(r.musterFails("app", "uninstall", "lib", host), refusal)
 	r.expect("getent passwd lib || "+installedDebs("t-dep"), "t-dep-lib=1\nt-dep-tool=1")
 }

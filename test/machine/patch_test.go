@@ -179,6 +179,7 @@ func (f *farm) underLoad() (stop func()) {
 		if err != nil {
 			return false
 		}
+
 		defer resp.Body.Close()
 		_, err = io.Copy(io.Discard, resp.Body)
 		return err == nil && resp.StatusCode == http.StatusOK
@@ -236,8 +237,9 @@ func TestWebServersArePatchedAndRebootedOneAtATime(t *testing.T) {
 
 func listsUpdates(f *farm) {
 	f.waitHosts("updates:unknown", "web1 web2 web3")
-	f.muster("host", "install", "web1",
-		f.create(`{"name":"app","packages":[{"name":"specified","version":"1.0"}]}`), "--wait")
+	f.muster("app", "install",
+		f.create(`{"name":"app","packages":[{"name":"specified","version":"1.0"}]}`),
+		"web1")
 	fix := guest.Deb{
 		Name:    "tls",
 		Version: "1.1",
@@ -250,10 +252,10 @@ func listsUpdates(f *farm) {
 	f.publish()
 
 	f.mirrorDown.Store(true)
-	f.contains(f.musterFails("host", "patch", "web1"), "its updates are unknown", "apt-get update failed")
+	f.contains(f.musterFails("patch", "web1", "--detach"), "its updates are unknown", "apt-get update failed")
 	f.waitHosts("updates:unknown", "web1 web2 web3")
 	f.mirrorDown.Store(false)
-	out := f.muster("host", "patch", "-q", "*", "--security", "--dry-run")
+	out := f.muster("patch", "-l", "*", "--security", "--dry-run")
 	f.t.Log(out)
 	f.contains(out, "the same on 3 hosts", "tls 1.0 -> 1.1")
 	if strings.Contains(out, "worker") {
@@ -261,7 +263,7 @@ func listsUpdates(f *farm) {
 	}
 
 	f.waitHosts("updates:security reboot:no", "web1 web2 web3")
-	f.contains(f.muster("inventory", "package", "list", "--updates", "-o", "csv"),
+	f.contains(f.muster("inventory", "packages", "--updates", "-o", "csv"),
 		"web1,production,specified,1.0,1.1,,pinned", "web2,production,tls,1.0,1.1,true,")
 
 	f.mirrorDown.Store(true)
@@ -272,8 +274,7 @@ func listsUpdates(f *farm) {
 
 func patchesInWaves(f *farm) {
 	stop := f.underLoad()
-	_, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "*", "--security",
-		"--reboot", "if-needed", "--batch", "1", "--wait",
+	_, reboots, err := f.withFirmware(nil, "patch", "-l", "*", "--security", "--reboot", "if-needed", "--batch", "1",
 		"--check", "systemctl is-active web")
 	stop()
 	if err != nil || !slices.Equal(reboots, []int{1, 1, 1}) {
@@ -300,16 +301,16 @@ func patchesWithoutOtherRights(f *farm) {
 	allow(web1, "patch")
 	allow(f.webs[2], "changes")
 	f.waitHosts(`fact.allow:"inventory,patch","inventory,changes"`, "web1 web3")
-	f.contains(f.muster("host", "reboot", "-q", "*", "--dry-run"),
+	f.contains(f.muster("reboot", "-l", "*", "--dry-run"),
 		"production/web3: would fail: the machine does not allow patch")
 
 	const invocation = "systemctl show worker -p InvocationID"
 	before := web1.sh(invocation)
-	f.muster("host", "patch", "web1", "--wait")
+	f.muster("patch", "web1")
 	web1.expect("dpkg-query -W -f '${Version} ' specified worker; "+invocation, "1.0 1.1 "+before)
 	f.contains(f.muster("rollout", "hosts", "-o", "csv"), "worker=1.0,worker=1.1,not needed")
 	f.waitHosts("updates:none document.updates.restart:worker.service", "web1")
-	f.muster("host", "patch", "web1", "--restart", "--reboot", "if-needed", "--wait")
+	f.muster("patch", "web1", "--restart", "--reboot", "if-needed")
 	if web1.sh(invocation) == before {
 		f.t.Error("the stale service was not restarted")
 	}
@@ -325,7 +326,7 @@ func staysUpAfterFailedInstallation(f *farm) {
 	})
 
 	f.publish()
-	out, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "name:web1", "--reboot", "always", "--wait")
+	out, reboots, err := f.withFirmware(nil, "patch", "-l", "name:web1", "--reboot", "always")
 	f.contains(out, "a reboot is pending")
 	if err == nil || reboots[0] != 0 {
 		f.t.Fatalf("the host rebooted %d times: %v", reboots[0], err)
@@ -334,7 +335,7 @@ func staysUpAfterFailedInstallation(f *farm) {
 	f.contains(f.muster("rollout", "hosts", "-o", "csv"), "tls=1.1,tls=1.2,pending")
 	f.waitHosts("reboot:required", "web1")
 	f.webs[0].sh("touch /repaired")
-	if _, reboots, err := f.withFirmware(nil, "rollout", "retry", "--wait"); err != nil || reboots[0] != 1 {
+	if _, reboots, err := f.withFirmware(nil, "rollout", "retry"); err != nil || reboots[0] != 1 {
 		f.t.Fatalf("in the retry, the host rebooted %d times: %v", reboots[0], err)
 	}
 
@@ -343,8 +344,7 @@ func staysUpAfterFailedInstallation(f *farm) {
 
 func stopsAtHostThatStaysDown(f *farm) {
 	web1 := f.webs[0]
-	out, reboots, err := f.withFirmware(web1, "host", "reboot", "-q", "name:web1,web2",
-		"--batch", "1", "--reboot-timeout", "5s", "--wait")
+	out, reboots, err := f.withFirmware(web1, "reboot", "-l", "name:web1,web2", "--batch", "1", "--reboot-timeout", "5s")
 	f.contains(out, "not back from its reboot within 5s", "1 failed, 1 pending")
 	if err == nil || !slices.Equal(reboots, []int{1, 0, 0}) {
 		f.t.Fatalf("the hosts rebooted %v times: %v", reboots, err)

@@ -25,7 +25,7 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 		case b.Kind == "text":
 			r.contains(printed, strings.TrimSpace(b.Text))
 		case strings.Contains(b.Text, "\nmuster "):
-			r.waitMuster([]string{"inventory", "fact", "list", "plugin.reboot.required"}, "false")
+			r.waitMuster([]string{"inventory", "facts", "plugin.reboot.required"}, "false")
 			out, err := r.asAdministrator("sh", "-ec", b.Text).CombinedOutput()
 			if err != nil {
 				t.Fatalf("%s: %v\n%s", b, err, out)
@@ -42,17 +42,17 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 	r.waitDrift(1)
 	r.sh("sed -i s/EUR/CHF/ /etc/shop.json")
 	r.contains(r.waitDrift(2), "plugin.flag", "CHF")
-	r.muster("host", "uninstall", host, "shop", "--wait")
+	r.muster("app", "uninstall", "shop", host)
 	r.sh("test ! -e /etc/shop/flags/checkout; grep USD /etc/shop.json")
 
 	// An application that ships its plugin, with and without an orchestrator.
 	const shipped = `{"name":"shipped","files":[{"name":"p","path":"/etc/muster-agent/collections/shipped","mode":"755"}],
 		"resources":[{"collection":"plugin.shipped","name":"b","attributes":{"percent":"${2+3}"}}]}`
 	script := "<#noparse>" + r.sh("cat /etc/muster-agent/collections/flag") + "</#noparse>"
-	r.contains(r.muster("host", "install", host, r.create(shipped, "p", script), "--dry-run"), "shipped")
-	r.muster("host", "install", host, "shipped", "--wait")
+	r.contains(r.muster("app", "install", r.create(shipped, "p", script), host, "--dry-run"), "shipped")
+	r.muster("app", "install", "shipped", host)
 	r.expect("cat /etc/shop/flags/b", "5")
-	r.muster("host", "uninstall", host, "shipped", "--wait")
+	r.muster("app", "uninstall", "shipped", host)
 	r.sh("test ! -e /etc/shop/flags/b; test ! -e /etc/muster-agent/collections/shipped")
 	r.write("/root/app/definition.json", shipped)
 	r.write("/root/app/files/p", script)
@@ -99,7 +99,7 @@ func TestMisbehavingPluginsHarmNothingElse(t *testing.T) {
 	r.sh("echo drift > /srv/other")
 	r.waitMuster([]string{"drift", "list", host, "-o", "json"},
 		"/srv/other", "printed more than 1 MiB", "wrong response to read", "more than 32 MiB", "SIGSEGV", "supervisor failed")
-	r.waitMuster([]string{"inventory", "fact", "show", host}, "plugin.floods.error", "plugin.lies.error", "debian")
+	r.waitMuster([]string{"host", "facts", host}, "plugin.floods.error", "plugin.lies.error", "debian")
 	r.expect("systemctl show -P NRestarts muster-agent", "0")
 
 	// Without the help of systemd, the plugin's processes end with the agent.
@@ -118,7 +118,7 @@ esac`)
 	r.sh("chmod 755 /etc/muster-agent/collections/tells")
 	r.install(`{"name":"tells","parameters":[{"name":"word","key":"word","value":"sesame","schema":{"secret":true}}],
 		"resources":[{"collection":"plugin.tells","name":"a","attributes":{"word":"${word}"}}]}`)
-	r.contains(r.musterFails("setting", "set", "word", "barley", "--host", host, "--wait"), "from *** to ***")
+	r.contains(r.musterFails("setting", "set", "word", "barley", "--host", host), "from *** to ***")
 }
 
 func TestShippedArchiveAndLinkAreWatchedAndRemoved(t *testing.T) {
@@ -129,33 +129,33 @@ func TestShippedArchiveAndLinkAreWatchedAndRemoved(t *testing.T) {
 		{"collection":"links","name":"current","attributes":{"path":"/srv/shop/current","target":"releases/1"}}]}`, "a", archive)
 	r.sh("rm /srv/shop/current/group; ln -sfn elsewhere /srv/shop/current")
 	r.contains(r.waitDrift(2), "group (missing)", "elsewhere")
-	r.muster("host", "uninstall", host, "shop", "--wait")
+	r.muster("app", "uninstall", "shop", host)
 	r.sh("test ! -e /srv/shop")
 
 	// A new version is unpacked, and a risky one is undone.
 	r.install(`{"name":"next","directories":[{"name":"d","path":"/srv/next"},{"name":"e","path":"/srv/now"}],
 		"files":[{"name":"a","path":"/srv/next.tgz"}],"resources":[`+nextArchive+`]}`, "a", archive)
 	upload := func(content string, flag string) []string {
-		return []string{"file", "upload", "a", r.local("next.tgz", content), "--application", "next", flag}
+		return []string{"app", "edit", "next", "--upload", "a=" + r.local("next.tgz", content), flag, "--detach"}
 	}
 	second := r.guest.MustRun(t, "tar", "cz", "-C", "/", "etc/shells")
 	r.contains(r.muster(upload(second, "--dry-run")...), "depends on /srv/next.tgz")
 	r.muster(upload(second, "--wait")...)
-	r.muster("application", "update", "next", "-f",
-		r.local("edit.json", `{"risky":{"timeout":5,"check":["false"]}}`), "--wait")
+	r.muster("app", "edit", "next", "-f",
+		r.local("edit.json", `{"risky":{"timeout":5,"check":["false"]}}`))
 	r.contains(r.musterFails(upload(archive, "--wait")...), "undone:")
 	r.expect("ls /srv/next/etc", "shells")
 
 	// A link takes the place of a directory.
 	edit := r.local("edit.json", `{"risky":false,"directories":[{"name":"d","path":"/srv/next"}],
 		"resources":[`+nextArchive+`,{"collection":"links","name":"now","attributes":{"path":"/srv/now","target":"next"}}]}`)
-	r.contains(r.muster("application", "update", "next", "-f", edit, "--dry-run"), "created")
-	r.muster("application", "update", "next", "-f", edit, "--wait")
-	if plan := r.muster("host", "uninstall", host, "next", "--dry-run"); strings.Contains(plan, "stays") {
+	r.contains(r.muster("app", "edit", "next", "-f", edit, "--dry-run"), "created")
+	r.muster("app", "edit", "next", "-f", edit)
+	if plan := r.muster("app", "uninstall", "next", host, "--dry-run"); strings.Contains(plan, "stays") {
 		t.Error(plan)
 	}
 
-	r.muster("host", "uninstall", host, "next", "--wait")
+	r.muster("app", "uninstall", "next", host)
 	r.sh("test ! -e /srv/next; test ! -L /srv/now")
 }
 

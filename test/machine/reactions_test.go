@@ -18,7 +18,7 @@ func removesAccounts(r *rig) {
 	r.install(`{"format": 2, "name": "clean", "files": [{"name": "f", "path": "/etc/gone.conf", "ensure": "absent"}],
 		"groups": [{"name": "gone", "ensure": "absent"}, {"name": "team", "ensure": "absent"}], "users": [{"name": "gone", "ensure": "absent"}]}`)
 	r.expect(`cat /etc/passwd /etc/group | grep -c 'gone\|team' || test ! -e /etc/gone.conf`, "0")
-	r.muster("host", "uninstall", host, "clean", "--wait")
+	r.muster("app", "uninstall", "clean", host)
 	r.expect("gpasswd -M $(getent group team | cut -d: -f4 | tr , '\\n' | sort | paste -sd,) team; "+
 		accounts+" && id gone", before)
 }
@@ -36,8 +36,8 @@ func reactsOffline(r *rig) {
 		"handlers": [{"on": ["file://site"], "do": [{"action": "reload", "resource": "service://web"}]}]}`)
 	const process = "systemctl show -p MainPID web"
 	first := r.sh(process)
-	r.muster("setting", "set", "sites", `["a", "b"]`, "--host", host, "--wait")
-	r.muster("setting", "set", "sites", `["b"]`, "--host", host, "--wait")
+	r.muster("setting", "set", "sites", `["a", "b"]`, "--host", host)
+	r.muster("setting", "set", "sites", `["b"]`, "--host", host)
 	r.expect("cat /run/loaded; stat -c %U /tmp/database", "a\nab\nb\ndaemon")
 
 	r.sh("echo edited >/srv/web/b")
@@ -48,8 +48,8 @@ func reactsOffline(r *rig) {
 	r.setConnected(true)
 	r.sh("systemctl restart muster-agent") // without waiting for its back-off
 
-	r.contains(r.musterFails("setting", "set", "sites", `["b", "bad"]`, "--host", host, "--wait"), "it was not changed")
+	r.contains(r.musterFails("setting", "set", "sites", `["b", "bad"]`, "--host", host), "it was not changed")
 	r.expect("ls /srv/web; tail -n +4 /run/loaded; "+process, "b\nb\n"+first)
-	r.muster("host", "uninstall", host, "web", "--wait")
+	r.muster("app", "uninstall", "web", host)
 	r.sh("test -e /tmp/database")
 }

@@ -55,8 +55,8 @@ func startWeek(t *testing.T) *week {
 	w := &week{rig: startNode(t), hosts: map[string]*rig{}}
 	w.site.Org = "acme"
 	w.site.Env = "Prod"
-	w.muster("organization", "create", "acme")
-	w.muster("environment", "create", "Prod")
+	w.muster("org", "create", "acme")
+	w.muster("env", "create", "Prod")
 	w.must(os.MkdirAll(filepath.Join(w.dir, "week/applications"), 0o755))
 	w.local("week/applications/web.yaml", weekWeb)
 	w.local("week/applications/motd.yaml", weekMotd)
@@ -86,7 +86,7 @@ func (w *week) enroll(name string) {
 // apply writes muster.yaml and applies the site.
 func (w *week) apply(settings, role string, flags ...string) (string, error) {
 	w.local("week/muster.yaml", fmt.Sprintf(weekSite, settings, role))
-	return w.tryMuster(append([]string{"apply", "-f", "week", "--prune", "--yes"}, flags...)...)
+	return w.tryMuster(append([]string{"apply", "week", "--prune", "--yes", "--detach"}, flags...)...)
 }
 
 func (w *week) mustApply(settings, role string, flags ...string) {
@@ -118,15 +118,15 @@ func TestHeldAndCanceledValuesNeverReachOtherMachines(t *testing.T) {
 
 	rollout := regexp.MustCompile(`\b[0-9a-f]{12}\b`).FindString(out)
 	revision := regexp.MustCompile(`Revision (\d+)`).FindStringSubmatch(out)[1]
-	w.muster("setting", "set", "text", "news", "-E", "Prod", "--wait")
+	w.muster("setting", "set", "text", "news", "--env", "Prod")
 	w.enroll("p3")
 	w.expectHost("p1", "T1 bad w0", "news", 2)
 	w.expectHost("p2", "T1 v1 w0", "news", 1)
 	w.expectHost("p3", "T1 v1 w0", "news", 1)
 
 	// After the cancel, another setting is delivered alone, and the site cannot bring the value back by accident.
-	w.muster("rollout", "cancel", rollout)
-	w.muster("setting", "set", "w", "w1", "--host", "p2", "--wait")
+	w.muster("rollout", "cancel", rollout, "--detach")
+	w.muster("setting", "set", "w", "w1", "--host", "p2")
 	w.expectHost("p2", "T1 v1 w1", "news", 1)
 	if out, err = w.apply("v: bad", web, "--wait"); err == nil || !strings.Contains(out, "--override "+revision) {
 		t.Fatalf("the canceled value was not refused: %v\n%s", err, out)
@@ -158,7 +158,7 @@ func TestTidyingASiteRunsNothingOnItsMachines(t *testing.T) {
 	w := startWeek(t)
 	w.enroll("p1")
 	w.mustApply("v: v1", `web: {hosts: "label.tier:web", applications: [web]}`, "--wait")
-	w.muster("setting", "set", "token", "s3cret", "--host", "p1", "--application", "web", "--wait")
+	w.muster("setting", "set", "token", "s3cret", "--host", "p1", "--app", "web")
 	expectUntouched := func() {
 		t.Helper()
 		w.expectHost("p1", "T1 v1 w0", "hello", 1)
@@ -174,10 +174,10 @@ func TestTidyingASiteRunsNothingOnItsMachines(t *testing.T) {
 
 	// A typo in the selector is corrected before the window opens.
 	closed := strings.ToLower(time.Now().UTC().AddDate(0, 0, 3).Format("Mon")) + " 02:00-03:00 UTC"
-	w.muster("rollout", "default", "-E", "Prod", "--window", closed)
-	w.muster("host", "role", "update", "front", "-q", "label.tier:wbe")
-	w.muster("host", "role", "update", "front", "-q", "label.tier:web")
-	w.muster("rollout", "default", "-E", "Prod", "--window", "00:00-24:00", "--emergency", "open the window")
+	w.muster("env", "gates", "Prod", "--window", closed)
+	w.muster("role", "edit", "front", "-l", "label.tier:wbe", "--detach")
+	w.muster("role", "edit", "front", "-l", "label.tier:web", "--detach")
+	w.muster("env", "gates", "Prod", "--window", "00:00-24:00", "--emergency", "open the window")
 	w.wait("the rollouts to end", func() error {
 		if open := w.muster("rollout", "list", "--state", "open", "-o", "name"); strings.TrimSpace(open) != "" {
 			return fmt.Errorf("open rollouts: %s", open)

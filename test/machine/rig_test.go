@@ -94,8 +94,8 @@ func startNodes(t *testing.T, nodes int, serverArgs ...string) *rig {
 		_ = r.site.Stop()
 	})
 
-	r.muster("organization", "create", r.site.Org)
-	r.muster("environment", "create", r.site.Env)
+	r.muster("org", "create", r.site.Org)
+	r.muster("env", "create", r.site.Env)
 	return r
 }
 
@@ -134,8 +134,8 @@ func (r *rig) asAdministrator(args ...string) *exec.Cmd {
 	cmd.Dir = r.dir
 	cmd.Env = []string{
 		"PATH=" + r.bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir,
-		"MUSTER_API=" + cmp.Or(r.api, r.site.Nodes[0].API()), "MUSTER_USER=admin",
-		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org,
+		"MUSTER_SERVER=" + cmp.Or(r.api, r.site.Nodes[0].API()), "MUSTER_USER=admin",
+		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORG=" + r.site.Org,
 		"MUSTER_ENVIRONMENT=" + r.site.Env,
 	}
 
@@ -185,9 +185,9 @@ func (r *rig) create(doc string, files ...string) string {
 	r.t.Helper()
 	var app struct{ Name string }
 	r.must(json.Unmarshal([]byte(doc), &app))
-	r.muster("application", "create", "-f", r.local("application.json", doc))
+	r.muster("app", "create", "-f", r.local("application.json", doc))
 	for i := 0; i < len(files); i += 2 {
-		r.muster("file", "upload", files[i], r.local("content", files[i+1]), "--application", app.Name)
+		r.muster("app", "edit", app.Name, "--upload", files[i]+"="+r.local("content", files[i+1]), "--detach")
 	}
 
 	return app.Name
@@ -196,7 +196,7 @@ func (r *rig) create(doc string, files ...string) string {
 // install creates an application and installs it on the host.
 func (r *rig) install(doc string, files ...string) {
 	r.t.Helper()
-	r.muster("host", "install", host, r.create(doc, files...), "--wait")
+	r.muster("app", "install", r.create(doc, files...), host)
 }
 
 // sh runs a script in the guest and returns its output without surrounding space. Each command must succeed.

@@ -11,12 +11,12 @@ import (
 // undone a short one.
 func (r *rig) setRisky(app, mark string) {
 	r.t.Helper()
-	r.muster("application", "update", app, "-f", r.local("risky.json", `{"risky":`+mark+`}`), "--wait")
+	r.muster("app", "edit", app, "-f", r.local("risky.json", `{"risky":`+mark+`}`))
 }
 
 // uploadArgs returns the command that uploads new content for an application's file "conf".
 func (r *rig) uploadArgs(app, content string, flags ...string) []string {
-	return append([]string{"file", "upload", "conf", r.local("content", content), "--application", app}, flags...)
+	return append([]string{"app", "edit", app, "--upload", "conf=" + r.local("content", content), "--detach"}, flags...)
 }
 
 // waitUnguarded waits until nothing is left of the last risky change.
@@ -54,7 +54,7 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 		"handlers":[{"on":["_install"],"do":[{"action":"execute","resource":"file://d"}],"risky":{"timeout":5,"undo":["/opt/net/up"]}}]}`,
 		"d", "#!/bin/sh\nip link set eth0 down\necho no way back >&2\nexit 1\n", "u", "#!/bin/sh\nip link set eth0 up\n")
 	r.muster("host", "create", "web2")
-	out = r.musterFails("host", "install", app, "-q", "web*", "--canary", host, "--wait")
+	out = r.musterFails("app", "install", app, "-l", "web*", "--canary", host)
 	r.contains(out, "undone: task 2 failed", "no way back", "run `/opt/net/up`", "stopped", "1 failed, 1 pending")
 	r.sh("test ! -e /opt/net")
 }
@@ -70,7 +70,7 @@ func TestRiskyFirewallChangeIsUndone(t *testing.T) {
 	before := r.sh(show)
 
 	r.setRisky("out", `{"timeout":5}`) // the established connection survives the removal of the rule
-	r.contains(r.musterFails("host", "uninstall", host, "out", "--wait"),
+	r.contains(r.musterFails("app", "uninstall", "out", host),
 		"undone: the agent did not reach the bus again", "firewall rule set out")
 	r.expect(show, before)
 
@@ -95,14 +95,15 @@ func TestRiskyChangeOfAgentIsUndone(t *testing.T) {
 
 	app := r.create(`{"name":"unit","risky":{"timeout":5},"services":[{"name":"muster-agent","enabled":true}],
 		"files":[{"name":"d","path":"/etc/systemd/system/muster-agent.service.d/d.conf"}]}`, "d", "[Service]\nExecStart=\nExecStart=sleep infinity\n")
-	r.contains(r.musterFails("host", "install", host, app, "--wait"), "undone: the agent stopped")
+	r.contains(r.musterFails("app", "install", app, host), "undone: the agent stopped")
 	r.waitUnguarded()
 
 	r.muster(r.uploadArgs("agent", good, "--wait")...) // any other edit would try the undone content again
 	r.setRisky("agent", `{"timeout":3600}`)
 	r.muster(r.uploadArgs("agent", "worse: 1")...)
 	r.waitSh("journalctl -u muster-agent | grep -q worse")
-	r.contains(r.muster("change", "list", "--host", host, "-o", "json"), "it is risky", "within 3600 s")
+	r.contains(r.muster("rollout", "list", "--host", host, "-o", "json", "--state", "open"), "it is risky",
+		"within 3600 s")
 	r.guest.Reboot(t)
 	r.waitMuster([]string{"host", "timeline", host}, "undone: the machine was restarted")
 	r.expect("cat /etc/muster-agent/agent.yaml", good)
@@ -116,14 +117,14 @@ func TestRiskyChangeNeedsItsCheck(t *testing.T) {
 		"files":[{"name":"conf","path":"/srv/conf"},{"name":"load","path":"/srv/load","mode":"755"}],
 		"handlers":[{"on":["v"],"do":[{"action":"update","resource":"file://conf"},{"action":"execute","resource":"file://load"}]}]}`,
 		"conf", "${v}\n", "load", "#!/bin/sh\ncat /srv/conf >> /loaded\n")
-	r.muster("host", "install", host, app)
+	r.muster("app", "install", app, host, "--detach")
 	r.waitSh("test -e /asked")
 	r.sh("systemctl kill -s KILL --kill-whom=main muster-agent; touch /healthy")
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
 
 	r.setRisky(app, `{"timeout":5,"check":["sh","-c","cat /srv/conf; exit 3"]}`)
-	r.muster("host", "reapply", host, "--wait") // it changes nothing, so nothing is checked
-	r.contains(r.musterFails("setting", "set", "v", "bad", "--host", host, "--wait"),
+	r.muster("host", "reapply", host) // it changes nothing, so nothing is checked
+	r.contains(r.musterFails("setting", "set", "v", "bad", "--host", host),
 		"undone: the check", "then: run /srv/load")
 	r.expect("cat /srv/conf /loaded", "good\nbad\ngood")
 
@@ -154,6 +155,6 @@ func TestRiskyChangeIsUndoneOnFullDisk(t *testing.T) {
 		mount --bind /srv/state /var/lib/muster-agent; echo old >/srv/conf; systemctl start muster-agent`)
 	app := r.create(
 		`{"name":"app","risky":{"timeout":5,"check":["cp","/dev/zero","/srv/filler"]},"files":[{"name":"conf","path":"/srv/conf"}]}`, "conf", "new")
-	r.contains(r.musterFails("host", "install", host, app, "--wait"), "undone: the check")
+	r.contains(r.musterFails("app", "install", app, host), "undone: the check")
 	r.expect("cat /srv/conf", "old")
 }

@@ -57,8 +57,7 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 
 	stop := lb.sendRequests()
 	var out strings.Builder
-	run := r.net.Command(filepath.Join(r.bin, "muster"), "rollout", "orchestration",
-		"run", "upgrade", "--wait", "--timeout", "20m")
+	run := r.net.Command(filepath.Join(r.bin, "muster"), "rollout", "orchestration", "run", "upgrade", "--timeout", "20m")
 	run.Env = r.asAdministrator().Env
 	run.Stdout = &out
 	run.Stderr = &out
@@ -90,7 +89,7 @@ func (r *rig) startRollingUpgrade(repo *guest.Repo) (lb *rig, webs []*rig) {
 	r.site.Org = "acme"
 	r.site.Env = "Prod"
 	r.must(os.CopyFS(filepath.Join(r.dir, "site"), os.DirFS("../../examples/rolling-upgrade")))
-	r.muster("apply", "-f", "site", "--wait")
+	r.muster("apply", "site")
 	enroll := func(name, role string) *rig {
 		on := *r
 		on.guest = guest.Boot(r.t, guest.Options{Network: r.net, Hostname: name})

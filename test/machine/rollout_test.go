@@ -20,19 +20,19 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	r.must(err)
 	r.startAgent(token)
 	r.waitMuster([]string{"host", "show", "web2", "-o", "wide"}, "READY")
-	r.muster("host", "install", "web2", "shop", "--wait")
+	r.muster("app", "install", "shop", "web2")
 	const observe = "cat /etc/shop.sh; systemctl show shop -p ActiveState -p InvocationID"
 	untouched := r.sh(observe)
 
-	out := r.musterFails("file", "upload", "conf", r.local("broken", "exec sleep (\n"),
-		"--application", "shop", "--canary", host, "--wait")
+	out := r.musterFails("app", "edit", "shop", "--upload", "conf="+r.local("broken", "exec sleep (\n"),
+		"--canary", host)
 	t.Log(out)
 	r.contains(out, "the canary failed", "1 failed, 1 pending", "shop")
 	canary.sh("! systemctl is-active shop")
 	r.expect(observe, untouched)
-	r.contains(r.muster("change", "show", "1", "--host", host, "-o", "jsonpath={.tasks[0].ended}"), "+0000")
+	r.contains(r.muster("rollout", "show", "1", "--host", host, "-o", "jsonpath={.tasks[0].ended}"), "+0000")
 
-	r.muster("rollout", "revert", regexp.MustCompile(`[0-9a-f]{12}`).FindString(out), "--wait")
+	r.muster("revert", regexp.MustCompile(`[0-9a-f]{12}`).FindString(out), "--yes")
 	canary.expect("systemctl is-active shop", "active")
 	r.expect(observe, untouched)
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
@@ -40,7 +40,7 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 
 	canary.sh("chmod 600 /etc/shop.sh")
 	r.waitDrift(1)
-	r.muster("drift", "reapply", "applications/shop/files/conf", "-q", "app:shop", "--wait")
+	r.muster("drift", "reapply", "applications/shop/files/conf", "-l", "app:shop")
 	t.Log(r.waitMuster([]string{"host", "timeline", host},
 		"Edit file /etc/shop.sh of application shop, by admin", "failed", "reverted rollout",
 		"/etc/shop.sh of application shop has drifted", "/etc/shop.sh of application shop is in sync again"))

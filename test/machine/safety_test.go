@@ -13,11 +13,11 @@ func TestLocalUserGainsNothing(t *testing.T) {
 	r.behavior("ByExchangingScript", func(r *rig) {
 		r.install(`{"name":"script","files":[{"name":"s","path":"/home/eve/run","owner":"root","mode":"755"}],
 			"handlers":[{"name":"go","do":[{"action":"execute","resource":"file://s"}]}]}`, "s", "#!/bin/sh\necho ours >>/ran\n")
-		r.muster("host", "run-handler", host, "script", "go", "--wait")
+		r.muster("app", "run-handler", "script", "go", host)
 		r.write("/home/eve/evil", "#!/bin/sh\necho evil >>/ran\n")
 		for _, exchange := range []string{"cp", "ln -s"} {
 			r.sh("cd /home/eve; chmod 755 evil; su eve -c 'rm -f run; " + exchange + " evil run'")
-			r.contains(r.musterFails("host", "run-handler", host, "script", "go", "--wait"), "was not run: unsafe path")
+			r.contains(r.musterFails("app", "run-handler", "script", "go", host), "was not run: unsafe path")
 		}
 
 		r.expect("cat /ran", "ours")
@@ -32,19 +32,19 @@ func TestLocalUserGainsNothing(t *testing.T) {
 		r.expect("stat -c '%U:%G %a' /srv/t/secret /home/eve/setuid", "root:root 600\nroot:root 755")
 		r.sh("test $(stat -c %i /srv/t/open) != " + inode) // eve may have it open
 		r.expect("du -sm /var/lib/muster-agent/originals | cut -f1", "1")
-		r.muster("host", "uninstall", host, "planted", "--wait")
+		r.muster("app", "uninstall", "planted", host)
 		r.expect("stat -c '%U %s' /srv/t/holes", "eve 33554432")
 	})
 
 	r.behavior("ByRedirectingHome", func(r *rig) {
 		r.sh("su eve -c 'ln -s /etc ~/homes'")
 		app := r.create(`{"name":"home","users":[{"name":"worker","home":"/home/eve/homes/worker"}]}`)
-		r.contains(r.musterFails("host", "install", host, app, "--wait"), "unsafe path")
+		r.contains(r.musterFails("app", "install", app, host), "unsafe path")
 		r.sh("test ! -e /etc/worker")
 
 		// The link could come after the check.
 		app = r.create(`{"name":"race","users":[{"name":"racer","home":"/home/eve/later/racer"}]}`)
-		r.contains(r.musterFails("host", "install", host, app, "--wait"), "unsafe path", "createHome")
+		r.contains(r.musterFails("app", "install", app, host), "unsafe path", "createHome")
 	})
 }
 
@@ -60,8 +60,8 @@ func TestApplicationsShareResourcesUnderDifferentNames(t *testing.T) {
 	}
 
 	for first, last := range map[string]string{"real": "alias", "alias": "real"} {
-		r.muster("host", "install", host, "real", "--wait")
-		r.muster("host", "install", host, "alias", "--wait")
+		r.muster("app", "install", "real", host)
+		r.muster("app", "install", "alias", host)
 		r.uninstallAsPredicted(first, "t-old => stays: it is also declared as /", "stays: it is also declared as "+last)
 		r.expect("systemctl is-active real; cat /lib/t-old /lib/t-dir/new", "active\n"+last+last)
 		r.waitDrift(0)
@@ -70,9 +70,10 @@ func TestApplicationsShareResourcesUnderDifferentNames(t *testing.T) {
 			"inactive\ndisabled\noriginal")
 	}
 
-	r.muster("host", "install", host, "real", "--wait")
-	r.muster("file", "update", "o", "--application", "real", "-f", r.local("edit.json", `{"path":"/lib/t-old"}`), "--wait")
+	r.muster("app", "install", "real", host)
+	r.muster("api", "PUT", "organizations/{org}/applications/real/files/o", "-f",
+		r.local("edit.json", `{"path":"/lib/t-old"}`))
 	r.expect("cat /lib/t-old", "real")
-	r.muster("host", "uninstall", host, "real", "--wait")
+	r.muster("app", "uninstall", "real", host)
 	r.expect("cat /lib/t-old", "original")
 }

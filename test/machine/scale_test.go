@@ -105,7 +105,7 @@ func (h *largeHost) describe(app int) string {
 	var archive strings.Builder
 	w := tar.NewWriter(&archive)
 	h.must(errors.Join(w.AddFS(files), w.Close()))
-	h.muster("application", "tree", "upload", "t", h.local("t.tar", archive.String()), "--application", name)
+	h.muster("app", "edit", name, "--upload-tree", "t="+h.local("t.tar", archive.String()), "--detach")
 	return name
 }
 
@@ -147,9 +147,9 @@ func (h *largeHost) change(app string, kills int, command ...string) {
 
 		h.waitSh("! pgrep -f '/" + app + "/[s]cript'")
 		if strings.Contains(h.sh("cat /srv/runs || true"), app) {
-			h.muster("change", "delete", strconv.Itoa(c.OrderNum), "--host", host)
+			h.muster("rollout", "dismiss", strconv.Itoa(c.OrderNum), "--host", host)
 		} else {
-			h.change(app, 0, "change", "retry", strconv.Itoa(c.OrderNum), "--host", host)
+			h.change(app, 0, "rollout", "retry", strconv.Itoa(c.OrderNum), "--host", host, "--detach")
 		}
 	}
 }

@@ -146,7 +146,7 @@ func (c *running) alive(n int) {
 func (r *sessionRig) newestSession() model.HostSession {
 	r.t.Helper()
 	var all []model.HostSession
-	r.must(json.Unmarshal([]byte(r.muster("host", "session", "list", "--limit", "1", "-o", "json")), &all))
+	r.must(json.Unmarshal([]byte(r.muster("session", "list", "--limit", "1", "-o", "json")), &all))
 	return all[0]
 }
 
@@ -182,7 +182,7 @@ printf 'rename big moved\nget moved back\n' | sftp -F ssh_config -b - deploy@HOS
 rsync -ae 'ssh -F ssh_config' tree/ deploy@HOST:tree/
 ssh -F ssh_config deploy@HOST 'cat tree/a/big; cmp - moved' < big | cmp - big`, 0)
 	r.client("scp -F ssh_config big deploy@HOST:/root/big", 1, "Permission denied")
-	r.contains(r.muster("host", "session", "play", r.newestSession().ID), "[sftp: write /root/big]")
+	r.contains(r.muster("session", "play", r.newestSession().ID), "[sftp: write /root/big]")
 	r.expect("stat -c %U /home/deploy/moved; ls /root", "deploy")
 	r.client(`export LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ANSIBLE_SSH_COMMON_ARGS="-F $PWD/ssh_config" ANSIBLE_SSH_ARGS="-o ControlMaster=auto -o ControlPersist=2s"
 export ANSIBLE_SSH_CONTROL_PATH_DIR=$(mktemp -d) ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3; trap 'rm -r $ANSIBLE_SSH_CONTROL_PATH_DIR' EXIT
@@ -193,12 +193,12 @@ ansible all -i ./inventory -u root -m copy -a 'content=hello dest=/etc/by-ansibl
 ssh -F ssh_config -o KnownHostsCommand=none -o UserKnownHostsFile=wrong root@HOST touch /reached`, 255, "Host key verification failed")
 	r.sh("test ! -e /reached")
 
-	r.contains(r.muster("host", "logs", host, "-u", "muster-agent"), "opened a session")
+	r.contains(r.muster("logs", host, "-u", "muster-agent"), "opened a session")
 	logs := r.background("muster", "host", "logs", host, "-f", "-n", "1")
 	r.waitSh("pgrep -x journalctl")
 	r.sh("echo a new line | systemd-cat")
 	logs.expect("a new line")
-	r.muster("host", "session", "kill", r.newestSession().ID)
+	r.muster("session", "kill", r.newestSession().ID)
 	logs.expect("killed by admin")
 	r.waitSh("! pgrep -x journalctl")
 }
@@ -220,7 +220,7 @@ func (r *sessionRig) forwardPorts() {
 		return errors.Join(err, lacks(string(out), "deploy:x:"))
 	})
 
-	r.muster("host", "session", "kill", r.newestSession().ID)
+	r.muster("session", "kill", r.newestSession().ID)
 	r.client("ssh -F ssh_config -W "+r.guest.Address+":8080 deploy@HOST", 255, "session-forward")
 	r.client("ssh -F ssh_config -o ExitOnForwardFailure=yes -R 9000:localhost:22 deploy@HOST true",
 		255, "remote port forwarding failed")
@@ -232,12 +232,12 @@ func (r *sessionRig) forwardPorts() {
 func (r *sessionRig) createUser(name, group, org string) string {
 	password := r.local("password", "a long password")
 	r.muster("user", "create", name, "--new-password-file", password)
-	r.client("muster group add "+group+" "+name+" -O "+org, 0)
+	r.client("muster group add "+group+" "+name+" --org "+org, 0)
 	return "--user " + name + " --password-file " + password
 }
 
 func (r *sessionRig) checkRights() {
-	r.muster("organization", "create", "rival")
+	r.muster("org", "create", "rival")
 	user := r.createUser("uwe", "users", r.site.Org)
 	auditor := r.createUser("aude", "deployers", r.site.Org)
 	rival := r.createUser("rita", "admin", "rival")
@@ -247,19 +247,19 @@ func (r *sessionRig) checkRights() {
 	id := r.newestSession().ID
 	r.client("muster ssh root@web1 "+auditor+" touch /reached", 255, "do not allow")
 	r.client("muster ssh --stdio root@web1 "+rival, 1, "no organization")
-	for _, flags := range []string{auditor, rival + " -O rival"} {
-		r.client("muster host session play "+id+" "+flags, 1, "no session")
-		r.client("muster host session kill "+id+" "+flags, 1, "no session")
-		r.client("muster host session list -o json "+flags, 0, "[]")
+	for _, flags := range []string{auditor, rival + " --org rival"} {
+		r.client("muster session play "+id+" "+flags, 1, "no session")
+		r.client("muster session kill "+id+" "+flags, 1, "no session")
+		r.client("muster session list -o json "+flags, 0, "[]")
 	}
 
-	r.client("muster host session play "+id+" "+user, 77, "group admin")
+	r.client("muster session play "+id+" "+user, 77, "group admin")
 	r.client("muster group remove users uwe", 0)
 	removed := time.Now()
 	shell.expect("lost the permission")
 	r.t.Logf("the session ended %s after the user was removed", time.Since(removed))
 	r.waitSh("! pgrep -f '^sleep (1234|4321)|^-bash'; test ! -e /reached")
-	r.contains(r.muster("log", "audit", "--actor", "uwe", "-o", "json"), "session "+id+" as deploy")
+	r.contains(r.muster("audit", "list", "--actor", "uwe", "-o", "json"), "session "+id+" as deploy")
 }
 
 func (r *sessionRig) requireKeys() {
@@ -286,7 +286,7 @@ func (r *sessionRig) surviveFailures() {
 	}
 
 	shell := r.shell("root")
-	r.muster("machine", "upgrade-agent", host, "--wait")
+	r.muster("agent", "upgrade", host)
 	shell.alive(1)
 	r.sh("systemctl restart muster-agent")
 	shell.alive(2)
@@ -331,12 +331,12 @@ func (r *sessionRig) recordReboot() {
 	r.client("grep -rl 'reboot -f' "+r.site.Nodes[2].Dir+"/data/recordings", 1)
 	r.site.Nodes[2].Kill()
 	r.api = r.site.Nodes[1].API() // it has no copy
-	r.waitMuster([]string{"host", "session", "play", s.ID}, "echo x; reboot -f")
-	out := r.client("export LC_ALL=C.UTF-8; muster host session play --cast "+s.ID+
+	r.waitMuster([]string{"session", "play", s.ID}, "echo x; reboot -f")
+	out := r.client("export LC_ALL=C.UTF-8; muster session play --cast "+s.ID+
 		" > s.cast; script -qec 'asciinema play -i 0.01 s.cast' /dev/null", 0, "echo x; reboot -f", "x\r")
 	if strings.Contains(out, "typed-in-secret") {
 		r.t.Errorf("the recording has the password:\n%s", out)
 	}
 
-	r.client("MUSTER_ENVIRONMENT= muster log audit --secrets -o json", 0, "sessions/"+s.ID+"/recording")
+	r.client("MUSTER_ENVIRONMENT= muster audit list --secrets -o json", 0, "sessions/"+s.ID+"/recording")
 }

@@ -23,8 +23,8 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 	r := startNode(t)
 	r.site.Org = "acme"
 	r.site.Env = "Prod"
-	r.muster("organization", "create", "acme")
-	r.muster("environment", "create", "Prod")
+	r.muster("org", "create", "acme")
+	r.muster("env", "create", "Prod")
 	r.must(os.CopyFS(filepath.Join(r.dir, "shop"), os.DirFS("../../examples/shop")))
 	repo := guest.NewRepo(t)
 	repo.Fetch(t, "nginx", "haproxy", "sudo")
@@ -45,22 +45,22 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 		enroll(name, "web")
 	}
 
-	r.muster("apply", "-f", "shop", "--wait")
+	r.muster("apply", "shop")
 	lb.expect("grep -c 'server Prod:web' /etc/haproxy/haproxy.cfg", "3")
 	r.wait("the health checks of HAProxy", func() error { return lb.balances("web1", "web2", "web3") })
 	lb.expect("su ops -c 'sudo -n id -u' 2>/dev/null", "0")
-	if out := r.muster("apply", "-f", "shop", "--wait") +
-		r.muster("diff", "shop", "--detailed-exitcode"); strings.Contains(out, "updated") {
+	if out := r.muster("apply", "shop") +
+		r.muster("plan", "shop", "--detailed-exitcode"); strings.Contains(out, "updated") {
 		t.Errorf("the second apply wrote: %s", out)
 	}
 
 	web4 := enroll("web4", "web")
 	r.wait("web4 to be a backend", func() error { return lb.balances("web1", "web2", "web3", "web4") })
-	r.muster("host", "label", "web4", "role-", "--wait")
+	r.muster("host", "label", "web4", "role-")
 	web4.sh("test ! -e /usr/sbin/nginx; id ops")
 	lb.waitSh("if grep web4 /etc/haproxy/haproxy.cfg; then exit 1; fi")
 	r.wait("the other backends", func() error { return lb.balances("web1", "web2", "web3") })
-	r.muster("apply", "-f", "shop", "--wait")
+	r.muster("apply", "shop")
 }
 
 // balances returns an error unless the guest answers on port 80 with the pages of exactly these hosts.
@@ -88,6 +88,7 @@ func (r *rig) page() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	defer conn.Close()
 
 	if _, err := io.WriteString(conn, "GET / HTTP/1.0\r\nHost: shop.example.org\r\n\r\n"); err != nil {
@@ -98,6 +99,7 @@ func (r *rig) page() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	return strings.TrimSpace(string(body)), err

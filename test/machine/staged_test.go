@@ -24,9 +24,9 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	r := startNode(t)
 	r.site.Org = "acme"
 	r.site.Env = "Prod"
-	r.muster("organization", "create", "acme")
-	r.muster("environment", "create", "Prod")
-	r.muster("environment", "create", "Staging")
+	r.muster("org", "create", "acme")
+	r.muster("env", "create", "Prod")
+	r.muster("env", "create", "Staging")
 	r.must(os.CopyFS(filepath.Join(r.dir, "site"), os.DirFS("../../examples/staged")))
 	repo := guest.NewRepo(t)
 	repo.Fetch(t, "nginx", "haproxy", "postgresql-15", "postgresql-client")
@@ -39,8 +39,8 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	r.enrollIn(repo, "Prod", "web2", "web")
 	r.enrollIn(repo, "Prod", "web3", "spare")
 
-	r.muster("apply", "-f", "site", "--wait")
-	r.muster("promote", "Prod", "--yes", "--wait")
+	r.muster("apply", "site")
+	r.muster("promote", "Prod", "--yes")
 	r.wait("the first release", func() error { return lb.balances("web1 1.0", "web2 1.0") })
 	db.expect(migrationsQuery, "1")
 	stop := lb.sendRequests()
@@ -48,21 +48,21 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	// The revert below has a precision of seconds, and applying takes longer than that.
 	before := time.Now().Add(time.Second).UTC().Format(time.RFC3339)
 	r.editSite(`release: "1.0"`, `release: "2.0"`, "schema: 1", "schema: 2")
-	r.muster("apply", "-f", "site", "--wait")
+	r.muster("apply", "site")
 	stagingDB.expect(migrationsQuery, "1\n2")
 	db.expect(migrationsQuery, "1")
 
-	r.muster("promote", "Prod", "--yes", "--wait")
+	r.muster("promote", "Prod", "--yes")
 	r.expectOneHostAtATime()
 	r.wait("the second release", func() error { return lb.balances("web1 2.0", "web2 2.0") })
 	db.expect(migrationsQuery, "1\n2")
 
 	r.editSite("\nroles:", "\nhosts:\n  Prod/web1: {labels: {role: spare}}\n  Prod/web3: {labels: {role: web}}\n\nroles:")
-	r.muster("apply", "-f", "site", "--wait")
+	r.muster("apply", "site")
 	web1.sh("test ! -e /usr/sbin/nginx")
 	r.wait("the moved role", func() error { return lb.balances("web2 2.0", "web3 2.0") })
 
-	r.muster("revert", "-E", "Prod", "--to", before, "--yes", "--wait")
+	r.muster("revert", "--env", "Prod", "--to", before, "--yes")
 	r.wait("the first release again", func() error { return lb.balances("web1 1.0", "web2 1.0") })
 	stop()
 	db.expect(migrationsQuery, "1\n2")
@@ -98,11 +98,11 @@ func (r *rig) enrollIn(repo *guest.Repo, env, name, role string) *rig {
 	on.guest = guest.Boot(r.t, guest.Options{Network: r.net, Hostname: name})
 	repo.Use(r.t, on.guest)
 	on.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test")
-	create := r.asAdministrator("muster", "enroll-token", "create", "-E", env, "--token-only", "--label", "role="+role)
+	create := r.asAdministrator("muster", "enroll-token", "create", "--env", env, "--token-only", "--label", "role="+role)
 	token, err := create.Output()
 	r.must(err)
 	on.startAgent(r.local("token", string(token)))
-	r.waitMuster([]string{"host", "show", name, "-E", env, "-o", "wide"}, "READY")
+	r.waitMuster([]string{"host", "show", name, "--env", env, "-o", "wide"}, "READY")
 	return &on
 }
 

@@ -16,11 +16,11 @@ func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 		"site", "listen ${port}\npassword ${pw}\none\ntwo\n")
 	r.waitMuster(show, "READY", "IN_SYNC")
 
-	r.muster("setting", "set", "port", "81", "--wait") // no handler names it
+	r.muster("setting", "set", "port", "81") // no handler names it
 	r.expect("head -1 /etc/nginx/site.conf", "listen 81")
 
-	r.muster("setting", "set", "port", "82", "--no-handlers")
-	r.muster("setting", "set", "pw", "hunter2", "--no-handlers")
+	r.muster("setting", "set", "port", "82", "--no-handlers", "--detach")
+	r.muster("setting", "set", "pw", "hunter2", "--no-handlers", "--detach")
 	r.contains(r.muster(show...), "READY", "NOT_APPLIED")
 	behind := r.muster(list...)
 	r.contains(behind, "/etc/nginx/site.conf: not applied: content changed",
@@ -42,7 +42,7 @@ func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 	r.muster(strings.Fields(command)...)
 	r.waitMuster(show, "READY", "IN_SYNC")
 
-	events := r.muster("log", "events")
+	events := r.muster("events")
 	r.contains(events, "web1 NOT_APPLIED: ", "web1 DRIFTED: "+sentence,
 		"web1 CANNOT_BE_CHECKED: /etc/nginx/site.conf: cannot be checked: a directory")
 	if all := behind + drift + events; strings.Contains(all, "hunter") {
@@ -51,10 +51,10 @@ func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 
 	// The same command completes an uninstall that never reached the machine.
 	r.sh("systemctl stop muster-agent")
-	r.muster("host", "reapply", host, "web", "site") // keeps the next change from being sent
-	r.muster("host", "uninstall", host, "web")
+	r.muster("host", "reapply", host, "web", "site", "--detach") // keeps the next change from being sent
+	r.muster("app", "uninstall", "web", host, "--detach")
 	r.contains(r.muster(show...), "PENDING")
-	r.muster("change", "delete", "5", "--host", host)
+	r.muster("rollout", "dismiss", "5", "--host", host)
 	r.sh("systemctl start muster-agent")
 	r.waitMuster(show, "READY", "NOT_APPLIED")
 	r.muster(strings.Fields(command)...)

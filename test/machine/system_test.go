@@ -37,12 +37,12 @@ func TestSystemSettingsAreWatchedEditedAndRestored(t *testing.T) {
 	r.sh(`sed -i 's/^a first/a edited/' /etc/shop; hostname other; systemctl stop muster-g.timer; sysctl net.ipv4.ip_default_ttl=9
 		touch /srv/first/data; mount -o remount,ro /srv/first; rm /home/app/.ssh/authorized_keys`)
 	r.contains(r.waitDrift(6), "a edited")
-	r.muster("host", "reapply", host, "--wait")
+	r.muster("host", "reapply", host)
 	r.waitDrift(0)
 
 	edited := strings.NewReplacer("first", "second", "^a", "^a ").Replace(app)
-	r.muster("application", "update", "base", "-f", r.local("edit.json", edited), "--wait")
+	r.muster("app", "edit", "base", "-f", r.local("edit.json", edited))
 	r.expect("cat /etc/shop; ls /srv", "a second\nother\nb second\n[s]\nsecond=1\nsecond")
-	r.muster("host", "uninstall", host, "base", "--wait")
+	r.muster("app", "uninstall", "base", host)
 	r.expect(state, before)
 }

@@ -69,7 +69,7 @@ func TestPackageManagerSurvivesStopAndKillOfAgent(t *testing.T) {
 	app := r.create(`{"name":"a","packages":[{"name":"slow"}]}`)
 	result := make(chan error, 1)
 	go func() {
-		_, err := r.tryMuster("host", "install", host, app, "--wait")
+		_, err := r.tryMuster("app", "install", app, host)
 		result <- err
 	}()
 
@@ -107,17 +107,17 @@ func TestUninstallRemovesOwnDependentPackagesButNoOthers(t *testing.T) {
 	} {
 		r.install(`{"name":"` + name + `","packages":[` + list + `]}`)
 		r.sh("dpkg -i /srv/repo/other*")
-		out, _ := r.tryMuster("host", "uninstall", host, name, "--dry-run")
+		out, _ := r.tryMuster("app", "uninstall", name, host, "--dry-run")
 		r.contains(out, "would also remove other;")
 		r.sh("dpkg -r other")
-		r.muster("host", "uninstall", host, name, "--wait")
+		r.muster("app", "uninstall", name, host)
 		r.expect("dpkg-query -W lib tool 2>/dev/null || true", "")
 	}
 
-	r.muster("host", "install", host, "a", "--wait")
+	r.muster("app", "install", "a", host)
 	rival := r.create(`{"name":"c","packages":[{"name":"rival"}]}`)
-	out, _ := r.tryMuster("host", "install", host, rival, "--dry-run")
+	out, _ := r.tryMuster("app", "install", rival, host, "--dry-run")
 	r.contains(out, "would also remove tool;")
-	r.contains(r.musterFails("host", "install", host, rival, "--wait"), "would also remove tool;")
+	r.contains(r.musterFails("app", "install", rival, host), "would also remove tool;")
 	r.sh("dpkg -s tool")
 }

@@ -14,7 +14,7 @@ func TestWhatCannotBeCheckedIsReported(t *testing.T) {
 	r.contains(r.muster("host", "show", host, "-o", "wide"), "ERROR")
 
 	r.sh("cd /srv/g; rmdir a; useradd gone; rm s d")
-	r.muster("host", "reapply", host, "--wait")
+	r.muster("host", "reapply", host)
 	r.waitDrift(0)
 }
 
@@ -49,8 +49,9 @@ func TestAgentWithFullStateDirectorySaysSo(t *testing.T) {
 	r.sh(`systemctl stop muster-agent; cd /var/lib; cp -a muster-agent saved
 		mount -t tmpfs -o size=1m,mode=700 none muster-agent; cp -a saved/. muster-agent
 		cat /dev/zero > muster-agent/filler || true; systemctl start muster-agent`)
-	r.muster("host", "install", host, r.create(`{"name":"a","files":[{"name":"a","path":"/srv/a"}]}`, "a", "text"))
-	r.waitMuster([]string{"change", "list", "--host", host, "-o", "json"},
+	r.muster("app", "install", r.create(`{"name":"a","files":[{"name":"a","path":"/srv/a"}]}`, "a", "text"),
+		host, "--detach")
+	r.waitMuster([]string{"rollout", "list", "--host", host, "-o", "json", "--state", "open"},
 		"the agent cannot work", "no space left on device")
 	r.contains(r.muster("host", "show", host, "-o", "json"), "ERROR", "make room in its state directory")
 

@@ -189,7 +189,7 @@ func (s *siteRig) start(cfg site.Config) {
 
 	s.site.Org = "acme"
 	s.site.Env = "Dev"
-	s.sh("muster organization create acme; muster environment create Dev")
+	s.sh("muster org create acme; muster env create Dev")
 }
 
 // startAgent starts the agent of the host hv1 on the hypervisor, and waits for its platform.
@@ -230,7 +230,7 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 	s.sh(`muster distribution create debian --setting image=debian.img; muster host create web1 --platform hv1 --distribution debian`)
 
 	// The agent may enroll before the later steps are recorded.
-	t.Log(s.sh("muster machine provision web1 --wait", "check"))
+	t.Log(s.sh("muster machine provision web1", "check"))
 	s.until("muster host show web1 -o wide; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
 	s.until("muster machine console web1", "systemd")
 	s.sh("muster platform machines hv1", "Dev/web1")
@@ -239,7 +239,7 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 
 	s.must(agent.Stop())
 	s.until("muster platform machines hv1", "the hypervisor Dev/hv1 cannot be reached", "is down")
-	s.until("muster machine pause web1 || true; muster host timeline web1", "Dev/hv1 cannot be reached")
+	s.until("muster machine pause web1 --detach || true; muster host timeline web1", "Dev/hv1 cannot be reached")
 	s.must(agent.Start())
 	s.until("muster machine show web1", "PAUSED")
 	s.virsh("resume web1")
@@ -248,7 +248,7 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 		{"pause", "PAUSED", "paused"}, {"resume", "RUNNING", "running"}, {"stop", "STOPPED", "shut off"},
 		{"start", "RUNNING", "running"}, {"off", "STOPPED", "shut off"},
 	} {
-		s.sh("muster machine "+step.action+" web1 --wait; muster machine show web1", step.instance)
+		s.sh("muster machine "+step.action+" web1; muster machine show web1", step.instance)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
 
@@ -268,7 +268,7 @@ func (s *siteRig) checkPublishedClient(t *testing.T) {
 	defer func() { s.t = parent }()
 
 	s.sh(`mkdir .comodit; ln -s ` + source + `/templates .comodit/templates
-		printf '[client]\ndefault_profile = default\n[default]\napi = %s\nusername = admin\npassword = %s\n' $MUSTER_API $(cat $MUSTER_PASSWORD_FILE) >.comoditrc`)
+		printf '[client]\ndefault_profile = default\n[default]\napi = %s\nusername = admin\npassword = %s\n' $MUSTER_SERVER $(cat $MUSTER_PASSWORD_FILE) >.comoditrc`)
 	hosts := func(verb string) string {
 		return fmt.Sprintf("PYTHONPATH=%s /usr/bin/python3 -B %[1]s/comodit hosts %s acme Dev web1", source, verb)
 	}
@@ -282,7 +282,7 @@ func (s *siteRig) checkPublishedClient(t *testing.T) {
 		{"start", "RUNNING"},
 		{"poweroff", "STOPPED"},
 	} {
-		s.until("muster machine operation list -o json", "[]")
+		s.until("muster machine list --operations -o json", "[]")
 		s.sh(hosts("instance " + step[0]))
 		s.until(hosts("instance show"), "State: "+step[1])
 	}
@@ -299,8 +299,8 @@ func (s *siteRig) checkRightsOnHypervisor() {
 	_, _ = s.try(asEve + "muster account accept acme")
 	writes := []string{
 		"muster platform create mine --driver agent --setting agent.host=Dev/hv1",
-		"muster platform clone hv1 copy",
-		"echo '<volume/>' >disk; muster file upload libvirt.disk.fmt disk --platform mine",
+		"muster platform create copy --from hv1",
+		"echo '<volume/>' >disk; muster platform edit mine --upload libvirt.disk.fmt=disk --detach",
 	}
 
 	for _, write := range append(writes[:2:2], strings.Replace(writes[2], "mine", "hv1", 1)) {
@@ -309,8 +309,8 @@ func (s *siteRig) checkRightsOnHypervisor() {
 
 	s.sh("muster group add admin eve --host Dev/hv1; "+asEve+strings.Join(writes, "; ")+"; muster platform machines copy",
 		"Dev/web1")
-	s.sh("muster organization export acme --file acme.muster; muster organization import acme.muster --name copied")
-	s.refused("muster platform machines hv1 -O copied", "after an import")
+	s.sh("muster org export acme --file acme.muster; muster org import acme.muster --name copied")
+	s.refused("muster platform machines hv1 --org copied", "after an import")
 }
 
 // checkOrderDuringSlowCopy copies an image to the hypervisor at 4 Mbit/s, and changes a file there meanwhile. The best
@@ -326,13 +326,13 @@ func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) 
 	defer listener.Close()
 
 	go http.Serve(listener, http.FileServer(http.Dir(s.dir)))
-	s.sh(`echo '{"name": "n", "files": [{"name": "n", "path": "/n", "template": {"name": "n"}}]}' | muster application create -f -
-		printf '${n}' >n; muster file upload n n --application n; muster setting set n first --host hv1; muster host install hv1 n --wait`)
+	s.sh(`echo '{"name": "n", "files": [{"name": "n", "path": "/n", "template": {"name": "n"}}]}' | muster app create -f -
+		printf '${n}' >n; muster app edit n --upload n=n --detach; muster setting set n first --host hv1 --detach; muster app install n hv1`)
 	idle := s.fastestOrder(agent, limit)
 	s.sh(inNetwork + `tc qdisc add dev branch root tbf rate 4mbit burst 4k latency 50ms
 		muster distribution create large --setting image=http://` + listener.Addr().String() +
 		`/large.img --setting image.checksum=` + s.checksum(s.dir+"/large.img") + `
-		muster host create web2 --platform hv1 --distribution large; muster machine provision web2`)
+		muster host create web2 --platform hv1 --distribution large; muster machine provision web2 --detach`)
 	sent := func() (n int) {
 		_, stats, _ := strings.Cut(s.sh(inNetwork+"tc -s qdisc show dev branch"), "Sent")
 		fmt.Sscan(stats, &n)
@@ -407,9 +407,9 @@ func TestStreamsWorkWithRabbitMQOnceAgentsReachANode(t *testing.T) {
 
 	r.useBlankImage()
 	s.sh(`muster distribution create blank --setting image=blank.img; muster host create web1 --platform hv1 --distribution blank
-		muster setting set libvirt.type qemu --platform hv1; muster setting set vm_memory 32 --platform hv1; muster machine provision web1`)
-	s.until("muster machine vnc web1", "hv1", "5900")
-	s.sh("muster machine screen web1 screen.png")
+		muster setting set libvirt.type qemu --platform hv1 --detach; muster setting set vm_memory 32 --platform hv1 --detach; muster machine provision web1 --detach`)
+	s.until("muster machine console web1 --vnc", "hv1", "5900")
+	s.sh("muster machine console web1 --screenshot screen.png")
 	_, err = png.Decode(bytes.NewReader([]byte(s.read(s.dir + "/screen.png"))))
 	s.must(err)
 	s.must(lacks(s.greetingOfVNC(), "RFB 003"))

@@ -55,9 +55,9 @@ func (r *rig) withNodes(nodes int, args ...string) *siteRig {
 		_ = s.site.Stop()
 	})
 
-	s.sh(`muster organization create acme; muster environment create Dev
-		echo '{"name": "motd", "files": [{"name": "motd", "path": "/etc/motd", "template": {"name": "motd"}}]}' | muster application create -f -
-		echo 'this is ${_host.name}' >motd; muster file upload motd motd --application motd`)
+	s.sh(`muster org create acme; muster env create Dev
+		echo '{"name": "motd", "files": [{"name": "motd", "path": "/etc/motd", "template": {"name": "motd"}}]}' | muster app create -f -
+		echo 'this is ${_host.name}' >motd; muster app edit motd --upload motd=motd --detach`)
 	return s
 }
 
@@ -67,8 +67,8 @@ func (s *siteRig) try(script string) (string, error) {
 	cmd.Dir = s.dir
 	cmd.Env = []string{
 		"PATH=" + s.bin + ":" + os.Getenv("PATH"), "HOME=" + s.dir,
-		"MUSTER_API=" + s.site.Nodes[0].API(), "MUSTER_USER=admin",
-		"MUSTER_PASSWORD_FILE=" + s.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=acme", "MUSTER_ENVIRONMENT=Dev",
+		"MUSTER_SERVER=" + s.site.Nodes[0].API(), "MUSTER_USER=admin",
+		"MUSTER_PASSWORD_FILE=" + s.site.AdminPasswordFile(), "MUSTER_ORG=acme", "MUSTER_ENVIRONMENT=Dev",
 	}
 
 	out, err := cmd.CombinedOutput()
@@ -117,7 +117,7 @@ func (s *siteRig) describe(url, distribution string) {
 	s.sh(`muster platform create lab --driver libvirt --setting libvirt.type=qemu --setting vm_memory=512 --setting 'libvirt.connectUrl=` + url + `'
 		muster distribution create debian ` + distribution + `
 		muster host create web1 --platform lab --distribution debian
-		muster host install web1 motd`)
+		muster app install motd web1 --detach`)
 }
 
 // provisionAndHideToken provisions web1 from debian.img, and checks that its token appears nowhere.
@@ -139,7 +139,7 @@ func (s *siteRig) provisionAndHideToken() {
 		return true
 	}), "--setting image=debian.img")
 
-	timeline := s.sh("muster machine provision web1 --wait", "check", "disk", "seed", "define", "start", "enroll")
+	timeline := s.sh("muster machine provision web1", "check", "disk", "seed", "define", "start", "enroll")
 	s.t.Log(timeline)
 	s.until("muster host show web1 -o wide; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
 	s.waitForCleanUp()
@@ -172,14 +172,14 @@ func TestContainerBecomesReadyFollowsPowerActionsAndLeavesNothing(t *testing.T) 
 	s := newRig(t, "lxc").withNodes(1)
 	s.provisionAndHideToken()
 	s.untilInside("web1", "cat /etc/motd; touch /run/first-boot", "this is web1")
-	s.sh("muster machine reboot web1 --wait")
+	s.sh("muster machine reboot web1")
 	s.untilInside("web1", "[ ! -e /run/first-boot ]; "+agentStatus, "Connected")
 	s.until("muster machine show web1", "RUNNING")
 	for _, step := range []struct{ action, instance, domain string }{
 		{"pause", "PAUSED", "paused"}, {"resume", "RUNNING", "running"}, {"stop", "STOPPED", "shut off"},
 		{"start", "RUNNING", "running"}, {"pause", "PAUSED", "paused"}, {"off", "STOPPED", "shut off"},
 	} {
-		s.sh("muster machine "+step.action+" web1 --wait; muster machine show web1", step.instance)
+		s.sh("muster machine "+step.action+" web1; muster machine show web1", step.instance)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
 
@@ -187,9 +187,9 @@ func TestContainerBecomesReadyFollowsPowerActionsAndLeavesNothing(t *testing.T) 
 	s.wait(s.leftovers)
 }
 
-const provisionFromImage = `muster machine image web1 gold --distribution --wait
+const provisionFromImage = `muster machine image web1 gold --distribution
 	muster host create web2 --platform lab --distribution gold
-	muster machine provision web2 --wait`
+	muster machine provision web2`
 
 func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 	s := newRig(t, "lxc").withNodes(1)
@@ -202,10 +202,10 @@ func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 		return true
 	}), "--setting image=debian.img")
 
-	s.sh("muster machine provision web1 --wait")
+	s.sh("muster machine provision web1")
 	s.untilInside("web1", "cat /etc/motd; mkdir -p /etc/ssh; echo key >/etc/ssh/ssh_host_ed25519_key", "this is web1")
 	id := s.untilInside("web1", "cat /etc/machine-id")
-	s.until("muster machine operation list -o json", "[]")
+	s.until("muster machine list --operations -o json", "[]")
 	s.sh(provisionFromImage)
 	if !isolated.Load() {
 		t.Error("the copy was booted in the hypervisor's network while it had the identity of its original")
@@ -268,7 +268,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 
 	s.describe(url, "--setting image="+s.serve(http.FileServer(http.Dir(s.dir)))+
 		"/debian.qcow2 --setting image.checksum="+s.checksum(s.dir+"/debian.qcow2"))
-	s.sh("muster machine provision web1")
+	s.sh("muster machine provision web1 --detach")
 	for _, moment := range moments {
 		select {
 		case <-reached:
@@ -302,15 +302,15 @@ func TestVirtualMachineEnrollsByFirmwareAndReportsEvents(t *testing.T) {
 	s := newRig(t, "qemu").withNodes(1)
 	s.provisionAndHideToken()
 	s.must(lacks(s.virsh("dumpxml web1"), "fwcfg", "<backingStore type='file'"))
-	s.sh("muster machine vnc web1", "127.0.0.1", "5900")
+	s.sh("muster machine console web1 --vnc", "127.0.0.1", "5900")
 	s.until("muster machine console web1", "login:")
 	s.virsh("suspend web1")
 	s.until("muster machine show web1", "PAUSED")
 	s.virsh("resume web1")
 	s.until("muster machine show web1", "RUNNING")
-	s.sh("muster machine stop web1 --wait")
+	s.sh("muster machine stop web1")
 	s.must(lacks(s.virsh("domstate web1 --reason"), "shut off (shutdown)"))
-	s.sh("muster machine start web1 --wait; muster machine destroy web1") // it starts without the token's volume
+	s.sh("muster machine start web1; muster machine destroy web1") // it starts without the token's volume
 	s.wait(s.leftovers)
 }
 
@@ -321,10 +321,10 @@ func TestVirtualMachineEnrollsBySeedWithoutUserData(t *testing.T) {
 	image := hypervisor.Image{Repository: repository, Packages: []string{"busybox", "cloud-init", "curl", "libxml2-utils"}}
 	s.must(image.Write(t.Context(), s.Pool+"/cloud.img"))
 	s.describe("qemu:///system", "--setting image=cloud.img")
-	t.Log(s.sh("muster setting set libvirt.handover seed --host web1; muster machine provision web1 --wait"))
+	t.Log(s.sh("muster setting set libvirt.handover seed --host web1 --detach; muster machine provision web1"))
 	s.waitForCleanUp()
-	s.until("muster machine operation list -o json", "[]")
-	s.sh("muster machine off web1 --wait; muster machine start web1 --wait") // without the seed
+	s.until("muster machine list --operations -o json", "[]")
+	s.sh("muster machine stop web1 --force; muster machine start web1") // without the seed
 }
 
 func TestImageOfAVirtualMachineEnrollsAsAnotherHost(t *testing.T) {
@@ -332,10 +332,10 @@ func TestImageOfAVirtualMachineEnrollsAsAnotherHost(t *testing.T) {
 
 	s := newRig(t, "qemu").withNodes(1)
 	s.describe("qemu:///system", "--setting image=debian.img")
-	s.sh("muster machine provision web1 --wait")
+	s.sh("muster machine provision web1")
 	s.until("muster machine console web1", "login:")
-	s.until("muster machine operation list -o json", "[]")
-	s.sh("muster machine stop web1 --wait")
+	s.until("muster machine list --operations -o json", "[]")
+	s.sh("muster machine stop web1")
 	t.Log(s.sh(provisionFromImage))
 	if info := s.run("qemu-img", "info", "-U", s.inPool("muster-image*")[0]); strings.Contains(info, "backing") {
 		t.Errorf("the image depends on another:\n%s", info)

@@ -312,7 +312,7 @@ func TestHostFailsIfItsCanceledActionCannotBeUndone(t *testing.T) {
 	s.do(control(id, "cancel"))
 
 	hosts := s.rolloutHosts(id)
-	if hosts[0].State != model.RolloutFailed || !strings.Contains(hosts[0].Error, "muster rollout revert "+id) {
+	if hosts[0].State != model.RolloutFailed || !strings.Contains(hosts[0].Error, "muster revert "+id) {
 		t.Fatalf("the host is %+v, want a failure that says how to undo the edit", hosts[0])
 	}
 }

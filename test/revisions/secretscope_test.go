@@ -97,7 +97,7 @@ func TestIsolatedEnvironmentReceivesOnlySharedSecrets(t *testing.T) {
 	}
 
 	const refusal = "billing reads the secret acme/stripe_key, which is not shared with Staging. " +
-		"Someone with the secrets permission can run: muster setting share stripe_key --with Staging"
+		"Someone with the secrets permission can run: muster secret share stripe_key --with Staging"
 	s.expectRefusal("dana", install(s.s1, "billing"), http.StatusForbidden, refusal)
 	s.expectRefusal("dana", install(s.s1, "billing").with("batch=1"), http.StatusForbidden, refusal)
 	s.expectRefusal("dana", action("name:s1", "install", object{"application": "billing"}), http.StatusForbidden, refusal)
@@ -191,7 +191,7 @@ func TestLiteralPasswordsOfAnApplicationAreWithheld(t *testing.T) {
 	s.addDana()
 	s.do(createApplication(object{"name": "accounts", "users": []object{{"name": "ops", "password": "$6$hash"}}}))
 	s.expectRefusal("dana", install(s.s1, "accounts"), http.StatusForbidden,
-		"muster setting share _passwords --application accounts --with Staging")
+		"muster secret share _passwords --app accounts --with Staging")
 
 	s.doAs("dana", createRole("accounts", "env:Staging", "accounts"))
 	s.expectFailureForSharing(s.s1)
@@ -347,7 +347,7 @@ func TestMovedHostLosesTheSecretsOfItsEnvironment(t *testing.T) {
 	s.do(linkSetting(s.p1.path(), "v", prod+"/settings/api_token"))
 	s.expectShares()
 	s.expectRefusal("admin", moveHost(s.p1, "Staging"), http.StatusForbidden,
-		"muster setting share api_token --environment Prod --with Staging")
+		"muster secret share api_token --env Prod --with Staging")
 }
 
 func TestAuthorCannotMoveASecretDefaultUnderASharedKey(t *testing.T) {

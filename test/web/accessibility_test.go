@@ -104,7 +104,7 @@ func runShownCommand(p *Page, more string) {
 	shell.Env = []string{
 		"PATH=" + lab.Bin(p.t),
 		"HOME=" + home,
-		"MUSTER_API=" + s.URL + "/api",
+		"MUSTER_SERVER=" + s.URL + "/api",
 		"MUSTER_USER=" + s.User,
 		"MUSTER_PASSWORD_FILE=" + home + "/password",
 	}

@@ -110,8 +110,8 @@ func TestAddressesOfDevAndWebSignInOnce(t *testing.T) {
 
 	password := filepath.Join(t.TempDir(), "password")
 	must(t, os.WriteFile(password, []byte(s.Password), 0o600))
-	address, err := exec.Command(filepath.Join(lab.Bin(t), "muster"), "web", "--print", "-O", "Dev",
-		"--api", s.URL+"/api", "--user", s.User, "--password-file", password).Output()
+	address, err := exec.Command(filepath.Join(lab.Bin(t), "muster"), "web", "--print", "--org", "Dev", "--server", s.URL+"/api", "--user", s.User,
+		"--password-file", password).Output()
 	must(t, err)
 	other.Go(strings.TrimPrefix(strings.TrimSpace(string(address)), s.URL))
 	other.AgreeToSignIn()

@@ -13,61 +13,35 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// ApplyOptions are the options of Apply. The functions may be nil.
-type ApplyOptions struct {
-	Prune   bool                // delete objects and items that only the server has
-	Between func() error        // called between two differences; an error ends Apply
-	Before  func(d *Difference) // called before each difference is applied
-}
-
-// Apply sends the requests that remove the differences, in order, and returns how many differences it applied.
-// Differences that would only delete something are skipped unless how.Prune is set.
+// CreateAll creates objects in the organization org, in order, and returns how many it created. all holds differences
+// from Compare whose action is Create. starting is called before each object.
 //
-// Apply is not a transaction. It stops at the first error, which names the object. Call Compare again to get the
-// remaining differences.
-//
-// all comes from Compare, and lists the objects that differ between a local directory and the organization org on the
-// server.
-func Apply(
-	ctx context.Context, c *client.Client, org string, all []Difference, how ApplyOptions,
+// CreateAll is not a transaction. It stops at the first error, which names the object.
+func CreateAll(
+	ctx context.Context, c *client.Client, org string, all []Difference, starting func(d *Difference),
 ) (done int, err error) {
 	for i := range all {
 		d := &all[i]
-		if d.Extra() && !how.Prune {
-			continue
-		}
+		starting(d)
 
-		if how.Between != nil && done > 0 {
-			if err := how.Between(); err != nil {
-				return done, err
-			}
+		a := applier{c: c, org: org, d: d}
+		if err := a.create(ctx, d.local); err != nil {
+			return i, fmt.Errorf("%s: %w", d.Title(), err)
 		}
-
-		if how.Before != nil {
-			how.Before(d)
-		}
-
-		a := applier{c: c, org: org, how: how, d: d}
-		if err = a.apply(ctx); err != nil {
-			return done, fmt.Errorf("%s: %w", d.Title(), err)
-		}
-
-		done++
 	}
 
-	return done, nil
+	return len(all), nil
 }
 
 // applier applies one difference.
 type applier struct {
-	c   *client.Client
-	org string
-	how ApplyOptions
-	d   *Difference
+	c     *client.Client
+	org   string
+	prune bool // delete the items that only the server has
+	d     *Difference
 	// tag is the ETag that checkUnchanged read. The first request makes it stale, so it is then cleared.
 	tag string
 
-	trial *trial // nil unless the writes are dry runs
 	// writes, if not nil, collects the requests instead of sending them.
 	writes *[]model.SiteWrite
 }
@@ -98,8 +72,8 @@ func (a *applier) apply(ctx context.Context) error {
 // comparison. Otherwise it saves the object's ETag, so that the next request can be made conditional on it.
 func (a *applier) checkUnchanged(ctx context.Context) error {
 	compared := a.d.server
-	if compared == nil || a.trial != nil {
-		// A dry run overwrites nothing, and a creation fails anyway if the name has been taken.
+	if compared == nil {
+		// A creation fails anyway if the name has been taken.
 		return nil
 	}
 
@@ -117,7 +91,7 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 	err := f.show(ctx, current)
 	if model.CodeOf(err) == model.NotFound {
 		return model.Errorf(model.Conflict,
-			"it was deleted on the server after the comparison, so it was not changed: see muster diff, and apply again")
+			"it was deleted on the server after the comparison, so it was not changed: see muster plan, and apply again")
 	}
 
 	if err != nil {
@@ -127,7 +101,7 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 	// Compare in both directions, because a comparison ignores the keys that its first argument lacks.
 	if len(diffObject(current, compared)) > 0 || len(diffObject(compared, current)) > 0 {
 		return model.Errorf(model.Conflict, "it was changed on the server after the comparison, "+
-			"so it was not changed here: see muster diff, merge the changes, and apply again")
+			"so it was not changed here: see muster plan, merge the changes, and apply again")
 	}
 
 	a.tag = current.tag
@@ -149,7 +123,7 @@ func (a *applier) rename(ctx context.Context) error {
 	return a.call(ctx, op, map[string]string{"name": a.d.server.name})
 }
 
-// call sends or records a request with a JSON body. A successful dry run returns nil.
+// call sends or records a request with a JSON body.
 func (a *applier) call(ctx context.Context, op client.Op, body any) error {
 	op.Body = body
 	a.tag = ""
@@ -157,16 +131,7 @@ func (a *applier) call(ctx context.Context, op client.Op, body any) error {
 		return a.record(op, nil)
 	}
 
-	return a.filterTrialError(a.c.Call(ctx, op, nil))
-}
-
-// filterTrialError returns err unchanged for a real request. For a dry run, the trial decides whether err is a failure.
-func (a *applier) filterTrialError(err error) error {
-	if a.trial == nil {
-		return err
-	}
-
-	return a.trial.filterError(a.d, err)
+	return a.c.Call(ctx, op, nil)
 }
 
 // upload uploads a file or a picture.
@@ -189,7 +154,7 @@ func (a *applier) send(ctx context.Context, op client.Op, name string, content [
 		return a.record(op, content)
 	}
 
-	return a.filterTrialError(a.c.Upload(ctx, op, name, content))
+	return a.c.Upload(ctx, op, name, content)
 }
 
 // create creates an object on the server with one request, which includes its settings, parameters and file
@@ -204,10 +169,6 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 
 	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.withInlineContents(o.newDoc(a.org))); err != nil {
 		return err
-	}
-
-	if a.trial != nil {
-		return nil // the dry run created no object to upload to
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
@@ -371,7 +332,7 @@ func (a *applier) settingBody(key string) *ordered.Object {
 func (a *applier) uploadAndPrune(ctx context.Context) error {
 	o := a.d.local
 	for _, f := range a.d.Fields {
-		prune := f.extra && a.how.Prune
+		prune := f.extra && a.prune
 		var err error
 		switch {
 		case f.list == contentPart:

@@ -139,7 +139,7 @@ func (o *Object) ignoredParts(server *ordered.Object) (warnings []string) {
 	for _, name := range []string{archive.GroupsFile, archive.QuotaFile, archive.SharesFile} {
 		if o.Contents[name] != nil {
 			warnings = append(warnings,
-				strings.TrimPrefix(o.home+"/", "/")+name+" is ignored: only muster organization import reads it")
+				strings.TrimPrefix(o.home+"/", "/")+name+" is ignored: only muster org import reads it")
 		}
 	}
 
@@ -226,62 +226,6 @@ func MissingSecrets(local, server *Tree) (missing []string) {
 func holdsSecret(item *ordered.Object) bool {
 	v := item.Get("value")
 	return v != nil && (archive.MaskedFields("", v) != nil || model.ParseSecrecy(model.ToJSON(item.Get("schema"))) != nil)
-}
-
-// Deletable filters the differences down to the ones that are safe to apply. Without prune, it drops those that only
-// delete.
-//
-// Secrets and hosts with machines are never pruned, because a directory cannot restore them. kept has a message for
-// each one that was spared. If deleting or replacing an object would also destroy a secret inside it, Deletable returns
-// a Conflict error.
-func Deletable(all []Difference, prune bool) (out []Difference, kept []string, err error) {
-	for _, d := range all {
-		if prune {
-			kept = append(kept, d.spareSecrets()...)
-		}
-
-		// An update has no fields left if it would only have deleted secrets.
-		if (d.Extra() && !prune) || (d.Action == Update && len(d.Fields) == 0) {
-			continue
-		}
-
-		lost := d.lostObjects()
-		if i := slices.IndexFunc(lost, func(o *Object) bool { return o.Instance != nil }); i >= 0 {
-			kept = append(kept, fmt.Sprintf(
-				"%s is not pruned, since %s has a machine: add it to the directory, or use muster machine destroy or forget",
-				d.Title(), lost[i].Title()))
-			continue
-		}
-
-		for _, o := range lost {
-			if name := d.lostSecret(o); name != "" {
-				return nil, nil, model.Errorf(model.Conflict, "%s would be deleted with the secret %s of %s: "+
-					"delete the secret first, or add it to the directory; nothing was done",
-					d.Title(), name, o.Title())
-			}
-		}
-
-		out = append(out, d)
-	}
-
-	return out, kept, nil
-}
-
-// spareSecrets removes the deletions of secret settings and parameters from d, and returns a message for each. It
-// replaces d.Fields instead of modifying the slice.
-func (d *Difference) spareSecrets() (messages []string) {
-	d.Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f Field) bool {
-		if !f.extra || !holdsSecret(items(d.server.Doc, f.list)[f.item]) {
-			return false
-		}
-
-		messages = append(messages, fmt.Sprintf(
-			"%s of %s is not pruned, since it is a secret: delete it with muster %s delete",
-			f.Name, d.Title(), strings.TrimSuffix(f.list, "s")))
-		return true
-	})
-
-	return messages
 }
 
 // lostObjects returns the objects of the server that applying the difference deletes or replaces.

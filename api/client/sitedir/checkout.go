@@ -115,7 +115,7 @@ func (c *Checkout) CheckIncludes(ctx context.Context, site string, last model.Si
 		remedy = "get those changes"
 	}
 
-	return model.Errorf(model.Conflict, "%s last applied site %s at %s %s: %s; or review muster diff, and pass --base %s",
+	return model.Errorf(model.Conflict, "%s last applied site %s at %s %s: %s; or review muster plan, and pass --base %s",
 		last.Actor, site, last.Time, problem, remedy, last.ID)
 }
 

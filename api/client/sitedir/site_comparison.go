@@ -480,7 +480,7 @@ func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org stri
 
 	slices.SortStableFunc(all, func(a, b Difference) int { return rank(a) - rank(b) })
 	for i := range all {
-		a := applier{c: cl, org: org, how: ApplyOptions{Prune: true}, d: &all[i], writes: &out.Writes}
+		a := applier{c: cl, org: org, prune: true, d: &all[i], writes: &out.Writes}
 		if err := a.apply(ctx); err != nil {
 			return out, fmt.Errorf("%s: %w", a.d.Title(), err)
 		}

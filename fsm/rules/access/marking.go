@@ -99,7 +99,7 @@ func markingWarnings(tx *state.Tx, orgID string, grants Grants) (messages []stri
 		recipient := lost.to.Recipient(orgID)
 		if grants.AtOwner(r, recipient).Has(model.PermVisit) && grants.AtOwner(r, lost.secret.Owner).Has(model.PermView) {
 			messages = append(messages, plan.SecretName(r, lost.secret)+" is now secret, and no longer reaches "+
-				plan.RecipientName(r, recipient)+". If hosts there read it, run muster setting share")
+				plan.RecipientName(r, recipient)+". If hosts there read it, run muster secret share")
 		}
 	}
 

@@ -68,7 +68,8 @@ func Unshare(tx *state.Tx, org *model.OrganizationRow, doc model.Share, grants G
 	}
 
 	if _, ok := state.Get[model.ShareRow](tx, row.Key()); !ok {
-		return model.Errorf(model.NotFound, "%s is not shared with %s: see muster setting shares", doc.Setting, doc.With)
+		return model.Errorf(model.NotFound, "%s is not shared with %s: see muster secret list --shared", doc.Setting,
+			doc.With)
 	}
 
 	state.Delete[model.ShareRow](tx, row.Key())
@@ -189,7 +190,7 @@ func shareLinkedSecrets(tx *state.Tx, orgID string, grants Grants) (messages []s
 		}
 
 		messages = append(messages, "the link "+link.Name+" shares the secret "+plan.SecretName(r, row.Secret)+" with "+
-			recipient+": see muster setting shares")
+			recipient+": see muster secret list --shared")
 	}
 
 	return messages[:min(len(messages), maxMessages)], nil

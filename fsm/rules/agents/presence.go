@@ -49,7 +49,7 @@ func IsCopied(r state.Reader, agentID string) bool {
 
 // copiedText tells users why a host gets no changes.
 const copiedText = "two machines run the agent of this host, because one is a copy of the other: " +
-	"stop the copy, or run muster machine separate"
+	"stop the copy, or run muster agent separate"
 
 const problemText = "the agent cannot work: "
 

@@ -129,5 +129,5 @@ func ParsePublicKey(text []byte) (ed25519.PublicKey, error) {
 		}
 	}
 
-	return nil, errors.New("it is not an Ed25519 public key in PEM format: use the output of muster log audit key")
+	return nil, errors.New("it is not an Ed25519 public key in PEM format: use the output of muster audit key")
 }

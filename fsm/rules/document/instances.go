@@ -220,7 +220,7 @@ func machineWaitReason(r state.Reader, i *model.InstanceRow) string {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	switch {
 	case !ok && i.Provisioning:
-		return "its agent is to enroll again, with the token of muster machine reenroll or muster machine separate"
+		return "its agent is to enroll again, with the token of muster agent reenroll or muster agent separate"
 	case !ok || !w.Blocks():
 		return ""
 	case w.Question != "" && w.Error == "":

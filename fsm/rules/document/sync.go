@@ -99,7 +99,7 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 }
 
 // reapplyCommand returns the command that applies a host's whole desired state again.
-func reapplyCommand(host *model.Host) string { return "muster host reapply --wait " + host.Arguments() }
+func reapplyCommand(host *model.Host) string { return "muster host reapply " + host.Arguments() }
 
 // driftedResources lists the resources that a host's agent has reported as drifted, waived (accepted by a user) or
 // impossible to check. host supplies the names for the suggested commands, and see says which secrets the caller may
@@ -116,7 +116,7 @@ func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see pl
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application), Type: c.Type, Name: c.Name}
 		res := model.SyncResource{ID: o.ID(), Sync: c.Sync, Message: agents.DriftText(r, c)}
 		if c.Sync == model.SyncDrifted {
-			res.Command = "muster drift reapply --wait " + host.Arguments()
+			res.Command = "muster drift reapply " + host.Arguments()
 		}
 
 		if enforced[res.ID] {
@@ -178,7 +178,7 @@ func unappliedResources(
 
 	for _, f := range plan.Failures(r, instance) {
 		if f.Action != nil {
-			add(*f.Action, fmt.Sprintf("muster change retry %d --wait %s", f.Num, host.Flags()))
+			add(*f.Action, fmt.Sprintf("muster rollout retry %d %s", f.Num, host.Flags()))
 		}
 	}
 

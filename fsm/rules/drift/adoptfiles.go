@@ -82,7 +82,7 @@ func (p *Proposal) checkContent(f *model.File, old []byte) error {
 	}
 
 	if max(len(old), len(p.Content)) > maxContent {
-		return errors.New("the file is larger than 1 MiB: copy it with muster machine fetch and muster file upload")
+		return errors.New("the file is larger than 1 MiB: copy it with muster host inspect and muster app edit --upload")
 	}
 
 	versions, err := plan.VersionsOf(p.tx, p.app.OrgID, p.Host.ID, p.app.Name, f.Name, p.See)
@@ -112,7 +112,7 @@ func (p *Proposal) adoptedContent(f *model.File, old []byte) ([]byte, error) {
 		return []byte(text), err
 	case template.HasCode():
 		return nil, errors.New("it is a template, and the machine's file is not UTF-8 text: " +
-			"reapply, or replace the template with muster file upload")
+			"reapply, or replace the template with muster app edit --upload")
 	}
 
 	return p.Content, plan.CheckTemplate(p.tx, p.app.OrgID, f, p.Content)

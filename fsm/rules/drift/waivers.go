@@ -178,7 +178,8 @@ func Revoke(tx *state.Tx, h *model.HostRow, name string) (*model.WaiverRow, erro
 	}
 
 	if w == nil {
-		return nil, model.Errorf(model.NotFound, "host %q has no waiver for %.200q: see muster drift waivers", h.Name, name)
+		return nil, model.Errorf(model.NotFound, "host %q has no waiver for %.200q: see muster drift list --waived",
+			h.Name, name)
 	}
 
 	return w, endWaiver(tx, w, "was revoked by "+tx.Actor())
@@ -270,7 +271,7 @@ func send(tx *state.Tx, q *model.QuestionRow, c *model.ComplianceRow) error {
 		return err
 	}
 
-	text := agents.OriginOf(tx, &q.HostResource).ID() + " needs an answer (see muster drift questions): " +
+	text := agents.OriginOf(tx, &q.HostResource).ID() + " needs an answer (see muster drift list --questions): " +
 		q.String() + " (" + c.Message + ")"
 	if q.Reminders > 0 {
 		text = "reminder " + strconv.Itoa(q.Reminders) + ": " + text

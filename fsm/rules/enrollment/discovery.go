@@ -201,7 +201,7 @@ func SetDiscoveryOwner(tx *state.Tx, envID string, owner model.JobActor) error {
 
 func errDiscoveryOff() error {
 	return model.Errorf(model.Conflict,
-		"discovery is off in this environment: turn it on with muster environment discovery ENVIRONMENT on")
+		"discovery is off in this environment: turn it on with muster agent discovery --env ENVIRONMENT on")
 }
 
 // RejectMachines keeps the machines with these codes out of an environment's waiting list. It returns a Conflict error

@@ -297,7 +297,7 @@ func claimHostByName(tx *state.Tx, token *model.EnrollToken, request Enrollment)
 
 	return nil, model.Errorf(model.Forbidden,
 		"the host %q exists and has %s, and this token was not made for it: choose another name with --name. "+
-			"If this is its machine, enroll it with the line from: muster enroll-token create --host %s -O %q -E %q",
+			"If this is its machine, enroll it with the line from: muster token create --host %s --org %q --env %q",
 		host.Name, privilege, host.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
 }
 

@@ -56,7 +56,7 @@ func TestHostWithSecretsIsNotTakenOverByName(t *testing.T) {
 	w.Do(w.Install(forgotten, "db"))
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, forgotten) })
 	for _, name := range []string{"file", "attribute", "setting", "context", "forgotten"} {
-		w.Refused(model.Forbidden, "muster enroll-token create --host "+name, enrollAs("old", name))
+		w.Refused(model.Forbidden, "muster token create --host "+name, enrollAs("old", name))
 		w.Do(enrollAs("allowed", name))
 	}
 
@@ -89,7 +89,7 @@ func TestTokenForHostEnrollsOnlyThatHost(t *testing.T) {
 	}
 
 	w.Refused(model.Forbidden, "used up", enrollAs("for db", "other"))
-	w.Refused(model.Conflict, "muster machine reenroll", bind("d", "db", 1, false))
+	w.Refused(model.Conflict, "muster agent reenroll", bind("d", "db", 1, false))
 	w.Environment("Other")
 	w.Do(w.UpdateHost(gone, `{"environment": "Other"}`))
 	describeHost(w, "moved")

@@ -78,7 +78,7 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 
 	if w, ok := state.Get[model.MachineWork](tx, instance.ID); ok && w.Blocks() {
 		return model.Errorf(model.Conflict,
-			"the machine is being worked on: wait until muster machine operation list does not show it")
+			"the machine is being worked on: wait until muster machine list --operations does not show it")
 	}
 
 	// Revoke unused tokens from earlier calls.

@@ -68,7 +68,8 @@ func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) err
 
 	if _, ok := state.Get[model.InstanceRow](tx, found.ID); ok {
 		return model.Errorf(model.Conflict,
-			"the host %q has a machine already: use muster machine reenroll, or muster machine token while it is provisioned",
+			"the host %q has a machine already: use muster agent reenroll, or muster token create --machine while it is "+
+				"provisioned",
 			host)
 	}
 

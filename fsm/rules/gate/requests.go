@@ -73,7 +73,7 @@ func Store(
 
 	if open >= maxOpen || openByPerson >= maxOpenOfPerson {
 		return nil, model.Errorf(model.Conflict,
-			"nothing was done: %d requests are open, and %d of them are yours: see muster rollout requests, and withdraw some",
+			"nothing was done: %d requests are open, and %d of them are yours: see muster approval list, and withdraw some",
 			open, openByPerson)
 	}
 
@@ -114,7 +114,7 @@ func hold(tx *state.Tx, row *model.StoredRequestRow, verdict Verdict) error {
 	}
 
 	return report(tx, row.OrgID, "request "+row.ID,
-		fmt.Sprintf("request %s of %s in %s waits for approval: muster rollout requests %[1]s",
+		fmt.Sprintf("request %s of %s in %s waits for approval: muster approval show %[1]s",
 			row.ID, row.Actor.Name, strings.Join(environmentNames(tx, row.Gated), ", ")))
 }
 
@@ -254,7 +254,7 @@ func end(tx *state.Tx, row *model.StoredRequestRow, result model.RequestState, w
 	}
 
 	return report(tx, row.OrgID, "request "+row.ID,
-		fmt.Sprintf("request %s of %s was not run (%s): muster rollout requests %[1]s", row.ID, row.Actor.Name, result))
+		fmt.Sprintf("request %s of %s was not run (%s): muster approval show %[1]s", row.ID, row.Actor.Name, result))
 }
 
 // editDue returns a copy of a request that is due, or false.

@@ -219,7 +219,7 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	d, exists := editDocument(tx, rec.orgID, a.HostID, a.Command)
 	if !exists && !Native(a.Command) && len(state.Keys[model.DocumentRow](tx, model.ObjectsOf(a.HostID))) >= maxDocuments {
 		out.Error = fmt.Sprintf(
-			"the response was not stored: the host has %d documents; remove some with muster inventory document delete",
+			"the response was not stored: the host has %d documents; remove some with muster inventory delete",
 			maxDocuments)
 		return out, nil
 	}

@@ -148,7 +148,7 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 
 	if open >= maxOpenRuns {
 		return Run{}, model.Errorf(model.Conflict,
-			"%d runs still wait for hosts: see muster inventory runs list, and cancel some", open)
+			"%d runs still wait for hosts: see muster inventory runs, and cancel some", open)
 	}
 
 	// The list can be long and never changes, so it is stored as content, and the row keeps only its digest.

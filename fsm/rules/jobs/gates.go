@@ -104,7 +104,7 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 	for _, row := range gate.List(tx, j.OrgID) {
 		if requestState, _ := gate.StateOf(tx, row); requestState.Open() && slices.Equal(row.Write.Path, write.Path) &&
 			row.Write.Binding == write.Binding {
-			return "request " + row.ID + " of an earlier run still waits: see muster rollout requests", nil
+			return "request " + row.ID + " of an earlier run still waits: see muster approval list", nil
 		}
 	}
 
@@ -115,5 +115,5 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 		return "", err
 	}
 
-	return "it waits as request " + row.ID + ": see muster rollout requests", nil
+	return "it waits as request " + row.ID + ": see muster approval list", nil
 }

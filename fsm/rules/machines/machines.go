@@ -383,7 +383,7 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 	token, err := ensureMachineToken(tx, instance)
 	if err == nil && token.Used >= token.Uses {
 		return nil, nil, model.Errorf(model.Conflict,
-			"the token of the machine of host %q is used up: muster machine reenroll prints a new one", host.Name)
+			"the token of the machine of host %q is used up: muster agent reenroll prints a new one", host.Name)
 	}
 
 	return token, instance, err

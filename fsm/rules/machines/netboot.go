@@ -32,7 +32,7 @@ func CheckAddresses(r state.Reader, orgID, instanceID string, addresses []string
 
 		if state.Any[model.MachineWork](r, model.WithAddress(orgID, mac)) {
 			return model.Errorf(model.Unavailable,
-				"mac_address: the previous machine with %s is still being destroyed: see muster machine operation list", mac)
+				"mac_address: the previous machine with %s is still being destroyed: see muster machine list --operations", mac)
 		}
 	}
 

@@ -33,7 +33,7 @@ func Power(
 
 	if !info.Power {
 		return model.Errorf(model.Conflict,
-			"platform %q (%s) has no power actions: use muster host reboot, or the machine's own", platform.Name, info.Name)
+			"platform %q (%s) has no power actions: use muster reboot, or the machine's own", platform.Name, info.Name)
 	}
 
 	if slices.Contains(info.Lacks, action) {
@@ -141,7 +141,7 @@ func drivenMachine(
 	switch {
 	case !ok:
 		return nil, nil, nil, info, model.Errorf(model.Conflict,
-			"the machine of host %q was not made by a platform: use muster host reboot, or the machine's own power actions",
+			"the machine of host %q was not made by a platform: use muster reboot, or the machine's own power actions",
 			host.Name)
 	case instance.Gone:
 		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q: %s", host.Name, DeletedOnPlatform)

@@ -34,7 +34,7 @@ func (d *departure) revokeTokens(env *model.EnvironmentRow) {
 
 		// The token of a provisioned machine is derived from its instance, so a deleted one would come back.
 		if token.InstanceID != "" && token.Expires.IsZero() {
-			d.note(kind, name, "replace it with muster machine reenroll")
+			d.note(kind, name, "replace it with muster agent reenroll")
 			continue
 		}
 

@@ -315,7 +315,7 @@ func AdoptEnrollingHost(
 
 	if _, ok := state.Get[model.InstanceRow](tx, host.ID); ok {
 		return nil, model.Errorf(model.Conflict, "a host named %q has a machine already: choose another name with --name. "+
-			"If it is that machine, reinstalled, enroll it with the line from: muster machine reenroll %s -O %q -E %q",
+			"If it is that machine, reinstalled, enroll it with the line from: muster agent reenroll %s --org %q --env %q",
 			name, name, lookup.OrganizationName(tx, orgID), env.Name)
 	}
 

@@ -48,13 +48,13 @@ func setPause(tx *state.Tx, orgID, hostID string, pause *model.Pause, line strin
 
 	if pause == nil && old.Pause == nil {
 		return model.Errorf(model.Conflict,
-			"host %q is in no maintenance window; a paused machine continues with: muster machine resume %s",
+			"host %q is not paused; a paused machine continues with: muster machine resume %s",
 			old.Name, old.Name)
 	}
 
 	if pause != nil && old.Pause != nil && pause.Until.Before(old.Pause.Until) {
 		return model.Errorf(model.Conflict,
-			"host %q has a longer maintenance window (%s): to shorten it, end it first with muster host resume %s",
+			"host %q is paused for longer already (%s): to shorten it, end it first with muster host resume %s",
 			old.Name, old.Pause, old.Name)
 	}
 

@@ -254,7 +254,7 @@ func RejectReport(tx *state.Tx, host *model.HostRow, reviewID string) error {
 
 func errOutdatedReview(host *model.HostRow) error {
 	return model.Errorf(model.Conflict, "the facts of host %q, or the secrets that they deliver, are not the ones in "+
-		"that review: run muster inventory fact review again, and use the new ID", host.Name)
+		"that review: run muster host facts --review again, and use the new ID", host.Name)
 }
 
 // acceptAndDescribe accepts the report of a host in quarantine, and describes what that has changed.

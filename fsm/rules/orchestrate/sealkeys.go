@@ -84,7 +84,7 @@ func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage,
 
 	value, err := seal.OpenSetting(secrets, model.SealedPlace(model.SecretRef{Owner: o, Key: key}), text)
 	if err != nil {
-		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v: seal it for %s with muster setting seal",
+		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v: seal it for %s with muster secret seal",
 			key, err, plan.SecretPath(tx, model.SecretRef{Owner: o, Key: key}))
 	}
 

@@ -93,7 +93,7 @@ func checkParameter(of model.TemplatedRow, param *model.Parameter, checker *json
 	}
 
 	if _, ok := of.(*model.ApplicationRow); !ok && param.Generate != 0 {
-		return model.Errorf(model.Invalid, "parameter %q: only applications have generate: use muster setting set --generate",
+		return model.Errorf(model.Invalid, "parameter %q: only applications have generate: use muster secret set --generate",
 			param.Name)
 	}
 

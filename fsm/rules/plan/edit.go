@@ -271,7 +271,7 @@ func machineDraft(prev, cur *planner, what string, changed, keys []string) (d Dr
 	d = edit{before: prev, after: cur, description: description, keys: keys, byMachine: true}.draft()
 	if released := cmp.Or(d.FirstRelease(), firstDropped(prev, cur)); released != "" {
 		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones would remove %s: "+
-			"keep it with a setting, or accept that with muster host application configure --force", what, names, released)
+			"keep it with a setting, or accept that with muster host service configure --force", what, names, released)
 	}
 
 	return d, ""

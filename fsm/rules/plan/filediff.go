@@ -104,7 +104,7 @@ func (v *FileVersions) Diff(onMachine []byte, missing, repair bool) (diff string
 		to = from
 		from = v.applied
 	case !to.exists:
-		return "", 0, "the template cannot be rendered: muster host render says why"
+		return "", 0, "the template cannot be rendered: muster app render says why"
 	}
 
 	if !isText(from.content) || !isText(to.content) {

@@ -61,7 +61,7 @@ func PreviewApplication(
 		size += len(*cmp.Or(file.Content, new(string)))
 		if size > maxPreviewBytes {
 			return doc, model.Errorf(model.TooLarge,
-				"the files have more than %d bytes: render them one by one with muster host render", maxPreviewBytes)
+				"the files have more than %d bytes: render them one by one with muster app render", maxPreviewBytes)
 		}
 	}
 

@@ -72,7 +72,7 @@ func SecretName(r state.Reader, secret model.SecretRef) string {
 	return strings.Join(append(names, secret.Key), "/")
 }
 
-// shareArguments returns the arguments that name a secret for "muster setting share".
+// shareArguments returns the arguments that name a secret for "muster secret share".
 func shareArguments(r state.Reader, secret model.SecretRef) string {
 	words := []string{model.ShellWord(secret.Key)}
 	segments, _ := ownerSegments(r, secret.Owner)

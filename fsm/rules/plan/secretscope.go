@@ -179,7 +179,7 @@ func WithheldError(r state.Reader, reader string, secret model.SecretRef, to Des
 	}
 
 	return model.Errorf(model.Forbidden, "%s reads the secret %s, which is not shared with %s. "+
-		"Someone with the secrets permission can run: muster setting share %s --with %s",
+		"Someone with the secrets permission can run: muster secret share %s --with %s",
 		reader, SecretName(r, secret), name, shareArguments(r, secret), model.ShellWord(with))
 }
 

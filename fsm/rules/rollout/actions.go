@@ -497,7 +497,7 @@ func (t *target) noMachineReason() string {
 func (t *target) pause() error {
 	err := orchestrate.PauseHost(t.tx, t.host.OrgID, t.host.ID, t.For, t.Reason)
 	if model.CodeOf(err) == model.Conflict && !t.singleHost {
-		return skip("it has a longer maintenance window already")
+		return skip("it is paused for longer already")
 	}
 
 	return err

@@ -14,7 +14,7 @@ import (
 )
 
 // Action defines an action that can be run on a host. It is the single source for rollouts, jobs, the API routes for
-// one host, and the CLI commands that take -q.
+// one host, and the CLI commands that take --selector.
 type Action struct {
 	model.ActionDefinition
 	Routes []Route
@@ -300,7 +300,7 @@ func driftActions() []Action {
 // they do not wait for the agent.
 func hostActions() []Action {
 	return []Action{{
-		ActionDefinition: operate("pause", "Begin a maintenance window", required("for", "its length, like 2h"),
+		ActionDefinition: operate("pause", "Pause the host", required("for", "its length, like 2h"),
 			optional("reason", "what others read while their changes wait")),
 		Routes:   []Route{{Name: "hosts.pause", Body: true}},
 		title:    "Pause for {for}",
@@ -308,7 +308,7 @@ func hostActions() []Action {
 		noAgent:  true,
 		harmless: true,
 	}, {
-		ActionDefinition: operate("resume", "End the maintenance window"),
+		ActionDefinition: operate("resume", "End the pause of the host"),
 		Routes:           []Route{{Name: "hosts.resume"}},
 		title:            "End the pause",
 		run:              onHost(orchestrate.ResumeHost),

@@ -277,7 +277,7 @@ func (w World) withdrawChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Ro
 	row, _ = state.Edit[model.RolloutHostRow](tx, row.Key())
 	if undoErr != nil {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, fmt.Sprintf("the host will still receive the canceled "+
-			"edit unless you run muster rollout revert %s, because undoing the edit failed: %s", ro.ID, undoErr))
+			"edit unless you run muster revert %s, because undoing the edit failed: %s", ro.ID, undoErr))
 	}
 
 	row.Undo = nil

@@ -497,7 +497,7 @@ func validate(r state.Reader, orgID string, action *model.HostAction) error {
 
 	app, err := lookup.ByName[model.ApplicationRow](r, orgID, origin.Application)
 	if err != nil {
-		return model.Errorf(model.Invalid, "application %.80q does not exist: see muster application list",
+		return model.Errorf(model.Invalid, "application %.80q does not exist: see muster app list",
 			origin.Application)
 	}
 

@@ -22,34 +22,35 @@ func (sh *shell) asBob() string {
 
 func TestAccessCommandsIgnoreTheDefaultEnvironment(t *testing.T) {
 	sh := newAccessShell(t)
-	sh.prints("group show admin -o jsonpath={.users[*].username}", exitDone, "bob")
+	sh.prints("group list admin -o jsonpath={.users[*].username}", exitDone, "bob")
 	sh.prints("group tree"+sh.asBob(), exitDone, "bob")
 	sh.prints("group add users bob --host web1", exitUsage, "specify the environment")
-	sh.prints("key create single --group users --host web1", exitFailed, "environment is missing")
-	if out := sh.ok("key create whole --group users -o json"); strings.Contains(out, "Dev") || !strings.Contains(out, "expirationDate") {
+	sh.prints("api-key create single --group users --host web1", exitFailed, "environment is missing")
+	if out := sh.ok("api-key create whole --group users -o json"); strings.Contains(out, "Dev") ||
+		!strings.Contains(out, "expirationDate") {
 		t.Errorf("the key is limited to an environment, or never expires: %s", out)
 	}
 
-	sh.prints("key create single --group users --host Dev/web1 -o jsonpath={.environment}", exitDone, "Dev")
+	sh.prints("api-key create single --group users --host Dev/web1 -o jsonpath={.environment}", exitDone, "Dev")
 	sh.ok("group remove admin bob")
-	sh.prints("environment list"+sh.asBob(), exitFailed, "no organization")
+	sh.prints("env list"+sh.asBob(), exitFailed, "no organization")
 }
 
 func TestCommandsCallAuditorsDeployersAndWarnOfRoot(t *testing.T) {
 	sh := newAccessShell(t)
-	for _, line := range []string{"group add auditors bob", "group show auditors", "key create ci --group auditors"} {
+	for _, line := range []string{"group add auditors bob", "group list auditors", "api-key create ci --group auditors"} {
 		sh.prints(line, exitUsage, "Specify readonly")
 	}
 
-	sh.prints("group add deployers bob -E Dev", exitDone, "run anything as root")
+	sh.prints("group add deployers bob --env Dev", exitDone, "run anything as root")
 	if _, notes, _ := sh.run("group add readonly bob"); strings.Contains(notes, "root") {
 		t.Errorf("readonly causes a warning: %s", notes)
 	}
 
 	for _, line := range []string{
-		"key create ci --group deployers", "key list", "key show ci -o yaml", "group list", "group list -o name",
-		"group show deployers -o json", "group tree", "group tree -o json", "organization show acme -o yaml",
-		"log audit -o yaml", "group add --help",
+		"api-key create ci --group deployers", "api-key list", "api-key show ci -o yaml", "group list", "group list -o name",
+		"group list deployers -o json", "group list --all", "group list --all -o json", "org show acme -o yaml",
+		"audit list -o yaml", "group add --help",
 	} {
 		if out := sh.ok(line); strings.Contains(out, "auditors") || !strings.Contains(out, "deployers") {
 			t.Errorf("muster %s:\n%s", line, out)
@@ -59,9 +60,9 @@ func TestCommandsCallAuditorsDeployersAndWarnOfRoot(t *testing.T) {
 
 func TestOffboardPrintsItsReportWhateverTheContext(t *testing.T) {
 	sh := newAccessShell(t)
-	sh.ok("key create ci --group admin" + sh.asBob())
-	sh.ok("enroll-token create" + sh.asBob())
-	sh.ok("job create nightly --action reapply -q name:web1 --date 2099-01-01T00:00:00Z" + sh.asBob())
+	sh.ok("api-key create ci --group admin" + sh.asBob())
+	sh.ok("token create" + sh.asBob())
+	sh.ok("job create nightly --action reapply -l name:web1 --date 2099-01-01T00:00:00Z" + sh.asBob())
 	listed := []string{"admin of the organization", "API key", "t1 of Dev", "nightly", "Dev/web1"}
 	sh.prints("user delete bob --dry-run", exitDone, listed...)
 	sh.prints("user offboard bob --dry-run", exitDone, listed...)
@@ -71,7 +72,7 @@ func TestOffboardPrintsItsReportWhateverTheContext(t *testing.T) {
 	sh.ok("user enable bob")
 
 	sh.prints("user offboard bob --transfer-to admin", exitDone, append(listed, "transferred to admin", "TOKEN")...)
-	sh.prints("environment list"+sh.asBob(), exitFailed, "no organization")
+	sh.prints("env list"+sh.asBob(), exitFailed, "no organization")
 }
 
 func TestApplyTakesOverTheJobsAndWebhooksOfADeletedKey(t *testing.T) {
@@ -84,12 +85,12 @@ webhooks:
   events: {serverName: example.org, method: POST, protocol: HTTPS, authenticationMethod: NO_AUTH, events: ["*"]}
 `)}})
 	applyAs := func(key string) {
-		token := sh.ok("key create " + key + " --group deployers -o jsonpath={.token}")
-		sh.ok("apply -f " + dir + " --appkey-file " + sh.file(key, token))
+		token := sh.ok("api-key create " + key + " --group deployers -o jsonpath={.token}")
+		sh.ok("apply " + dir + " --api-key-file " + sh.file(key, token) + " --detach")
 	}
 
 	applyAs("first")
-	sh.prints("key delete first", exitDone, "job nightly: stopped")
+	sh.prints("api-key delete first", exitDone, "job nightly: stopped")
 	sh.prints("job list", exitDone, "key first was deleted")
 	applyAs("second")
 	sh.prints("job show nightly -o jsonpath={.owner}", exitDone, "key second")
@@ -99,8 +100,9 @@ webhooks:
 func TestApplyTakesOverOnlyWhatTheSiteDeclares(t *testing.T) {
 	sh := newAccessShell(t)
 	for _, name := range []string{"declared", "other"} {
-		sh.ok("job create " + name + " --action reboot -q name:web1 --date 2099-01-01T00:00:00Z --description leftover" + sh.asBob())
-		sh.ok("notification webhook create " + name + " --server example.org --path /leftover --event host.*" + sh.asBob())
+		sh.ok("job create " + name + " --action reboot -l name:web1 --date 2099-01-01T00:00:00Z --description leftover" +
+			sh.asBob())
+		sh.ok("notification webhook create " + name + " --hostname example.org --path /leftover --event host.*" + sh.asBob())
 		channel := sh.file("channel.yaml", `{channel: chat, value: "{}", description: leftover}`)
 		sh.ok("notification create " + name + " -f " + channel + sh.asBob())
 	}
@@ -115,7 +117,7 @@ webhooks:
 notifications:
   declared: {channel: chat, value: "{}"}
 `)}})
-	sh.ok("apply -f " + dir)
+	sh.ok("apply " + dir + " --detach")
 	for _, noun := range []string{"job", "notification webhook", "notification"} {
 		sh.prints(noun+" show other -o jsonpath={.ownerProblem}", exitDone, "bob is disabled")
 		sh.prints(noun+" show declared -o jsonpath={.owner}", exitDone, "admin")
@@ -124,16 +126,16 @@ notifications:
 		}
 	}
 
-	sh.prints("diff --detailed-exitcode "+dir, exitDone)
+	sh.prints("plan --detailed-exitcode "+dir, exitDone)
 }
 
 func TestOffboardWarnsOfWhatTheSuccessorCannotRun(t *testing.T) {
 	sh := newAccessShell(t)
 	sh.ok("user create pat --new-password-file " + sh.file("pat", "pat-password"))
 	sh.ok("group add readonly pat")
-	sh.ok("key create ci --group deployers" + sh.asBob())
-	sh.ok("job create nightly --action reboot -q name:web1 --date 2099-01-01T00:00:00Z" + sh.asBob())
-	sh.ok("notification webhook create events --server example.org --event host.*" + sh.asBob())
+	sh.ok("api-key create ci --group deployers" + sh.asBob())
+	sh.ok("job create nightly --action reboot -l name:web1 --date 2099-01-01T00:00:00Z" + sh.asBob())
+	sh.ok("notification webhook create events --hostname example.org --event host.*" + sh.asBob())
 
 	// A job without arguments has no secret to rotate.
 	out := sh.ok("user offboard bob --transfer-to admin --dry-run")
@@ -150,39 +152,39 @@ func TestUnchangedSealedSecretDoesNotDifferForAnAuthor(t *testing.T) {
 	sh := newAccessShell(t)
 	sh.ok("group remove admin bob")
 	sh.ok("group add authors bob")
-	seal := func(level string) string { return sh.typing("hunter2", "setting seal token "+level) }
+	seal := func(level string) string { return sh.typing("hunter2", "secret seal token "+level) }
 	inOrganization := seal("--no-environment")
-	inDev := seal("-E Dev")
+	inDev := seal("--env Dev")
 	text := func(description, sealed string) string {
 		return "site: ops\norganization: acme\nsettings:\n  token: " + inOrganization +
 			"\nenvironments:\n  Dev:\n    description: " + description + "\n    settings:\n      token: " + sealed + "\n"
 	}
 
 	dir := sh.directory("site", fstest.MapFS{"muster.yaml": {Data: []byte(text("first", inDev))}})
-	sh.ok("apply -f " + dir)
-	sh.prints("diff --detailed-exitcode "+dir+sh.asBob(), exitDone)
-	if out := sh.ok("apply -f " + dir + sh.asBob()); strings.Contains(out, "token") {
+	sh.ok("apply " + dir + " --detach")
+	sh.prints("plan --detailed-exitcode "+dir+sh.asBob(), exitDone)
+	if out := sh.ok("apply " + dir + sh.asBob() + " --detach"); strings.Contains(out, "token") {
 		t.Errorf("an unchanged secret was written: %s", out)
 	}
 
 	// The same secret differs once it is sealed again, so the comparison confirms no guess.
-	sh.file("site/muster.yaml", text("first", seal("-E Dev")))
-	sh.prints("diff --detailed-exitcode "+dir+sh.asBob(), exitDifferences, "settings/token")
-	if out := sh.ok("environment show Dev -o json" + sh.asBob()); strings.Contains(out, "token") {
+	sh.file("site/muster.yaml", text("first", seal("--env Dev")))
+	sh.prints("plan --detailed-exitcode "+dir+sh.asBob(), exitDifferences, "settings/token")
+	if out := sh.ok("env show Dev -o json" + sh.asBob()); strings.Contains(out, "token") {
 		t.Errorf("an ordinary read shows the secret setting: %s", out)
 	}
 
 	// The condition of an update must accept the version that was read with digests.
 	sh.ok("group add deployers bob")
 	sh.file("site/muster.yaml", text("second", inDev))
-	sh.prints("apply -f "+dir+sh.asBob(), exitDone, "environment Dev updated")
+	sh.prints("apply "+dir+sh.asBob()+" --detach", exitDone, "environment Dev updated")
 }
 
 func TestRefusalSaysWhereThePermissionIsMissing(t *testing.T) {
 	sh := newAccessShell(t)
 	sh.ok("group remove admin bob")
-	sh.ok("group add readonly bob -E Dev")
+	sh.ok("group add readonly bob --env Dev")
 	sh.prints("job list"+sh.asBob(), exitNotAllowed, `view permission in organization "acme"`)
-	sh.prints("setting set a b -E Dev"+sh.asBob(), exitNotAllowed, `edit permission in environment "Dev"`)
-	sh.prints("setting set a b --host Dev/web1"+sh.asBob(), exitNotAllowed, `edit permission on host "web1"`)
+	sh.prints("setting set a b --env Dev"+sh.asBob()+" --detach", exitNotAllowed, `edit permission in environment "Dev"`)
+	sh.prints("setting set a b --host Dev/web1"+sh.asBob()+" --detach", exitNotAllowed, `edit permission on host "web1"`)
 }

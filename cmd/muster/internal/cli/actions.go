@@ -3,12 +3,10 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
@@ -21,9 +19,13 @@ import (
 // same positions as for one host, with an empty string in place of HOST.
 type actionFunc func(s *session, a *model.HostAction) error
 
-// selectionAction returns the name of the action that the command runs when -q selects several hosts, and the function
-// that fills in its arguments. The name is "" if the command has no such action.
+// selectionAction returns the name of the action that the command runs when --selector selects several hosts, and the
+// function that fills in its arguments. The name is "" if the command has no such action.
 func (c command) selectionAction() (name string, complete actionFunc) {
+	if c.oneHost {
+		return "", nil
+	}
+
 	for _, action := range hostActionDefinitions() {
 		for _, route := range action.Routes {
 			if route.Name != c.route || (route.Shared && c.name() != action.Name) {
@@ -61,15 +63,18 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 		a.Purge = s.on("purge")
 	case "unset":
 		a.Key = s.args[0]
-		a.Application = s.text("application")
+		a.Application = s.text("app")
 	case "move":
 		a.Environment = s.args[1]
 	case "handler":
 		a.Application = s.args[1]
 		a.Handler = s.args[2]
-	case "service", "package":
+	case "service":
 		a.Application = s.args[1]
 		a.Name = s.args[2]
+	case "package":
+		a.Application = s.text("app")
+		a.Name = s.text("package")
 		a.Release = s.text("release")
 	case "reapply":
 		a.Resource, err = reappliedFile(s)
@@ -111,53 +116,23 @@ func contextAction(s *session, a *model.HostAction) error {
 
 func settingAction(s *session, a *model.HostAction) error {
 	if sources := s.valueSources(); len(sources) > 0 {
-		return usagef("--%s is for one setting: omit -q, and set it on a role with --role", sources[0])
+		return usagef("--%s is for one setting: omit --selector, and set it on a role with --role", sources[0])
+	}
+
+	if err := s.splitAssignment(); err != nil {
+		return err
 	}
 
 	value, err := s.typedValue()
 	a.Key = s.args[0]
 	a.Value = model.ToJSON(value)
-	a.Application = s.text("application")
+	a.Application = s.text("app")
 	return err
 }
 
-func labelAction(s *session, a *model.HostAction) error {
-	changes := strings.Split(s.args[1], ",")
-	labels, err := changeLabels(nil, changes)
-	a.Labels = map[string]*string{}
-	for _, change := range changes {
-		if !strings.Contains(change, "=") {
-			a.Labels[strings.TrimSuffix(change, "-")] = nil
-		}
-	}
-
-	for key, value := range labels {
-		a.Labels[key] = &value
-	}
-
-	return err
-}
-
-// addRolloutFlags adds the flags for selections and waves to the commands that can change several hosts.
-func (c command) addRolloutFlags(cmd *cobra.Command) {
-	action, _ := c.selectionAction()
-	if action != "" || c.waits == waitsForAll {
-		waveFlags(cmd.Flags())
-	}
-
-	if action == "" {
-		return
-	}
-
-	selectorFlags(cmd.Flags())
-	if c.waits == waitsNot {
-		c.waitFlags(cmd.Flags(), "with -q: wait until it is done on all hosts")
-	}
-}
-
-// onSelection runs an action, such as install or reboot, on the hosts that -q selects. It first requests and prints a
-// plan (the result of a dry run). It then starts a rollout that is tied to the plan's hosts and ID, so that the server
-// does what was shown or nothing. After "pause", it also waits for the agents to confirm.
+// onSelection runs an action, such as install or reboot, on the hosts that --selector selects. It first requests and
+// prints a plan (the result of a dry run). It then starts a rollout that is tied to the plan's hosts and ID, so that
+// the server does what was shown or nothing. After "pause", it also waits for the agents to confirm.
 func (s *session) onSelection(action string, complete actionFunc) error {
 	op, req, err := s.selectionRequest(action, complete)
 	if err != nil {
@@ -200,21 +175,17 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 	return s.confirmPauses(op.Params["org"], plan.Selected)
 }
 
-// selectionRequest builds the operation that starts an action on the hosts of -q, and also returns its body. It may ask
-// the user to confirm the selection.
+// selectionRequest builds the operation that starts an action on the hosts of --selector, and also returns its body. It
+// may ask the user to confirm the selection.
 func (s *session) selectionRequest(action string, complete actionFunc) (client.Op, *model.ActionRequest, error) {
 	// Yes tells the server not to ask for confirmation, which confirmedSelector handles below.
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
-	for _, flag := range []string{"host", "hostgroup", "role", "platform", "distribution", "no-handlers", "property"} {
+	for _, flag := range []string{"host", "role", "platform", "distribution", "no-handlers", "property"} {
 		if s.cmd.Flags().Changed(flag) {
-			return op, nil, usagef("pass -q or --%s, not both", flag)
+			return op, nil, usagef("--%s is for one host or level, and cannot be combined with several hosts or --selector",
+				flag)
 		}
-	}
-
-	// Keep the other arguments at the positions that they have after HOST.
-	if takesHost(s.cmd.Use) {
-		s.args = slices.Insert(s.args, 0, "")
 	}
 
 	if err := s.fill(&op, nil); err != nil {
@@ -247,82 +218,6 @@ func (s *session) planAction(op client.Op, req *model.ActionRequest) (plan model
 	}
 
 	return plan, err
-}
-
-// hostActions returns the commands for moving, reapplying and pausing hosts.
-func hostActions() []command {
-	return []command{
-		{
-			use:   "move HOST ENVIRONMENT",
-			short: "Move a host to another environment",
-			route: "hosts.update",
-			extra: 1,
-			waits: waitsForAll,
-			request: func(s *session, op *client.Op) error {
-				op.Body = map[string]any{"environment": s.args[1]}
-				return nil
-			},
-		},
-		{
-			use:   "reapply HOST [APPLICATION FILE]",
-			short: "Apply the whole desired state again, or one file",
-			route: "host.applications.files.update",
-			waits: waitsForHost,
-			run:   reapplyHost,
-			long: "Apply the whole desired state again, or write one file again, whether or not drift was reported.\n" +
-				"To restore only what has drifted, use muster drift reapply.",
-			example: "  muster host reapply web1 --wait\n  muster host reapply web1 nginx nginx.conf --dry-run\n" +
-				"  muster host reapply -q state:not-applied --batch 5",
-		},
-		{
-			use:   "pause HOST",
-			short: "Begin a maintenance window, during which changes wait and no drift is corrected",
-			route: "hosts.pause",
-			long: "Begin a maintenance window. The host gets no changes until it expires, or until muster host resume. " +
-				"A change that has\n" +
-				"started ends first, and drift is still reported, but not corrected. " +
-				"The command waits until the agent confirms that, and\n" +
-				"warns if it does not. To pause the machine itself, use muster machine pause HOST.",
-			example: "  muster host pause web1 --for 2h --reason 'new disks'\n" +
-				"  muster host pause -q label.rack:7 --for 30m",
-			send: pauseHost,
-			flags: func(f *pflag.FlagSet) {
-				f.Duration("for", time.Hour, "length of the window, up to 30d")
-				f.Lookup("for").Value = daysValue{f.Lookup("for").Value}
-				f.String("reason", "", "what others read while their changes wait")
-			},
-			request: func(s *session, op *client.Op) error {
-				op.Body = model.HostAction{For: s.text("for"), Reason: s.text("reason")}
-				return nil
-			},
-		},
-		{use: "resume HOST", short: "End the maintenance window of a host", route: "hosts.resume"},
-	}
-}
-
-// reapplyHost applies the whole desired state of a host, or one of its files.
-func reapplyHost(s *session) error {
-	if _, err := reappliedFile(s); err != nil {
-		return err
-	}
-
-	if len(s.args) == 1 {
-		return command{route: "host.compliance.rebuild", waits: waitsForHost}.call(s)
-	}
-
-	return command{route: "host.applications.files.update", waits: waitsForHost}.call(s)
-}
-
-// reappliedFile returns the id of the file in the arguments of host reapply, "" if they name none.
-func reappliedFile(s *session) (string, error) {
-	switch len(s.args) {
-	case 1:
-		return "", nil
-	case 2:
-		return "", usagef("which file of %s? specify APPLICATION FILE, or neither for the whole desired state", s.args[1])
-	}
-
-	return model.Origin{Application: s.args[1], Type: model.TypeFiles, Name: s.args[2]}.ID(), nil
 }
 
 // daysValue is the value of a duration flag that also takes days.

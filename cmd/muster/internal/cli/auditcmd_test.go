@@ -10,20 +10,20 @@ import (
 
 func TestAuditCommand(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("environment create Audited")
+	sh.ok("env create Audited")
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev" // an environment that no flag names does not narrow the log
-	if out := sh.ok("log audit"); !strings.Contains(out, "MESSAGE") ||
+	if out := sh.ok("audit"); !strings.Contains(out, "MESSAGE") ||
 		!strings.Contains(out, "created environments/Audited") || !strings.Contains(out, "admin") {
 		t.Errorf("the table is\n%s", out)
 	}
 
 	var some []spec.AuditLog
-	if err := json.Unmarshal([]byte(sh.ok("log audit -o json --kind environment --text audited --limit 5 --since 1h")),
+	if err := json.Unmarshal([]byte(sh.ok("audit list -o json --kind environment --text audited --limit 5 --since 1h")),
 		&some); err != nil || len(some) != 1 || len(some[0].Changes) != 1 {
 		t.Errorf("%+v, %v", some, err)
 	}
 
-	out := sh.ok("log audit export --kind environment")
+	out := sh.ok("audit export --kind environment")
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	var last spec.AuditLog
 	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &last); err != nil ||
@@ -31,19 +31,19 @@ func TestAuditCommand(t *testing.T) {
 		t.Errorf("the export ends with %s, %v", lines[len(lines)-1], err)
 	}
 
-	if rest := sh.ok("log audit export --kind environment --cursor " + last.Cursor); rest != "" {
+	if rest := sh.ok("audit export --kind environment --cursor " + last.Cursor); rest != "" {
 		t.Errorf("behind the last comes %s", rest)
 	}
 
-	sh.ok("notification webhook create h --server hooks.example.org --event host.*")
+	sh.ok("notification webhook create h --hostname hooks.example.org --event host.*")
 	if out := sh.ok("notification webhook deliveries h"); !strings.Contains(out, "ATTEMPT") {
 		t.Errorf("the table is\n%s", out)
 	}
 
 	for line, code := range map[string]int{
-		"log audit --limit 0":                            exitUsage,
-		"log audit --since soon":                         exitFailed,
-		"log audit extra":                                exitUsage,
+		"audit list --limit 0":                           exitUsage,
+		"audit list --since soon":                        exitFailed,
+		"audit list extra":                               exitUsage,
 		"notification webhook deliveries h --limit 2000": exitUsage,
 	} {
 		if _, errs, got := sh.run(line); got != code {

@@ -70,7 +70,7 @@ func (sh *shell) asDesktopUser() func() url.Values {
 	noted := filepath.Join(sh.dir, "address")
 	sh.env = map[string]string{
 		"XDG_CONFIG_HOME": filepath.Join(sh.dir, "config"),
-		"MUSTER_API":      sh.env["MUSTER_API"],
+		"MUSTER_SERVER":   sh.env["MUSTER_SERVER"],
 		"BROWSER":         "sh " + sh.file("browser", `echo "$1" >`+noted+`.new; mv `+noted+`.new `+noted),
 	}
 
@@ -106,7 +106,7 @@ func approvalQuery(t *testing.T, text string) url.Values {
 // approve does what the approval page does in a browser whose session has the token jwt, and returns the code.
 func (sh *shell) approve(jwt string, query url.Values) string {
 	sh.t.Helper()
-	browser, err := client.New(client.Config{URL: sh.env["MUSTER_API"], JWT: jwt})
+	browser, err := client.New(client.Config{URL: sh.env["MUSTER_SERVER"], JWT: jwt})
 	if err != nil {
 		sh.t.Fatal(err)
 	}
@@ -180,25 +180,25 @@ func TestLoginThroughBrowser(t *testing.T) {
 	_, _ = io.WriteString(keyboard, sh.approve(browser, approvalQuery(t, running.String()))+"\n")
 	_ = keyboard.Close()
 	running.succeeds(t)
-	if out := sh.ok("account sessions -o name"); len(strings.Fields(out)) != 3 {
+	if out := sh.ok("account show --sessions -o name"); len(strings.Fields(out)) != 3 {
 		t.Errorf("want three sessions: %s", out)
 	}
 }
 
 func TestCommandAsksForACodeAndRepeatsItsRequest(t *testing.T) {
 	sh := newShell(t)
-	sh.ok("organization create acme")
+	sh.ok("org create acme")
 	advance := sh.stopClock()
-	secret := strings.TrimSpace(sh.ok("account codes begin -o jsonpath={.secret}"))
+	secret := strings.TrimSpace(sh.ok("account mfa begin -o jsonpath={.secret}"))
 	nextCode := func() string { return oneTimeCode(t, secret, advance(time.Minute), 0) }
-	sh.startTyping(strings.NewReader(nextCode()), "account codes confirm").succeeds(t)
+	sh.startTyping(strings.NewReader(nextCode()), "account mfa confirm").succeeds(t)
 	sh.asDesktopUser()
 	sh.ok("login --user admin --password-file " + filepath.Join(sh.dir, "pw") + " --code " + nextCode())
-	sh.ok("organization login-policy set acme mfa")
+	sh.ok("org login-policy mfa --org acme")
 
 	advance(16 * time.Minute)
-	const change = "group add readonly oidc:auditors -O acme"
-	if _, errs, status := sh.run(change); status != exitNotAllowed || !strings.Contains(errs, "account codes verify") {
+	const change = "group add readonly oidc:auditors --org acme"
+	if _, errs, status := sh.run(change); status != exitNotAllowed || !strings.Contains(errs, "account mfa verify") {
 		t.Errorf("without a terminal: %d %s", status, errs)
 	}
 
@@ -207,14 +207,14 @@ func TestCommandAsksForACodeAndRepeatsItsRequest(t *testing.T) {
 	awaitEcho(t, terminal, false)
 	_, _ = keyboard.WriteString(nextCode() + "\n")
 	running.succeeds(t)
-	if out := sh.ok("group list -O acme"); !strings.Contains(out, "oidc:auditors") {
+	if out := sh.ok("group list --org acme"); !strings.Contains(out, "oidc:auditors") {
 		t.Errorf("the request was not repeated: %s", out)
 	}
 }
 
 func TestCommandConfirmsAProviderLoginInTheBrowser(t *testing.T) {
 	sh := newShell(t)
-	sh.ok("organization create acme")
+	sh.ok("org create acme")
 	advance := sh.stopClock()
 
 	// signIn returns the token of a session as a provider with a second factor and a usable auth_time creates it.
@@ -239,10 +239,10 @@ func TestCommandConfirmsAProviderLoginInTheBrowser(t *testing.T) {
 	running := sh.startTyping(strings.NewReader(""), "login")
 	sh.approve(signIn(), opened())
 	running.succeeds(t)
-	sh.ok("organization login-policy set acme mfa")
+	sh.ok("org login-policy mfa --org acme")
 
 	advance(16 * time.Minute)
-	running = sh.startTyping(strings.NewReader(""), "group add readonly oidc:auditors -O acme")
+	running = sh.startTyping(strings.NewReader(""), "group add readonly oidc:auditors --org acme")
 	query := opened()
 	sh.approve(signIn(), query)
 	out := running.succeeds(t)
@@ -251,5 +251,5 @@ func TestCommandConfirmsAProviderLoginInTheBrowser(t *testing.T) {
 	}
 
 	// The next command uses the new login, and finds the member that the repeated request added.
-	sh.ok("group remove readonly oidc:auditors -O acme")
+	sh.ok("group remove readonly oidc:auditors --org acme")
 }

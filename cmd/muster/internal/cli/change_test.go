@@ -13,15 +13,15 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	stop := sh.agent("")
-	sh.ok("host install web1 web --wait")
-	sh.ok("setting set greeting hello --no-environment --wait")
-	sh.ok("setting set greeting hi --wait")
-	sh.ok("setting set unrelated 1 --no-environment")
-	sh.ok("file upload motd " + sh.file("new.ftl", "now ${greeting!}\n") + " --application web")
-	sh.ok("change wait --host web1")
+	sh.ok("app install web web1")
+	sh.ok("setting set greeting hello")
+	sh.ok("setting set greeting hi")
+	sh.ok("setting set unrelated 1 --detach")
+	sh.ok("app edit web --upload motd=" + sh.file("new.ftl", "now ${greeting!}\n") + " --detach")
+	sh.ok("rollout show --host web1 --follow")
 	stop()
-	list := sh.ok("change list --host web1 --since yesterday")
-	audit := sh.ok("log audit --host web1 --since yesterday")
+	list := sh.ok("rollout list --host web1 --since yesterday")
+	audit := sh.ok("audit list --host web1 --since yesterday")
 	for _, want := range []string{
 		"created environments/Dev/hosts/web1/applications/web",
 		"updated settings: greeting",
@@ -42,11 +42,11 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 		t.Errorf("the audit log of the host:\n%s", audit)
 	}
 
-	if got := sh.ok("change list --host web1 --since 0s"); strings.Contains(got, "admin") {
+	if got := sh.ok("rollout list --host web1 --since 0s"); strings.Contains(got, "admin") {
 		t.Errorf("since now:\n%s", got)
 	}
 
-	if _, errs, code := sh.run("change list --host web1 --since soon"); code != exitUsage ||
+	if _, errs, code := sh.run("rollout list --host web1 --since soon"); code != exitUsage ||
 		!strings.Contains(errs, "yesterday") {
 		t.Errorf("--since soon: %d, %s", code, errs)
 	}
@@ -55,14 +55,14 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	pw := sh.file("anna", "anna's password")
 	sh.ok("user create anna --new-password-file " + pw)
 	sh.ok("group add users anna --host Dev/web1")
-	for id := range strings.FieldsSeq(sh.ok("group invitation list -o name")) {
-		sh.ok("group invitation confirm " + id)
+	for id := range strings.FieldsSeq(sh.ok("group list --invitations -o name")) {
+		sh.ok("group confirm " + id)
 	}
 
 	sh.env["MUSTER_USER"] = "anna"
 	sh.env["MUSTER_PASSWORD_FILE"] = pw
-	list = sh.ok("change list --host web1 --all")
-	audit = sh.ok("log audit --host web1")
+	list = sh.ok("rollout list --host web1")
+	audit = sh.ok("audit list --host web1")
 	if strings.Contains(list+audit, "greeting") ||
 		!strings.Contains(strings.Map(letters, list), "createdenvironments/Dev/hosts/web1/applications/web") {
 		t.Errorf("a user of the host sees:\n%s%s", list, audit)

@@ -32,9 +32,9 @@ func TestCodesFromTheCommandLine(t *testing.T) {
 	sh := newShell(t)
 	now := time.Now()
 	sh.db.SetClock(func() time.Time { return now }) // no code grows old between two commands
-	api := sh.env["MUSTER_API"]
+	api := sh.env["MUSTER_SERVER"]
 	password := filepath.Join(sh.dir, "pw")
-	sh.env = map[string]string{"XDG_CONFIG_HOME": filepath.Join(sh.dir, "config"), "MUSTER_API": api}
+	sh.env = map[string]string{"XDG_CONFIG_HOME": filepath.Join(sh.dir, "config"), "MUSTER_SERVER": api}
 	typed := func(in string, args ...string) error {
 		root := Root("dev", func(k string) string { return sh.env[k] })
 		root.SetIn(strings.NewReader(in))
@@ -50,7 +50,7 @@ func TestCodesFromTheCommandLine(t *testing.T) {
 		t.Errorf("begin with a wrong password: %v", err)
 	}
 
-	secret := strings.TrimSpace(sh.ok("account codes begin --password-file " + password + " -o jsonpath={.secret}"))
+	secret := strings.TrimSpace(sh.ok("account mfa begin --password-file " + password + " -o jsonpath={.secret}"))
 	if err := typed(oneTimeCode(t, secret, now, -1)+"\n", "account", "codes", "confirm"); err != nil {
 		t.Fatalf("confirm: %v", err)
 	}
@@ -64,7 +64,7 @@ func TestCodesFromTheCommandLine(t *testing.T) {
 		t.Errorf("off without a code: %v", err)
 	}
 
-	if err := typed(oneTimeCode(t, secret, now, 1), "account", "codes", "off", "--password-file", password); err != nil {
+	if err := typed(oneTimeCode(t, secret, now, 1), "account", "mfa", "off", "--password-file", password); err != nil {
 		t.Errorf("off: %v", err)
 	}
 

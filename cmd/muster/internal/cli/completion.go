@@ -27,23 +27,36 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 		return completeSelector(env)
 	}
 
+	if strings.Contains(c.use, "CONTEXT") {
+		return completeContext(env)
+	}
+
 	words := argumentsOf(c.use)
+	inPath := len(words) - c.extra // the number of arguments that are path parameters
+	if c.route == "" || c.extra < 0 || hostPosition(c.use) > 0 {
+		inPath = 0
+	}
+
 	return func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+		if strings.HasSuffix(c.use, "HOST...") {
+			args = args[:min(len(args), len(words)-1)]
+		}
+
 		if len(args) >= len(words) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 
-		// Let the shell complete local file names. In a command with an API route, FILE is not local but names a file on the
+		// Let the shell complete local file names. A FILE in the path of a route is not local but names a file on the
 		// server.
 		if c.access == offline || slices.Contains([]string{"PATH", "DIR"}, words[len(args)]) ||
-			(c.route == "" && words[len(args)] == "FILE") {
+			(len(args) >= inPath && words[len(args)] == "FILE") {
 			return nil, cobra.ShellCompDirectiveDefault
 		}
 
 		return completeFrom(cmd, args, env, typed, func(s *session) []string {
 			// An argument that is not in the route's path is completed by its word in the usage line, such as HOST.
-			if c.route == "" || len(args) >= len(words)-c.extra {
-				return s.namesOf(typeOfWord(words[len(args)]))
+			if len(args) >= inPath {
+				return s.namesOf(kindOfWord(words[len(args)]))
 			}
 
 			op := client.Op{Name: c.route}
@@ -51,9 +64,8 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 				op.Level, _ = c.level(s) // without a level there are no names
 			}
 
-			// The argument is part of the path, so list the objects at that point of the path. c.extra counts the trailing
-			// arguments that are not in it.
-			return s.namesBefore(op, len(words)-c.extra)
+			// The argument is part of the path, so list the objects at that point of the path.
+			return s.namesBefore(op, inPath)
 		})
 	}
 }
@@ -90,14 +102,18 @@ func completionsWithPrefix(names []string, typed string) ([]string, cobra.ShellC
 	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp
 }
 
-// namesOf returns the names of all objects of type t in the organization or environment that the flags select.
-func (s *session) namesOf(t model.Type) []string {
-	op := client.Op{Name: t.Route + ".list"}
-	if t.Route == "" || s.fill(&op, nil) != nil {
+// namesOf returns the names of all objects of a kind in the organization or environment that the flags select.
+func (s *session) namesOf(k kind) []string {
+	op := client.Op{Name: k.route + ".list"}
+	if k.name == "host" && s.peek("env") == "" {
+		op.Name = "fleet.hosts.list"
+	}
+
+	if k.route == "" || s.fill(&op, nil) != nil {
 		return nil
 	}
 
-	return s.names(op, t.NameField)
+	return s.names(op, nameFieldOf(k.route))
 }
 
 // names calls a list route and returns the given field of each item. It returns nil after an error.
@@ -120,6 +136,10 @@ func (s *session) namesBefore(op client.Op, arguments int) []string {
 		return nil
 	}
 
+	if strings.HasSuffix(pattern, "/hosts/") {
+		return s.namesOf(kindOfParam("host"))
+	}
+
 	for _, r := range routes() {
 		if r.Method == spec.GET && r.Pattern == pattern {
 			list := client.Op{Name: r.Name, Level: r.Level}
@@ -127,11 +147,7 @@ func (s *session) namesBefore(op client.Op, arguments int) []string {
 				return nil
 			}
 
-			if r.HasQuery("show_processed") {
-				list.Query.Set("show_processed", "true")
-			}
-
-			return s.names(list, typeOfRoute(strings.TrimSuffix(r.Name, ".list")).NameField)
+			return s.names(list, nameFieldOf(strings.TrimSuffix(r.Name, ".list")))
 		}
 	}
 
@@ -178,8 +194,9 @@ func (s *session) parts(pattern string) (names []string) {
 	return names
 }
 
-// namesType is the annotation of a flag whose values are names of objects. Its value is the name of their type.
-const namesType = "names-type"
+// namesKind is the annotation of a flag whose values are names of objects. Its value is the path parameter of their
+// kind.
+const namesKind = "names-kind"
 
 // completeFlags registers shell completion for the flags of cmd and its subcommands: selectors, names of objects, and
 // output formats.
@@ -189,21 +206,25 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 	}
 
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if f.Shorthand == "q" {
+		if f.Name == "selector" {
 			_ = cmd.RegisterFlagCompletionFunc(f.Name, completeSelector(env)) // fails only if the flag has a completion already
 		}
 
-		if f.Annotations[namesType] == nil {
+		if f.Name == "context" {
+			_ = cmd.RegisterFlagCompletionFunc(f.Name, completeContext(env)) // as above
+		}
+
+		if f.Annotations[namesKind] == nil {
 			return
 		}
 
-		t := typeWhere(func(t model.Type) bool { return t.Name == f.Annotations[namesType][0] })
+		k := kindOfParam(f.Annotations[namesKind][0])
 
 		// An error means that the flag has a completion already, which is kept.
 		_ = cmd.RegisterFlagCompletionFunc(f.Name, func(
 			cmd *cobra.Command, args []string, typed string,
 		) ([]string, cobra.ShellCompDirective) {
-			return completeFrom(cmd, args, env, typed, func(s *session) []string { return s.namesOf(t) })
+			return completeFrom(cmd, args, env, typed, func(s *session) []string { return s.namesOf(k) })
 		})
 	})
 

@@ -26,31 +26,31 @@ func (sh *shell) completions(args ...string) []string {
 func TestLiveCompletion(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).fill()
-	sh.ok("host create sapp0 -E Dev")
-	sh.ok("environment create Test")
+	sh.ok("host create sapp0 --env Dev")
+	sh.ok("env create Test")
 	for _, c := range []struct {
 		line string
 		want []string
 	}{
-		{"host|show|-E|Dev|", []string{"sapp0", "web1", "web2"}},
-		{"host|show|-E|Dev|w", []string{"web1", "web2"}},
-		{"host|list|-E|", []string{"Dev", "Test"}},
-		{"host|list|-O|", []string{"acme"}},
+		{"host|show|--env|Dev|", []string{"sapp0", "web1", "web2"}},
+		{"host|show|--env|Dev|w", []string{"web1", "web2"}},
+		{"host|list|--env|", []string{"Dev", "Test"}},
+		{"host|list|--org|", []string{"acme"}},
 		{"environment|list|", nil},
 		{"host|list|web env:D", []string{"web env:Dev"}},
-		{"host|uninstall|-E|Dev|web2|", []string{"web"}},
-		{"host|install|-E|Dev|web1|", []string{"web"}},
-		{"host|run-handler|-E|Dev|web2|web|", []string{"again"}},
-		{"host|service|restart|-E|Dev|web2|web|", []string{"nginx"}},
-		{"host|reapply|-E|Dev|web2|web|m", []string{"motd"}},
-		{"host|platform|render|-E|Dev|web2|", []string{"boot"}},
-		{"host|platform|set|-E|Dev|web1|", []string{"cloud"}},
+		{"host|uninstall|--env|Dev|web2|", []string{"web"}},
+		{"host|install|--env|Dev|web1|", []string{"web"}},
+		{"host|run-handler|--env|Dev|web2|web|", []string{"again"}},
+		{"host|service|restart|--env|Dev|web2|web|", []string{"nginx"}},
+		{"host|reapply|--env|Dev|web2|web|m", []string{"motd"}},
+		{"host|platform|render|--env|Dev|web2|", []string{"boot"}},
+		{"host|platform|set|--env|Dev|web1|", []string{"cloud"}},
 		{"application|show|", []string{"web"}},
-		{"application|module|show|--application|web|", []string{"nodejs"}},
-		{"setting|show|-E|Dev|", []string{"big", "word"}},
-		{"setting|list|--host|web2|-E|Dev|--application|", []string{"web"}},
-		{"file|download|--application|web|", []string{"motd"}},
-		{"change|show|-E|Dev|--host|web2|", []string{}},
+		{"application|module|show|--app|web|", []string{"nodejs"}},
+		{"setting|show|--env|Dev|", []string{"big", "word"}},
+		{"setting|list|--host|web2|--env|Dev|--app|", []string{"web"}},
+		{"file|download|--app|web|", []string{"motd"}},
+		{"change|show|--env|Dev|--host|web2|", []string{}},
 		{"group|show|", []string{
 			"admin", "authors", "deployers", "no access", "operators", "readonly", "secret-readers", "shell-users", "users",
 		}},
@@ -76,7 +76,7 @@ func TestLiveCompletion(t *testing.T) {
 
 	// Errors are not shown during a completion.
 	delete(sh.env, "MUSTER_USER")
-	if got := sh.completions("host", "show", "-E", "Dev", ""); len(got) > 0 {
+	if got := sh.completions("host", "show", "--env", "Dev", ""); len(got) > 0 {
 		t.Errorf("not logged in: %q", got)
 	}
 }
@@ -98,16 +98,16 @@ func TestCompletionIsSafe(t *testing.T) {
 	t.Cleanup(s.Close)
 	t.Cleanup(func() { close(held) })
 	sh.env = map[string]string{
-		"MUSTER_API":           s.URL + "/api",
+		"MUSTER_SERVER":        s.URL + "/api",
 		"MUSTER_USER":          "x",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 	}
 
-	if got := sh.completions("organization", "show", ""); !slices.Equal(got, []string{"7", "good"}) {
+	if got := sh.completions("org", "show", ""); !slices.Equal(got, []string{"7", "good"}) {
 		t.Errorf("names: %q", got)
 	}
 
-	if got := sh.completions("environment", "show", "-O", "good", ""); len(got) > 0 {
+	if got := sh.completions("env", "show", "--org", "good", ""); len(got) > 0 {
 		t.Errorf("a server that hangs: %q", got)
 	}
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/fsm/model"
 )
 
 // noteWritten confirms a successful request on standard error, as in "acme: created host web1 of environment Dev". The
@@ -20,7 +19,7 @@ import (
 func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 	later := c.waits == waitsForHost || c.waits == waitsItself // the work happens after the request returns
 	route := routeNamed(op.Name, op.Level)
-	verb, _, _ := strings.Cut(s.cmd.Name(), "-")
+	verb, _, _ := strings.Cut(s.verb, "-")
 	var doc struct {
 		OrderNum                  *int
 		Description               string
@@ -47,7 +46,7 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 	case later && doc.Done:
 		text = "nothing to change: " + verb + " " + object
 		// The command has already waited for the work to finish.
-	case c.waits == waitsItself && s.on("wait"):
+	case c.waits == waitsItself && s.isWaiting:
 		text = "done: " + verb + " " + object
 	case later || route.Status == http.StatusAccepted || verb == "destroy":
 		text = "requested: " + verb + " " + object
@@ -66,7 +65,6 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 		"platform":     "platform",
 		"distribution": "distribution",
 		"totp":         "one-time codes",
-		"thumb":        "picture",
 		"compliance":   "drift",
 		"drift":        "drift",
 	}
@@ -109,8 +107,8 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 
 // singular returns the name of one object in a collection of the API.
 func singular(collection string) string {
-	if t := typeWhere(func(t model.Type) bool { return t.Path == collection || t.Route == collection }); t.Name != "" {
-		return t.Command.Noun
+	if word := map[string]string{"applicationkeys": "API key", "enrolltokens": "token"}[collection]; word != "" {
+		return word
 	}
 
 	if one, ok := strings.CutSuffix(collection, "ies"); ok {

@@ -13,18 +13,18 @@ import (
 // A login is stored readable only by its owner, without the password, and is used until the logout.
 func TestLoginAndLogout(t *testing.T) {
 	sh := newShell(t)
-	api := sh.env["MUSTER_API"]
+	api := sh.env["MUSTER_SERVER"]
 	sh.env = map[string]string{"XDG_CONFIG_HOME": filepath.Join(sh.dir, "config")}
 	if _, errs, code := sh.run("user list"); code != exitUsage || !strings.Contains(errs, "muster login") {
 		t.Errorf("not logged in: %d %s", code, errs)
 	}
 
-	if _, _, code := sh.run("login --api " + api + " --user admin --password-file " +
+	if _, _, code := sh.run("login --server " + api + " --user admin --password-file " +
 		sh.file("bad", "wrong password")); code != exitNotAllowed {
 		t.Errorf("a wrong password: %d", code)
 	}
 
-	sh.ok("login --api " + api + " --user admin --password-file " + filepath.Join(sh.dir, "pw"))
+	sh.ok("login --server " + api + " --user admin --password-file " + filepath.Join(sh.dir, "pw"))
 	path := filepath.Join(sh.dir, "config", "muster", "contexts.yaml")
 	info, err := os.Stat(path)
 	if err != nil || info.Mode().Perm() != 0o600 {
@@ -39,7 +39,7 @@ func TestLoginAndLogout(t *testing.T) {
 		t.Errorf("users: %s", out)
 	}
 
-	if out := sh.ok("account sessions"); !strings.Contains(out, "muster on") {
+	if out := sh.ok("account show --sessions"); !strings.Contains(out, "muster on") {
 		t.Errorf("sessions: %s", out)
 	}
 
@@ -48,7 +48,7 @@ func TestLoginAndLogout(t *testing.T) {
 	}
 
 	// The token goes to its own server only.
-	if _, _, code := sh.run("user list --api http://127.0.0.1:1/api"); code != exitUsage {
+	if _, _, code := sh.run("user list --server http://127.0.0.1:1"); code != exitUsage {
 		t.Errorf("at another server: %d", code)
 	}
 
@@ -69,18 +69,18 @@ func TestLoginAndLogout(t *testing.T) {
 // The organization and environment of a login are defaults for commands at the same server with the same user.
 func TestContextDefaults(t *testing.T) {
 	sh := newShell(t)
-	api := sh.env["MUSTER_API"]
+	api := sh.env["MUSTER_SERVER"]
 	sh.env = map[string]string{"XDG_CONFIG_HOME": filepath.Join(sh.dir, "config")}
-	if _, errs, code := sh.run("context show"); code != exitUsage || !strings.Contains(errs, "muster login") {
+	if _, errs, code := sh.run("context list"); code != exitUsage || !strings.Contains(errs, "muster login") {
 		t.Errorf("without a login: %d %s", code, errs)
 	}
 
-	login := "login --api " + api + " --user admin --password-file " + filepath.Join(sh.dir, "pw")
+	login := "login --server " + api + " --user admin --password-file " + filepath.Join(sh.dir, "pw")
 	sh.ok(login)
 	for _, org := range []string{"acme", "corp"} {
-		sh.ok("organization create " + org)
-		sh.ok("environment create Prod -O " + org)
-		sh.ok("host create " + org + "1 -O " + org + " -E Prod")
+		sh.ok("org create " + org)
+		sh.ok("env create Prod --org " + org)
+		sh.ok("host create " + org + "1 --org " + org + " --env Prod")
 	}
 
 	refused := func(line, want string) {
@@ -99,21 +99,21 @@ func TestContextDefaults(t *testing.T) {
 
 	refused("host list", "muster context set")
 	refused("context set", "set what?")
-	refused("context set -E Prod", "of which organization?")
-	refused("context set nowhere -O acme", "there is no context")
-	sh.ok("context set -O acme -E Prod")
+	refused("context set --env Prod", "of which organization?")
+	refused("context set nowhere --org acme", "there is no context")
+	sh.ok("context set --org acme --env Prod")
 	hosts("", "acme1")
-	if out := sh.ok("context show"); !strings.Contains(out, "acme") ||
+	if out := sh.ok("context list"); !strings.Contains(out, "acme") ||
 		!strings.Contains(out, "Prod") || strings.Contains(out, "token") {
 		t.Errorf("shown: %s", out)
 	}
 
 	// Flags and variables win, and the environment of another organization is not used.
-	hosts(" -O corp -E Prod", "corp1")
-	refused("host show corp1 -O corp", "which environment?")
-	sh.env["MUSTER_ORGANIZATION"] = "corp"
+	hosts(" --org corp --env Prod", "corp1")
+	refused("host show corp1 --org corp", "which environment?")
+	sh.env["MUSTER_ORG"] = "corp"
 	refused("host show corp1", "which environment?")
-	delete(sh.env, "MUSTER_ORGANIZATION")
+	delete(sh.env, "MUSTER_ORG")
 
 	// Completion uses the same defaults.
 	if out := sh.ok("__complete host show ac"); !strings.Contains(out, "acme1") {
@@ -122,31 +122,31 @@ func TestContextDefaults(t *testing.T) {
 
 	sh.ok(login) // again, at the same server
 	hosts("", "acme1")
-	refused("host list --user admin --password-file "+filepath.Join(sh.dir, "pw")+" --api "+api, "which organization?")
-	sh.ok("context set -O corp")
+	refused("host list --user admin --password-file "+filepath.Join(sh.dir, "pw")+" --server "+api, "which organization?")
+	sh.ok("context set --org corp")
 	refused("host show corp1", "which environment?")
-	sh.ok("context set default -E Prod")
+	sh.ok("context set default --env Prod")
 	hosts("", "corp1")
-	sh.ok("context set --organization= --environment=")
+	sh.ok("context set --org= --env=")
 	refused("host list", "which organization?")
 }
 
 func TestInvitationCommands(t *testing.T) {
 	sh := newShell(t)
-	sh.ok("organization create acme")
+	sh.ok("org create acme")
 	sh.ok("group add users newt")
-	id := strings.Fields(sh.ok("group invitation list -o name"))
+	id := strings.Fields(sh.ok("group list --invitations -o name"))
 	if len(id) != 1 {
 		t.Fatalf("invitations %q", id)
 	}
 
-	if _, _, code := sh.run("group invitation confirm " + id[0]); code != exitConflict {
+	if _, _, code := sh.run("group confirm " + id[0]); code != exitConflict {
 		t.Errorf("before there is such a user: %d", code)
 	}
 
 	sh.ok("user create newt --new-password-file " + filepath.Join(sh.dir, "pw"))
-	sh.ok("group invitation confirm " + id[0]) // as a cluster administrator
-	if out := sh.ok("group invitation list -o name"); out != "" {
+	sh.ok("group confirm " + id[0]) // as a cluster administrator
+	if out := sh.ok("group list --invitations -o name"); out != "" {
 		t.Errorf("afterwards: %s", out)
 	}
 }
@@ -154,7 +154,7 @@ func TestInvitationCommands(t *testing.T) {
 // Names that are only invited may be misspelled.
 func TestGroupAddNotesInvitation(t *testing.T) {
 	sh := newShell(t)
-	sh.ok("organization create acme")
+	sh.ok("org create acme")
 	if _, notes, code := sh.run("group add users newt"); code != 0 ||
 		!strings.Contains(notes, "newt is invited, and has to accept with: muster account accept acme") {
 		t.Errorf("%d %s", code, notes)
@@ -187,9 +187,8 @@ func TestConfirmRegistration(t *testing.T) {
 		{"", "no token on standard input", []string{"account", "confirm"}},
 		{"x", "", []string{"account", "confirm", "TOKEN-AS-ARGUMENT"}},
 	} {
-		cmd := accountCommand().build(func(string) string { return "" }, true)
-		checkArguments(cmd)
-		cmd.SetArgs(c.args[1:])
+		cmd := Root("dev", func(string) string { return "" })
+		cmd.SetArgs(c.args)
 		cmd.SetIn(strings.NewReader(c.in))
 		cmd.SetErr(io.Discard)
 		cmd.SetOut(io.Discard)
@@ -253,6 +252,7 @@ func TestOtherNamesOfStandardOutputAreRecognized(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer out.Close() //nolint:errcheck // nothing more is written
 	s := &session{printer: printer{w: out}}
 	for path, want := range map[string]bool{

@@ -6,12 +6,10 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-
-	"github.com/muster-hq/muster/fsm/model"
 )
 
 // printCSV prints objects as CSV with a heading.
-func (p printer) printCSV(items []json.RawMessage, cols []model.Column) error {
+func (p printer) printCSV(items []json.RawMessage, cols []column) error {
 	rows := make([][]string, 1, len(items)+1)
 	for _, col := range cols {
 		rows[0] = append(rows[0], col.Title)

@@ -5,10 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/sitedir"
-	"github.com/muster-hq/muster/fsm/model"
 )
 
 // fill creates an organization with an object of each type.
@@ -16,23 +12,24 @@ func (sh *shell) fill() *shell {
 	sh.seed()
 	png := sh.file("png", "\x89PNG\x00\xff")
 	for _, line := range []string{
-		"parameter create Greeting -f " +
-			sh.file("param.json", `{"key": "greeting", "value": "hi", "schema": {"type": "string"}}`) + " --application web",
-		"parameter create Word -f " +
-			sh.file("secret.json", `{"key": "word", "schema": {"type": "string", "secret": true}}`) + " --application web",
-		"application thumb upload web " + png,
-		"application module create nodejs --stream 20 --application web",
-		"application git create site --endpoint https://example.org/x --application web",
+		"api POST organizations/{org}/applications/web/parameters --field name=Greeting -f " +
+			sh.file("param.json", `{"key": "greeting", "value": "hi", "schema": {"type": "string"}}`),
+		"api POST organizations/{org}/applications/web/parameters --field name=Word -f " +
+			sh.file("secret.json", `{"key": "word", "schema": {"type": "string", "secret": true}}`),
+		"app thumb upload web " + png,
+		"app module create nodejs --stream 20 --app web",
+		"app git create site --endpoint https://example.org/x --app web",
 		"platform create -f " + sh.file("cloud.yaml",
 			"name: cloud\ndriver: {className: x.CloudDriver}\nsettings: [{key: zone, value: eu}]\nfiles: [{name: boot}]\n"),
 		"distribution create os --flavor debian",
-		"setting set domain example.org",
-		"setting set big 9007199254740993 -E Dev",
-		"setting create word -f " +
-			sh.file("word.json", `{"value": "planted-secret", "schema": {"type": "string", "secret": true}}`) + " -E Dev",
-		"host create web2 --install web --platform cloud --distribution os -E Dev",
-		"setting set greeting hello --host web2 --application web -E Dev",
-		"setting set size big --host web2 --platform cloud -E Dev",
+		"setting set domain example.org --detach",
+		"setting set big 9007199254740993 --env Dev --detach",
+		"setting set word -f " +
+			sh.file("word.json", `{"value": "planted-secret", "schema": {"type": "string", "secret": true}}`) +
+			" --env Dev --detach",
+		"host create web2 --app web --platform cloud --distribution os --env Dev",
+		"setting set greeting hello --host web2 --app web --env Dev --detach",
+		"setting set size big --host web2 --platform cloud --env Dev --detach",
 		"host group create G -f " +
 			sh.file("g.yaml", "hosts: [{environment: Dev, host: web2}]\nsettings: [{key: color, value: red}]\n"),
 		"rollout orchestration create roll -f " + sh.file("o.yaml",
@@ -53,7 +50,7 @@ func TestFolderRoundTrip(t *testing.T) {
 	sh := newShell(t).fill()
 	a := filepath.Join(sh.dir, "a")
 	b := filepath.Join(sh.dir, "b")
-	_, errs, code := sh.run("export " + a)
+	_, errs, code := sh.run("comodit export " + a)
 	if code != exitDone || !strings.Contains(errs, "secret omitted: environments/Dev settings/word") ||
 		!strings.Contains(errs, "webhooks/hook token") {
 		t.Fatalf("export: %d %s", code, errs)
@@ -78,39 +75,39 @@ func TestFolderRoundTrip(t *testing.T) {
 		}
 	}
 
-	if got, _, code := sh.run("diff " + a + " --detailed-exitcode"); code != exitDone || got != "" {
+	if got, _, code := sh.run("plan " + a + " --detailed-exitcode"); code != exitDone || got != "" {
 		t.Errorf("the directory and where it is from differ: %d %s", code, got)
 	}
 
-	if got := sh.ok("apply -f " + a + " --prune"); got != "" {
+	if got := sh.ok("apply " + a + " --prune --detach"); got != "" {
 		t.Errorf("applying it to where it is from does %s", got)
 	}
 
-	got := sh.ok("import " + a + " -O copy")
+	got := sh.ok("comodit import " + a + " --org copy")
 	if !strings.Contains(got, "organization created\n") || !strings.Contains(got, "platform of host Dev/web2 created\n") {
 		t.Errorf("import: %s", got)
 	}
 
-	sh.ok("export " + b + " -O copy")
-	if got, _, code := sh.run("diff " + a + " -O copy --detailed-exitcode"); code != exitDone || got != "" {
+	sh.ok("comodit export " + b + " --org copy")
+	if got, _, code := sh.run("plan " + a + " --org copy --detailed-exitcode"); code != exitDone || got != "" {
 		t.Errorf("the directory and its copy differ: %d %s", code, got)
 	}
 
 	// The copy lacks the secrets, which are not in the directory.
 	want := "~ environment Dev\n    settings/word: \"********\" -> (none)\n~ webhook hook\n    token: \"********\" -> (none)\n"
-	if got, _, code := sh.run("diff " + b + " -O acme --detailed-exitcode"); code != exitDifferences || got != want {
+	if got, _, code := sh.run("plan " + b + " --org acme --detailed-exitcode"); code != exitDifferences || got != want {
 		t.Errorf("the copy lacks the secrets alone: %d %s", code, got)
 	}
 
-	if got := sh.ok("setting show big -O copy -E Dev -o json"); !strings.Contains(got, "9007199254740993") {
+	if got := sh.ok("setting show big --org copy --env Dev -o json"); !strings.Contains(got, "9007199254740993") {
 		t.Errorf("a number beyond 2^53: %s", got)
 	}
 
-	if got := sh.ok("file download motd - --application web -O copy"); got != "hello ${greeting!}\n" {
+	if got := sh.ok("app show web --download motd --org copy"); got != "hello ${greeting!}\n" {
 		t.Errorf("the content: %q", got)
 	}
 
-	if _, errs, code := sh.run("export " + a); code != exitConflict || !strings.Contains(errs, "not empty") {
+	if _, errs, code := sh.run("comodit export " + a); code != exitConflict || !strings.Contains(errs, "not empty") {
 		t.Errorf("into a directory that holds something: %d %s", code, errs)
 	}
 
@@ -120,7 +117,7 @@ func TestFolderRoundTrip(t *testing.T) {
 	}
 
 	sh.ok("notification delete chat")
-	sh.ok("export " + a + " --force")
+	sh.ok("comodit export " + a + " --force")
 	if _, err := os.Stat(kept); err != nil {
 		t.Errorf("what is not ours is gone: %v", err)
 	}
@@ -129,7 +126,7 @@ func TestFolderRoundTrip(t *testing.T) {
 		t.Error("a deleted object is still in the directory")
 	}
 
-	sh.ok("export " + filepath.Join(sh.dir, "c") + " --with-secrets")
+	sh.ok("comodit export " + filepath.Join(sh.dir, "c") + " --with-secrets")
 	file := filepath.Join(sh.dir, "c", "environments", "Dev", "definition.json")
 	if content, err := os.ReadFile(file); err != nil || !strings.Contains(string(content), "planted-secret") {
 		t.Errorf("with secrets: %v %s", err, content)
@@ -139,7 +136,7 @@ func TestFolderRoundTrip(t *testing.T) {
 		t.Errorf("with secrets: %v %v", info, err)
 	}
 
-	if got, _, code := sh.run("diff " + filepath.Join(sh.dir, "c") + " --detailed-exitcode"); code != exitDone ||
+	if got, _, code := sh.run("plan " + filepath.Join(sh.dir, "c") + " --detailed-exitcode"); code != exitDone ||
 		got != "" {
 		t.Errorf("with secrets, too, they are the same: %d %s", code, got)
 	}
@@ -158,176 +155,45 @@ func edit(t *testing.T, file, old, now string) {
 	}
 }
 
-// apply deletes only with --prune, and only in collections that have a directory.
-func TestApply(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t).fill()
-	dir := filepath.Join(sh.dir, "acme")
-	sh.ok("export " + dir)
-	edit(t, filepath.Join(dir, "definition.json"), `"value": "example.org"`, `"value": "example.net"`)
-	edit(t, filepath.Join(dir, "applications/web/files/motd"), "hello", "good day")
-	edit(t, filepath.Join(dir, "applications/web/definition.json"), `"mode": "644"`, `"mode": "640"`)
-	edit(t, filepath.Join(dir, "applications/web/definition.json"), `"value": "hi"`, `"value": "ho"`)
-	edit(t, filepath.Join(dir, "environments/Dev/definition.json"), `"description": "x"`, `"description": "y"`)
-	edit(t, filepath.Join(dir, "environments/Dev/hosts/web2/applications/web.json"), `"value": "hello"`, `"value": "bye"`)
-	sh.ok("environment create New")
-	sh.ok("setting set extra 1")
-	sh.ok("host create web3 -E Dev --install web")
-	const listed = `~ organization
-    settings/domain: "example.org" -> "example.net"
-    settings/extra: 1 -> (none)
-~ application web
-`
-	got, _, code := sh.run("diff " + dir + " --detailed-exitcode")
-	if code != exitDifferences || !strings.HasPrefix(got, listed) ||
-		!strings.Contains(got, "-hello ${greeting!}\n      +good day ${greeting!}\n") ||
-		!strings.Contains(got, "- environment New\n") || !strings.Contains(got, "- host Dev/web3\n") ||
-		strings.Contains(got, "on host Dev/web3") {
-		t.Errorf("diff: %d\n%s", code, got)
-	}
-
-	before := sh.db.Local().Index()
-	tried := sh.ok("apply -f " + dir + " --dry-run")
-	if !strings.Contains(tried, "~ environment Dev") || strings.Contains(tried, "- host") ||
-		strings.Contains(tried, "planted") {
-		t.Errorf("dry run: %s", tried)
-	}
-
-	if now := sh.db.Local().Index(); now != before {
-		t.Errorf("the dry run wrote: index %d became %d", before, now)
-	}
-
-	did := sh.ok("apply -f " + dir)
-	for _, want := range []string{
-		"organization updated: settings/domain, settings/extra\n",
-		"application web updated\n",
-		"environment Dev updated\n",
-		"application on host Dev/web2/web updated: settings/greeting\n",
-	} {
-		if !strings.Contains(did, want) {
-			t.Errorf("apply does not say %q: %s", want, did)
-		}
-	}
-
-	left := "~ organization\n    settings/extra: 1 -> (none)\n- host Dev/web3\n- environment New\n"
-	if got := sh.ok("diff " + dir); got != left &&
-		got != strings.Replace(left, "- host Dev/web3\n- environment New\n", "- environment New\n- host Dev/web3\n", 1) {
-		t.Errorf("what only the server has is left: %s", got)
-	}
-
-	if got := sh.ok("diff " + dir + " --only environments/Dev -o name"); got != "environments/Dev/hosts/web3\n" {
-		t.Errorf("only one environment: %s", got)
-	}
-
-	if got := sh.ok(
-		"apply -f " + dir + " --only environments/Dev --prune -o name"); got != "environments/Dev/hosts/web3\n" {
-		t.Errorf("pruning one environment: %s", got)
-	}
-
-	sh.ok("apply -f " + dir + " --prune")
-	if got, _, code := sh.run("diff " + dir + " --detailed-exitcode"); code != exitDone || got != "" {
-		t.Errorf("afterwards: %d %s", code, got)
-	}
-
-	if got := sh.ok("setting show word -E Dev -o json --show-secrets"); !strings.Contains(got, "planted-secret") {
-		t.Errorf("the secret that is not in the directory: %s", got)
-	}
-
-	if err := os.RemoveAll(filepath.Join(dir, "environments")); err != nil {
-		t.Fatal(err)
-	}
-
-	if got := sh.ok("apply -f " + dir + " --prune"); got != "" {
-		t.Errorf("a directory without environments deletes %s", got)
-	}
-}
-
 // An import changes nothing if an object exists and differs.
 func TestImportConflicts(t *testing.T) {
 	sh := newShell(t).seed()
 	dir := filepath.Join(sh.dir, "acme")
-	sh.ok("export " + dir)
-	sh.ok("application create other")
-	sh.ok("export " + filepath.Join(sh.dir, "more"))
-	sh.ok("application delete other")
+	sh.ok("comodit export " + dir)
+	sh.ok("app create other")
+	sh.ok("comodit export " + filepath.Join(sh.dir, "more"))
+	sh.ok("app delete other")
 	more := filepath.Join(sh.dir, "more")
-	if got := sh.ok("import " + more + " -o name"); got != "applications/other\n" {
+	if got := sh.ok("comodit import " + more + " -o name"); got != "applications/other\n" {
 		t.Errorf("what is new alone: %s", got)
 	}
 
-	sh.ok("application delete other")
-	sh.ok("environment update Dev --description z")
-	if _, errs, code := sh.run("import " + more); code != exitConflict || !strings.Contains(errs, "environment Dev") ||
+	sh.ok("app delete other")
+	sh.ok("env edit Dev --description z")
+	if _, errs, code := sh.run("comodit import " + more); code != exitConflict ||
+		!strings.Contains(errs, "environment Dev") ||
 		!strings.Contains(errs, "--skip-conflicts") {
 		t.Errorf("a conflict: %d %s", code, errs)
 	}
 
-	if _, _, code := sh.run("application show other"); code != exitFailed {
+	if _, _, code := sh.run("app show other"); code != exitFailed {
 		t.Errorf("in spite of a conflict something was created: %d", code)
 	}
 
-	sh.ok("import " + more + " --skip-conflicts")
-	if got := sh.ok("environment show Dev"); !strings.Contains(got, "DESCRIPTION  z") {
+	sh.ok("comodit import " + more + " --skip-conflicts")
+	if got := sh.ok("env show Dev"); !strings.Contains(got, "DESCRIPTION  z") {
 		t.Errorf("the conflict: %s", got)
 	}
 
 	for _, c := range []struct{ line, want string }{
-		{"import " + filepath.Join(sh.dir, "nowhere"), "no such file"},
-		{"diff " + sh.dir + "/more/applications/web/files", "not an export of an organization"},
+		{"comodit import " + filepath.Join(sh.dir, "nowhere"), "no such file"},
+		{"plan " + sh.dir + "/more/applications/web/files", "not an export of an organization"},
 		{"apply", "-f DIR"},
-		{"export x -O", "flag needs an argument"},
+		{"comodit export x --org", "flag needs an argument"},
 	} {
 		if _, errs, code := sh.run(c.line); code != exitUsage || !strings.Contains(errs, c.want) {
 			t.Errorf("muster %s: %d %s", c.line, code, errs)
 		}
-	}
-}
-
-// apply does not overwrite concurrent changes: it stops with a conflict that says what to
-// do. Without a concurrent change it succeeds.
-func TestApplyConflict(t *testing.T) {
-	sh := newShell(t).fill()
-	dir := filepath.Join(sh.dir, "o")
-	sh.ok("export " + dir)
-	local, err := sitedir.Read(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	cl, err := client.New(client.Config{URL: sh.env["MUSTER_API"], User: "admin", Password: "correct horse"})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	sh.ok("environment update Dev --description mine")
-	for _, theirs := range []string{
-		"environment update Dev --description theirs",
-		"setting set domain2 theirs -E Dev",
-		"",
-	} {
-		server, err := sitedir.Fetch(t.Context(), cl, "acme", sitedir.FetchOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		done, err := sitedir.Apply(t.Context(), cl, "acme", sitedir.Compare(local, server),
-			sitedir.ApplyOptions{Before: func(*sitedir.Difference) {
-				if theirs != "" {
-					sh.ok(theirs)
-				}
-			}})
-
-		if theirs == "" {
-			if err != nil || done != 1 {
-				t.Errorf("without anybody else: %d, %v", done, err)
-			}
-		} else if model.CodeOf(err) != model.Conflict || done != 0 || !strings.Contains(err.Error(), "muster diff") {
-			t.Errorf("%s meanwhile: %d done, %v", theirs, done, err)
-		}
-	}
-
-	if exitStatus(model.Errorf(model.Conflict, "x")) != exitConflict {
-		t.Error("a conflict does not end with 6")
 	}
 }
 
@@ -350,13 +216,13 @@ func TestFolderWithSecretDefault(t *testing.T) {
 
 	for _, value := range []string{"planted-secret", "planted-other"} {
 		edit(t, doc, "planted-secret", value)
-		if got, _, code := sh.run("diff " + dir + " --only applications/vault --detailed-exitcode"); code !=
+		if got, _, code := sh.run("plan " + dir + " --only applications/vault --detailed-exitcode"); code !=
 			exitDifferences || strings.Contains(got, "planted") {
 			t.Errorf("what is to do: %d %s", code, got)
 		}
 
-		sh.ok("apply -f " + dir)
-		if got, _, code := sh.run("diff " + dir + " --only applications/vault --detailed-exitcode"); code != exitDone ||
+		sh.ok("apply " + dir + " --detach")
+		if got, _, code := sh.run("plan " + dir + " --only applications/vault --detailed-exitcode"); code != exitDone ||
 			got != "" {
 			t.Errorf("after it was done: %d %s", code, got)
 		}
@@ -364,7 +230,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 
 	sh.ok("notification webhook create hook -f " + sh.file("w.yaml",
 		"serverName: example.org\ntoken: planted-secret\nheaders: [{name: A, value: planted-secret, secret: true}]\n"))
-	_, errs, code := sh.run("export " + out)
+	_, errs, code := sh.run("comodit export " + out)
 	for _, left := range []string{
 		"applications/vault parameters/Password",
 		"webhooks/hook token",
@@ -375,27 +241,27 @@ func TestFolderWithSecretDefault(t *testing.T) {
 		}
 	}
 
-	sh.ok("import " + out + " -O copy")
+	sh.ok("comodit import " + out + " --org copy")
 	for _, line := range []string{
-		"parameter show Password --application vault -O copy -o json --show-secrets",
-		"notification webhook show hook -O copy -o json --show-secrets",
+		"api GET organizations/{org}/applications/vault/parameters/Password --org copy -o json --show-secrets",
+		"notification webhook show hook --org copy -o json --show-secrets",
 	} {
 		if got := sh.ok(line); strings.Contains(got, "***") || strings.Contains(got, "planted") {
 			t.Errorf("%s: %s", line, got)
 		}
 	}
 
-	if got := sh.ok("apply -f " + out); got != "" { // the masks leave what is there
+	if got := sh.ok("apply " + out + " --detach"); got != "" { // the masks leave what is there
 		t.Errorf("applying the export does %s", got)
 	}
 
-	if got := sh.ok("parameter show Password --application vault -o json --show-secrets"); !strings.Contains(got,
+	if got := sh.ok("api GET organizations/{org}/applications/vault/parameters/Password -o json --show-secrets"); !strings.Contains(got,
 		"planted-other") {
 		t.Errorf("the default after all that: %s", got)
 	}
 }
 
-// TestVariableDoesNotRenameFolder checks that MUSTER_ORGANIZATION does not apply the directory of one organization to
+// TestVariableDoesNotRenameFolder checks that MUSTER_ORG does not apply the directory of one organization to
 // another, which would overwrite or delete its objects.
 func TestVariableDoesNotRenameFolder(t *testing.T) {
 	t.Parallel()
@@ -405,21 +271,21 @@ func TestVariableDoesNotRenameFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	before := sh.ok("environment list -o json")
-	for _, line := range []string{"diff " + dir, "apply --prune -f " + dir, "import " + dir} {
+	before := sh.ok("env list -o json")
+	for _, line := range []string{"plan " + dir, "apply " + dir + " --prune --detach", "comodit import " + dir} {
 		_, errs, code := sh.run(line)
 		if code != exitUsage ||
-			!strings.Contains(errs, `is of "other", and MUSTER_ORGANIZATION says "acme": pass --organization`) {
+			!strings.Contains(errs, `is of "other", and MUSTER_ORG says "acme": pass --org`) {
 			t.Errorf("muster %s: exit %d, %s", line, code, errs)
 		}
 	}
 
-	if after := sh.ok("environment list -o json"); after != before {
+	if after := sh.ok("env list -o json"); after != before {
 		t.Errorf("before: %s\nafter: %s", before, after)
 	}
 
-	sh.ok("diff " + dir + " -O acme")
-	sh.ok("import " + dir + " -O other")
+	sh.ok("plan " + dir + " --org acme")
+	sh.ok("comodit import " + dir + " --org other")
 }
 
 // A directory that is imported as a copy of its organization does not act like the original, and the command says so.
@@ -427,25 +293,25 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	dir := filepath.Join(sh.dir, "o")
-	sh.ok("notification webhook create hook --server example.org --event *")
+	sh.ok("notification webhook create hook --hostname example.org --event *")
 	sh.ok("job create night --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 --date " +
 		"2050-01-01T00:00:00Z")
-	sh.ok("export " + dir)
+	sh.ok("comodit export " + dir)
 	for range 2 { // repeating it is not a conflict
-		_, errs, code := sh.run("import " + dir + " -O copy")
+		_, errs, code := sh.run("comodit import " + dir + " --org copy")
 		if code != exitDone {
 			t.Fatalf("import: %d %s", code, errs)
 		}
 
-		if got := sh.ok("notification webhook show hook -O copy -o jsonpath={.paused}") +
-			sh.ok("job show night -O copy -o jsonpath={.enabled}"); got != "true\nfalse\n" ||
+		if got := sh.ok("notification webhook show hook --org copy -o jsonpath={.paused}") +
+			sh.ok("job show night --org copy -o jsonpath={.enabled}"); got != "true\nfalse\n" ||
 			(errs != "" && !strings.Contains(errs, "paused")) {
 			t.Errorf("%q, %s", got, errs)
 		}
 	}
 
-	sh.ok("notification webhook update hook --paused=false -O copy")
-	if got := sh.ok("notification webhook show hook -O copy -o json"); strings.Contains(got, "paused") {
+	sh.ok("notification webhook edit hook --paused=false --org copy")
+	if got := sh.ok("notification webhook show hook --org copy -o json"); strings.Contains(got, "paused") {
 		t.Errorf("enabled again: %s", got)
 	}
 }

@@ -64,10 +64,11 @@ func TestOnlyCommandsForOneHostShowErrorsThatMayContainSecrets(t *testing.T) {
 	t.Parallel()
 	sh := newShellWith(t, machineFiles{}).seed()
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
-	sh.ok("file upload motd " + sh.file("motd.ftl", "${pass}\n") + " --application web")
-	sh.ok("setting create pass -f " + sh.file("secret.yaml", "value: tr0ub4dor\nschema: {type: string, secret: true}"))
+	sh.ok("app edit web --upload motd=" + sh.file("motd.ftl", "${pass}\n") + " --detach")
+	sh.ok("setting set pass -f " + sh.file("secret.yaml", "value: tr0ub4dor\nschema: {type: string, secret: true}") +
+		" --detach")
 	stop := sh.agent("")
-	sh.ok("host install web1 web --wait")
+	sh.ok("app install web web1")
 	stop()
 	sh.drifts("services", "nginx", `{"error":""}`, `{"error":"it printed this"}`)
 	for line, want := range map[string]string{
@@ -87,10 +88,10 @@ func TestDriftIsReadable(t *testing.T) {
 	machine := machineFiles{"/etc/motd": "hello you\nsecond\nthird line\n"}
 	sh := newShellWith(t, machine).seed()
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
-	sh.ok("file upload motd " + sh.file("motd.ftl", "hello ${greeting!}\nsecond\n") + " --application web")
-	sh.ok("setting set greeting world")
+	sh.ok("app edit web --upload motd=" + sh.file("motd.ftl", "hello ${greeting!}\nsecond\n") + " --detach")
+	sh.ok("setting set greeting world --detach")
 	stop := sh.agent("")
-	sh.ok("host install web1 web --wait")
+	sh.ok("app install web web1")
 	stop()
 	sh.drifts("files", "motd", `{"content":"sha256:1f","mode":"0644"}`,
 		`{"content":"sha256:2e","mode":"0600","linesAdded":2,"linesRemoved":1}`)
@@ -108,7 +109,7 @@ func TestDriftIsReadable(t *testing.T) {
 		t.Errorf("the list:\n%s", got)
 	}
 
-	if _, hint, _ := sh.run("drift list web1"); !strings.Contains(hint, "muster drift reapply --wait web1") {
+	if _, hint, _ := sh.run("drift list web1"); !strings.Contains(hint, "muster drift reapply web1") {
 		t.Errorf("the hint: %s", hint)
 	}
 
@@ -127,7 +128,7 @@ func TestDriftIsReadable(t *testing.T) {
 	}
 
 	for _, line := range []string{
-		"log events", "log events -o json", "drift list web1 -o json", "drift status web1 -o json",
+		"events", "events -o json", "drift list web1 -o json", "drift show web1 -o json",
 	} {
 		if got := sh.ok(line); !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") ||
 			!strings.Contains(got, "DRIFTED") {
@@ -135,9 +136,9 @@ func TestDriftIsReadable(t *testing.T) {
 		}
 	}
 
-	if got := sh.ok("drift status web1"); !strings.HasPrefix(got, "STATUS  drifted\nREASON  ") ||
+	if got := sh.ok("drift show web1"); !strings.HasPrefix(got, "STATUS  drifted\nREASON  ") ||
 		strings.Contains(got, "DRIFTED") {
-		t.Errorf("muster drift status:\n%s", got)
+		t.Errorf("muster drift show:\n%s", got)
 	}
 
 	// Readers see no content.
@@ -154,8 +155,9 @@ func TestDriftIsReadable(t *testing.T) {
 	// Secrets are masked.
 	sh.env["MUSTER_PASSWORD_FILE"] = sh.file("pw", "correct horse\n")
 	sh.env["MUSTER_USER"] = "admin"
-	sh.ok("setting delete greeting")
-	sh.ok("setting create greeting -f " + sh.file("secret.yaml", "value: hunter2\nschema: {type: string, secret: true}"))
+	sh.ok("setting delete greeting --detach")
+	sh.ok("setting set greeting -f " + sh.file("secret.yaml", "value: hunter2\nschema: {type: string, secret: true}") +
+		" --detach")
 	machine["/etc/motd"] = "hello hunter1\nsecond\n"
 	for _, line := range []string{
 		"drift list web1 --diff",
@@ -174,12 +176,12 @@ func TestDryRunOfRepairShowsWhatIsNotApplied(t *testing.T) {
 	t.Parallel()
 	sh := newShellWith(t, machineFiles{"/etc/motd": "hello world\n"}).seed()
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
-	sh.ok("file upload motd " + sh.file("motd.ftl", "hello ${greeting!}\n") + " --application web")
-	sh.ok("setting set greeting world")
+	sh.ok("app edit web --upload motd=" + sh.file("motd.ftl", "hello ${greeting!}\n") + " --detach")
+	sh.ok("setting set greeting world --detach")
 	stop := sh.agent("")
-	sh.ok("host install web1 web --wait")
+	sh.ok("app install web web1")
 	stop()
-	sh.ok("setting set greeting moon --no-handlers")
+	sh.ok("setting set greeting moon --no-handlers --detach")
 	for _, line := range []string{"host reapply web1 --dry-run", "host reapply web1 web motd --dry-run"} {
 		if got := sh.ok(line); !strings.Contains(got, "-hello world\n     +hello moon\n") {
 			t.Errorf("muster %s:\n%s", line, got)

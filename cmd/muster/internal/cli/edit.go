@@ -17,22 +17,24 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-const editHelp = `Change one in an editor: $VISUAL, else $EDITOR, else vi. It edits the document as YAML. When it
-exits, the text is sent, unless it is unchanged. If the text is invalid, or the server refuses it, the editor opens
-again with the reason at the top. If the object has changed on the server, nothing is done, the exit status is 6,
-and the text remains in a file.`
+const editHelp = `Change the fields that you pass as flags, and keep the others. With -f, replace the whole object with
+a file, which resets the fields that the file omits.
 
-// edit lets the user edit an object as YAML, and sends the result on the condition that the object has not changed on
-// the server. Invalid text reopens the editor with the error at the top. Empty or unchanged text cancels the edit.
-// After a failure, the temporary file is kept, so that the user's work is not lost.
-func (n noun) edit(s *session) error {
+Without flags, open the object as YAML in $VISUAL, $EDITOR or vi, and save it when the editor exits. If the server
+refuses the text, the editor opens again with the reason at the top. If someone has changed the object in the meantime,
+nothing is saved, the exit status is 6, and your text remains in a file.`
+
+// editInEditor lets the user edit an object as YAML, and sends the result on the condition that the object has not
+// changed on the server. Invalid text reopens the editor with the error at the top. Empty or unchanged text cancels the
+// edit. After a failure, the temporary file is kept, so that the user's work is not lost.
+func (n noun) editInEditor(s *session) error {
 	show := client.Op{Name: n.Route + ".show"}
 	update := client.Op{Name: n.Route + ".update"}
-	if err := n.fill(s, &show, s.args); err != nil {
+	if err := s.fill(&show, s.args); err != nil {
 		return err
 	}
 
-	if err := n.fill(s, &update, s.args); err != nil {
+	if err := s.fill(&update, s.args); err != nil {
 		return err
 	}
 
@@ -103,24 +105,29 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 		return usagef("the text must be one object, with a line for each field")
 	}
 
-	op.Body = doc
+	fields := doc.Map()
+	if err := n.resetMissingFields(s, op, fields); err != nil {
+		return err
+	}
+
+	op.Body = fields
 	op.Strict = true
-	return command{columns: n.Command.Columns}.print(s, op)
+	return command{columns: n.columns}.print(s, op)
 }
 
 // editor writes text to path, opens it in the user's editor, and returns the edited text without its leading comments.
 // lastErr is the error of the previous attempt, if any, and is shown in those comments.
 func (n noun) editor(s *session, path string, text []byte, lastErr error) ([]byte, error) {
-	head := "# " + n.Command.Noun + " " + oneLine(s.args[0]) + "\n"
+	head := "# " + n.word + " " + oneLine(s.args[0]) + "\n"
 	if lastErr != nil {
 		head += "#\n# It was not accepted:\n#   " + oneLine(lastErr.Error()) +
 			"\n# Correct it, or leave it unchanged to cancel.\n"
 	} else {
-		// An update replaces an application in Muster's own format completely, but merges into any other object.
-		if n.Name == "application" && bytes.Contains(append([]byte("\n"), text...), []byte("\nformat: 2\n")) {
-			head += "# This is the whole application. "
-		} else {
+		// An update merges into an application in ComodIT's format.
+		if n.Name == "application" && !bytes.Contains(append([]byte("\n"), text...), []byte("\nformat: 2\n")) {
 			head += "# Fields that you remove keep their values. "
+		} else {
+			head += "# This is the whole " + n.word + ". "
 		}
 
 		head += "Leave the text unchanged, or empty, to change nothing.\n"
@@ -185,11 +192,7 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 		return nil, fmt.Errorf("reading the document: %w", err)
 	}
 
-	for _, f := range slices.Concat([]string{
-		"uuid", "version", "organization", "state", "sync", "reason", "failedChanges", "pause", "created",
-		"creator", "canPull", "canPush", "publishedAs", "purchasedAs",
-		"locked", "site", "accessKey", "secretKey", "lastUsed",
-	}, n.elsewhere()) {
+	for _, f := range n.uneditable() {
 		o.RemoveValueForKey(f)
 	}
 
@@ -211,4 +214,13 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 	var out bytes.Buffer
 	err = printer{&out, "yaml"}.printDocument(b)
 	return out.Bytes(), err
+}
+
+// uneditable returns the fields that the server sets, and the fields that an update ignores.
+func (n noun) uneditable() []string {
+	return slices.Concat([]string{
+		"uuid", "version", "organization", "state", "sync", "reason", "failedChanges", "pause", "created",
+		"creator", "canPull", "canPush", "publishedAs", "purchasedAs",
+		"locked", "site", "accessKey", "secretKey", "lastUsed", "disabled",
+	}, n.elsewhere())
 }

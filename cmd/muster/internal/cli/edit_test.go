@@ -20,11 +20,11 @@ func TestEdit(t *testing.T) {
 	t.Setenv("TMPDIR", sh.dir)
 	seen := filepath.Join(sh.dir, "seen")
 	sh.editor(`cat "$1" >> ` + seen + `; sed -i 's/^description: x$/description: edited/' "$1"`)
-	if got := sh.ok("environment edit Dev -o name"); got != "Dev\n" {
+	if got := sh.ok("env edit Dev -o name"); got != "Dev\n" {
 		t.Errorf("edit prints %q", got)
 	}
 
-	if got := sh.ok("environment show Dev"); !strings.Contains(got, "edited") {
+	if got := sh.ok("env show Dev"); !strings.Contains(got, "edited") {
 		t.Errorf("afterwards: %s", got)
 	}
 
@@ -37,7 +37,7 @@ func TestEdit(t *testing.T) {
 	before := sh.db.Local().Index()
 	for script, want := range map[string]string{"true": "nothing was changed", `: > "$1"`: "nothing was changed"} {
 		sh.editor(script)
-		if _, errs, code := sh.run("environment edit Dev"); code != exitDone || !strings.Contains(errs, want) {
+		if _, errs, code := sh.run("env edit Dev"); code != exitDone || !strings.Contains(errs, want) {
 			t.Errorf("%s: %d %s", script, code, errs)
 		}
 	}
@@ -47,17 +47,17 @@ func TestEdit(t *testing.T) {
 	}
 
 	// A string that is wrong comes back with the reason, then it is taken.
-	sh.editor(`if grep -q "was not accepted" "$1"; then grep -A1 "was not accepted" "$1" >> ` + seen +
+	sh.editor(`if grep -l "was not accepted" "$1"; then grep -A1 "was not accepted" "$1" >> ` + seen +
 		`2; sed -i 's/^oops$/description: fixed/; s/^name: .*/name: Dev/' "$1"
 else sed -i 's/^description: .*/oops/' "$1"; fi`)
-	sh.ok("environment edit Dev")
-	if got := sh.ok("environment show Dev"); !strings.Contains(got, "fixed") {
+	sh.ok("env edit Dev")
+	if got := sh.ok("env show Dev"); !strings.Contains(got, "fixed") {
 		t.Errorf("after the fix: %s", got)
 	}
 
 	// So does one that the server refuses; left as it is, the edit is given up.
-	sh.editor(`grep -q "was not accepted" "$1" || sed -i 's/^name: .*/name: a\/b/' "$1"`)
-	_, errs, code := sh.run("environment edit Dev")
+	sh.editor(`grep -l "was not accepted" "$1" || sed -i 's/^name: .*/name: a\/b/' "$1"`)
+	_, errs, code := sh.run("env edit Dev")
 	if code != exitFailed || !strings.Contains(errs, "contains /") || !strings.Contains(errs, "your text is kept in ") {
 		t.Errorf("given up: %d %s", code, errs)
 	}
@@ -72,13 +72,13 @@ else sed -i 's/^description: .*/oops/' "$1"; fi`)
 	}
 
 	sh.editor("exit 3")
-	if _, errs, code := sh.run("environment edit Dev"); code != exitFailed || !strings.Contains(errs, "set EDITOR") {
+	if _, errs, code := sh.run("env edit Dev"); code != exitFailed || !strings.Contains(errs, "set EDITOR") {
 		t.Errorf("an editor that fails: %d %s", code, errs)
 	}
 
 	// Names in the address of the file, and in the shell's line, do no harm.
 	sh.editor("true")
-	if _, _, code := sh.runArgs("environment", "edit", "$(touch "+seen+"3);#"); code != exitFailed {
+	if _, _, code := sh.runArgs("env", "edit", "$(touch "+seen+"3);#"); code != exitFailed {
 		t.Errorf("no such environment: %d", code)
 	}
 }
@@ -97,7 +97,7 @@ func TestEditConflict(t *testing.T) {
 
 	done := make(chan result, 1)
 	go func() {
-		_, errs, code := sh.run("environment edit Dev")
+		_, errs, code := sh.run("env edit Dev")
 		done <- result{errs, code}
 	}()
 
@@ -106,7 +106,7 @@ func TestEditConflict(t *testing.T) {
 		return err == nil
 	})
 
-	sh.ok("environment update Dev --description theirs")
+	sh.ok("env edit Dev --description theirs")
 	if err := os.Remove(gate); err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func TestEditConflict(t *testing.T) {
 		t.Errorf("%d %s", r.code, r.errs)
 	}
 
-	if got := sh.ok("environment show Dev"); !strings.Contains(got, "theirs") {
+	if got := sh.ok("env show Dev"); !strings.Contains(got, "theirs") {
 		t.Errorf("afterwards: %s", got)
 	}
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	_ "embed"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,9 +18,11 @@ func sampleOf(word string) string {
 	samples := map[string]string{
 		"APPLICATION": "web", "CHANNEL": "ops", "DIR": "./acme", "DISTRIBUTION": "debian", "ENVIRONMENT": "Prod",
 		"FILE": "site", "FLAVOR": "debian", "GROUP": "users", "HANDLER": "moved",
-		"HOST": "web1", "HOSTGROUP": "frontends", "ID": "4F1A", "JOB": "nightly", "KEY": "port", "NAME": "anna",
-		"NEW-NAME": "another", "NUMBER": "7", "ORCHESTRATION": "roll",
-		"ORGANIZATION": "acme", "PACKAGE": "nginx", "PARAMETER": "Port", "PATH": "./site.ftl", "PIPELINE": "release",
+		"HOST":    "web1",
+		"CONTEXT": "production", "ROLE": "web", "RUN": "3f9a1c07b2e4", "ID": "4F1A", "JOB": "nightly", "KEY": "port",
+		"NAME":   "anna",
+		"NUMBER": "7", "ORCHESTRATION": "roll",
+		"ORGANIZATION": "acme", "PACKAGE": "nginx", "PATH": "./site.ftl", "PIPELINE": "release",
 		"PLATFORM": "cloud", "SERVICE": "nginx", "USER": "anna", "WEBHOOK": "chat",
 	}
 
@@ -57,27 +58,18 @@ func addUsageExamples(cmd *cobra.Command) {
 
 	words := []string{cmd.CommandPath()}
 	for _, word := range argumentsOf(cmd.Use) {
-		words = append(words, sampleOf(word))
+		words = append(words, sampleOf(strings.TrimSuffix(word, "...")))
 	}
 
-	if (cmd.Name() == "create" || cmd.Name() == "update") && cmd.Flags().Lookup("file") != nil {
+	if (cmd.Name() == "create" || cmd.Name() == "edit") && cmd.Flags().Lookup("file") != nil {
 		words = append(words, "-f "+cmd.Parent().Name()+".yaml")
 	}
 
-	if cmd.Flags().Lookup("wait") != nil {
-		words = append(words, "--wait")
-	}
-
-	var needed []string
-	cmd.VisitParents(func(parent *cobra.Command) { // InheritedFlags would copy all flags for each command
-		parent.PersistentFlags().VisitAll(func(f *pflag.Flag) {
-			if f.Annotations[flagNeeded] != nil && cmd.Flag(f.Name) == f {
-				needed = append(needed, "--"+f.Name+" "+sampleOf(strings.ToUpper(f.Name)))
-			}
-		})
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Annotations[flagNeeded] != nil {
+			words = append(words, "--"+f.Name+" "+sampleOf(strings.ToUpper(f.Name)))
+		}
 	})
 
-	slices.Sort(needed)
-	words = append(words, needed...)
 	cmd.Example = "  " + strings.Join(words, " ")
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// expectation selects the hosts that must be in their desired state when --wait ends. Repeating a command that failed
+// expectation selects the hosts that must be in their desired state when the wait ends. Repeating a command that failed
 // on hosts causes no new changes, so waiting for the command's own changes would wrongly report success.
 type expectation struct {
 	org      string
@@ -36,7 +36,7 @@ type expectation struct {
 // includes reports whether the last survey has selected a host.
 func (e *expectation) includes(host spec.HostOfList) bool { return e.hostIDs[host.UUID] }
 
-// expectDesiredState makes --wait check the hosts that are affected by the object that op changes.
+// expectDesiredState makes the wait check the hosts that are affected by the object that op changes.
 func (s *session) expectDesiredState(op client.Op) {
 	p := op.Params
 	s.expected = &expectation{
@@ -48,16 +48,12 @@ func (s *session) expectDesiredState(op client.Op) {
 		},
 	}
 
-	if p["hg"] != "" {
-		s.expected.selector = model.Term("hostgroup", p["hg"])
-	}
-
 	if p["role"] != "" {
 		s.expected.selector = model.Term("role", p["role"])
 	}
 }
 
-// updateAndExpect sends an update. If that changes nothing, it makes --wait check the affected hosts anyway, because
+// updateAndExpect sends an update. If that changes nothing, it makes the wait check the affected hosts anyway, because
 // the same update may have failed on them before.
 func (n noun) updateAndExpect(s *session, op client.Op) error {
 	shown := func() string {
@@ -74,7 +70,7 @@ func (n noun) updateAndExpect(s *session, op client.Op) error {
 	}
 
 	before := shown()
-	err := command{columns: n.Command.Columns}.print(s, op)
+	err := command{columns: n.columns}.print(s, op)
 	if err == nil && !s.rollout.HasChanges() && shown() == before {
 		s.expectDesiredState(op)
 	}
@@ -82,7 +78,7 @@ func (n noun) updateAndExpect(s *session, op client.Op) error {
 	return err
 }
 
-// expectDirectory makes --wait check every host that a directory concerns, even if there is nothing to write, because
+// expectDirectory makes the wait check every host that a directory concerns, even if there is nothing to write, because
 // an earlier apply may have failed on them.
 func (s *session) expectDirectory(local *sitedir.Tree) {
 	s.expected = &expectation{

@@ -108,7 +108,7 @@ func at(doc map[string]any, path []string) map[string]any {
 
 // fillLists adds an item to each list of each type.
 func (sh *shell) fillLists() *shell {
-	sh.ok("application update web -f " + sh.file("all.yaml", `
+	sh.ok("app edit web -f " + sh.file("all.yaml", `
 packages: [{name: nginx}]
 directories: [{name: d, path: /d}]
 trees: [{name: t, path: /t}]
@@ -116,18 +116,19 @@ users: [{name: u}]
 groups: [{name: g}]
 repositories: [{name: r, location: "http://example.org/debian stable main"}]
 resources: [{collection: links, name: l, attributes: {path: /l, target: /d}}]
-compatibility: [{type: debian, version: "12"}]`))
+compatibility: [{type: debian, version: "12"}]`) + " --detach")
 	for _, line := range []string{
-		"parameter create P --key p --platform cloud", "setting set k v --distribution os",
-		"setting set k v --host web2 -E Dev",
-		"setting set k v --host web2 --distribution os -E Dev",
-		"host role create s -f " + sh.file("s.yaml", "{q: 'label.a:b', settings: [{key: k, value: v}]}"),
-		"job create j --action reapply -q app:web",
-		"host application configure web2 web -E Dev -f " + sh.file("c.yaml", "services: [{name: nginx}]"),
-		"notification webhook update hook -f " +
+		"api POST organizations/{org}/platforms/cloud/parameters --field name=P --field key=p",
+		"setting set k v --distribution os --detach",
+		"setting set k v --host web2 --env Dev --detach",
+		"setting set k v --host web2 --distribution os --env Dev --detach",
+		"role create s -f " + sh.file("s.yaml", "{q: 'label.a:b', settings: [{key: k, value: v}]}") + " --detach",
+		"job create j --action reapply -l app:web",
+		"host service configure web2 web --env Dev -f " + sh.file("c.yaml", "services: [{name: nginx}]") + " --detach",
+		"notification webhook edit hook -f " +
 			sh.file("h.yaml", "{headers: [{name: A}], parameters: [{name: b}], properties: [{name: c, jsonPath: $.c}]}"),
 		"rollout pipeline create p -f " + sh.file("p.yaml", "stages: [{name: s, steps: [{name: t, webhook: hook}]}]"),
-		"notification update chat -f " + sh.file("n.yaml", "notifiableViews: [{actionType: a}]"),
+		"notification edit chat -f " + sh.file("n.yaml", "notifiableViews: [{actionType: a}]"),
 	} {
 		sh.ok(line)
 	}
@@ -147,7 +148,7 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 	sh := newShell(t).fill().fillLists()
 	var err error
 	p.cl, err = client.New(client.Config{
-		URL:      sh.env["MUSTER_API"],
+		URL:      sh.env["MUSTER_SERVER"],
 		User:     "admin",
 		Password: "correct horse",
 		Warn:     func([]string) { p.warned = true },
@@ -269,8 +270,8 @@ func (p *fieldProbe) updateNotices(o *sitedir.Object, doc map[string]any, path [
 func TestTypedUpdateEmptiesFields(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("host update web1 -E Dev -f " + sh.file("h.yaml", "{labels: {a: b}, drift: enforce}"))
-	cl, err := client.New(client.Config{URL: sh.env["MUSTER_API"], User: "admin", Password: "correct horse"})
+	sh.ok("host edit web1 --env Dev -f " + sh.file("h.yaml", "{labels: {a: b}, drift: enforce}"))
+	cl, err := client.New(client.Config{URL: sh.env["MUSTER_SERVER"], User: "admin", Password: "correct horse"})
 	if err != nil {
 		t.Fatal(err)
 	}

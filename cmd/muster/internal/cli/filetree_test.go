@@ -27,7 +27,7 @@ func (sh *shell) directory(name string, files fstest.MapFS) string {
 // treeEquals checks that the tree t of an application is what a directory has.
 func (sh *shell) treeEquals(application, dir string) {
 	sh.t.Helper()
-	got, err1 := filetree.Unpack([]byte(sh.ok("application tree download t - --application " + application)))
+	got, err1 := filetree.Unpack([]byte(sh.ok("app show " + application + " --download-tree t")))
 	want, err2 := filetree.Read(os.DirFS(dir), ".")
 	if err1 != nil || err2 != nil || !reflect.DeepEqual(got, want) {
 		sh.t.Errorf("%s has %v (%v), want %v (%v)", application, got, err1, want, err2)
@@ -37,7 +37,7 @@ func (sh *shell) treeEquals(application, dir string) {
 func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("application create -f " + sh.file("site.yaml", "name: site\ntrees: [{name: t, path: /srv/site}]\n"))
+	sh.ok("app create -f " + sh.file("site.yaml", "name: site\ntrees: [{name: t, path: /srv/site}]\n"))
 	source := sh.directory("source", fstest.MapFS{
 		"bin/run": {Data: []byte("#!/bin/sh\n"), Mode: 0o755},
 		"empty":   {Mode: os.ModeDir},
@@ -45,22 +45,21 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 		"a.json":  {Data: []byte("one\n")},
 	})
 
-	sh.ok("application tree upload t " + source + " --application site")
-	if _, errs, code := sh.run("application tree upload t " + sh.file("bad.tar", "no archive") +
-		" --application site"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
+	sh.ok("app edit site --upload-tree t=" + source + " --detach")
+	if _, errs, code := sh.run("app edit site --upload-tree t=" + sh.file("bad.tar", "no archive") + " --detach"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
 		t.Errorf("upload of a string: %d %s", code, errs)
 	}
 
 	dir := filepath.Join(sh.dir, "export")
 	file := filepath.Join(sh.dir, "acme.tar.zst")
-	sh.ok("application clone site twin")
-	sh.ok("export " + dir)
-	sh.ok("diff " + dir + " --detailed-exitcode")
-	sh.ok("import " + dir + " -O directory")
-	sh.ok("apply -f " + dir + " -O applied")
-	sh.ok("organization export acme -f " + file)
-	sh.ok("organization import " + file + " --name file")
-	for _, application := range []string{"site", "twin", "site -O directory", "site -O applied", "site -O file"} {
+	sh.ok("app create twin --from site")
+	sh.ok("comodit export " + dir)
+	sh.ok("plan " + dir + " --detailed-exitcode")
+	sh.ok("comodit import " + dir + " --org directory")
+	sh.ok("apply " + dir + " --org applied --detach")
+	sh.ok("org export acme -f " + file)
+	sh.ok("org import " + file + " --name file")
+	for _, application := range []string{"site", "twin", "site --org directory", "site --org applied", "site --org file"} {
 		sh.treeEquals(application, source)
 	}
 
@@ -69,11 +68,11 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if got, _, _ := sh.run("diff " + dir); !strings.Contains(got, "trees/t/logo") || !strings.Contains(got, "+two") {
+	if got, _, _ := sh.run("plan " + dir); !strings.Contains(got, "trees/t/logo") || !strings.Contains(got, "+two") {
 		t.Errorf("diff: %s", got)
 	}
 
-	sh.ok("apply -f " + dir)
+	sh.ok("apply " + dir + " --detach")
 	sh.treeEquals("site", edited)
 	sh.treeEquals("twin", source)
 }
@@ -96,15 +95,16 @@ func importAndExportFiles(t *testing.T, n int) {
 	files["applications/many/definition.json"] = &fstest.MapFile{Data: model.ToJSON(doc)}
 	dir := sh.directory("big", files)
 	file := filepath.Join(sh.dir, "big.tar.zst")
-	sh.ok("organization import " + dir)
-	sh.ok("organization export big -f " + file)
-	sh.ok("organization import " + file + " --name copy")
-	sh.ok("diff " + dir + " -O copy --detailed-exitcode")
-	sh.ok("file update f77 --application many -O copy -f " + sh.file("mode.json", `{"mode":"600"}`))
-	if got := sh.ok("log audit -O copy -o json"); !strings.Contains(got, "document.files[f77].mode") ||
+	sh.ok("org import " + dir)
+	sh.ok("org export big -f " + file)
+	sh.ok("org import " + file + " --name copy")
+	sh.ok("plan " + dir + " --org copy --detailed-exitcode")
+	sh.ok("api PUT organizations/{org}/applications/many/files/f77 --org copy -f " + sh.file("mode.json",
+		`{"mode":"600"}`))
+	if got := sh.ok("audit list --org copy -o json"); !strings.Contains(got, "document.files[f77].mode") ||
 		strings.Contains(got, "f78") {
 		t.Errorf("the audit log does not name the one changed file: %.2000s", got)
 	}
 
-	sh.ok("organization delete copy")
+	sh.ok("org delete copy")
 }

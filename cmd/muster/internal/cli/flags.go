@@ -5,8 +5,9 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client/sitedir"
 )
 
 // watchedValue records how a flag is used, so that no value is dropped silently.
@@ -39,9 +40,9 @@ func isRepeatable(v pflag.Value) bool {
 	return list || query
 }
 
-// watchFlags wraps a command's single-valued flags in watchedValue, to detect repeated and unused values.
-func watchFlags(cmd *cobra.Command) {
-	watch := func(f *pflag.Flag) {
+// watchFlags wraps single-valued flags in watchedValue, to detect repeated and unused values.
+func watchFlags(flags *pflag.FlagSet) {
+	flags.VisitAll(func(f *pflag.Flag) {
 		if _, list := f.Value.(pflag.SliceValue); list || f.NoOptDefVal != "" { // the help depends on the types of these
 			return
 		}
@@ -50,10 +51,7 @@ func watchFlags(cmd *cobra.Command) {
 		if f.DefValue == "0s" {
 			f.DefValue = "0" // the help leaves this default out
 		}
-	}
-
-	cmd.Flags().VisitAll(watch)
-	cmd.PersistentFlags().VisitAll(watch)
+	})
 }
 
 // flagMayBeEmpty is the annotation of a flag whose empty value removes something.
@@ -78,7 +76,7 @@ func (s *session) visitPassedFlags(visit func(f *pflag.Flag)) {
 // checkInput rejects a command line with an empty value, or with two values for a flag that takes one. An empty value
 // usually comes from an unset shell variable, and ignoring it could apply a change to more than the user meant. It also
 // starts tracking the use of flags that watchFlags skipped.
-func (s *session) checkInput() (err error) {
+func (s *session) checkInput(use string) (err error) {
 	s.visitPassedFlags(func(f *pflag.Flag) {
 		v, ok := f.Value.(*watchedValue)
 		if !ok {
@@ -95,14 +93,13 @@ func (s *session) checkInput() (err error) {
 		}
 	})
 
-	for i, word := range argumentsOf(s.cmd.Use) {
-		if takesHost(s.cmd.Use) && s.cmd.Flags().Changed("query") {
-			// -q replaces the HOST argument, so the others move up by one.
-			i--
-		}
+	if s.cmd.Flags().Changed("selector") {
+		use = hostWord.ReplaceAllString(use, "")
+	}
 
+	for i, word := range argumentsOf(use) {
 		// Only the argument VALUE may be empty, because the empty string is a valid value for a setting.
-		isEmpty := i >= 0 && i < len(s.args) && s.args[i] == ""
+		isEmpty := i < len(s.args) && s.args[i] == ""
 		if err == nil && isEmpty && word != "VALUE" {
 			err = usagef("%s is empty: specify a value", strings.TrimSuffix(word, "..."))
 		}
@@ -120,15 +117,22 @@ func (s *session) checkFlag(f *pflag.Flag, v *watchedValue) error {
 	switch {
 	case len(v.given) > 1 && !isRepeatable(v.Value):
 		return usagef("--%s is given more than once, and takes one value: pass it once", f.Name)
+	case f.Name == "check" && !empty && looksLikeAnsibleCheck(v.given[0]):
+		return usagef("--check takes the command of a health check, not %q: to preview a change, pass --dry-run",
+			v.given[0])
 	case !empty || removes:
 		return nil
-	case f.Name == "query":
-		return usagef("-q is empty: specify a selector, or '*' for all hosts")
-	case f.Name == "environment" && s.cmd.Flags().Lookup("no-environment") != nil:
-		return usagef("--environment is empty: specify a value, or --no-environment for the organization")
+	case f.Name == "selector":
+		return usagef("--selector is empty: specify a selector, or '*' for all hosts")
 	}
 
 	return usagef("--%s is empty: specify a value, or omit the flag", f.Name)
+}
+
+// looksLikeAnsibleCheck reports whether the value of --check is really the next flag or a site. In Ansible, that flag
+// has no value and means a dry run, so the user would not expect anything to change.
+func looksLikeAnsibleCheck(value string) bool {
+	return strings.HasPrefix(value, "-") || sitedir.IsSite(value)
 }
 
 // peek returns a flag's value like text, but does not mark the flag as used, so noteUnusedFlags may still warn about
@@ -151,29 +155,6 @@ func (s *session) noteUnusedFlags() {
 			s.note("warning: --%s has no effect here", f.Name)
 		}
 	})
-}
-
-// refuseDryRun returns an error if --dry-run or --plan is given to a command that writes without the API.
-func (s *session) refuseDryRun() error {
-	if s.on("dry-run") {
-		return usagef("%s has no dry run: omit --dry-run", s.cmd.CommandPath())
-	}
-
-	return s.refusePlan(s.cmd.CommandPath() + " has no dry run")
-}
-
-// refusePlan returns a usage error if --plan was passed. why explains why the command cannot be tied to a plan.
-func (s *session) refusePlan(why string) error {
-	if s.peek("plan") != "" {
-		return usagef("%s, so no plan can bind it: omit --plan", why)
-	}
-
-	return nil
-}
-
-// noEnvironmentFlag adds the flag that scopeLevel reads.
-func noEnvironmentFlag(f *pflag.FlagSet) {
-	f.Bool("no-environment", false, "mean the organization, although there is a default environment")
 }
 
 // showSecretsFlag adds --show-secrets. Without it, secrets in responses are masked.

@@ -12,7 +12,7 @@ func TestStoredWriteIsNoSuccessUntilItIsApproved(t *testing.T) {
 	password := sh.file("bob", "a long password\n")
 	sh.ok("user create bob --new-password-file " + password)
 	sh.ok("group add users bob")
-	sh.ok("host install web1 web -E Dev")
+	sh.ok("app install web web1 --env Dev --detach")
 	expect := func(line string, code int, want string) string {
 		t.Helper()
 		out, errs, got := sh.run(line)
@@ -24,28 +24,28 @@ func TestStoredWriteIsNoSuccessUntilItIsApproved(t *testing.T) {
 	}
 
 	asBob := " --user bob --password-file " + password
-	expect("rollout default -E Dev --approval-above 0 --max-hosts 25% --window 00:00-24:00", exitDone, "25%")
-	expect("rollout default -E Dev --window 2-6", exitUsage, "specify days, times")
-	expect("rollout default -E Dev --max-hosts none", exitStored, "weakens the gates")
-	expect("setting set greeting you -E Dev --dry-run", exitDone, "gate: environment Dev: a second person must approve")
+	expect("env gates Dev --approval-above 0 --max-hosts 25% --window 00:00-24:00", exitDone, "25%")
+	expect("env gates Dev --window 2-6", exitUsage, "specify days, times")
+	expect("env gates Dev --max-hosts none", exitStored, "weakens the gates")
+	expect("setting set greeting you --env Dev --dry-run", exitDone, "gate: environment Dev: a second person must approve")
 
-	id := expect("setting set greeting you -E Dev --wait", exitStored, "nothing has changed yet")
-	expect("setting show greeting -E Dev", exitFailed, "")
-	expect("rollout requests --state waiting", exitDone, id)
-	expect("rollout requests "+id+asBob, exitDone, "+hello you")
-	expect("rollout requests "+id+" --wait --timeout 10ms", exitWaitOver, "")
-	expect("rollout approve "+id, exitNotAllowed, "your own request")
-	expect("rollout approve "+id+asBob, exitDone, "muster rollout show")
-	expect("setting show greeting -E Dev", exitDone, "you")
+	id := expect("setting set greeting you --env Dev", exitStored, "nothing has changed yet")
+	expect("setting show greeting --env Dev", exitFailed, "")
+	expect("approval list --state waiting", exitDone, id)
+	expect("approval show "+id+asBob, exitDone, "+hello you")
+	expect("approval show "+id+" --timeout 10ms --follow", exitWaitOver, "")
+	expect("approval approve "+id+" --detach", exitNotAllowed, "your own request")
+	expect("approval approve "+id+asBob+" --detach", exitDone, "muster rollout show")
+	expect("setting show greeting --env Dev", exitDone, "you")
 
-	id = expect("host reapply -q name:web1 -o json", exitStored, `"state": "waiting"`)
-	expect("rollout reject "+id+" --reason later"+asBob, exitDone, "rejected")
-	expect("rollout requests "+id+" --wait", exitFailed, "rejected by bob: later")
-	id = expect("setting set other 1 -E Dev --at 02:00", exitStored, "it is to run at")
-	expect("rollout withdraw "+id, exitDone, "withdrawn")
-	expect("setting set other 1 -E Dev --at yesterday", exitUsage, "--at is")
-	expect("host session request web1 -E Dev", exitStored, "Allow sessions")
-	if _, errs, code := sh.run("host reapply web1 -E Dev --emergency outage"); code != exitDone ||
+	id = expect("host reapply -l name:web1 -o json --detach", exitStored, `"state": "waiting"`)
+	expect("approval reject "+id+" --reason later"+asBob, exitDone, "rejected")
+	expect("approval show "+id+" --follow", exitFailed, "rejected by bob: later")
+	id = expect("setting set other 1 --env Dev --at 02:00 --detach", exitStored, "it is to run at")
+	expect("approval cancel "+id, exitDone, "withdrawn")
+	expect("setting set other 1 --env Dev --at yesterday --detach", exitUsage, "--at is")
+	expect("session request web1 --env Dev", exitStored, "Allow sessions")
+	if _, errs, code := sh.run("host reapply web1 --env Dev --emergency outage --detach"); code != exitDone ||
 		!strings.Contains(errs, "as an emergency") || strings.Contains(errs, "no effect") {
 		t.Errorf("an emergency: exit %d, %s", code, errs)
 	}

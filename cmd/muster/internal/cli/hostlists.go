@@ -55,7 +55,7 @@ func (s *session) waitForHostLists() error {
 	}
 
 	return s.wait(func(ctx context.Context) error {
-		line := newStatusLine(s.cmd.ErrOrStderr())
+		line := s.statusLine()
 		defer line.clear()
 
 		var watch blockedWatch

@@ -38,7 +38,7 @@ func balancedShop(t *testing.T, isPromoted bool) (e exported, hosts *rulestest.S
 	t.Helper()
 	e, hosts = shop(t, 3, "applications/balancer.yaml", balancerFile, "applications/backend.yaml", backendFile)
 	for i, name := range hosts.Names {
-		e.ok("host label Dev/" + name + " id=" + name)
+		e.ok("host label Dev/" + name + " id=" + name + " --detach")
 		hosts.Do(func(tx *state.Tx) error {
 			instance, _ := state.Edit[model.InstanceRow](tx, hosts.IDs[name])
 			instance.Properties = append(instance.Properties,
@@ -59,10 +59,10 @@ func balancedShop(t *testing.T, isPromoted bool) (e exported, hosts *rulestest.S
 	}
 
 	e.writeSite("muster.yaml", balancedSite)
-	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
+	e.expectWhile(settle, "apply "+e.folder, exitDone, "")
 	if isPromoted {
 		e.edit("muster.yaml", "Dev: {", "Test: {}\n  Dev: {promoteFrom: Test, ")
-		e.ok("apply -f " + e.folder)
+		e.ok("apply " + e.folder + " --detach")
 	}
 
 	e.edit("muster.yaml", "label.id:h01", "label.id:h01,h02")
@@ -72,33 +72,33 @@ func balancedShop(t *testing.T, isPromoted bool) (e exported, hosts *rulestest.S
 func TestSiteIsNotAppliedUntilTheReadersOfAHostListHaveItsNewMember(t *testing.T) {
 	t.Parallel()
 	e, hosts, settle := balancedShop(t, false)
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	hosts.Settle()
 	hosts.ExpectFiles("h02", "page")
-	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "Dev/h00 lacks the host list backends")
-	e.expect("apply --wait --timeout 1s -f "+e.folder, exitWaitOver, "not done after 1s")
+	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "Dev/h00 lacks the host list backends")
+	e.expect("apply "+e.folder+" --timeout 1s", exitWaitOver, "not done after 1s")
 
-	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
+	e.expectWhile(settle, "apply "+e.folder, exitDone, "")
 	hosts.ExpectFiles("h00", "h01;", "h01;h02;")
-	e.ok("diff --detailed-exitcode " + e.folder)
+	e.ok("plan --detailed-exitcode " + e.folder)
 }
 
 func TestPromotionDoesNotSucceedWhileAReaderOfAHostListIsOffline(t *testing.T) {
 	t.Parallel()
 	e, hosts, settle := balancedShop(t, true)
 	hosts.SetOnline("h00", false)
-	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "waiting for promotion")
-	e.expectWhile(settle, "promote Dev --yes --wait", exitWaitOver, "Dev/h00 lacks the host list backends")
+	e.expectWhile(settle, "apply "+e.folder, exitDone, "waiting for promotion")
+	e.expectWhile(settle, "promote Dev --yes", exitWaitOver, "Dev/h00 lacks the host list backends")
 }
 
 func TestRevertFailsIfAReaderOfAHostListFails(t *testing.T) {
 	t.Parallel()
 	e, hosts, settle := balancedShop(t, false)
-	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
+	e.expectWhile(settle, "apply "+e.folder, exitDone, "")
 	e.edit("muster.yaml", "label.id:h01,h02", "label.id:h01")
-	e.expectWhile(settle, "apply --wait -f "+e.folder, exitDone, "")
+	e.expectWhile(settle, "apply "+e.folder, exitDone, "")
 
 	hosts.Failing = []string{"h00"}
-	e.expectWhile(settle, "revert --yes --wait "+e.newestRevision(), exitTasksFailed,
+	e.expectWhile(settle, "revert --yes "+e.newestRevision(), exitTasksFailed,
 		"Dev/h00 lacks the host list backends: an application that reads the list has failed tasks")
 }

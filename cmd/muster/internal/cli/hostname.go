@@ -3,85 +3,195 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// hostFlagHelp describes --host, which only names the owner of another object.
-const hostFlagHelp = "host that it belongs to, as HOST or ENVIRONMENT/HOST: see muster help naming-hosts"
-
-// takesHost reports whether the first argument in a usage line is a host.
-func takesHost(use string) bool { return slices.Index(argumentsOf(use), "HOST") == 0 }
-
-// takeHost returns the name of the host in the first argument or in --host, or "". If the host is written as
-// ENVIRONMENT/HOST, it rewrites the command line to the bare name plus --environment, so that later code handles only
-// one form.
-func (c command) takeHost(s *session) (string, error) {
+// takeHosts brings the hosts on the command line into the one form that later code handles, and returns the name of a
+// single host, or "". HOST becomes the first argument, which is empty if there is a selector. Several hosts become a
+// selector, and ENVIRONMENT/HOST becomes the bare name plus --env.
+func (c command) takeHosts(s *session) (string, error) {
 	flags := s.cmd.Flags()
-	if flags.Lookup("environment") == nil || flags.Changed("query") {
+	position := hostPosition(c.use)
+	switch {
+	case !c.takesHost():
+		return s.splitHostFlag()
+	case flags.Changed("selector"):
+		if action, _ := c.selectionAction(); action != "" {
+			s.args = slices.Insert(s.args, 0, "")
+		}
+
+		return "", nil
+	case position >= len(s.args):
 		return "", nil
 	}
 
-	given := s.peek("host")
-	isArgument := c.route != "" && len(s.args) > 0 && takesHost(c.use)
-	if isArgument {
-		given = s.args[0]
+	hosts := s.args[position : position+1]
+	if argumentsOf(c.use)[position] == "HOST..." {
+		hosts = s.args[position:]
 	}
 
+	others := slices.Concat(s.args[:position], s.args[position+len(hosts):])
+	if len(hosts) > 1 {
+		s.args = append([]string{""}, others...)
+		return "", s.selectHosts(hosts)
+	}
+
+	name, err := s.splitHost(hosts[0])
+	s.args = append([]string{name}, others...)
+	return name, err
+}
+
+// splitHostFlag applies splitHost to --host, if the command also has --env.
+func (s *session) splitHostFlag() (string, error) {
+	given := s.peek("host")
+	if given == "" || s.cmd.Flags().Lookup("env") == nil {
+		return "", nil
+	}
+
+	name, err := s.splitHost(given)
+	if err != nil || name == given {
+		return name, err
+	}
+
+	return name, s.cmd.Flags().Set("host", name)
+}
+
+// splitHost returns the bare name of HOST or ENVIRONMENT/HOST, and sets --env to the environment.
+func (s *session) splitHost(given string) (string, error) {
 	env, name, _ := strings.Cut(given, "/")
 	if env == "" || name == "" {
 		return given, nil
 	}
 
-	if other := s.text("environment"); other != "" && other != env {
-		return "", usagef("%s is not in environment %q: omit --environment", given, other)
+	if other := s.text("env"); other != "" && other != env {
+		return "", usagef("%s is not in environment %q: omit --env", given, other)
 	}
 
-	if isArgument {
-		s.args[0] = name
-	} else if err := flags.Set("host", name); err != nil {
-		return "", err
-	}
-
-	return name, flags.Set("environment", env)
+	return name, s.cmd.Flags().Set("env", env)
 }
 
-// suggestHost adds a suggestion to a "no host" error: to use -q if name looks like a selector, or the hosts with that
-// name in other environments. It returns other errors unchanged.
+// selectHosts sets --selector to exactly the named hosts.
+func (s *session) selectHosts(names []string) error {
+	var ids []string
+	for _, name := range names {
+		host, err := s.lookUpHost(name)
+		if err != nil {
+			return err
+		}
+
+		ids = append(ids, host.UUID)
+	}
+
+	return s.cmd.Flags().Set("selector", model.Term("id", ids...))
+}
+
+// findHost returns the host that HOST or ENVIRONMENT/HOST names. It asks the server only if the environment is unknown.
+func (s *session) findHost(name string) (spec.HostName, error) {
+	if env, host, ok := strings.Cut(name, "/"); ok {
+		return spec.HostName{Environment: env, Host: host}, nil
+	}
+
+	if env := s.text("env"); env != "" {
+		return spec.HostName{Environment: env, Host: name}, nil
+	}
+
+	host, err := s.lookUpHost(name)
+	return spec.HostName{Environment: host.Environment, Host: host.Name}, err
+}
+
+// lookUpHost returns the only host that HOST or ENVIRONMENT/HOST names. It remembers the result, so that all requests
+// of a command reach the same environment.
+func (s *session) lookUpHost(given string) (model.HostSummary, error) {
+	if host, ok := s.hosts[given]; ok {
+		return host, nil
+	}
+
+	env, name, hasEnv := strings.Cut(given, "/")
+	if !hasEnv {
+		name = given
+		env = s.text("env")
+	}
+
+	hosts, err := s.hostsNamed(name)
+	if err != nil {
+		return model.HostSummary{}, err
+	}
+
+	hosts = slices.DeleteFunc(hosts, func(h model.HostSummary) bool { return env != "" && h.Environment != env })
+	switch {
+	case len(hosts) == 0:
+		return model.HostSummary{}, model.Errorf(model.NotFound, "there is no host %q", given)
+	case len(hosts) > 1:
+		return model.HostSummary{}, usagef("%d hosts are named %q: specify one of %s",
+			len(hosts), name, someHosts(qualifiedNames(hosts)))
+	}
+
+	s.hosts[given] = hosts[0]
+	return hosts[0], nil
+}
+
+// hostsNamed returns the organization's hosts that have exactly this name.
+func (s *session) hostsNamed(name string) ([]model.HostSummary, error) {
+	org, err := s.organization()
+	if err != nil {
+		return nil, err
+	}
+
+	hosts, err := client.List[model.HostSummary](s.ctx, s.cl.Direct(), client.Op{
+		Name:   "fleet.hosts.list",
+		Params: map[string]string{"org": org},
+		Query:  url.Values{"q": {model.Term("name", name)}, "limit": {fleetPage}},
+	})
+
+	// Selectors ignore case.
+	return slices.DeleteFunc(hosts, func(h model.HostSummary) bool { return h.Name != name }), err
+}
+
+// qualifiedNames returns ENVIRONMENT/HOST for each host, in alphabetical order.
+func qualifiedNames(hosts []model.HostSummary) (names []string) {
+	for _, h := range hosts {
+		names = append(names, h.Environment+"/"+h.Name)
+	}
+
+	slices.Sort(names)
+	return names
+}
+
+// suggestHost adds a suggestion to a "no host" error: to use --selector if name looks like a selector, or the hosts
+// with that name in other environments. It returns other errors unchanged.
 func (s *session) suggestHost(name string, err error) error {
 	if s.cl == nil || model.CodeOf(err) != model.NotFound ||
 		!strings.Contains(err.Error(), fmt.Sprintf("no host %q", name)) {
 		return err
 	}
 
-	if strings.ContainsAny(name, "*?:,") && s.cmd.Flags().Lookup("query") != nil {
-		return fmt.Errorf("%w: for several hosts, pass -q '%s' instead", err, name)
+	if strings.ContainsAny(name, "*?:,") && s.cmd.Flags().Lookup("selector") != nil {
+		return fmt.Errorf("%w: for several hosts, pass -l '%s' instead", err, name)
 	}
 
-	found, _ := s.selectedHosts(model.Term("name", name)) // the first error matters
-	var names []string
-	for _, h := range found.Items {
-		names = append(names, h.Environment+"/"+h.Name)
-	}
-
-	if names == nil {
+	found, _ := s.hostsNamed(name) // the first error matters
+	if len(found) == 0 {
 		return err
 	}
 
-	return fmt.Errorf("%w: did you mean %s?", err, someHosts(names))
+	return fmt.Errorf("%w: did you mean %s?", err, someHosts(qualifiedNames(found)))
 }
 
-// printList prints objects in the selected format. With -o name, it prints a host outside the current environment as
-// ENVIRONMENT/HOST, because a command that receives the bare name would look in the wrong environment.
-func (s *session) printList(items []json.RawMessage, cols []model.Column) error {
+// printList prints objects in the selected format. With -o name, it prints a host as
+// ENVIRONMENT/HOST unless --env names its environment, because the bare name may not be unique.
+func (s *session) printList(items []json.RawMessage, cols []column) error {
 	listsHosts := len(cols) >= 2 && cols[1].Field == "environment" && (cols[0].Field == "host" || cols[0].Field == "name")
 	if s.form != "name" || !listsHosts {
 		return s.printer.printList(items, cols)
 	}
 
-	current := s.environment(s.organization())
+	current := s.peek("env")
 	for _, item := range items {
 		doc := parse(item)
 		name := field(doc, cols[0].Field)

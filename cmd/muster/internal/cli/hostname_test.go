@@ -9,9 +9,9 @@ func TestPrintedHostNamesWorkAsArguments(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
-	sh.ok("environment create Prod")
+	sh.ok("env create Prod")
 	sh.ok("host create Prod/web1")
-	sh.ok("setting set zone eu --host Prod/web1")
+	sh.ok("setting set zone eu --host Prod/web1 --detach")
 	name := sh.ok("host list setting.zone:eu -o name")
 	if name != "Prod/web1\n" {
 		t.Fatalf("the name is %q", name)
@@ -27,9 +27,9 @@ func TestPrintedHostNamesWorkAsArguments(t *testing.T) {
 func TestInventoryRunTakesHostAsArgument(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("environment create Prod")
+	sh.ok("env create Prod")
 	sh.ok("host create Prod/web1")
-	for _, line := range []string{"Prod/web1 ps", "web1 -c ps -E Prod", "ps -q env:Prod", "-c ps -n web1 -E Prod"} {
+	for _, line := range []string{"Prod/web1 ps", "web1 -c ps --env Prod", "ps -l env:Prod", "-c ps -n web1 --env Prod"} {
 		if out := sh.ok("inventory run " + line + " --dry-run -o jsonpath=[*].environment"); out != "Prod\n" {
 			t.Errorf("inventory run %s would ask %q", line, out)
 		}
@@ -39,23 +39,23 @@ func TestInventoryRunTakesHostAsArgument(t *testing.T) {
 func TestLikelyMistakesGetAProposal(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("environment create Prod")
+	sh.ok("env create Prod")
 	for line, want := range map[string]string{
-		"host show web1 -E Prod":             "did you mean Dev/web1?",
-		"host show Dev/web1 -E Prod":         "omit --environment",
-		"host install web* web -E Dev":       "pass -q 'web*'",
-		"inventory package list openssl<3":   "--older-than",
-		"inventory package list opensl":      "no host has reported",
-		"change list --since yesterday":      "muster rollout list",
-		"host pause Dev/web1 --for 2d":       "paused host",
-		"host pause Dev/web1 --for 2x":       "30m, 2h or 7d",
-		"host reapply Dev/web1 web":          "which file of web?",
-		"drift list --diff":                  "specify HOST",
-		"drift list Dev/web1 --by host":      "pass -q name:web1",
-		"drift list Dev/web1 -q app:web":     "specify HOST or -q, not both",
-		"drift waivers Prod/web1":            `no host "web1"`,
-		"inventory run Dev/web1 ps -n all":   "which hosts?",
-		"inventory run Dev/web1 ps -c facts": "name one command",
+		"host show web1 --env Prod":                  "did you mean Dev/web1?",
+		"host show Dev/web1 --env Prod":              "omit --env",
+		"app install web web* --env Dev --detach":    "pass -l 'web*'",
+		"inventory packages openssl<3":               "--older-than",
+		"inventory packages opensl":                  "no host has reported",
+		"rollout list --host HOST --since yesterday": "muster rollout list",
+		"host pause Dev/web1 --for 2d":               "paused host",
+		"host pause Dev/web1 --for 2x":               "30m, 2h or 7d",
+		"host reapply Dev/web1 web --detach":         "which file of web?",
+		"drift list --diff":                          "specify HOST",
+		"drift list Dev/web1 --by host":              "pass -l name:web1",
+		"drift list Dev/web1 -l app:web":             "specify HOST or -q, not both",
+		"drift list --waived Prod/web1":              `no host "web1"`,
+		"inventory run Dev/web1 ps -n all":           "which hosts?",
+		"inventory run Dev/web1 ps -c facts":         "name one command",
 	} {
 		if _, errs, _ := sh.run(line); !strings.Contains(errs, want) {
 			t.Errorf("muster %s: %q, want %q", line, errs, want)

@@ -20,13 +20,13 @@ func TestEmptyOrRepeatedValueIsRefused(t *testing.T) {
 	sh := newShell(t).seed()
 	before := sh.db.Local().Index()
 	for line, says := range map[string]string{
-		"setting set k v -E Dev --host=":           "--host is empty",
-		"setting set k v --environment=":           "or --no-environment for the organization",
-		"host label x=y -q * --environment=":       "--environment is empty",
-		"host create h -E Dev --platform=":         "--platform is empty",
-		"setting set k v --canary h2 --canary h3":  "--canary is given more than once",
-		"environment update Dev":                   "change what?",
-		"export --dry-run " + sh.dir + "/exported": "has no dry run",
+		"setting set k v --env Dev --host= --detach":       "--host is empty",
+		"setting set k v --env= --detach":                  "or --no-environment for the organization",
+		"host label x=y -l * --env= --detach":              "--env is empty",
+		"host create h --env Dev --platform=":              "--platform is empty",
+		"setting set k v --canary h2 --canary h3 --detach": "--canary is given more than once",
+		"env edit Dev": "change what?",
+		"comodit export --dry-run " + sh.dir + "/exported": "has no dry run",
 	} {
 		sh.expect(line, exitUsage, says)
 	}
@@ -40,14 +40,14 @@ func TestEmptyOrRepeatedValueIsRefused(t *testing.T) {
 		t.Error("a refused command has written")
 	}
 
-	sh.ok("environment update Dev --description=")
-	sh.expect("environment list --dry-run", exitDone, "warning: --dry-run has no effect here")
+	sh.ok("env edit Dev --description=")
+	sh.expect("env list --dry-run", exitDone, "warning: --dry-run has no effect here")
 }
 
 func TestCredentialsThatWouldBeIgnoredAreRefused(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
-	sh.expect("user list --user admin --appkey-file "+sh.file("key", "x"), exitUsage, "instead of a user")
+	sh.expect("user list --user admin --api-key-file "+sh.file("key", "x"), exitUsage, "instead of a user")
 	sh.env["XDG_CONFIG_HOME"] = sh.dir
 	sh.ok("login")
 	delete(sh.env, "MUSTER_USER")
@@ -57,15 +57,15 @@ func TestCredentialsThatWouldBeIgnoredAreRefused(t *testing.T) {
 func TestNoHandlersCountsForSettingsOfHostGroups(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("host install web1 web -E Dev")
-	sh.ok("change cancel 0 --host Dev/web1") // or the settings would become part of this unsent change
+	sh.ok("app install web web1 --env Dev --detach")
+	sh.ok("rollout cancel 0 --host Dev/web1") // or the settings would become part of this unsent change
 	sh.ok("host group create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web1}]"))
-	changes := func() int { return len(strings.Fields(sh.ok("change list --host Dev/web1 -o name"))) }
+	changes := func() int { return len(strings.Fields(sh.ok("rollout list --host Dev/web1 -o name --state open"))) }
 	before := changes()
-	sh.ok("setting set greeting a --hostgroup G --no-handlers")
-	sh.ok("setting delete greeting --hostgroup G --no-handlers")
+	sh.ok("setting set greeting a --hostgroup G --no-handlers --detach")
+	sh.ok("setting delete greeting --hostgroup G --no-handlers --detach")
 	without := changes()
-	sh.ok("setting set greeting b --hostgroup G")
+	sh.ok("setting set greeting b --hostgroup G --detach")
 	if without != before || changes() != before+1 {
 		t.Errorf("%d changes with --no-handlers, then %d", without, changes())
 	}
@@ -74,32 +74,34 @@ func TestNoHandlersCountsForSettingsOfHostGroups(t *testing.T) {
 func TestUpdateRefusesChangesThatItWouldDrop(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	shown := sh.ok("application show web -o yaml")
-	sh.expect("application update -f "+
-		sh.file("same.yaml", strings.Replace(shown, `description: ""`, "description: new", 1)), exitDone, "updated")
-	sh.expect("application update -f "+sh.file("mode.yaml", strings.Replace(shown, "644", "600", 1)), exitDone, "updated")
-	if !strings.Contains(sh.ok("application show web -o yaml"), `mode: "600"`) {
+	shown := sh.ok("app show web -o yaml")
+	sh.expect("app edit -f "+
+		sh.file("same.yaml", strings.Replace(shown, `description: ""`, "description: new", 1))+" --detach",
+		exitDone, "updated")
+	sh.expect("app edit -f "+sh.file("mode.yaml", strings.Replace(shown, "644", "600", 1))+" --detach", exitDone,
+		"updated")
+	if !strings.Contains(sh.ok("app show web -o yaml"), `mode: "600"`) {
 		t.Error("the update has dropped the mode")
 	}
 
 	sh.ok("distribution create other")
-	sh.expect("distribution update other -f "+sh.file("p.yaml", "parameters: [{name: p, key: p}]"),
+	sh.expect("distribution edit other -f "+sh.file("p.yaml", "parameters: [{name: p, key: p}]"),
 		exitFailed, "use muster parameter")
-	sh.expect("host update web1 -E Dev --install web", exitFailed, "use muster host install")
-	sh.expect("application update web -f "+sh.file("lock.yaml", "locked: true"),
+	sh.expect("host edit web1 --env Dev --app web", exitFailed, "use muster app install")
+	sh.expect("app edit web -f "+sh.file("lock.yaml", "locked: true")+" --detach",
 		exitDone, `warning: only the server sets "locked"`)
 }
 
 func TestUnknownFieldIsRefusedOrWarnedOf(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.expect("application update web -f "+sh.file("u.yaml", "users: [{name: u, state: absent}]"),
+	sh.expect("app edit web -f "+sh.file("u.yaml", "users: [{name: u, state: absent}]")+" --detach",
 		exitUsage, `users[0]: there is no field "state"`)
-	sh.expect("application update web -f "+sh.file("h.yaml", "handlers: [{on: [backend_*]}]"),
+	sh.expect("app edit web -f "+sh.file("h.yaml", "handlers: [{on: [backend_*]}]")+" --detach",
 		exitUsage, "is not expanded as a pattern")
 	var warnings []string
 	cl, err := client.New(client.Config{
-		URL:      sh.env["MUSTER_API"],
+		URL:      sh.env["MUSTER_SERVER"],
 		User:     "admin",
 		Password: "correct horse",
 		Warn:     func(w []string) { warnings = w },
@@ -130,8 +132,8 @@ func TestUnknownFieldIsRefusedOrWarnedOf(t *testing.T) {
 func TestYAMLInBracesIsAccepted(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	if got := sh.ok("setting create -o jsonpath={.property} -f " +
-		sh.file("ip.yaml", "{key: ip, property: ip.eth0}")); got != "ip.eth0\n" {
+	if got := sh.ok("setting set -o jsonpath={.property} -f " +
+		sh.file("ip.yaml", "{key: ip, property: ip.eth0}") + " --detach"); got != "ip.eth0\n" {
 		t.Error(got)
 	}
 }
@@ -139,16 +141,17 @@ func TestYAMLInBracesIsAccepted(t *testing.T) {
 func TestSecretsAreMaskedUnlessAskedFor(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("host install web1 web -E Dev")
-	printed := sh.ok("setting create greeting" + sh.secretFile())
-	printed += sh.ok("parameter create P --key p --application web" + sh.secretFile())
+	sh.ok("app install web web1 --env Dev --detach")
+	printed := sh.ok("setting set greeting" + sh.secretFile() + " --detach")
+	printed += sh.ok("api POST organizations/{org}/applications/web" + sh.secretFile() +
+		"/parameters --field name=P --field key=p")
 	sh.ok("notification webhook create hook -f " + sh.file("w.yaml", "{serverName: example.org, token: planted}"))
 	for _, line := range []string{
-		"notification webhook show hook -o json", "notification webhook update hook --server example.net -o json",
-		"setting list", "setting show greeting", "setting tree", "setting explain greeting", "setting effective",
-		"setting origin greeting --host Dev/web1 --application web", "organization show acme -o json",
-		"organization update acme --description d -o json",
-		"parameter list --application web", "application list -o yaml",
+		"notification webhook show hook -o json", "notification webhook edit hook --hostname example.net -o json",
+		"setting list", "setting show greeting", "setting list --all", "setting explain greeting", "setting list --effective",
+		"setting explain greeting --host Dev/web1 --app web", "org show acme -o json",
+		"org edit acme --description d -o json",
+		"api GET organizations/{org}/applications/web/parameters", "app list -o yaml",
 	} {
 		printed += sh.ok(line)
 		if !strings.Contains(sh.ok(line+" --show-secrets"), "planted") {
@@ -193,8 +196,8 @@ func TestConcurrentLoginsAreAllKept(t *testing.T) {
 func TestWaitFollowsARenamedHost(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("environment create Prod")
-	api, err := url.Parse(strings.TrimSuffix(sh.env["MUSTER_API"], "/api"))
+	sh.ok("env create Prod")
+	api, err := url.Parse(strings.TrimSuffix(sh.env["MUSTER_SERVER"], "/api"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,8 +205,8 @@ func TestWaitFollowsARenamedHost(t *testing.T) {
 	proxy := httputil.NewSingleHostReverseProxy(api)
 	proxy.ModifyResponse = func(r *http.Response) error {
 		if r.Request.Method == http.MethodPost {
-			sh.expect("host update Dev/web1 --move-to Prod -f "+sh.file("name.yaml", "name: renamed"), exitDone, "")
-			sh.expect("host create web1 -E Dev", exitDone, "")
+			sh.expect("host move Dev/web1 Prod -f "+sh.file("name.yaml", "name: renamed")+" --detach", exitDone, "")
+			sh.expect("host create web1 --env Dev", exitDone, "")
 		}
 
 		return nil
@@ -211,5 +214,5 @@ func TestWaitFollowsARenamedHost(t *testing.T) {
 
 	server := httptest.NewServer(proxy)
 	t.Cleanup(server.Close)
-	sh.expect("host install Dev/web1 web --wait --timeout 1s --api "+server.URL+"/api", exitWaitOver, "not done after 1s")
+	sh.expect("app install web Dev/web1 --timeout 1s --server "+server.URL, exitWaitOver, "not done after 1s")
 }

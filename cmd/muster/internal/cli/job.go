@@ -29,25 +29,26 @@ func jobCommands() []command {
 		},
 		{
 			use:   "actions",
-			short: "List the actions of jobs with -q, and their arguments",
+			short: "List the actions of jobs with --selector, and their arguments",
 			route: "actions.list",
 			send:  listActions,
 		},
 	}
 }
 
-// runJobRequest prepares "muster job run --wait". The server does the waiting only for a job on one host. For a job
+// runJobRequest prepares "muster job run". The server does the waiting only for a job on one host. For a job
 // with a selector the client waits, because a rollout may outlast an HTTP request.
 func runJobRequest(s *session, op *client.Op) error {
-	if !s.on("wait") {
+	if !s.isWaiting {
 		return nil
 	}
 
 	var job model.Job
 	err := s.cl.Call(s.ctx, client.Op{Name: "jobs.show", Params: op.Params}, &job)
 	if job.Query != "" {
-		op.Query.Del("wait")
 		s.namedRollout = true
+	} else {
+		op.Query.Set("wait", "true")
 	}
 
 	return err
@@ -100,10 +101,11 @@ func listActions(s *session, op client.Op) error {
 
 // jobFlags adds the flags of job create and job update for a job on a selection.
 func jobFlags(f *pflag.FlagSet) {
-	queryFlag(f)
+	selectorFlag(f)
 	waveFlags(f)
 	f.StringArray("arg", nil, "argument of the action, as NAME=VALUE; may be repeated, and replaces all earlier ones")
-	mayBeEmpty(f, "query", "batch", "canary", "check", "soak", "arg")
+	annotate(f, flagOfBody, "", waveFlagNames()...)
+	mayBeEmpty(f, "selector", "batch", "canary", "check", "soak", "arg")
 }
 
 // addJobSelection copies the flags of jobFlags that the user passed into a job's document: the selector, the waves, and
@@ -111,19 +113,19 @@ func jobFlags(f *pflag.FlagSet) {
 func (s *session) addJobSelection(doc map[string]any) (err error) {
 	given := s.cmd.Flags().Changed
 	for flag, field := range map[string]string{
-		"batch":  "batch",
-		"canary": "canary",
-		"check":  "check",
-		"soak":   "soak",
-		"query":  "q",
+		"batch":    "batch",
+		"canary":   "canary",
+		"check":    "check",
+		"soak":     "soak",
+		"selector": "q",
 	} {
 		if given(flag) {
 			doc[field] = s.text(flag)
 		}
 	}
 
-	if s.text("query") != "" {
-		doc["q"] = s.selector(s.text("query"))
+	if s.text("selector") != "" {
+		doc["q"] = s.selector(s.text("selector"))
 	}
 
 	if given("max-failures") {

@@ -9,7 +9,7 @@ import (
 
 func TestJobOnASelectionIsCreatedFromFlags(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("job create tier --action label --arg labels={\"tier\":\"web\"} -q name:web* --batch 10% --max-failures 2 " +
+	sh.ok("job create tier --action label --arg labels={\"tier\":\"web\"} -l name:web* --batch 10% --max-failures 2 " +
 		"--canary web1")
 	want := `"arguments":{"labels":{"tier":"web"}}`
 	got := strings.Join(strings.Fields(sh.ok("job show tier -o json")), "")
@@ -19,7 +19,7 @@ func TestJobOnASelectionIsCreatedFromFlags(t *testing.T) {
 		}
 	}
 
-	if _, errs, code := sh.run("job create bad --action pause --arg lenght=1h -q *"); code == exitDone ||
+	if _, errs, code := sh.run("job create bad --action pause --arg lenght=1h -l *"); code == exitDone ||
 		!strings.Contains(errs, "has no argument") {
 		t.Errorf("a misspelled argument: exit status %d, %s", code, errs)
 	}
@@ -31,7 +31,7 @@ func TestJobOnASelectionIsCreatedFromFlags(t *testing.T) {
 
 func TestEmptyCanaryRemovesThatOfAJob(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("job create j --action resume -q name:web* --canary web1")
+	sh.ok("job create j --action resume -l name:web* --canary web1")
 	sh.ok("job update j --canary=")
 	if out := sh.ok("job show j -o json"); strings.Contains(out, "web1") {
 		t.Errorf("the job still has its canary: %s", out)
@@ -40,8 +40,8 @@ func TestEmptyCanaryRemovesThatOfAJob(t *testing.T) {
 
 func TestJobRunWarnsIfNoHostMatches(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("job create j --action resume -q state:drifted")
-	for _, line := range []string{"job run j", "job run j --wait"} {
+	sh.ok("job create j --action resume -l state:drifted")
+	for _, line := range []string{"job run j --detach", "job run j"} {
 		if _, errs, code := sh.run(line); code != exitDone || !strings.Contains(errs, "no host matches") {
 			t.Errorf("%s: exit status %d, %s", line, code, errs)
 		}
@@ -56,11 +56,15 @@ func TestEveryActionHasACommandThatTakesASelector(t *testing.T) {
 			name, _ := c.selectionAction()
 			offered[name] = true
 			walk(c.sub)
+			walk(c.allVariants())
 		}
 	}
 
-	walk(append(nounCommands(), machineCommand(), driftCommand()))
-	offered[rollout.ActionCommand] = hostCommand().build(nil, true).Flags().Lookup("query") != nil
+	for _, section := range tree() {
+		walk(section.commands)
+	}
+
+	offered[rollout.ActionCommand] = runCommand().ownFlags().Lookup("selector") != nil
 	for _, action := range rollout.Definitions() {
 		if !offered[action.Name] {
 			t.Errorf("no command does the action %s", action.Name)
@@ -71,7 +75,7 @@ func TestEveryActionHasACommandThatTakesASelector(t *testing.T) {
 func TestHostHasOneStatusAndItsStateOnlyWhenWide(t *testing.T) {
 	sh := newShell(t).seed()
 	status := strings.TrimSpace(sh.ok("host list name:web1 -o jsonpath=[0].status"))
-	for _, line := range []string{"host list -E Dev", "host show web1 -E Dev"} {
+	for _, line := range []string{"host list --env Dev", "host show web1 --env Dev"} {
 		if out := sh.ok(line); status == "" || !strings.Contains(out, status) ||
 			strings.Contains(out, "READY") || strings.Contains(out, "SYNC") {
 			t.Errorf("%s prints %s, want only the status %q", line, out, status)

@@ -9,20 +9,20 @@ func TestLabelsAreEditedClonedAndAppliedFromFolder(t *testing.T) {
 	sh := newShell(t).seed()
 	expect := func(host, want string) {
 		t.Helper()
-		if out := sh.ok("host show -E Dev " + host); !strings.Contains(out, " "+want+"\n") {
+		if out := sh.ok("host show --env Dev " + host); !strings.Contains(out, " "+want+"\n") {
 			t.Errorf("%s lacks the labels %s:\n%s", host, want, out)
 		}
 	}
 
-	sh.ok("host label web1 role=web,version=1,zone=a -E Dev")
-	sh.ok("host label web1 zone- -E Dev")
-	sh.ok("host update web1 --description front -E Dev")
-	sh.ok("host clone web1 -E Dev")
+	sh.ok("host label web1 role=web,version=1,zone=a --env Dev --detach")
+	sh.ok("host label web1 zone- --env Dev --detach")
+	sh.ok("host edit web1 --description front --env Dev")
+	sh.ok("host create --from web1 --env Dev")
 	expect("web1-clone", "role=web,version=1")
 	dir := t.TempDir()
-	sh.ok("export " + dir)
-	sh.ok("host label web1 version=2,more= -E Dev")
+	sh.ok("comodit export " + dir)
+	sh.ok("host label web1 version=2,more= --env Dev --detach")
 	expect("web1", "more=,role=web,version=2")
-	sh.ok("apply -f " + dir)
+	sh.ok("apply " + dir + " --detach")
 	expect("web1", "role=web,version=1")
 }

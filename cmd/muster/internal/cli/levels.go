@@ -1,57 +1,52 @@
 package cli
 
-// templateLevel returns the type of object that a file or parameter belongs to, from the flags.
-func templateLevel(s *session) (string, error) {
-	if of := s.given("application", "platform", "distribution"); len(of) == 1 {
-		return of[0], nil
-	}
+import "github.com/spf13/pflag"
 
-	return "", usagef("of what? specify one of --application, --platform and --distribution")
+// settingLevelFlags adds the flags that settingLevel reads.
+func settingLevelFlags(f *pflag.FlagSet) {
+	f.String("app", "", "with --host: `NAME` of an application on that host")
+	f.String("platform", "", "`NAME` of the platform; with --host, the host's platform")
+	f.String("distribution", "", "`NAME` of the distribution; with --host, the host's distribution")
+	for _, param := range []string{"env", "role", "host", "app", "plat", "dist"} {
+		pathFlag(f, param)
+	}
 }
 
-// settingLevel returns the innermost level in the flags, or else the result of scopeLevel.
+// settingLevel returns the level of a setting, which only the flags determine.
 func settingLevel(s *session) (string, error) {
-	of := s.given("application", "platform", "distribution", "hostgroup", "role")
-	host := s.text("host") != ""
+	owners := s.given("app", "platform", "distribution", "role")
+	hasHost := s.text("host") != ""
 	switch {
-	case len(of) > 1:
-		return "", usagef("specify one of --application, --platform, --distribution, --hostgroup and --role")
-	case len(of) == 0:
-		return scopeLevel(s)
-	case of[0] == "application" && !host:
-		return "", usagef("--application names an application on a host: pass --host too")
-	case (of[0] == "hostgroup" || of[0] == "role") && host:
-		return "", usagef("--%s and --host name two places: specify one", of[0])
-	case host:
-		return map[string]string{
-			"application":  "context",
-			"platform":     "platformcontext",
-			"distribution": "distributioncontext",
-		}[of[0]], nil
+	case len(owners) > 1:
+		return "", usagef("specify one of --app, --platform, --distribution and --role")
+	case len(owners) == 0:
+		return flagLevel(s)
+	case owners[0] == "app" && !hasHost:
+		return "", usagef("--app names an application on a host: pass --host too")
+	case owners[0] == "role" && hasHost:
+		return "", usagef("--role and --host name two levels: specify one")
+	case owners[0] == "app":
+		return "context", nil
+	case hasHost:
+		return owners[0] + "context", nil
+	case s.peek("env") != "":
+		return "", usagef("--%s and --env name two levels: specify one", owners[0])
 	}
 
-	return of[0], nil
+	return owners[0], nil
 }
 
-// scopeLevel returns host, environment or organization, whichever is innermost. As for hosts, the environment may come
-// from a variable or the login. --no-environment means the organization.
-func scopeLevel(s *session) (string, error) {
-	level, err := flagLevel(s)
-	if s.on("no-environment") {
-		if level != "organization" {
-			return "", usagef("pass --no-environment or --%s, not both", level)
-		}
-	} else if level == "organization" && s.environment(s.organization()) != "" {
-		level = "environment"
-	}
-
-	return level, err
-}
-
-// flagLevel is like scopeLevel, but ignores the default environment. Logs use it, because the organization's log
-// contains more than an environment's.
+// flagLevel returns "host" for --host, "environment" for --env, and otherwise "organization". Neither the context nor
+// the number of environments has a say, so that a command line means the same everywhere.
 func flagLevel(s *session) (string, error) {
-	return append(s.given("host", "environment"), "organization")[0], nil
+	switch {
+	case s.peek("host") != "":
+		return "host", nil
+	case s.peek("env") != "":
+		return "environment", nil
+	}
+
+	return "organization", nil
 }
 
 // given returns the flags that have values.

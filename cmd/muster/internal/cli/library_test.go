@@ -22,46 +22,46 @@ func (sh *shell) prints(line string, status int, parts ...string) {
 
 func TestLibraryUpdateShowsADiffAndKeepsEdits(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.prints("application library show node-exporter", 0, "# settings:", "format: 2")
-	sh.prints("application library add node-exporter --name metrics", 0, "added application metrics")
-	sh.prints("application library update metrics", 0, "nothing differs")
-	sh.ok("file upload defaults " + sh.file("defaults", "ARGS=mine\n") + " --application metrics")
-	sh.prints("application library list", 0, "metrics (edited)")
-	sh.prints("application library update metrics", exitConflict, "ARGS=mine", "+", "was edited", "--force")
-	sh.prints("application library update metrics --force --dry-run", 0, "ARGS=mine")
-	sh.prints("file download defaults - --application metrics", 0, "ARGS=mine")
-	sh.ok("application library update metrics --force")
-	sh.prints("file download defaults - --application metrics", 0, "ARGS=@")
+	sh.prints("library show node-exporter", 0, "# settings:", "format: 2")
+	sh.prints("library add node-exporter --name metrics", 0, "added application metrics")
+	sh.prints("library upgrade metrics --detach", 0, "nothing differs")
+	sh.ok("app edit metrics --upload defaults=" + sh.file("defaults", "ARGS=mine\n") + " --detach")
+	sh.prints("library list", 0, "metrics (edited)")
+	sh.prints("library upgrade metrics --detach", exitConflict, "ARGS=mine", "+", "was edited", "--force")
+	sh.prints("library upgrade metrics --force --dry-run", 0, "ARGS=mine")
+	sh.prints("app show metrics --download defaults", 0, "ARGS=mine")
+	sh.ok("library upgrade metrics --force --detach")
+	sh.prints("app show metrics --download defaults", 0, "ARGS=@")
 }
 
 func TestInstallAddsAnApplicationThatOnlyTheLibraryHas(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("host install web1 node-exporter -E Dev --dry-run")
-	sh.prints("host install node-exporter -q name:web1", exitFailed, "muster application library add node-exporter")
-	sh.ok("host install web1 node-exporter -E Dev")
-	sh.prints("host application list web1 -E Dev", 0, "node-exporter")
+	sh.ok("app install node-exporter web1 --env Dev --dry-run")
+	sh.prints("app install node-exporter -l name:web1 --detach", exitFailed, "muster library add node-exporter")
+	sh.ok("app install node-exporter web1 --env Dev --detach")
+	sh.prints("app list --host web1 --env Dev", 0, "node-exporter")
 }
 
 func TestSiteNamesApplicationsOfTheLibraryAndExportsThemSo(t *testing.T) {
 	names := library.Names()
 	e := newShell(t).writeSite("library.yaml", "["+strings.Join(names, ", ")+"]")
 	e.ok("validate " + e.folder)
-	e.ok("apply -f " + e.folder)
-	e.ok("diff --detailed-exitcode " + e.folder)
-	if out := e.ok("application library list -O acme"); strings.Contains(out, "(edited)") ||
+	e.ok("apply " + e.folder + " --detach")
+	e.ok("plan --detailed-exitcode " + e.folder)
+	if out := e.ok("library list --org acme"); strings.Contains(out, "(edited)") ||
 		strings.Contains(out, "(outdated)") {
 		t.Errorf("the site's copies differ from the library:\n%s", out)
 	}
 
-	e.ok("file upload defaults " + e.file("defaults", "mine") + " --application node-exporter -O acme")
+	e.ok("app edit node-exporter --upload defaults=" + e.file("defaults", "mine") + " --org acme --detach")
 	dir := filepath.Join(e.dir, "exported")
-	e.ok("export --site -O acme " + dir)
+	e.ok("export --org acme " + dir)
 	if files, _ := os.ReadDir(filepath.Join(dir, "applications")); len(files) != 2 ||
 		files[0].Name() != "node-exporter.yaml" {
 		t.Errorf("the export has %v, want only the edited copy and web", files)
 	}
 
-	e.ok("diff --detailed-exitcode " + dir)
+	e.ok("plan --detailed-exitcode " + dir)
 	e.file("site/applications/node-exporter.yaml", "format: 2\n")
 	e.prints("validate "+e.folder, exitUsage, "library.yaml:1", "keep one")
 }

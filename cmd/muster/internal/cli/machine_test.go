@@ -24,11 +24,11 @@ func TestWaitForAMachineSaysHowItEnded(t *testing.T) {
 
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
-		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_SERVER":        server.URL + "/api",
 		"MUSTER_USER":          "u",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 		"XDG_CONFIG_HOME":      sh.dir,
-		"MUSTER_ORGANIZATION":  "o",
+		"MUSTER_ORG":           "o",
 	}
 
 	for line, want := range map[string]string{
@@ -39,7 +39,7 @@ func TestWaitForAMachineSaysHowItEnded(t *testing.T) {
 		"stop h --wait --timeout 1ms": "see muster machine show h",
 	} {
 		root := Root("dev", func(k string) string { return sh.env[k] })
-		root.SetArgs(strings.Fields("machine " + line + " -E e"))
+		root.SetArgs(strings.Fields("machine " + line + " --env e"))
 		var said bytes.Buffer
 		root.SetOut(io.Discard)
 		root.SetErr(&said)

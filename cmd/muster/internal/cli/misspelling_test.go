@@ -27,20 +27,20 @@ func TestMisspelledFieldIsRefused(t *testing.T) {
 	}
 
 	for line, want := range map[string]string{
-		"host create slip -E Dev -f " + sh.file("slip.yaml",
+		"host create slip --env Dev -f " + sh.file("slip.yaml",
 			"descriptoin: a host"): `slip.yaml: there is no field "descriptoin": is "description" meant?`,
-		"application create slip -f " +
+		"app create slip -f " +
 			sh.file("app.yaml", "files: [{name: a, path: /a, tmplate: {}}]"): `is "template" meant?`,
-		"application update web -f " +
-			sh.file("more.yaml", "handlres: []"): `is "handlers" meant?`,
-		"apply -f " + dir: `application slip in ` + dir + `: there is no field "packges": is "packages" meant?`,
+		"app edit web -f " +
+			sh.file("more.yaml", "handlres: []") + " --detach": `is "handlers" meant?`,
+		"apply " + dir + " --detach": `application slip in ` + dir + `: there is no field "packges": is "packages" meant?`,
 	} {
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, want) {
 			t.Errorf("muster %s: exit %d, %q, want %q", line, code, errs, want)
 		}
 	}
 
-	if got := sh.ok("host list -E Dev -o name") + sh.ok("application list -o name"); strings.Contains(got, "slip") {
+	if got := sh.ok("host list --env Dev -o name") + sh.ok("app list -o name"); strings.Contains(got, "slip") {
 		t.Errorf("there are %s", got)
 	}
 }

@@ -1,10 +1,11 @@
 package cli
 
 import (
-	"cmp"
+	"bytes"
+	"encoding/json"
+	"fmt"
 	"net/url"
-	"os"
-	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -16,219 +17,197 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// noun generates the command for one type of object, such as "muster host". It gets a subcommand for each standard
-// route of the type.
+// noun describes a type of object, and declares its standard subcommands: list, show, create, edit and delete.
 type noun struct {
 	model.Type
-	level func(s *session) (string, error) // returns the level of the objects from the flags; nil if there is only one
+	word     string // what people call one object, such as "API key"
+	argument string // the placeholder of its name in usage lines
+	columns  []column
+	waits    waiting // of edit and delete
+
+	fields []fieldFlag
+	// flags adds other flags of create and edit, which complete copies into the document. verb is "create" or "update".
+	// Both may be nil.
+	flags    func(f *pflag.FlagSet)
+	complete func(s *session, doc map[string]any, verb string) error
 }
 
-// nounCommands returns the top-level commands of types. Types that belong neither to an organization nor to an
-// environment are subcommands of their owner. Some others are subcommands of a related command.
-func nounCommands() []command {
-	related := []string{
-		"flavor", "hostgroup", "invitation", "machine", "orchestration", "pipeline", "quota", "role", "webhook",
+// fieldFlag is a flag of create and edit that sets one field of the object's document.
+type fieldFlag struct {
+	name, field, help string
+	short             string // one letter, or ""
+	list              bool   // it may be repeated, and the field is a list of strings
+	boolean           bool   // the field is true or false
+	createOnly        bool
+}
+
+func descriptionField() fieldFlag {
+	return fieldFlag{name: "description", field: "description", help: "what it is for"}
+}
+
+func driftField() fieldFlag {
+	return fieldFlag{name: "drift", field: "drift", help: "report, enforce or report-only: see muster drift mode"}
+}
+
+// typeNamed returns one of the model's types, which must exist.
+func typeNamed(name string) model.Type {
+	t, _ := model.TypeNamed(name)
+	return t
+}
+
+// one returns what the help calls one object, with its article.
+func (n noun) one() string {
+	if strings.ContainsAny(n.word[:1], "aeioA") {
+		return "an " + n.word
 	}
-	var all []command
-	for _, t := range types() {
-		owner, _ := model.TypeNamed(t.Owner)
-		if t.Command.Noun != "" && (t.Owner == "" || isScopeParam(owner.Param)) && !slices.Contains(related, t.Name) {
-			all = append(all, nounOf(t).command())
-		}
-	}
 
-	return all
+	return "a " + n.word
 }
 
-// typeCommand returns the command for the named type of object. without lists the parent's flags that it rejects.
-func typeCommand(name string, without ...string) command {
-	c := nounOf(typeWhere(func(t model.Type) bool { return t.Name == name })).command()
-	c.without = without
-	return c
-}
-
-func (n noun) command() command {
-	c := command{use: n.Command.Noun, short: n.Command.Summary, example: n.Command.Example, sub: n.verbs()}
-	if !isScopeParam(n.Param) {
-		for _, t := range model.TypesOf(n.Name) {
-			if t.Command.Noun != "" {
-				c.sub = append(c.sub, nounOf(t).command())
-			}
-		}
-	}
-
-	n.extend(&c)
-	return c
-}
-
-// has reports whether the API has a route for a subcommand.
-func (n noun) has(verb string) bool { return routeNamed(n.Route+"."+verb, "").Built() }
-
-// verbs returns the standard subcommands (list, show, create, update, delete and so on) for this type of object. It
-// omits those for which the API has no route.
+// verbs returns all standard subcommands.
 func (n noun) verbs() []command {
-	name := n.Command.Argument
-	cols := n.Command.Columns
-	waits := waitsNot
-	if n.Command.Waits {
-		waits = waitsForAll
-	}
-
-	one, many := n.words()
-	updateHelp := ""
-	if n.Files {
-		updateHelp = "Files, parameters and settings in the document must be unchanged. To change them, use muster file,\n" +
-			"muster parameter and muster setting, or muster apply for a directory with everything."
-	}
-
-	var showFlags func(*pflag.FlagSet)
-	if n.Name == "application" {
-		updateHelp = "The files of the document, their contents and its parameters are written too, all as one change.\n" +
-			"A document with format: 2 and a name is the whole application: what it lacks is removed." // words:allow
-		showFlags = func(f *pflag.FlagSet) {
-			f.Bool("contents", false, "add the contents of the files (not for applications in ComodIT's format)")
-		}
-	}
-
-	all := []command{
-		{use: "list", short: "List the " + many, list: true, columns: cols},
-		{use: "show " + name, short: "Show " + one, columns: cols, flags: showFlags},
-		{
-			use:   "create [" + name + "]",
-			short: "Create " + one,
-			extra: 1,
-			run:   n.write("create"),
-			flags: n.flags,
-			waits: waits,
-		},
-		{
-			use:   "update [" + name + "]",
-			short: "Change the given fields of " + one,
-			long:  updateHelp,
-			run:   n.write("update"),
-			flags: n.flags,
-			waits: waits,
-		},
-		{use: "delete " + name, short: "Delete " + one, waits: waits},
-		{
-			use:     "clone " + name + " NEW-NAME",
-			short:   "Copy " + one + ", with another name",
-			extra:   1,
-			columns: cols,
-			request: func(s *session, op *client.Op) error {
-				op.Query.Set("name", s.args[1])
-				return nil
-			},
-		},
-		{use: "lock " + name, short: "Refuse changes until it is unlocked"},
-		{use: "unlock " + name, short: "Allow changes again"},
-	}
-
-	available := all[:0]
-	for _, c := range all {
-		if !n.has(c.name()) {
-			continue
-		}
-
-		c.route = n.Route + "." + c.name()
-		c.level = n.level
-		available = append(available, c)
-	}
-
-	// Editing works only if update accepts the same document that show returns.
-	if n.has("show") && n.has("update") &&
-		routeNamed(n.Route+".show", "").Response == routeNamed(n.Route+".update", "").Body {
-		available = append(available, command{
-			use:     "edit " + name,
-			short:   "Change " + one + " in an editor",
-			long:    editHelp,
-			route:   n.Route + ".update",
-			level:   n.level,
-			run:     n.edit,
-			waits:   waits,
-			secrets: routeNamed(n.Route+".show", "").MasksSecrets(),
-		})
-	}
-
-	if n.Picture {
-		available = append(available, n.picture())
-	}
-
-	return available
+	return []command{n.list(), n.show(), n.create(), n.edit(), n.delete()}
 }
 
-// words returns what the help calls one object, with its article, and several.
-func (n noun) words() (one, many string) {
-	word := cmp.Or(map[string]string{
-		"enroll-token": "enrollment token",
-		"git":          "Git repository",
-		"hostgroup":    "host group",
-		"key":          "API key",
-		"machine":      "operation",
-		"notification": "channel",
-	}[n.Command.Noun], n.Command.Noun)
-
-	one = "a " + word
-	many = word + "s"
-	if strings.ContainsAny(word[:1], "aeioA") {
-		one = "an " + word
-	}
-
-	if stem, ok := strings.CutSuffix(word, "ry"); ok {
-		many = stem + "ries"
-	}
-
-	return one, many
+func (n noun) list() command {
+	return command{use: "list", short: "List the " + n.word + "s", route: n.Route + ".list", list: true,
+		columns: n.columns}
 }
 
-// flags adds the flags of create and update.
-func (n noun) flags(f *pflag.FlagSet) {
-	f.StringP("file", "f", "", "document in JSON or YAML; - reads standard input")
-	for _, flag := range n.Command.Flags {
+func (n noun) show() command {
+	return command{use: "show " + n.argument, short: "Show " + n.one(), route: n.Route + ".show", columns: n.columns}
+}
+
+func (n noun) create() command {
+	return command{
+		use:   "create [" + n.argument + "]",
+		short: "Create " + n.one(),
+		route: n.Route + ".create",
+		extra: 1,
+		run:   n.createObject,
+		flags: func(f *pflag.FlagSet) {
+			f.StringP("file", "f", "", "read it from this JSON or YAML `FILE`; - reads standard input")
+			n.addFlags(f, true)
+		},
+	}
+}
+
+// createFrom returns the variant of create that copies another object.
+func (n noun) createFrom() command {
+	return command{
+		when:  "from",
+		use:   "create " + n.argument,
+		route: n.Route + ".clone",
+		flags: func(f *pflag.FlagSet) {
+			f.String("from", "", "copy the "+n.word+" with this `NAME`")
+		},
+		columns: n.columns,
+		request: func(s *session, op *client.Op) error {
+			op.Params[n.Param] = s.text("from")
+			op.Query.Set("name", s.args[0])
+			return nil
+		},
+		send: func(s *session, op client.Op) error {
+			var doc json.RawMessage
+			if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+				return err
+			}
+
+			return n.printCopy(s, doc)
+		},
+	}
+}
+
+// printCopy prints the object that create --from has made.
+func (n noun) printCopy(s *session, doc json.RawMessage) error {
+	s.reported = true
+	if s.tabular() {
+		s.note("%s", oneLine(fmt.Sprintf("%s: created %s %s from %s",
+			s.org, n.word, field(parse(doc), n.NameField), s.text("from"))))
+	}
+
+	return s.printOne(doc, n.columns)
+}
+
+func (n noun) edit() command {
+	return command{
+		use:     "edit [" + n.argument + "]",
+		short:   "Change " + n.one() + " with flags, from a file or in an editor",
+		long:    editHelp,
+		route:   n.Route + ".update",
+		run:     n.editObject,
+		waits:   n.waits,
+		secrets: routeNamed(n.Route+".show", "").MasksSecrets(),
+		flags: func(f *pflag.FlagSet) {
+			f.StringP("file", "f", "", "replace it with this JSON or YAML `FILE`; - reads standard input")
+			n.addFlags(f, false)
+		},
+	}
+}
+
+// editSwitch returns a variant of edit for a Boolean flag whose values have routes of their own, such as "lock" and
+// "unlock".
+func (n noun) editSwitch(flag, help, on, off string) command {
+	return command{
+		when:  flag,
+		use:   "edit " + n.argument,
+		route: n.Route + "." + on,
+		flags: func(f *pflag.FlagSet) { f.Bool(flag, false, help) },
+		run: func(s *session) error {
+			s.verb = off
+			if s.on(flag) {
+				s.verb = on
+			}
+
+			return command{route: n.Route + "." + s.verb}.call(s)
+		},
+	}
+}
+
+// editLocked returns the variant of edit that locks and unlocks an object.
+func (n noun) editLocked() command {
+	return n.editSwitch("locked", "refuse changes until you pass --locked=false", "lock", "unlock")
+}
+
+func (n noun) delete() command {
+	return command{use: "delete " + n.argument, short: "Delete " + n.one(), route: n.Route + ".delete", waits: n.waits}
+}
+
+// addFlags adds the flags that create and edit share.
+func (n noun) addFlags(f *pflag.FlagSet, isCreate bool) {
+	for _, flag := range n.fields {
 		switch {
-		case flag.List:
-			f.StringSlice(flag.Name, nil, flag.Help)
-		case flag.Bool:
-			f.Bool(flag.Name, false, flag.Help)
+		case flag.createOnly && !isCreate:
+			continue
+		case flag.list:
+			f.StringSlice(flag.name, nil, flag.help)
+		case flag.boolean:
+			f.Bool(flag.name, false, flag.help)
 		default:
-			f.StringP(flag.Name, flag.Short, "", flag.Help)
+			f.StringP(flag.name, flag.short, "", flag.help)
 		}
 
-		if flag.Field != "environment" { // a host always has one
-			mayBeEmpty(f, flag.Name)
+		mayBeEmpty(f, flag.name)
+		if k := kindWhere(func(k kind) bool { return k.flag == flag.name }); k.name != "" {
+			annotate(f, namesKind, k.param, flag.name)
 		}
+	}
 
-		if t := typeWhere(func(t model.Type) bool { return flag.Field == t.Name || flag.Field == t.Path }); t.Name != "" {
-			_ = f.SetAnnotation(flag.Name, namesType, []string{t.Name}) // the flag is there
-		}
+	if n.flags != nil {
+		n.flags(f)
 	}
 }
 
-// write returns the implementation of the subcommand "create" or "update". The object's document comes from --file,
-// flags override its fields, and the argument is the object's name.
-func (n noun) write(verb string) func(s *session) error {
-	return func(s *session) error {
-		doc, err := n.document(s, verb)
-		if err != nil {
-			return err
-		}
-
-		if verb == "create" {
-			return n.createObject(s, doc)
-		}
-
-		return n.updateObject(s, doc)
-	}
-}
-
-// createObject creates an object from a document and prints it.
-func (n noun) createObject(s *session, doc map[string]any) error {
-	if err := s.addDriverAndSettings(doc); err != nil {
+// createObject creates an object and prints it. Its document comes from --file, flags override the fields, and the
+// argument is its name.
+func (n noun) createObject(s *session) error {
+	doc, err := n.document(s, "create")
+	if err != nil {
 		return err
 	}
 
-	if env, ok := doc["environment"]; ok && s.cmd.Flags().Changed("move-to") {
-		return usagef("--move-to is for a host that exists: pass --environment %s", env)
+	if err := s.addDriverAndSettings(doc); err != nil {
+		return err
 	}
 
 	if len(s.args) == 1 {
@@ -242,27 +221,37 @@ func (n noun) createObject(s *session, doc map[string]any) error {
 
 	// Strict makes the server reject fields that would have no effect, instead of only warning about them.
 	op := client.Op{Name: n.Route + ".create", Body: doc, Strict: true}
-	if err := n.fill(s, &op, nil); err != nil {
+	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
 
-	return command{columns: n.Command.Columns}.print(s, op)
+	return command{columns: n.columns}.print(s, op)
 }
 
-// updateObject changes the fields of an object that are in the document, and prints the object.
-func (n noun) updateObject(s *session, doc map[string]any) error {
-	if len(doc) == 0 && s.text("file") == "" {
-		return usagef("change what? pass -f FILE or a flag: see %s --help", s.cmd.CommandPath())
-	}
-
-	path, err := n.objectPath(s, doc)
+// editObject changes the fields that flags specify, replaces the object with --file, or else opens an editor.
+func (n noun) editObject(s *session) error {
+	doc, err := n.document(s, "update")
 	if err != nil {
 		return err
 	}
 
-	op := client.Op{Name: n.Route + ".update", Body: doc, Strict: true}
-	if err := n.fill(s, &op, path); err != nil {
+	if s.args, err = n.editedPath(s, doc); err != nil {
 		return err
+	}
+
+	if len(doc) == 0 && s.text("file") == "" {
+		return n.editInEditor(s)
+	}
+
+	op := client.Op{Name: n.Route + ".update", Body: doc, Strict: true}
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	if s.text("file") != "" {
+		if err := n.resetMissingFields(s, op, doc); err != nil {
+			return err
+		}
 	}
 
 	// The file of an application also updates its files and parameters.
@@ -270,13 +259,65 @@ func (n noun) updateObject(s *session, doc map[string]any) error {
 		op.Query = withParam(op.Query, "parts")
 	}
 
-	// Repeating an update that failed on hosts causes no new changes, so --wait must check the hosts themselves.
-	configuresHosts := slices.Contains([]string{"application", "file", "parameter", "setting"}, n.Name)
-	if s.peek("wait") == "true" && configuresHosts {
+	// Repeating an update that failed on hosts causes no new changes, so the wait must check the hosts themselves.
+	if s.isWaiting && n.Name == "application" {
 		return n.updateAndExpect(s, op)
 	}
 
-	return command{columns: n.Command.Columns}.print(s, op)
+	return command{columns: n.columns}.print(s, op)
+}
+
+// editedPath is like objectPath, but an organization defaults to the current one.
+func (n noun) editedPath(s *session, doc map[string]any) ([]string, error) {
+	if n.Name == "organization" && len(s.args) == 0 && doc[n.NameField] == nil {
+		org, err := s.organization()
+		return []string{org}, err
+	}
+
+	return n.objectPath(s, doc)
+}
+
+// resetMissingFields makes an update replace the object, although the server keeps the fields that a request omits. It
+// adds an empty value to doc for each field that doc lacks and the object has. Applications are exempt, because their
+// format says what a missing field means.
+func (n noun) resetMissingFields(s *session, update client.Op, doc map[string]any) error {
+	if n.Name == "application" {
+		return nil
+	}
+
+	var current map[string]json.RawMessage
+	show := client.Op{Name: n.Route + ".show", Params: update.Params, Query: withParam(nil, "obfuscate")}
+	if err := s.cl.Direct().Call(s.ctx, show, &current); err != nil {
+		return err
+	}
+
+	for _, f := range reflect.VisibleFields(reflect.TypeOf(n.New()).Elem()) {
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		_, isInDoc := doc[name]
+		isFixed := name == n.NameField || f.Tag.Get("readonly")+f.Tag.Get("createonly") != ""
+		if isInDoc || isFixed || current[name] == nil || slices.Contains(n.uneditable(), name) {
+			continue
+		}
+
+		if empty := emptyValue(f.Type); !bytes.Equal(current[name], empty) {
+			doc[name] = empty
+		}
+	}
+
+	return nil
+}
+
+// emptyValue returns the JSON value that resets a field of a type.
+func emptyValue(t reflect.Type) json.RawMessage {
+	switch {
+	case t == reflect.TypeFor[json.RawMessage]():
+	case t.Kind() == reflect.Slice:
+		return json.RawMessage("[]")
+	case t.Kind() == reflect.Map:
+		return json.RawMessage("{}")
+	}
+
+	return model.ToJSON(reflect.Zero(t).Interface())
 }
 
 // objectPath returns the last path parameters of an object: the arguments, or else the name in its document.
@@ -288,7 +329,7 @@ func (n noun) objectPath(s *session, doc map[string]any) ([]string, error) {
 	}
 
 	if path[0] == "" {
-		return nil, usagef("%s needs %s, as an argument or in the file", s.cmd.CommandPath(), n.Command.Argument)
+		return nil, usagef("%s needs %s, as an argument or in the file", s.cmd.CommandPath(), n.argument)
 	}
 
 	return path, nil
@@ -304,17 +345,6 @@ func withParam(query url.Values, name string) url.Values {
 	return query
 }
 
-// fill is like session.fill, but first sets the operation's level from the flags.
-func (n noun) fill(s *session, op *client.Op, path []string) (err error) {
-	if n.level != nil {
-		if op.Level, err = n.level(s); err != nil {
-			return err
-		}
-	}
-
-	return s.fill(op, path)
-}
-
 // document returns the request body for the verb "create" or "update": the document in --file, with its fields
 // overridden by the flags that the user passed.
 func (n noun) document(s *session, verb string) (map[string]any, error) {
@@ -323,27 +353,24 @@ func (n noun) document(s *session, verb string) (map[string]any, error) {
 		return nil, err
 	}
 
-	for _, f := range n.Command.Flags {
+	for _, f := range n.fields {
 		switch {
-		case !s.cmd.Flags().Changed(f.Name):
-		case f.Field == "labels":
-			if doc[f.Field], err = changeLabels(nil, s.list(f.Name)); err != nil {
+		case !s.cmd.Flags().Changed(f.name), f.createOnly && verb != "create":
+		case f.field == "labels":
+			if doc[f.field], err = changeLabels(nil, s.list(f.name)); err != nil {
 				return nil, err
 			}
-		case f.List:
-			doc[f.Field] = s.list(f.Name)
-		case f.Bool:
-			doc[f.Field] = s.on(f.Name)
+		case f.list:
+			doc[f.field] = s.list(f.name)
+		case f.boolean:
+			doc[f.field] = s.on(f.name)
 		default:
-			doc[f.Field] = s.text(f.Name)
+			doc[f.field] = s.text(f.name)
 		}
 	}
 
-	switch n.Name {
-	case "job":
-		err = s.addJobSelection(doc)
-	case "applicationkey":
-		err = completeKey(doc, verb)
+	if n.complete != nil {
+		err = n.complete(s, doc, verb)
 	}
 
 	return doc, err
@@ -385,57 +412,4 @@ func (s *session) readDocument(route string) (map[string]any, error) {
 	}
 
 	return doc.Map(), nil
-}
-
-// picture returns the commands for an object's picture.
-func (n noun) picture() command {
-	level := func(*session) (string, error) { return n.Name, nil }
-	one, _ := n.words()
-	return command{
-		use:   "thumb",
-		short: "The picture of " + one,
-		sub: []command{
-			{
-				use:   "upload " + n.Command.Argument + " PATH",
-				short: "Upload its picture (- reads standard input)",
-				route: "thumb.set",
-				level: level,
-				extra: 1,
-				send:  upload,
-			},
-			{
-				use:   "download " + n.Command.Argument + " PATH",
-				short: "Write its picture to a path (- writes standard output)",
-				route: "thumb.show",
-				level: level,
-				extra: 1,
-				raw:   true,
-				send:  download,
-			},
-		},
-	}
-}
-
-// upload sends the file in the last argument.
-func upload(s *session, op client.Op) error {
-	path := s.args[len(s.args)-1]
-	content, err := s.readInput(path)
-	if err != nil {
-		return err
-	}
-
-	return s.cl.Upload(s.ctx, op, filepath.Base(path), content)
-}
-
-// download writes the response to the file in the last argument.
-func download(s *session, op client.Op) error {
-	var b []byte
-	if err := s.cl.Call(s.ctx, op, &b); err != nil {
-		return err
-	}
-
-	return s.writeOutput(s.args[len(s.args)-1], func(f *os.File) error {
-		_, err := f.Write(b)
-		return err
-	})
 }

@@ -87,34 +87,36 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	for _, c := range []struct{ line, want string }{
-		{"organization list -o name", "acme\n"},
-		{"environment list", "NAME  HOSTS  DESCRIPTION\nDev   web1   x\n"},
-		{"environment show Dev -o name", "Dev\n"},
-		{"environment update Dev --description y -o name", "Dev\n"},
-		{"host list -E Dev -o name", "web1\n"},
-		{"host create web2 -E Dev --description d -o name", "web2\n"},
-		{"application list -o name", "web\n"},
-		{"file list --application web", "NAME  PATH       OWNER  GROUP  MODE\nmotd  /etc/motd  root   root   644\n"},
-		{"file download motd - --application web", "hello ${greeting!}\n"},
-		{"parameter create Greeting --key greeting --application web -o name", "Greeting\n"},
-		{"parameter list --application web -o name", "Greeting\n"},
-		{"setting create domain -f " + sh.file("domain.json", `{"value": "example.org"}`) + " -o name", "domain\n"},
-		{"setting set port 8080", ""},
-		{"setting set text 8080 --string -E Dev", ""},
+		{"org list -o name", "acme\n"},
+		{"env list", "NAME  HOSTS  DESCRIPTION\nDev   web1   x\n"},
+		{"env show Dev -o name", "Dev\n"},
+		{"env edit Dev --description y -o name", "Dev\n"},
+		{"host list --env Dev -o name", "web1\n"},
+		{"host create web2 --env Dev --description d -o name", "web2\n"},
+		{"app list -o name", "web\n"},
+		{"api GET organizations/{org}/applications/web/files",
+			"NAME  PATH       OWNER  GROUP  MODE\nmotd  /etc/motd  root   root   644\n"},
+		{"app show web --download motd", "hello ${greeting!}\n"},
+		{"api POST organizations/{org}/applications/web/parameters --field name=Greeting -o name --field key=greeting",
+			"Greeting\n"},
+		{"api GET organizations/{org}/applications/web/parameters -o name", "Greeting\n"},
+		{"setting set domain -f " + sh.file("domain.json", `{"value": "example.org"}`) + " -o name --detach", "domain\n"},
+		{"setting set port 8080 --detach", ""},
+		{"setting set text 8080 --string --env Dev --detach", ""},
 		{"setting list", "KEY     VALUE        LINK  PROPERTY  HOSTS  PROBLEM\ndomain  example.org\nport    8080\n"},
-		{"setting show text -E Dev -o json", "{\n"},
+		{"setting show text --env Dev -o json", "{\n"},
 		{"group list -o name", ""},
 		{"user create anna --new-password-file " + sh.file("anna", "anna's password") + " -o name", "anna\n"},
 		{"group add users anna", ""},
-		{"group show users", "USERS  anna\n"},
+		{"group list users", "USERS  anna\n"},
 		{"group remove users anna", ""},
-		{"key create ci --group users --method TOKEN -o name", "ci\n"},
-		{"enroll-token create -E Dev --uses 2", "muster-enroll-1.abc\n"},
-		{"enroll-token list -E Dev -o name", "t1\n"},
-		{"enroll-token delete t1 -E Dev", ""},
-		{"machine show web1 -E Dev", "HOST"},
-		{"drift list web1 -E Dev", "ID  DIFFERENCE"},
-		{"host delete web2 -E Dev", ""},
+		{"api-key create ci --group users --method TOKEN -o name", "ci\n"},
+		{"token create --env Dev --uses 2", "muster-enroll-1.abc\n"},
+		{"token list --env Dev -o name", "t1\n"},
+		{"token delete t1 --env Dev", ""},
+		{"machine show web1 --env Dev", "HOST"},
+		{"drift list web1 --env Dev", "ID  DIFFERENCE"},
+		{"host delete web2 --env Dev", ""},
 		{"user delete anna", ""},
 	} {
 		if got := sh.ok(c.line); !strings.Contains(got, c.want) {
@@ -122,7 +124,7 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 		}
 	}
 
-	if got := sh.ok("setting show text -E Dev -o json"); !strings.Contains(got, `"value": "8080"`) {
+	if got := sh.ok("setting show text --env Dev -o json"); !strings.Contains(got, `"value": "8080"`) {
 		t.Errorf("--string: %s", got)
 	}
 
@@ -135,8 +137,8 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 func TestOutputCanBeCreated(t *testing.T) {
 	sh := newShell(t).seed()
 	var fromJSON, fromYAML any
-	j := sh.ok("application show web -o json")
-	y := sh.ok("application show web -o yaml")
+	j := sh.ok("app show web -o json")
+	y := sh.ok("app show web -o yaml")
 	if err := json.Unmarshal([]byte(j), &fromJSON); err != nil {
 		t.Fatalf("JSON: %v\n%s", err, j)
 	}
@@ -152,8 +154,8 @@ func TestOutputCanBeCreated(t *testing.T) {
 	}
 
 	for form, text := range map[string]string{"yaml": y, "json": j} {
-		sh.ok("application create copy-" + form + " -f " + sh.file("copy."+form, text))
-		if got := sh.ok("application show copy-" + form + " -o json"); !strings.Contains(got, `"644"`) {
+		sh.ok("app create copy-" + form + " -f " + sh.file("copy."+form, text))
+		if got := sh.ok("app show copy-" + form + " -o json"); !strings.Contains(got, `"644"`) {
 			t.Errorf("the copy from %s: %s", form, got)
 		}
 	}
@@ -164,47 +166,47 @@ func TestWaitAndExitCodes(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	stop := sh.agent("")
-	if out := sh.ok("host install web1 web --wait"); out != "" {
+	if out := sh.ok("app install web web1"); out != "" {
 		t.Errorf("install prints %q", out)
 	}
 
-	sh.ok("host run-handler web1 web again --wait")
-	sh.ok("host reapply web1 web motd --wait")
-	sh.ok("setting set greeting world --host web1 --wait")
-	if got := sh.ok("host render web1 web motd"); got != "hello world\n" {
+	sh.ok("app run-handler web again web1")
+	sh.ok("host reapply web1 web motd")
+	sh.ok("setting set greeting world --host web1")
+	if got := sh.ok("app render web motd --host web1"); got != "hello world\n" {
 		t.Errorf("rendered: %q", got)
 	}
 
 	stop()
 	stop = sh.agent("no such user")
-	_, errs, code := sh.run("host service restart web1 web nginx --wait")
+	_, errs, code := sh.run("host service restart web1 web nginx")
 	if code != exitTasksFailed || !strings.Contains(errs, "no such user") {
 		t.Errorf("a failed task: exit %d, %s", code, errs)
 	}
 
 	stop()
-	last := strings.Fields(sh.ok("change list --all --host web1 -o name"))
+	last := strings.Fields(sh.ok("rollout list --host web1 -o name"))
 	num := last[len(last)-1]
-	if got := sh.ok("change show " + num + " --host web1"); !strings.Contains(got, "ERROR") ||
+	if got := sh.ok("rollout show " + num + " --host web1"); !strings.Contains(got, "ERROR") ||
 		!strings.Contains(got, "no such user") {
 		t.Errorf("the failed change: %s", got)
 	}
 
-	_, _, code = sh.run("change wait --after 0 --host web1")
+	_, _, code = sh.run("rollout show 1 --host web1 --follow")
 	if code != exitTasksFailed {
 		t.Errorf("waiting for what failed already: exit %d", code)
 	}
 
-	sh.ok("change wait --host web1") // nothing is pending, and earlier failures are not this wait's
+	sh.ok("rollout show --host web1 --follow") // nothing is pending, and earlier failures are not this wait's
 	stop = sh.agent("")
-	sh.ok("change retry " + num + " --host web1 --wait")
-	sh.ok("host reapply web1 --wait")
+	sh.ok("rollout retry " + num + " --host web1")
+	sh.ok("host reapply web1")
 	stop()
-	if got := sh.ok("change list --all --host web1"); !strings.Contains(got, "ERROR") || !strings.Contains(got, "OK") {
+	if got := sh.ok("rollout list --host web1"); !strings.Contains(got, "ERROR") || !strings.Contains(got, "OK") {
 		t.Errorf("changes: %s", got)
 	}
 
-	_, errs, code = sh.run("host reapply web1 web motd --wait --timeout 50ms")
+	_, errs, code = sh.run("host reapply web1 web motd --timeout 50ms")
 	if code != exitWaitOver || !strings.Contains(errs, "50ms") {
 		t.Errorf("a wait that runs out: exit %d, %s", code, errs)
 	}
@@ -215,22 +217,22 @@ func TestWaitAndExitCodes(t *testing.T) {
 		want string
 	}{
 		{"host show nope", exitFailed, "nope"},
-		{"organization create acme", exitConflict, "acme"},
-		{"organization create a/b", exitFailed, "contains /"},
-		{"organization show", exitUsage, "needs ORGANIZATION"},
+		{"org create acme", exitConflict, "acme"},
+		{"org create a/b", exitFailed, "contains /"},
+		{"org show", exitUsage, "needs ORGANIZATION"},
 		{"organization frobnicate", exitUsage, "unknown command"},
-		{"organization list --nope", exitUsage, "unknown flag"},
-		{"organization list -o xml", exitUsage, "not \"xml\""},
-		{"organization create", exitUsage, "needs ORGANIZATION"},
-		{"organization create -f /nonexistent", exitUsage, "reading the document"},
-		{"organization create -f " + sh.file("bad", "- a\n- b"), exitUsage, "neither JSON nor YAML"},
-		{"setting list --application web", exitUsage, "pass --host too"},
+		{"org list --nope", exitUsage, "unknown flag"},
+		{"org list -o xml", exitUsage, "not \"xml\""},
+		{"org create", exitUsage, "needs ORGANIZATION"},
+		{"org create -f /nonexistent", exitUsage, "reading the document"},
+		{"org create -f " + sh.file("bad", "- a\n- b"), exitUsage, "neither JSON nor YAML"},
+		{"setting list --app web", exitUsage, "pass --host too"},
 		{"drift show web1 x", exitUsage, "applications/APPLICATION"},
 		{"user create x", exitUsage, "--new-password-file"},
-		{"organization list --api http://127.0.0.1:1/api", exitUnreachable, "cannot be reached"},
-		{"organization list --api nonsense", exitUsage, "must look like"},
-		{"organization list --password-file " + sh.file("wrong", "x"), exitNotAllowed, "is wrong"},
-		{"organization list --password-file " + sh.file("void", "\n"), exitUsage, "is empty"},
+		{"org list --server http://127.0.0.1:1", exitUnreachable, "cannot be reached"},
+		{"org list --server nonsense", exitUsage, "must look like"},
+		{"org list --password-file " + sh.file("wrong", "x"), exitNotAllowed, "is wrong"},
+		{"org list --password-file " + sh.file("void", "\n"), exitUsage, "is empty"},
 	} {
 		_, errs, code := sh.run(c.line)
 		if code != c.code || !strings.Contains(errs, c.want) {
@@ -239,7 +241,7 @@ func TestWaitAndExitCodes(t *testing.T) {
 	}
 
 	delete(sh.env, "MUSTER_USER")
-	if _, errs, code := sh.run("organization list"); code != exitUsage || !strings.Contains(errs, "MUSTER_USER") {
+	if _, errs, code := sh.run("org list"); code != exitUsage || !strings.Contains(errs, "MUSTER_USER") {
 		t.Errorf("without credentials: %d %s", code, errs)
 	}
 }
@@ -249,7 +251,7 @@ func TestExitCodeOfErrors(t *testing.T) {
 		exitDone:        nil,
 		exitFailed:      errors.New("x"),
 		exitTasksFailed: fmt.Errorf("w: %w", failedError(2, "task")),
-		exitWaitOver:    timeoutError(time.Second, "muster change list"),
+		exitWaitOver:    timeoutError(time.Second, "muster rollout list --host HOST --state open"),
 		exitConflict:    model.Errorf(model.Conflict, "x"),
 		exitUsage:       usagef("x"),
 		exitUnreachable: &client.UnreachableError{URL: "u", Err: errors.New("x")},
@@ -274,8 +276,8 @@ func TestCellsHaveNoControlCharacters(t *testing.T) {
 
 // Every command has a description, and every type has an example.
 func TestHelp(t *testing.T) {
-	for _, noun := range clientCommands(func(string) string { return "" }) {
-		if noun.Example == "" || noun.Short == "" {
+	for _, noun := range Root("dev", func(string) string { return "" }).Commands() {
+		if noun.IsAvailableCommand() && (noun.Example == "" || noun.Short == "") {
 			t.Errorf("%s has no example or no summary", noun.Name())
 		}
 
@@ -291,7 +293,7 @@ func TestHelp(t *testing.T) {
 func TestConcurrentGroupChangesAreAllKept(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
-	sh.ok("organization create acme")
+	sh.ok("org create acme")
 	var want []string
 	var jobs sync.WaitGroup
 	for i := range 5 {
@@ -314,7 +316,7 @@ func TestConcurrentGroupChangesAreAllKept(t *testing.T) {
 	}
 
 	jobs.Wait()
-	if got := sh.ok("group show users -o jsonpath={.users[*].username}"); !slices.Equal(
+	if got := sh.ok("group list users -o jsonpath={.users[*].username}"); !slices.Equal(
 		slices.Sorted(slices.Values(strings.Fields(got))), want) {
 		t.Errorf("members: %q, want %q", got, want)
 	}
@@ -329,16 +331,16 @@ func TestConcurrentGroupChangesAreAllKept(t *testing.T) {
 func TestSettingsAreRenderedAsTyped(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("host install web1 web -E Dev")
+	sh.ok("app install web web1 --env Dev --detach")
 	text := sh.file("text.ftl", "${v}")
-	sh.ok("file upload motd " + text + " --application web")
+	sh.ok("app edit web --upload motd=" + text + " --detach")
 	render := func(args ...string) string {
 		t.Helper()
-		if _, errs, code := sh.runArgs(append([]string{"setting", "set", "-E", "Dev"}, args...)...); code != exitDone {
+		if _, errs, code := sh.runArgs(append([]string{"setting", "set", "--env", "Dev", "--detach"}, args...)...); code != exitDone {
 			t.Errorf("setting set %q: %s", args, errs)
 		}
 
-		return sh.ok("host render web1 web motd -E Dev")
+		return sh.ok("app render web motd --host web1 --env Dev")
 	}
 
 	for _, v := range []string{
@@ -355,18 +357,18 @@ func TestSettingsAreRenderedAsTyped(t *testing.T) {
 	}
 
 	sh.file("text.ftl", "<#if on>${v[0].a}</#if>")
-	sh.ok("file upload motd " + text + " --application web")
-	sh.ok("setting set on true -E Dev")
+	sh.ok("app edit web --upload motd=" + text + " --detach")
+	sh.ok("setting set on true --env Dev --detach")
 	if got := render("v", `[{"a": 3.10}]`); got != "3.10" {
 		t.Errorf("in a list, 3.10 is rendered as %q", got)
 	}
 
 	sh.file("text.ftl", "${v}")
-	sh.ok("file upload motd " + text + " --application web")
-	sh.ok("parameter create V -f " + sh.file("v.yaml", "key: v\nvalue: !!float 1.50\nschema: {type: string}") +
-		" --application web")
-	sh.ok("setting delete v -E Dev")
-	if got := sh.ok("host render web1 web motd -E Dev"); got != "1.50" {
+	sh.ok("app edit web --upload motd=" + text + " --detach")
+	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=V -f " + sh.file("v.yaml",
+		"key: v\nvalue: !!float 1.50\nschema: {type: string}"))
+	sh.ok("setting delete v --env Dev --detach")
+	if got := sh.ok("app render web motd --host web1 --env Dev"); got != "1.50" {
 		t.Errorf("the default 1.50 of a string is rendered as %q", got)
 	}
 
@@ -385,9 +387,9 @@ func TestSettingsAreRenderedAsTyped(t *testing.T) {
 func TestNewValueKeepsTheSchema(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
-	sh.ok("organization create acme")
-	sh.ok("setting create word -f " + sh.file("word.yaml", "value: a\nschema: {type: string, secret: true}"))
-	sh.ok("setting set word 3.10")
+	sh.ok("org create acme")
+	sh.ok("setting set word -f " + sh.file("word.yaml", "value: a\nschema: {type: string, secret: true}") + " --detach")
+	sh.ok("setting set word 3.10 --detach")
 	if got := sh.ok("setting show word --show-secrets -o jsonpath={.schema.secret}{.value}"); got != "true3.10\n" {
 		t.Errorf("secret and value: %q", got)
 	}
@@ -399,28 +401,28 @@ func TestEnvironmentOfAVariableCounts(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
-	sh.ok("setting create word --no-environment -f " +
-		sh.file("word.yaml", "value: hunter1\nschema: {type: string, secret: true}"))
-	sh.ok("parameter create A -f " + sh.file("a.yaml", "key: a") + " --application web")
-	sh.ok("parameter create B -f " + sh.file("b.yaml", "key: b") + " --application web")
-	sh.ok("parameter create C -f " + sh.file("c.yaml", "key: c") + " --application web")
+	sh.ok("setting set word -f " +
+		sh.file("word.yaml", "value: hunter1\nschema: {type: string, secret: true}") + " --detach")
+	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=A -f " + sh.file("a.yaml", "key: a"))
+	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=B -f " + sh.file("b.yaml", "key: b"))
+	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=C -f " + sh.file("c.yaml", "key: c"))
 	for _, c := range []struct{ line, done string }{
-		{"setting set a 1", "setting a of environment Dev: (none) -> 1"},
-		{"setting set a 2", "setting a of environment Dev: 1 -> 2"},
-		{"setting set b 1 --host web1", "setting b of host web1 of environment Dev: (none) -> 1"},
-		{"setting set c 1 --no-environment", "setting c: (none) -> 1"},
-		{"setting set word hunter2 --no-environment", "setting word: ********"},
-		{"group add users anna -E Dev", "updated group users of environment Dev"},
-		{"setting delete a", "deleted setting a of environment Dev"},
+		{"setting set a 1 --detach", "setting a of environment Dev: (none) -> 1"},
+		{"setting set a 2 --detach", "setting a of environment Dev: 1 -> 2"},
+		{"setting set b 1 --host web1 --detach", "setting b of host web1 of environment Dev: (none) -> 1"},
+		{"setting set c 1 --detach", "setting c: (none) -> 1"},
+		{"setting set word hunter2 --detach", "setting word: ********"},
+		{"group add users anna --env Dev", "updated group users of environment Dev"},
+		{"setting delete a --detach", "deleted setting a of environment Dev"},
 	} {
 		if _, errs, code := sh.run(c.line); code != exitDone || !strings.Contains("\n"+errs, "\nacme: "+c.done+"\n") {
 			t.Errorf("%s: %d %q, want %q", c.line, code, errs, c.done)
 		}
 	}
 
-	sh.ok("setting delete word --no-environment")
+	sh.ok("setting delete word --detach")
 	delete(sh.env, "MUSTER_ENVIRONMENT")
-	if got := sh.ok("setting list -o name") + sh.ok("group show users -o jsonpath={.users}"); got != "c\n[]\n" {
+	if got := sh.ok("setting list -o name") + sh.ok("group list users -o jsonpath={.users}"); got != "c\n[]\n" {
 		t.Errorf("of the organization: %q", got)
 	}
 }
@@ -429,13 +431,14 @@ func TestEnvironmentOfAVariableCounts(t *testing.T) {
 func TestMisspelledSettingKeyIsNoticed(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("parameter create Port -f " + sh.file("p.yaml", "key: listen_port") + " --application web")
+	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=Port -f " + sh.file("p.yaml",
+		"key: listen_port"))
 	for line, want := range map[string]string{
-		"setting set greting hi":                    `names "greting": is "greeting" meant?`,
-		"setting set listen_prot 80 -E Dev":         `names "listen_prot": is "listen_port" meant?`,
-		"setting set zzzzzzzz 1 -E Dev --host web1": `names "zzzzzzzz"`,
-		"setting set greeting hi":                   "",
-		"setting set listen_port 80 -E Dev":         "",
+		"setting set greting hi --detach":                       `names "greting": is "greeting" meant?`,
+		"setting set listen_prot 80 --env Dev --detach":         `names "listen_prot": is "listen_port" meant?`,
+		"setting set zzzzzzzz 1 --env Dev --host web1 --detach": `names "zzzzzzzz"`,
+		"setting set greeting hi --detach":                      "",
+		"setting set listen_port 80 --env Dev --detach":         "",
 	} {
 		_, errs, code := sh.run(line)
 		if code != exitDone || (want == "" && strings.Contains(errs, "warning")) || !strings.Contains(errs, want) {

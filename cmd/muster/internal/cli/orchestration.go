@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const runExitHelp = `With --wait, each step is printed when it ends. The exit status is then 3 if the run fails, is
+const runExitHelp = `Each step is printed when it ends. The exit status is then 3 if the run fails, is
 canceled or reaches no host, and 4 after --timeout. The run continues without this command, also if the leader is
 lost.`
 
@@ -24,13 +24,12 @@ const runTimeout = 24 * time.Hour
 // perform one after another) or a pipeline (a sequence of orchestrations and webhooks). The API's routes call a run a
 // "context".
 func (n noun) runCommands() []command {
-	name := n.Command.Argument
-	one := n.Command.Noun
+	name := n.argument
+	one := n.word
 	prefix := "  muster rollout " + one
 	waiting := func(c command) command {
 		c.waits = waitsItself
 		c.timeout = runTimeout
-		c.waitHelp = "follow the run step by step until it ends or stops"
 		return c
 	}
 
@@ -51,23 +50,24 @@ func (n noun) runCommands() []command {
 		run:   n.startRun,
 		long: "Start a run of the " + one +
 			" as it is now: later edits do not change the run. --dry-run lists the steps of each host.\n\n" + runExitHelp,
-		example: prefix + " run upgrade --dry-run\n" + prefix + " run upgrade --wait",
+		example: prefix + " run upgrade --dry-run\n" + prefix + " run upgrade",
 	})
 
 	restart := waiting(control("continue", "restart", "Continue a run at the step that has failed"))
 	restart.flags = func(f *pflag.FlagSet) {
 		f.Bool("skip", false, "skip what has failed, or the host that the run waits for")
 	}
-	restart.example = prefix + " continue upgrade --wait\n" + prefix + " continue upgrade 3f9a1c07b2e4 --skip"
+	restart.example = prefix + " continue upgrade\n" + prefix + " continue upgrade 3f9a1c07b2e4 --skip"
 	show := waiting(command{
 		use:     "runs " + name + " [ID]",
 		short:   "List its runs, or show one step by step",
 		route:   n.Route + ".contexts.show",
 		run:     n.showRuns,
-		long:    "List its runs, or show one step by step. Without an ID, --wait follows the newest.\n\n" + runExitHelp,
-		example: prefix + " runs upgrade\n" + prefix + " runs upgrade 3f9a1c07b2e4\n" + prefix + " runs upgrade --wait",
+		long:    "List its runs, or show one step by step. Without an ID, --follow follows the newest.\n\n" + runExitHelp,
+		example: prefix + " runs upgrade\n" + prefix + " runs upgrade 3f9a1c07b2e4\n" + prefix + " runs upgrade --follow",
 	})
 
+	show.waits = waitsOnRequest
 	if n.Name == "pipeline" {
 		return []command{start, show, restart, control("pause", "pause", "Begin nothing more until the run is resumed"),
 			waiting(control("resume", "resume", "Continue a paused run")),
@@ -75,7 +75,7 @@ func (n noun) runCommands() []command {
 	}
 
 	start.long += "\nA run is a rollout: muster rollout pause, resume, cancel and output take its ID."
-	start.example += "\n" + prefix + " run upgrade --host Prod/web1 --wait"
+	start.example += "\n" + prefix + " run upgrade --host Prod/web1"
 	start.flags = func(f *pflag.FlagSet) {
 		f.String("host", "", "run it only on this `HOST` (or ENVIRONMENT/HOST)")
 		waveFlags(f)
@@ -86,7 +86,7 @@ func (n noun) runCommands() []command {
 		short:   "List the orchestrations",
 		route:   n.Route + ".list",
 		list:    true,
-		columns: n.Command.Columns,
+		columns: n.columns,
 		flags: func(f *pflag.FlagSet) {
 			f.String("host", "", "only those that this `HOST` (or ENVIRONMENT/HOST) is in")
 		},
@@ -132,7 +132,7 @@ func (n noun) startRun(s *session) error {
 }
 
 // refreshPatchedHosts is called before an orchestration or pipeline starts. It makes the hosts on which the run will
-// install updates refresh their package index, as "muster host patch" does, so that the run uses current versions. If
+// install updates refresh their package index, as "muster patch" does, so that the run uses current versions. If
 // only is not "", it is the selector to use instead of the orchestration's own hosts.
 func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 	// Treat a single orchestration as a pipeline with one step.
@@ -201,7 +201,7 @@ func (n noun) runOp(s *session, verb string) (client.Op, error) {
 
 		if len(runs) == 0 {
 			return op, model.Errorf(model.NotFound, "%s %q has no run: start one with muster rollout %[1]s run",
-				n.Command.Noun, args[0])
+				n.word, args[0])
 		}
 
 		args = []string{args[0], runs[0].UUID}
@@ -224,7 +224,8 @@ func (n noun) controlRun(s *session, verb string) error {
 	return n.callRun(s, op)
 }
 
-// callRun calls an operation that returns a run, and prints the run. With --wait, it follows the run until it ends.
+// callRun calls an operation that returns a run, and prints the run. Unless --detach is set, it follows the run until
+// it ends.
 func (n noun) callRun(s *session, op client.Op) error {
 	var run runDocument
 	if err := s.cl.Call(s.ctx, op, &run); err != nil {
@@ -238,18 +239,18 @@ func (n noun) callRun(s *session, op client.Op) error {
 	}
 
 	switch {
-	case s.on("wait"):
+	case s.isWaiting:
 		return f.follow()
 	case !s.tabular():
 		return s.printOne(run.raw, runColumns())
 	case run.Status == model.RunRunning:
-		s.note("  to follow it: %s --wait", f.command("runs"))
+		s.note("  to follow it: %s --follow", f.command("runs"))
 	}
 
 	return nil
 }
 
-func runColumns() []model.Column {
+func runColumns() []column {
 	return columns("ID", "uuid", "TIME", "created", "USER", "createdBy", "STATE", "state", "REASON", "reason")
 }
 
@@ -257,7 +258,7 @@ func runColumns() []model.Column {
 // it follows that run, or the newest if there is no ID.
 func (n noun) showRuns(s *session) error {
 	// The API's routes call a run a "context".
-	if len(s.args) == 1 && !s.on("wait") {
+	if len(s.args) == 1 && !s.isWaiting {
 		return command{route: n.Route + ".contexts.list", list: true, columns: runColumns()}.call(s)
 	}
 
@@ -267,7 +268,7 @@ func (n noun) showRuns(s *session) error {
 	}
 
 	follower := &runFollower{s: s, noun: n, org: op.Params["org"], name: s.args[0], id: op.Params["ctx"]}
-	if s.on("wait") {
+	if s.isWaiting {
 		return follower.follow()
 	}
 

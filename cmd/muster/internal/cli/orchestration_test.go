@@ -32,7 +32,7 @@ pipelines:
 func TestSiteHasOrchestrationsAndPipelinesAsAWhole(t *testing.T) {
 	t.Parallel()
 	e := newShell(t).writeSite("muster.yaml", shopFile+proceduresFile)
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.unchanged()
 	for _, edit := range [][3]string{ // the text, its replacement, and what the server then lacks
 		{", reboot: if-needed", "", "if-needed"},
@@ -46,11 +46,11 @@ func TestSiteHasOrchestrationsAndPipelinesAsAWhole(t *testing.T) {
 		}
 		before := shown()
 		copied := exported{e.shell, t.TempDir()}
-		e.ok("export --site " + copied.folder)
-		e.expect("diff --detailed-exitcode "+copied.folder, exitDone, "")
+		e.ok("export " + copied.folder)
+		e.expect("plan --detailed-exitcode "+copied.folder, exitDone, "")
 		e.edit("muster.yaml", edit[0], edit[1])
-		e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
-		e.ok("apply -f " + e.folder)
+		e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "")
+		e.ok("apply " + e.folder + " --detach")
 		e.unchanged()
 		if !strings.Contains(before, edit[2]) || strings.Contains(shown(), edit[2]) {
 			t.Errorf("%s was not removed: %s", edit[2], shown())
@@ -58,7 +58,7 @@ func TestSiteHasOrchestrationsAndPipelinesAsAWhole(t *testing.T) {
 	}
 
 	e.writeSite()
-	e.ok("apply --prune -f " + e.folder)
+	e.ok("apply " + e.folder + " --prune --detach")
 	e.unchanged()
 	if got := e.ok("rollout orchestration list -o name") + e.ok("rollout pipeline list -o name"); got != "" {
 		t.Errorf("these were not pruned: %s", got)
@@ -95,16 +95,16 @@ func TestSiteSetsGatesAndNeedsApprovalToRemoveThem(t *testing.T) {
 	t.Parallel()
 	const gates = "    gates: {approvalAbove: 0, maxHosts: 5, windows: [sat 02:00-06:00]}\n"
 	e := newShell(t).writeSite("muster.yaml", "site: shop\nenvironments:\n  Dev:\n"+gates+"    description: x\n")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.unchanged()
 	copied := exported{e.shell, t.TempDir()}
-	e.ok("export --site " + copied.folder)
-	e.expect("diff --detailed-exitcode "+copied.folder, exitDone, "")
+	e.ok("export " + copied.folder)
+	e.expect("plan --detailed-exitcode "+copied.folder, exitDone, "")
 	e.edit("muster.yaml", "maxHosts: 5", "maxHosts: some")
 	e.expect("validate "+e.folder, exitUsage, `muster.yaml:4: environment Dev: gates: maxHosts is "some"`)
 	e.writeSite("muster.yaml", "site: shop\nenvironments: {Dev: {description: x}}\n")
-	e.expect("apply -f "+e.folder, exitStored, "nothing has changed yet")
-	e.expect("diff --detailed-exitcode "+copied.folder, exitDone, "")
+	e.expect("apply "+e.folder+" --detach", exitStored, "nothing has changed yet")
+	e.expect("plan --detailed-exitcode "+copied.folder, exitDone, "")
 }
 
 func TestRollingUpgradeExampleAppliesAsItIs(t *testing.T) {
@@ -112,6 +112,6 @@ func TestRollingUpgradeExampleAppliesAsItIs(t *testing.T) {
 
 	// An apply may write into the directory, so use a copy.
 	e := exported{newShell(t), filepath.Join("..", "..", "..", "..", "examples", "rolling-upgrade")}.copyTo("site")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.unchanged()
 }

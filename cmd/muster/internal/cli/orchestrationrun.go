@@ -85,7 +85,7 @@ func (f *runFollower) command(verb string) string {
 		return fmt.Sprintf("muster rollout %s %s", verb, f.id)
 	}
 
-	return fmt.Sprintf("muster rollout %s %s %s %s", f.noun.Command.Noun, verb, model.ShellWord(f.name), f.id)
+	return fmt.Sprintf("muster rollout %s %s %s %s", f.noun.word, verb, model.ShellWord(f.name), f.id)
 }
 
 // summary returns the state of the run in one line.
@@ -109,7 +109,7 @@ func (f *runFollower) summary(run runDocument) string {
 
 	unit := map[string]string{"orchestration": "hosts", "pipeline": "steps"}[f.noun.Name]
 	text := fmt.Sprintf("run %s of %s %s: %s; %d of %d %s succeeded",
-		f.id, f.noun.Command.Noun, f.name, run.State, counts[model.RolloutSucceeded], len(states), unit)
+		f.id, f.noun.word, f.name, run.State, counts[model.RolloutSucceeded], len(states), unit)
 	for _, state := range []model.RolloutState{model.RolloutFailed, model.RolloutCanceled, model.RolloutSkipped} {
 		if counts[state] > 0 {
 			text += fmt.Sprintf(", %d %s", counts[state], state)
@@ -162,7 +162,7 @@ func (f *runFollower) runOfStep(ctx context.Context, step model.StepContext) (ru
 		return run, nil
 	}
 
-	run, err := f.get(ctx, typeOfRoute("orchestrations"), step.Orchestration, step.OrchestrationContext)
+	run, err := f.get(ctx, typeNamed("orchestration"), step.Orchestration, step.OrchestrationContext)
 	if model.CodeOf(err) == model.NotFound { // it was renamed, or its hosts are hidden; the step still has the result
 		return run, nil
 	}
@@ -180,7 +180,7 @@ func (f *runFollower) follow() error {
 	f.succeeded = map[string]runDocument{}
 	f.printed = map[string]bool{}
 	return f.s.waitShownBy(f.command("runs"), func(ctx context.Context) error {
-		line := newStatusLine(f.s.cmd.ErrOrStderr())
+		line := f.s.statusLine()
 		defer line.clear()
 		for tick := time.Tick(pollInterval); ; {
 			// The error code Unknown means that the server could not determine the request's outcome (HTTP 504), so it is

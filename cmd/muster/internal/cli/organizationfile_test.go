@@ -23,12 +23,14 @@ func namesIn(t *testing.T, path string) (names []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer f.Close() //nolint:errcheck // read only
 
 	r, err := archive.NewReader(f)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer r.Close()
 	for {
 		file, err := r.Next()
@@ -53,6 +55,7 @@ func unpack(t *testing.T, archive io.Reader, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer unpacked.Close()
 	for in := tar.NewReader(unpacked); ; {
 		head, err := in.Next()
@@ -87,21 +90,22 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 	sh := newShell(t).fill()
 	file := filepath.Join(sh.dir, "acme.muster")
 	dir := filepath.Join(sh.dir, "acme")
-	sh.ok("application lock web")
-	sh.ok("organization export acme --file " + file + " --passphrase-file " + sh.file("pass", pass))
+	sh.ok("app edit web --locked")
+	sh.ok("org export acme --file " + file + " --passphrase-file " + sh.file("pass", pass))
 	names := namesIn(t, file)
 	f, err := os.Open(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer f.Close() //nolint:errcheck // read only
 
 	unpack(t, f, dir)
-	if got, _, code := sh.run("diff " + dir + " --detailed-exitcode"); code != exitDone || got != "" {
+	if got, _, code := sh.run("plan " + dir + " --detailed-exitcode"); code != exitDone || got != "" {
 		t.Errorf("the directory differs from where it is from: status %d, %s", code, got)
 	}
 
-	if got := sh.ok("apply --prune -f " + dir); got != "" {
+	if got := sh.ok("apply " + dir + " --prune --detach"); got != "" {
 		t.Errorf("applying it to where it is from does %s", got)
 	}
 
@@ -114,6 +118,7 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer sealed.Close() //nolint:errcheck // read only
 
 	secrets, err := age.Decrypt(sealed, id)
@@ -122,18 +127,18 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 	}
 
 	unpack(t, secrets, dir)
-	out := sh.ok("organization import " + dir + " --name copy -o json")
+	out := sh.ok("org import " + dir + " --name copy -o json")
 	if !strings.Contains(out, `"leftOutCount": 0`) || !strings.Contains(out, `"host": 2`) {
 		t.Errorf("import of the directory: %s", out)
 	}
 
 	copied := filepath.Join(sh.dir, "copy.muster")
-	sh.ok("organization export copy --file " + copied)
+	sh.ok("org export copy --file " + copied)
 	if again := namesIn(t, copied); !slices.Equal(names, again) {
 		t.Errorf("files\n%q\nbecame\n%q", names, again)
 	}
 
-	if got := sh.ok("setting show word -E Dev -O copy -o json --show-secrets"); !strings.Contains(got, "planted-secret") {
+	if got := sh.ok("setting show word --env Dev --org copy -o json --show-secrets"); !strings.Contains(got, "planted-secret") {
 		t.Errorf("a secret of the directory: %s", got)
 	}
 }

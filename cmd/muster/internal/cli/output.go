@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -16,10 +17,14 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-func columns(pairs ...string) []model.Column {
-	var cols []model.Column
+// column is a column of a table. Field may be a path, such as "quota.hosts".
+type column struct{ Title, Field string }
+
+// columns returns columns from pairs of a title and a field.
+func columns(pairs ...string) []column {
+	var cols []column
 	for i := 0; i+1 < len(pairs); i += 2 {
-		cols = append(cols, model.Column{Title: pairs[i], Field: pairs[i+1]})
+		cols = append(cols, column{Title: pairs[i], Field: pairs[i+1]})
 	}
 
 	return cols
@@ -63,7 +68,7 @@ func (p printer) byPath() bool { return strings.HasPrefix(p.form, formPath) }
 
 // printList prints JSON objects in the output format. cols selects the fields for tables and CSV. For -o name, it
 // prints only the first column.
-func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
+func (p printer) printList(items []json.RawMessage, cols []column) error {
 	items = slices.Clone(items)
 	for i := range items {
 		items[i] = withGroupLabels(items[i])
@@ -112,7 +117,7 @@ func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 }
 
 // printOne prints one object. A table has a line for each column.
-func (p printer) printOne(doc json.RawMessage, cols []model.Column) error {
+func (p printer) printOne(doc json.RawMessage, cols []column) error {
 	doc = withGroupLabels(doc)
 	switch {
 	case p.whole():
@@ -150,7 +155,7 @@ func (p printer) printValue(v any) error {
 
 // withSiteColumn returns cols with the column SITE if a site owns any of the objects or settings in items. The last
 // column keeps its place, because only that column is wrapped.
-func withSiteColumn(cols []model.Column, items ...json.RawMessage) []model.Column {
+func withSiteColumn(cols []column, items ...json.RawMessage) []column {
 	isOwned := func(item json.RawMessage) bool {
 		var doc struct{ UUID, Site string }
 		return bytes.Contains(item, []byte(`"site"`)) && json.Unmarshal(item, &doc) == nil && doc.UUID != "" && doc.Site != ""
@@ -160,12 +165,12 @@ func withSiteColumn(cols []model.Column, items ...json.RawMessage) []model.Colum
 		return cols
 	}
 
-	return slices.Insert(slices.Clone(cols), max(len(cols)-1, 1), model.Column{Title: "SITE", Field: "site"})
+	return slices.Insert(slices.Clone(cols), max(len(cols)-1, 1), column{Title: "SITE", Field: "site"})
 }
 
 // withAllColumns returns cols plus a column for every other scalar field of items, for -o wide. The added columns keep
 // the order of the fields in the documents.
-func withAllColumns(cols []model.Column, items []json.RawMessage) []model.Column {
+func withAllColumns(cols []column, items []json.RawMessage) []column {
 	cols = slices.Clone(cols)
 	have := map[string]bool{}
 	for _, col := range cols {
@@ -184,7 +189,7 @@ func withAllColumns(cols []model.Column, items []json.RawMessage) []model.Column
 			default:
 				if !have[key] {
 					have[key] = true
-					cols = append(cols, model.Column{Title: strings.ToUpper(oneLine(key)), Field: key})
+					cols = append(cols, column{Title: strings.ToUpper(oneLine(key)), Field: key})
 				}
 			}
 		}
@@ -410,4 +415,47 @@ func oneLine(s string) string {
 
 		return r
 	}, s)
+}
+
+// documentsOf returns values as JSON, for printList.
+func documentsOf[T any](values []T) []json.RawMessage {
+	docs := make([]json.RawMessage, len(values))
+	for i, v := range values {
+		docs[i] = model.ToJSON(v)
+	}
+
+	return docs
+}
+
+// printStructs is printList for values that are not encoded yet.
+func printStructs[T any](s *session, list []T, cols []column) (err error) {
+	items := make([]json.RawMessage, len(list))
+	for i, item := range list {
+		if items[i], err = json.Marshal(item); err != nil {
+			return fmt.Errorf("printing: %w", err)
+		}
+	}
+
+	return s.printList(items, cols)
+}
+
+// printOwnerProblems explains below a table why some of its objects have stopped, because a column would cut that off.
+func (p printer) printOwnerProblems(items []json.RawMessage, cols []column) error {
+	if !slices.ContainsFunc(cols, func(col column) bool { return col.Field == "owner" }) {
+		return nil
+	}
+
+	for _, item := range items {
+		doc := parse(item)
+		problem := cmp.Or(field(doc, "ownerProblem"), field(doc, "problem"))
+		if problem == "" {
+			continue
+		}
+
+		if _, err := fmt.Fprintln(p.w, oneLine("warning: "+field(doc, cols[0].Field)+": "+problem)); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }

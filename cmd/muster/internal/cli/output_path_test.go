@@ -63,11 +63,11 @@ func TestOutputFormats(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"host", "list", "-E", "Dev", "-o", "jsonpath=[*].name"}, "web1\n"},
-		{[]string{"host", "show", "web1", "-E", "Dev", "-o", `jsonpath={.name} is {.state}`}, "web1 is READY\n"},
-		{[]string{"host", "list", "-E", "Dev", "-o", "wide"}, "UUID"},
-		{[]string{"environment", "show", "Dev", "-o", "wide"}, "ORGANIZATION  acme"},
-		{[]string{"change", "list", "--host", "web1", "-E", "Dev", "-o", "wide"}, "NUMBER"},
+		{[]string{"host", "list", "--env", "Dev", "-o", "jsonpath=[*].name"}, "web1\n"},
+		{[]string{"host", "show", "web1", "--env", "Dev", "-o", `jsonpath={.name} is {.state}`}, "web1 is READY\n"},
+		{[]string{"host", "list", "--env", "Dev", "-o", "wide"}, "UUID"},
+		{[]string{"env", "show", "Dev", "-o", "wide"}, "ORGANIZATION  acme"},
+		{[]string{"rollout", "list", "--host", "web1", "--env", "Dev", "-o", "wide", "--state", "open"}, "NUMBER"},
 		{[]string{"context", "list", "-o", "jsonpath=[*].name"}, ""},
 	} {
 		got, errs, code := sh.runArgs(c.args...)
@@ -76,7 +76,7 @@ func TestOutputFormats(t *testing.T) {
 		}
 	}
 
-	if _, errs, code := sh.run("host list -E Dev -o jsonpath=$["); code != exitUsage ||
+	if _, errs, code := sh.run("host list --env Dev -o jsonpath=$["); code != exitUsage ||
 		!strings.Contains(errs, "jsonpath") {
 		t.Errorf("a wrong path: %d %s", code, errs)
 	}
@@ -116,7 +116,7 @@ func TestFirstSteps(t *testing.T) {
 	}
 
 	for _, line := range []string{
-		"nonsense", "application thumb nonsense", "host platform nonsense", "template nonsense", "environment list extra",
+		"nonsense", "app thumb nonsense", "host platform nonsense", "template nonsense", "env list extra",
 	} {
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, "--help") {
 			t.Errorf("muster %s: %d %s", line, code, errs)

@@ -15,10 +15,6 @@ import (
 // writeOutput writes the file that a command was asked for; see writeFile. If the file is standard output, the
 // command's later output is redirected to standard error, so that it does not corrupt the file.
 func (s *session) writeOutput(path string, write func(f *os.File) error) error {
-	if err := s.refuseDryRun(); err != nil {
-		return err
-	}
-
 	if !s.isOutput(path) {
 		return writeFile(path, write)
 	}
@@ -76,6 +72,7 @@ func writeFile(path string, write func(f *os.File) error) error {
 	if err != nil {
 		return cannot(err)
 	}
+
 	defer atomicfile.Discard(f)
 	if err := write(f); err != nil {
 		return err
@@ -90,6 +87,7 @@ func writeWhole(out io.Writer, write func(f *os.File) error) error {
 	if err != nil {
 		return fmt.Errorf("storing the output: %w", err)
 	}
+
 	defer atomicfile.Discard(f)
 
 	if err := write(f); err != nil {

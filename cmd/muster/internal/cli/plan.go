@@ -295,3 +295,34 @@ func taskDetails(t *model.PlanTask) string {
 
 	return b.String()
 }
+
+// writeNewSecrets adds a line to a plan for each secret that its hosts would gain.
+func writeNewSecrets(b *strings.Builder, secrets []model.PlanSecret) {
+	for _, secret := range secrets {
+		hosts := withoutCommonEnvironment(secret.Hosts)
+		receivers := someHosts(hosts) + " receive"
+		switch len(hosts) {
+		case 1:
+			receivers += "s"
+		case 2:
+			receivers = oneLine(hosts[0] + " and " + hosts[1] + " receive")
+		}
+
+		fmt.Fprintf(b, "New secrets: %s %s\n", receivers, oneLine(secret.Name))
+	}
+}
+
+// withoutCommonEnvironment shortens names of the form ENVIRONMENT/HOST if they all have the same environment.
+func withoutCommonEnvironment(hosts []string) []string {
+	short := slices.Clone(hosts)
+	for i, host := range hosts {
+		env, name, _ := strings.Cut(host, "/")
+		if !strings.HasPrefix(hosts[0], env+"/") {
+			return hosts
+		}
+
+		short[i] = name
+	}
+
+	return short
+}

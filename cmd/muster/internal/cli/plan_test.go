@@ -12,13 +12,13 @@ import (
 
 func TestDryRun(t *testing.T) {
 	sh := newShell(t).seed()
-	before := sh.ok("setting list -E Dev -o json") + sh.ok("host list -E Dev -o json")
+	before := sh.ok("setting list --env Dev -o json") + sh.ok("host list --env Dev -o json")
 	for _, c := range []struct{ line, want string }{
-		{"setting set port 8080 -E Dev --dry-run",
+		{"setting set port 8080 --env Dev --dry-run",
 			"Nothing was done.\nsetting would be created: 1\nhosts that would get changes: "},
-		{"host create web9 -E Dev --dry-run", "host would be created: 1\n"},
-		{"host delete web1 -E Dev --dry-run", ""},
-		{"cluster rotate-gossip-key --dry-run", "Nothing was done.\n"},
+		{"host create web9 --env Dev --dry-run", "host would be created: 1\n"},
+		{"host delete web1 --env Dev --dry-run", ""},
+		{"cluster key rotate --gossip --dry-run", "Nothing was done.\n"},
 	} {
 		out, errs, code := sh.run(c.line)
 		if c.want != "" && (code != 0 || !strings.Contains(out, c.want)) {
@@ -27,22 +27,22 @@ func TestDryRun(t *testing.T) {
 	}
 
 	var plan model.Plan
-	if err := json.Unmarshal([]byte(sh.ok("environment create Lab --dry-run -o json")), &plan); err != nil ||
+	if err := json.Unmarshal([]byte(sh.ok("env create Lab --dry-run -o json")), &plan); err != nil ||
 		!plan.DryRun || len(plan.Objects) != 1 {
 		t.Errorf("a plan as JSON: %+v %v", plan, err)
 	}
 
-	if after := sh.ok("setting list -E Dev -o json") + sh.ok("host list -E Dev -o json"); after != before {
+	if after := sh.ok("setting list --env Dev -o json") + sh.ok("host list --env Dev -o json"); after != before {
 		t.Errorf("a dry run changed something: %s, before %s", after, before)
 	}
 
-	if _, errs, code := sh.run("environment create Dev --dry-run"); code != exitConflict ||
+	if _, errs, code := sh.run("env create Dev --dry-run"); code != exitConflict ||
 		!strings.Contains(errs, "already") {
 		t.Errorf("what would be refused: %d %q", code, errs)
 	}
 
 	// Reads are as ever.
-	if got := sh.ok("host show web1 -E Dev -o name --dry-run"); got != "web1\n" {
+	if got := sh.ok("host show web1 --env Dev -o name --dry-run"); got != "web1\n" {
 		t.Errorf("a read: %q", got)
 	}
 }
@@ -107,7 +107,7 @@ func TestPlanShowsEqualStepsOnceWhenAFileDiffers(t *testing.T) {
 func TestPlanNamesNoTables(t *testing.T) {
 	var b strings.Builder
 	writePlan(&b, &model.Plan{Objects: []model.PlanObjects{{Kind: "machinework.created", Count: 1}}})
-	if !strings.Contains(b.String(), "machine operation would be created: 1") {
+	if !strings.Contains(b.String(), "machine list --operations would be created: 1") {
 		t.Error(b.String())
 	}
 }
@@ -127,15 +127,15 @@ func TestCommandDoesExactlyItsPlanOrNamesTheHostsThatDiffer(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
 	for _, line := range []string{
-		"setting set port 81 -E Dev",
-		"setting set port 82 -q app:web",
-		"host reapply Dev/h01",
-		"setting set greeting --generate --host Dev/h01",
+		"setting set port 81 --env Dev --detach",
+		"setting set port 82 -l app:web --detach",
+		"host reapply Dev/h01 --detach",
+		"secret set greeting --generate --host Dev/h01 --detach",
 	} {
 		plan := planIn(t, e.ok(line+" --dry-run"))
-		e.ok("file update motd --application web --mode 600")
+		e.ok("api PUT organizations/{org}/applications/web/files/motd --field mode=600")
 		e.expect(line+plan, exitConflict, "Dev/h01")
-		e.ok("file update motd --application web --mode 644")
+		e.ok("api PUT organizations/{org}/applications/web/files/motd --field mode=644")
 		site.Settle()
 		if _, errs, code := e.run(line + plan); code != exitDone || strings.Contains(errs, "no effect") {
 			t.Errorf("muster %s: %d %s", line, code, errs)
@@ -144,21 +144,21 @@ func TestCommandDoesExactlyItsPlanOrNamesTheHostsThatDiffer(t *testing.T) {
 		site.Settle()
 	}
 
-	plan := planIn(t, e.ok("environment create Lab --dry-run"))
-	e.expect("environment list"+plan, exitDone, "--plan has no effect here")
-	e.expect("environment create Lab --plan 9f2c", exitFailed, "is not the id of a plan")
+	plan := planIn(t, e.ok("env create Lab --dry-run"))
+	e.expect("env list"+plan, exitDone, "--plan has no effect here")
+	e.expect("env create Lab --plan 9f2c", exitFailed, "is not the id of a plan")
 	e.expect("cluster rotate-gossip-key"+plan, exitFailed, "no plan can bind it")
-	e.ok("export " + e.dir + "/exported")
-	e.expect("apply -f "+e.dir+"/exported"+plan, exitUsage, "no plan can bind it")
+	e.ok("comodit export " + e.dir + "/exported")
+	e.expect("apply "+e.dir+"/exported"+plan+" --detach", exitUsage, "no plan can bind it")
 }
 
 func TestActionOnASelectionStopsForAnEditUntilItsNewPlanIsAccepted(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2, "applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /x, content: reviewed}]\n")
-	e.ok("host install extra -q app:web --batch 1")
+	e.ok("app install extra -l app:web --batch 1 --detach")
 	site.Lead()
 	e.edit("applications/extra.yaml", "reviewed", "edited")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 	site.ExpectFiles("h01")
 	e.expect("rollout resume", exitConflict, "Dev/h01")
@@ -171,7 +171,7 @@ func TestPlanOfASiteDoesNotUndoALaterEdit(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 1)
 	e.edit("applications/web.yaml", "v1", "v2")
-	apply := "apply -f " + e.folder
+	apply := "apply " + e.folder + " --detach"
 	plan := planIn(t, e.ok(apply+" --dry-run"))
 	e.edit("applications/web.yaml", "v2", "v3")
 	e.ok(apply)
@@ -183,10 +183,10 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2, "applications/old.yaml", "format: 2\n")
 	keyFile := func(name string) string {
-		return " --appkey-file " + e.file(name, e.ok("key create "+name+" --group admin -o jsonpath={.token}"))
+		return " --api-key-file " + e.file(name, e.ok("api-key create "+name+" --group admin -o jsonpath={.token}"))
 	}
-	review := "diff -o markdown " + e.folder + keyFile("review")
-	merge := "apply --prune -f " + e.folder + keyFile("merge")
+	review := "plan -o markdown " + e.folder + keyFile("review")
+	merge := "apply " + e.folder + keyFile("merge") + " --prune --detach"
 	empty := planIn(t, e.ok(review))
 	e.ok(merge + empty)
 
@@ -206,22 +206,22 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 
 	e.expect(strings.Replace(merge, " --prune", "", 1)+plan, exitConflict, "another request")
 
-	e.ok("setting set greeting own --host Dev/h01")
+	e.ok("setting set greeting own --host Dev/h01 --detach")
 	if _, errs, code := e.run(merge + plan); code != exitConflict ||
 		!strings.Contains(errs, "Dev/h01") || strings.Contains(errs, "Dev/h00") {
 		t.Errorf("after an edit for h01: %d %s", code, errs)
 	}
 
-	e.ok("setting delete greeting --host Dev/h01")
-	e.ok("setting set unrelated 1 -E Dev")
+	e.ok("setting delete greeting --host Dev/h01 --detach")
+	e.ok("setting set unrelated 1 --env Dev --detach")
 	site.Advance(3 * 24 * time.Hour)
 	site.Settle()
-	e.ok("organization key rotate acme")
+	e.ok("org rotate-keys acme")
 	if _, errs, code := e.run(merge + plan); code != exitDone || strings.Contains(errs, "no effect") {
 		t.Fatalf("after unrelated edits: %d %s", code, errs)
 	}
 
 	site.Settle()
 	site.ExpectFiles("h01", "hello v2 80")
-	e.expect("application show old", exitFailed, "")
+	e.expect("app show old", exitFailed, "")
 }

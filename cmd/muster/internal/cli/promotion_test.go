@@ -28,14 +28,14 @@ func stagedShop(t *testing.T) (e exported, hosts *rulestest.Site, commit string)
 	e = newShell(t).writeSite("muster.yaml", stagedSite)
 	e.git("init", "-b", "main")
 	commit = e.commit("Add the site")
-	e.ok("apply -f " + e.folder)
-	e.ok("promote Alpha --yes")
+	e.ok("apply " + e.folder + " --detach")
+	e.ok("promote Alpha --yes --detach")
 
 	world := &rulestest.World{T: t, DB: e.db}
 	world.Org, world.Env = e.ids()
 	hosts = world.EnrollHosts(3)
-	e.ok("host move Dev/h00 Alpha")
-	e.ok("host move Dev/h01 Alpha")
+	e.ok("host move Dev/h00 Alpha --detach")
+	e.ok("host move Dev/h01 Alpha --detach")
 	hosts.Settle()
 	hosts.ExpectFiles("h00", "hello v1 443")
 	return e, hosts, commit
@@ -44,7 +44,7 @@ func stagedShop(t *testing.T) (e exported, hosts *rulestest.Site, commit string)
 func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 	t.Parallel()
 	e, hosts, running := stagedShop(t)
-	apply := "apply --wait -f " + e.folder
+	apply := "apply " + e.folder
 	e.edit("applications/web.yaml", "v1", "http2")
 	first := e.commit("Enable HTTP/2")
 	output := e.expectWhile(hosts.Settle, apply, exitDone,
@@ -54,7 +54,7 @@ func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 		t.Errorf("apply prints %q, want a line that matches %s", output, heading)
 	}
 
-	e.ok("diff --detailed-exitcode " + e.folder)
+	e.ok("plan --detailed-exitcode " + e.folder)
 	expectPrinted(e.shell, "promote", running[:7], "Waiting for promotion to Alpha:", "Enable HTTP/2")
 	expectPrinted(e.shell, "promote Alpha --diff", "+${greeting} http2 ${port}")
 
@@ -73,14 +73,15 @@ func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 	e.expectWhile(hosts.Settle, apply, exitDone, "Alpha  waiting for promotion")
 	tuesday := e.db.Local().Now()
 
-	e.expect("promote Alpha --canary h00 --yes", exitConflict, "If Dev includes that whole fix, add --override "+fix)
-	e.expect("promote Alpha --override "+fix, exitUsage, "--yes")
+	e.expect("promote Alpha --canary h00 --yes --detach", exitConflict,
+		"If Dev includes that whole fix, add --override "+fix)
+	e.expect("promote Alpha --override "+fix+" --detach", exitUsage, "--yes")
 	hosts.SetOnline("h01", false)
-	e.expectWhile(hosts.Settle, "promote Alpha --canary h00 --yes --wait --override "+fix, exitWaitOver,
+	e.expectWhile(hosts.Settle, "promote Alpha --canary h00 --yes --override "+fix, exitWaitOver,
 		"Alpha  released to 1 host; h01 will catch up\n")
 	expectPrinted(e.shell, "promote -o json", merge)
 
-	e.expectWhile(hosts.Settle, "revert --env Alpha --yes --wait --to "+tuesday.Format(time.RFC3339Nano), exitDone,
+	e.expectWhile(hosts.Settle, "revert --env Alpha --yes --to "+tuesday.Format(time.RFC3339Nano), exitDone,
 		"Return Alpha to revision "+fix)
 	expectPrinted(e.shell, "promote", fixCommit[:7])
 	hosts.SetOnline("h01", true)
@@ -98,11 +99,11 @@ func (sh *shell) newestRevision() string {
 func TestHotfixSendsOnlyItsOwnEdits(t *testing.T) {
 	t.Parallel()
 	e, hosts, _ := stagedShop(t)
-	hotfix := "apply --hotfix Alpha -f " + e.folder
+	hotfix := "apply " + e.folder + " --hotfix Alpha --detach"
 	e.edit("applications/web.yaml", "v1", "v2")
 	e.commit("Edit the template")
-	e.ok("apply -f " + e.folder)
-	e.ok("setting set port 8443 -E Alpha")
+	e.ok("apply " + e.folder + " --detach")
+	e.ok("setting set port 8443 --env Alpha --detach")
 	hosts.Settle()
 	e.expect(hotfix, exitConflict, "has no edits since commit")
 
@@ -121,14 +122,14 @@ func TestHotfixSendsOnlyItsOwnEdits(t *testing.T) {
 	e.git("checkout", ".")
 	e.edit("muster.yaml", "443", "444")
 	e.expect(hotfix, exitConflict, "Alpha has another version of setting port of environment Alpha")
-	e.expect("apply --hotfix Dev -f "+e.folder, exitConflict, "has no promoteFrom")
-	e.expect("apply --hotfix Alpha -f "+e.copyTo("copy").withoutGit().folder, exitUsage, "needs a site in Git")
+	e.expect("apply "+e.folder+" --hotfix Dev --detach", exitConflict, "has no promoteFrom")
+	e.expect("apply "+e.copyTo("copy").withoutGit().folder+" --hotfix Alpha --detach", exitUsage, "needs a site in Git")
 }
 
 func TestHotfixNeverOmitsADeletion(t *testing.T) {
 	t.Parallel()
 	e, hosts, _ := stagedShop(t)
-	hotfix := "apply --hotfix Alpha -f " + e.folder
+	hotfix := "apply " + e.folder + " --hotfix Alpha --detach"
 	e.edit("muster.yaml", "{port: 443}", "{port: 443, greeting: hi}")
 	e.commit("Greet Alpha")
 	e.ok(hotfix)
@@ -147,7 +148,7 @@ func TestHotfixNeverOmitsADeletion(t *testing.T) {
 func TestHotfixMustBeCommitted(t *testing.T) {
 	t.Parallel()
 	e, _, _ := stagedShop(t)
-	hotfix := "apply --hotfix Alpha -f " + e.folder
+	hotfix := "apply " + e.folder + " --hotfix Alpha --detach"
 	e.edit("muster.yaml", "hello", "hi")
 	e.ok(hotfix + " --dry-run")
 	e.expect(hotfix, exitConflict, "commit them")
@@ -159,11 +160,11 @@ func TestHotfixDoesNotClaimToHaveRotatedASecret(t *testing.T) {
 	e.env["WORD"] = "first secret"
 	e.edit("muster.yaml", "greeting: hello", "greeting: hello\n  word: !env WORD")
 	e.commit("Add a secret")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	hosts.Settle()
-	e.ok("promote Alpha --yes")
+	e.ok("promote Alpha --yes --detach")
 
-	hotfix := "apply --hotfix Alpha -f " + e.folder
+	hotfix := "apply " + e.folder + " --hotfix Alpha --detach"
 	e.expect(hotfix, exitDone, "Alpha has this hotfix already")
 	e.env["WORD"] = "second secret"
 	e.expect(hotfix, exitConflict, "setting word of")
@@ -172,7 +173,7 @@ func TestHotfixDoesNotClaimToHaveRotatedASecret(t *testing.T) {
 func TestHotfixThatRevertsACanceledOneNamesItsCanary(t *testing.T) {
 	t.Parallel()
 	e, hosts, _ := stagedShop(t)
-	hotfix := "apply --hotfix Alpha -f " + e.folder
+	hotfix := "apply " + e.folder + " --hotfix Alpha --detach"
 	e.edit("muster.yaml", "hello", "broken")
 	e.commit("Break the greeting")
 	e.ok(hotfix + " --canary h00")
@@ -183,7 +184,7 @@ func TestHotfixThatRevertsACanceledOneNamesItsCanary(t *testing.T) {
 	e.edit("muster.yaml", "broken", "hello")
 	e.commit("Restore the greeting")
 	e.expect(hotfix, exitTasksFailed, "is still on Alpha/h00: run muster revert "+canceled)
-	e.ok("revert --yes " + canceled)
+	e.ok("revert --yes " + canceled + " --detach")
 	hosts.Settle()
 	e.expect(hotfix, exitDone, "Alpha has this hotfix already")
 }
@@ -198,27 +199,27 @@ func TestUnfinishedPromotionIsNamed(t *testing.T) {
 	e, hosts, _ := stagedShop(t)
 	e.edit("muster.yaml", "hello", "broken")
 	commit := e.commit("Break the greeting")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	hosts.Settle()
-	e.ok("promote Alpha --canary h00 --yes --override " + e.newestRevision())
+	e.ok("promote Alpha --canary h00 --yes --override " + e.newestRevision() + " --detach")
 	hosts.Settle()
 	expectPrinted(e.shell, "promote", "Unfinished in Alpha: Promote", "stopped", "commit "+commit[:7])
-	e.expect("promote Alpha --yes", exitConflict, "has not succeeded on all hosts of Alpha")
+	e.expect("promote Alpha --yes --detach", exitConflict, "has not succeeded on all hosts of Alpha")
 	expectPrinted(e.shell, "rollout cancel", "the next promotion is refused")
 
 	e.edit("muster.yaml", "broken", "hi")
 	e.commit("Correct the greeting")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	hosts.Settle()
 	hosts.SetOnline("h01", false)
-	e.ok("promote Alpha --yes")
+	e.ok("promote Alpha --yes --detach")
 	hosts.Settle()
 	expectPrinted(e.shell, "promote", "Unfinished in Alpha: Promote")
-	e.expect("promote Alpha --yes", exitConflict, "has not succeeded on all hosts of Alpha")
+	e.expect("promote Alpha --yes --detach", exitConflict, "has not succeeded on all hosts of Alpha")
 
 	hosts.SetOnline("h01", true)
 	hosts.Settle()
-	e.expect("promote Alpha --yes", exitConflict, "Alpha has everything that Dev has released")
+	e.expect("promote Alpha --yes --detach", exitConflict, "Alpha has everything that Dev has released")
 	if listed := e.ok("promote"); strings.Contains(listed, "Unfinished") {
 		t.Errorf("promote prints %q after the rollout has succeeded", listed)
 	}
@@ -227,30 +228,30 @@ func TestUnfinishedPromotionIsNamed(t *testing.T) {
 func TestApplyDoesNotWaitForAPausedPromotion(t *testing.T) {
 	t.Parallel()
 	e, hosts, _ := stagedShop(t)
-	e.ok("setting set greeting hi")
+	e.ok("setting set greeting hi --detach")
 	hosts.Settle()
-	e.ok("promote Alpha --batch 1 --yes")
+	e.ok("promote Alpha --batch 1 --yes --detach")
 	e.ok("rollout pause " + strings.Fields(e.ok("rollout list --state open -o name"))[0])
 
 	e.edit("applications/web.yaml", "v1", "v2")
 	e.commit("Edit the template")
-	e.expectWhile(hosts.Settle, "apply --wait -f "+e.folder, exitDone, "Alpha  waiting for promotion")
+	e.expectWhile(hosts.Settle, "apply "+e.folder, exitDone, "Alpha  waiting for promotion")
 }
 
 func TestPromoteFromIsExportedAndCanBeRemoved(t *testing.T) {
 	t.Parallel()
 	e, _, _ := stagedShop(t)
 	site := exported{e.shell, e.dir + "/exported"}
-	e.ok("export --site " + site.folder)
-	e.ok("diff --detailed-exitcode " + site.folder)
+	e.ok("export " + site.folder)
+	e.ok("plan --detailed-exitcode " + site.folder)
 	site.edit("muster.yaml", "promoteFrom: Dev", "description: direct")
-	e.expect("diff --detailed-exitcode "+site.folder, exitDifferences, "")
+	e.expect("plan --detailed-exitcode "+site.folder, exitDifferences, "")
 
-	e.ok("export " + e.dir + "/layout")
-	e.ok("import -O copy " + e.dir + "/layout")
-	expectPrinted(e.shell, "promote -O copy", "Alpha")
+	e.ok("comodit export " + e.dir + "/layout")
+	e.ok("comodit import --org copy " + e.dir + "/layout")
+	expectPrinted(e.shell, "promote --org copy", "Alpha")
 
-	if _, stderr, code := e.runArgs("environment", "update", "Alpha", "--promote-from", ""); code != exitDone {
+	if _, stderr, code := e.runArgs("env", "edit", "Alpha", "--promote-from", ""); code != exitDone {
 		t.Fatalf("exit %d, %s", code, stderr)
 	}
 

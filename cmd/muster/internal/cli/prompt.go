@@ -72,3 +72,18 @@ func askText(ctx context.Context, in io.Reader, prompt io.Writer, label string, 
 		return string(a.b), nil
 	}
 }
+
+// confirm asks the user to type a word, unless --yes is given.
+func (s *session) confirm(word, text string) error {
+	if s.on("yes") {
+		return nil
+	}
+
+	_, _ = fmt.Fprintf(s.cmd.ErrOrStderr(), "%s\nType %s to go on: ", text, word)
+	var typed string
+	if _, err := fmt.Fscanln(s.cmd.InOrStdin(), &typed); err != nil || typed != word {
+		return usagef("not confirmed, nothing was changed: type %s, or pass --yes", word)
+	}
+
+	return nil
+}

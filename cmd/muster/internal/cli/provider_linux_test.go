@@ -48,7 +48,7 @@ func (sh *shell) signInAtProvider(provider *glewlwyd.Provider, user, query strin
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	get := func(path string) *http.Response {
-		resp, err := browser.Get(sh.env["MUSTER_API"] + path)
+		resp, err := browser.Get(sh.env["MUSTER_SERVER"] + path)
 		if err != nil || resp.StatusCode != http.StatusFound {
 			sh.t.Fatalf("GET %s: %v, %v", path, resp, err)
 		}
@@ -71,8 +71,8 @@ func (sh *shell) signInAtProvider(provider *glewlwyd.Provider, user, query strin
 func TestLoginGroupsAndReauthenticationWithRealProvider(t *testing.T) {
 	sh, provider := newShellWithProvider(t, "anna")
 	advance := sh.stopClock()
-	sh.ok("organization create acme")
-	sh.ok("group add admin oidc:ops -O acme")
+	sh.ok("org create acme")
+	sh.ok("group add admin oidc:ops --org acme")
 	admin := &shell{t: t, db: sh.db, dir: sh.dir, env: sh.env}
 	opened := sh.asDesktopUser()
 	logIn := func() {
@@ -83,16 +83,17 @@ func TestLoginGroupsAndReauthenticationWithRealProvider(t *testing.T) {
 
 	// The provider's groups grant access.
 	logIn()
-	if _, _, status := sh.run("organization show acme"); status == exitDone {
+	if _, _, status := sh.run("org show acme"); status == exitDone {
 		t.Error("anna has access without a group")
 	}
 
 	provider.SetGroups("anna", "staff", "ops")
 	logIn()
-	sh.ok("organization show acme")
+	sh.ok("org show acme")
 
 	// This provider sends no usable auth_time, even when asked with max_age.
-	browser, err := client.New(client.Config{URL: sh.env["MUSTER_API"], JWT: sh.signInAtProvider(provider, "anna", "?recent=true")})
+	browser, err := client.New(client.Config{URL: sh.env["MUSTER_SERVER"],
+		JWT: sh.signInAtProvider(provider, "anna", "?recent=true")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,18 +104,18 @@ func TestLoginGroupsAndReauthenticationWithRealProvider(t *testing.T) {
 	}
 
 	// So reauthentication falls back to a code.
-	link := admin.ok("user codes-link anna")
-	enrolled := sh.startTyping(strings.NewReader(link), "account codes enroll -o jsonpath={.secret}").succeeds(t)
+	link := admin.ok("user mfa-link anna")
+	enrolled := sh.startTyping(strings.NewReader(link), "account mfa enroll -o jsonpath={.secret}").succeeds(t)
 	nextCode := func() string { return oneTimeCode(t, strings.TrimSpace(enrolled), advance(time.Minute), 0) }
-	sh.startTyping(strings.NewReader(nextCode()), "account codes confirm").succeeds(t)
-	sh.ok("organization login-policy set acme oidc")
-	if _, errs, _ := admin.run("organization show acme"); !strings.Contains(errs, "requires the OpenID provider") {
+	sh.startTyping(strings.NewReader(nextCode()), "account mfa confirm").succeeds(t)
+	sh.ok("org login-policy oidc --org acme")
+	if _, errs, _ := admin.run("org show acme"); !strings.Contains(errs, "requires the OpenID provider") {
 		t.Errorf("a password under oidc: %s", errs)
 	}
 
 	advance(16 * time.Minute)
 	keyboard, terminal := openPseudoTerminal(t)
-	running := sh.startTyping(terminal, "group add readonly oidc:staff -O acme")
+	running := sh.startTyping(terminal, "group add readonly oidc:staff --org acme")
 	awaitEcho(t, terminal, false)
 	_, _ = keyboard.WriteString(nextCode() + "\n")
 	if out := running.succeeds(t); !strings.Contains(out, "one-time code") {
@@ -124,7 +125,7 @@ func TestLoginGroupsAndReauthenticationWithRealProvider(t *testing.T) {
 	// A login anywhere replaces the groups, also for the command line's existing session.
 	provider.SetGroups("anna")
 	sh.signInAtProvider(provider, "anna", "")
-	if _, _, status := sh.run("organization show acme"); status == exitDone {
+	if _, _, status := sh.run("org show acme"); status == exitDone {
 		t.Error("anna keeps her access without a group")
 	}
 }

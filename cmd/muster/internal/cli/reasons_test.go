@@ -30,8 +30,8 @@ func answering(t *testing.T, answers map[string]string) *shell {
 		"MUSTER_USER":          "u",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 		"XDG_CONFIG_HOME":      sh.dir,
-		"MUSTER_API":           server.URL + "/api",
-		"MUSTER_ORGANIZATION":  "o",
+		"MUSTER_SERVER":        server.URL + "/api",
+		"MUSTER_ORG":           "o",
 		"MUSTER_ENVIRONMENT":   "e",
 	}
 
@@ -60,9 +60,9 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 		"web 1": {
 			"change 7 failed (Install nginx)",
 			"change 7, task 1, Install package nginx: no such package",
-			"muster change retry 7 --wait --host 'web 1' -E e -O o",
+			"muster rollout retry 7 --host 'web 1' --env e --org o",
 		},
-		"drift": {"a resource has drifted", "muster drift list drift -E e -O o"},
+		"drift": {"a resource has drifted", "muster drift list drift --env e --org o"},
 	} {
 		out, errs, code := sh.runArgs("host", "show", host)
 		for _, text := range want {
@@ -103,11 +103,11 @@ func TestInterruptedWaitSaysWhatItWaitedFor(t *testing.T) {
 	defer server.Close()
 
 	sh := answering(t, nil)
-	sh.env["MUSTER_API"] = server.URL + "/api"
+	sh.env["MUSTER_SERVER"] = server.URL + "/api"
 	root := Root("dev", func(k string) string { return sh.env[k] })
 	var errs bytes.Buffer
 	root.SetErr(&errs)
-	root.SetArgs([]string{"change", "wait", "--host", "web1"})
+	root.SetArgs([]string{"rollout", "show", "--host", "web1", "--follow"})
 	if err := root.ExecuteContext(ctx); err == nil || !strings.Contains(errs.String(), "change 7 waits: "+offline) {
 		t.Errorf("%v: %s", err, &errs)
 	}

@@ -49,35 +49,35 @@ func TestCanceledRevisionIsShownAndReverted(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	hosts := withSimulatedHosts(sh, 2)
-	revise(sh, "setting set greeting world -E Dev")
+	revise(sh, "setting set greeting world --env Dev --detach")
 	hosts.Settle()
 	expectPrinted(sh, "rollout list", "(released)")
 
-	bad := revise(sh, "setting set greeting broken -E Dev --canary h00")
+	bad := revise(sh, "setting set greeting broken --env Dev --canary h00 --detach")
 	hosts.Settle()
 	expectPrinted(sh, "rollout show", "revisions: "+bad+" (not released)", "next: correct the mistake")
 	expectPrinted(sh, "revision list --limit 1", "open", "Change setting greeting of environment Dev", "the newest 1")
 	expectPrinted(sh, "revision show "+bad, "Revision "+bad+": Change setting greeting", "updated setting greeting",
 		"Hosts that have it (1):\n  Dev/h00: failed", "waiting for it (1):\n  Dev/h01: the rollout is stopped")
 	expectPrinted(sh, "revision diff "+bad, "  -value: world\n  +value: broken\n")
-	expectPrinted(sh, "host show h01 -E Dev", "behind by revision "+bad, "the rollout is stopped")
+	expectPrinted(sh, "host show h01 --env Dev", "behind by revision "+bad, "the rollout is stopped")
 
 	sh.ok("rollout cancel")
 	hosts.Settle()
-	expectPrinted(sh, "host show h00 -E Dev", "ahead with revision "+bad, "canceled", "muster revert "+bad)
+	expectPrinted(sh, "host show h00 --env Dev", "ahead with revision "+bad, "canceled", "muster revert "+bad+" --detach")
 	expectPrinted(sh, "revert "+bad+" --dry-run", "Nothing was done", "hello world", "--plan ")
 
-	stdout, stderr, code := sh.run("revert " + bad)
+	stdout, stderr, code := sh.run("revert " + bad + " --detach")
 	if code != exitUsage || !strings.Contains(stdout, "hello world") || !strings.Contains(stderr, "not confirmed") {
 		t.Errorf("without a confirmation: exit %d, %s%s", code, stdout, stderr)
 	}
 
-	revert := revise(sh, "revert "+bad+" --yes -O acme")
+	revert := revise(sh, "revert "+bad+" --yes --org acme")
 	hosts.Settle()
 	hosts.ExpectFiles("h00", "hello world", "hello broken", "hello world")
 	hosts.ExpectFiles("h01", "hello world")
 	expectPrinted(sh, "revision show "+bad, "reverted", "Reverted by: "+revert)
-	if _, stderr, code := sh.run("host show h00 -E Dev"); code != exitDone || strings.Contains(stderr, "revision") {
+	if _, stderr, code := sh.run("host show h00 --env Dev"); code != exitDone || strings.Contains(stderr, "revision") {
 		t.Errorf("h00 is still ahead: %s", stderr)
 	}
 }

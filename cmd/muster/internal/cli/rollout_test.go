@@ -29,7 +29,7 @@ func TestWaitForRollout(t *testing.T) {
 		"MUSTER_USER":          "u",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 		"XDG_CONFIG_HOME":      sh.dir,
-		"MUSTER_ORGANIZATION":  "o",
+		"MUSTER_ORG":           "o",
 	}
 
 	doc := sh.file("doc.json", `{"description": "d"}`)
@@ -39,21 +39,21 @@ func TestWaitForRollout(t *testing.T) {
 		code       int
 		says       string
 	}{
-		{"setting set port 81 -E e", "c1", []string{well}, exitDone, ""},
-		{"setting set port 81 -E e --wait", "c1.i2", []string{pending, none, well}, exitDone, ""},
-		{"setting delete port --wait", "i2", []string{badly}, exitTasksFailed, "Dev/web1, change 4, Apply: task 0, x: no"},
-		{"application update web -f " + doc + " --wait", "c1.c2", []string{none, badly}, exitTasksFailed, "a change failed"},
-		{"application update web -f " + doc + " --wait --timeout 1ms", "c1.c2",
+		{"setting set port 81 --env e --detach", "c1", []string{well}, exitDone, ""},
+		{"setting set port 81 --env e", "c1.i2", []string{pending, none, well}, exitDone, ""},
+		{"setting delete port", "i2", []string{badly}, exitTasksFailed, "Dev/web1, change 4, Apply: task 0, x: no"},
+		{"app edit web -f " + doc, "c1.c2", []string{none, badly}, exitTasksFailed, "a change failed"},
+		{"app edit web -f " + doc + " --timeout 1ms", "c1.c2",
 			[]string{pending}, exitWaitOver, "not done after 1ms"},
-		{"application update web -f " + doc + " --wait --timeout 700ms", "c1.c2", []string{waiting}, exitWaitOver,
+		{"app edit web -f " + doc + " --timeout 700ms", "c1.c2", []string{waiting}, exitWaitOver,
 			"Dev/web1, change 4 waits: agent offline"},
-		{"application update web -f " + doc + " --wait", "c1.c2", []string{pending, signal}, exitFailed,
+		{"app edit web -f " + doc, "c1.c2", []string{pending, signal}, exitFailed,
 			"interrupted while waiting; the work continues"},
-		{"host group update g -f " + doc + " --wait", "i1", []string{well}, exitDone, ""},
-		{"environment update e -f " + doc + " --wait", "i1", []string{badly}, exitTasksFailed, ""},
-		{"host reboot web1 -E e --check false --wait", "c1", []string{pending, badly}, exitTasksFailed, "a change failed"},
-		{"host reboot web1 -E e --soak 1m --wait", "c1", []string{pending, well}, exitDone, ""},
-		{"application update web -f " + doc + " --wait", "", nil, exitDone, ""}, // one that causes nothing
+		{"host group edit g -f " + doc, "i1", []string{well}, exitDone, ""},
+		{"env edit e -f " + doc, "i1", []string{badly}, exitTasksFailed, ""},
+		{"reboot web1 --env e --check false", "c1", []string{pending, badly}, exitTasksFailed, "a change failed"},
+		{"reboot web1 --env e --soak 1m", "c1", []string{pending, well}, exitDone, ""},
+		{"app edit web -f " + doc, "", nil, exitDone, ""}, // one that causes nothing
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		asked := 0
@@ -87,7 +87,7 @@ func TestWaitForRollout(t *testing.T) {
 			_, _ = io.WriteString(w, answer)
 		}))
 
-		sh.env["MUSTER_API"] = server.URL + "/api"
+		sh.env["MUSTER_SERVER"] = server.URL + "/api"
 		root := Root("dev", func(k string) string { return sh.env[k] })
 		root.SetArgs(strings.Fields(c.line))
 		var said bytes.Buffer
@@ -124,30 +124,30 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
-		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_SERVER":        server.URL + "/api",
 		"MUSTER_USER":          "u",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
-		"MUSTER_ORGANIZATION":  "o",
+		"MUSTER_ORG":           "o",
 	}
 
 	for line, fields := range map[string]string{
-		"host install a":           `"install","application":"a"`,
-		"host uninstall a --purge": `"remove","application":"a","purge":true`,
-		"host reapply":             `"reapply"`,
-		"host run-handler a h":     `"handler","application":"a","handler":"h"`,
-		"host reapply a f":         `"reapply","resource":"applications/a/files/f"`,
-		"host package update a p":  `"package","application":"a","name":"p","verb":"update"`,
-		"machine upgrade-agent":    `"upgrade","for":"2m0s"`,
-		"machine stop":             `"power","verb":"stop"`,
-		"machine pause":            `"power","verb":"pause"`,
-		"host move e":              `"move","environment":"e"`,
-		"host label a=b,c-":        `"label","labels":{"a":"b","c":null}`,
-		"host pause --for 2h":      `"pause","for":"2h0m0s"`,
-		"host delete --yes":        `"delete"`,
-		"setting set k 3.10":       `"set","key":"k","value":"3.10"`,
-		"drift reapply":            `"reapply-drift"`,
+		"app install a --detach":           `"install","application":"a"`,
+		"app uninstall a --purge --detach": `"remove","application":"a","purge":true`,
+		"host reapply":                     `"reapply"`,
+		"app run-handler h a --detach":     `"handler","application":"a","handler":"h"`,
+		"host reapply a f --detach":        `"reapply","resource":"applications/a/files/f"`,
+		"patch a --package --detach":       `"package","application":"a","name":"p","verb":"update"`,
+		"agent upgrade":                    `"upgrade","for":"2m0s"`,
+		"machine stop":                     `"power","verb":"stop"`,
+		"machine pause":                    `"power","verb":"pause"`,
+		"host move e --detach":             `"move","environment":"e"`,
+		"host label a=b,c- --detach":       `"label","labels":{"a":"b","c":null}`,
+		"host pause --for 2h":              `"pause","for":"2h0m0s"`,
+		"host delete --yes":                `"delete"`,
+		"setting set k 3.10 --detach":      `"set","key":"k","value":"3.10"`,
+		"drift reapply":                    `"reapply-drift"`,
 	} {
-		out := sh.ask(line + " -q h* --batch 2")
+		out := sh.ask(line + " -l h* --batch 2")
 		if len(sent) != 2 {
 			t.Fatalf("%s: %s", line, out)
 		}
@@ -160,22 +160,23 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		}
 	}
 
-	if out := sh.ask("host delete -y -q h* --batch="); len(sent) != 0 || !strings.Contains(out, "--batch is empty") {
+	if out := sh.ask("host delete -y -l h* --batch= --detach"); len(sent) != 0 ||
+		!strings.Contains(out, "--batch is empty") {
 		t.Fatalf("an empty batch: %s", out)
 	}
 
-	for _, line := range []string{"host delete -q h*", "machine destroy -q h*"} {
+	for _, line := range []string{"host delete -l h* --detach", "machine destroy -l h* --detach"} {
 		if out := sh.ask(line); len(sent) != 0 || !strings.Contains(out, "not confirmed") {
 			t.Fatalf("%s did not ask: %s", line, out)
 		}
 	}
 
-	if out := sh.ask("host delete -y -q env:e -q h*"); len(sent) != 2 ||
+	if out := sh.ask("host delete -y -l env:e -l h* --detach"); len(sent) != 2 ||
 		strings.Count(<-sent+<-sent, `"q":"env:e h*"`) != 2 {
 		t.Fatalf("one of two selectors is lost: %s", out)
 	}
 
-	for _, line := range []string{"host install h a -q h*", "setting set k v --host h -q h*"} {
+	for _, line := range []string{"app install h a -l h* --detach", "setting set k v --host h -l h* --detach"} {
 		if out := sh.ask(line); !strings.Contains(out, "not both") {
 			t.Errorf("%s: %s", line, out)
 		}
@@ -217,10 +218,10 @@ func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 	sh := &shell{t: t, dir: t.TempDir()}
 	dir := t.TempDir()
 	sh.env = map[string]string{
-		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_SERVER":        server.URL + "/api",
 		"MUSTER_USER":          "u",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
-		"MUSTER_ORGANIZATION":  "o",
+		"MUSTER_ORG":           "o",
 	}
 
 	for _, name := range []string{"a", "b", "c"} {
@@ -234,7 +235,7 @@ func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 		}
 	}
 
-	if out := sh.ask("apply -f " + dir + " " + flags); len(writes) != want ||
+	if out := sh.ask("apply " + dir + " " + flags + " --detach"); len(writes) != want ||
 		strings.Contains(out, "hosts have failed") != (want < 3) {
 		t.Errorf("%d writes, want %d: %s", len(writes), want, out)
 	}
@@ -243,20 +244,20 @@ func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 func TestRolloutsCanBeListedByEnvironment(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
-	e.ok("environment create Prod")
-	e.ok("environment create Empty")
-	e.ok("host move Dev/h01 Prod")
+	e.ok("env create Prod")
+	e.ok("env create Empty")
+	e.ok("host move Dev/h01 Prod --detach")
 	site.Settle()
-	for _, line := range []string{"port 2 -E Dev", "port 3 -E Prod", "greeting hi"} {
-		e.ok("setting set " + line)
+	for _, line := range []string{"port 2 --env Dev", "port 3 --env Prod", "greeting hi"} {
+		e.ok("setting set " + line + " --detach")
 		site.Settle()
 	}
 
-	got := e.ok("rollout list -E Prod -o wide")
+	got := e.ok("rollout list --env Prod -o wide")
 	if !strings.Contains(got, "greeting") || !strings.Contains(got, "Prod") || strings.Contains(got, "environment Dev") {
 		t.Errorf("the rollouts of Prod are:\n%s", got)
 	}
 
-	e.expectNames("rollout list -E Empty")
-	e.expect("rollout list -E None", exitFailed, `environment "None" not found`)
+	e.expectNames("rollout list --env Empty")
+	e.expect("rollout list --env None", exitFailed, `environment "None" not found`)
 }

@@ -1,5 +1,7 @@
 // Package cli implements the client commands of the muster program.
 //
+// DESIGN.md explains the layout, and how to add a command.
+//
 // Most commands call the REST API, and a few work on local files, such as the data directory of a stopped node. Each
 // command is declared as a value of type command, from which build creates the cobra command. A session holds the state
 // of one invocation: its arguments and flags, the API client, and the output format. Results go to standard output.
@@ -13,19 +15,123 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
-// Execute runs the command line, prints its error, and returns the exit status.
-func Execute(ctx context.Context, root *cobra.Command) int {
-	cmd, err := root.ExecuteContextC(ctx)
-	if err == nil {
-		err = refuseHelpOfProgram(cmd)
+// section is a heading in "muster --help", with its commands.
+type section struct {
+	title    string
+	commands []command
+}
+
+// tree returns all client commands. Each is declared in the file NAME_command.go.
+func tree() []section {
+	return []section{
+		{"Get started", []command{loginCommand(), initCommand(), statusCommand(), webCommand()}},
+		{"Configure", []command{
+			validateCommand(), planCommand(), applyCommand(), exportCommand(), roleCommand(), appCommand(), libraryCommand(),
+			settingCommand(), secretCommand(), comoditCommand(),
+		}},
+		{"Roll out", []command{
+			promoteCommand(), revertCommand(), rolloutCommand(), revisionCommand(), approvalCommand(), jobCommand(),
+		}},
+		{"Operate", []command{
+			runCommand(), sshCommand(), logsCommand(), patchCommand(), rebootCommand(), searchCommand(), hostCommand(),
+			driftCommand(), sessionCommand(), inventoryCommand(), reportCommand(),
+		}},
+		{"Add hosts", []command{
+			tokenCommand(), agentCommand(), machineCommand(), platformCommand(), distributionCommand(),
+		}},
+		{"Administer", []command{
+			orgCommand(), envCommand(), userCommand(), groupCommand(), apiKeyCommand(), auditCommand(), notificationCommand(),
+			eventsCommand(),
+		}},
+		{"Run Muster", []command{clusterCommand(), backupCommand()}},
+		{"Client", []command{
+			logoutCommand(), whoamiCommand(), apiCommand(), versionCommand(), accountCommand(), contextCommand(),
+		}},
 	}
+}
+
+// Root returns the root command "muster" with all client commands. env looks up environment variables. others are
+// additional commands, such as "server". Each is added below the command that its "parent" annotation names, or else
+// comes first in the section of the help that its GroupID names.
+func Root(version string, env func(string) string, others ...*cobra.Command) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "muster",
+		Short: "Keep hosts in their desired state",
+		Long: `Muster keeps hosts in their desired state.
+
+  Try it out:      muster dev                      (one process; prints what to type next)
+  Run a node:      muster server --help
+  Use one:         muster login --server http://HOST:8000`,
+		Version:       version,
+		SilenceUsage:  true,
+		SilenceErrors: true,
+		Args:          refuseUnknownCommand,
+		RunE:          func(cmd *cobra.Command, _ []string) error { return printFirstSteps(cmd.OutOrStdout(), env) },
+	}
+
+	// The global flags are not persistent here, because "muster server" must not inherit them. The root still has to know
+	// them, to find a command that comes after one.
+	root.Flags().AddFlagSet(globalFlags())
+
+	var order []string
+	for _, cmd := range others {
+		order = append(order, cmd.Name())
+	}
+
+	for _, section := range tree() {
+		root.AddGroup(&cobra.Group{ID: section.title, Title: section.title + ":"})
+		for _, c := range section.commands {
+			cmd := c.build(env)
+			cmd.GroupID = section.title
+			addGlobalFlags(cmd)
+			root.AddCommand(cmd)
+			order = append(order, cmd.Name())
+		}
+	}
+
+	for _, cmd := range others {
+		parent, _, _ := root.Find(strings.Fields(cmd.Annotations["parent"])) // without the annotation it is the root
+		parent.AddCommand(cmd)
+		cmd.Args = func(cmd *cobra.Command, args []string) error { return checkArgumentCount(cmd, cmd.Use, args) }
+	}
+
+	root.AddCommand(helpTopics()...)
+	root.SetCompletionCommandGroupID("Client")
+	root.SetVersionTemplate("muster {{.Version}}\n")
+	root.SetFlagErrorFunc(flagError)
+	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
+		if cmd.Name() == cobra.ShellCompRequestCmd { // registering completions is slow, and cobra never frees them
+			completeFlags(root, env)
+		}
+	}
+
+	setHelp(root, order)
+	addExamples(root)
+	refuseUnknownTopics(root)
+	return root
+}
+
+// addGlobalFlags adds the global flags to a top-level command and its subcommands, except for those that it defines
+// itself.
+func addGlobalFlags(cmd *cobra.Command) {
+	globalFlags().VisitAll(func(f *pflag.Flag) {
+		if cmd.Flags().Lookup(f.Name) == nil {
+			cmd.PersistentFlags().AddFlag(f)
+		}
+	})
+
+	watchFlags(cmd.PersistentFlags())
+}
+
+// Execute runs a command line, prints its error, and returns the exit status.
+func Execute(ctx context.Context, root *cobra.Command, args []string) int {
+	err := run(ctx, root, args)
 
 	var own *statusError
 	if err != nil && !(errors.As(err, &own) && own.printed) {
@@ -35,59 +141,32 @@ func Execute(ctx context.Context, root *cobra.Command) int {
 	return exitStatus(err)
 }
 
+func run(ctx context.Context, root *cobra.Command, args []string) error {
+	args, err := Normalize(root, args)
+	if err != nil {
+		return err
+	}
+
+	root.SetArgs(args)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err != nil {
+		return err
+	}
+
+	return refuseHelpOfProgram(cmd)
+}
+
 // refuseHelpOfProgram returns a usage error if -h was probably meant for the remote program, as in "muster run web1 df
 // -h". Cobra has printed the help in that case, and a script would otherwise see a success although nothing ran.
 func refuseHelpOfProgram(cmd *cobra.Command) error {
 	f := cmd.Flags()
 	runsProgram := strings.Contains(cmd.Use, "ARGUMENT...")
-	namesProgram := f.NArg() > 1 || (f.NArg() == 1 && f.Changed("query"))
+	namesProgram := f.NArg() > 1 || (f.NArg() == 1 && f.Changed("selector"))
 	if f.Changed("help") && runsProgram && namesProgram {
 		return usagef("nothing was run, because -h and --help ask for this help: write -- before the program")
 	}
 
 	return nil
-}
-
-// Root returns the root command "muster" with all client commands. env looks up environment variables. others are
-// additional commands, such as "server". Each is added below the command that its "parent" annotation names, or else to
-// the root.
-func Root(version string, env func(string) string, others ...*cobra.Command) *cobra.Command {
-	root := &cobra.Command{
-		Use:   "muster",
-		Short: "Keep machines in the state that their owners described",
-		Long: `Muster keeps machines in the state that their owners described.
-
-  Try it out:      muster dev                      (one process; prints what to type next)
-  Run a node:      muster server --help
-  Use one:         muster login --api http://HOST:8000/api --user NAME
-                   muster host list --organization ORGANIZATION --environment ENVIRONMENT`,
-		Version:       version,
-		SilenceUsage:  true,
-		SilenceErrors: true,
-		Args:          refuseUnknownCommand,
-		RunE:          func(cmd *cobra.Command, _ []string) error { return printFirstSteps(cmd.OutOrStdout(), env) },
-	}
-
-	root.SetVersionTemplate("muster {{.Version}}\n")
-	root.SetFlagErrorFunc(flagError)
-	root.AddCommand(clientCommands(env)...)
-	for _, cmd := range others {
-		parent, _, _ := root.Find(strings.Fields(cmd.Annotations["parent"])) // without the annotation it is the root
-		parent.AddCommand(cmd)
-	}
-
-	root.AddCommand(helpTopics()...)
-	addGroups(root)
-	checkArguments(root)
-	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
-		if cmd.Name() == cobra.ShellCompRequestCmd { // registering completions is slow, and cobra never frees them
-			completeFlags(root, env)
-		}
-	}
-
-	addExamples(root)
-	refuseUnknownTopics(root)
-	return root
 }
 
 // refuseUnknownTopics makes "muster help" fail for an unknown topic. By default, cobra would print the general help.
@@ -105,35 +184,4 @@ func refuseUnknownTopics(root *cobra.Command) {
 
 		return nil
 	}
-}
-
-// clientCommands returns the commands that share the connection flags, and those for logins.
-func clientCommands(env func(string) string) []*cobra.Command {
-	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(),
-		rolloutCommand(), revisionCommand(), revertCommand(), promoteCommand(), inventoryCommand(), hostCommand(),
-		accountCommand(), logCommand(), reportCommand(), clusterCommand(), webCommand(), sshCommand())
-	var cmds []*cobra.Command
-	for _, c := range slices.Concat(all, directoryCommands(), siteCommands()) {
-		cmds = append(cmds, c.build(env, true))
-	}
-
-	return append(cmds, loginCommand().build(env, true), logoutCommand().build(env, true), contextCommand(env))
-}
-
-// connectionFlags adds the flags for the connection and the output.
-func connectionFlags(f *pflag.FlagSet) {
-	f.String("api", "", "root of the API, ending in /api ($MUSTER_API; default "+defaultAPI+")")
-	f.String("user", "", "user name ($MUSTER_USER)")
-	f.String("password-file", "", "file with the password ($MUSTER_PASSWORD_FILE)")
-	f.String("appkey-file", "",
-		"file with the token of an API key, used instead of the user ($MUSTER_APPKEY_FILE)")
-	f.Bool("dry-run", false, "only show what would be done: hosts, tasks, and differences in files")
-	f.String("plan", "", "do exactly what --dry-run has shown under this `ID`, or nothing")
-	schedulingFlags(f)
-	outputFlag(f)
-}
-
-func outputFlag(f *pflag.FlagSet) {
-	f.StringP("output", "o", formTable,
-		"table, wide, csv, json, yaml, name or jsonpath=EXPRESSION: see muster help output")
 }

@@ -14,17 +14,19 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// selectorArgument is the argument of commands that take a selector without -q.
+// selectorArgument is the argument of commands that take a selector without --selector.
 const selectorArgument = "[SELECTOR...]"
 
 // fleetPage is how many items one request asks for.
 const fleetPage = "10000"
 
-func queryFlag(f *pflag.FlagSet) {
-	f.VarP(new(queryValue), "query", "q", "selector of hosts, like 'app:web env:prod': see muster help selectors")
+// selectorFlag adds --selector, and --env, which narrows the selector.
+func selectorFlag(f *pflag.FlagSet) {
+	f.VarP(new(queryValue), "selector", "l", "hosts to select, like 'role:web tier=front': see muster help selectors")
+	pathFlag(f, "env")
 }
 
-// queryValue is the value of -q. If the flag is repeated, hosts must match all its selectors.
+// queryValue is the value of --selector. If the flag is repeated, hosts must match all its selectors.
 type queryValue string
 
 // Set adds a selector.
@@ -43,16 +45,15 @@ func (v *queryValue) String() string { return string(*v) }
 // Type names the value in the help.
 func (*queryValue) Type() string { return "string" }
 
-// selectorFlags adds the flags of a command that acts on the hosts of a selector.
-func selectorFlags(f *pflag.FlagSet) {
-	queryFlag(f)
+// selectionFlags adds the flags of a command that acts on the hosts of a selector.
+func selectionFlags(f *pflag.FlagSet) {
+	selectorFlag(f)
 	f.BoolP("yes", "y", false, "do not ask, even if the selector has bare words")
 }
 
-// selector narrows the selector text to the environment in -E. It ignores the default environment, so that a selector
-// means the same thing in every shell.
+// selector narrows the selector text to the environment in --env.
 func (s *session) selector(text string) string {
-	if env := s.text("environment"); env != "" {
+	if env := s.text("env"); env != "" {
 		return bothSelectors(text, model.Term("env", env))
 	}
 
@@ -77,15 +78,16 @@ func bothSelectors(a, b string) string {
 	return strings.TrimSpace(strings.Join(parts, " "))
 }
 
-// givenSelector returns the selector in the arguments, -q and -E.
+// givenSelector returns the selector in the arguments, --selector and --env.
 func (s *session) givenSelector() string {
-	return s.selector(bothSelectors(strings.Join(s.args, " "), s.text("query")))
+	return s.selector(bothSelectors(strings.Join(s.args, " "), s.text("selector")))
 }
 
-// hostSelector returns the selector of the host in the first argument, or without arguments the selector in -q and -E.
+// hostSelector returns the selector of the host in the first argument, or without arguments the selector in --selector
+// and --env.
 func (s *session) hostSelector() (string, error) {
 	if len(s.args) == 0 {
-		return s.selector(s.text("query")), nil
+		return s.selector(s.text("selector")), nil
 	}
 
 	name, err := s.findHost(s.args[0])
@@ -153,12 +155,12 @@ func (s *session) noteWarnings(warnings []string) {
 	}
 }
 
-// confirmedSelector returns the selector in -q for an action, or an error if no host matches. If the selector has bare
-// words, which match loosely, or the action is irreversible, it lists the hosts and asks for confirmation, unless --yes
-// or --dry-run is set. It then returns a selector of their IDs, so that the action affects exactly the hosts that the
-// user saw.
+// confirmedSelector returns the selector in --selector for an action, or an error if no host matches. If the selector
+// has bare words, which match loosely, or the action is irreversible, it lists the hosts and asks for confirmation,
+// unless --yes or --dry-run is set. It then returns a selector of their IDs, so that the action affects exactly the
+// hosts that the user saw.
 func (s *session) confirmedSelector(action string, irreversible bool) (string, error) {
-	query := s.selector(s.text("query"))
+	query := s.selector(s.text("selector"))
 	list, err := s.selectedHosts(query)
 	switch {
 	case err != nil:
@@ -186,41 +188,6 @@ func (s *session) confirmedSelector(action string, irreversible bool) (string, e
 
 	question := fmt.Sprintf("%s: %s. These are %d of %d hosts.", action, why, list.Total, list.All)
 	return model.Term("id", ids...), s.confirm("yes", question)
-}
-
-// ProtectSelectors returns a copy of args in which negated selector terms, such as -state:ready, start with a space, so
-// that they are not parsed as flags. It changes only the arguments of commands that take a selector.
-func ProtectSelectors(root *cobra.Command, args []string) []string {
-	out := append([]string{}, args...)
-	cmd, _, err := root.Find(args)
-	if err != nil || !strings.Contains(cmd.Use, selectorArgument) {
-		return out
-	}
-
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags.AddFlagSet(cmd.LocalFlags())
-	flags.AddFlagSet(cmd.InheritedFlags())
-	for i := 0; i < len(out); i++ {
-		var flag *pflag.Flag
-		switch arg := out[i]; {
-		case len(arg) < 2 || arg[0] != '-':
-		case arg[1] == '-':
-			flag = flags.Lookup(arg[2:])
-		case len(arg) == 2:
-			flag = flags.ShorthandLookup(arg[1:])
-		// The argument is a selector term unless it starts with a known short flag. -o needs a closer look, to tell
-		// -os:debian from -ojson.
-		case flags.ShorthandLookup(arg[1:2]) == nil,
-			arg[1] == 'o' && (printer{form: strings.TrimPrefix(arg[2:], "=")}).checkForm() != nil:
-			out[i] = " " + arg
-		}
-
-		if flag != nil && flag.NoOptDefVal == "" {
-			i++ // skip the flag's value, which may start with a dash
-		}
-	}
-
-	return out
 }
 
 // completeSelector completes the last term of a selector.
@@ -260,18 +227,18 @@ func selectorTopic() *cobra.Command {
   agent:offline            online, offline, none; agent.version<1.4
   drift:site.conf          a resource that has drifted; drift:* is any
   updates:security         security, any, none, unknown; reboot:required
-  label.tier:web           label:tier is any value
+  tier=web                 a label; short for label.tier:web. label:tier is any value
   setting.port:8443        the effective value for an application of the host; never a secret
   fact.os:debian           fact.cpus>=8
   package:nginx            package.openssl<3.0.15 compares as dpkg or rpm does; setting.python<v3.9 compares versions
   document.facter.a.b:x    a value in the response to an inventory command; document:facter is any response
-  role:shop                a role: see muster host role
+  role:shop                a role: see muster role
 
 -TERM excludes. key:a,b takes either value. Combine terms with or and parentheses. Put values with spaces in double
 quotes. Braces hold an expression with arithmetic, regular expressions, or two keys. docs/reference/hosts.md has the
 details.
 
-A selector covers the whole organization. -E narrows it; MUSTER_ENVIRONMENT does not.`,
+A selector covers the whole organization, unless you pass --env.`,
 		Example: `  muster host list 'app:web env:prod -state:ready'
   muster host list 'package.openssl<3.0.15'
   muster host list '(app:web or label.tier:web) {setting.workers > fact.cpus * 2}'`,

@@ -8,11 +8,11 @@ import (
 
 func TestNegatedTermsAreNotFlags(t *testing.T) {
 	root := Root("test", func(string) string { return "" })
-	args := strings.Fields("host list -state:ready -os:debian -ojson --sort -name -q -app:web -Oacme -db*")
+	args := strings.Fields("host list -state:ready -os:debian -ojson --sort -name -l -app:web -ltier=web -db*")
 	want := []string{
-		"host", "list", " -state:ready", " -os:debian", "-ojson", "--sort", "-name", "-q", "-app:web", "-Oacme", " -db*",
+		"host", "list", " -state:ready", " -os:debian", "-ojson", "--sort", "-name", "-l", "-app:web", "-ltier=web", " -db*",
 	}
-	if got := ProtectSelectors(root, args); !slices.Equal(got, want) {
+	if got, _ := Normalize(root, args); !slices.Equal(got, want) {
 		t.Errorf("the arguments are %q", got)
 	}
 }
@@ -34,16 +34,16 @@ func TestCSVQuotesCellsAndDisarmsFormulas(t *testing.T) {
 
 func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("host role create z -q web* --label tier=front")
-	sh.ok("host role create m -q role:z")
-	sh.ok("host role create a -q role:m")
+	sh.ok("role create z -l web* --label tier=front --detach")
+	sh.ok("role create m -l role:z --detach")
+	sh.ok("role create a -l role:m --detach")
 	folder := t.TempDir()
-	sh.ok("export " + folder)
+	sh.ok("comodit export " + folder)
 	for _, name := range []string{"a", "m", "z"} {
-		sh.ok("host role delete " + name)
+		sh.ok("role delete " + name + " --detach")
 	}
 
-	sh.ok("apply -f " + folder)
+	sh.ok("comodit import " + folder)
 	if out := sh.ok("host list role:a label.tier:front -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
 	}
@@ -51,22 +51,22 @@ func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 
 func TestFolderLeavesApplicationsOfRolesToThem(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("application create base")
-	sh.ok("host role create all -q * --install base")
-	sh.ok("setting set color red --role all")
-	if out := sh.ok("setting explain color --host web1 -E Dev"); !strings.Contains(out, "roles/all") {
+	sh.ok("app create base")
+	sh.ok("role create all -l * --app base --detach")
+	sh.ok("setting set color red --role all --detach")
+	if out := sh.ok("setting explain color --host web1 --env Dev"); !strings.Contains(out, "roles/all") {
 		t.Errorf("the explanation is %s", out)
 	}
 
 	folder := t.TempDir()
-	sh.ok("export " + folder)
-	sh.ok("host role delete all")
-	sh.ok("apply -f " + folder)
+	sh.ok("comodit export " + folder)
+	sh.ok("role delete all --detach")
+	sh.ok("comodit import " + folder)
 	if out := sh.ok("host list role:all app:base setting.color:red name:web1 -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
 	}
 
-	sh.ok("host role delete all")
+	sh.ok("role delete all --detach")
 	if out := sh.ok("host list app:base -o name"); out != "" {
 		t.Errorf("the directory has installed the application by hand on %q", out)
 	}

@@ -4,17 +4,15 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // session holds the state of one invocation of a client command. It is unrelated to login sessions and SSH sessions.
@@ -28,7 +26,12 @@ type session struct {
 	http    *http.Client        // nil means the client's default
 	rollout *client.Rollout     // changes that this command caused
 
-	expected *expectation // what --wait checks besides these changes; may be nil
+	verb  string                       // what the command does, such as "create"
+	org   string                       // caches the result of organization
+	hosts map[string]model.HostSummary // caches the results of lookUpHost
+
+	isWaiting bool         // the command waits for the work that it starts or shows
+	expected  *expectation // what the wait checks besides these changes; may be nil
 
 	revisions createdRevisions
 	release   *release // nil unless the command has applied a site, promoted or reverted
@@ -39,12 +42,16 @@ type session struct {
 }
 
 func newSession(cmd *cobra.Command, args []string, env func(string) string) *session {
-	s := &session{cmd: cmd, args: args, env: env, ctx: cmd.Context()}
+	s := &session{cmd: cmd, args: args, env: env, ctx: cmd.Context(), hosts: map[string]model.HostSummary{}}
 	if s.ctx == nil {
 		s.ctx = context.Background()
 	}
 
 	s.printer = printer{cmd.OutOrStdout(), s.peek("output")}
+	if s.peek("debug") == "true" {
+		s.http = debugClient(cmd.ErrOrStderr())
+	}
+
 	return s
 }
 
@@ -79,155 +86,21 @@ func (s *session) value(flag string) string {
 	return s.env("MUSTER_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_")))
 }
 
-// note prints a message for people to standard error.
+// note prints a message for people to standard error. With --quiet, it prints only warnings.
 func (s *session) note(format string, args ...any) {
-	_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), fmt.Sprintf(format, args...)) // an error cannot be reported
+	text := fmt.Sprintf(format, args...)
+	if s.peek("quiet") != "true" || strings.HasPrefix(text, "warning:") {
+		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), text) // an error cannot be reported
+	}
 }
 
-const (
-	defaultAPI   = "http://localhost:8000/api"
-	writeTimeout = 15 * time.Second // how long to retry without a leader; the server applies a request only once
-)
-
-// nodes returns the API roots to try in order; "" stands for the login's server.
-func (s *session) nodes() []string {
-	given := s.list("server")
-	if len(given) == 0 && s.text("api") == "" {
-		given = strings.Split(s.env("MUSTER_SERVERS"), ",")
+// statusLine returns the line that shows progress on a terminal.
+func (s *session) statusLine() statusLine {
+	if s.peek("quiet") == "true" {
+		return newStatusLine(io.Discard)
 	}
 
-	var all []string
-	for _, node := range given {
-		node = strings.TrimSpace(node)
-		if node != "" {
-			all = append(all, rootOf(node))
-		}
-	}
-
-	if len(all) == 0 {
-		all = []string{s.value("api")}
-	}
-
-	return all
-}
-
-// rootOf returns the API root of a node, given as host, host:port or URL.
-func rootOf(node string) string {
-	if strings.Contains(node, "://") {
-		return node
-	}
-
-	if _, _, err := net.SplitHostPort(node); err != nil {
-		node = net.JoinHostPort(strings.Trim(node, "[]"), "8000")
-	}
-
-	return "http://" + node + "/api"
-}
-
-// connect returns a client for the first node that accepts connections.
-func (s *session) connect() (*client.Client, error) {
-	nodes := s.nodes()
-	for _, root := range nodes[:len(nodes)-1] {
-		if isListening(root) {
-			return s.clientOf(root)
-		}
-	}
-
-	return s.clientOf(nodes[len(nodes)-1])
-}
-
-func isListening(root string) bool {
-	u, err := url.Parse(root)
-	if err != nil {
-		return true // the client reports the error
-	}
-
-	addr := u.Host
-	if u.Port() == "" {
-		addr = net.JoinHostPort(u.Hostname(), u.Scheme)
-	}
-
-	conn, err := net.DialTimeout("tcp", addr, 3*time.Second)
-	if err != nil {
-		return false
-	}
-
-	_ = conn.Close()
-	return true
-}
-
-// clientOf returns a client for the API at apiRoot, or for the stored login's server if that is "". It authenticates
-// with an API key if there is one, else with a user and a password file, else with the stored login. The client adds
-// the command's dry run, plan and wave options to its requests.
-func (s *session) clientOf(apiRoot string) (*client.Client, error) {
-	query, err := s.writeParameters()
-	if err != nil {
-		return nil, err
-	}
-
-	cfg := client.Config{
-		URL:       apiRoot,
-		User:      s.value("user"),
-		RetryFor:  writeTimeout,
-		DryRun:    s.peek("dry-run") == "true",
-		Waves:     query,
-		Warn:      s.noteWarnings,
-		Revision:  s.revisions.add,
-		AwaitedBy: s.revisions.addAwaiting,
-		HTTP:      s.http,
-	}
-
-	cfg.Plan = s.peek("plan")
-	appKeyFile := s.value("appkey-file")
-	passwordFile := ""
-	if cfg.User != "" { // with a login, only some commands need the password
-		passwordFile = s.value("password-file")
-	}
-
-	switch given := s.cmd.Flags().Changed; {
-	case appKeyFile != "" && (given("user") || given("password-file")):
-		return nil, usagef("an API key is used instead of a user: omit --user and --password-file, " +
-			"or --appkey-file and MUSTER_APPKEY_FILE")
-	case appKeyFile != "":
-		cfg.AppKey, err = readSecret(appKeyFile)
-	case cfg.User != "" && passwordFile == "":
-		return nil, usagef("specify the password of %s in a file: MUSTER_PASSWORD_FILE or --password-file", cfg.User)
-	case cfg.User != "":
-		cfg.Password, err = readSecret(passwordFile)
-	default:
-		var stored login
-		if stored, err = s.loginAt(apiRoot); err == nil && stored.Token == "" {
-			return nil, usagef(
-				"no credentials: log in with muster login, or set MUSTER_USER and MUSTER_PASSWORD_FILE, or MUSTER_APPKEY_FILE")
-		}
-
-		cfg.URL = stored.Server
-		cfg.JWT = stored.Token
-		if !s.isCompletion {
-			cfg.Reauthenticate = func(ctx context.Context, jwt string) (string, error) {
-				return s.reauthenticate(ctx, stored.Server, jwt)
-			}
-		}
-	}
-
-	if err != nil {
-		return nil, err
-	}
-
-	return newClient(cfg)
-}
-
-func newClient(cfg client.Config) (*client.Client, error) {
-	if cfg.URL == "" {
-		cfg.URL = defaultAPI
-	}
-
-	cl, err := client.New(cfg)
-	if err != nil {
-		return nil, usageError(err)
-	}
-
-	return cl, nil
+	return newStatusLine(s.cmd.ErrOrStderr())
 }
 
 // readInput reads a file, or standard input for "-".

@@ -27,12 +27,12 @@ func TestSettingValueFromStandardInput(t *testing.T) {
 		root.SetIn(strings.NewReader(c.in))
 		root.SetOut(&out)
 		root.SetErr(&out)
-		root.SetArgs(strings.Fields("setting set key - -E Dev " + c.flag))
+		root.SetArgs(strings.Fields("setting set key - --env Dev " + c.flag + " --detach"))
 		if err := root.ExecuteContext(t.Context()); exitStatus(err) != c.code {
 			t.Errorf("%.40q: %v\n%s", c.in, err, &out)
 		}
 
-		if got := strings.TrimSuffix(sh.ok("setting show key -E Dev -o jsonpath=$.value"), "\n"); got != c.want {
+		if got := strings.TrimSuffix(sh.ok("setting show key --env Dev -o jsonpath=$.value"), "\n"); got != c.want {
 			t.Errorf("%.40q is stored as %.40q, want %q", c.in, got, c.want)
 		}
 	}

@@ -10,51 +10,51 @@ import (
 func TestRefusedInstallationNamesTheCommandThatSharesItsSecret(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
-	e.typing("sk_live", "setting set stripe_key --secret --no-environment")
-	e.ok("application create -f " + e.file("billing.yaml",
+	e.typing("sk_live", "secret set stripe_key --detach")
+	e.ok("app create -f " + e.file("billing.yaml",
 		"format: 2\nname: billing\nfiles: [{name: key, path: /key, content: \"${stripe_key}\"}]\n"))
-	e.ok("environment isolate Dev")
-	e.expect("host install Dev/h00 billing", exitNotAllowed, "muster setting share stripe_key --with Dev")
+	e.ok("env edit Dev --isolated")
+	e.expect("app install billing Dev/h00 --detach", exitNotAllowed, "muster secret share stripe_key --with Dev")
 
 	e.env["MUSTER_ENVIRONMENT"] = "Dev" // it must not choose the secret
-	e.ok("setting share stripe_key --with Dev")
-	if plan := e.ok("host install h00 billing --dry-run"); !strings.Contains(plan, "New secrets: h00 receives acme/stripe_key") {
+	e.ok("secret share stripe_key --with Dev")
+	if plan := e.ok("app install billing h00 --dry-run"); !strings.Contains(plan, "New secrets: h00 receives acme/stripe_key") {
 		t.Errorf("the plan is %s", plan)
 	}
 
-	e.ok("host install h00 billing")
+	e.ok("app install billing h00 --detach")
 	site.Settle()
 	site.ExpectFiles("h00", "sk_live")
 
-	e.ok("setting unshare stripe_key --with Dev")
-	e.expect("host install h01 billing", exitNotAllowed, "is not shared with Dev")
-	e.ok("environment unisolate Dev")
-	e.ok("host install h01 billing")
+	e.ok("secret share stripe_key --revoke --with Dev")
+	e.expect("app install billing h01 --detach", exitNotAllowed, "is not shared with Dev")
+	e.ok("env edit Dev --isolated=false")
+	e.ok("app install billing h01 --detach")
 }
 
 func TestShareNamesASecretAtEveryLevel(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).fill().fillLists()
-	sh.ok("environment create Test")
+	sh.ok("env create Test")
 	for level, path := range map[string]string{
-		"-E Dev":                            "environments/Dev",
+		"--env Dev":                         "environments/Dev",
 		"--role s":                          "roles/s",
 		"--hostgroup G":                     "hostgroups/G",
 		"--platform cloud":                  "platforms/cloud",
 		"--host Dev/web2":                   "environments/Dev/hosts/web2",
-		"--host Dev/web2 --application web": "environments/Dev/hosts/web2/applications/web",
+		"--host Dev/web2 --app web":         "environments/Dev/hosts/web2/applications/web",
 		"--host Dev/web2 --distribution os": "environments/Dev/hosts/web2/distribution",
 	} {
-		sh.ok("setting set pin --generate " + level)
-		sh.ok("setting share pin --with Test " + level)
-		if got := sh.ok("setting shares"); !strings.Contains(got, path+"/settings/pin") {
+		sh.ok("secret set pin --generate " + level + " --detach")
+		sh.ok("secret share pin --with Test " + level)
+		if got := sh.ok("secret list --shared"); !strings.Contains(got, path+"/settings/pin") {
 			t.Errorf("%s: the shares are %s", level, got)
 		}
 	}
 
-	sh.ok("setting share word --application web --with Test")
-	sh.expect("setting share missing --with Test", exitFailed, "not found")
-	sh.expect("setting share pin -E Dev", exitUsage, "pass --with")
+	sh.ok("secret share word --app web --with Test")
+	sh.expect("secret share missing --with Test", exitFailed, "not found")
+	sh.expect("secret share pin --env Dev", exitUsage, "pass --with")
 }
 
 func TestPlanNamesTheHostsThatGainASecret(t *testing.T) {

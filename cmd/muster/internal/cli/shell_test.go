@@ -78,10 +78,10 @@ func newShellWith(t *testing.T, agents api.Agents, configure ...func(cfg *api.Co
 	}
 
 	sh.env = map[string]string{
-		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_SERVER":        server.URL + "/api",
 		"MUSTER_USER":          "admin",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "correct horse\n"),
-		"MUSTER_ORGANIZATION":  "acme",
+		"MUSTER_ORG":           "acme",
 	}
 
 	return sh
@@ -110,8 +110,7 @@ func (sh *shell) runArgs(args ...string) (stdout, stderr string, code int) {
 	var out, errs bytes.Buffer
 	root.SetOut(&out)
 	root.SetErr(&errs)
-	root.SetArgs(args)
-	err := root.ExecuteContext(sh.t.Context())
+	err := run(sh.t.Context(), root, args)
 	if err != nil && !errors.Is(err, errDifferences) {
 		fmt.Fprintln(&errs, err)
 	}
@@ -132,15 +131,15 @@ func (sh *shell) ok(line string) string {
 
 // seed creates an organization with an enrolled host.
 func (sh *shell) seed() *shell {
-	sh.ok("organization create acme")
-	sh.ok("environment create Dev --description x")
-	sh.ok("application create -f " + sh.file("web.yaml", `
+	sh.ok("org create acme")
+	sh.ok("env create Dev --description x")
+	sh.ok("app create -f " + sh.file("web.yaml", `
 name: web
 files: [{name: motd, path: /etc/motd, owner: root, group: root, mode: "644", template: {name: motd}}]
 services: [{name: nginx, enabled: true}]
 handlers: [{name: again, on: [greeting], do: [{action: update, resource: "file://motd"}]}]
 `))
-	sh.ok("file upload motd " + sh.file("motd.ftl", "hello ${greeting!}\n") + " --application web")
+	sh.ok("app edit web --upload motd=" + sh.file("motd.ftl", "hello ${greeting!}\n") + " --detach")
 	err := sh.db.Update(sh.t.Context(), func(tx *state.Tx) error {
 		o, err := lookup.OrganizationByName(tx, "acme")
 		if err != nil {

@@ -57,7 +57,7 @@ func (sh *shell) writeSite(more ...string) exported {
 func shop(t *testing.T, hosts int, more ...string) (exported, *rulestest.Site) {
 	t.Helper()
 	e := newShell(t).writeSite(append([]string{"muster.yaml", strings.Split(shopFile, "hosts:")[0]}, more...)...)
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	world := &rulestest.World{T: t, DB: e.db}
 	world.Org, world.Env = e.ids()
 	return e, world.EnrollHosts(hosts)
@@ -66,7 +66,7 @@ func shop(t *testing.T, hosts int, more ...string) (exported, *rulestest.Site) {
 // unchanged checks that the site has no differences, and that applying it writes nothing.
 func (e exported) unchanged() {
 	e.t.Helper()
-	if got := e.ok("diff "+e.folder) + e.ok("apply --prune -f "+e.folder); got != "" {
+	if got := e.ok("plan "+e.folder) + e.ok("apply "+e.folder+" --prune --detach"); got != "" {
 		e.t.Errorf("the site differs: %s", got)
 	}
 }
@@ -80,13 +80,13 @@ func TestSiteIsOneRolloutWithOneChangePerHost(t *testing.T) {
 		e.edit("muster.yaml", "hello", "hi")
 		e.edit("muster.yaml", "port: 80", "port: 81")
 		e.edit("applications/web.yaml", "v1", "v2")
-		if got := e.ok("apply --dry-run -f " + e.folder); strings.Count(got, "+hi v2 81") != 1 ||
+		if got := e.ok("apply " + e.folder + " --dry-run"); strings.Count(got, "+hi v2 81") != 1 ||
 			!strings.Contains(got, "+ application extra") {
 			t.Errorf("the plan: %s", got)
 		}
 
 		rollouts := len(state.Keys[model.RolloutRow](e.db.Local(), model.ObjectsOf(site.Org)))
-		e.ok("apply -f " + e.folder)
+		e.ok("apply " + e.folder + " --detach")
 		site.Settle()
 		site.ExpectWaves(hosts)
 		site.ExpectFiles("h01", "hi v2 81")
@@ -95,7 +95,7 @@ func TestSiteIsOneRolloutWithOneChangePerHost(t *testing.T) {
 			t.Errorf("%d hosts: %d rollouts", hosts, got-rollouts)
 		}
 
-		if got := e.ok("change list --all --host Dev/h00 -o name"); got != "0\n1\n" {
+		if got := e.ok("rollout list --host Dev/h00 -o name"); got != "0\n1\n" {
 			t.Errorf("%d hosts: h00 has the changes %q", hosts, got)
 		}
 	}
@@ -111,22 +111,22 @@ func TestSecondApplyOfASiteWritesNothingAndAnEditShowsInDiff(t *testing.T) {
 	}
 
 	for _, line := range []string{
-		"setting set greeting edited",
-		"environment update Dev --drift enforce",
-		"file update motd --application web --owner nobody",
-		"parameter create more --key more --application web",
+		"setting set greeting edited --detach",
+		"env edit Dev --drift enforce",
+		"api PUT organizations/{org}/applications/web/files/motd --field owner=nobody",
+		"api POST organizations/{org}/applications/web/parameters --field name=more --field key=more",
 	} {
 		e.ok(line)
-		e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
-		e.ok("apply -f " + e.folder)
+		e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "")
+		e.ok("apply " + e.folder + " --detach")
 		e.unchanged()
 	}
 
-	e.ok("setting set greeting nearer -E Dev") // no apply removes it
-	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences,
+	e.ok("setting set greeting nearer --env Dev --detach") // no apply removes it
+	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences,
 		"settings/greeting of environment Dev is not in the site")
 	e.edit("applications/web.yaml", "v1", "```")
-	if got := e.ok("diff -o markdown " + e.folder); !strings.Contains(got, "````text\n~ application web") ||
+	if got := e.ok("plan -o markdown " + e.folder); !strings.Contains(got, "````text\n~ application web") ||
 		!strings.Contains(got, "### Hosts") || !strings.Contains(got, "Dev/h00") {
 		t.Error(got)
 	}
@@ -141,16 +141,16 @@ func TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected(t *testing.T) {
 	for _, port := range []string{"81", "82"} { // an edit that is not a correction stops there, too
 		e.writeSite("muster.yaml", strings.Replace(strings.Split(shopFile, "hosts:")[0], "80", port, 1),
 			"applications/web.yaml", strings.Replace(webFile, "v1", "broken", 1))
-		e.ok("apply --canary h00 -f " + e.folder)
+		e.ok("apply " + e.folder + " --canary h00 --detach")
 		site.Settle()
-		e.expect("apply --wait -f "+e.folder, exitTasksFailed, "the canary failed")
+		e.expect("apply "+e.folder, exitTasksFailed, "the canary failed")
 		site.ExpectFiles("h01")
 	}
 
 	e.edit("applications/web.yaml", "broken", "v2")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
-	e.ok("apply --wait -f " + e.folder)
+	e.ok("apply " + e.folder)
 	site.ExpectFiles("h01", "hello v2 82")
 }
 
@@ -158,14 +158,14 @@ func TestSiteIsPacedByTheWavesOfEachEnvironment(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 6)
 	e.edit("muster.yaml", "  Dev:\n", "  Test: {}\n  Dev:\n    waves: {batch: 50%, maxFailures: 2}\n")
-	e.ok("apply -f " + e.folder)
-	e.ok("host move Dev/h04 Test")
-	e.ok("host move Dev/h05 Test")
+	e.ok("apply " + e.folder + " --detach")
+	e.ok("host move Dev/h04 Test --detach")
+	e.ok("host move Dev/h05 Test --detach")
 	site.Settle()
 	site.TakeWaves()
 	site.Failing = []string{"h00"}
 	e.edit("muster.yaml", "hello", "hi")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 	site.ExpectWaves(4, 2)
 	e.unchanged()
@@ -231,29 +231,29 @@ func TestPruneDeletesOnlyWhatTheSiteOwns(t *testing.T) {
 			"  word: !env WORD\n  key: !file ../key\nenvironments:\n  Old:\n  Used:\n", 1)+
 			"    settings: {own: 1}\n  Old/spare:\n")
 	e.file("key", "planted\n")
-	if got := e.ok("diff "+e.folder) + e.ok("diff -o markdown "+e.folder) + e.ok("apply -o json -f "+e.folder) +
-		e.ok("setting list") + e.ok("log audit -o json"); strings.Contains(got, "planted") {
+	if got := e.ok("plan "+e.folder) + e.ok("plan -o markdown "+e.folder) + e.ok("apply "+e.folder+" -o json --detach") +
+		e.ok("setting list") + e.ok("audit list -o json"); strings.Contains(got, "planted") {
 		t.Errorf("a secret is shown: %s", got)
 	}
 
 	e.unchanged()
-	e.ok("application create manual")
-	e.ok("setting set manual 1")
-	e.ok("host create manual -E Used")
+	e.ok("app create manual")
+	e.ok("setting set manual 1 --detach")
+	e.ok("host create manual --env Used")
 	e.remove("applications/old.yaml")
 	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0])
 	e.refuses("", exitConflict, "environment Used is no longer in the site, but the site does not own host Used/manual")
 	e.edit("muster.yaml", "  Dev:\n", "  Used:\n  Dev:\n")
-	if got := e.ok("apply -f " + e.folder); got != "" {
+	if got := e.ok("apply " + e.folder + " --detach"); got != "" {
 		t.Errorf("without --prune: %s", got)
 	}
 
-	e.expect("apply --prune --dry-run -f "+e.folder, exitDone, "This deletes secrets: settings/")
-	e.expect("apply --prune --yes -f "+e.folder, exitDone,
+	e.expect("apply "+e.folder+" --prune --dry-run", exitDone, "This deletes secrets: settings/")
+	e.expect("apply "+e.folder+" --prune --yes --detach", exitDone,
 		"host Dev/h00 is no longer in the site, but is not pruned: host Dev/h00 has a machine")
-	got := strings.Fields(e.ok("application list -o name") + e.ok("environment list -o name") +
+	got := strings.Fields(e.ok("app list -o name") + e.ok("env list -o name") +
 		e.ok("setting list -o name") + e.ok("setting list --host Dev/h00 -o name") +
-		e.ok("host application list Dev/h00 -o name"))
+		e.ok("app list --host Dev/h00 -o name"))
 	if want := "[manual web Dev Used greeting manual]"; fmt.Sprint(got) != want {
 		t.Errorf("left are %v, want %s", got, want)
 	}
@@ -264,21 +264,22 @@ func TestPruneDeletesOnlyWhatTheSiteOwns(t *testing.T) {
 func TestExportedSiteHasEveryTypeAndDoesNotDiffer(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).fill()
-	sh.ok("application create -f " + sh.file("two.yaml", "name: two\n"+webFile))
-	sh.ok("setting create linked -f " + sh.file("link.yaml", "link: organizations/acme/settings/domain") + " -E Dev")
-	sh.ok("setting create odd -f " +
-		sh.file("odd.json", `{"value": [" a\n\tb\n", "0644", "true", "", null, "x \n\n", {"<<": 1.50}]}`))
+	sh.ok("app create -f " + sh.file("two.yaml", "name: two\n"+webFile))
+	sh.ok("setting set linked -f " + sh.file("link.yaml", "link: organizations/acme/settings/domain") +
+		" --env Dev --detach")
+	sh.ok("setting set odd -f " +
+		sh.file("odd.json", `{"value": [" a\n\tb\n", "0644", "true", "", null, "x \n\n", {"<<": 1.50}]}`) + " --detach")
 	e := exported{sh, filepath.Join(sh.dir, "site")}
-	e.expect("export --site "+e.folder, exitDone, "secret omitted: environments/Dev settings/word")
+	e.expect("export "+e.folder, exitDone, "secret omitted: environments/Dev settings/word")
 	e.unchanged()
-	e.ok("apply -O copy -f " + e.folder)
-	e.expect("diff -O copy --detailed-exitcode "+e.folder, exitDone, "")
-	if got := e.ok("setting list -O copy --host Dev/web2 --platform cloud -o name") +
-		e.ok("file download motd - --application web -O copy"); got != "size\nhello ${greeting!}\n" {
+	e.ok("apply " + e.folder + " --org copy --detach")
+	e.expect("plan --org copy --detailed-exitcode "+e.folder, exitDone, "")
+	if got := e.ok("setting list --org copy --host Dev/web2 --platform cloud -o name") +
+		e.ok("app show web --download motd --org copy"); got != "size\nhello ${greeting!}\n" {
 		t.Error(got)
 	}
 
-	e.expect("export --force "+e.folder, exitUsage, "never rewrites")
+	e.expect("comodit export --force "+e.folder, exitUsage, "never rewrites")
 }
 
 func TestRolesOfASiteGiveEachHostOneChange(t *testing.T) {
@@ -290,11 +291,11 @@ func TestRolesOfASiteGiveEachHostOneChange(t *testing.T) {
 			"roles.yaml", "a: {hosts: '*', applications: [extra]}\nb: {hosts: '*', applications: [web], settings: {size: "+
 				"1, greeting: role}}\n")
 		e.edit("applications/web.yaml", "v1", "v2")
-		e.ok("apply -f " + e.folder)
+		e.ok("apply " + e.folder + " --detach")
 		site.Settle()
 		site.ExpectWaves(hosts)
 		site.ExpectSync("h01", model.InSync)
-		if got := e.ok("change show 1 --host Dev/h01 -o json"); !strings.Contains(got, "/x") ||
+		if got := e.ok("rollout show 1 --host Dev/h01 -o json"); !strings.Contains(got, "/x") ||
 			!strings.Contains(got, "/etc/motd") || strings.Contains(got, "ERROR") {
 			t.Errorf("%d hosts: %s", hosts, got)
 		}
@@ -305,15 +306,15 @@ func TestRolesOfASiteGiveEachHostOneChange(t *testing.T) {
 
 		e.unchanged()
 		e.edit("muster.yaml", "[web]", "{extra: {settings: {size: 2}}}")
-		e.ok("apply -f " + e.folder)
+		e.ok("apply " + e.folder + " --detach")
 		e.edit("muster.yaml", "{extra: {settings: {size: 2}}}", "[]")
-		e.ok("apply --prune -f " + e.folder) // the role still gives it
+		e.ok("apply " + e.folder + " --prune --detach") // the role still gives it
 		e.unchanged()
 		e.remove("roles.yaml")
 		e.remove("applications/extra.yaml")
-		e.ok("apply --prune -f " + e.folder)
+		e.ok("apply " + e.folder + " --prune --detach")
 		site.Settle()
-		e.ok("apply --wait -f " + e.folder)
+		e.ok("apply " + e.folder)
 		e.unchanged()
 	}
 }
@@ -323,31 +324,31 @@ func TestWaitFailsForAHostThatOnlyARoleOfTheSiteConcerns(t *testing.T) {
 	e, site := shop(t, 1)
 	e.writeSite("muster.yaml", "site: other\norganization: acme\nroles: {all: {hosts: '*', settings: {greeting: broken}}}")
 	e.remove("applications/web.yaml")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
-	e.expect("apply --wait -f "+e.folder, exitTasksFailed, "Dev/h00 is failed")
+	e.expect("apply "+e.folder, exitTasksFailed, "Dev/h00 is failed")
 }
 
 func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	e := exported{sh, filepath.Join(sh.dir, "new")}
-	e.ok("init -O other " + e.folder)
+	e.ok("init --org other " + e.folder)
 	e.edit("muster.yaml", `organization: "other"`, "organization: acme")
 	e.expect("init "+e.folder, exitConflict, "exists already")
 	e.expect("validate "+e.folder, exitDone, "site new is valid")
-	e.ok("host label Dev/web1 role=example")
-	if got := e.ok("apply --dry-run -f " + e.folder); !strings.Contains(got, "+Welcome to web1.") {
+	e.ok("host label Dev/web1 role=example --detach")
+	if got := e.ok("apply " + e.folder + " --dry-run"); !strings.Contains(got, "+Welcome to web1.") {
 		t.Error(got)
 	}
 
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.unchanged()
 
 	// An apply may write into the directory, so use a copy.
 	e = exported{sh, filepath.Join("..", "..", "..", "..", "examples", "shop")}.copyTo("shop")
-	e.ok("apply -O shop -f " + e.folder)
-	e.ok("diff -O shop --detailed-exitcode " + e.folder)
+	e.ok("apply " + e.folder + " --org shop --detach")
+	e.ok("plan --org shop --detailed-exitcode " + e.folder)
 }
 
 func TestSiteSetsRenamesAndClearsAfter(t *testing.T) {
@@ -359,20 +360,20 @@ func TestSiteSetsRenamesAndClearsAfter(t *testing.T) {
 			e.edit("muster.yaml", edits[i], edits[i+1])
 		}
 
-		e.ok("apply -O acme --wait -f " + e.folder)
-		e.ok("diff -O acme --detailed-exitcode " + e.folder)
+		e.ok("apply " + e.folder + " --org acme")
+		e.ok("plan --org acme --detailed-exitcode " + e.folder)
 	}
 
 	apply()
-	e.prints("host role list -O acme", exitDone, "AFTER", "db")
-	e.expect("host role update db -O acme --after web", exitFailed, "db after web after db")
+	e.prints("role list --org acme", exitDone, "AFTER", "db")
+	e.expect("role edit db --org acme --after web --detach", exitFailed, "db after web after db")
 
 	apply("\n  db:\n", "\n  sql:\n    renamedFrom: db\n", "after: [db]", "after: [sql]",
 		"role:db env:Staging", "role:sql env:Staging", "role:db env:Prod", "role:sql env:Prod")
-	e.prints("host role show web -O acme -o json", exitDone, `"sql"`)
+	e.prints("role show web --org acme -o json", exitDone, `"sql"`)
 
 	apply("    after: [sql]\n", "")
-	if got := e.ok("host role show web -O acme -o json"); strings.Contains(got, `"after"`) {
+	if got := e.ok("role show web --org acme -o json"); strings.Contains(got, `"after"`) {
 		t.Errorf("the role is %s, want it without after", got)
 	}
 }

@@ -47,7 +47,7 @@ func shopInGit(t *testing.T) (own, clone exported) {
 	own, _ = shop(t, 0)
 	own.git("init", "-b", "main")
 	own.commit("Add the site")
-	own.ok("apply -f " + own.folder)
+	own.ok("apply " + own.folder + " --detach")
 
 	clone = exported{own.shell, filepath.Join(own.dir, "clone")}
 	own.git("clone", ".", clone.folder)
@@ -85,13 +85,13 @@ func TestApplyRecordsCommitAuthorAndMessage(t *testing.T) {
 	e, _ := shopInGit(t)
 	e.edit("muster.yaml", "hello", "hi")
 	want := model.SiteSource{Commit: e.commit("Shorten the greeting"), Author: "alice", Message: "Shorten the greeting"}
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	if got := e.lastApply(); got.SiteSource != want || got.Actor != "admin" {
 		t.Errorf("the last apply is %+v, want %+v", got, want)
 	}
 
 	e.edit("muster.yaml", "port: 80", "port: 81")
-	e.expect("apply --message urgent -f "+e.folder, exitDone,
+	e.expect("apply "+e.folder+" --message urgent --detach", exitDone,
 		"the site has changes that are not in commit "+want.Commit[:7])
 	want.Dirty = true
 	want.Message = "urgent"
@@ -109,25 +109,25 @@ func TestApplyRefusesCheckoutWithoutLastAppliedCommit(t *testing.T) {
 	e, colleague := shopInGit(t)
 	colleague.edit("muster.yaml", "hello", "hotfix")
 	hotfix := colleague.commit("Fix the greeting")
-	e.ok("apply -f " + colleague.folder)
+	e.ok("apply " + colleague.folder + " --detach")
 
 	e.edit("applications/web.yaml", "v1", "v2")
 	e.commit("Edit the template")
 	e.refuses("", exitConflict, "from commit "+hotfix[:7]+" (Fix the greeting), which this checkout does not contain")
-	e.expect("diff "+e.folder, exitDone, "muster apply would be refused")
-	e.expect("diff -o markdown "+e.folder, exitConflict, "does not contain")
+	e.expect("diff "+e.folder, exitDone, "muster apply would be refused --detach")
+	e.expect("plan -o markdown "+e.folder, exitConflict, "does not contain")
 
 	// Having fetched the commit is not enough.
 	e.git("fetch", colleague.folder, "main")
 	e.refuses("", exitConflict, "fetch that commit and merge it")
 	e.git("merge", "FETCH_HEAD")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.expectGreeting("hotfix")
 
 	// Neither is having applied it from this directory.
 	e.git("switch", "--detach", "HEAD^")
 	e.refuses(" --base other", exitConflict, "pass --base "+e.lastApply().ID)
-	e.ok("apply --base " + e.lastApply().ID + " -f " + e.folder)
+	e.ok("apply " + e.folder + " --base " + e.lastApply().ID + " --detach")
 	e.expectGreeting("hello")
 }
 
@@ -135,10 +135,10 @@ func TestApplyAcceptsRewrittenCommitWithSameContent(t *testing.T) {
 	t.Parallel()
 	e, _ := shopInGit(t)
 	e.git("commit", "--amend", "-m", "Add the shop")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.edit("muster.yaml", "hello", "hi")
 	e.commit("Shorten the greeting")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.expectGreeting("hi")
 }
 
@@ -146,15 +146,15 @@ func TestApplyRefusesToUndoUncommittedChangesOfAnotherCheckout(t *testing.T) {
 	t.Parallel()
 	e, colleague := shopInGit(t)
 	colleague.edit("muster.yaml", "hello", "hotfix")
-	e.ok("apply -f " + colleague.folder)
+	e.ok("apply " + colleague.folder + " --detach")
 	e.refuses("", exitConflict, "with uncommitted changes")
 
 	colleague.edit("muster.yaml", "hotfix", "final")
 	colleague.commit("Fix the greeting")
-	e.ok("apply -f " + colleague.folder)
+	e.ok("apply " + colleague.folder + " --detach")
 	e.git("pull", colleague.folder, "main")
 	e.edit("muster.yaml", "final", "later")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.expectGreeting("later")
 }
 
@@ -163,14 +163,14 @@ func TestApplyRefusesOldCopyOutsideGit(t *testing.T) {
 	e, _ := shop(t, 0)
 	colleague := e.copyTo("copy")
 	colleague.edit("muster.yaml", "hello", "hotfix")
-	e.ok("apply -f " + colleague.folder)
+	e.ok("apply " + colleague.folder + " --detach")
 	e.refuses("", exitConflict, "from another directory")
 
 	// An apply without differences shows that the directory has caught up.
 	e.edit("muster.yaml", "hello", "hotfix")
 	e.unchanged()
 	e.edit("muster.yaml", "hotfix", "later")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.expectGreeting("later")
 }
 
@@ -184,7 +184,7 @@ func TestExactlyOneOfTwoConcurrentAppliesSucceeds(t *testing.T) {
 	var codes [2]int
 	var wg sync.WaitGroup
 	for i, dir := range []string{e.folder, other.folder} {
-		wg.Go(func() { _, _, codes[i] = e.run("apply -f " + dir) })
+		wg.Go(func() { _, _, codes[i] = e.run("apply " + dir + " --detach") })
 	}
 
 	wg.Wait()
@@ -198,7 +198,7 @@ func TestRevisionOfApplyNamesItsCommit(t *testing.T) {
 	e, _ := shopInGit(t)
 	e.edit("muster.yaml", "hello", "hi")
 	want := model.RevisionSource{Site: "shop", Commit: e.commit("Shorten it"), Author: "alice", Message: "Shorten it"}
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	org, _ := e.ids()
 	revisions := state.List[model.RevisionRow](e.db.Local(), model.ObjectsOf(org))
 	if !slices.ContainsFunc(revisions, func(row *model.RevisionRow) bool { return row.Source == want }) {
@@ -211,15 +211,15 @@ func TestApplyRestoresCanceledRevisionOnlyWithOverride(t *testing.T) {
 	e, site := shop(t, 3)
 	site.Failing = []string{"h00"}
 	e.edit("muster.yaml", "hello", "bad")
-	e.expectWhile(site.Settle, "apply --wait --canary h00 -f "+e.folder, exitTasksFailed, "the canary failed")
+	e.expectWhile(site.Settle, "apply "+e.folder+" --canary h00", exitTasksFailed, "the canary failed")
 	e.ok("rollout cancel")
 	site.Settle()
-	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
+	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "")
 	e.refuses("", exitConflict, "which was canceled")
 
-	_, errs, _ := e.run("apply -f " + e.folder)
+	_, errs, _ := e.run("apply " + e.folder + " --detach")
 	override := regexp.MustCompile(`--override \d+`).FindString(errs)
 	e.refuses(" --override 999", exitConflict, override)
-	e.expectWhile(site.Settle, "apply --wait "+override+" -f "+e.folder, exitTasksFailed, "Dev/h00")
+	e.expectWhile(site.Settle, "apply "+e.folder+" "+override, exitTasksFailed, "Dev/h00")
 	site.ExpectFiles("h01")
 }

@@ -28,35 +28,35 @@ func (sh *shell) expectNames(line string, want ...string) {
 func TestSiteOwnsWhatItDeclaresWhoeverCreatedIt(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0)
-	e.ok("host role create old -q label.a:b")
-	e.ok("setting set extra 1")
+	e.ok("role create old -l label.a:b --detach")
+	e.ok("setting set extra 1 --detach")
 	e.writeSite("roles.yaml", "old: {hosts: 'label.a:b'}", "muster.yaml",
 		strings.Replace(strings.Split(shopFile, "hosts:")[0], "  greeting", "  extra: 1\n  greeting", 1))
 	e.unchanged()
 
 	e.remove("roles.yaml")
 	e.edit("muster.yaml", "  extra: 1\n", "")
-	e.ok("apply --prune -f " + e.folder)
-	e.expectNames("host role list")
+	e.ok("apply " + e.folder + " --prune --detach")
+	e.expectNames("role list")
 	e.expectNames("setting list", "greeting")
 }
 
 func TestFirstApplyOfExportedSitePrunesWhatWasRemovedFromIt(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.ok("host role create old -q label.a:b")
-	sh.ok("setting create word" + sh.secretFile())
+	sh.ok("role create old -l label.a:b --detach")
+	sh.ok("setting set word" + sh.secretFile() + " --detach")
 	e := exported{sh, filepath.Join(sh.dir, "site")}
-	e.ok("export --site " + e.folder)
-	e.ok("host role create later -q label.a:b")
+	e.ok("export " + e.folder)
+	e.ok("role create later -l label.a:b --detach")
 	e.edit("muster.yaml", "roles:\n  old:\n    hosts: label.a:b\n", "")
-	if got := e.ok("diff " + e.folder); got != "- role old\n" {
+	if got := e.ok("plan " + e.folder); got != "- role old\n" {
 		t.Errorf("the differences are %q", got)
 	}
 
-	e.ok("apply -f " + e.folder)
-	e.ok("apply --prune -f " + e.folder)
-	e.expectNames("host role list", "later")
+	e.ok("apply " + e.folder + " --detach")
+	e.ok("apply " + e.folder + " --prune --detach")
+	e.expectNames("role list", "later")
 	e.expectNames("setting list", "word")
 }
 
@@ -66,13 +66,13 @@ func TestSecondSiteNeedsTakeOver(t *testing.T) {
 	e, _ := shop(t, 0, "roles.yaml", role)
 	second := e.secondSite("applications: {web: {}}\nroles: {" + role + "}\nsettings: {greeting: other}")
 	second.refuses("", exitConflict, "site shop owns settings/greeting, site shop owns roles/all;")
-	second.ok("apply --take-over -f " + second.folder)
+	second.ok("apply " + second.folder + " --take-over --detach")
 	e.refuses("", exitConflict, "site second owns")
 
 	e.remove("roles.yaml")
 	e.edit("muster.yaml", "settings:\n  greeting: hello\n", "")
 	e.unchanged()
-	e.expectNames("host role list", "all")
+	e.expectNames("role list", "all")
 	e.expectGreeting("other")
 }
 
@@ -81,30 +81,31 @@ func TestSiteMayNameObjectsOfAnotherSite(t *testing.T) {
 	e, _ := shop(t, 0)
 	e.edit("muster.yaml", "  Dev:\n", "  Dev:\n    drift: enforce\n")
 	e.edit("muster.yaml", "settings:\n", "library: [nginx]\nsettings:\n")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 
 	second := e.secondSite("library: [nginx]\napplications: {web: {}}\nenvironments: {Dev: {settings: {own: 1}}}")
-	second.ok("apply --prune -f " + second.folder)
+	second.ok("apply " + second.folder + " --prune --detach")
 	second.unchanged()
 	e.unchanged()
-	e.expect("diff --detailed-exitcode "+e.folder, exitDone, "")
-	e.expectNames("setting list -E Dev", "own", "port")
+	e.expect("plan --detailed-exitcode "+e.folder, exitDone, "")
+	e.expectNames("setting list --env Dev", "own", "port")
 }
 
 func TestManualEditOfWhatASiteOwnsWarns(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0, "roles.yaml", "all: {hosts: '*'}")
 	for line, path := range map[string]string{
-		"setting set greeting edited":                       "settings/greeting",
-		"setting delete port -E Dev":                        "environments/Dev/settings/port",
-		"environment update Dev --drift enforce --dry-run":  "environments/Dev",
-		"host role update all --description edited":         "roles/all",
-		"file update motd --application web --owner nobody": "applications/web",
+		"setting set greeting edited --detach":                                         "settings/greeting",
+		"setting delete port --env Dev --detach":                                       "environments/Dev/settings/port",
+		"env edit Dev --drift enforce --dry-run":                                       "environments/Dev",
+		"role edit all --description edited --detach":                                  "roles/all",
+		"api PUT organizations/{org}/applications/web/files/motd --field owner=nobody": "applications/web",
 	} {
 		e.expect(line, exitDone, "warning: site shop owns "+path+", and its next apply will undo this change")
 	}
 
-	for _, line := range []string{"setting set other 1", "setting set other 1 -E Dev", "apply -f " + e.folder} {
+	for _, line := range []string{"setting set other 1 --detach", "setting set other 1 --env Dev --detach",
+		"apply " + e.folder + " --detach"} {
 		if _, errs, code := e.run(line); code != exitDone || strings.Contains(errs, "site shop owns") {
 			t.Errorf("muster %s: exit %d, %s", line, code, errs)
 		}
@@ -119,7 +120,7 @@ func shopWithHosts(t *testing.T) exported {
 	e.edit("muster.yaml", "environments:", `hosts:
   Dev/h00: {labels: {rack: a}, settings: {own: 1}, applications: [web]}
 environments:`)
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	return e
 }
 
@@ -128,16 +129,17 @@ func TestEditOfASelectionWarnsAboutWhatASiteOwns(t *testing.T) {
 	e := shopWithHosts(t)
 	const host = "environments/Dev/hosts/h00"
 	for line, path := range map[string]string{
-		"setting set own 2":           host + "/settings/own",
+		"setting set own 2 --detach":  host + "/settings/own",
 		"setting set own 2 --dry-run": host + "/settings/own",
-		"setting delete own":          host + "/settings/own",
-		"host label rack=b":           host,
-		"host uninstall web":          host + "/applications/web",
+		"setting delete own --detach": host + "/settings/own",
+		"host label rack=b --detach":  host,
+		"app uninstall web --detach":  host + "/applications/web",
 	} {
-		e.expect(line+" -q env:Dev --yes", exitDone, "warning: site shop owns "+path+", and its next apply will undo")
+		e.expect(line+" -l env:Dev --yes", exitDone, "warning: site shop owns "+path+", and its next apply will undo")
 	}
 
-	for _, line := range []string{"setting set other 1 -q env:Dev --yes", "setting set own 2 -q name:h01 --yes"} {
+	for _, line := range []string{"setting set other 1 -l env:Dev --yes --detach",
+		"setting set own 2 -l name:h01 --yes --detach"} {
 		if _, errs, code := e.run(line); code != exitDone || strings.Contains(errs, "site shop owns") {
 			t.Errorf("muster %s: exit %d, %s", line, code, errs)
 		}
@@ -151,10 +153,10 @@ func TestEverythingThatASiteDeclaresNamesTheSite(t *testing.T) {
 webhooks: {chat: {method: GET, protocol: HTTPS, serverName: chat.example.org, authenticationMethod: NO_AUTH}}
 notifications: {mail: {channel: mail, value: '{"to": "ops@example.org"}'}}
 environments:`)
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	for _, line := range []string{
-		"organization show acme", "notification webhook list", "notification webhook show chat",
-		"notification list", "host application list Dev/h00",
+		"org show acme", "notification webhook list", "notification webhook show chat",
+		"notification list", "app list --host Dev/h00",
 	} {
 		if got := e.ok(line); !strings.Contains(got, "SITE") {
 			t.Errorf("muster %s:\n%s", line, got)
@@ -163,7 +165,7 @@ environments:`)
 
 	// The mark is not a part of the configuration.
 	e.unchanged()
-	e.ok("notification webhook update chat -f " + e.file("chat.json", `{"description": "edited", "site": "shop"}`))
+	e.ok("notification webhook edit chat -f " + e.file("chat.json", `{"description": "edited", "site": "shop"}`))
 	org, _ := e.ids()
 	if hook := lookup.All[model.WebhookRow](e.db.Local(), org)[0]; hook.Document.Site != "" {
 		t.Errorf("the webhook is stored as %s", model.ToJSON(hook))
@@ -174,8 +176,8 @@ func TestListAndShowNameTheOwningSite(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0, "roles.yaml", "all: {hosts: '*'}")
 	for _, line := range []string{
-		"application list", "application show web", "environment list", "host role list", "host role show all",
-		"setting list", "setting show port -E Dev",
+		"app list", "app show web", "env list", "role list", "role show all",
+		"setting list", "setting show port --env Dev",
 	} {
 		if got := e.ok(line); !strings.Contains(got, "SITE") || !strings.Contains(got, "shop") {
 			t.Errorf("muster %s:\n%s", line, got)
@@ -183,7 +185,7 @@ func TestListAndShowNameTheOwningSite(t *testing.T) {
 	}
 
 	// A client may send the field back, but it must not be stored.
-	e.ok("application update web -f " + e.file("web.json", `{"description": "edited", "site": "shop"}`))
+	e.ok("app edit web -f " + e.file("web.json", `{"description": "edited", "site": "shop"}`) + " --detach")
 	org, _ := e.ids()
 	if app := lookup.All[model.ApplicationRow](e.db.Local(), org)[0]; strings.Contains(string(model.ToJSON(app)), "site") {
 		t.Errorf("the application is stored as %s", model.ToJSON(app))
@@ -193,13 +195,13 @@ func TestListAndShowNameTheOwningSite(t *testing.T) {
 func TestRenamingSecretParameterKeepsItsSettingSecret(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0, "applications/vault.yaml", "format: 2\nparameters: [{key: pw, schema: {secret: true}}]")
-	e.ok("setting set pw hunter2 -E Dev")
+	e.ok("setting set pw hunter2 --env Dev --detach")
 	e.edit("applications/vault.yaml", "pw", "password")
-	e.expect("apply -f "+e.folder, exitDone, "settings/pw stays secret")
+	e.expect("apply "+e.folder+" --detach", exitDone, "settings/pw stays secret")
 
 	copied := exported{e.shell, filepath.Join(e.dir, "exported")}
-	e.expect("export --site "+copied.folder, exitDone, "secret omitted: environments/Dev settings/pw")
-	if got := e.ok("setting list -E Dev") + e.ok("diff "+e.folder); strings.Contains(got, "hunter2") {
+	e.expect("export "+copied.folder, exitDone, "secret omitted: environments/Dev settings/pw")
+	if got := e.ok("setting list --env Dev") + e.ok("plan "+e.folder); strings.Contains(got, "hunter2") {
 		t.Errorf("the secret is shown: %s", got)
 	}
 }
@@ -207,8 +209,8 @@ func TestRenamingSecretParameterKeepsItsSettingSecret(t *testing.T) {
 func TestSealedKeyKeepsItsLastNewline(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 1)
-	e.edit("muster.yaml", "hello", e.typing("BEGIN\nEND\n", "setting seal greeting"))
-	e.ok("apply -f " + e.folder)
+	e.edit("muster.yaml", "hello", e.typing("BEGIN\nEND\n", "secret seal greeting"))
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 	site.ExpectFiles("h00", "BEGIN\nEND\n v1 80")
 }
@@ -217,13 +219,13 @@ func TestPlanSaysThatASecretChanges(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 1)
 	e.edit("muster.yaml", "hello", "!setting {generate: 20}")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 
 	// The role's setting is a new secret, although the declaration has only moved.
 	e.edit("muster.yaml", "settings:\n  greeting: !setting {generate: 20}",
 		"roles:\n  all: {hosts: '*', settings: {greeting: !setting {generate: 20}}}")
-	if got := e.ok("apply --prune --dry-run -f " + e.folder); !strings.Contains(got,
+	if got := e.ok("apply " + e.folder + " --prune --dry-run"); !strings.Contains(got,
 		"a new value for the secret greeting") {
 		t.Errorf("the plan is:\n%s", got)
 	}
@@ -234,8 +236,8 @@ func TestSettingOfRemovedInstallationStaysSecret(t *testing.T) {
 	e, site := shop(t, 1, "applications/vault.yaml", "format: 2\nparameters: [{key: pw, schema: {secret: true}}]",
 		"roles.yaml", "vault: {hosts: 'label.vault:yes', applications: [vault]}")
 	for _, line := range []string{
-		"host label Dev/h00 vault=yes", "setting set pw hunter2 --host Dev/h00 --application vault",
-		"host label Dev/h00 vault=no",
+		"host label Dev/h00 vault=yes --detach", "setting set pw hunter2 --host Dev/h00 --app vault --detach",
+		"host label Dev/h00 vault=no --detach",
 	} {
 		e.ok(line)
 		site.Settle()
@@ -243,10 +245,10 @@ func TestSettingOfRemovedInstallationStaysSecret(t *testing.T) {
 
 	// The setting outlives its installation, and returns with it.
 	e.edit("applications/vault.yaml", "pw", "password")
-	e.ok("apply -f " + e.folder)
-	e.ok("host label Dev/h00 vault=yes")
+	e.ok("apply " + e.folder + " --detach")
+	e.ok("host label Dev/h00 vault=yes --detach")
 	site.Settle()
-	if got := e.ok("setting show pw --host Dev/h00 --application vault"); !strings.Contains(got, model.MaskText) {
+	if got := e.ok("setting show pw --host Dev/h00 --app vault"); !strings.Contains(got, model.MaskText) {
 		t.Errorf("the secret is not masked: %s", got)
 	}
 }

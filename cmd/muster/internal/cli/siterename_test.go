@@ -25,9 +25,9 @@ handlers:
   - {name: install, on: [_install], do: [{action: restart, resource: "service://extra"}]}
   - {name: uninstall, on: [_uninstall], do: [{action: reload, resource: "service://extra"}]}
 `)
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
-	e.typing("hunter2\n", "setting set word --secret --host Dev/h00 --application extra")
+	e.typing("hunter2\n", "secret set word --host Dev/h00 --app extra --detach")
 	site.Settle()
 	site.TakeWaves()
 	return e, site
@@ -36,11 +36,11 @@ handlers:
 // expectUntouched applies the site, and checks that no host receives anything and that h00 keeps its secret.
 func (e exported) expectUntouched(site *rulestest.Site, env, app string) {
 	e.t.Helper()
-	e.ok("apply --prune -f " + e.folder)
+	e.ok("apply " + e.folder + " --prune --detach")
 	site.Settle()
 	site.ExpectWaves()
 	site.ExpectSync("h00", model.InSync)
-	render := "host render " + env + "/h00 " + app + " x"
+	render := "app render " + app + " x --host " + env + "/h00"
 	if got := e.ok(render); !strings.Contains(got, "******** 1 80") {
 		e.t.Errorf("without --show-secrets, the file is %q", got)
 	}
@@ -55,9 +55,9 @@ func (e exported) expectUntouched(site *rulestest.Site, env, app string) {
 func TestRenamedRoleKeepsItsIdentity(t *testing.T) {
 	t.Parallel()
 	e, site := shopWithRole(t)
-	e.ok("setting set manual 1 --role web")
+	e.ok("setting set manual 1 --role web --detach")
 	e.edit("roles.yaml", "web: {", "front: {renamedFrom: web, ")
-	if got := e.ok("diff " + e.folder); got != "~ role front\n    name: \"web\" -> \"front\"\n" {
+	if got := e.ok("plan " + e.folder); got != "~ role front\n    name: \"web\" -> \"front\"\n" {
 		t.Errorf("the differences are %q", got)
 	}
 
@@ -76,7 +76,7 @@ func TestRenamedApplicationIsNotInstalledAgain(t *testing.T) {
 	e.edit("applications/more.yaml", "format: 2", "format: 2\nrenamedFrom: extra\ndescription: edited, too")
 	e.edit("roles.yaml", "[extra]", "[more]")
 	e.expectUntouched(site, "Dev", "more")
-	e.expectNames("application list", "more", "web")
+	e.expectNames("app list", "more", "web")
 }
 
 func TestRenamedEnvironmentKeepsItsHostsAndSettings(t *testing.T) {
@@ -91,7 +91,7 @@ func TestRenamedEnvironmentKeepsItsHostsAndSettings(t *testing.T) {
 	e.edit("muster.yaml", "    settings: {port: 80}\n",
 		"    renamedFrom: Dev\n    settings: {port: 80, more: 1}\nhosts:\n  Live/h01: {settings: {own: 1}}\n")
 	e.expectUntouched(site, "Live", "extra")
-	e.expectNames("environment list", "Live")
+	e.expectNames("env list", "Live")
 	e.expectNames("setting list --host Live/h01", "own")
 }
 
@@ -123,7 +123,7 @@ func TestOnlyFinalStateOfSiteIsValidated(t *testing.T) {
 	t.Parallel()
 	e, site := shopWithRole(t)
 	e.edit("roles.yaml", "web: {", "follower: {hosts: 'role:web'}\nweb: {")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 
 	// After the renames alone, follower names a missing role. The role added selects hosts that it did not have before
@@ -144,7 +144,7 @@ func TestSiteMayDropEnvironmentWithRoleThatSelectsIt(t *testing.T) {
 	e, _ := shop(t, 0, "roles.yaml", "old: {hosts: 'env:Dev', settings: {size: 1}}")
 	e.remove("roles.yaml")
 	e.writeSite("muster.yaml", "site: shop\norganization: acme\n")
-	e.ok("apply --prune -f " + e.folder)
-	e.expectNames("environment list")
-	e.expectNames("host role list")
+	e.ok("apply " + e.folder + " --prune --detach")
+	e.expectNames("env list")
+	e.expectNames("role list")
 }

@@ -45,7 +45,7 @@ func TestLargeSiteAppliesAndIsPrunedAtOnce(t *testing.T) {
 	e, site := shop(t, 20) // with its own hosts, the roles of the site reach them later
 	for version := range 2 {
 		e.writeSite(largeSite(version)...)
-		e.ok("apply -f " + e.folder)
+		e.ok("apply " + e.folder + " --detach")
 		site.Settle()
 		site.ExpectWaves(20)
 	}
@@ -56,10 +56,10 @@ func TestLargeSiteAppliesAndIsPrunedAtOnce(t *testing.T) {
 		e.remove(fmt.Sprintf("applications/own%d.yaml", i))
 	}
 
-	e.ok("apply --prune -f " + e.folder)
+	e.ok("apply " + e.folder + " --prune --detach")
 	site.Settle()
 	site.ExpectWaves(20)
-	e.ok("apply --wait -f " + e.folder)
+	e.ok("apply " + e.folder)
 	e.unchanged()
 }
 

@@ -11,7 +11,7 @@ import (
 // applyToCanary applies the site to h00 only, and returns the number of the revision.
 func (e exported) applyToCanary(site *rulestest.Site) string {
 	e.t.Helper()
-	_, errs, _ := e.run("apply --canary h00 -f " + e.folder)
+	_, errs, _ := e.run("apply " + e.folder + " --canary h00 --detach")
 	number := regexp.MustCompile(`Revision (\d+)`).FindStringSubmatch(errs)
 	if number == nil {
 		e.t.Fatalf("there is no revision: %s", errs)
@@ -40,7 +40,7 @@ func TestApplyDoesNotCreateCanceledObjectsAgain(t *testing.T) {
 		// A corrected application needs no override.
 		if len(files) > 2 {
 			e.edit("applications/extra.yaml", "bad", "good")
-			e.ok("apply -f " + e.folder)
+			e.ok("apply " + e.folder + " --detach")
 		}
 	}
 }
@@ -54,14 +54,14 @@ func TestSiteIsNotAppliedWhileAHostHasItsCanceledRevision(t *testing.T) {
 	site.Settle()
 	e.edit("muster.yaml", "bad", "hello")
 	advice := "is still on Dev/h00: run muster revert " + number
-	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, advice)
-	e.expect("apply --wait -f "+e.folder, exitTasksFailed, advice)
+	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, advice)
+	e.expect("apply "+e.folder, exitTasksFailed, advice)
 
-	e.ok("revert --yes " + number)
-	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
+	e.ok("revert --yes " + number + " --detach")
+	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
 	site.Settle()
-	e.ok("diff --detailed-exitcode " + e.folder)
-	e.expect("apply --wait -f "+e.folder, exitDone, "site shop has no changes to apply")
+	e.ok("plan --detailed-exitcode " + e.folder)
+	e.expect("apply "+e.folder, exitDone, "site shop has no changes to apply")
 }
 
 func TestDiffFailsWhileARevertHasNotReachedAnOfflineHost(t *testing.T) {
@@ -72,10 +72,10 @@ func TestDiffFailsWhileARevertHasNotReachedAnOfflineHost(t *testing.T) {
 	e.ok("rollout resume")
 	site.Settle()
 	site.SetOnline("h01", false)
-	e.ok("revert --yes " + number)
+	e.ok("revert --yes " + number + " --detach")
 	site.Settle()
 	e.edit("muster.yaml", "bad", "hello")
-	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "not applied yet on Dev/h01")
+	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "not applied yet on Dev/h01")
 }
 
 func TestApplyDoesNotSpreadAnUnreleasedSettingThatLeftTheSite(t *testing.T) {
@@ -87,7 +87,7 @@ func TestApplyDoesNotSpreadAnUnreleasedSettingThatLeftTheSite(t *testing.T) {
 	e.refuses("", exitConflict, "setting greeting of environment Dev is no longer in the site, "+
 		"but would still reach hosts with the unreleased revision "+number)
 
-	got := e.ok("apply --prune -f " + e.folder)
+	got := e.ok("apply " + e.folder + " --prune --detach")
 	if want := "environment Dev updated: settings/port, settings/greeting\n"; got != want {
 		t.Errorf("apply prints %q, want %q", got, want)
 	}
@@ -100,16 +100,16 @@ func TestApplyDoesNotSpreadAnUnreleasedSettingThatLeftTheSite(t *testing.T) {
 	e.edit("muster.yaml", "{port: 82}", "{}")
 	e.edit("muster.yaml", "hello", "hi")
 	e.applyToCanary(site)
-	e.expect("apply -f "+e.folder, exitDone, "warning: setting port of environment Dev is no longer in the site")
+	e.expect("apply "+e.folder+" --detach", exitDone, "warning: setting port of environment Dev is no longer in the site")
 }
 
 func TestApplyRefusesTheEarlierNameOfAnotherSitesApplication(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0, "applications.yaml", "motd: {format: 2}")
 	second := e.secondSite("applications: {motd: {}}\nroles: {all: {hosts: '*', applications: [motd]}}")
-	second.ok("apply -f " + second.folder)
+	second.ok("apply " + second.folder + " --detach")
 	e.edit("applications.yaml", "motd: {", "banner: {renamedFrom: motd, ")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	second.refuses("", exitConflict,
 		"application motd does not exist, and the site would use it instead of application banner")
 
@@ -123,10 +123,10 @@ func TestPruneAsksBeforeDeletingASecretOfAnInstallationByRole(t *testing.T) {
 	e, site := shop(t, 1, "applications/vault.yaml", "format: 2\nparameters: [{key: pw, schema: {secret: true}}]",
 		"roles.yaml", "all: {hosts: '*', applications: [vault]}")
 	site.Settle()
-	e.ok("setting set pw hunter2 --host Dev/h00 --application vault")
+	e.ok("setting set pw hunter2 --host Dev/h00 --app vault --detach")
 	e.remove("applications/vault.yaml")
 	e.edit("roles.yaml", "[vault]", "[]")
-	e.expect("apply --prune -f "+e.folder, exitUsage, "This deletes secrets: settings/pw")
+	e.expect("apply "+e.folder+" --prune --detach", exitUsage, "This deletes secrets: settings/pw")
 }
 
 func TestDiffMasksAValueThatBecomesSecret(t *testing.T) {
@@ -134,7 +134,7 @@ func TestDiffMasksAValueThatBecomesSecret(t *testing.T) {
 	e, _ := shop(t, 0)
 	e.env["WORD"] = "hello"
 	e.edit("muster.yaml", "hello", "!env WORD")
-	if got := e.ok("diff " + e.folder); !strings.Contains(got, "settings/greeting") || strings.Contains(got, "hello") {
+	if got := e.ok("plan " + e.folder); !strings.Contains(got, "settings/greeting") || strings.Contains(got, "hello") {
 		t.Errorf("the differences are %q", got)
 	}
 }
@@ -143,7 +143,7 @@ func TestRefusalToPruneAnApplicationNamesTheRoleAndItsSite(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 1, "applications/motd.yaml", "format: 2")
 	second := e.secondSite("applications: {motd: {}}\nroles: {all: {hosts: '*', applications: [motd]}}")
-	second.ok("apply -f " + second.folder)
+	second.ok("apply " + second.folder + " --detach")
 	site.Settle()
 	e.remove("applications/motd.yaml")
 	e.refuses(" --prune", exitConflict, `the role "all" of site second assigns`)

@@ -25,18 +25,17 @@ func TestHelpFlagOfAProgramIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]int{
 		"run web1 df -h":                exitUsage,
-		"run -q env:prod free -h":       exitUsage,
+		"run -l env:prod free -h":       exitUsage,
 		"ssh root@web1 shutdown -h now": exitUsage,
 		"run -h":                        exitDone,
 		"run web1 --help":               exitDone,
 		"ssh root@web1 -h":              exitDone,
-		"host install web1 shop -h":     exitDone,
+		"app install shop web1 -h":      exitDone,
 	} {
 		root := Root("dev", func(string) string { return "" })
-		root.SetArgs(strings.Fields(line))
 		root.SetOut(io.Discard)
 		root.SetErr(io.Discard)
-		if got := Execute(t.Context(), root); got != want {
+		if got := Execute(t.Context(), root, strings.Fields(line)); got != want {
 			t.Errorf("%s: status %d, want %d", line, got, want)
 		}
 	}

@@ -56,7 +56,7 @@ type meter struct {
 }
 
 func (s *session) meter(w io.Writer, verb string) *meter {
-	return &meter{w: w, line: newStatusLine(s.cmd.ErrOrStderr()), verb: verb}
+	return &meter{w: w, line: s.statusLine(), verb: verb}
 }
 
 // Write writes p, and updates the number.

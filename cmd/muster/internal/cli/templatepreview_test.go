@@ -10,7 +10,7 @@ func TestTemplatePreview(t *testing.T) {
 	good := sh.file("good.tpl", "host ${_host.name}\n")
 	bad := sh.file("bad.tpl", "a\n${nope}\n")
 	marked := sh.file("marked.tpl", "##_host.name## ${HOME}")
-	where := " web1 -E Dev --template "
+	where := " web1 --env Dev --template "
 	if got := sh.ok("template preview" + where + good); got != "host web1\n" {
 		t.Errorf("got %q", got)
 	}
@@ -24,7 +24,8 @@ func TestTemplatePreview(t *testing.T) {
 		t.Errorf("a template that fails: %d %q %q", code, out, errs)
 	}
 
-	for _, line := range []string{"template preview web1 -E Dev", "template preview -E Dev --template " + good} {
+	for _, line := range []string{"app render --template --host web1 --env Dev",
+		"app render --env Dev --template " + good} {
 		if _, errs, code := sh.run(line); code != 64 {
 			t.Errorf("%s: %d %q", line, code, errs)
 		}
@@ -39,10 +40,10 @@ parameters: [{key: teams, value: [a]}]
 files:
   - {name: team, each: "${teams}", path: "/etc/${item}", content: "${item} on ${_host.name}"}
 `
-	sh.ok("application create -f " + sh.file("v1.yaml", doc))
+	sh.ok("app create -f " + sh.file("v1.yaml", doc))
 	expands := func(flags string, parts ...string) {
 		t.Helper()
-		got := sh.ok("template expand web1 -E Dev " + flags)
+		got := sh.ok("app render --host web1 --env Dev " + flags)
 		for _, part := range parts {
 			if !strings.Contains(got, part) {
 				t.Errorf("%q is not in\n%s", part, got)
@@ -50,8 +51,8 @@ files:
 		}
 	}
 
-	expands("--application motd", "team[a]", "a on web1")
-	if got := sh.ok("template expand web1 -E Dev --application motd"); strings.Contains(got, "canPull") ||
+	expands("--app motd", "team[a]", "a on web1")
+	if got := sh.ok("app render motd --host web1 --env Dev"); strings.Contains(got, "canPull") ||
 		strings.Contains(got, "[]") {
 		t.Errorf("empty fields are printed:\n%s", got)
 	}
@@ -59,13 +60,13 @@ files:
 	v2 := sh.file("v2.yaml", strings.NewReplacer("[a]", "[b]", "each:", `mode: "600", each:`).Replace(doc)+
 		"  - {name: new, path: /new, content: fresh}\n")
 	expands("-f "+v2, "b on web1", "fresh")
-	sh.ok("application update -f " + v2)
-	expands("--application motd", "b on web1", `mode: "600"`, "fresh")
-	shown := sh.ok("application show motd --contents -o yaml")
+	sh.ok("app edit -f " + v2 + " --detach")
+	expands("--app motd", "b on web1", `mode: "600"`, "fresh")
+	shown := sh.ok("app show motd --contents -o yaml")
 	if !strings.Contains(shown, "content: ${item} on ${_host.name}") ||
-		strings.Contains(sh.ok("application show motd -o yaml"), "content:") {
+		strings.Contains(sh.ok("app show motd -o yaml"), "content:") {
 		t.Errorf("show --contents prints\n%s", shown)
 	}
 
-	sh.ok("application update -f " + sh.file("shown.yaml", shown))
+	sh.ok("app edit -f " + sh.file("shown.yaml", shown) + " --detach")
 }

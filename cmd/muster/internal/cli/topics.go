@@ -9,25 +9,25 @@ import (
 
 // printFirstSteps prints a few commands to start with, depending on whether the user is logged in.
 func printFirstSteps(w io.Writer, env func(string) string) error {
-	text := `Muster keeps machines in the state that their owners described. You are not logged in. Try one of:
+	text := `Muster keeps hosts in their desired state. You are not logged in. Try one of:
 
   muster dev                                             try it out: a single process, which prints the next steps
-  muster login --api http://HOST:8000/api --user NAME    use an existing installation
+  muster login --server http://HOST:8000                 use an existing installation
   muster server --help                                   run a node
 `
 	all, err := readContexts(env)
 	if at, ok := all.Contexts[all.Current]; err == nil && ok {
-		text = fmt.Sprintf(`Muster keeps machines in the state that their owners described. You are %s at %s. Try one of:
+		text = fmt.Sprintf(`Muster keeps hosts in their desired state. You are %s at %s. Try one of:
 
-  muster organization list                               list your organizations
-  muster host list -O ORGANIZATION -E ENVIRONMENT
-  muster account show                                    who you are
+  muster org list                                        list your organizations
+  muster host list                                       list the hosts
+  muster whoami                                          who you are
 `, oneLine(at.User), oneLine(at.Server))
-	} else if env("MUSTER_USER") != "" || env("MUSTER_APPKEY_FILE") != "" {
-		text = `Muster keeps machines in the state that their owners described. Your login is in the environment. Try one of:
+	} else if env("MUSTER_USER")+env("MUSTER_API_KEY")+env("MUSTER_API_KEY_FILE") != "" {
+		text = `Muster keeps hosts in their desired state. Your login is in the environment. Try one of:
 
-  muster organization list                               list your organizations
-  muster host list -O ORGANIZATION -E ENVIRONMENT
+  muster org list                                        list your organizations
+  muster host list                                       list the hosts
 `
 	}
 
@@ -71,28 +71,25 @@ Errors are one line on standard error. Standard output has only the result.`,
 
 WHAT is one expression, which prints each value in a line, or a string with expressions in braces. Lists are printed
 as JSON arrays, so an expression for a list begins with [*]. Secrets are masked, unless you pass --show-secrets.`,
-			Example: `  muster host list -O acme -E Dev -o name
-  muster host list -O acme -E Dev -o jsonpath='[*].name'
-  muster host list -O acme -E Dev -o jsonpath='[?@.state == "READY"].name'
-  muster host show web1 -O acme -E Dev -o jsonpath='{.name} is {.state}{"\n"}'`,
+			Example: `  muster host list --env Dev -o name
+  muster host list --env Dev -o jsonpath='[*].name'
+  muster host list --env Dev -o jsonpath='[?@.state == "READY"].name'
+  muster host show web1 --env Dev -o jsonpath='{.name} is {.state}{"\n"}'`,
 		},
 		{
 			Use:   "naming-hosts",
 			Short: "How commands name hosts",
-			Long: `One host is the first argument of a command, as HOST or ENVIRONMENT/HOST.
-For several, pass -q SELECTOR in its place: see muster help selectors.
-host list and host count also take the selector without -q.
+			Long: `Commands that act on hosts take their names as arguments. Other commands take --host. For many hosts, pass
+-l SELECTOR to either: see muster help selectors.
 
---host, like -O and -E, only says whose setting, change, group, log or drift
-mode you mean. muster inventory run also takes -n NAME and -n all, as Vogeler did.`,
-			Example: `  muster host install web1 shop
-  muster host install shop -q 'env:Prod label.tier:web'
-  muster machine reboot Prod/web1
-  muster setting set port 8080 --host web1`,
+A host's name is enough if it is unique in the organization. Otherwise write ENVIRONMENT/HOST, or pass --env.`,
+			Example: `  muster reboot web1 Prod/web2
+  muster app install shop -l 'env:Prod tier=web'
+  muster setting set port=8080 --host web1`,
 		},
 		selectorTopic(),
 		{
-			Use:   "rights",
+			Use:   "permissions",
 			Short: "The groups, and what their members may do",
 			Long: `Every organization, environment and host has these groups:
 
@@ -108,8 +105,8 @@ mode you mean. muster inventory run also takes -n NAME and -n all, as Vogeler di
 
 Groups at one level add up, and the innermost level at which a user is in a group takes precedence. Administrators of
 the organization have every permission in it. docs/how-to/access.md has examples.`,
-			Example: `  muster group add users anna -O acme
-  muster group add readonly ben -O acme -E Prod`,
+			Example: `  muster group add users anna
+  muster group add readonly ben --env Prod`,
 		},
 		{
 			Use:   "fields",
@@ -117,22 +114,21 @@ the organization have every permission in it. docs/how-to/access.md has examples
 			Long: `docs/reference/applications.md lists the fields of an application, with an example. For other
 objects, look at one that exists, or at the schemas that a server describes at /api/docs. Files are YAML or JSON. An
 unknown field is an error.`,
-			Example: `  muster application show web -O acme -o yaml
-  muster application create -f web.yaml -O acme --dry-run`,
+			Example: `  muster app show web -o yaml
+  muster app create -f web.yaml --dry-run`,
 		},
 		{
 			Use:   "variables",
 			Short: "The environment variables",
-			Long: `Flags take precedence over variables, and variables over the stored login
-with its default organization and environment (muster context set):
+			Long: `Flags take precedence over variables, and variables over the context. muster.yaml in the current
+directory takes precedence over MUSTER_ORG.
 
-  MUSTER_API             root of the API, ending in /api; default http://localhost:8000/api
-  MUSTER_SERVERS         nodes, separated by commas: the first that listens is used, unless --api is given
-  MUSTER_USER            user name, with MUSTER_PASSWORD_FILE
-  MUSTER_PASSWORD_FILE   file with the password
-  MUSTER_APPKEY_FILE     file with the token of an API key
-  MUSTER_ORGANIZATION    default organization
-  MUSTER_ENVIRONMENT     default environment
+  MUSTER_SERVER          URL of the server, or several nodes separated by commas; default http://localhost:8000
+  MUSTER_ORG             organization
+  MUSTER_API_KEY         token of an API key
+  MUSTER_API_KEY_FILE    file with that token; also --api-key-file
+  MUSTER_USER            user name; also --user
+  MUSTER_PASSWORD_FILE   file with that user's password; also --password-file
   XDG_CONFIG_HOME        directory for the stored logins, muster/contexts.yaml (default: ~/.config)
   VISUAL, EDITOR         editor for the command edit (default: vi)
 

@@ -11,13 +11,13 @@ func TestTreesShowEachLevel(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("user create anna --new-password-file " + sh.file("anna.pw", "a long password"))
 	sh.ok("group add readonly anna")
-	sh.ok("group add users anna -E Dev --host web1")
-	sh.ok("setting set ports [80,443] -E Dev")
-	sh.ok("host install web1 web -E Dev")
-	sh.ok("setting set greeting hi -E Dev --host web1 --application web")
+	sh.ok("group add users anna --env Dev --host web1")
+	sh.ok("setting set ports [80,443] --env Dev --detach")
+	sh.ok("app install web web1 --env Dev --detach")
+	sh.ok("setting set greeting hi --env Dev --host web1 --app web --detach")
 	for line, want := range map[string][]string{
-		"group tree":   {"admin admin", "readonly anna", "users Dev web1 anna"},
-		"setting tree": {"ports [80,443] Dev", "greeting hi Dev web1 application web"},
+		"group list --all":   {"admin admin", "readonly anna", "users Dev web1 anna"},
+		"setting list --all": {"ports [80,443] Dev", "greeting hi Dev web1 application web"},
 	} {
 		var got []string
 		for text := range strings.Lines(sh.ok(line)) {

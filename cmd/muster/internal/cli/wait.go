@@ -5,26 +5,27 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
 // pollInterval is the time between two requests while waiting.
 const pollInterval = 500 * time.Millisecond
 
+// defaultTimeout is the default of --timeout for most commands.
+const defaultTimeout = 10 * time.Minute
+
 // soakTimeout is the default of --timeout with --soak.
 const soakTimeout = 7 * 24 * time.Hour
 
 // wait calls until with a context that expires after the duration in --timeout.
 func (s *session) wait(until func(ctx context.Context) error) error {
-	return s.waitShownBy("muster change list", until)
+	return s.waitShownBy("muster rollout list", until)
 }
 
 // waitShownBy is like wait. progress is the command that shows how far the work is, which the error suggests after a
@@ -277,7 +278,7 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 	}
 
 	if failed > maxShown {
-		s.note("change %d: and %d more; muster change show lists all tasks", change.OrderNum, failed-maxShown)
+		s.note("change %d: and %d more; muster rollout show --host HOST lists all tasks", change.OrderNum, failed-maxShown)
 	}
 
 	if skipped > 0 {
@@ -291,7 +292,7 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 // prints a summary. It returns an error if a change failed or the rollout did not reach all its hosts.
 func (s *session) waitForRollout() error {
 	return s.wait(func(ctx context.Context) error {
-		line := newStatusLine(s.cmd.ErrOrStderr())
+		line := s.statusLine()
 		last := model.Rollout{}
 		followed := s.rollout.Successors()
 		end, err := s.waitUnlessBlocked(ctx, func(p model.RolloutProgress) {
@@ -414,72 +415,4 @@ func (s *session) noteWaves() {
 	for _, id := range s.rollout.InWaves() {
 		s.note("%s", oneLine("hosts get this in waves: muster rollout show "+id))
 	}
-}
-
-// paceWrites returns a function to call between the requests of a command that changes objects one by one. If the flags
-// or the organization's default ask for waves (changing only some hosts at a time), the function waits for the changes
-// so far, and returns an error if the command must stop. Without it, many requests for one host each would bypass the
-// waves. paceWrites returns nil for --batch all.
-func (s *session) paceWrites(org string, line *statusLine) func() error {
-	if s.text("batch") == model.BatchAll {
-		return nil
-	}
-
-	// Read the default lazily, because the first request may be the one that changes it.
-	defaults := sync.OnceValues(func() (model.Waves, error) {
-		var doc model.Organization
-		op := client.Op{
-			Name:   "organizations.show",
-			Params: map[string]string{"org": org},
-			Query:  url.Values{"obfuscate": {"true"}},
-		}
-
-		err := s.cl.Call(s.ctx, op, &doc)
-		return doc.Waves, err
-	})
-
-	return func() error {
-		// A user with permissions in only one environment cannot read the default.
-		waves, err := defaults()
-		if err != nil && model.CodeOf(err) != model.NotFound && model.CodeOf(err) != model.Forbidden {
-			return err
-		}
-
-		if len(s.waves()) == 0 && cmp.Or(waves.Batch, model.BatchAll) == model.BatchAll {
-			return nil
-		}
-
-		limit := waves.MaxFailures
-		if s.cmd.Flags().Changed("max-failures") {
-			limit, _ = s.cmd.Flags().GetInt("max-failures") // the flag exists
-		}
-
-		return s.waitBetweenWrites(max(limit, 1), line)
-	}
-}
-
-// waitBetweenWrites waits for the command's changes so far. It returns an error if at least maxFailures changes have
-// failed, a rollout has stopped, or hosts were canceled.
-func (s *session) waitBetweenWrites(maxFailures int, line *statusLine) error {
-	return s.wait(func(ctx context.Context) error {
-		end, err := s.waitUnlessBlocked(ctx, func(p model.RolloutProgress) {
-			if len(p.Waiting) > 0 {
-				line.set(planWait(p.Waiting[0]))
-			}
-		})
-
-		switch {
-		case err != nil && len(end.Waiting) > 0:
-			return fmt.Errorf("%w; %s", err, oneLine(planWait(end.Waiting[0])))
-		case err != nil:
-			return err
-		case end.Failed >= maxFailures || end.State == model.RolloutStopped || end.Counts.Canceled > 0:
-			return &statusError{
-				status: exitTasksFailed,
-				err:    fmt.Errorf("hosts have failed or were skipped: see muster rollout show %s", end.ID),
-			}
-		}
-
-		return nil
-	})
 }

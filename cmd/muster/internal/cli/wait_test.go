@@ -69,16 +69,16 @@ func TestWaitNamesOfflineAndPausedHosts(t *testing.T) {
 			e.ok("host pause Dev/h02")
 			e.edit("muster.yaml", "hello", "hi")
 			const says = "not applied yet on Dev/h01, Dev/h02"
-			e.expectWhile(site.Settle, "apply --wait -f "+e.folder+flags, exitWaitOver, says)
+			e.expectWhile(site.Settle, "apply "+e.folder+flags, exitWaitOver, says)
 			site.ExpectFiles("h00", "hi v1 80")
 
-			e.expectWhile(site.Settle, "apply --wait -f "+e.folder, exitWaitOver, says)
-			e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
+			e.expectWhile(site.Settle, "apply "+e.folder, exitWaitOver, says)
+			e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
 
 			site.SetOnline("h01", true)
 			e.ok("host resume Dev/h02")
-			e.expectWhile(site.Settle, "apply --wait -f "+e.folder, exitDone, "")
-			e.expect("diff --detailed-exitcode "+e.folder, exitDone, "")
+			e.expectWhile(site.Settle, "apply "+e.folder, exitDone, "")
+			e.expect("plan --detailed-exitcode "+e.folder, exitDone, "")
 		})
 	}
 }
@@ -87,7 +87,7 @@ func TestWaitForOneOfflineHostEnds(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 1, "applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /x, content: x}]")
 	site.SetOnline("h00", false)
-	errs := e.expectWhile(site.Settle, "host install Dev/h00 extra --wait", exitWaitOver, "not applied yet on Dev/h00")
+	errs := e.expectWhile(site.Settle, "app install extra Dev/h00", exitWaitOver, "not applied yet on Dev/h00")
 	if !strings.Contains(errs, "agent offline") {
 		t.Errorf("the reason is missing: %s", errs)
 	}
@@ -97,8 +97,8 @@ func TestRepeatedEditWaitsForOfflineHostOnlyBriefly(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 1)
 	site.SetOnline("h00", false)
-	e.ok("setting set greeting hi")
-	e.expectWhile(site.Settle, "setting set greeting hi --wait", exitWaitOver, "not applied yet on Dev/h00")
+	e.ok("setting set greeting hi --detach")
+	e.expectWhile(site.Settle, "setting set greeting hi", exitWaitOver, "not applied yet on Dev/h00")
 }
 
 func TestWaitEndsAtClosedWindow(t *testing.T) {
@@ -106,9 +106,9 @@ func TestWaitEndsAtClosedWindow(t *testing.T) {
 	e, site := shop(t, 2)
 	day := strings.ToLower(e.db.Local().Now().UTC().Add(72 * time.Hour).Weekday().String()[:3])
 	e.edit("muster.yaml", "  Dev:\n", "  Dev:\n    gates: {windows: ["+day+" 02:00-03:00]}\n")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	e.edit("muster.yaml", "hello", "hi")
-	e.expectWhile(site.Settle, "apply --wait -f "+e.folder, exitWaitOver, "the next window opens at")
+	e.expectWhile(site.Settle, "apply "+e.folder, exitWaitOver, "the next window opens at")
 	site.ExpectFiles("h00")
 }
 
@@ -116,17 +116,17 @@ func TestFailureTakesPrecedenceOverOfflineHost(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
 	site.SetOnline("h01", false)
-	e.expectWhile(site.Settle, "setting set greeting broken --wait", exitTasksFailed, "nginx does not start")
+	e.expectWhile(site.Settle, "setting set greeting broken", exitTasksFailed, "nginx does not start")
 }
 
 func TestWaitFollowsRolloutThatReplacesItsOwn(t *testing.T) {
 	t.Parallel()
 	for value, says := range map[string]string{"second": "has overwritten values of", "broken": "does not start"} {
 		e, site := shop(t, 2)
-		e.ok("setting set greeting first --batch 1")
+		e.ok("setting set greeting first --batch 1 --detach")
 		first := strings.Fields(e.ok("rollout list -o name"))[0]
-		e.ok("setting set greeting " + value)
-		e.expectWhile(site.Settle, "rollout show --wait "+first, exitTasksFailed, says)
+		e.ok("setting set greeting " + value + " --detach")
+		e.expectWhile(site.Settle, "rollout show "+first+" --follow", exitTasksFailed, says)
 	}
 }
 
@@ -135,19 +135,19 @@ func TestWaitSucceedsIfSuccessorKeepsItsValues(t *testing.T) {
 	e, site := shop(t, 2, "applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /x, content: old}]")
 	e.edit("muster.yaml", "hello", "hi")
 	e.edit("applications/extra.yaml", "old", "new")
-	e.ok("apply --batch 1 -f " + e.folder)
+	e.ok("apply " + e.folder + " --batch 1 --detach")
 	first := strings.Fields(e.ok("rollout list -o name"))[0]
 	e.edit("applications/extra.yaml", "}]", "}, {name: other, path: /other, content: other}]")
-	e.ok("apply -f " + e.folder)
-	e.expectWhile(site.Settle, "rollout show --wait "+first, exitDone, "was replaced by rollout")
+	e.ok("apply " + e.folder + " --detach")
+	e.expectWhile(site.Settle, "rollout show "+first+" --follow", exitDone, "was replaced by rollout")
 }
 
 func TestWaitForOneHostIgnoresAnotherPausedRollout(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
-	e.ok("setting set greeting held --batch 1")
+	e.ok("setting set greeting held --batch 1 --detach")
 	e.ok("rollout pause")
-	e.expectWhile(site.Settle, "host reapply Dev/h01 --wait", exitDone, "")
+	e.expectWhile(site.Settle, "host reapply Dev/h01", exitDone, "")
 	expectPrinted(e.shell, "setting set greeting urgent --dry-run", "would join a paused rollout")
 }
 
@@ -155,21 +155,21 @@ func TestOfflineHostThatAwaitsItsTurnSaysSo(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
 	site.SetOnline("h01", false)
-	e.ok("setting set greeting hi --batch 1")
+	e.ok("setting set greeting hi --batch 1 --detach")
 	for _, stage := range []func(){func() {}, site.Settle} { // before and after the release
 		stage()
 		expectPrinted(e.shell, "host list name:h01 -o json", "agent offline")
-		expectPrinted(e.shell, "change list --host Dev/h01 -o json", "agent offline")
+		expectPrinted(e.shell, "rollout list --host Dev/h01 -o json --state open", "agent offline")
 	}
 }
 
 func TestCorrectionSaysThatItWaitsForAnOfflineCanary(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
-	e.ok("setting set greeting broken --canary h00")
+	e.ok("setting set greeting broken --canary h00 --detach")
 	site.Settle()
 	site.SetOnline("h00", false)
-	e.ok("setting set greeting corrected")
+	e.ok("setting set greeting corrected --detach")
 	site.Settle()
 	expectPrinted(e.shell, "rollout show", "the hosts that must go first are unreachable")
 }
@@ -177,18 +177,18 @@ func TestCorrectionSaysThatItWaitsForAnOfflineCanary(t *testing.T) {
 func TestCancelNamesTheHostsThatStayAhead(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
-	number := revise(e.shell, "setting set greeting hi --canary h00")
+	number := revise(e.shell, "setting set greeting hi --canary h00 --detach")
 	site.Lead()
 	site.Work()
 	e.ok("rollout pause")
-	expectPrinted(e.shell, "rollout cancel", "): canceled\n", "  Dev/h00\n", "muster revert "+number)
+	expectPrinted(e.shell, "rollout cancel", "): canceled\n", "  Dev/h00\n", "muster revert "+number+" --detach")
 	site.Settle()
 	expectPrinted(e.shell, "host list name:h00 -o json", "not-applied", "canceled rollout")
 	if listed := e.ok("revision list --host Dev/h01"); strings.Contains(listed, "canceled") {
 		t.Errorf("the revision never reached h01: %s", listed)
 	}
 
-	e.expectWhile(site.Settle, "revert --yes --wait "+number, exitDone, "")
+	e.expectWhile(site.Settle, "revert --yes "+number, exitDone, "")
 	expectPrinted(e.shell, "host list name:h00 -o json", "in-sync")
 }
 
@@ -204,7 +204,7 @@ func TestRolloutIsDescribedByItsCommit(t *testing.T) {
 	e.git("init", "-b", "main")
 	e.edit("muster.yaml", "hello", "hi")
 	e.commit("Shorten it")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	expectPrinted(e.shell, "rollout list -o json", "Apply site shop (Shorten it)")
 }
 
@@ -220,13 +220,13 @@ func TestRepeatedApplyFailsWhileHostFailsItsCheck(t *testing.T) {
 		e, site := shop(t, 2)
 		work := withChecks(site, c.failing...)
 		e.edit("muster.yaml", "hello", "hi")
-		e.expectWhile(work, "apply --wait --check false -f "+e.folder+c.flags, exitTasksFailed, "Dev/h01")
-		e.expectWhile(work, "apply --wait -f "+e.folder, exitTasksFailed, "Dev/h01")
-		e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
+		e.expectWhile(work, "apply "+e.folder+c.flags+" --check false", exitTasksFailed, "Dev/h01")
+		e.expectWhile(work, "apply "+e.folder, exitTasksFailed, "Dev/h01")
+		e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
 
 		e.edit("muster.yaml", "greeting: hi", "greeting: corrected")
-		e.expectWhile(withChecks(site), "apply --wait -f "+e.folder, exitDone, "")
-		e.expect("diff --detailed-exitcode "+e.folder, exitDone, "")
+		e.expectWhile(withChecks(site), "apply "+e.folder, exitDone, "")
+		e.expect("plan --detailed-exitcode "+e.folder, exitDone, "")
 	}
 }
 
@@ -234,26 +234,26 @@ func TestDiffFailsWhileHostHasFailed(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 1)
 	e.edit("muster.yaml", "hello", "broken")
-	e.ok("apply -f " + e.folder)
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
-	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "Dev/h00 is failed")
+	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "Dev/h00 is failed")
 }
 
 func TestWaitFailsIfTwoApplicationsDeclareOneFile(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2, "applications/rival.yaml", "format: 2\nfiles: [{name: motd, path: /etc/motd, content: other}]")
-	e.expectWhile(site.Settle, "host install Dev/h00 rival --wait", exitTasksFailed, "not in the desired state: Dev/h00")
-	e.expectWhile(site.Settle, "host install rival -q name:h01 --wait",
+	e.expectWhile(site.Settle, "app install rival Dev/h00", exitTasksFailed, "not in the desired state: Dev/h00")
+	e.expectWhile(site.Settle, "app install rival -l name:h01",
 		exitTasksFailed, "not in the desired state: Dev/h01")
 }
 
 func TestHistoryTellsWhichHostsHadAnOverwrittenValue(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
-	bad := revise(e.shell, "setting set greeting broken --canary h00")
+	bad := revise(e.shell, "setting set greeting broken --canary h00 --detach")
 	site.Settle()
 	expectPrinted(e.shell, "setting set greeting corrected --dry-run", "waves: first h00")
-	e.ok("setting set greeting corrected")
+	e.ok("setting set greeting corrected --detach")
 	site.Settle()
 	expectPrinted(e.shell, "revision show "+bad, "Dev/h00: had failed with its values", "Dev/h01: received it only")
 }
@@ -262,7 +262,7 @@ func TestTimelineOmitsCanceledEditThatNeverArrived(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
 	e.edit("muster.yaml", "hello", "broken")
-	e.ok("apply --canary h00 -f " + e.folder)
+	e.ok("apply " + e.folder + " --canary h00 --detach")
 	site.Settle()
 	e.ok("rollout cancel")
 	site.Settle()

@@ -162,8 +162,8 @@ func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, sta
 
 	if !hasAccessKeys(view, q) {
 		return nil, http.StatusForbidden, errors.New(
-			"specify org_name, access_key and secret_key of an organization: see muster organization show. " +
-				"If whoever created these keys is no longer an administrator, run muster organization reset-access")
+			"specify org_name, access_key and secret_key of an organization: see muster org show. " +
+				"If whoever created these keys is no longer an administrator, run muster org rotate-keys --access-key")
 	}
 
 	if err := b.cfg.reachOf(q.Get("org_name")).CheckNetworkBoot(); err != nil {
@@ -196,7 +196,7 @@ func (b *bootISO) build(services []netip.AddrPort) ([]byte, error) {
 	image, err := os.ReadFile(filepath.Join(b.cfg.PXE.Dir, pxe.ISOFile))
 	if err != nil {
 		return nil, errors.New(
-			"this node cannot read " + pxe.ISOFile + ": the site's operator installs the package ipxe, or sets --ipxe-dir")
+			"this node cannot read " + pxe.ISOFile + ": a cluster administrator installs the package ipxe, or sets --ipxe-dir")
 	}
 
 	if err := pxe.PatchISO(image, services); err != nil {

@@ -131,7 +131,7 @@ func TestInvalidConfiguration(t *testing.T) {
 		},
 		"join without token": {
 			args: []string{"--join", "a:1"},
-			want: []string{"--join needs --token-file", "muster cluster token"},
+			want: []string{"--join needs --token-file", "muster cluster token create"},
 		},
 		"join where": {
 			args: []string{"--join", "a", "--token-file", "f"},

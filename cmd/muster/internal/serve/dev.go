@@ -541,15 +541,15 @@ func (d *dev) printInstructions(i devInfo) {
 	fmt.Fprintf(d.out, "Log in as %s; the password is in %s\n", i.Admin.Username, i.Admin.PasswordFile)
 	fmt.Fprintf(d.out, "\nOpen the web interface signed in (once, within 60 seconds; later use muster web):\n  %s\n",
 		i.Web)
-	fmt.Fprintf(d.out, "\nIn another terminal:\n  export MUSTER_API=%s MUSTER_USER=%s MUSTER_PASSWORD_FILE=%s "+
-		"MUSTER_ORGANIZATION=%s MUSTER_ENVIRONMENT=%s\n",
-		i.API, i.Admin.Username, shellQuote(i.Admin.PasswordFile), i.Organization, i.Environment)
+	fmt.Fprintf(d.out, "\nIn another terminal:\n  export MUSTER_SERVER=%s MUSTER_USER=%s MUSTER_PASSWORD_FILE=%s "+
+		"MUSTER_ORG=%s\n",
+		strings.TrimSuffix(i.API, "/api"), i.Admin.Username, shellQuote(i.Admin.PasswordFile), i.Organization)
 	fmt.Fprintf(d.out,
 		"\nStart an agent (it writes only below ./agent-root; leave out --root and --simulate to manage this machine):\n"+
 			"  %s run --bus %s --token-file %s --state ./agent-state --root ./agent-root --simulate --name web1 &\n",
 		shellQuote(agentProgram()), i.Bus, shellQuote(i.EnrollToken))
 	fmt.Fprint(d.out, "\nGive it an application of the library, or describe a whole site:\n"+
-		"  muster host install web1 nginx --wait\n  muster init site\n\nCtrl-C stops it.\n")
+		"  muster app install nginx web1\n  muster init site\n\nCtrl-C stops it.\n")
 }
 
 // agentProgram returns the agent's name if it is in PATH, else its path beside this program.

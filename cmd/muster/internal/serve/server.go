@@ -1,6 +1,6 @@
 // Package serve assembles and runs a Muster server.
 //
-// It implements the commands `muster server`, `muster dev` and `muster platform test-driver`. It reads the
+// It implements the commands `muster server`, `muster dev` and `muster platform test`. It reads the
 // configuration, opens the ports, and wires together the cluster node, the REST API, the hub for agents and the
 // leader's background duties, whose packages don't import one another.
 package serve

@@ -22,19 +22,19 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// DriverTestCommand returns the command `muster platform test-driver`, which runs the driver conformance checks against
+// DriverTestCommand returns the command `muster platform test`, which runs the driver conformance checks against
 // an external driver program. It works locally, without a server.
 func DriverTestCommand() *cobra.Command {
 	var image, file string
 	cmd := &cobra.Command{
-		Use:   "test-driver PROGRAM",
+		Use:   "test PROGRAM",
 		Short: "Check that a program works as the driver of a platform",
 		Long: `Check that a program works as the driver of a platform. It needs no server.
 
 The checks create and destroy about 10 real machines, at most 2 at a time, which may cost money. They repeat
 calls, lose responses and use the power actions. Also a failed or interrupted check destroys its machines.`,
-		Example: "  muster platform test-driver examples/drivers/lxd --image debian\n" +
-			"  muster platform test-driver ./cloud --image debian --settings settings.json",
+		Example: "  muster platform test examples/drivers/lxd --image debian\n" +
+			"  muster platform test ./cloud --image debian --settings settings.json",
 		Annotations: map[string]string{"parent": "platform"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			// Reject inherited flags, such as the server's address, instead of silently ignoring them.

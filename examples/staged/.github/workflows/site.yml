@@ -16,7 +16,7 @@ jobs:
   site:
     runs-on: self-hosted
     env:
-      MUSTER_API: https://muster.example.org:8000/api
+      MUSTER_SERVER: https://muster.example.org:8000
     steps:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0} # apply looks for the last applied commit
@@ -25,12 +25,12 @@ jobs:
         env: {KEY: "${{ secrets.MUSTER_KEY }}"}
         run: |
           (umask 077; printenv KEY > "$RUNNER_TEMP/key")
-          echo "MUSTER_APPKEY_FILE=$RUNNER_TEMP/key" >> "$GITHUB_ENV"
+          echo "MUSTER_API_KEY_FILE=$RUNNER_TEMP/key" >> "$GITHUB_ENV"
       - name: Plan
         if: github.event_name == 'pull_request'
         env: {GH_TOKEN: "${{ github.token }}"}
         run: |
-          muster diff . -o markdown > "$RUNNER_TEMP/plan.md" || status=$?
+          muster plan . -o markdown > "$RUNNER_TEMP/plan.md" || status=$?
           gh pr comment ${{ github.event.number }} --body-file "$RUNNER_TEMP/plan.md"
           exit "${status:-0}"
       - name: Apply
@@ -40,8 +40,8 @@ jobs:
           pr=$(gh api "repos/$GITHUB_REPOSITORY/commits/$GITHUB_SHA/pulls" --jq '.[0].number')
           plan=$(gh pr view "$pr" --json comments --jq '.comments[] | select(.author.login == "github-actions") | .body' |
             sed -n 's/^To do exactly this or nothing: --plan //p' | tail -n 1)
-          muster apply -f . --prune --plan "$plan" --wait
+          muster apply --prune --plan "$plan"
       - name: Promote
         if: github.event_name == 'workflow_dispatch'
         env: {REVISION: "${{ inputs.revision }}"}
-        run: muster promote Prod -O acme --to "$REVISION" --yes --wait
+        run: muster promote Prod --org acme --to "$REVISION" --yes

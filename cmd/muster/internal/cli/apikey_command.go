@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func apiKeyNoun() noun {
+	return noun{
+		Type:     typeNamed("applicationkey"),
+		word:     "API key",
+		argument: "KEY",
+		columns: columns("NAME", "name", "GROUP", "group", "ENVIRONMENT", "environment", "HOST", "host", "METHOD", "method",
+			"OWNER", "owner", "HOLDERS", "holders", "EXPIRES", "expirationDate", "TOKEN", "token"),
+		fields: []fieldFlag{
+			descriptionField(),
+			{name: "group", field: "group", help: "group whose permissions the key has"},
+			{name: "method", field: "method", help: "TOKEN (the default) or BASIC_AUTH"},
+			{name: "env", field: "environment", help: "limit the key to this environment", createOnly: true},
+			{name: "host", field: "host", help: "limit the key to this host", createOnly: true},
+			{
+				name:  "holder",
+				field: "holders",
+				help:  "user who also knows the secret, and so cannot approve the key's requests; may be repeated",
+				list:  true,
+			},
+			{
+				name:  "expires",
+				field: "expirationDate",
+				help:  "a lifetime such as 30d, a time such as 2030-01-31T00:00:00Z, or never (new keys: 90d)",
+			},
+		},
+		complete: completeKey,
+	}
+}
+
+func apiKeyCommand() command {
+	keys := apiKeyNoun()
+	return command{
+		use:    "api-key",
+		short:  "Manage the credentials of programs, such as CI",
+		plural: "api-keys",
+		example: "  muster api-key create ci --group deployers --env Staging --holder alice\n" +
+			"  muster api-key rotate ci --expires 90d",
+		sub: []command{
+			keys.list(),
+			keys.show(),
+			keys.create(),
+			keys.edit(),
+			{
+				use:   "delete KEY",
+				short: "Delete an API key, and the keys and tokens that it has created",
+				route: "applicationkeys.delete",
+				flags: func(f *pflag.FlagSet) {
+					f.String("transfer-to", "", "API `KEY` that takes over its jobs, webhooks, channels and discovery rules")
+				},
+			},
+			{
+				use:   "rotate KEY",
+				short: "Replace the secret of an API key, and become its owner",
+				long: "Replace the secret of an API key, and become its owner. The old secret stops working immediately.\n" +
+					"The key's jobs and webhooks keep working, so use this command to rotate a key.",
+				route:   "applicationkeys.reset",
+				columns: keys.columns,
+				flags: func(f *pflag.FlagSet) {
+					f.String("expires", "", "new lifetime such as 90d, a time, or never (default: keep the expiration date)")
+				},
+			},
+		},
+	}
+}
+
+// completeKey checks the document of an API key. It gives a new key the default lifetime, and the environment of its
+// host.
+func completeKey(s *session, doc map[string]any, verb string) (err error) {
+	if _, isSet := doc["expirationDate"]; !isSet && verb == "create" {
+		doc["expirationDate"] = model.KeyExpiresDefault
+	}
+
+	if host := s.text("host"); host != "" && doc["environment"] == nil {
+		if doc["environment"], err = s.environment(host); err != nil {
+			return err
+		}
+	}
+
+	group, _ := doc["group"].(string)
+	return checkGroupName(group)
+}

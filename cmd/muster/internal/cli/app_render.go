@@ -1,0 +1,217 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+func delimiterFlags(f *pflag.FlagSet) {
+	f.String("template", "", "render the template in this `FILE`; - reads standard input")
+	f.String("start", "", "beginning of an interpolation (default ${)")
+	f.String("end", "", "what closes it (default })")
+}
+
+// appRenderCommand declares "muster app render", which shows what templates produce, with or without a server.
+func appRenderCommand() command {
+	return command{
+		use:   "render [APPLICATION] [FILE]",
+		short: "Show an application or one of its files as a host gets it, or try a template",
+		long: `Show an application as the host in --host would get it, whether or not it is installed there. With FILE,
+print that file as it is written on the host. Nothing is stored, and secrets are masked.
+
+With --template, render a local template with the settings of a host, or of an application on it. With --data instead of
+--host, the settings come from a JSON file, and no server is needed. A template error is then printed as
+"line N, column N: ...", and the exit status is 1.`,
+		example: `  muster app render nginx --host web1
+  muster app render nginx nginx.conf --host web1
+  muster app render -f nginx.yaml --host web1
+  muster app render nginx --template nginx.conf --host web1
+  muster app render --template nginx.conf --data settings.json`,
+		in:      []string{"env", "host"},
+		secrets: true,
+		run:     renderApp,
+		flags:   fileFlag("render the application in this JSON or YAML `FILE`; - reads standard input"),
+		variants: []command{
+			{
+				when:   "data",
+				use:    "render",
+				access: offline,
+				raw:    true,
+				run:    renderTemplate,
+				flags: func(f *pflag.FlagSet) {
+					delimiterFlags(f)
+					f.String("data", "", "take the settings for --template from this JSON `FILE`; - reads standard input")
+				},
+			},
+			{
+				when:    "template",
+				use:     "render [APPLICATION]",
+				in:      []string{"env", "host"},
+				secrets: true,
+				raw:     true,
+				flags:   delimiterFlags,
+				run: func(s *session) error {
+					return command{route: "host.preview", extra: 1, raw: true, request: preview}.call(s)
+				},
+			},
+		},
+	}
+}
+
+// renderApp prints a file of an application, or the whole application, for the host in --host.
+func renderApp(s *session) error {
+	if len(s.args) == 2 {
+		return command{route: "host.applications.files.show", raw: true}.call(s)
+	}
+
+	s.reported = true // the request is a POST, but changes nothing
+	return command{route: "host.preview", extra: 1, request: expandRequest, send: printExpansion}.call(s)
+}
+
+// renderTemplate implements "muster app render --data", which renders a template with JSON data and needs no server. A
+// template error is printed without the usual prefix, and nothing is written to standard output.
+func renderTemplate(s *session) error {
+	file := s.text("template")
+	data := s.text("data")
+	opts := freemarker.Options{Start: s.text("start"), End: s.text("end")}
+	switch {
+	case file == "" || data == "":
+		return usagef("specify both files: --template FILE --data FILE")
+	case file == "-" && data == "-":
+		return usagef("only one of --template and --data may be -")
+	}
+
+	text, err := s.render(file, data, opts)
+	if wrong := new(freemarker.Error); errors.As(err, &wrong) {
+		s.note("%s", err)
+		return &statusError{exitFailed, err, true}
+	}
+
+	if err != nil {
+		return err
+	}
+
+	_, err = io.WriteString(s.w, text)
+	return err
+}
+
+func (s *session) render(file, data string, opts freemarker.Options) (string, error) {
+	src, err := s.readLimited(file, freemarker.MaxTemplateBytes)
+	if err != nil {
+		return "", err
+	}
+
+	raw, err := s.readLimited(data, freemarker.MaxDataBytes)
+	if err != nil {
+		return "", err
+	}
+
+	budget := freemarker.NewBudget(s.ctx)
+	t, err := freemarker.Parse(budget, file, string(src), opts)
+	if err != nil {
+		return "", err
+	}
+
+	values, err := freemarker.DecodeJSON(raw)
+	if err != nil {
+		return "", fmt.Errorf("the data: %w", err)
+	}
+
+	return t.Render(budget, values)
+}
+
+// readLimited reads a file, or standard input for "-". It reads one byte more than the limit, so that the renderer can
+// report the limit.
+func (s *session) readLimited(path string, limit int64) ([]byte, error) {
+	in := s.cmd.InOrStdin()
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, usageError(err)
+		}
+
+		defer f.Close() //nolint:errcheck // read only
+		in = f
+	}
+
+	text, err := io.ReadAll(io.LimitReader(in, limit+1))
+	if err != nil {
+		return nil, usageError(fmt.Errorf("reading %s: %w", path, err))
+	}
+
+	return text, nil
+}
+
+func preview(s *session, op *client.Op) error {
+	if s.text("template") == "" {
+		return usagef("which template? pass --template FILE, or - for standard input")
+	}
+
+	src, err := s.readLimited(s.text("template"), freemarker.MaxTemplateBytes)
+	doc := spec.Preview{Template: string(src), Application: strings.Join(s.args, "")}
+	start := s.text("start")
+	end := s.text("end")
+	if start != "" || end != "" {
+		doc.Delimiter = &model.Delimiter{Start: start, End: end}
+	}
+
+	op.Body = doc
+	return err
+}
+
+func expandRequest(s *session, op *client.Op) error {
+	if s.on("show-secrets") {
+		return usagef("an expansion never shows secrets: specify one of its files too")
+	}
+
+	body := map[string]any{"application": strings.Join(s.args, ""), "expand": true}
+	op.Body = body
+	if s.text("file") == "" && strings.Join(s.args, "") == "" {
+		return usagef("which application? specify its name, or pass -f FILE")
+	}
+
+	doc, err := s.readDocument("applications.update")
+	if s.text("file") != "" {
+		body["document"] = doc
+	}
+
+	return err
+}
+
+// printExpansion prints an application with its templates rendered for one host. By default it prints YAML without the
+// empty fields.
+func printExpansion(s *session, op client.Op) error {
+	var doc []byte
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
+	}
+
+	if s.form == "" || s.form == "table" {
+		fields, err := ordered.DecodeObject(doc)
+		if err != nil {
+			return err
+		}
+
+		for key, value := range fields.Map() {
+			if list, ok := value.([]any); (ok && len(list) == 0) || value == "" || value == false {
+				fields.RemoveValueForKey(key)
+			}
+		}
+
+		s.form = "yaml"
+		doc = model.ToJSON(fields)
+	}
+
+	return s.printDocument(doc)
+}

@@ -1,0 +1,428 @@
+package cli
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func applyCommand() command {
+	return command{
+		use:    "apply [DIR]",
+		short:  "Apply a site to the server and its hosts",
+		run:    applyDirectory,
+		waits:  waitsForAll,
+		writes: true,
+		long: `Apply a site (see muster init) as one transaction: all of it is written or nothing, each host
+gets one change, and all are one rollout, in the waves of their environments. A step that is known to fail on a host
+refuses it, unless --force is given. --dry-run prints the plan and its id, and --plan ID applies exactly that plan
+or nothing (exit status 6). --prune deletes only what this site owns, never a host with a machine, and a
+secret only after a question.
+
+A site owns every object and setting that it declares. If another site owns one of them, pass --take-over.
+
+The server records the Git commit, its author and its subject, or --message. A checkout that does not contain the
+site's last applied commit is refused, because it would undo that commit. Outside Git, the file .muster/base records
+which applies the directory includes.
+
+An environment with promoteFrom receives a site's shared changes only with muster promote. To fix such an environment
+alone, commit the fix on a branch that starts from the commit that it runs, and pass --hotfix ENVIRONMENT.
+
+The exit status is 0 only if the hosts have applied the directory and passed their checks, even if there
+was nothing to write. It is 4 if the remaining hosts are offline, paused or outside their maintenance window.`,
+		example: "  muster apply\n" +
+			"  muster apply ./site --prune\n" +
+			"  muster apply --message 'Raise the upload limit' --override 41\n" +
+			"  muster apply --hotfix Prod",
+		flags: func(f *pflag.FlagSet) {
+			onlyFlag(f)
+			f.Bool("force", false, "apply a site although steps are known to fail on hosts")
+			f.BoolP("yes", "y", false, "prune the secrets of a site without a question")
+			f.Bool("prune", false, "delete what only the server has")
+			f.StringP("message", "m", "", "reason for the change, instead of the subject of the site's Git commit")
+			f.Bool("take-over", false, "make this site the owner of the objects and settings that another site owns")
+			f.IntSlice("override", nil, "allow the site to restore the canceled or reverted `REVISION`; may be repeated")
+			f.String("hotfix", "", "apply the edits since the last applied commit to this `ENVIRONMENT` alone")
+			f.String("base", "", "apply a site although it does not include the last apply, whose `ID` the error names")
+			f.Bool("detailed-exitcode", false, "exit with 2 if there were differences, with 0 only if there were none")
+		},
+	}
+}
+
+// applyDirectory implements "muster apply". With --detailed-exitcode, it returns errDifferences if anything differed.
+func applyDirectory(s *session) error {
+	dir, err := s.siteDirectory()
+	if err != nil {
+		return err
+	}
+
+	all, err := s.applyDifferences(dir)
+	if err == nil && s.on("detailed-exitcode") && len(all) > 0 {
+		return errDifferences
+	}
+
+	return err
+}
+
+// applyDifferences applies the site in dir, and returns the differences that it set out to apply.
+func (s *session) applyDifferences(dir string) ([]sitedir.Difference, error) {
+	if env := s.text("hotfix"); env != "" {
+		return applyHotfix(s, dir, env)
+	}
+
+	c, err := s.compare(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	// An export writes a mask (a placeholder) for each secret, which stands for the value on the server. c.missing lists
+	// the secrets for which the server has no value either.
+	if c.missing != nil {
+		return nil, model.Errorf(model.Conflict,
+			"the directory has masks for secrets that the server does not show there: %s; "+
+				"write their values into the directory, "+
+				"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
+	}
+
+	s.expectDirectory(c.local)
+	return s.applySite(c)
+}
+
+// siteComparison is a site compared with the server.
+type siteComparison struct {
+	sitedir.SiteComparison
+	checkout *sitedir.Checkout
+	last     model.SiteApply // the site's last apply; zero if there is none
+	owners   sitedir.Owners
+	hotfix   string   // name of the environment that alone receives the differences, or ""
+	lacking  []string // what that environment lacks of the site, and the hotfix does not deliver
+}
+
+// siteRecords returns the server's records of an organization's sites, or nil if the organization does not exist.
+func (s *session) siteRecords(org string) ([]model.Site, error) {
+	records, err := s.cl.ListSites(s.ctx, org)
+	if model.CodeOf(err) == model.NotFound {
+		return nil, nil
+	}
+
+	return records, err
+}
+
+// compareSite compares a site (a local directory with a muster.yaml) with the server's version of the organization,
+// which is nil if the organization does not exist. records says what each site owns, and which apply came last.
+func (s *session) compareSite(local, server *sitedir.Tree, records []model.Site) (*siteComparison, error) {
+	checkout, err := sitedir.OpenCheckout(s.ctx, local.Dir)
+	if err != nil {
+		return nil, err
+	}
+
+	c := &siteComparison{checkout: checkout}
+	owners := sitedir.Owners{Exported: checkout.Exported()}
+	for _, record := range records {
+		if record.Name != local.Site {
+			owners.Others = append(owners.Others, record.Objects...)
+			continue
+		}
+
+		owners.Site = record.Objects
+		owners.Exported = nil // the first apply has claimed them
+		c.last = record.LastApply
+	}
+
+	c.owners = owners
+	c.SiteComparison = sitedir.CompareSite(local, server, owners)
+	if s.peek("hotfix") != "" {
+		return c, nil // the rest concerns the site as a whole
+	}
+
+	s.noteWarnings(c.Warnings)
+
+	// A directory that equals the server undoes nothing, whatever its history is. That is the case after a rebase.
+	equalsServer := len(c.Differences) == 0 && len(s.list("only")) == 0
+	if s.text("base") == c.last.ID || equalsServer {
+		return c, nil
+	}
+
+	if err := checkout.CheckIncludes(s.ctx, local.Site, c.last); err != nil {
+		c.Refusal = err
+	}
+
+	return c, nil
+}
+
+// changesRecord reports whether the server must learn of an apply even if it has no writes.
+func (c *siteComparison) changesRecord() bool {
+	isNewCommit := c.checkout.Source.Commit != c.last.Commit || c.last.Dirty
+	return c.ChangesOwnership() || (c.checkout.IsCommitted() && isNewCommit)
+}
+
+// siteRequest returns the body of the request that applies the differences of a site.
+func (s *session) siteRequest(c comparison) (model.SiteWrites, error) {
+	doc, err := c.site.Writes(s.ctx, s.cl, c.local.Organization)
+	const idLength = 12
+	doc.ID = strings.ToLower(rand.Text()[:idLength])
+	doc.Base = cmp.Or(c.site.last.ID, model.NoSiteApply)
+	doc.SiteSource = c.site.checkout.Source
+	doc.Message = cmp.Or(s.text("message"), doc.Message)
+	doc.TakeOver = s.on("take-over")
+	doc.Hotfix = c.site.hotfix
+	if doc.Hotfix != "" {
+		doc.Base = "" // the versions in the requests protect a hotfix
+	}
+
+	doc.Override, _ = s.cmd.Flags().GetIntSlice("override") // the flag exists
+	return doc, err
+}
+
+func siteOp(org string, doc model.SiteWrites) client.Op {
+	return client.Op{Name: "sites.apply", Params: map[string]string{"org": org}, Body: doc, Strict: true}
+}
+
+// rememberApply records in a site's directory that it includes an apply. A commit needs no such record.
+func (s *session) rememberApply(checkout *sitedir.Checkout, id string) {
+	if checkout.IsCommitted() || s.on("dry-run") {
+		return
+	}
+
+	if err := checkout.AddBase(id); err != nil {
+		s.note("warning: the next apply may be refused, because this one cannot be recorded: %s", oneLine(err.Error()))
+	}
+}
+
+// planSite returns what a request to apply a site would change on hosts.
+func (s *session) planSite(op client.Op) (*model.Plan, error) {
+	err := s.cl.DryRun().Call(s.ctx, op, nil)
+	if tried, ok := errors.AsType[*client.PlanError](err); ok {
+		return &tried.Plan, nil
+	}
+
+	if model.CodeOf(err) == model.TooLarge {
+		return nil, fmt.Errorf("%w; apply a part at a time with --only, like --only applications", err)
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	return nil, errors.New("the server has answered a dry run without a plan")
+}
+
+// applySite applies a site (a local directory with a muster.yaml) to the server as one transaction, after creating its
+// organization if necessary. It returns the differences that it applied, or in a dry run would apply.
+func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
+	hasPlanID := s.peek("plan") != ""
+	if c.newOrganization && hasPlanID {
+		return nil, model.Errorf(model.Conflict, "the organization %q does not exist, so it has no plans; nothing was done",
+			c.local.Organization)
+	}
+
+	// The transaction runs inside the organization, so that must be created separately. createSiteOrganization returns a
+	// new comparison. initial keeps the differences from before, to return if creating the organization was all there was
+	// to do.
+	var initial []sitedir.Difference
+	if c.newOrganization && !s.on("dry-run") {
+		initial = c.all
+		var err error
+		if c, err = s.createSiteOrganization(c.local); err != nil {
+			return nil, err
+		}
+	}
+
+	if err := s.checkLeftovers(c.site); err != nil {
+		return nil, err
+	}
+
+	// Select drops the deletions unless --prune is set, and returns the secrets that would be deleted.
+	prunedSecrets := c.site.Select(s.on("prune"))
+	all := c.site.Differences
+	if s.on("dry-run") || s.whole() {
+		if err := s.printDifferences(all); err != nil {
+			return nil, err
+		}
+	}
+
+	if c.site.Refusal != nil {
+		return nil, c.site.Refusal
+	}
+
+	s.rememberApply(c.site.checkout, c.site.last.ID)
+	if len(all)+len(initial) == 0 {
+		s.note("%s", oneLine("site "+c.local.Site+" has no changes to apply"))
+	}
+
+	// With --plan, the server must check the ID even if nothing differs.
+	if len(all) == 0 && !hasPlanID && !c.site.changesRecord() {
+		return initial, nil
+	}
+
+	// Only a dry run gets here without an organization, and the server cannot plan for one that doesn't exist.
+	if c.newOrganization {
+		s.note("the organization does not exist yet, so no host would change")
+		return all, nil
+	}
+
+	if all, err := s.sendSite(c, prunedSecrets); err != nil || len(all) > 0 {
+		return all, err
+	}
+
+	return initial, nil
+}
+
+// checkLeftovers warns of what a site owns and no longer declares, unless --prune is set. It returns a Conflict error
+// if an unreleased revision of the site has written such a leftover, because the apply would then deliver a value that
+// is not in the site to hosts that never had it.
+func (s *session) checkLeftovers(site *siteComparison) error {
+	leftovers := site.Leftovers()
+	if s.on("prune") || len(leftovers) == 0 || site.Refusal != nil {
+		return nil //nolint:nilerr // the caller reports the refusal
+	}
+
+	unfinished, err := s.unfinishedRollouts()
+	if err != nil {
+		return err
+	}
+
+	open, err := s.revisionsInState(unfinished, model.RevisionOpen)
+	if err != nil {
+		return err
+	}
+
+	for _, leftover := range leftovers {
+		for _, rev := range open {
+			// The leftover may be among the objects that are not listed.
+			if rev.MoreObjects > 0 || slices.ContainsFunc(rev.Objects, leftover.Includes) {
+				return model.Errorf(model.Conflict, "%s is no longer in the site, but would still reach hosts with the "+
+					"unreleased revision %d; nothing was done: pass --prune to delete it", leftover, rev.Number)
+			}
+		}
+	}
+
+	for _, leftover := range leftovers {
+		s.note("warning: %s is no longer in the site, but stays: pass --prune to delete it", oneLine(string(leftover)))
+	}
+
+	return nil
+}
+
+// createSiteOrganization creates the organization of a site, and compares the site with it.
+func (s *session) createSiteOrganization(local *sitedir.Tree) (comparison, error) {
+	op := client.Op{Name: "organizations.create", Body: map[string]string{"name": local.Organization}}
+	if err := s.cl.Call(s.ctx, op, nil); err != nil {
+		return comparison{}, err
+	}
+
+	s.note("%s", oneLine("created organization "+local.Organization))
+	return s.compareWithServer(local)
+}
+
+// sendSite checks the plan for a site's differences, and then applies them unless this is a dry run.
+func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Difference, error) {
+	all := c.site.Differences
+	doc, err := s.siteRequest(c)
+	if err != nil {
+		return all, err
+	}
+
+	if doc.Dirty {
+		s.note("warning: the site has changes that are not in commit %.7s: commit them, so that others can build on them",
+			doc.Commit)
+	}
+
+	op := siteOp(c.local.Organization, doc)
+	err = s.checkPlan(op, prunedSecrets)
+	s.text("plan") // marks the flag as used: the dry run in checkPlan has compared the ID
+	if err != nil || s.on("dry-run") || (len(all) == 0 && !c.site.changesRecord()) {
+		return all, err
+	}
+
+	// Record the apply first. It may take effect without this command: after an approval, or if the response is lost.
+	if doc.Hotfix == "" {
+		s.rememberApply(c.site.checkout, doc.ID)
+	}
+
+	if err := s.cl.Call(s.ctx, op, nil); err != nil {
+		return nil, err
+	}
+
+	s.revisions.known = model.Revision{Commit: doc.Commit, Author: doc.Author, Message: doc.Message}
+	s.release = &release{org: c.local.Organization, rollout: s.rollout.Last()}
+	return all, s.printApplied(all)
+}
+
+// checkPlan sends op, the request that applies a site's configuration, as a dry run, and prints the resulting plan if
+// --dry-run is set. secrets lists the secrets that the request would delete. It returns an error if the request must
+// not be sent: the server refuses it, a step is known to fail and --force is not set, or the user does not confirm the
+// deletion of secrets.
+func (s *session) checkPlan(op client.Op, secrets []string) error {
+	p, err := s.planSite(op)
+	if err != nil && !strings.Contains(err.Error(), "nothing was done") {
+		err = fmt.Errorf("%w; nothing was done", err)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	if s.on("dry-run") && !s.tabular() {
+		s.note("%s", planIDText(p))
+	} else if s.on("dry-run") {
+		var b strings.Builder
+		b.WriteString("\nNothing was done.\n")
+		writePlanHosts(&b, p)
+		writePlanID(&b, p)
+		if _, err := io.WriteString(s.w, b.String()); err != nil {
+			return err
+		}
+	}
+
+	if failure := firstFailure(p); !s.on("force") && failure != "" {
+		return model.Errorf(model.Invalid, "%s; nothing was done: correct the site, or pass --force to apply it all the same",
+			failure)
+	}
+
+	if p.Unchecked > 0 {
+		s.note("warning: %d of %d hosts were not checked for steps that would fail: "+
+			"pass --canary, or set waves for their environments", p.Unchecked, p.Count)
+	}
+
+	if len(secrets) == 0 {
+		return nil
+	}
+
+	text := oneLine("This deletes secrets: " + strings.Join(secrets, ", ") + ".")
+	if s.on("dry-run") {
+		s.note("warning: %s", text)
+		return nil
+	}
+
+	return s.confirm("yes", text)
+}
+
+// firstFailure describes the first step of a plan that is known to fail, or returns "".
+func firstFailure(p *model.Plan) string {
+	for _, g := range p.Groups {
+		for _, ch := range g.Changes {
+			for _, t := range ch.Tasks {
+				if t.Error != "" {
+					return fmt.Sprintf("%s would fail on %s: %s", t.Description, someHosts(g.Hosts), t.Error)
+				}
+			}
+		}
+	}
+
+	if len(p.Refused) > 0 {
+		return fmt.Sprintf("a step would fail on %s: %s", someHosts(p.Refused[0].Hosts), p.Refused[0].Reason)
+	}
+
+	return ""
+}

@@ -1,0 +1,328 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// reportStored handles the error that says that a request was stored to wait for approval or for its time. It prints
+// the request and the next steps, and returns an error with the status exitStored. It returns other errors unchanged.
+func (s *session) reportStored(err error) error {
+	stored, ok := errors.AsType[*client.StoredError](err)
+	if !ok {
+		return err
+	}
+
+	req := stored.Request
+	if !s.tabular() {
+		if err := s.printOne(model.ToJSON(req), requestColumns()); err != nil {
+			return err
+		}
+	}
+
+	s.note("%s", oneLine(fmt.Sprintf("nothing has changed yet: request %s (%s) is stored", req.ID, req.Description)))
+	for _, reason := range req.Reasons {
+		s.note("  %s", oneLine(reason))
+	}
+
+	if req.State == model.RequestWaiting {
+		s.note("  another person reviews it with muster approval show %s, and runs muster approval approve %[1]s", req.ID)
+	}
+
+	s.note("  to follow it: muster approval show %s --follow; to withdraw it: muster approval cancel %[1]s", req.ID)
+	return &statusError{status: exitStored, err: err, printed: true}
+}
+
+func requestColumns() []column {
+	return columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "AT", "at",
+		"HOSTS", "hosts", "DESCRIPTION", "description")
+}
+
+func approvalCommand() command {
+	decide := func(verb string) func(*session) error {
+		return func(s *session) error { return s.decideRequest("requests." + verb) }
+	}
+
+	return command{
+		use:    "approval",
+		short:  "Review the requests that wait for approval or for their time",
+		plural: "approvals",
+		example: "  muster approval list --state open\n" +
+			"  muster approval show 3f9a1c07b2e4\n" +
+			"  muster approval approve 3f9a1c07b2e4",
+		sub: []command{
+			{
+				use:     "list",
+				short:   "List the requests",
+				route:   "requests.list",
+				list:    true,
+				columns: requestColumns(),
+				example: "  muster approval list --state open",
+				flags: func(f *pflag.FlagSet) {
+					f.String("state", "", "only "+strings.Join(spec.RequestStates(), ", "))
+				},
+			},
+			{
+				use:   "show ID",
+				short: "Show a request with its plan",
+				route: "requests.show",
+				run:   showRequest,
+				waits: waitsOnRequest,
+			},
+			{
+				use:   "approve ID",
+				short: "Approve another person's request, which then runs",
+				run:   decide("approve"),
+				waits: waitsItself,
+				long: "Approve a stored request. You need permission to make it yourself. " +
+					"It runs with the permissions of the person who made it, and\n" +
+					"only if its plan is still the one that muster approval show ID shows. API keys cannot approve.",
+				example: "  muster approval show 3f9a1c07b2e4\n  muster approval approve 3f9a1c07b2e4",
+				route:   "requests.approve",
+			},
+			{
+				use:   "reject ID",
+				short: "End another person's stored request without running it",
+				run:   decide("reject"),
+				flags: func(f *pflag.FlagSet) { f.String("reason", "", "why, for the person who made the request") },
+				route: "requests.reject",
+			},
+			{
+				use:   "cancel ID",
+				short: "End your own request without running it",
+				route: "requests.withdraw",
+				run:   decide("withdraw"),
+			},
+		},
+	}
+}
+
+// showRequest prints a stored request with its plan, or follows it if --follow is set.
+func showRequest(s *session) error {
+	op := client.Op{Name: "requests.show"}
+	var req model.StoredRequest
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	if err := s.cl.Call(s.ctx, op, &req); err != nil {
+		return err
+	}
+
+	if s.isWaiting {
+		return s.followRequest(op.Params["org"], req)
+	}
+
+	if err := s.printOne(model.ToJSON(req), requestColumns()); err != nil || !s.tabular() {
+		return err
+	}
+
+	_, err := io.WriteString(s.w, requestDetails(&req))
+	if len(req.Actions) > 0 {
+		s.note("  next: muster approval %s %s", strings.ReplaceAll(strings.Join(req.Actions, "|"), "withdraw", "cancel"),
+			req.ID)
+	}
+
+	return err
+}
+
+// requestDetails formats a stored request for the person who reviews it: why it is waiting, its outcome so far, the
+// command or script that it would run, its source, and its plan.
+func requestDetails(req *model.StoredRequest) string {
+	var b strings.Builder
+	lines := append([]string{""}, req.Reasons...)
+	add := func(title, value string) {
+		if value != "" {
+			lines = append(lines, title+value)
+		}
+	}
+
+	add("approved by: ", req.Approver)
+	add("rollout: ", req.Rollout)
+	add("", req.Error)
+	add("no plan: ", req.PlanError)
+	if req.State.Open() {
+		add("expires: ", req.Expires)
+	}
+
+	if c := req.Command; c != nil {
+		var words []string
+		for _, word := range c.Argv {
+			words = append(words, model.ShellWord(word))
+		}
+
+		add("arguments: ", strings.Join(words, " "))
+		add("as: ", c.As)
+		for line := range strings.Lines(c.Script) {
+			lines = append(lines, "script: "+strings.TrimSuffix(line, "\n"))
+		}
+	}
+
+	for _, line := range lines {
+		b.WriteString(oneLine(line) + "\n")
+	}
+
+	if req.Source != nil {
+		writeRequestSource(&b, req.Source)
+	}
+
+	if req.Plan != nil {
+		b.WriteString("\n")
+		writePlan(&b, req.Plan)
+	}
+
+	return b.String()
+}
+
+// writeRequestSource writes the diff of everything that a stored request edits or promotes.
+func writeRequestSource(b *strings.Builder, source *model.RequestSource) {
+	if len(source.Authors) > 0 {
+		b.WriteString(oneLine("written by: "+strings.Join(source.Authors, ", ")) + "\n")
+	}
+
+	if len(source.Objects) > 0 {
+		b.WriteString("\n")
+	}
+
+	for _, object := range source.Objects {
+		writeRevisionObject(b, object)
+	}
+
+	if source.MoreObjects > 0 {
+		fmt.Fprintf(b, "and %d more changes that are not shown\n", source.MoreObjects)
+	}
+}
+
+// showBeforeApproval prints what the request in the argument would do, so that the approver has a record of it.
+func (s *session) showBeforeApproval() error {
+	op := client.Op{Name: "requests.show"}
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	var req model.StoredRequest
+	if err := s.cl.Call(s.ctx, op, &req); err != nil || !slices.Contains(req.Actions, "approve") {
+		return err // if the caller may not approve, the approval itself says why
+	}
+
+	_, err := io.WriteString(s.w, oneLine(req.Description+", requested by "+req.Actor)+requestDetails(&req))
+	return err
+}
+
+// decideRequest approves, rejects or withdraws the request in the argument.
+func (s *session) decideRequest(route string) error {
+	if route == "requests.approve" && s.tabular() {
+		if err := s.showBeforeApproval(); err != nil {
+			return err
+		}
+	}
+
+	op := client.Op{Name: route}
+	var req model.StoredRequest
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	if err := s.cl.Call(s.ctx, op, &req); err != nil {
+		return err
+	}
+
+	if route == "requests.approve" && (s.isWaiting || req.State == model.RequestFailed) {
+		return s.followRequest(op.Params["org"], req)
+	}
+
+	return s.printRequest(op.Params["org"], req)
+}
+
+func (s *session) printRequest(org string, req model.StoredRequest) error {
+	if !s.tabular() {
+		return s.printOne(model.ToJSON(req), requestColumns())
+	}
+
+	result := string(req.State)
+	if req.State == model.RequestScheduled {
+		result = "approved; it has not run yet" + map[bool]string{true: ", and runs at " + req.At}[req.At != ""]
+	}
+
+	s.note("%s", oneLine(fmt.Sprintf("%s: request %s (%s): %s", org, req.ID, req.Description, result)))
+	if req.Rollout != "" && !s.isWaiting {
+		s.note("  to follow its hosts: muster rollout show %s --follow", req.Rollout)
+	}
+
+	return nil
+}
+
+// followRequest waits until a request that the server stored for approval or for a scheduled time has run. It then
+// follows the pipeline run or rollout that the request started. It returns an error if the request ended without
+// running.
+func (s *session) followRequest(org string, req model.StoredRequest) error {
+	if req.State.Open() {
+		s.note("request %s is %s", req.ID, req.State)
+		err := s.waitShownBy("muster approval show "+req.ID, func(ctx context.Context) error {
+			return s.pollRequest(ctx, org, &req)
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	if req.State != model.RequestDone {
+		return errors.New(
+			oneLine(strings.TrimSuffix(fmt.Sprintf("request %s was not run (%s): %s", req.ID, req.State, req.Error), ": ")))
+	}
+
+	if req.Run != "" {
+		return (&runFollower{
+			s:    s,
+			noun: pipelineNoun(),
+			org:  org,
+			name: req.Pipeline,
+			id:   req.Run,
+		}).follow()
+	}
+
+	if err := s.printRequest(org, req); err != nil || req.Rollout == "" {
+		return err
+	}
+
+	s.rollout.Add(org, req.Rollout)
+	return s.waitForRollout()
+}
+
+// pollRequest updates *req until the request is no longer open. It keeps polling while the cluster is unreachable.
+func (s *session) pollRequest(ctx context.Context, org string, req *model.StoredRequest) error {
+	for req.State.Open() {
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+
+		// Use the list, because the server computes a plan each time it shows a single request.
+		all, err := s.cl.ListStoredRequests(ctx, org)
+		i := slices.IndexFunc(all, func(r model.StoredRequest) bool { return r.ID == req.ID })
+		switch {
+		case i >= 0:
+			*req = all[i]
+		case ctx.Err() != nil || exitStatus(err) == exitUnreachable:
+			continue
+		case err != nil:
+			return err
+		default:
+			return model.Errorf(model.NotFound, "request %s was deleted", req.ID)
+		}
+	}
+
+	return nil
+}

@@ -1,0 +1,111 @@
+package cli
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// argumentsOf returns the arguments in a usage line.
+func argumentsOf(use string) (words []string) {
+	_, arguments, _ := strings.Cut(use, " ")
+	for w := range strings.FieldsSeq(arguments) {
+		w, _, _ = strings.Cut(strings.Trim(w, "[]"), "[") // the rest of KEY[=VALUE] is only for the help
+		if w != strings.ToUpper(w) || strings.HasPrefix(w, "-") {
+			break
+		}
+
+		words = append(words, w)
+	}
+
+	return words
+}
+
+// pathArguments returns the arguments that are path parameters.
+func (c command) pathArguments(args []string) []string {
+	count := len(args)
+	if strings.Contains(c.use, "...") {
+		count = min(count, len(argumentsOf(c.use)))
+	}
+
+	return args[:max(count-c.extra, 0)]
+}
+
+// hostPosition returns the index of HOST among the arguments in a usage line, or -1.
+func hostPosition(use string) int {
+	return slices.IndexFunc(argumentsOf(use), func(word string) bool { return word == "HOST" || word == "HOST..." })
+}
+
+// takesHost reports whether the command acts on the hosts in its arguments. "muster run" reads its hosts itself,
+// because a program follows them.
+func (c command) takesHost() bool {
+	return hostPosition(c.use) >= 0 && !strings.Contains(c.use, " -- ")
+}
+
+// withHostFlag returns args with the value of --host in the place of HOST. That flag is a hidden alias of the argument.
+func (c command) withHostFlag(cmd *cobra.Command, args []string) []string {
+	if !c.takesHost() || !cmd.Flags().Changed("host") {
+		return args
+	}
+
+	position := min(hostPosition(c.use), len(args))
+	return slices.Insert(slices.Clone(args), position, cmd.Flags().Lookup("host").Value.String())
+}
+
+// checkUsage returns a usage error unless the flags and the number of arguments fit the command.
+func (c command) checkUsage(cmd *cobra.Command, args []string) error {
+	if err := c.checkVariantFlags(cmd); err != nil {
+		return err
+	}
+
+	args = c.withHostFlag(cmd, args)
+	if !c.takesHost() || !cmd.Flags().Changed("selector") {
+		return checkArgumentCount(cmd, c.use, args)
+	}
+
+	// The selector replaces HOST.
+	use := hostWord.ReplaceAllString(c.use, "")
+	if len(args) > len(argumentsOf(use)) && !strings.Contains(use, "...") {
+		return usagef("specify HOST or --selector, not both: see %s --help", cmd.CommandPath())
+	}
+
+	return checkArgumentCount(cmd, use, args)
+}
+
+// hostWord matches HOST in a usage line.
+var hostWord = regexp.MustCompile(` \[?HOST\b(\.\.\.)?\]?`)
+
+// checkArgumentCount returns a usage error if there are fewer or more arguments than a usage line allows.
+func checkArgumentCount(cmd *cobra.Command, use string, args []string) error {
+	words := argumentsOf(use)
+	required, _, _ := strings.Cut(use, "[")
+	switch path := cmd.CommandPath(); {
+	case len(args) < len(argumentsOf(required)):
+		return usagef("%s needs %s: see %[1]s --help", path, strings.Join(words, " "))
+	case len(args) > len(words) && !strings.Contains(use, "..."):
+		return usagef("%s takes no argument %q: see %[1]s --help", path, args[len(words)])
+	}
+
+	return nil
+}
+
+// checkVariantFlags returns a usage error for a flag that only another variant of the command takes.
+func (c command) checkVariantFlags(cmd *cobra.Command) (err error) {
+	own := c.ownFlags()
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		owners := f.Annotations[flagOwners]
+		switch {
+		case err != nil || !f.Changed || owners == nil || own.Lookup(f.Name) != nil:
+		case f.Annotations[flagOfVariant] != nil && f.Value.String() == "false":
+		case c.when != "":
+			err = usagef("--%s cannot be combined with --%s: see %s --help", f.Name, c.when, cmd.CommandPath())
+		default:
+			err = usagef("--%s requires --%s: see %s --help", f.Name, strings.Join(owners, " or --"), cmd.CommandPath())
+		}
+	})
+
+	return err
+}

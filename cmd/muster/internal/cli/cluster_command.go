@@ -1,0 +1,354 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// clusterCommand declares "muster cluster", whose subcommands manage the Raft cluster of server nodes.
+func clusterCommand() command {
+	forceFlag := func(f *pflag.FlagSet) {
+		f.Bool("force", false, "also if no majority of live voters remains: the cluster then stops until others return")
+	}
+	force := func(s *session, op *client.Op) error {
+		op.Query = url.Values{"force": {s.text("force")}}
+		return nil
+	}
+
+	create := command{
+		use:   "create",
+		short: "Print a token that lets a node join",
+		route: "cluster.token",
+		send:  printToken,
+		flags: func(f *pflag.FlagSet) {
+			f.String("expires", "1h", "how long it is valid")
+			f.Int("uses", 1, "how many nodes may join with it; 0 is any number until it expires")
+		},
+		request: func(s *session, op *client.Op) error {
+			uses, err := s.cmd.Flags().GetInt("uses")
+			op.Body = spec.JoinTokenRequest{Expires: s.text("expires"), Uses: &uses}
+			return err
+		},
+	}
+
+	token := command{use: "token", short: "Manage the tokens with which nodes join"}
+	token.sub = []command{create,
+		{
+			use:   "list",
+			short: "List the join tokens; used and expired ones for a day",
+			route: "cluster.tokens.list",
+			list:  true,
+			columns: columns("ID", "id", "USES", "uses", "USED", "used", "CREATED", "created",
+				"EXPIRES", "expires", "REVOKED", "revoked"),
+		},
+		{
+			use:     "revoke ID",
+			aliases: []string{"delete"},
+			short:   "Revoke a join token; nodes that have joined with it remain",
+			route:   "cluster.tokens.delete",
+			send:    reports("revoked %s"),
+		}}
+
+	return command{
+		use:   "cluster",
+		short: "Check and manage the nodes of the cluster",
+		long: `The cluster of orchestrator nodes.
+
+Each command calls one node: the first in --server that responds. List all nodes in
+--server (or $MUSTER_SERVER, separated by commas), so that commands work while a node is down.`,
+		example: "  muster cluster status --server n1:8000,n2:8000,n3:8000\n" +
+			"  muster cluster token create --uses 2 > token\n" +
+			"  muster cluster join 10.0.0.1:8001 --token-file token --server http://10.0.0.2:8000\n" +
+			"  muster cluster transfer-leadership n2",
+		sub: []command{
+			{
+				use:    "status",
+				short:  "Show members, leader and health",
+				access: offline,
+				run:    clusterStatus,
+				long: `Show members, leader and health, as reported by the first node that knows a leader.
+
+The exit status is 0 if all expected voters are healthy, the clocks agree, all brokers work and
+all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
+			},
+			healthCommand(), token,
+			{
+				use:   "join ADDRESS",
+				short: "Make the node, which must be empty, a member of the cluster at ADDRESS",
+				route: "cluster.join",
+				extra: 1,
+				send:  reports("joined the cluster at %s"),
+				flags: func(f *pflag.FlagSet) { f.String("token-file", "", "file holding the join token") },
+				request: func(s *session, op *client.Op) error {
+					if s.text("token-file") == "" {
+						return usagef("specify the join token in a file: --token-file (muster cluster token create makes one)")
+					}
+
+					token, err := readSecret(s.text("token-file"))
+					op.Body = spec.JoinRequest{Address: s.args[0], Token: token}
+					return err
+				},
+			},
+			{
+				use: "remove NAME",
+				short: "Remove another member from the cluster, even a failed one; " +
+					"it can join again with an empty data directory",
+				route:   "cluster.remove",
+				send:    reports("removed %s"),
+				flags:   forceFlag,
+				request: force,
+			},
+			{
+				use:     "leave",
+				short:   "Make the node leave its cluster",
+				route:   "cluster.leave",
+				send:    reports("left the cluster"),
+				flags:   forceFlag,
+				request: force,
+			},
+			{
+				use:   "transfer-leadership [NAME]",
+				short: "Make another voter the leader: NAME, or any",
+				route: "cluster.transfer",
+				extra: 1,
+				send:  reports("transferred the leadership"),
+				request: func(s *session, op *client.Op) error {
+					op.Body = spec.LeaderRequest{To: strings.Join(s.args, "")}
+					return nil
+				},
+			},
+			{
+				use:   "reset-time",
+				short: "Set the cluster's time back to the clocks of the nodes",
+				route: "cluster.time.reset",
+				send:  reports("set the cluster's time back"),
+				long: `Set the cluster's time back to the clocks of the nodes.
+
+The cluster's time never goes back automatically, so it stays ahead after a leader whose clock was ahead;
+muster cluster status says so. Correct the clocks first. No data is lost, but a new epoch begins as after a restore:
+open rollouts are paused. Windows, waivers and tokens that were created while the time was ahead keep their late
+end.`,
+			},
+			clusterLoginPolicyCommand(),
+			clusterRecover(), clusterKeyCommand(), debugCommand(), logLevelCommand(),
+		},
+	}
+}
+
+// reports returns a send function that calls the route and then prints the message done, as a line or inside a JSON or
+// YAML document. A %s in done is replaced by the command's first argument.
+func reports(done string) func(s *session, op client.Op) error {
+	return func(s *session, op client.Op) error {
+		if err := s.cl.Call(s.ctx, op, nil); err != nil {
+			return err
+		}
+
+		s.reported = true
+		text := done
+		if strings.Contains(done, "%s") {
+			text = fmt.Sprintf(done, s.args[0])
+		}
+
+		if s.whole() {
+			return s.printValue(map[string]any{"success": true, "result": text})
+		}
+
+		_, err := fmt.Fprintln(s.w, text)
+		return err
+	}
+}
+
+// statusTimeout is how long a node may take to report the cluster's status, which includes querying its peers.
+const statusTimeout = 10 * time.Second
+
+// clusterStatus implements "muster cluster status". It asks the nodes in order until one knows a leader, and prints
+// that node's view. If none does, it prints the first response. The error reflects the cluster's health.
+func clusterStatus(s *session) error {
+	var best json.RawMessage
+	var status spec.ClusterStatus
+	var errs []error
+	for _, apiRoot := range s.nodes() {
+		cl, err := s.clientOf(apiRoot)
+		if err != nil {
+			return err
+		}
+
+		doc, reported, err := fetchClusterStatus(s.ctx, cl)
+		if err != nil {
+			errs = append(errs, err)
+			continue
+		}
+
+		if best == nil || reported.Leader != "" {
+			best = doc
+			status = reported
+		}
+
+		if status.Leader != "" {
+			break
+		}
+	}
+
+	if best == nil {
+		return noStatusError(errs)
+	}
+
+	if err := s.printStatus(best, status); err != nil {
+		return err
+	}
+
+	return healthError(status)
+}
+
+// fetchClusterStatus returns one node's view of the cluster, both as JSON and decoded.
+func fetchClusterStatus(ctx context.Context, cl *client.Client) (json.RawMessage, spec.ClusterStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+
+	var doc json.RawMessage
+	var status spec.ClusterStatus
+	if err := cl.Call(ctx, client.Op{Name: "cluster.show"}, &doc); err != nil {
+		return nil, status, err
+	}
+
+	err := json.Unmarshal(doc, &status)
+	return doc, status, err
+}
+
+// noStatusError summarizes why no node returned a status. A node that rejected the credentials did respond, so its
+// error takes precedence.
+func noStatusError(errs []error) error {
+	for _, err := range errs {
+		if code := model.CodeOf(err); code == model.Unauthenticated || code == model.Forbidden {
+			return err
+		}
+	}
+
+	return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}
+}
+
+// healthError converts a cluster's status to the command's result. It returns an error if there is no leader, a voter
+// is unhealthy, or the status reports another problem.
+func healthError(status spec.ClusterStatus) error {
+	if status.Leader == "" {
+		if slices.ContainsFunc(status.Members, func(m spec.ClusterMember) bool {
+			return m.Voter && !m.Healthy && m.State == "unreachable"
+		}) {
+			return errors.New("the cluster has no leader: start the members that do not respond; if all have new addresses, " +
+				"start each with --join and the address of another")
+		}
+
+		return errors.New("the cluster has no leader")
+	}
+
+	var unhealthy []string
+	for _, m := range status.Members {
+		if m.Voter && !m.Healthy {
+			unhealthy = append(unhealthy, m.Name+" ("+oneLine(m.Problem)+")")
+		}
+	}
+
+	if len(unhealthy) > 0 {
+		return &statusError{status: exitTasksFailed, err: errors.New("not healthy: " + strings.Join(unhealthy, ", "))}
+	}
+
+	if !status.Healthy {
+		return &statusError{status: exitTasksFailed, err: errors.New("not healthy: see the warnings")}
+	}
+
+	return nil
+}
+
+// printStatus prints the cluster's status, given both as JSON and decoded. Tables show a summary, notes about backups
+// and warnings, and then the members. CSV and -o name list only the members.
+func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error {
+	if s.whole() {
+		return s.printDocument(doc)
+	}
+
+	if s.tabular() {
+		err := s.printOne(doc,
+			columns("NODE", "node", "LEADER", "leader", "HEALTHY", "healthy", "TERM", "term", "EPOCH", "epoch",
+				"SCHEMA", "schema", "VOTERS", "voters", "MAY LOSE", "failureTolerance", "BUS", "bus", "KEY", "key.id"))
+		if err != nil {
+			return err
+		}
+
+		for _, b := range st.Backups {
+			s.note("backup %s: %s, to %s", b.Target, cmp.Or(b.Time, "none yet"), b.Location)
+		}
+
+		if export := st.AuditExport; export != nil {
+			s.note("audit export: %s, to %s", cmp.Or(export.Batch, "no batch yet"), export.Location)
+		}
+
+		for _, w := range st.Warnings {
+			s.note("warning: %s", oneLine(w))
+		}
+
+		if st.CA.Agents > 0 {
+			s.note("%d agents have not confirmed the new CA yet; they get it when they connect", st.CA.Agents)
+		}
+
+		if st.Unheard > 0 {
+			s.note("%d agents have not reported yet what they did before the restore; their hosts get no changes until then",
+				st.Unheard)
+		}
+
+		_, _ = fmt.Fprintln(s.w)
+	}
+
+	var members []json.RawMessage
+	for _, m := range st.Members {
+		member, err := memberRow(m)
+		if err != nil {
+			return err
+		}
+
+		members = append(members, member)
+	}
+
+	cols := columns("NAME", "name", "STATE", "state", "VOTER", "voter", "HEALTHY", "healthy", "ADDRESS",
+		"address", "LAG", "lag", "DISK FREE", "disk")
+	if s.form == formWide {
+		cols = append(cols,
+			columns("APPLIED", "applied", "CONTACT MS", "lastContactMs", "SNAPSHOT", "snapshot", "LOG", "logStore",
+				"API CERTIFICATE", "apiCertificateExpires", "NODE CERTIFICATE", "certificateExpires",
+				"BUS", "bus", "VERSION", "version")...)
+	}
+
+	return s.printList(members, append(cols, columns("PROBLEM", "problem")...))
+}
+
+// memberRow returns a cluster member as JSON, with its snapshot age and free disk space formatted for a table.
+func memberRow(m spec.ClusterMember) (json.RawMessage, error) {
+	text := struct {
+		spec.ClusterMember
+		Snapshot string `json:"snapshot"`
+		Disk     string `json:"disk,omitempty"`
+	}{ClusterMember: m, Snapshot: "-"}
+
+	if m.SnapshotIndex > 0 {
+		text.Snapshot = fmt.Sprintf("%d (%s ago)",
+			m.SnapshotIndex, (time.Duration(m.SnapshotAge) * time.Millisecond).Round(time.Second))
+	}
+
+	if m.DiskTotal > 0 {
+		text.Disk = fmt.Sprintf("%.1f GiB (%d %%)", float64(m.DiskFree)/(1<<30), m.DiskFree*100/m.DiskTotal)
+	}
+
+	return json.Marshal(text)
+}

@@ -1,0 +1,357 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/seal"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// debugCommand declares "muster cluster debug", which collects diagnostics from running nodes or reads the data
+// directory of a stopped node.
+func debugCommand() command {
+	return command{
+		use:   "debug",
+		short: "Collect a debug bundle, or read the data directory of a stopped node",
+		long: `Collect a debug bundle from the running nodes, or read the data directory of a stopped node.
+
+log and state read that directory, or a copy of it, without changing it. Secrets are not shown. For encrypted values,
+the organization and the key are shown.`,
+		example: "  muster cluster debug bundle bundle.tar.gz\n" +
+			"  muster cluster debug log /var/lib/muster --from 1200\n" +
+			"  muster cluster debug state /var/lib/muster host",
+		sub: []command{
+			bundleCommand(),
+			{
+				use:    "log DATA",
+				short:  "Print the entries of the node's log",
+				access: offline,
+				run:    debugLog,
+				long: `Print the entries of the node's log: who wrote which rows, and when. Values are not shown,
+only their size. A damaged entry is printed with its index, and the exit status is then 1. Entries that a snapshot
+replaced, as in a restore, are printed as absent. The last entries may never have been committed.`,
+				flags: func(f *pflag.FlagSet) {
+					f.Uint64("from", 0, "first index (default: where the log begins)")
+					f.Uint64("to", 0, "last index (default: where the log ends)")
+				},
+			},
+			{
+				use:    "state DATA [TABLE [KEY]]",
+				short:  "Print the tables, the rows of one, or one row",
+				access: offline,
+				run:    debugState,
+				long: `Print the node's tables, the rows of a table, or one row, from its newest snapshot and the
+log after it. Damaged snapshots are skipped, and the log is read up to the first damaged entry. Both are reported on
+standard error, and the exit status is then 1. The last entries may never have been committed.`,
+			},
+		},
+	}
+}
+
+// openDataDir opens the cluster's directory in a data directory.
+func openDataDir(data string) (*cluster.DataDir, error) {
+	dir := clusterDir(data)
+	if _, err := os.Stat(dir); err != nil {
+		dir = data
+	}
+
+	if _, err := os.Stat(filepath.Join(dir, "raft")); err != nil {
+		return nil, usageError(fmt.Errorf("%s is not the data directory of a node: %w", data, err))
+	}
+
+	return cluster.OpenDataDir(dir, orchestrate.Tables())
+}
+
+// errDamage is returned after damage was printed.
+var errDamage = errors.New("damage was found: see above; muster cluster status on another node, " +
+	"and the section on damaged nodes in docs/how-to/cluster.md, help further")
+
+// debugLog prints the Raft log entries between --from and --to from the data directory of a stopped node. It prints
+// them one at a time, because the log may not fit in memory. It returns errDamage if an entry is damaged.
+func debugLog(s *session) (err error) {
+	if s.byPath() {
+		return usagef("a log may be longer than memory: pass -o table, json, yaml or name")
+	}
+
+	from, fromErr := s.cmd.Flags().GetUint64("from")
+	to, toErr := s.cmd.Flags().GetUint64("to")
+	dataDir, err := openDataDir(s.args[0])
+	if err = errors.Join(fromErr, toErr, err); err != nil {
+		return err
+	}
+
+	defer func() { err = errors.Join(err, dataDir.Close()) }()
+
+	damaged := false
+	list := listPrinter{w: s.w, yaml: s.form == "yaml"}
+	err = dataDir.Log(from, to, func(entry cluster.LogLine) error {
+		damaged = damaged || entry.Damage != ""
+
+		// Only JSON and YAML print whole documents. Other formats get plain text.
+		if !s.whole() {
+			return printLogLine(s.w, entry)
+		}
+
+		doc, err := json.Marshal(entry)
+		if err != nil {
+			return fmt.Errorf("printing: %w", err)
+		}
+
+		return list.add(doc)
+	})
+	if err == nil && s.whole() {
+		err = list.end()
+	}
+
+	if err == nil && damaged {
+		err = errDamage
+	}
+
+	return err
+}
+
+// printLogLine prints one Raft log entry as text: a heading, each commit, and the rows that the commit wrote. It shows
+// the sizes of values but never the values, which may be secret.
+func printLogLine(w io.Writer, l cluster.LogLine) error {
+	var b strings.Builder
+	timestamp := ""
+	if l.Time != nil {
+		timestamp = l.Time.Format(time.RFC3339Nano)
+	}
+
+	head := fmt.Sprintf("%d term %d %s %s %d bytes %s",
+		l.Index, l.Term, l.Kind, timestamp, l.Bytes, strings.TrimSpace(l.Detail+" "+l.Damage))
+	b.WriteString(strings.TrimRight(head, " ") + "\n")
+	for _, commit := range l.Commits {
+		fmt.Fprintf(&b, "    commit %s base %d by %q reads %d\n", commit.ID, commit.Base, commit.Actor, commit.Reads)
+		for _, write := range commit.Writes {
+			verb := "put"
+			if write.Delete {
+				verb = "delete"
+			} else if write.Fresh {
+				verb = "create"
+			}
+
+			fmt.Fprintf(&b, "        %s %s %s (%d bytes)\n", verb, write.Table, strconv.QuoteToGraphic(write.Key), write.Bytes)
+		}
+	}
+
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// maskedValue replaces a secret.
+const maskedValue = `"(secret)"`
+
+// debugState implements "muster cluster debug state". It rebuilds the state from a stopped node's data directory and
+// prints the requested part. If some data was damaged, it prints what it could read and returns errDamage.
+func debugState(s *session) (err error) {
+	dataDir, err := openDataDir(s.args[0])
+	if err != nil {
+		return err
+	}
+
+	defer func() { err = errors.Join(err, dataDir.Close()) }()
+
+	view, damageNotes, err := dataDir.State()
+	if err != nil {
+		return err
+	}
+
+	for _, n := range damageNotes {
+		s.note("%s", n)
+	}
+
+	if err := s.printState(dataDir, view, s.args[1:]); err != nil {
+		return err
+	}
+
+	if len(damageNotes) > 0 {
+		return errDamage
+	}
+
+	return nil
+}
+
+// printState prints part of a stopped node's state. path is empty for the list of tables, names a table for its rows,
+// or names a table and a key for one row. Secrets in values are masked.
+func (s *session) printState(dataDir *cluster.DataDir, view *state.View, path []string) error {
+	sizes := map[string]state.TableSize{}
+	var items []json.RawMessage
+	found := false
+	err := state.Rows(view, func(r state.RawRow) error {
+		size := sizes[r.Table]
+		size.Rows++
+		size.Bytes += uint64(len(r.Value))
+		sizes[r.Table] = size
+		if len(path) == 0 || r.Table != path[0] || (len(path) == 2 && r.Key != path[1]) {
+			return nil
+		}
+
+		found = true
+		row := map[string]any{"key": r.Key, "version": r.Version.String(), "bytes": len(r.Value)}
+		if len(path) == 2 || !s.tabular() {
+			row["value"] = json.RawMessage(maskedRow(dataDir, r))
+			row["ranges"] = r.Ranges
+		}
+
+		doc, err := json.Marshal(row)
+		items = append(items, doc)
+		return err
+	})
+
+	switch {
+	case err != nil:
+		return err
+	case len(path) == 0:
+		return s.printContents(view, sizes)
+	case !found && len(path) == 2:
+		return fmt.Errorf("there is no row %q in the table %s", path[1], path[0])
+	case !found:
+		return fmt.Errorf("there is no row in a table %s: muster cluster debug state DATA lists the tables", path[0])
+	case len(path) == 2:
+		return s.printDocument(items[0])
+	}
+
+	return s.printList(items, columns("KEY", "key", "VERSION", "version", "BYTES", "bytes"))
+}
+
+// printContents prints the Raft position of a stopped node's state (index, term, and the epoch, which counts restores),
+// followed by the size of each table.
+func (s *session) printContents(view *state.View, sizes map[string]state.TableSize) error {
+	doc, err := json.Marshal(map[string]any{
+		"index":  view.Index(),
+		"term":   view.Term(),
+		"epoch":  view.Epoch(),
+		"time":   view.Now(),
+		"schema": state.SchemaOf(view),
+		"tables": sizes,
+	})
+	if err != nil {
+		return fmt.Errorf("printing: %w", err)
+	}
+
+	if s.whole() {
+		return s.printDocument(doc)
+	}
+
+	if s.tabular() {
+		if err := s.printOne(doc,
+			columns("TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch", "SCHEMA", "schema")); err != nil {
+			return err
+		}
+
+		_, _ = fmt.Fprintln(s.w)
+	}
+
+	return s.printTables(sizes)
+}
+
+// maskedRow returns a row's value as JSON that is safe to print. Encrypted values are described by their key, and
+// secret tables and fields are masked.
+func maskedRow(f *cluster.DataDir, r state.RawRow) []byte {
+	if seal.Sealed(r.Value) {
+		if doc, ok := sealedValue(r.Value); ok {
+			return doc
+		}
+	}
+
+	if f.Secret(r.Table) {
+		return []byte(maskedValue)
+	}
+
+	if !json.Valid(r.Value) {
+		return []byte(`"(not text)"`)
+	}
+
+	return maskedFields(r.Value)
+}
+
+// sealedValue describes an encrypted value by its key.
+func sealedValue(value []byte) ([]byte, bool) {
+	h, err := seal.ParseHead(value)
+	if err != nil {
+		return nil, false // a table whose values may be any bytes
+	}
+
+	doc, err := json.Marshal(map[string]any{"sealed": map[string]string{"for": h.Domain, "key": h.KeyID}})
+	return doc, err == nil
+}
+
+// maskedFields returns a JSON value with its secret fields masked, at any depth. If the result cannot be encoded, the
+// whole value is masked.
+func maskedFields(value []byte) []byte {
+	var list []json.RawMessage
+	var doc map[string]json.RawMessage
+	var out []byte
+	var err error
+
+	// The nil checks exclude JSON null, which decodes into a map or slice without an error.
+	switch {
+	case json.Unmarshal(value, &doc) == nil && doc != nil:
+		marked := marksSecret(doc)
+		for name, v := range doc {
+			if isSecretField(name, v, marked) {
+				doc[name] = json.RawMessage(maskedValue)
+			} else {
+				doc[name] = maskedFields(v)
+			}
+		}
+
+		out, err = json.Marshal(doc)
+	case json.Unmarshal(value, &list) == nil && list != nil:
+		for i := range list {
+			list[i] = maskedFields(list[i])
+		}
+
+		out, err = json.Marshal(list)
+	default:
+		return value
+	}
+
+	if err != nil {
+		return []byte(maskedValue)
+	}
+
+	return out
+}
+
+// marksSecret reports whether an object or its schema says that its value is secret.
+func marksSecret(doc map[string]json.RawMessage) bool {
+	var schema map[string]json.RawMessage
+	if string(doc["secret"]) == "true" || string(doc["password"]) == "true" {
+		return true
+	}
+
+	return json.Unmarshal(doc["schema"], &schema) == nil && marksSecret(schema)
+}
+
+func isSecretName(name string) bool {
+	low := strings.ToLower(name)
+	return slices.ContainsFunc([]string{"hash", "password", "private", "secret"}, func(word string) bool {
+		return strings.Contains(low, word)
+	})
+}
+
+// isSecretField reports whether a field of a JSON object must be masked. marked says that the object is marked as
+// secret. Booleans such as "secret": true are flags and stay visible.
+func isSecretField(name string, value json.RawMessage, marked bool) bool {
+	if marked && (name == "value" || name == "default") {
+		return true
+	}
+
+	return isSecretName(name) && string(value) != "true" && string(value) != "false"
+}

@@ -1,0 +1,161 @@
+package cli
+
+import (
+	"archive/tar"
+	"compress/gzip"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+const bundleBySignal = `A node that was restarted while there is no leader may not know your credentials. Send it
+SIGUSR1, and it writes the bundle to DATA/bundle.tar.gz.`
+
+func bundleCommand() command {
+	return command{
+		use:   "bundle FILE",
+		short: "Save the status, settings, logs, metrics and profiles of all nodes",
+		run:   saveBundle,
+		flags: func(f *pflag.FlagSet) {
+			f.Int("seconds", 5, "duration of the CPU profiles, up to 20; 0 omits them")
+		},
+		long: `Save the status of the cluster, and the settings, recent log, metrics and profiles of each node, as a
+tar.gz. It works without a leader, and names the nodes that did not respond. It needs a cluster administrator.
+
+The bundle has no passwords, tokens, keys or values of settings. Its logs have the names of users, organizations and
+hosts, and the addresses of clients.
+
+` + bundleBySignal,
+		example: "  muster cluster debug bundle bundle.tar.gz --server n1:8000,n2:8000,n3:8000",
+	}
+}
+
+// saveBundle downloads a debug bundle of all nodes to the file in the argument, and lists what each node contributed.
+// The file is kept only if the archive is complete.
+func saveBundle(s *session) error {
+	var index spec.BundleIndex
+	err := s.writeOutput(s.args[0], func(f *os.File) error {
+		line := s.statusLine()
+		line.set("collecting from all nodes, with CPU profiles of " + s.text("seconds") + " s")
+
+		// The request has no body, hence nil and a size of 0.
+		err := s.cl.Stream(s.ctx,
+			client.Op{Name: "cluster.debug.bundle", Query: url.Values{"seconds": {s.text("seconds")}}}, nil, 0, f)
+		line.clear()
+		if model.CodeOf(err) == model.Unavailable {
+			s.note("%s", bundleBySignal)
+		}
+
+		if err != nil {
+			return err
+		}
+
+		if index, err = readBundleIndex(f); err != nil {
+			return fmt.Errorf("the bundle is incomplete, and was deleted: %w", err)
+		}
+
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	var items []json.RawMessage
+	for _, n := range index.Nodes {
+		items = append(items, model.ToJSON(n))
+		if n.Missing {
+			s.note("warning: %s is missing from the bundle: see its own log", n.Name)
+		}
+	}
+
+	s.note("wrote %s", s.args[0])
+	return s.printList(items, columns("NODE", "name", "MISSING", "missing", "FILES", "files", "ERRORS", "errors"))
+}
+
+// readBundleIndex returns the first file of a bundle, and checks that the rest is complete.
+func readBundleIndex(f io.ReadSeeker) (index spec.BundleIndex, err error) {
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return index, err
+	}
+
+	z, err := gzip.NewReader(f)
+	if err != nil {
+		return index, err
+	}
+
+	archive := tar.NewReader(z)
+	if _, err = archive.Next(); err == nil {
+		err = json.NewDecoder(archive).Decode(&index)
+	}
+
+	if err == nil {
+		_, err = io.Copy(io.Discard, z)
+	}
+
+	return index, err
+}
+
+func logLevelCommand() command {
+	return command{
+		use:   "log-level [LEVEL]",
+		short: "Show the log level of all nodes, or change it for a time",
+		route: "cluster.loglevel.set",
+		extra: 1,
+		run:   logLevel,
+		flags: func(f *pflag.FlagSet) { f.String("for", "10m", "time until the configured level returns, up to 24h") },
+		long: `Show the log level of all nodes, or change it for a time. LEVEL is debug, info, warn or error; reset
+returns to the configured level now. So do SIGHUP and a restart of a node.
+
+It works without a leader. The exit status is 3 if a node did not respond.`,
+		example: "  muster cluster log-level debug --for 10m\n" +
+			"  muster cluster log-level\n  muster cluster log-level reset",
+	}
+}
+
+// logLevel prints the log level of every node. With an argument, it first changes the level temporarily. It returns an
+// error if a node did not respond.
+func logLevel(s *session) error {
+	op := client.Op{Name: "cluster.loglevel.list"}
+	if len(s.args) > 0 {
+		request := spec.LogLevelRequest{Level: s.args[0]}
+		if s.cmd.Flags().Changed("for") {
+			request.For = s.text("for")
+		}
+
+		op = client.Op{Name: "cluster.loglevel.set", Body: request}
+	}
+
+	var levels spec.List[spec.LogLevel]
+	if err := s.cl.Call(s.ctx, op, &levels); err != nil {
+		return err
+	}
+
+	var items []json.RawMessage
+	var missing []string
+	for _, l := range levels.Items {
+		items = append(items, model.ToJSON(l))
+		if l.Error != "" {
+			missing = append(missing, l.Node)
+		}
+	}
+
+	if err := s.printList(items, columns("NODE", "node", "LEVEL", "level", "UNTIL", "until", "CONFIGURED",
+		"configured", "ERROR", "error")); err != nil {
+		return err
+	}
+
+	if len(missing) > 0 {
+		return &statusError{status: exitTasksFailed, err: fmt.Errorf("no response from %s", strings.Join(missing, ", "))}
+	}
+
+	return nil
+}

@@ -1,0 +1,106 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+)
+
+// probeTimeout is how long a node may take to respond to a probe.
+const probeTimeout = 5 * time.Second
+
+func healthCommand() command {
+	return command{
+		use:    "health",
+		short:  "Check whether one node is ready; needs no login",
+		access: offline,
+		run:    probeHealth,
+		long: `Check whether one node is ready for requests. It needs no login, so it can be the health check of a
+container. muster cluster status checks the whole cluster.
+
+The exit status is 0 if the node is ready, 1 if it is not, and 69 if it does not respond.`,
+		example: "  muster cluster health\n  muster cluster health --live --server n1:8000",
+		flags: func(f *pflag.FlagSet) {
+			f.Bool("live", false, "only check that the node responds, even without a leader")
+		},
+	}
+}
+
+// probeHealth implements "muster cluster health". It calls the readiness probe, or with --live the liveness probe, of
+// the first node that responds, and returns an error unless that node answers "ok". It needs no credentials.
+func probeHealth(s *session) error {
+	path := "/readyz"
+	state := "ready"
+	if s.on("live") {
+		path = "/livez"
+		state = "live"
+	}
+
+	var errs []error
+	for _, apiRoot := range s.nodes() {
+		apiRoot = cmp.Or(apiRoot, defaultAPI)
+
+		// The client is created only to validate the URL.
+		if _, err := s.newClient(client.Config{URL: apiRoot}); err != nil {
+			return err
+		}
+
+		url := strings.TrimSuffix(strings.TrimRight(apiRoot, "/"), "/api") + path
+		status, text, err := probe(s.ctx, url)
+
+		// A node that is still starting responds with a JSON error instead of plain text.
+		var starting spec.Problem
+		if json.Unmarshal([]byte(text), &starting) == nil && len(starting.Error) > 0 {
+			text = "not ready: " + starting.Error[0]
+		}
+
+		switch {
+		case err != nil:
+			errs = append(errs, err)
+			continue
+		case status == http.StatusServiceUnavailable && strings.HasPrefix(text, "not ready: "):
+			return errors.New(oneLine(text))
+		case status != http.StatusOK || text != "ok":
+			return fmt.Errorf("%s responded with status %d and not like a node: specify the address of a node in --server",
+				url, status)
+		case s.whole():
+			return s.printValue(map[string]any{"success": true, "result": state})
+		}
+
+		_, err = fmt.Fprintln(s.w, state)
+		return err
+	}
+
+	return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}
+}
+
+// probe returns the status of a GET, and the beginning of the response.
+func probe(ctx context.Context, url string) (status int, text string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return 0, "", err
+	}
+
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return 0, "", err
+	}
+
+	defer resp.Body.Close() //nolint:errcheck // read only
+	body, err := io.ReadAll(io.LimitReader(resp.Body, 1024))
+	return resp.StatusCode, strings.TrimSpace(string(body)), err
+}

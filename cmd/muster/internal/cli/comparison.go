@@ -1,0 +1,290 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// onlyFlag adds the flag that limits a command to a part of a directory.
+func onlyFlag(f *pflag.FlagSet) {
+	f.StringSlice("only", nil, "only what is at this `PATH` and below it, like applications/web; may be repeated")
+}
+
+// siteDirectory returns the directory of the site in the argument, or else the current directory.
+func (s *session) siteDirectory() (string, error) {
+	dir := cmp.Or(strings.Join(s.args, ""), ".")
+	if filepath.Base(dir) == sitedir.SiteFile {
+		dir = filepath.Dir(dir)
+	}
+
+	if sitedir.IsSite(dir) {
+		return dir, nil
+	}
+
+	if _, err := os.Stat(filepath.Join(dir, "definition.json")); err == nil {
+		return "", usagef("%s has ComodIT's layout, and is not a site: use muster comodit import %[1]s", dir)
+	}
+
+	return "", usagef("%s is not a site, because it has no %s: specify the directory of a site, or create one with "+
+		"muster init", dir, sitedir.SiteFile)
+}
+
+// readDirectory reads an organization's configuration from dir, restricted to the paths in --only. dir is either a site
+// (hand-written YAML with a muster.yaml) or the output of "muster comodit export".
+//
+// The target organization is the one in --org, else the one that the directory names, else the default.
+func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
+	var tree *sitedir.Tree
+	var err error
+	if sitedir.IsSite(dir) {
+		tree, err = s.readSite(dir, s.env)
+	} else if tree, err = sitedir.Read(dir); err != nil {
+		err = usageError(err)
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	s.org = cmp.Or(s.text("org"), tree.Organization)
+	org, err := s.organizationFor(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	if org != tree.Organization {
+		tree.Rename(org)
+	}
+
+	if err := s.checkOnly(tree); err != nil {
+		return nil, err
+	}
+
+	tree = tree.Only(s.list("only")...)
+	for _, o := range tree.Objects {
+		// Refuse parts of a document that would silently have no effect, such as misspelled fields.
+		if unused := o.UnusedParts(); unused != nil {
+			return nil, usagef("%s in %s: %s", o.Title(), dir, strings.Join(unused, "; "))
+		}
+	}
+
+	return tree, nil
+}
+
+// comparison is a directory compared with the server.
+type comparison struct {
+	local   *sitedir.Tree
+	server  *sitedir.Tree // nil if the organization does not exist
+	all     []sitedir.Difference
+	missing []string // secrets whose values neither has
+
+	site            *siteComparison // nil unless the directory is a site
+	newOrganization bool
+}
+
+// compare reads dir, lets each prepare function modify the result in memory, and compares it with the server.
+func (s *session) compare(dir string, prepare ...func(local *sitedir.Tree)) (c comparison, err error) {
+	if c.local, err = s.readDirectory(dir); err != nil {
+		return c, err
+	}
+
+	for _, f := range prepare {
+		f(c.local)
+	}
+
+	return s.compareWithServer(c.local)
+}
+
+// compareWithServer fetches an organization from the server and computes how the local configuration differs from it.
+// It fetches secret values only if the comparison needs them. A missing organization is not an error, and sets
+// newOrganization.
+func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err error) {
+	c.local = local
+
+	// Read the records before the objects. An apply in between then makes the server refuse this one.
+	var records []model.Site
+	if local.Site != "" {
+		if records, err = s.siteRecords(local.Organization); err != nil {
+			return c, err
+		}
+	}
+
+	server, err := s.fetchComparable(local, false)
+	if err == nil && sitedir.NeedsSecrets(c.local, server) {
+		server, err = s.fetchComparable(local, true)
+	}
+
+	switch {
+	case model.CodeOf(err) == model.NotFound:
+		server = nil
+	case err != nil:
+		return c, err
+	default:
+		server = server.Only(s.list("only")...)
+	}
+
+	warnings, err := sitedir.Check(c.local, server)
+	if err != nil {
+		return c, usageError(err)
+	}
+
+	s.noteWarnings(warnings)
+	c.missing = sitedir.MissingSecrets(c.local, server)
+	c.server = server
+	c.newOrganization = server == nil
+
+	// Site is set only for a directory with a muster.yaml, which has its own comparison rules.
+	if local.Site == "" {
+		c.all = sitedir.Compare(local, server)
+		return c, nil
+	}
+
+	if c.site, err = s.compareSite(local, server, records); err != nil {
+		return c, err
+	}
+
+	c.all = c.site.Differences
+	return c, nil
+}
+
+// fetchComparable fetches the organization of a local tree. Objects that a site renames already have their new paths.
+func (s *session) fetchComparable(local *sitedir.Tree, secrets bool) (*sitedir.Tree, error) {
+	server, err := s.fetchTree(local.Organization, sitedir.FetchOptions{Secrets: secrets, SealedDigests: local.Site != ""})
+	if err != nil {
+		return nil, err
+	}
+
+	return server.WithRenames(local), nil
+}
+
+// checkOnly returns an error if a path in --only names nothing that the directory describes.
+func (s *session) checkOnly(tree *sitedir.Tree) error {
+	for _, path := range s.list("only") {
+		part := tree.Only(path)
+		if len(part.Objects) == 0 && !part.HasCollection() {
+			return usagef(
+				"--only %s: nothing is described there: specify the path of an object or a collection, like applications/web", path)
+		}
+	}
+
+	return nil
+}
+
+func (s *session) fetchTree(org string, how sitedir.FetchOptions) (*sitedir.Tree, error) {
+	line := s.statusLine()
+	defer line.clear()
+	how.Progress = func(n int) { line.set(fmt.Sprintf("%d objects read", n)) }
+	return sitedir.Fetch(s.ctx, s.cl, org, how)
+}
+
+func (s *session) noteMissing(secrets []string) {
+	for _, name := range secrets {
+		s.note("%s", oneLine("warning: neither the directory nor the server has the value of the secret "+name))
+	}
+}
+
+// printApplied prints a line for each difference that was applied.
+func (s *session) printApplied(all []sitedir.Difference) error {
+	for _, d := range all {
+		text := d.Path
+		if s.whole() {
+			break
+		}
+
+		if s.tabular() {
+			text = d.Title() + " " + map[string]string{
+				sitedir.Create: "created",
+				sitedir.Update: "updated",
+				sitedir.Delete: "deleted",
+			}[d.Action] + changedSettings(d)
+		}
+
+		if _, err := fmt.Fprintln(s.w, oneLine(text)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// changedSettings returns the settings that a difference changes, as in ": settings/port, settings/level", or "".
+func changedSettings(d sitedir.Difference) string {
+	var names []string
+	for _, f := range d.Fields {
+		if strings.HasPrefix(f.Name, "settings/") {
+			names = append(names, f.Name)
+		}
+	}
+
+	if len(names) == 0 {
+		return ""
+	}
+
+	return ": " + strings.Join(names, ", ")
+}
+
+// printDifferences prints differences. Tables have a line for each object and field, and diffs of strings.
+func (s *session) printDifferences(all []sitedir.Difference) error {
+	if s.whole() || s.form == "name" {
+		items := make([]json.RawMessage, 0, len(all))
+		for _, d := range all {
+			b, err := json.Marshal(d)
+			if err != nil {
+				return fmt.Errorf("printing: %w", err)
+			}
+
+			items = append(items, b)
+		}
+
+		return s.printList(items, columns("PATH", "path"))
+	}
+
+	var b strings.Builder
+	writeDifferences(&b, all)
+	_, err := io.WriteString(s.w, b.String())
+	return err
+}
+
+func writeDifferences(b *strings.Builder, all []sitedir.Difference) {
+	for _, d := range all {
+		sign := map[string]string{sitedir.Create: "+", sitedir.Update: "~", sitedir.Delete: "-"}[d.Action]
+		fmt.Fprintf(b, "%s %s\n", sign, oneLine(d.Title()))
+		for _, f := range d.Fields {
+			writeField(b, f)
+		}
+	}
+}
+
+// writeField writes how a field differs: as a diff if there is one, or else as "server value -> local value".
+func writeField(b *strings.Builder, f sitedir.Field) {
+	if f.Diff != "" {
+		fmt.Fprintf(b, "    %s:\n", oneLine(f.Name))
+		for line := range strings.Lines(f.Diff) {
+			fmt.Fprintf(b, "      %s\n", oneLine(strings.TrimSuffix(line, "\n")))
+		}
+
+		return
+	}
+
+	sides := [2]string{}
+	for i, v := range []any{f.Server, f.Folder} {
+		doc, err := json.Marshal(v)
+		if err != nil || v == nil {
+			doc = []byte("(none)")
+		}
+
+		sides[i] = string(doc)
+	}
+
+	fmt.Fprintf(b, "    %s: %s -> %s\n", oneLine(f.Name), oneLine(sides[0]), oneLine(sides[1]))
+}

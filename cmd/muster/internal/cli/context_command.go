@@ -1,0 +1,133 @@
+package cli
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/spf13/pflag"
+)
+
+// contextCommand declares "muster context", which manages the logins stored on this machine. None of its subcommands
+// contacts the server.
+func contextCommand() command {
+	return command{
+		use:    "context",
+		short:  "Switch between the logins stored on this machine",
+		plural: "contexts",
+		long: `A context is a stored login: a server, a session and an organization. It has no environment, so it never
+changes the level that a command acts on.`,
+		example: "  muster context list\n  muster context set --org acme\n  muster context use production",
+		sub: []command{
+			{use: "list", short: "List the contexts, and which is current", access: offline, run: listContexts},
+			{
+				use:    "use CONTEXT",
+				short:  "Switch to another context",
+				access: offline,
+				run: changeContext(func(_ *session, all *contexts, name string) error {
+					all.Current = name
+					return nil
+				}),
+			},
+			{
+				use:    "set [CONTEXT]",
+				short:  "Set the organization of a context, by default the current one",
+				access: offline,
+				run:    changeContext(setContext),
+				flags: func(f *pflag.FlagSet) {
+					f.String("org", "", "organization of the commands that name none; an empty value removes it")
+					mayBeEmpty(f, "org")
+				},
+			},
+			{
+				use:    "delete CONTEXT",
+				short:  "Delete a context; its session remains valid at the server until it expires",
+				access: offline,
+				run: changeContext(func(_ *session, all *contexts, name string) error {
+					all.remove(name)
+					return nil
+				}),
+			},
+		},
+	}
+}
+
+func listContexts(s *session) error {
+	all, err := readContexts(s.env)
+	if err != nil {
+		return err
+	}
+
+	var rows []map[string]any
+	for _, name := range slices.Sorted(maps.Keys(all.Contexts)) {
+		at := all.Contexts[name]
+		rows = append(rows, map[string]any{
+			"name":         name,
+			"current":      name == all.Current,
+			"user":         at.User,
+			"server":       at.Server,
+			"organization": at.Organization,
+		})
+	}
+
+	return printStructs(s, rows,
+		columns("NAME", "name", "CURRENT", "current", "USER", "user", "SERVER", "server", "ORGANIZATION", "organization"))
+}
+
+func setContext(s *session, all *contexts, name string) error {
+	if !s.cmd.Flags().Changed("org") {
+		return usagef("muster context set needs the organization: pass --org")
+	}
+
+	at := all.Contexts[name]
+	at.Organization = s.text("org")
+	all.Contexts[name] = at
+	return nil
+}
+
+// contextName returns the name in the argument or in --context, or "" for the current context.
+func (s *session) contextName() string {
+	if len(s.args) > 0 {
+		return s.args[0]
+	}
+
+	return s.text("context")
+}
+
+// named checks that a context exists, and returns its name. "" stands for the current context.
+func (c *contexts) named(name string) (string, error) {
+	_, exists := c.Contexts[cmp.Or(name, c.Current)]
+	switch {
+	case exists:
+		return cmp.Or(name, c.Current), nil
+	case name == "":
+		return "", usagef("you are not logged in: use muster login, or choose a login with muster context use")
+	}
+
+	return "", usagef("there is no context %q: see muster context list", name)
+}
+
+// changeContext returns a command that changes the login in its argument, or the current one.
+func changeContext(change func(s *session, all *contexts, name string) error) func(s *session) error {
+	return func(s *session) error {
+		return updateContexts(s.env, func(all *contexts) error {
+			name, err := all.named(s.contextName())
+			if err != nil {
+				return err
+			}
+
+			return change(s, all, name)
+		})
+	}
+}
+
+// namedContext returns all logins, and the name of the one in the argument, or of the current one.
+func namedContext(s *session) (contexts, string, error) {
+	all, err := readContexts(s.env)
+	if err != nil {
+		return all, "", err
+	}
+
+	name, err := all.named(s.contextName())
+	return all, name, err
+}

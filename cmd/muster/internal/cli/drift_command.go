@@ -1,0 +1,299 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+const syncHelp = `Without RESOURCE, show the status of a host, as muster host list and the browser do, with the reason.
+A host is in-sync only if its agent is connected, no change is on its way, and each resource was applied, can be
+checked and has not drifted.
+
+-o json prints each resource that is not in sync, with the command that repairs it.`
+
+const diffHelp = `(+1 −2) means that the machine has one line that it should not have, and lacks two. The diff of a
+drifted file leads from what was applied to the machine. For a file that is not applied, it leads from the machine to
+the desired state. Secrets are masked. The agent is asked for the file, which needs the group users or admin and is
+recorded in the audit log.
+-o json prints the drift as the agent reported it; muster drift show -o json also has what is not applied.`
+
+const driftListHelp = `Without HOST, list the drift of all hosts, or of those that --selector selects. Equal
+differences are shown once, with their hosts; -o csv and -o wide have a row for each host and resource. Open questions
+and waivers are listed below.
+
+With HOST, list what has drifted on it, cannot be checked or is not applied.
+
+` + diffHelp
+
+// driftCommand declares "muster drift". Drift is a difference between a machine and its desired state.
+func driftCommand() command {
+	return command{
+		use:   "drift",
+		short: "Find and resolve differences between hosts and their desired state",
+		long: "Drift is a difference between a machine and its desired state. " +
+			"Resolve it with reapply, adopt, waive or ask.",
+		example: "  muster drift list\n  muster drift list web1 --diff\n  muster drift reapply web1",
+		sub: append(answerCommands(), driftModeCommand(),
+			command{
+				use:      "list [HOST]",
+				short:    "List the drift of all hosts, or of one",
+				route:    "host.compliance.list",
+				long:     driftListHelp,
+				run:      listDrift,
+				variants: answerLists(),
+				example: "  muster drift list\n" +
+					"  muster drift list -l env:prod --by host\n  muster drift list -o csv\n" +
+					"  muster drift list web1 --diff",
+				flags: func(f *pflag.FlagSet) {
+					selectorFlag(f)
+					f.String("by", "", "without HOST: group by resource (the default), host, environment or none")
+					f.String("resource", "", "without HOST: only the resource with this name or id")
+					f.Bool("diff", false, "with HOST: also print the diffs of files")
+				},
+			},
+			command{
+				use:     "show HOST [RESOURCE]",
+				short:   "Show whether a host is in sync, or what differs at one resource",
+				route:   "host.compliance.list",
+				extra:   1,
+				long:    syncHelp + "\n\n" + diffHelp,
+				run:     showDrift,
+				example: "  muster drift show web1 applications/nginx/files/nginx.conf",
+			},
+		),
+	}
+}
+
+// showSync prints the status of a host with its reason. JSON and YAML instead show everything that keeps the host from
+// being in sync.
+func showSync(s *session, op client.Op) error {
+	var doc, host json.RawMessage
+	err := s.cl.Call(s.ctx, op, &doc)
+	if err == nil && !s.whole() {
+		if err = s.cl.Call(s.ctx, client.Op{Name: "hosts.show", Params: op.Params}, &host); err == nil {
+			doc, err = s.withStatus(op, field(parse(host), "uuid"), doc)
+		}
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return s.printOne(doc, columns("STATUS", "status", "REASON", "reason"))
+}
+
+// listDrift lists the drift of the host in the argument, or without an argument of all selected hosts.
+func listDrift(s *session) error {
+	switch {
+	case len(s.args) == 0 && s.on("diff"):
+		return usagef("--diff is for one host: specify HOST")
+	case len(s.args) == 0:
+		return listFleetDrift(s)
+	case len(s.given("by", "resource")) > 0:
+		return usagef("--by and --resource are for many hosts: pass --selector name:%s instead of HOST", s.args[0])
+	}
+
+	return command{route: "host.compliance.list", send: listHostDrift}.call(s)
+}
+
+// onDriftedResource returns an operation for the arguments HOST and applications/APPLICATION/COLLECTION/NAME. The name
+// may have slashes.
+func (s *session) onDriftedResource(route string) (client.Op, error) {
+	op := client.Op{Name: route}
+	parts := strings.SplitN(strings.Trim(s.args[1], "/"), "/", 4)
+	if len(parts) != 4 || parts[0] != "applications" {
+		return op, usagef("a resource is named applications/APPLICATION/COLLECTION/NAME, not %q: see muster drift list",
+			s.args[1])
+	}
+
+	return op, s.fill(&op, append([]string{s.args[0]}, parts[1:]...))
+}
+
+// noteWaiting prints a note if the host currently receives no changes, because its list of drift may then be outdated.
+func (s *session) noteWaiting(host map[string]string) error {
+	var doc json.RawMessage
+	err := s.cl.Call(s.ctx, client.Op{Name: "host.instance.show", Params: host}, &doc)
+	if model.CodeOf(err) == model.NotFound { // the host has no machine
+		return nil
+	}
+
+	if why := field(parse(doc), "waiting"); err == nil && why != "" {
+		s.note("the host gets no changes: %s", why)
+	}
+
+	return err
+}
+
+// syncStatus returns whether a host is in its desired state, and the resources that are not.
+func (s *session) syncStatus(host map[string]string) (status model.SyncStatus, err error) {
+	err = s.cl.Call(s.ctx, client.Op{Name: "host.sync.show", Params: host}, &status)
+	return status, err
+}
+
+// listHostDrift prints the resources of a host that are not in sync.
+func listHostDrift(s *session, op client.Op) error {
+	if s.whole() {
+		items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
+		if err != nil {
+			return err
+		}
+
+		return s.printList(items, nil)
+	}
+
+	status, err := s.syncStatus(op.Params)
+	if err == nil {
+		err = s.printDrift(op.Params, status.Resources, s.on("diff"))
+	}
+
+	if err != nil || !s.tabular() {
+		return err
+	}
+
+	if status.Sync == model.SyncPending || status.Sync == model.SyncUnknown {
+		s.note("the host is not known to be in sync: %s", oneLine(status.Reason))
+	}
+
+	return s.noteWaiting(op.Params)
+}
+
+// showDrift prints one resource of a host that is not in sync, with its diff. It prefers the host's sync status, which
+// also covers resources that were not applied, and falls back to the agent's drift report. JSON and YAML always show
+// that report.
+func showDrift(s *session) error {
+	if len(s.args) == 1 {
+		return command{route: "host.sync.show", send: showSync}.call(s)
+	}
+
+	op, err := s.onDriftedResource("host.compliance.show")
+	if err != nil {
+		return err
+	}
+
+	id := strings.Trim(s.args[1], "/")
+	if !s.whole() {
+		status, err := s.syncStatus(op.Params)
+		if err != nil {
+			return err
+		}
+
+		if found := slices.DeleteFunc(status.Resources,
+			func(r model.SyncResource) bool { return r.ID != id }); len(found) > 0 {
+			return s.printDrift(op.Params, found, true)
+		}
+	}
+
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
+	}
+
+	if s.whole() {
+		return s.printDocument(doc)
+	}
+
+	return s.printDrift(op.Params, []model.SyncResource{{ID: id, Message: field(parse(doc), "message")}}, false)
+}
+
+// printDrift prints the resources of a host that are not in sync. A table is followed by the diffs of files if
+// withDiffs is set, and by the commands that repair the resources. CSV has only the rows, and other formats only the
+// IDs.
+func (s *session) printDrift(host map[string]string, resources []model.SyncResource, withDiffs bool) error {
+	rows := [][]string{{"ID", "DIFFERENCE"}}
+	var ids, commands []string
+	for _, r := range resources {
+		rows = append(rows, []string{oneLine(cmp.Or(r.ID, "-")), oneLine(r.Message)})
+
+		// Below a table, the IDs are used to fetch diffs, which is pointless for a resource that cannot be checked.
+		if r.ID != "" && (r.Sync != model.SyncUnchecked || !s.tabular()) {
+			ids = append(ids, r.ID)
+		}
+
+		if r.Command != "" && !slices.Contains(commands, r.Command) {
+			commands = append(commands, r.Command)
+		}
+	}
+
+	if s.form == formCSV {
+		return s.writeCSV(rows)
+	}
+
+	// The wide format keeps each message on one line, so that it can be searched for.
+	if s.tabular() {
+		if err := (printer{w: s.w, form: formWide}).printTable(rows, 0); err != nil {
+			return err
+		}
+	}
+
+	if err := s.printDriftDetails(host, slices.Compact(ids), withDiffs); err != nil || !s.tabular() {
+		return err
+	}
+
+	for _, command := range commands {
+		s.note("to apply the desired state: %s", oneLine(command))
+	}
+
+	return nil
+}
+
+// printDriftDetails prints the diffs below a table if withDiffs is set. For other formats, it prints the IDs.
+func (s *session) printDriftDetails(host map[string]string, ids []string, withDiffs bool) error {
+	for _, id := range ids {
+		text := ""
+		if !s.tabular() {
+			text = oneLine(id) + "\n"
+		} else if withDiffs {
+			// Stop asking for diffs after an error that would recur for every file.
+			text, withDiffs = s.fileDiff(host, id)
+		}
+
+		if _, err := io.WriteString(s.w, text); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// fileDiff returns the diff of a file resource, preceded by an empty line, or "" if there is none. Errors are printed
+// as notes. more is false after an error that would also affect other files, such as a missing permission.
+func (s *session) fileDiff(host map[string]string, id string) (text string, more bool) {
+	// An ID has the form applications/APPLICATION/TYPE/NAME.
+	parts := strings.SplitN(id, "/", 4)
+	if len(parts) != 4 || parts[2] != model.TypeFiles {
+		return "", true
+	}
+
+	op := client.Op{Name: "host.applications.files.diff.show", Params: maps.Clone(host)}
+	op.Params["app"] = parts[1]
+	op.Params["file"] = parts[3]
+	var diff spec.FileDiff
+	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
+		s.note("there is no diff of %s: %s", oneLine(id), oneLine(err.Error()))
+		return "", slices.Contains([]model.Code{model.NotFound, model.Invalid, model.TooLarge}, model.CodeOf(err))
+	}
+
+	var b strings.Builder
+	if diff.Note != "" {
+		fmt.Fprintf(&b, "\n%s: %s\n", oneLine(id), oneLine(diff.Note))
+	} else if diff.Diff != "" {
+		b.WriteString("\n")
+	}
+
+	for line := range strings.Lines(diff.Diff) {
+		b.WriteString(oneLine(strings.TrimSuffix(line, "\n")) + "\n")
+	}
+
+	return b.String(), true
+}

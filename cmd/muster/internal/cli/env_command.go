@@ -1,0 +1,174 @@
+package cli
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func envNoun() noun {
+	return noun{
+		Type:     typeNamed("environment"),
+		word:     "environment",
+		argument: "ENVIRONMENT",
+		columns:  columns("NAME", "name", "HOSTS", "hosts", "DESCRIPTION", "description"),
+		waits:    waitsForAll,
+		fields: []fieldFlag{
+			descriptionField(),
+			driftField(),
+			{
+				name:  "promote-from",
+				field: "promoteFrom",
+				help:  "environment that receives shared changes first, until you run muster promote; \"\" for none",
+			},
+		},
+		flags:    defaultWaveFlags,
+		complete: addDefaultWaves,
+	}
+}
+
+func envCommand() command {
+	envs := envNoun()
+	show := envs.show()
+	show.columns = append(show.columns, defaultWaveColumns()...)
+
+	isolated := envs.editSwitch("isolated",
+		"withhold the organization's secrets unless they are shared with it, until you pass --isolated=false",
+		"isolate", "unisolate")
+
+	return command{
+		use:     "env",
+		short:   "Manage environments, with their default waves and gates",
+		aliases: []string{"environment", "environments"},
+		plural:  "envs",
+		example: "  muster env create Dev\n" +
+			"  muster env create Test --from Dev\n" +
+			"  muster env edit Prod --batch 10% --max-failures 2",
+		sub: []command{
+			envs.list(),
+			show,
+			envs.create().or(envs.createFrom()),
+			envs.edit().or(isolated),
+			envs.delete(),
+			{
+				use:   "gates [ENVIRONMENT]",
+				short: "Show or set the approvals, maintenance windows and host limit of an environment",
+				long: "Show or set the gates of an environment, which apply to every change. Only administrators change " +
+					"gates, and\n" +
+					"weakening one requires approval.",
+				example: "  muster env gates Prod\n" +
+					"  muster env gates Prod --approval-above 10 --max-hosts 25% --window 'sat 02:00-06:00 Europe/Brussels'",
+				route: "environments.update",
+				run:   environmentGates,
+				flags: gateFlags,
+			},
+		},
+	}
+}
+
+// defaultWaveFlags adds the flags that set the default waves of an organization or an environment.
+func defaultWaveFlags(f *pflag.FlagSet) {
+	f.String("batch", "", "by default, change its hosts in waves of this `SIZE`: 5, 10% or all")
+	f.Int("max-failures", 1, "with --batch: by default, start no more waves once this many hosts have failed")
+	annotate(f, flagOfBody, "", "batch", "max-failures")
+}
+
+func defaultWaveColumns() []column {
+	return columns("BATCH", "waves.batch", "MAX FAILURES", "waves.maxFailures")
+}
+
+// addDefaultWaves copies the flags of defaultWaveFlags into a document.
+func addDefaultWaves(s *session, doc map[string]any, _ string) error {
+	switch batch := s.text("batch"); {
+	case batch == model.BatchAll:
+		doc["waves"] = model.Waves{}
+	case batch != "":
+		failures, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
+		doc["waves"] = model.Waves{Batch: batch, MaxFailures: failures}
+	case s.cmd.Flags().Changed("max-failures"):
+		return usagef("--max-failures needs the size of a wave: pass --batch too")
+	}
+
+	return nil
+}
+
+// environmentGates prints an environment's gates. If flags specify new values, it stores them first.
+func environmentGates(s *session) error {
+	op := client.Op{Name: "environments.show"}
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	var env model.Environment
+	if err := s.cl.Call(s.ctx, op, &env); err != nil {
+		return err
+	}
+
+	gates, changed, err := s.changedGates(env.Gates)
+	if err != nil {
+		return err
+	}
+
+	if changed {
+		op.Name = "environments.update"
+		op.Body = map[string]any{"gates": gates}
+
+		// Decode into an empty value, or fields that the update removed would keep their old values.
+		env = model.Environment{}
+		if err := s.cl.Call(s.ctx, op, &env); err != nil {
+			return err
+		}
+	}
+
+	return s.printOne(model.ToJSON(env.Gates),
+		columns("APPROVAL ABOVE", "approvalAbove", "MAX HOSTS", "maxHosts", "WINDOWS", "windows"))
+}
+
+// gateFlags adds the flags that set the gates of an environment.
+func gateFlags(f *pflag.FlagSet) {
+	f.String("approval-above", "",
+		"a second person approves when one changes more than `N` hosts in an hour; 0 also covers sessions; none removes it")
+	f.String("max-hosts", "", "at most this `SIZE` of hosts is in progress across all rollouts: 5, 25% or none")
+	f.StringArray("window", nil,
+		"changes begin only in this `WINDOW`, like 'sat 02:00-06:00 Europe/Brussels'; repeat it for more; none removes all")
+}
+
+// changedGates returns an environment's gates (its rules for approvals, maintenance windows and concurrent hosts),
+// updated with --approval-above, --max-hosts and --window. The value "none" removes a gate. changed reports whether any
+// of these flags was passed. Invalid values cause a usage error.
+func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err error) {
+	const none = "none"
+	if text := s.text("approval-above"); text == none {
+		g.ApprovalAbove = nil
+	} else if n, err := strconv.Atoi(text); err == nil {
+		g.ApprovalAbove = &n
+	} else if text != "" {
+		return g, false, usagef("--approval-above is %q: specify a number of hosts, or none", text)
+	}
+
+	g.MaxHosts = cmp.Or(s.text("max-hosts"), g.MaxHosts)
+	if g.MaxHosts == none {
+		g.MaxHosts = ""
+	}
+
+	if windows, _ := s.cmd.Flags().GetStringArray("window"); slices.Equal(windows, []string{none}) { // the flag is there
+		g.Windows = nil
+	} else if len(windows) > 0 {
+		g.Windows = windows
+	}
+
+	if err := g.Validate(); err != nil {
+		return g, false, usageError(err)
+	}
+
+	return g, s.hasGateFlags(), nil
+}
+
+func (s *session) hasGateFlags() bool {
+	return slices.ContainsFunc([]string{"approval-above", "max-hosts", "window"}, s.cmd.Flags().Changed)
+}

@@ -1,0 +1,220 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// followWait is how long one request waits for the next events.
+const followWait = 30 * time.Second
+
+func eventsCommand() command {
+	return command{
+		use:   "events",
+		short: "List what was created, updated and deleted, or follow it",
+		run:   printEvents,
+		long: `What was created, updated and deleted: who did it, when, and the path of the object. It shows one
+organization, or with --all-orgs all of them. The cluster keeps some ten thousands of events, and
+deletes the oldest first.
+
+--follow continues until it is stopped, even if a node fails. Each event has a cursor; --after continues
+after it, on any node. If the cursor is too old, or from before a restore, the error says how to continue.`,
+		example: "  muster events --org acme\n  muster events --follow --after now\n" +
+			"  muster events --follow -o json --after 1700000000000-42-1",
+		flags: func(f *pflag.FlagSet) {
+			f.Bool("follow", false, "go on with what happens next; with -o json one object a line")
+			f.String("after", "", "only those after this cursor; now begins with the next")
+			f.Bool("all-orgs", false, "show the events of all organizations; for cluster administrators")
+		},
+		variants: []command{{
+			when: "log",
+			in:   []string{"env", "host"},
+			run:  listLog,
+			flags: func(f *pflag.FlagSet) {
+				f.String("log", "", "list another log instead: agent (what agents reported), notification (who was notified) "+
+					"or other")
+			},
+		}},
+	}
+}
+
+func listLog(s *session) error {
+	log := s.text("log")
+	if !slices.Contains([]string{"agent", "notification", "other"}, log) {
+		return usagef("--log takes agent, notification or other, not %q", log)
+	}
+
+	cols := columns("TIME", "timestamp", "MESSAGE", "message")
+	return command{route: log + ".list", level: flagLevel, list: true, columns: cols}.call(s)
+}
+
+// events returns a page of the organization's events, or with --all-orgs of all events.
+func (s *session) events(opts ...client.Option) (spec.EventList, error) {
+	if s.on("all-orgs") {
+		return s.cl.ListSiteEvents(s.ctx, opts...)
+	}
+
+	org, err := s.organization()
+	if err != nil {
+		return spec.EventList{}, err
+	}
+
+	return s.cl.ListEvents(s.ctx, org, opts...)
+}
+
+// printEvents implements "muster events". It reads all events after the cursor in --after, page by page, and prints
+// them as one list. With --follow, it calls followEvents instead.
+func printEvents(s *session) error {
+	after := s.text("after")
+	if s.on("follow") {
+		return s.followEvents(after)
+	}
+
+	var all []json.RawMessage
+	for {
+		// A wait of 0 makes the server return an empty page at the end, instead of waiting for more events.
+		page, err := s.events(client.WithAfter(after), client.WithWait(time.Duration(0)))
+		if err != nil {
+			return err
+		}
+
+		after = page.Cursor
+		for _, event := range page.Items {
+			doc, err := json.Marshal(event)
+			if err != nil {
+				return fmt.Errorf("printing an event: %w", err)
+			}
+
+			all = append(all, doc)
+		}
+
+		if page.Count == 0 {
+			return s.printEventList(all)
+		}
+	}
+}
+
+// followEvents prints the events after a cursor as they happen. It returns nil when the user interrupts it.
+func (s *session) followEvents(after string) error {
+	if s.form == "yaml" || s.form == formCSV || s.byPath() {
+		return usagef("--follow prints one line per event: use -o table, json or name")
+	}
+
+	for {
+		page, err := s.events(client.WithAfter(after), client.WithWait(followWait))
+
+		// Only a real cursor makes a retry safe: repeating "now" would miss the events in between.
+		hasCursor := after != "" && after != "now"
+		switch {
+		case err == nil:
+		case s.ctx.Err() != nil:
+			return nil //nolint:nilerr // an interrupt is the normal way to stop following
+		case isTransient(err) && hasCursor:
+			select {
+			case <-time.After(time.Second):
+			case <-s.ctx.Done():
+			}
+
+			continue
+		default:
+			return err
+		}
+
+		after = page.Cursor
+		for _, event := range page.Items {
+			if err := s.printFollowedEvent(event); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// printFollowedEvent prints one event for --follow: as a line of JSON, as a row, or for -o name as its cursor.
+func (s *session) printFollowedEvent(e spec.Event) error {
+	doc, err := json.Marshal(e)
+	if err != nil {
+		return fmt.Errorf("printing an event: %w", err)
+	}
+
+	line := e.Cursor
+	if s.form == "json" {
+		line = string(doc)
+	} else if s.tabular() {
+		line = oneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s",
+			readableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
+		if note := noteLine(e.EventNote); note != "" {
+			line += "\n" + note
+		}
+	}
+
+	_, err = fmt.Fprintln(s.w, line)
+	return err
+}
+
+// printEventList prints events. In a table, the sentence or path of an event has a line of its own, so that it is never
+// truncated.
+func (s *session) printEventList(all []json.RawMessage) error {
+	cols := columns("CURSOR", "cursor", "TIME", "time", "ORGANIZATION", "organization", "KIND", "kind",
+		"OBJECT", "object", "ACTOR", "actor", "WAITS", "waiting")
+	if s.form != formTable {
+		return s.printList(all, append(cols, columns("PATH", "path", "STATUS", "summary.status", "MESSAGE", "message")...))
+	}
+
+	// Render the table first, so that its columns line up, and then insert the extra line after each row.
+	cols = slices.DeleteFunc(cols, func(c column) bool { return c.Field == "object" })
+	var table, out strings.Builder
+	if err := (printer{w: &table, form: formTable}).printList(all, cols); err != nil {
+		return err
+	}
+
+	row := -1 // the heading
+	for line := range strings.Lines(table.String()) {
+		out.WriteString(line)
+		if strings.HasPrefix(line, " ") { // a wrapped cell
+			continue
+		}
+
+		if row >= 0 {
+			path := "  " + oneLine(shortPath(field(parse(all[row]), "path")))
+			out.WriteString(cmp.Or(noteLine(model.ParseEventNote(string(all[row]))), path) + "\n")
+		}
+
+		row++
+	}
+
+	_, err := io.WriteString(s.w, out.String())
+	return err
+}
+
+// shortPath returns a path below its organization, if it has one.
+func shortPath(path string) string {
+	if parts := strings.SplitN(path, "/", 4); len(parts) == 4 && parts[1] == "organizations" {
+		return parts[3]
+	}
+
+	return path
+}
+
+// noteLine returns the sentence of an event, or "".
+func noteLine(n model.EventNote) string {
+	if h := n.Summary; h != nil {
+		return oneLine(strings.TrimSuffix(fmt.Sprintf("  %s/%s %s: %s", h.Environment, h.Name, h.Status, h.Reason), ": "))
+	}
+
+	if n.Message == "" {
+		return ""
+	}
+
+	return oneLine(fmt.Sprintf("  %s/%s %s: %s", n.Environment, n.Host, n.Sync, n.Message))
+}

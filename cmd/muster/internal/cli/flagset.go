@@ -1,0 +1,275 @@
+package cli
+
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Annotations of flags.
+const (
+	flagNeeded    = "needed"  // the flag is required, so generated examples include it
+	flagSection   = "section" // the heading under which the help lists the flag
+	flagOfVariant = "variant" // the flag only selects a variant, and only if it is true
+	flagOwners    = "owners"  // the flags that select the variants that take this flag
+)
+
+// Headings of flags in the help.
+const (
+	ownSection     = "Flags"
+	rolloutSection = "Rollout flags"
+	globalSection  = "Global flags"
+)
+
+// annotate sets an annotation on flags, which must exist.
+func annotate(f *pflag.FlagSet, key, value string, names ...string) {
+	for _, name := range names {
+		if err := f.SetAnnotation(name, key, []string{value}); err != nil {
+			panic(err) // every test builds all commands
+		}
+	}
+}
+
+// globalFlags returns the flags that all client commands take.
+func globalFlags() *pflag.FlagSet {
+	f := pflag.NewFlagSet("", pflag.ContinueOnError)
+	f.String("server", "", "`URL` of the server, or of several nodes separated by commas ($MUSTER_SERVER)")
+	f.String("context", "", "use the stored login with this `NAME` instead of the current one")
+	f.String("org", "", "`NAME` of the organization (default: from muster.yaml, $MUSTER_ORG or the context)")
+	f.StringP("output", "o", formTable, "`FORMAT`: table, wide, csv, json, yaml, name or jsonpath=EXPRESSION")
+	f.Bool("quiet", false, "print only results, warnings and errors")
+	f.Bool("debug", false, "print each API request to standard error")
+	annotate(f, namesKind, "org", "org")
+
+	// Most people log in instead, so only "muster help variables" describes these.
+	f.String("user", "", "user name ($MUSTER_USER)")
+	f.String("password-file", "", "file with the password ($MUSTER_PASSWORD_FILE)")
+	f.String("api-key-file", "", "file with the token of an API key ($MUSTER_API_KEY_FILE)")
+	for _, name := range []string{"user", "password-file", "api-key-file"} {
+		f.Lookup(name).Hidden = true
+	}
+
+	f.VisitAll(func(flag *pflag.Flag) { annotate(f, flagSection, globalSection, flag.Name) })
+	return f
+}
+
+// allFlags returns the flags of the command and of all its variants.
+func (c command) allFlags() *pflag.FlagSet {
+	all := c.ownFlags()
+	if len(c.variants) == 0 {
+		return all
+	}
+
+	all.VisitAll(func(f *pflag.Flag) { _ = all.SetAnnotation(f.Name, flagOwners, []string{}) })
+	for _, variant := range c.allVariants() {
+		variant.ownFlags().VisitAll(func(f *pflag.Flag) {
+			if all.Lookup(f.Name) == nil {
+				delete(f.Annotations, flagNeeded)
+				all.AddFlag(f)
+			}
+
+			owners := all.Lookup(f.Name).Annotations[flagOwners]
+			_ = all.SetAnnotation(f.Name, flagOwners, append(owners, variant.when)) // the flag is there
+		})
+	}
+
+	return all
+}
+
+// ownFlags returns the flags that have an effect on the command, without those of its variants.
+func (c command) ownFlags() *pflag.FlagSet {
+	f := pflag.NewFlagSet("", pflag.ContinueOnError)
+	if c.flags != nil {
+		c.flags(f)
+	}
+
+	c.addScopeFlags(f)
+	if c.when != "" && f.Lookup(c.when) == nil {
+		f.Bool(c.when, false, c.short)
+		annotate(f, flagOfVariant, "", c.when)
+	}
+
+	route := routeNamed(c.route, "")
+	if c.secrets || (c.route != "" && route.MasksSecrets()) {
+		showSecretsFlag(f)
+	}
+
+	action, _ := c.selectionAction()
+	if action != "" {
+		selectionFlags(f)
+	}
+
+	if (action != "" || c.waits == waitsForAll) && f.Lookup("batch") == nil {
+		waveFlags(f)
+	}
+
+	c.addWaitFlags(f, action != "")
+	c.addWriteFlags(f, route)
+	return f
+}
+
+// addScopeFlags adds a flag for each path parameter that no argument supplies.
+func (c command) addScopeFlags(f *pflag.FlagSet) {
+	for _, param := range c.in {
+		pathFlag(f, param)
+	}
+
+	path := placeholders(c.route)
+	for _, param := range path[:min(max(len(path)-len(argumentsOf(c.use))+c.extra, 0), len(path))] {
+		if param == "org" || f.Lookup(kindOfParam(param).flag) != nil {
+			continue
+		}
+
+		pathFlag(f, param)
+		if param != "env" {
+			annotate(f, flagNeeded, "", kindOfParam(param).flag)
+		}
+	}
+
+	if c.takesHost() && f.Lookup("host") == nil {
+		pathFlag(f, "env")
+		pathFlag(f, "host")
+		f.Lookup("host").Hidden = true
+	}
+}
+
+// pathFlag adds the flag for a path parameter, unless the command has defined it with its own help.
+func pathFlag(f *pflag.FlagSet, param string) {
+	k := kindOfParam(param)
+	switch {
+	case f.Lookup(k.flag) != nil:
+	case param == "host":
+		f.String(k.flag, "", "`NAME` of the host, or ENVIRONMENT/HOST if the name is not unique")
+	default:
+		f.String(k.flag, "", "`NAME` of the "+k.name)
+	}
+
+	annotate(f, namesKind, param, k.flag)
+}
+
+// addWaitFlags adds the flags that control waiting. Every action on many hosts waits for its rollout.
+func (c command) addWaitFlags(f *pflag.FlagSet, hasAction bool) {
+	switch {
+	case c.waits == waitsOnRequest:
+		f.Bool("follow", false, "show the progress until it ends or stops")
+	case c.waits != waitsNot || hasAction:
+		f.Bool("detach", false, "return immediately instead of waiting for the hosts")
+	default:
+		return
+	}
+
+	f.Duration("timeout", cmp.Or(c.timeout, defaultTimeout), "how long to wait")
+}
+
+// addWriteFlags adds the flags that preview, schedule or force a change, as far as the route supports them.
+func (c command) addWriteFlags(f *pflag.FlagSet, route spec.Route) {
+	if c.access != asUser || (!c.writes && (c.route == "" || route.Method == spec.GET)) {
+		return
+	}
+
+	params := route.Params()
+	supports := func(name string) bool {
+		return c.writes || slices.ContainsFunc(params, func(p spec.Param) bool { return p.Name == name })
+	}
+
+	f.Bool("dry-run", false, "show what would change on which hosts, and change nothing")
+	if supports(spec.ParamPlan) {
+		f.String("plan", "", "do exactly what --dry-run has shown under this `ID`, or nothing")
+		annotate(f, flagSection, rolloutSection, "plan")
+	}
+
+	if supports(spec.ParamEmergency) {
+		schedulingFlags(f)
+	}
+}
+
+// flagOfWrites marks the --at flag that schedules a request. Some read-only commands have an unrelated --at flag.
+const flagOfWrites = "writes"
+
+// schedulingFlags adds --at, which schedules a request for later, and --emergency, which bypasses the gates of
+// environments.
+func schedulingFlags(f *pflag.FlagSet) {
+	f.String(spec.ParamAt, "",
+		"store the request, and run it at this `TIME` within 7 days: 'sat 02:00', 22:30 or '2026-01-31 02:00'")
+	annotate(f, flagOfWrites, "", spec.ParamAt)
+	f.String(spec.ParamEmergency, "",
+		"as an administrator, pass the gates of environments for this `REASON`; it is audited and notified")
+	annotate(f, flagSection, rolloutSection, spec.ParamAt, spec.ParamEmergency)
+}
+
+// writeParameters returns the query parameters that accompany every modifying request of the command: waves,
+// --emergency and --at. A time without a zone is local time.
+func (s *session) writeParameters() (url.Values, error) {
+	query := s.waves()
+	if reason := s.peek(spec.ParamEmergency); reason != "" {
+		query.Set(spec.ParamEmergency, reason)
+	}
+
+	if text := s.peek(spec.ParamAt); text != "" && s.cmd.Flags().Lookup(spec.ParamAt).Annotations[flagOfWrites] != nil {
+		at, err := model.ParseAt(text, time.Now(), time.Local)
+		if err != nil {
+			return nil, usagef("--%s", err)
+		}
+
+		query.Set(spec.ParamAt, at.Format(time.RFC3339))
+	}
+
+	return query, nil
+}
+
+// waveFlags adds the flags that make a change reach its hosts in waves.
+func waveFlags(f *pflag.FlagSet) {
+	limitFlags(f)
+	f.String("canary", "", "change this `HOST` (or ENVIRONMENT/HOST) first, and stop if it fails")
+	f.String("check", "", "a host succeeds only when this shell `COMMAND` does there; it is repeated for up to 5 minutes")
+	f.String("soak", "", "then watch the host for this `DURATION`, like 10m, and check it again")
+	annotate(f, flagSection, rolloutSection, waveFlagNames()...)
+}
+
+// waveFlagNames returns the names of the flags of waveFlags.
+func waveFlagNames() []string { return []string{"batch", "max-failures", "canary", "check", "soak"} }
+
+func limitFlags(f *pflag.FlagSet) {
+	f.String("batch", "", "change hosts in waves of this `SIZE`: 5, 10% or all; see muster rollout --help")
+	f.Int("max-failures", 1, "start no more waves once this many hosts have failed")
+}
+
+// waves returns the parameters of the wave flags that were passed, unless the command stores them in an object.
+func (s *session) waves() url.Values {
+	query := url.Values{}
+	for _, name := range waveFlagNames() {
+		if f := s.cmd.Flags().Lookup(name); f != nil && f.Changed && f.Annotations[flagOfBody] == nil {
+			query.Set(strings.ReplaceAll(name, "-", "_"), s.text(name))
+		}
+	}
+
+	return query
+}
+
+// fileFlag returns a function that adds the flag for a document.
+func fileFlag(help string) func(f *pflag.FlagSet) {
+	return func(f *pflag.FlagSet) { f.StringP("file", "f", "", help) }
+}
+
+// limitFlag adds --limit, which requestNewest reads.
+func limitFlag(f *pflag.FlagSet) { f.Int("limit", 50, "how many, up to 1000") }
+
+// requestNewest requests as many records as --limit says, newest first.
+func requestNewest(s *session, op *client.Op) error {
+	limit, err := s.cmd.Flags().GetInt("limit")
+	if err == nil && (limit < 1 || limit > 1000) {
+		err = usagef("--limit %d: specify 1 to 1000", limit)
+	}
+
+	op.Query.Set("order", "newest")
+	op.Query.Set("limit", s.text("limit"))
+	return err
+}

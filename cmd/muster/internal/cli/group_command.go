@@ -1,0 +1,236 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+)
+
+// groupLevel is flagLevel for the group commands, whose first argument is a group.
+func groupLevel(s *session) (string, error) {
+	if len(s.args) > 0 {
+		if err := checkGroupName(s.args[0]); err != nil {
+			return "", err
+		}
+	}
+
+	return flagLevel(s)
+}
+
+// checkGroupName refuses ComodIT's name for the deployers, because it sounds harmless.
+func checkGroupName(name string) error {
+	if name != model.GroupDeployers {
+		return nil
+	}
+
+	return usagef("%s is ComodIT's name for the group deployers, whose members can run anything as root. "+
+		"Specify readonly for people who only audit, or deployers if you mean that", name)
+}
+
+// groupsHelp lists the groups with their descriptions.
+func groupsHelp() string {
+	var b strings.Builder
+	for _, group := range model.GroupNames() {
+		fmt.Fprintf(&b, "\n  %-16s %s", model.GroupLabel(group), model.GroupDescription(group))
+	}
+
+	return b.String()
+}
+
+// warnOfRoot prints a warning if a group lets its new member run code as root.
+func (s *session) warnOfRoot(member, group string) {
+	if model.GroupPermissions(model.StoredGroupName(group)).IsRoot() {
+		s.note("warning: the group %s lets %s run anything as root on its hosts. For read-only access, use readonly.",
+			oneLine(group), oneLine(member))
+	}
+}
+
+// withGroupLabels returns a JSON document in which ComodIT's name for the deployers is replaced with ours. The API's
+// groups, API keys and organizations keep that name for ComodIT's client.
+func withGroupLabels(doc json.RawMessage) json.RawMessage {
+	if !bytes.Contains(doc, model.ToJSON(model.GroupDeployers)) {
+		return doc
+	}
+
+	value, err := ordered.Decode(doc)
+	if err != nil || !labelGroups(value) {
+		return doc
+	}
+
+	return model.ToJSON(value)
+}
+
+// labelGroups modifies a decoded document for withGroupLabels, and reports whether it has changed anything. It
+// recognizes objects by their fields, so that a host or a setting with the same name stays as it is.
+func labelGroups(value any) (changed bool) {
+	children, _ := value.([]any)
+	if object, ok := value.(*ordered.Object); ok {
+		changed = labelOwnGroups(object)
+		for _, key := range object.Keys() {
+			children = append(children, object.Get(key))
+		}
+	}
+
+	for _, child := range children {
+		changed = labelGroups(child) || changed
+	}
+
+	return changed
+}
+
+func labelOwnGroups(object *ordered.Object) bool {
+	label := model.GroupLabel(model.GroupDeployers)
+	groups, _ := object.Get("groups").([]any)
+	isStoredName := func(name any) bool { return name == model.GroupDeployers }
+	switch {
+	case object.Has("applicationKeys") && isStoredName(object.Get("name")):
+		object.SetValueForKey("name", label)
+	case object.Has("method") && object.Has("creator") && isStoredName(object.Get("group")):
+		object.SetValueForKey("group", label)
+	case object.Has("environments") && slices.ContainsFunc(groups, isStoredName):
+		groups[slices.IndexFunc(groups, isStoredName)] = label
+	default:
+		return false
+	}
+
+	return true
+}
+
+// groupCommand declares "muster group", which adds, removes and lists the members of permission groups. The API
+// replaces a group's whole member list, so add and remove read the list, modify it and write it back.
+func groupCommand() command {
+	type member struct {
+		Username string `json:"username"`
+	}
+	change := func(verb, short string, changed func(users []member, user member) ([]member, error)) command {
+		return command{
+			use:   verb + " GROUP USER",
+			short: short,
+			long: short + ". Without --env or --host, this acts on the whole organization.\n" +
+				"These are the groups:\n" + groupsHelp(),
+			route: "groups.update",
+			level: groupLevel,
+			in:    []string{"env", "host"},
+			extra: 1,
+			send: func(s *session, op client.Op) error {
+				show := client.Op{Name: "groups.show", Level: op.Level}
+				if err := s.fill(&show, s.args[:1]); err != nil {
+					return err
+				}
+
+				type group struct {
+					Users []member `json:"users"`
+				}
+				err := client.Modify(s.ctx, s.cl, show, op, func(old group) (any, error) {
+					users, err := changed(old.Users, member{s.args[1]})
+
+					// Send an empty list instead of null when the last member is removed.
+					return group{append([]member{}, users...)}, err
+				})
+				if err != nil || verb != "add" || s.on("dry-run") {
+					return err
+				}
+
+				s.warnOfRoot(s.args[1], s.args[0])
+				return noteInvited(s, show, s.args[1])
+			},
+		}
+	}
+
+	return command{
+		use:     "group",
+		short:   "Grant permissions by adding users to groups",
+		long:    "--env or --host selects the level of a group. Without them, the level is the organization.",
+		plural:  "groups",
+		example: "  muster group list\n  muster group add users anna\n  muster group remove admin ben --env Dev",
+		sub: []command{
+			listGroupsCommand(),
+			change("add", "Add a user to a group", func(users []member, user member) ([]member, error) {
+				if slices.Contains(users, user) {
+					return users, nil
+				}
+
+				return append(users, user), nil
+			}),
+			change("remove", "Remove a user from a group", func(users []member, user member) ([]member, error) {
+				if !slices.Contains(users, user) {
+					return nil, model.Errorf(model.NotFound, "%q is not in the group", user.Username)
+				}
+
+				return slices.DeleteFunc(users, func(u member) bool { return u == user }), nil
+			}),
+			{
+				use:     "confirm ID",
+				short:   "Add an invited user to the groups, although the account is newer than the invitation",
+				example: "  muster group list --invitations\n  muster group confirm 4F1A",
+				route:   "invitations.confirm",
+				variants: []command{{
+					when:  "reject",
+					short: "delete the invitation instead",
+					verb:  "delete",
+					route: "invitations.delete"},
+				},
+			},
+		},
+	}
+}
+
+// noteInvited prints a note if the named user was only invited to the group instead of added, because the name may be
+// misspelled.
+func noteInvited(s *session, show client.Op, name string) error {
+	var now model.Group
+	if err := s.cl.Call(s.ctx, show, &now); err != nil {
+		return err
+	}
+
+	if slices.ContainsFunc(now.Users, func(u model.User) bool { return u.Username == name && u.Invited }) {
+		s.note("%s is invited, and has to accept with: muster account accept %s. Check the spelling: "+
+			"nobody can tell you whether there is such a user.", name, now.Organization)
+	}
+
+	return nil
+}
+
+func listGroupsCommand() command {
+	return command{
+		use:     "list [GROUP]",
+		short:   "List the groups of a level with their members, or show one",
+		example: "  muster group list\n  muster group list admin --env Prod\n  muster group list --all",
+		aliases: []string{"show"},
+		in:      []string{"env", "host"},
+		run: func(s *session) error {
+			cols := columns("NAME", "name", "USERS", "users", "KEYS", "applicationKeys")
+			if len(s.args) > 0 {
+				return command{route: "groups.show", level: groupLevel, columns: cols}.call(s)
+			}
+
+			return command{route: "groups.list", level: groupLevel, list: true, columns: cols}.call(s)
+		},
+		variants: []command{
+			{
+				when:  "all",
+				use:   "list",
+				short: "include the levels below, and omit the groups without members",
+				route: "groups.tree.show",
+				level: groupLevel,
+				in:    []string{"env", "host"},
+				send:  groupTree,
+			},
+			{
+				when:  "invitations",
+				use:   "list",
+				short: "list the users who are invited to groups instead",
+				route: "invitations.list",
+				list:  true,
+				columns: columns("ID", "uuid", "USER", "username", "GROUP", "group", "ENVIRONMENT", "environment",
+					"HOST", "host", "ACCEPTED", "accepted", "FULL NAME", "fullname", "BY", "by"),
+			},
+		},
+	}
+}

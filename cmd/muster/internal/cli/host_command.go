@@ -1,0 +1,329 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func hostNoun() noun {
+	return noun{
+		Type:     typeNamed("host"),
+		word:     "host",
+		argument: "HOST",
+		columns:  columns("NAME", "name", "APPLICATIONS", "applications", "DESCRIPTION", "description", "REASON", "reason"),
+		waits:    waitsForAll,
+		fields: []fieldFlag{
+			descriptionField(),
+			driftField(),
+			{name: "app", field: "applications", help: "application to install; may be repeated", list: true, createOnly: true},
+			{name: "platform", field: "platform", help: "platform that creates its machine", createOnly: true},
+			{name: "distribution", field: "distribution", help: "distribution that its machine runs", createOnly: true},
+		},
+	}
+}
+
+func hostCommand() command {
+	hosts := hostNoun()
+	show := hosts.show()
+	show.send = showHost
+
+	create := hosts.create().withFlags(settingFlag)
+	create.waits = waitsForAll
+
+	remove := hosts.delete()
+	remove.use = "delete HOST..."
+
+	return command{
+		use:    "host",
+		short:  "Find, inspect, label and pause hosts",
+		plural: "hosts",
+		example: "  muster host list\n" +
+			"  muster host label web1 tier=web\n" +
+			"  muster host timeline web1",
+		sub: []command{
+			hostListCommand(),
+			show,
+			create.or(cloneHostVariant()),
+			hosts.edit().or(assignVariant("platform"), assignVariant("distribution")),
+			remove,
+			hostLabel(),
+			{
+				use:   "move HOST ENVIRONMENT",
+				short: "Move a host to another environment",
+				route: "hosts.update",
+				extra: 1,
+				waits: waitsForAll,
+				request: func(s *session, op *client.Op) error {
+					op.Body = map[string]any{"environment": s.args[1]}
+					return nil
+				},
+			},
+			hostFactsCommand(),
+			hostInspectCommand(),
+			timelineCommand(),
+			hostServiceCommand(),
+			{
+				use:   "pause HOST...",
+				short: "Pause hosts, so that their changes wait and their drift is not corrected",
+				route: "hosts.pause",
+				long: "Pause hosts. A paused host gets no changes until the pause expires, or until muster host resume. " +
+					"A change that has\n" +
+					"started ends first, and drift is still reported, but not corrected. " +
+					"The command waits until the agent confirms that, and\n" +
+					"warns if it does not. To pause the machine itself, use muster machine pause HOST.",
+				example: "  muster host pause web1 --for 2h --reason 'new disks'\n" +
+					"  muster host pause -l label.rack:7 --for 30m",
+				send: pauseHost,
+				flags: func(f *pflag.FlagSet) {
+					f.Duration("for", time.Hour, "length of the pause, up to 30d")
+					f.Lookup("for").Value = daysValue{f.Lookup("for").Value}
+					f.String("reason", "", "what others read while their changes wait")
+				},
+				request: func(s *session, op *client.Op) error {
+					op.Body = model.HostAction{For: s.text("for"), Reason: s.text("reason")}
+					return nil
+				},
+			},
+			{use: "resume HOST...", short: "End the pause of hosts", route: "hosts.resume"},
+			{
+				use:   "reapply HOST [APPLICATION FILE]",
+				short: "Apply the whole desired state again, or one file",
+				route: "host.applications.files.update",
+				waits: waitsForHost,
+				run:   reapplyHost,
+				long: "Apply the whole desired state again, or write one file again, whether or not drift was reported.\n" +
+					"To restore only what has drifted, use muster drift reapply.",
+				example: "  muster host reapply web1\n  muster host reapply web1 nginx nginx.conf --dry-run\n" +
+					"  muster host reapply -l state:not-applied --batch 5",
+				variants: []command{
+					packageVariant("host.applications.packages.install", "reapply HOST", "install only this `PACKAGE` of --app"),
+				},
+			},
+		},
+	}
+}
+
+// cloneHostVariant declares "muster host create --from".
+func cloneHostVariant() command {
+	return command{
+		when:  "from",
+		run:   cloneHost,
+		flags: func(f *pflag.FlagSet) { f.String("from", "", "copy this `HOST` within its environment") },
+		route: "hosts.clone",
+	}
+}
+
+// cloneHost copies the host in --from. The server names the copy, so another name takes a second request.
+func cloneHost(s *session) error {
+	source, err := s.splitHost(s.text("from"))
+	if err != nil {
+		return err
+	}
+
+	op := client.Op{Name: "hosts.clone"}
+	if err := s.fill(&op, []string{source}); err != nil {
+		return err
+	}
+
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
+	}
+
+	if len(s.args) > 0 {
+		op.Name = "hosts.update"
+		op.Params["host"] = field(parse(doc), "name")
+		op.Body = map[string]string{"name": s.args[0]}
+		if err := s.cl.Direct().Call(s.ctx, op, &doc); err != nil {
+			return fmt.Errorf("the copy was created as %s, but cannot be renamed: %w", op.Params["host"], err)
+		}
+	}
+
+	return hostNoun().printCopy(s, doc)
+}
+
+// assignVariant returns the variant of "muster host edit" for the flag "platform" or "distribution".
+func assignVariant(flag string) command {
+	return command{
+		when:  flag,
+		use:   "edit HOST",
+		route: "host." + flag + ".set",
+		flags: func(f *pflag.FlagSet) {
+			f.String(flag, "", "assign the "+flag+" with this `NAME`; an empty value removes it")
+			mayBeEmpty(f, flag)
+		},
+		run: func(s *session) error {
+			if s.text(flag) == "" {
+				s.verb = "delete"
+				return command{route: "host." + flag + ".delete"}.call(s)
+			}
+
+			s.verb = "set"
+			return command{
+				route:   "host." + flag + ".set",
+				columns: columns("HOST", "host", "NAME", flag, "SETTINGS", "settings"),
+				request: func(s *session, op *client.Op) error {
+					op.Body = map[string]string{flag: s.text(flag)}
+					return nil
+				},
+			}.call(s)
+		},
+	}
+}
+
+// packageVariant returns a variant that acts on one package of an application. help describes --package.
+func packageVariant(route, use, help string) command {
+	return command{
+		when:  "package",
+		use:   use,
+		route: route,
+		extra: -2, // --app and --package supply the last two path parameters
+		waits: waitsForHost,
+		flags: func(f *pflag.FlagSet) {
+			f.String("package", "", help)
+			f.String("app", "", "`NAME` of the application that declares the package")
+			f.String("release", "", "`VERSION` of the package")
+		},
+		run: func(s *session) error {
+			if s.text("app") == "" {
+				return usagef("--package needs the application that declares it: pass --app")
+			}
+
+			s.args = append(s.args, s.text("app"), s.text("package"))
+			return command{route: route, waits: waitsForHost}.call(s)
+		},
+	}
+}
+
+// showHost prints a host. A table is followed by the host's failed tasks, and by commands that help to fix them.
+func showHost(s *session, op client.Op) error {
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
+	}
+
+	// Tables and CSV have a STATUS column. The host's document lacks that value, so withStatus fetches it from the list of
+	// hosts. JSON and YAML print the document unchanged.
+	if !s.whole() && s.form != "name" {
+		var err error
+		if doc, err = s.withStatus(op, field(parse(doc), "uuid"), doc); err != nil {
+			return err
+		}
+	}
+
+	cols := slices.Insert(slices.Clone(hostNoun().columns), 1, columns("STATUS", "status")...)
+
+	// Show these columns only if the host has a value for them.
+	optionalColumns := columns("ROLES", "roles", "DRIFT MODE", "drift", "LABELS", "labels",
+		"LABELS BY RULES", "ruleLabels")
+	for _, optional := range optionalColumns {
+		if field(parse(doc), optional.Field) != "" {
+			cols = append(cols, optional)
+		}
+	}
+
+	if err := s.printOne(doc, cols); err != nil || !s.tabular() {
+		return err
+	}
+
+	var host model.Host
+	if err := json.Unmarshal(doc, &host); err != nil {
+		return fmt.Errorf("reading the host: %w", err)
+	}
+
+	for _, line := range hostRevisionLines(&host) {
+		s.note("%s", oneLine(line))
+	}
+
+	return s.noteHostProblems(&host, op.Params)
+}
+
+// noteHostProblems prints the errors of a host's failed changes, and suggests commands that fix or explain its state.
+// hostParams holds the host's path parameters.
+func (s *session) noteHostProblems(host *model.Host, hostParams map[string]string) error {
+	for _, num := range host.Failed {
+		var change model.ChangeView
+		params := maps.Clone(hostParams)
+		params["num"] = strconv.Itoa(num)
+		err := s.cl.Call(s.ctx, client.Op{Name: "host.changes.show", Params: params}, &change)
+		if model.CodeOf(err) == model.NotFound { // the change was deleted after the host was read
+			continue
+		}
+
+		if err != nil {
+			return err
+		}
+
+		s.noteFailures(change)
+		s.note("  to repeat what failed: muster rollout retry %d %s", num, host.Flags())
+	}
+
+	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {
+		s.note("  to apply the desired state: muster host reapply %s", host.Arguments())
+	}
+
+	unexplainedError := host.State == model.HostError && len(host.Failed) == 0
+	if host.Sync == model.SyncNotApplied || host.Sync == model.SyncDrifted || unexplainedError {
+		s.note("  to see more: muster drift list %s", host.Arguments())
+	}
+
+	return nil
+}
+
+// withStatus adds the status from the list of hosts to a document about a host.
+func (s *session) withStatus(op client.Op, hostID string, doc json.RawMessage) (json.RawMessage, error) {
+	query := url.Values{"q": {model.Term("id", hostID)}}
+	var list spec.HostList
+	if err := s.cl.Call(s.ctx,
+		client.Op{
+			Name:   "fleet.hosts.list",
+			Params: map[string]string{"org": op.Params["org"]},
+			Query:  query,
+		}, &list); err != nil {
+		return nil, err
+	}
+
+	if len(list.Items) == 0 { // it was deleted since
+		return doc, nil
+	}
+
+	return slices.Concat([]byte(`{"status":`), model.ToJSON(list.Items[0].Status),
+		[]byte(","), bytes.TrimSpace(doc)[1:]), nil
+}
+
+// reapplyHost applies the whole desired state of a host, or one of its files.
+func reapplyHost(s *session) error {
+	if _, err := reappliedFile(s); err != nil {
+		return err
+	}
+
+	if len(s.args) == 1 {
+		return command{route: "host.compliance.rebuild", waits: waitsForHost}.call(s)
+	}
+
+	return command{route: "host.applications.files.update", waits: waitsForHost}.call(s)
+}
+
+// reappliedFile returns the id of the file in the arguments of host reapply, "" if they name none.
+func reappliedFile(s *session) (string, error) {
+	switch len(s.args) {
+	case 1:
+		return "", nil
+	case 2:
+		return "", usagef("which file of %s? specify APPLICATION FILE, or neither for the whole desired state", s.args[1])
+	}
+
+	return model.Origin{Application: s.args[1], Type: model.TypeFiles, Name: s.args[2]}.ID(), nil
+}

@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func hostLabel() command {
+	return command{
+		use:     "label HOST LABEL...",
+		short:   "Set labels (KEY=VALUE) or remove them (KEY-); the others remain",
+		route:   "hosts.update",
+		extra:   1,
+		waits:   waitsForAll,
+		example: "  muster host label web1 role=web,zone=eu-1\n  muster host label web1 zone-",
+		send: func(s *session, op client.Op) error {
+			return client.Modify(s.ctx, s.cl, client.Op{Name: "hosts.show", Params: op.Params},
+				op, func(old model.Host) (any, error) {
+					labels, err := changeLabels(old.Labels, s.labelArguments())
+					return map[string]any{"labels": labels}, err
+				})
+		},
+	}
+}
+
+// labelArguments returns the labels after HOST. They are separated by spaces or commas.
+func (s *session) labelArguments() []string { return strings.Split(strings.Join(s.args[1:], ","), ",") }
+
+// changeLabels returns the labels after changes of the forms KEY=VALUE and KEY-.
+func changeLabels(old model.Labels, changes []string) (model.Labels, error) {
+	labels := model.Labels{}
+	maps.Copy(labels, old)
+	for _, change := range changes {
+		if key, value, ok := strings.Cut(change, "="); ok {
+			labels[key] = value
+		} else if key, ok := strings.CutSuffix(change, "-"); ok {
+			delete(labels, key)
+		} else {
+			return nil, usagef("label %q: specify KEY=VALUE, like role=web", change)
+		}
+	}
+
+	return labels, nil
+}
+
+// labelsCell formats labels as the commands take them.
+func labelsCell(labels map[string]any) string {
+	var pairs []string
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		pairs = append(pairs, key+"="+cell(labels[key]))
+	}
+
+	return strings.Join(pairs, ",")
+}
+
+func labelAction(s *session, a *model.HostAction) error {
+	changes := s.labelArguments()
+	labels, err := changeLabels(nil, changes)
+	a.Labels = map[string]*string{}
+	for _, change := range changes {
+		if !strings.Contains(change, "=") {
+			a.Labels[strings.TrimSuffix(change, "-")] = nil
+		}
+	}
+
+	for key, value := range labels {
+		a.Labels[key] = &value
+	}
+
+	return err
+}

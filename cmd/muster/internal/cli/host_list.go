@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"encoding/json"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/spec"
+)
+
+func hostListCommand() command {
+	return command{
+		use:     "list " + selectorArgument,
+		short:   "List all hosts, or the hosts that a selector matches",
+		run:     listHosts,
+		secrets: true,
+		forms:   []string{formAnsible, formPrometheus},
+		long: "List the hosts that a selector matches in the whole organization, the most urgent first: " +
+			"see muster help selectors.\n" +
+			"With --env and no selector, -o json and -o yaml print\n" +
+			"the full documents of the hosts. -o wide adds ComodIT's state to the status.\n\n" +
+			"-o ansible prints an inventory for Ansible, and -o prometheus targets for Prometheus's file_sd: " +
+			"see docs/how-to/integrations.md.",
+		example: "  muster host list 'app:web env:prod -state:in-sync'\n" +
+			"  muster host list 'package.openssl<3.0.15' -o " +
+			"csv\n  muster host list '*' --sort -lastChange --limit 10\n" +
+			"  muster host list env:prod -o ansible\n  muster host list app:node-exporter -o prometheus --port 9100",
+		flags: func(f *pflag.FlagSet) {
+			selectorFlag(f)
+			f.String("sort", "", "a key of selectors, lastChange or since; -KEY is descending (default state)")
+			f.Int("limit", 0, "maximum number of hosts to list")
+			f.Int("port", spec.DefaultTargetPort, "with -o prometheus: the port of the targets")
+		},
+		variants: []command{
+			{
+				when:    "deleted",
+				use:     "list",
+				short:   "list the deleted hosts whose history is still available",
+				route:   "reports.deletedhosts.list",
+				list:    true,
+				flags:   periodFlags,
+				request: periodRequest,
+				columns: columns("HOST", "host", "ENVIRONMENT", "environment", "DELETED", "deleted", "BY", "actor", "ID", "uuid"),
+			},
+		},
+	}
+}
+
+// listHosts implements "muster host list". It lists the hosts that match the selector, or else all hosts.
+// It also serves the inventory formats for Ansible and Prometheus.
+func listHosts(s *session) error {
+	hasFlag := s.cmd.Flags().Changed
+	forTool := s.form == formAnsible || s.form == formPrometheus
+	switch {
+	case hasFlag("port") && s.form != formPrometheus:
+		return usagef("--port needs -o prometheus")
+	case forTool && (hasFlag("sort") || hasFlag("limit")):
+		return usagef("-o %s prints all hosts that the selector matches: omit --sort and --limit", s.form)
+	}
+
+	// For all hosts of an environment, JSON and YAML show the full documents, which only this route returns.
+	isNarrowed := len(s.args) > 0 || hasFlag("selector") || hasFlag("sort") || hasFlag("limit")
+	if s.whole() && hasFlag("env") && !isNarrowed {
+		return command{route: "hosts.list", list: true, columns: hostNoun().columns}.call(s)
+	}
+
+	query := s.givenSelector()
+	if forTool {
+		return s.printHostsForTool(query)
+	}
+
+	list, err := s.selectedHosts(query)
+	if err != nil {
+		return err
+	}
+
+	cols := columns("NAME", "name", "ENVIRONMENT", "environment", "STATUS", "status", "ADDRESS",
+		"address", "APPLICATIONS", "applications")
+	if s.form != formTable {
+		cols = append(cols,
+			columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "UPDATES", "updates.state", "REBOOT", "updates.reboot",
+				"LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE", "lastChange.description")...)
+	}
+
+	if err := s.printList(documentsOf(list.Items), append(cols, columns("REASON", "reason")...)); err != nil {
+		return err
+	}
+
+	if s.tabular() {
+		s.note("%d of %d hosts match", list.Total, list.All)
+	}
+
+	return nil
+}
+
+// The formats of other tools. Each has a route of its name.
+const (
+	formAnsible    = "ansible"
+	formPrometheus = "prometheus"
+)
+
+func (s *session) printHostsForTool(query string) error {
+	op, err := s.fleetOperation("fleet."+s.form, query)
+	if err != nil {
+		return err
+	}
+
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
+	}
+
+	return s.printDocument(doc)
+}

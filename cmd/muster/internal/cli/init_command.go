@@ -1,0 +1,137 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func initCommand() command {
+	return command{
+		use:    "init [DIR]",
+		short:  "Create a site: a directory that describes an organization",
+		run:    initSite,
+		access: offline,
+		long: `Write a commented site that applies as it is: muster.yaml, one application, and JSON Schemas with
+which editors complete and check them. No existing file is replaced. To begin with what an organization has, use
+muster export.`,
+		example: "  muster init site\n  muster apply site --dry-run",
+	}
+}
+
+// siteTemplate is the muster.yaml of muster init, with the names of site and organization.
+const siteTemplate = `# yaml-language-server: $schema=.schema/site.json
+# Check: muster validate. See the plan: muster plan. Apply: muster apply.
+site: %s # apply --prune deletes only what this site owns
+organization: %s
+
+# Values for all hosts. Environments, roles and hosts override them.
+settings:
+  greeting: Welcome
+  # password: !env PASSWORD # a secret; also !file PATH, or what muster secret seal prints
+
+# environments:
+#   Prod:
+#     drift: enforce
+#     waves: {batch: 25%%, maxFailures: 1}
+
+# Applications that come with Muster: see muster library list. Your own are in applications/.
+library: [nginx]
+
+# A host has the applications and settings of its roles, now and later.
+# To try it: muster host label HOST role=example
+roles:
+  example:
+    hosts: label.role:example # or "*" for all hosts; see muster help selectors
+    applications: [motd]
+  web:
+    hosts: label.role:web
+    applications: [nginx]
+    settings:
+      sites: [{name: www}] # see muster library show nginx
+
+# Only hosts that need something of their own.
+# hosts:
+#   Prod/web1: {settings: {greeting: Hello}}
+`
+
+const formatLine = "format: 2" // words:allow
+
+const applicationTemplate = `# yaml-language-server: $schema=../.schema/application.json
+` + formatLine + `
+description: The message of the day
+parameters:
+  - {key: greeting, value: Hello}
+files:
+  - name: motd
+    path: /etc/motd
+    content: |
+      ${greeting} to ${_host.name}. Muster manages this machine.
+`
+
+// initSite implements "muster init". It writes a starter site, which is a directory that describes an organization:
+// muster.yaml, one application and JSON Schemas. It writes nothing if any of these files exists.
+func initSite(s *session) error {
+	// The directory is the optional argument, or else the current one.
+	dir := cmp.Or(append(s.args, ".")...)
+	abs, err := filepath.Abs(dir)
+	if err != nil {
+		return usageError(err)
+	}
+
+	org, err := s.configuredOrganization(dir)
+	if err != nil {
+		return err
+	}
+
+	org = cmp.Or(org, "acme")
+
+	// Name the site after its directory, if that is a valid name.
+	name := filepath.Base(abs)
+	if model.CheckName("site", name) != nil {
+		name = org
+	}
+
+	files := map[string][]byte{
+		sitedir.SiteFile:         fmt.Appendf(nil, siteTemplate, model.ToJSON(name), model.ToJSON(org)),
+		"applications/motd.yaml": []byte(applicationTemplate),
+	}
+
+	for _, kind := range []string{"site", "application"} {
+		if files[".schema/"+kind+".json"], err = sitedir.Schema(kind); err != nil {
+			return err
+		}
+	}
+
+	names := slices.Sorted(maps.Keys(files))
+	for _, name := range names {
+		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
+			return model.Errorf(model.Conflict,
+				"%s exists already, or cannot be read: choose another directory; nothing was written", filepath.Join(dir, name))
+		}
+	}
+
+	for _, name := range names {
+		file := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // it is for git
+			return fmt.Errorf("writing the site: %w", err)
+		}
+
+		if err := os.WriteFile(file, files[name], 0o644); err != nil { //nolint:gosec // it is for git
+			return fmt.Errorf("writing the site: %w", err)
+		}
+	}
+
+	s.note("%s",
+		oneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster plan %s",
+			name, org, filepath.Join(dir, sitedir.SiteFile), dir)))
+	return nil
+}

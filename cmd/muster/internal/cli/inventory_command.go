@@ -1,0 +1,387 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+)
+
+const documentHelp = `A document is the response of one host to one inventory command. It gets a new version when
+the response changes. Agents keep facts, packages, updates and commands current automatically; muster inventory run
+asks for the others.
+
+WHEN is the number of a version, yesterday, a day like 2026-01-31, a time like 2026-01-31T12:00:00Z, or how long ago
+like 24h or 7d.`
+
+func inventoryCommand() command {
+
+	return command{
+		use:   "inventory",
+		short: "Query the facts, packages and other documents that hosts report",
+		long:  documentHelp,
+		example: "  muster inventory facts kernel\n" +
+			"  muster inventory packages openssl --older-than 3.0.15\n" +
+			"  muster inventory run facter -l env:prod",
+		sub: []command{
+			{
+				use:   "list [COMMAND]",
+				short: "List documents of many hosts, or one value of each",
+				run:   listDocuments,
+				example: "  muster inventory list -l name:web1\n" +
+					"  muster inventory list facter --path " +
+					"kernelrelease -l env:prod -o csv",
+				flags: func(f *pflag.FlagSet) {
+					selectorFlag(f)
+					partFlags(f)
+				},
+			},
+			forDocument("host.inventory.documents.show", command{
+				use:   "show HOST COMMAND",
+				short: "Show a document",
+				flags: partFlags,
+				send:  showDocument,
+				example: "  muster inventory show web1 facter\n" +
+					"  muster inventory show web1 packages --at yesterday",
+			}).or(forDocument("host.inventory.documents.versions.list", command{
+				when:  "versions",
+				short: "list the versions of the document",
+				list:  true,
+				columns: columns("VERSION", "version", "CHANGED", "changed", "CHECKED", "checked", "MS",
+					"durationMs", "EXIT", "exitStatus", "BYTES", "size"),
+			})),
+			forDocument("host.inventory.documents.diff.show", command{
+				use:   "diff HOST COMMAND [OTHER-HOST]",
+				short: "Compare a document between two times or two hosts",
+				send:  diffDocuments,
+				long: "Without flags, it shows the last change, or how the other host differs now. " +
+					"Lists and strings are compared by their lines, in any order.",
+				example: "  muster inventory diff web1 packages --from 7d\n" +
+					"  muster inventory diff web1 packages Staging/web2",
+				flags: func(f *pflag.FlagSet) {
+					whenFlag(f, "from", "the first document")
+					whenFlag(f, "to", "the second document")
+				},
+			}),
+			forDocument("host.inventory.documents.delete", command{
+				use:     "delete HOST COMMAND",
+				short:   "Delete a document with all its versions",
+				example: "  muster inventory delete web1 ps",
+				route:   "host.inventory.documents.delete",
+			}),
+			{
+				use:     "facts FACT",
+				short:   "List one fact of many hosts",
+				long:    factsHelp(),
+				example: "  muster inventory facts kernel -l env:prod",
+				run:     listFact,
+				flags: func(f *pflag.FlagSet) {
+					selectorFlag(f)
+					atFlag(f)
+				},
+			},
+			{
+				use:   "packages [PACKAGE]",
+				short: "List who has a package, in which version, and since when",
+				run:   listPackages,
+				long: "PACKAGE is a name, or a pattern like 'libssl*'. SINCE is when the host first reported this version, " +
+					"INSTALLED when it first\n" +
+					"reported the package. \"before\" means that it was in the host's first report already.",
+				example: "  muster inventory packages openssl --older-than 3.0.15\n" +
+					"  muster inventory packages 'nginx*' -l env:prod -o csv\n" +
+					"  muster inventory packages --updates --security",
+				flags: func(f *pflag.FlagSet) {
+					selectorFlag(f)
+					f.Bool("updates", false, "only packages that have an update, with the offered version")
+					f.Bool("security", false, "only packages that have a security update")
+					f.String("older-than", "", "only versions below this `VERSION`")
+				},
+			},
+			inventoryRunCommand(),
+			runsCommand(),
+			viewCommand(),
+		},
+	}
+}
+
+func factsHelp() string {
+	return "Agents keep these facts current:\n\n  " +
+		strings.Join(wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
+		"\n\nand ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Names like memtotal, platform and ipaddress are aliases. " +
+		"In a selector, write fact.os:debian."
+}
+
+func whenFlag(f *pflag.FlagSet, name, what string) {
+	f.String(name, "", what+": `WHEN` is a version, yesterday, 2026-01-31, 2026-01-31T12:00:00Z, 24h or 7d")
+}
+
+func atFlag(f *pflag.FlagSet) { whenFlag(f, "at", "as it was earlier") }
+
+func partFlags(f *pflag.FlagSet) {
+	atFlag(f)
+	f.String("path", "", "show the value at this `PATH`, like os.release.major; . is the whole document")
+}
+
+// resolveTimes converts the times in --at, --from and --to, such as "yesterday", to RFC 3339 in op's query. Version
+// numbers are left unchanged.
+func resolveTimes(s *session, op *client.Op) error {
+	for _, name := range []string{"at", "from", "to"} {
+		if _, err := strconv.Atoi(s.text(name)); err == nil || s.text(name) == "" {
+			continue
+		}
+
+		t, err := parseTime(s.text(name), time.Now())
+		if err != nil {
+			return err
+		}
+
+		op.Query.Set(name, t.UTC().Format(time.RFC3339Nano))
+	}
+
+	return nil
+}
+
+// acrossHosts returns an operation on the hosts that --selector selects. The command's first argument, if any, is sent
+// as the given query parameter.
+func (s *session) acrossHosts(route, parameter string) (client.Op, error) {
+	op := client.Op{Name: route}
+	if err := s.fill(&op, nil); err != nil {
+		return op, err
+	}
+
+	op.Query.Set("q", s.selector(s.text("selector")))
+	if len(s.args) > 0 {
+		op.Query.Set(parameter, s.args[0])
+	}
+
+	return op, resolveTimes(s, &op)
+}
+
+// onDocument returns an operation on a document of the host in the first argument.
+func (s *session) onDocument(route, command string) (op client.Op, err error) {
+	host, err := s.findHost(s.args[0])
+	if err != nil {
+		return op, err
+	}
+
+	op.Name = route
+	if err := s.fill(&op, []string{host.Environment, host.Host, command}); err != nil {
+		return op, err
+	}
+
+	return op, resolveTimes(s, &op)
+}
+
+// forDocument makes c call route for the inventory document that its arguments HOST and COMMAND identify.
+func forDocument(route string, c command) command {
+	printing := c
+	c.run = func(s *session) error {
+		op, err := s.onDocument(route, s.args[1])
+		if err != nil {
+			return err
+		}
+
+		return printing.print(s, op)
+	}
+
+	return c
+}
+
+func listDocuments(s *session) error {
+	op, err := s.acrossHosts("inventory.documents.list", "command")
+	if err != nil {
+		return err
+	}
+
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "COMMAND", "command",
+		"VERSION", "version", "CHANGED", "changed")
+	if s.text("path") != "" {
+		cols = append(cols, columns("VALUE", "value")...)
+	} else {
+		cols = append(cols, columns("CHECKED", "checked", "MS", "durationMs", "EXIT", "exitStatus", "ERROR", "error")...)
+	}
+
+	return command{list: true, columns: cols}.print(s, op)
+}
+
+func showDocument(s *session, op client.Op) error {
+	var d spec.Document
+	if err := s.cl.Call(s.ctx, op, &d); err != nil {
+		return err
+	}
+
+	if s.whole() {
+		return s.printValue(d)
+	} else if !s.tabular() {
+		return printMembers(s, d.Value)
+	}
+
+	s.note("%s, %s, exit status %d", describeVersion(d), time.Duration(d.DurationMS)*time.Millisecond, d.ExitStatus)
+	if d.Error != "" {
+		s.note("the last execution failed: %s", oneLine(d.Error))
+	}
+
+	lines, err := valueLines(d.Value)
+	if err == nil {
+		_, err = fmt.Fprintln(s.w, strings.Join(lines, "\n"))
+	}
+
+	return err
+}
+
+// printMembers prints a row for each member of an object or element of a list.
+func printMembers(s *session, value json.RawMessage) error {
+	var rows []map[string]any
+	switch v := parse(value).(type) {
+	case map[string]any:
+		for _, name := range slices.Sorted(maps.Keys(v)) {
+			rows = append(rows, map[string]any{"name": name, "value": v[name]})
+		}
+	case []any:
+		for i, element := range v {
+			rows = append(rows, map[string]any{"name": i, "value": element})
+		}
+	default:
+		rows = append(rows, map[string]any{"value": v})
+	}
+
+	return printStructs(s, rows, columns("NAME", "name", "VALUE", "value"))
+}
+
+func describeVersion(d spec.Document) string {
+	return oneLine(fmt.Sprintf("%s of %s/%s, version %d of %s",
+		d.Command, d.Environment, d.Host, d.Version, readableTime(d.Changed.Format(time.RFC3339))))
+}
+
+// valueLines returns a document as human-readable lines: strings and lists of lines as they were printed, other values
+// as YAML.
+func valueLines(value json.RawMessage) (lines []string, err error) {
+	var text string
+	if value != nil && json.Unmarshal(value, &lines) != nil {
+		if json.Unmarshal(value, &text) != nil {
+			var b strings.Builder
+			err = printer{w: &b, form: "yaml"}.printDocument(value)
+			text = b.String()
+		}
+
+		lines = strings.Split(strings.TrimSuffix(text, "\n"), "\n")
+	}
+
+	for i := range lines {
+		lines[i] = oneLine(lines[i])
+	}
+
+	return lines, err
+}
+
+// diffDocuments prints the differences between two inventory documents: two versions from one host, or with a third
+// argument the documents of two hosts.
+func diffDocuments(s *session, op client.Op) error {
+	if len(s.args) > 2 {
+		other, err := s.findHost(s.args[2])
+		if err != nil {
+			return err
+		}
+
+		op.Query.Set("other", other.Environment+"/"+other.Host)
+	}
+
+	var diff struct {
+		spec.DocumentDiff
+		Differences []json.RawMessage `json:"differences"` // keeps numbers as they are
+	}
+
+	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
+		return err
+	}
+
+	if s.whole() {
+		return s.printValue(diff)
+	}
+
+	if s.tabular() {
+		s.note("from %s\nto   %s", describeVersion(diff.From), describeVersion(diff.To))
+		if len(diff.Differences) == 0 {
+			s.note("no differences")
+			return nil
+		}
+	}
+
+	if diff.More > 0 {
+		s.note("%d more differences are not shown", diff.More)
+	}
+
+	return s.printList(diff.Differences, columns("PATH", "path", "KIND", "kind", "FROM", "from", "TO", "to"))
+}
+
+func listFact(s *session) error {
+	if _, known := inventory.FactName(s.args[0]); !known {
+		return usagef("there is no fact %q; there are %s", s.args[0], strings.Join(inventory.FactNames(), ", "))
+	}
+
+	op, err := s.acrossHosts("inventory.documents.list", "path")
+	if err != nil {
+		return err
+	}
+
+	op.Query.Set("command", model.DocumentFacts)
+	return command{
+		list:    true,
+		columns: columns("HOST", "host", "ENVIRONMENT", "environment", "VALUE", "value"),
+	}.print(s, op)
+}
+
+// listPackages lists the installed packages of the selected hosts, or their pending updates with --updates or
+// --security. In a table, a date that equals the host's first report is shown as "before" that date, because the real
+// date is unknown.
+func listPackages(s *session) error {
+	if len(s.args) > 0 && strings.ContainsAny(s.args[0], "<=>") {
+		return usagef(
+			"%q is not a package name: specify the name and --older-than VERSION, or use muster host list 'package.%[1]s'",
+			s.args[0])
+	}
+
+	op, err := s.acrossHosts("inventory.packages.list", "name")
+	if err != nil {
+		return err
+	}
+
+	if s.on("updates") || s.on("security") {
+		return listUpdates(s, op)
+	}
+
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
+		"SINCE", "since", "INSTALLED", "installed")
+	if !s.tabular() {
+		return command{list: true, columns: cols}.print(s, op)
+	}
+
+	rows, err := client.List[map[string]string](s.ctx, s.cl, op)
+	if err != nil {
+		return err
+	}
+
+	if len(rows) == 0 {
+		s.note("no host has reported such a package; a pattern like '*ssl*' finds similar names")
+	}
+
+	for _, row := range rows {
+		for _, date := range []string{"since", "installed"} {
+			if row[date] == row["firstReport"] {
+				row[date] = "before " + readableTime(row[date])
+			}
+		}
+	}
+
+	return printStructs(s, rows, cols)
+}

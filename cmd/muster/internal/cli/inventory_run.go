@@ -1,0 +1,357 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+const runHelp = `Ask hosts to execute an inventory command, and show their responses as they come. Each is stored:
+see muster inventory show.
+
+Only the command's name is sent. Its program is defined on each machine, by a file in /etc/muster-agent/plugins;
+facts, packages, updates and commands are built in. muster inventory show HOST commands lists what a
+machine has.
+
+The command ends when all connected hosts have responded. Offline hosts are named, and respond when they return
+within 7 days. The exit status is 3 if the command failed on a host, and 4 after --timeout.`
+
+// previewLines is how much of each response is shown without --full.
+const previewLines = 12
+
+func followFlags(f *pflag.FlagSet) {
+	f.Bool("full", false, "show whole responses, not their first lines")
+	f.Bool("summary", false, "show the outcome of each host without its response")
+	f.Bool("wait-offline", false, "also wait for hosts that are offline")
+	f.Duration("timeout", defaultTimeout, "how long to wait")
+}
+
+func inventoryRunCommand() command {
+	return command{
+		use:   "run [HOST] [COMMAND]",
+		short: "Ask hosts to execute an inventory command",
+		long:  runHelp,
+		example: "  muster inventory run facter -l 'env:prod'\n  muster inventory run -c facter -n all\n" +
+			"  muster inventory run web1 ps --full",
+		run: startRun,
+		flags: func(f *pflag.FlagSet) {
+			selectionFlags(f)
+			followFlags(f)
+			f.Bool("dry-run", false, "only list the hosts that would be asked")
+			f.StringP("command", "c", "", "the command, instead of the argument")
+			f.StringArrayP("node", "n", nil, "instead of HOST, as in Vogeler: `NAME` of a host, or all; may be repeated")
+		},
+	}
+}
+
+// runsCommand declares "muster inventory runs", which shows and cancels earlier requests for hosts to execute an
+// inventory command.
+func runsCommand() command {
+	return command{
+		use:     "runs [RUN]",
+		short:   "List the runs of inventory commands, or show the responses to one",
+		example: "  muster inventory runs\n  muster inventory runs 3f9a1c07b2e4 --full",
+		flags:   followFlags,
+		run:     showInventoryRuns,
+		variants: []command{{
+			when:  "cancel",
+			use:   "runs RUN",
+			verb:  "cancel",
+			short: "stop asking the hosts that have not responded to RUN",
+			route: "inventory.runs.cancel",
+		}},
+	}
+}
+
+func showInventoryRuns(s *session) error {
+	if len(s.args) == 0 {
+		cols := columns(
+			"ID", "id", "COMMAND", "command", "STATE", "state", "HOSTS", "hosts", "ANSWERED", "answered",
+			"FAILED", "failed", "BY", "by", "CREATED", "created", "SELECTOR", "q")
+		return command{route: "inventory.runs.list", list: true, columns: cols}.call(s)
+	}
+
+	org, err := s.organization()
+	if err != nil {
+		return err
+	}
+
+	return s.followRun(org, s.args[0])
+}
+
+// startRun implements "muster inventory run". It asks the selected hosts to execute an inventory command (a named,
+// read-only report such as "facts" or "packages") and prints their responses. A dry run only lists the hosts.
+func startRun(s *session) (err error) {
+	request := spec.RunRequest{Command: s.text("command")}
+
+	// Without --command, the last argument is the command, and any argument before it is the host.
+	if last := len(s.args) - 1; request.Command == "" && last >= 0 {
+		request.Command = s.args[last]
+		s.args = s.args[:last]
+	}
+
+	if request.Command == "" || len(s.args) > 1 {
+		return usagef("name one command, as in muster inventory run facts -n all")
+	}
+
+	op := client.Op{Name: "inventory.runs.create", Body: &request}
+	if err := s.fill(&op, nil); err != nil {
+		return err
+	}
+
+	if request.Q, err = s.runSelector(request.Command); err != nil {
+		return err
+	}
+
+	if s.on("dry-run") {
+		return s.previewRun(request)
+	}
+
+	var run spec.Run
+	if err := s.cl.Call(s.ctx, op, &run); err != nil {
+		return err
+	}
+
+	if s.tabular() {
+		s.note("run %s: asking %d host(s) for %s", run.ID, run.Hosts, run.Command)
+	}
+
+	if run.WithoutAgent > 0 {
+		s.note("%d selected host(s) have no agent and are skipped", run.WithoutAgent)
+	}
+
+	return s.followRun(op.Params["org"], run.ID)
+}
+
+// runSelector returns the selector for an inventory run, from exactly one of HOST, --selector and -n. A name in -n that
+// matches no host is an error.
+func (s *session) runSelector(command string) (string, error) {
+	nodes := s.list("node")
+	switch {
+	// Count the ways in which hosts were specified. Any number of -n flags counts as one.
+	case len(s.args)+min(len(nodes), 1)+len(s.given("selector")) != 1:
+		return "", usagef("which hosts? specify either HOST, or -l SELECTOR, or -n NAME, or -n all")
+	case len(s.args) == 1:
+		return s.hostSelector()
+	case len(nodes) == 0:
+		return s.confirmedSelector("inventory run "+command, false)
+	case slices.Contains(nodes, "all"):
+		return s.selector("*"), nil
+	}
+
+	q := s.selector(model.Term("name", nodes...))
+	hosts, err := s.selectedHosts(q)
+	if err != nil {
+		return "", err
+	}
+
+	for _, name := range nodes {
+		if !slices.ContainsFunc(hosts.Items, func(h model.HostSummary) bool { return strings.EqualFold(h.Name, name) }) {
+			return "", model.Errorf(model.NotFound, "there is no host %q: see muster host list", name)
+		}
+	}
+
+	return q, nil
+}
+
+func (s *session) previewRun(request spec.RunRequest) error {
+	hosts, err := s.selectedHosts(request.Q)
+	if err != nil {
+		return err
+	}
+
+	s.note("Nothing was done. These hosts, if they have an agent, would be asked for %s:", request.Command)
+	return printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "AGENT", "agent"))
+}
+
+// followRun prints the responses to an inventory run, until all connected hosts have responded or --timeout expires.
+// With --wait-offline, it also waits for offline hosts. Tables show each response as it arrives, and other formats get
+// one list at the end.
+func (s *session) followRun(org, id string) error {
+	timeout, err := s.cmd.Flags().GetDuration("timeout")
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, &statusError{
+		status: exitWaitOver,
+		err: fmt.Errorf("not all hosts have answered after %s; the run continues: see muster inventory runs %s",
+			timeout, id),
+	})
+	defer cancel()
+
+	status := s.statusLine()
+	withValues := !s.on("summary") && s.form != "name"
+	var last spec.RunProgress
+	var answers []spec.RunAnswer
+	err = s.cl.FollowRun(ctx, org, id, withValues, func(p spec.RunProgress) (bool, error) {
+		status.clear()
+		collected, err := s.handleRunResponses(org, p.Answers, withValues)
+		answers = append(answers, collected...)
+		if err != nil {
+			return false, err
+		}
+
+		if s.on("wait-offline") && p.State == model.RunOpen && p.Offline > last.Offline {
+			s.note("waiting for offline hosts: %s", waitingNames(p, true))
+		}
+
+		last = p
+		status.set(fmt.Sprintf("%d of %d answered, %d offline", p.Answered, p.Hosts, p.Offline))
+
+		// Returning true continues to follow the run.
+		return p.State == model.RunOpen && (s.on("wait-offline") || p.Answered+p.Offline < p.Hosts), nil
+	})
+
+	status.clear()
+
+	// No progress was ever received, so there is nothing to summarize.
+	if last.ID == "" {
+		return err
+	}
+
+	// Print the summary after a timeout too, but report the timeout.
+	outcome := s.finishRun(last, answers)
+	if err != nil {
+		return err
+	}
+
+	return outcome
+}
+
+// handleRunResponses prints new responses if the output is a table. Otherwise it returns them for the final list. If
+// withValues is set, it first fetches missing values.
+func (s *session) handleRunResponses(
+	org string, responses []spec.RunAnswer, withValues bool,
+) ([]spec.RunAnswer, error) {
+	var collected []spec.RunAnswer
+	for _, r := range responses {
+		if withValues {
+			r.Value = s.valueOfAnswer(org, r)
+		}
+
+		if !s.tabular() {
+			collected = append(collected, r)
+		} else if err := s.printRunAnswer(r); err != nil {
+			return nil, err
+		}
+	}
+
+	return collected, nil
+}
+
+// valueOfAnswer returns the value of a host's response. It fetches the value separately if it was too large for the
+// progress report.
+func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
+	if a.Value != nil || a.Hidden || a.Version == 0 {
+		return a.Value
+	}
+
+	var doc spec.Document
+	op := client.Op{
+		Name:   "host.inventory.documents.show",
+		Query:  url.Values{"version": {strconv.Itoa(a.Version)}},
+		Params: map[string]string{"org": org, "env": a.Environment, "host": a.Host, "command": a.Command},
+	}
+
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		s.note("the response of %s is not shown: %s", oneLine(a.Host), oneLine(err.Error()))
+	}
+
+	return doc.Value
+}
+
+func (s *session) printRunAnswer(a spec.RunAnswer) error {
+	head := fmt.Sprintf("%s/%s: %s", a.Environment, a.Host, a.Status)
+	if a.Version > 0 {
+		head += fmt.Sprintf(", version %d, %s", a.Version, time.Duration(a.DurationMS)*time.Millisecond)
+	}
+
+	if a.Error != "" {
+		head += ": " + a.Error
+	} else if a.Hidden {
+		head += " (you may not see the output)"
+	}
+
+	lines, err := valueLines(a.Value)
+	if err != nil {
+		return err
+	}
+
+	if more := len(lines) - previewLines; more > 1 && !s.on("full") && s.form != formWide {
+		lines = append(lines[:previewLines], fmt.Sprintf("… %d more lines; --full shows them", more))
+	}
+
+	_, err = io.WriteString(s.w, strings.Join(append([]string{oneLine(head)}, lines...), "\n    ")+"\n")
+	return err
+}
+
+// finishRun ends the output of an inventory run. It prints a summary for tables, or the collected responses for other
+// formats, and names the hosts that have not responded. It returns an error if the command failed on a host, or if the
+// run is neither open nor done.
+func (s *session) finishRun(progress spec.RunProgress, answers []spec.RunAnswer) error {
+	// Add a row for each host that has not responded, so that the list covers all hosts.
+	for _, h := range progress.Waiting {
+		missing := spec.RunAnswer{HostName: h.HostName, Command: progress.Command, Status: "waiting"}
+		if h.Offline {
+			missing.Status = "offline"
+		}
+
+		answers = append(answers, missing)
+	}
+
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATUS", "status", "VERSION", "version",
+		"EXIT", "exitStatus", "MS", "durationMs", "ERROR", "error", "VALUE", "value")
+	if s.tabular() {
+		s.note("%d of %d host(s) answered, %d failed", progress.Answered, progress.Hosts, progress.Failed)
+	} else if err := printStructs(s, answers, cols); err != nil {
+		return err
+	}
+
+	// The second argument of waitingNames selects the offline hosts (true) or the connected ones (false).
+	if names := waitingNames(progress, false); names != "" {
+		s.note("%d without a response: %s", progress.Hosts-progress.Answered-progress.Offline, names)
+	}
+
+	if progress.Offline > 0 {
+		s.note("%d offline: %s", progress.Offline, waitingNames(progress, true))
+	}
+
+	switch {
+	case progress.State != model.RunOpen && progress.State != model.RunDone:
+		return fmt.Errorf("the run is %s, and no longer waits for these hosts: see muster inventory runs",
+			progress.State)
+	case progress.Offline > 0:
+		s.note("they answer when they return: see muster inventory runs %s", progress.ID)
+	}
+
+	if progress.Failed > 0 {
+		return failedError(progress.Failed, "host")
+	}
+
+	return nil
+}
+
+// waitingNames names the offline or the online hosts that have not answered.
+func waitingNames(p spec.RunProgress, offline bool) string {
+	var names []string
+	for _, h := range p.Waiting {
+		if h.Offline == offline {
+			names = append(names, oneLine(h.Environment+"/"+h.Host))
+		}
+	}
+
+	return strings.Join(names, ", ")
+}

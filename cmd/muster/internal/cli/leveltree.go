@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// treeRow is a line of a table with the objects of all levels. Object is a group or a setting.
+type treeRow struct {
+	Environment string `json:"environment"`
+	Host        string `json:"host"`
+	Of          string `json:"of"` // application, platform or distribution
+	Object      any    `json:"object"`
+}
+
+// printTree calls a route that returns objects nested by organization, environment and host. For tables and CSV, rows
+// flattens the tree into one line per object. Other formats print the response itself.
+func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, cols []column) error {
+	var whole json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
+		return err
+	}
+
+	if !s.tabular() && s.form != formCSV {
+		return s.printOne(whole, columns("ORGANIZATION", "organization"))
+	}
+
+	var tree T
+	if err := json.Unmarshal(whole, &tree); err != nil {
+		return fmt.Errorf("reading the tree: %w", err)
+	}
+
+	var items []json.RawMessage
+	for _, row := range rows(tree) {
+		item, err := json.Marshal(row)
+		if err != nil {
+			return fmt.Errorf("printing the tree: %w", err)
+		}
+
+		items = append(items, item)
+	}
+
+	return s.printList(items, cols)
+}
+
+func rowsOf[T any](env, host, of string, objects []T) (rows []treeRow) {
+	for _, o := range objects {
+		rows = append(rows, treeRow{env, host, of, o})
+	}
+
+	return rows
+}
+
+// groupTree prints the groups of all levels that have members.
+func groupTree(s *session, op client.Op) error {
+	return printTree(s, op, func(tree model.GroupTree) []treeRow {
+		rows := rowsOf("", "", "", tree.GroupViews)
+		for _, e := range tree.EnvironmentGroupViews {
+			rows = append(rows, rowsOf(e.Environment, "", "", e.GroupViews)...)
+			for _, h := range e.HostGroupViews {
+				rows = append(rows, rowsOf(e.Environment, h.Host, "", h.GroupViews)...)
+			}
+		}
+
+		return rows
+	}, columns("GROUP", "object.name", "ENVIRONMENT", "environment", "HOST", "host", "USERS",
+		"object.users", "KEYS", "object.applicationKeys"))
+}
+
+// settingTree prints the settings of all levels.
+func settingTree(s *session, op client.Op) error {
+	return printTree(s, op, settingRows, columns("KEY", "object.key", "VALUE", "object.value",
+		"ENVIRONMENT", "environment", "HOST", "host", "OF", "of", "LINK", "object.link"))
+}
+
+// settingRows flattens an organization's settings into one row per setting, each with the level that defines it.
+func settingRows(tree model.SettingTree) []treeRow {
+	// The arguments of rowsOf are the environment, the host and the owning object. They are "" above that level.
+	rows := rowsOf("", "", "", tree.Settings)
+	for _, p := range tree.Platforms {
+		rows = append(rows, rowsOf("", "", "platform "+p.Platform, p.Settings)...)
+	}
+
+	for _, d := range tree.Distributions {
+		rows = append(rows, rowsOf("", "", "distribution "+d.Distribution, d.Settings)...)
+	}
+
+	for _, e := range tree.Environments {
+		rows = append(rows, rowsOf(e.Environment, "", "", e.Settings)...)
+		for _, h := range e.Hosts {
+			rows = append(rows, rowsOf(e.Environment, h.Host, "", h.Settings)...)
+			for _, a := range h.Applications {
+				rows = append(rows, rowsOf(e.Environment, h.Host, "application "+a.Application, a.Settings)...)
+			}
+
+			if p := h.Platform; p != nil {
+				rows = append(rows, rowsOf(e.Environment, h.Host, "platform "+p.Platform, p.Settings)...)
+			}
+
+			if d := h.Distribution; d != nil {
+				rows = append(rows, rowsOf(e.Environment, h.Host, "distribution "+d.Distribution, d.Settings)...)
+			}
+		}
+	}
+
+	return rows
+}

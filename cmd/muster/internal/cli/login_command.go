@@ -1,0 +1,122 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func loginCommand() command {
+	return command{
+		use:    "login",
+		short:  "Log in, and store a token for the other commands",
+		access: offline,
+		run:    logIn,
+		long: `Log in, and store the session's token in $XDG_CONFIG_HOME/muster/contexts.yaml, where only you can read
+it. Other commands use this login, unless flags or variables specify other credentials.
+
+Without --user, you log in with your browser, which also works with an OpenID provider. $BROWSER names the browser. If
+the browser is on another machine, pass --no-browser and paste the code that it shows.
+
+With --user, Muster asks for the password, or reads it from standard input or --password-file. It is not stored.
+
+--context names the stored login, which becomes the current one.`,
+		example: "  muster login --server https://muster.example.org\n" +
+			"  muster login --no-browser\n" +
+			"  muster login --user anna --password-file /run/anna.pw --expires 720h",
+		flags: func(f *pflag.FlagSet) {
+			f.String("user", "", "log in with this user's password instead of a browser ($MUSTER_USER)")
+			f.Bool("no-browser", false, "print the address to open, and ask for the code that it shows")
+			f.String("password-file", "", "file holding the password ($MUSTER_PASSWORD_FILE); default: ask")
+			f.String("code", "", "one-time code, if the account needs one")
+			f.String("expires", "", "how long the session is valid (default 12h, at most 720h)")
+		},
+	}
+}
+
+// logIn implements "muster login". It obtains a session token, and stores it as the current context. A context that is
+// reused for the same server keeps its organization.
+func logIn(s *session) error {
+	name := cmp.Or(s.text("context"), "default")
+	server, err := s.loginServer(name)
+	if err != nil {
+		return err
+	}
+
+	user := s.value("user")
+
+	var session model.Session
+	switch {
+	case s.on("no-browser") && s.text("user") != "":
+		return usagef("--no-browser is for a login without --user: pass only one of them")
+	case s.on("no-browser") || user == "":
+		session, user, err = logInWithBrowser(s, server)
+	default:
+		session, err = logInWithPassword(s, server, user)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	err = updateContexts(s.env, func(all *contexts) error {
+		all.Current = name
+		newLogin := login{Server: serverOf(server), User: user, Token: session.Token}
+		if old := all.Contexts[all.Current]; old.Server == newLogin.Server {
+			newLogin.Organization = old.Organization
+		}
+
+		newLogin.Organization = cmp.Or(s.text("org"), newLogin.Organization)
+		all.Contexts[all.Current] = newLogin
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("keep the login: %w", err)
+	}
+
+	s.note("logged in as %s at %s until %s", user, serverOf(server), session.Expires)
+	return nil
+}
+
+// loginServer returns the root of the API at which to log in: the first node in --server, or else the server that the
+// named context has.
+func (s *session) loginServer(context string) (string, error) {
+	if first, _, _ := strings.Cut(s.value("server"), ","); first != "" {
+		return rootOf(strings.TrimSpace(first)), nil
+	}
+
+	all, err := readContexts(s.env)
+	return cmp.Or(all.Contexts[context].root(), defaultAPI), err
+}
+
+// logInWithPassword exchanges a user's password, and a one-time code if the account has them, for a session.
+func logInWithPassword(s *session, server, user string) (session model.Session, err error) {
+	cfg := client.Config{URL: server, User: user, Code: s.text("code")}
+	if file := s.value("password-file"); file != "" {
+		cfg.Password, err = readSecret(file)
+	} else {
+		cfg.Password, err = s.ask("Password of "+user, "password", "type it, or pass --password-file")
+	}
+
+	if err != nil {
+		return session, err
+	}
+
+	cl, err := s.newClient(cfg)
+	if err != nil {
+		return session, err
+	}
+
+	body := map[string]any{"description": sessionDescription(), "expires": s.text("expires")}
+	err = cl.Call(s.ctx, client.Op{Name: "account.sessions.create", Body: body}, &session)
+	if cfg.Code == "" && model.CodeOf(err) == model.Unauthenticated {
+		return session, fmt.Errorf("%w (an account with one-time codes needs the current code: --code)", err)
+	}
+
+	return session, err
+}

@@ -1,0 +1,367 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+)
+
+func machineColumns() []column {
+	return columns("HOST", "host", "STATE", "state", "AGENT", "synapseState", "HOSTNAME", "hostname",
+		"WAITS", "waiting", "REASON", "reason", "ERROR", "error")
+}
+
+func machineCommand() command {
+	turnOff := powerCommand("off", "turn the machines off immediately", model.InstanceStopped)
+	turnOff.use = ""
+	turnOff.when = "force"
+	turnOff.verb = "off"
+
+	return command{
+		use:    "machine",
+		short:  "Create, start, stop and destroy the machines of hosts",
+		plural: "machines",
+		example: "  muster machine provision web1\n" +
+			"  muster machine show web1 -o yaml\n" +
+			"  muster machine reboot -l env:Dev --batch 5",
+		sub: []command{
+			machineListCommand(),
+			{use: "show HOST", short: "Show the machine of a host", route: "host.instance.show", columns: machineColumns()},
+			{
+				use:     "provision HOST...",
+				short:   "Create the machine of a host",
+				route:   "host.instance.set",
+				waits:   waitsItself,
+				timeout: 2 * time.Hour,
+				send:    provisionAndFollow,
+				long: "Create the machine of a host, by the driver of its platform. The host is ready once the machine runs, " +
+					"its agent has\n" +
+					"enrolled and its applications are installed. On a platform of class FreeDriver, create the machine\n" +
+					"yourself, and start the agent there with the token that muster token create --machine prints. " +
+					"If the distribution's setting\n" +
+					"provision.agent is none, the host gets no agent, and is ready when its first boot reports done.\n\n" +
+					"The platform is checked first; if it has problems, all are listed and nothing is created. " +
+					"After a failure, run the\n" +
+					"command again to continue with the same machine, or to replace one that was deleted on the platform.",
+				example: "  muster machine provision web1\n" +
+					"  muster machine provision web1 --property ip.eth0=192.0.2.7",
+				flags: func(f *pflag.FlagSet) {
+					f.StringArray("property", nil, "KEY=VALUE of a machine that exists already: none is created; may be repeated")
+				},
+				request: provision,
+			},
+			{
+				use:     "destroy HOST...",
+				short:   "Destroy the machine of a host; the host stays, without one",
+				route:   "host.instance.delete",
+				example: "  muster machine destroy web1\n  muster machine list --operations",
+			},
+			adoptMachineCommand(),
+			{
+				use:   "forget HOST...",
+				short: "Delete the record of a host's machine and leave the machine alone",
+				route: "host.instance.forget",
+				waits: waitsForHost,
+				variants: []command{
+					{
+						when: "operation",
+						use:  "forget",
+						flags: func(f *pflag.FlagSet) {
+							f.String("operation", "", "stop trying to destroy the machine of the operation with this `ID`; it may "+
+								"continue to exist")
+						},
+						route: "machines.delete",
+						extra: -1,
+						run: func(s *session) error {
+							s.args = []string{s.text("operation")}
+							return command{route: "machines.delete"}.call(s)
+						},
+					},
+				},
+			},
+			{use: "retry ID", short: "Retry an operation of muster machine list --operations now", route: "machines.retry"},
+			powerCommand("start", "Start machines", model.InstanceRunning),
+			powerCommand("stop", "Shut down machines", model.InstanceStopped).or(turnOff),
+			powerCommand("reboot", "Reboot machines through their platform; see also muster reboot", model.InstanceRunning),
+			powerCommand("pause", "Pause machines", model.InstancePaused),
+			powerCommand("resume", "Resume paused machines", model.InstanceRunning),
+			consoleCommand(),
+			{
+				use:     "render HOST FILE",
+				short:   "Print a file of a host's distribution or platform as it is rendered, with secrets masked",
+				route:   "host.distribution.files.show",
+				raw:     true,
+				run:     renderMachineFile,
+				example: "  muster machine render web1 user-data",
+			},
+			{
+				use:   "image HOST NAME",
+				short: "Create an image of a host's machine",
+				route: "host.instance.create_image",
+				extra: 1,
+				waits: waitsItself,
+				send:  onMachine(isIdle),
+				flags: func(f *pflag.FlagSet) {
+					f.Bool("distribution", false, "create a distribution with this name, too")
+					f.StringArray("setting", nil, "KEY=VALUE of an image parameter of the platform's driver; may be repeated")
+				},
+				request: image,
+			},
+			{
+				use:   "lock HOST...",
+				short: "Protect the machine of a host against being destroyed, stopped and turned off",
+				route: "host.instance.lock",
+			},
+			{use: "unlock HOST...", short: "End the protection of a host's machine", route: "host.instance.unlock"},
+		},
+	}
+}
+
+func machineListCommand() command {
+	return command{
+		use:   "list",
+		short: "List the hosts that have a platform, with the state of their machines",
+		flags: selectorFlag,
+		run: func(s *session) error {
+			hosts, err := s.selectedHosts(bothSelectors(s.givenSelector(), "platform:*"))
+			if err != nil {
+				return err
+			}
+
+			return printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "PLATFORM", "platform",
+				"DISTRIBUTION", "distribution", "POWER", "power", "STATUS", "status", "ADDRESS", "address"))
+		},
+		variants: []command{{
+			when:  "operations",
+			short: "list the machines that are being created, started, stopped or destroyed",
+			route: "machines.list",
+			list:  true,
+			columns: columns("ID", "id", "HOST", "host", "PLATFORM", "platform", "DO", "do", "STEP", "step",
+				"ATTEMPTS", "attempts", "FAILED", "failed", "ERROR", "error"),
+		}},
+	}
+}
+
+// powerCommand returns a command that starts or stops machines, and waits until they have reached a state.
+func powerCommand(verb, short string, state model.InstanceState) command {
+	return command{
+		use:     verb + " HOST...",
+		short:   short,
+		route:   powerRoute(verb),
+		waits:   waitsItself,
+		timeout: 20 * time.Minute,
+		send: onMachine(func(m machine) (bool, error) {
+			return !m.isBusy() && m.instance.State == state, m.failure()
+		}),
+	}
+}
+
+// renderMachineFile prints the file from the host's distribution, or else from its platform.
+func renderMachineFile(s *session) error {
+	err := command{route: "host.distribution.files.show", raw: true}.call(s)
+	if model.CodeOf(err) != model.NotFound {
+		return err
+	}
+
+	platformErr := command{route: "host.platform.files.show", raw: true}.call(s)
+	if model.CodeOf(platformErr) == model.NotFound && platformErr.Error() != err.Error() {
+		return fmt.Errorf("%w; %w", err, platformErr)
+	}
+
+	return platformErr
+}
+
+// powerRoute returns the route of a verb of the action power, or "".
+func powerRoute(verb string) string {
+	power, _ := rollout.ActionNamed("power") // it exists
+	for _, route := range power.Routes {
+		if route.Verb == verb {
+			return route.Name
+		}
+	}
+
+	return ""
+}
+
+// pairs parses the values of a flag with the format KEY=VALUE.
+func (s *session) pairs(flag string) (all []model.Property, err error) {
+	for _, text := range s.list(flag) {
+		key, value, ok := strings.Cut(text, "=")
+		if !ok || key == "" {
+			return nil, usagef("--%s %q: write it as KEY=VALUE", flag, text)
+		}
+
+		all = append(all, model.Property{Key: key, Value: value})
+	}
+
+	return all, nil
+}
+
+// provision sets the body for creating a machine, or for using an existing one.
+func provision(s *session, op *client.Op) error {
+	properties, err := s.pairs("property")
+	op.Body = map[string]any{}
+	if len(properties) > 0 {
+		op.Name = "host.instance.properties.set"
+		op.Body = properties
+	}
+
+	return err
+}
+
+func image(s *session, op *client.Op) error {
+	settings, err := s.pairs("setting")
+	img := model.Image{
+		Name:               s.args[1],
+		CreateDistribution: model.LooseBool(s.on("distribution")),
+		Settings:           []model.Setting{},
+	}
+
+	for _, p := range settings {
+		value, err := json.Marshal(p.Value)
+		if err != nil {
+			return fmt.Errorf("--setting %s: %w", p.Key, err)
+		}
+
+		img.Settings = append(img.Settings, model.Setting{Key: p.Key, Value: value})
+	}
+
+	op.Body = img
+	return err
+}
+
+// machine is the state of a host and its machine.
+type machine struct {
+	host     model.Host
+	instance model.Instance
+	exists   bool
+}
+
+// isBusy reports whether a driver is working on the machine.
+func (m machine) isBusy() bool { return m.instance.Step != "" }
+
+// failure returns the machine's permanent error, nil if there is none.
+func (m machine) failure() error {
+	if m.exists && !m.isBusy() && m.instance.Error != "" {
+		return errors.New(m.instance.Error)
+	}
+
+	return nil
+}
+
+func isIdle(m machine) (bool, error) { return !m.isBusy(), m.failure() }
+
+// isReady reports whether a host has finished provisioning, or returns an error if that failed. It also waits for the
+// platform's driver: the agent can enroll before the driver's last call returns, and other work is refused until then.
+func isReady(m machine) (bool, error) {
+	if m.host.State != model.HostError {
+		return m.host.State == model.HostReady && !m.isBusy(), nil
+	}
+
+	if err := m.failure(); err != nil {
+		return false, err
+	}
+
+	return false, failedError(1, "task")
+}
+
+func (m machine) String() string {
+	text := string(m.host.State)
+	if m.exists {
+		text += ", machine " + string(m.instance.State)
+	}
+
+	for _, more := range []string{m.instance.Waiting, m.instance.Error} {
+		if more != "" {
+			text += ": " + more
+		}
+	}
+
+	return oneLine(text)
+}
+
+func (s *session) machine(ctx context.Context, host map[string]string) (m machine, err error) {
+	if err = s.cl.Call(ctx, client.Op{Name: "hosts.show", Params: host}, &m.host); err != nil {
+		return m, err
+	}
+
+	err = s.cl.Call(ctx, client.Op{Name: "host.instance.show", Params: host}, &m.instance)
+	if model.CodeOf(err) == model.NotFound {
+		return m, nil
+	}
+
+	m.exists = err == nil
+	return m, err
+}
+
+// onMachine returns a send function that calls the command's route. Unless --detach is set, it then polls the host's
+// machine until done returns true or an error.
+func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op) error {
+	return func(s *session, op client.Op) error {
+		if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.isWaiting {
+			return err
+		}
+
+		return s.waitShownBy("muster machine show "+op.Params["host"], func(ctx context.Context) error {
+			return s.pollMachine(ctx, op.Params, done)
+		})
+	}
+}
+
+// pollMachine reads a host's machine until done returns true or an error, or ctx ends. It keeps polling through
+// transient errors, such as a leader election. On a terminal, it prints each new state.
+func (s *session) pollMachine(ctx context.Context, host map[string]string, done func(machine) (bool, error)) error {
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+
+	lastState := ""
+	for {
+		m, err := s.machine(ctx, host)
+		if err == nil {
+			if text := m.String(); text != lastState && isTerminal(s.cmd.ErrOrStderr()) {
+				s.note("%s", text)
+				lastState = text
+			}
+
+			if finished, err := done(m); err != nil || finished {
+				return err
+			}
+		} else if ctx.Err() == nil && !isTransient(err) {
+			return err
+		}
+
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func adoptMachineCommand() command {
+	return command{
+		use:     "adopt HOST ID",
+		short:   "Assign an orphaned machine to a host",
+		route:   "host.machine.adopt",
+		extra:   1,
+		columns: machineColumns(),
+		long: "Assign an orphaned machine to a host. muster platform machines lists the IDs.\n\n" +
+			"The host needs the machine's platform and must have no machine. " +
+			"You can start, stop and destroy the machine immediately.\n" +
+			"The host is ready when the agent has enrolled again: run the line of muster agent reenroll on the machine.",
+		example: "  muster machine adopt web1 5f0c1e9a-77b2-4c1d-9a53-0e6d2b8c41f7",
+		request: func(s *session, op *client.Op) error {
+			op.Query.Set("machine", s.args[1])
+			return nil
+		},
+	}
+}

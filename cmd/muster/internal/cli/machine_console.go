@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func consoleCommand() command {
+	return command{
+		use:   "console HOST",
+		short: "Print the output of the serial console of a host's machine",
+		route: "host.machine.console.show",
+		send:  printConsole,
+		long: "The leader records the console while a machine is created, started or stopped and while you read it, " +
+			"and keeps the\n" +
+			"last 256 KiB. Known secrets are masked. After a failed installation you also get the end of the installer's log.",
+		example: "  muster machine provision web1 && muster machine console web1 --follow",
+		flags:   func(f *pflag.FlagSet) { f.BoolP("follow", "f", false, "keep printing new output") },
+		variants: []command{
+			{
+				when:  "screenshot",
+				route: "host.machine.screen.show",
+				raw:   true,
+				send:  saveScreenshot,
+				flags: func(f *pflag.FlagSet) {
+					f.String("screenshot", "", "write a PNG of the screen to this `PATH`; - writes standard output")
+				},
+			},
+			{when: "vnc", short: "print the VNC address of the screen", route: "host.instance.vnc.show", send: printVNCAddress},
+		},
+	}
+}
+
+func saveScreenshot(s *session, op client.Op) error {
+	var png []byte
+	if err := s.cl.Call(s.ctx, op, &png); err != nil {
+		return err
+	}
+
+	return s.writeOutput(s.text("screenshot"), func(f *os.File) error {
+		_, err := f.Write(png)
+		return err
+	})
+}
+
+// printConsole prints the recorded output of a machine's serial console. With --follow, it keeps polling from its
+// cursor until it is interrupted, and retries while the cluster is unavailable.
+func printConsole(s *session, op client.Op) error {
+	op.Query.Set("wait", "1s") // the recording may begin with this request
+	for first := true; ; first = false {
+		var out spec.ConsoleOutput
+		err := s.cl.Call(s.ctx, op, &out)
+		switch {
+		case s.on("follow") && s.ctx.Err() != nil:
+			return nil //nolint:nilerr // an interrupt is the normal way to stop following
+		case !first && (client.IsUnreachable(err) || model.CodeOf(err) == model.Unavailable):
+			select {
+			case <-time.After(time.Second):
+			case <-s.ctx.Done():
+			}
+
+			continue
+		case err != nil:
+			return err
+		case s.whole() && (first || out.Text != ""):
+			err = s.printDocument(model.ToJSON(out))
+		case out.Text == "" && !s.on("follow"):
+			s.note("no output was recorded: --follow waits for some")
+		default:
+			_, err = io.WriteString(s.w, out.Text)
+		}
+
+		if err != nil {
+			return fmt.Errorf("printing the output: %w", err)
+		}
+
+		if !s.on("follow") {
+			return nil
+		}
+
+		// Long-poll for the output that follows what was just printed.
+		op.Query.Set("after", out.Cursor)
+		op.Query.Set("wait", "20s")
+	}
+}
+
+func printVNCAddress(s *session, op client.Op) error {
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil || s.whole() {
+		if err == nil {
+			err = s.printDocument(doc)
+		}
+
+		return err
+	}
+
+	var at struct{ Hostname, Port string }
+	if err := json.Unmarshal(doc, &at); err != nil {
+		return fmt.Errorf("reading the address: %w", err)
+	}
+
+	if at.Hostname == "" {
+		return errors.New("the machine has no console")
+	}
+
+	_, err := fmt.Fprintln(s.w, net.JoinHostPort(at.Hostname, at.Port))
+	return err
+}

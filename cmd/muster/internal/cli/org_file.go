@@ -1,0 +1,270 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+)
+
+func organizationExport() command {
+	return command{
+		use:   "export ORGANIZATION",
+		short: "Write an organization to one file",
+		run:   exportOrganization,
+		raw:   true,
+		long: `Write a consistent copy of an organization to one file: everything that describes it, with
+files, settings, and the members of its groups. Machines, changes, drift, API keys and tokens are not exported.
+The file is an archive of the directory of muster comodit export: tar --zstd -xf unpacks it for muster comodit import.
+
+Secrets are only exported if they are encrypted, with a passphrase or with age public keys. The file is created with
+mode 0600 once it is complete and checked. This needs an administrator of the organization.`,
+		example: "  muster org export acme --file acme.muster --passphrase-file /run/pass\n" +
+			"  muster org export acme --file acme.muster --recipient age1...",
+		flags: func(f *pflag.FlagSet) {
+			f.StringP("file", "f", "", "file to write, or - for the standard output; an existing file is replaced")
+			f.String("passphrase-file", "", "file with the passphrase that encrypts the secrets, at least 12 characters")
+			f.StringArray("recipient", nil, "age public key that encrypts the secrets; may be repeated")
+		},
+	}
+}
+
+// exportOrganization downloads an organization as one archive to the path in --file, which is written only if the
+// archive is complete. Secrets are included only if a passphrase or recipients are specified to encrypt them.
+func exportOrganization(s *session) (err error) {
+	path := s.text("file")
+	request := spec.ExportRequest{Recipients: s.list("recipient")}
+	if path == "" {
+		return usagef("name the file: --file")
+	}
+
+	if file := s.text("passphrase-file"); file != "" {
+		if request.Passphrase, err = readSecret(file); err != nil {
+			return err
+		}
+	}
+
+	omittedSecrets := 0
+	err = s.writeOutput(path, func(f *os.File) error {
+		progress := s.meter(f, "received")
+		err := s.cl.ExportOrganization(s.ctx, s.args[0], request, progress)
+		progress.end()
+		if err != nil {
+			return err
+		}
+
+		if omittedSecrets, err = checkArchive(f); err != nil {
+			return fmt.Errorf("the file is incomplete, and was deleted: %w", err)
+		}
+
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	if omittedSecrets > 0 {
+		s.note("%d secrets are not in the file: pass --passphrase-file or --recipient to include them", omittedSecrets)
+	}
+
+	_, err = fmt.Fprintln(s.w, path)
+	return err
+}
+
+// checkArchive reads an organization's archive to the end, to verify that it is complete, and then rewinds f. It
+// returns the number of secrets that the archive omits.
+func checkArchive(f *os.File) (omittedSecrets int, err error) {
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return 0, fmt.Errorf("reading the file: %w", err)
+	}
+
+	r, err := archive.NewReader(f)
+	if err != nil {
+		return 0, err
+	}
+
+	defer r.Close()
+	for {
+		file, err := r.Next()
+		if errors.Is(err, io.EOF) {
+			_, err = f.Seek(0, io.SeekStart)
+			return omittedSecrets, err
+		}
+
+		if err != nil {
+			return 0, err
+		}
+
+		// A sealed archive includes its secrets in encrypted form, so none are omitted.
+		if r.Manifest.Sealed || !archive.IsDocument(file.Name) {
+			continue
+		}
+
+		doc, err := ordered.DecodeObject(file.Content)
+		if err != nil {
+			return 0, fmt.Errorf("%s: %w", file.Name, err)
+		}
+
+		omittedSecrets += len(archive.MaskedFields("", doc))
+	}
+}
+
+// openArchive opens an organization's archive for import, and verifies that it is complete. If path is a directory, it
+// packs the directory into a temporary archive. The caller must call closeFile, which also deletes that archive.
+func (s *session) openArchive(path string) (f *os.File, closeFile func(), err error) {
+	info, err := os.Stat(path)
+	if err == nil && !info.IsDir() {
+		f, err = os.Open(path)
+		closeFile = func() { _ = f.Close() }
+	}
+
+	if err != nil {
+		return nil, nil, usageError(fmt.Errorf("reading the file: %w", err))
+	}
+
+	// No file was opened, so path is a directory.
+	if f == nil {
+		tree, err := sitedir.Read(path)
+		if err != nil {
+			return nil, nil, usageError(err)
+		}
+
+		s.noteWarnings(tree.UnusedParts())
+		if f, err = os.CreateTemp("", "muster-import-*"); err != nil { // mode 0600
+			return nil, nil, fmt.Errorf("packing the directory: %w", err)
+		}
+
+		closeFile = func() {
+			_ = f.Close()
+			_ = os.Remove(f.Name())
+		}
+
+		if err := tree.Pack(f); err != nil {
+			closeFile()
+			return nil, nil, fmt.Errorf("packing the directory: %w", err)
+		}
+	}
+
+	if _, err := checkArchive(f); err != nil {
+		closeFile()
+		return nil, nil, fmt.Errorf("%s: %w", path, err)
+	}
+
+	return f, closeFile, nil
+}
+
+func organizationImport() command {
+	return command{
+		use:   "import FILE",
+		short: "Create an organization from a file that export wrote, or from a directory",
+		route: "organizations.import",
+		extra: 1,
+		run:   importOrganization,
+		long: `Create an organization from a file that muster org export wrote, in this cluster or another,
+with its name or a new one. FILE may also be a directory: an unpacked file, or the result of muster comodit export.
+
+The organization is invisible until the import is complete, and is deleted after an error. Identifiers and access
+keys are new. Members of groups are users with the same names; unknown names become invitations. Secrets that are
+not in the file, or cannot be decrypted, are listed, and must be set again. This needs a cluster administrator.`,
+		example: "  muster org import acme.muster --passphrase-file /run/pass\n" +
+			"  muster org import acme.muster --name acme-copy\n  muster org import ./acme",
+		flags: func(f *pflag.FlagSet) {
+			f.String("name", "", "name of the new organization (default: the name in the file)")
+			f.String("passphrase-file", "", "file with the passphrase for the secrets")
+			f.String("identity-file", "", "file of age-keygen with the key for the secrets")
+		},
+	}
+}
+
+// importOrganization creates an organization from an archive or a directory. The secrets in it are decrypted with
+// --passphrase-file or --identity-file. It reports the secrets that were not imported and the objects that were paused.
+func importOrganization(s *session) (err error) {
+	passphraseFile := s.text("passphrase-file")
+	identityFile := s.text("identity-file")
+	key := ""
+	if passphraseFile != "" && identityFile != "" {
+		return usagef("pass --passphrase-file or --identity-file, not both")
+	}
+
+	// At most one of the two is set.
+	if keyFile := passphraseFile + identityFile; keyFile != "" {
+		if key, err = readSecret(keyFile); err != nil {
+			return err
+		}
+	}
+
+	if identityFile != "" {
+		key = identityOf(key)
+	}
+
+	f, closeFile, err := s.openArchive(s.args[0])
+	if err != nil {
+		return err
+	}
+
+	defer closeFile()
+
+	info, err := f.Stat()
+	if err != nil {
+		return fmt.Errorf("reading the file: %w", err)
+	}
+
+	progress := s.meter(io.Discard, "sent")
+	result, err := s.cl.ImportOrganization(s.ctx, io.TeeReader(f, progress), info.Size(),
+		client.WithName(s.text("name")), client.Unseal(key))
+	progress.end()
+	if err != nil {
+		return err
+	}
+
+	if s.whole() {
+		return s.printValue(result)
+	}
+
+	doc, err := json.Marshal(result)
+	if err != nil {
+		return fmt.Errorf("printing: %w", err)
+	}
+
+	if result.LeftOutCount > 0 {
+		s.note("%d secrets were omitted (this count may include a quota); set them again:", result.LeftOutCount)
+		for _, name := range slices.Sorted(slices.Values(result.LeftOut)) {
+			s.note("  %s", name)
+		}
+	}
+
+	s.notePaused(result.Paused)
+	return s.printOne(doc, columns("NAME", "organization", "UUID", "uuid", "LEFT OUT", "leftOutCount"))
+}
+
+// notePaused says which objects of a copied organization are paused, and how to start them.
+func (s *session) notePaused(paths []string) {
+	if len(paths) > 0 {
+		s.note("paused, so that the copy does not act like the original: %s", oneLine(strings.Join(paths, ", ")))
+		s.note("to start them: muster job update NAME --enabled=true, muster notification webhook edit NAME " +
+			"--paused=false, muster notification edit NAME --paused=false")
+	}
+}
+
+// identityOf returns the key in a file of age-keygen, without the comments.
+func identityOf(text string) string {
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, "AGE-SECRET-KEY-") {
+			return line
+		}
+	}
+
+	return text
+}

@@ -1,0 +1,203 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+const patchHelp = `Install the pending updates of hosts with apt, dnf or zypper. The hosts first refresh their
+package index, also for --dry-run. The plan then fixes each version, so the last wave gets what the first one got.
+Nothing is removed or downgraded. Packages that are held or phased, or whose version an application states, are left
+alone.
+
+A host that reboots has its turn until it is back. After a failed installation it is not rebooted.
+muster rollout hosts -o csv lists the versions before and after.`
+
+// refreshWait is how long a command waits for hosts to refresh their package index.
+const refreshWait = 5 * time.Minute
+
+func patchCommand() command {
+	return command{
+		use:     "patch HOST...",
+		short:   "Install operating system updates on hosts",
+		long:    patchHelp,
+		route:   "hosts.patch",
+		waits:   waitsForHost,
+		timeout: 4 * time.Hour,
+		example: "  muster patch web1 --dry-run\n" +
+			"  muster patch -l env:prod --security --reboot if-needed " +
+			"--canary web1 --batch 10%",
+		flags: func(f *pflag.FlagSet) {
+			f.Bool("security", false, "only security updates")
+			f.String("reboot", "never", "`WHEN` to reboot: never, if-needed or always")
+			f.Bool("restart", false, "restart the services that run replaced programs or libraries")
+			rebootTimeoutFlag(f)
+		},
+		request: func(s *session, op *client.Op) error {
+			a := model.HostAction{Action: "patch"}
+			readPatchArguments(s, &a)
+			op.Body = a
+			return s.refreshUpdates(op.Params["org"],
+				model.Term("env", op.Params["env"])+" "+model.Term("name", op.Params["host"]))
+		},
+		variants: []command{
+			packageVariant("host.applications.packages.update", "patch HOST...", "update only this `PACKAGE` of --app"),
+		},
+	}
+}
+
+func rebootTimeoutFlag(f *pflag.FlagSet) {
+	f.Duration("reboot-timeout", patch.DefaultTimeout, "a host fails if it is not back from its reboot within this time")
+}
+
+func readPatchArguments(s *session, a *model.HostAction) {
+	if s.cmd.Flags().Changed("reboot-timeout") {
+		a.For = s.text("reboot-timeout")
+	}
+
+	if a.Action == "patch" {
+		a.Security = s.on("security")
+		a.Reboot = s.text("reboot")
+		a.Restart = s.on("restart")
+	}
+}
+
+// refreshUpdates asks the hosts that match the selector query to refresh their package index, and waits for the
+// connected ones for up to refreshWait. Hosts that don't respond are named in a note, but don't cause an error.
+func (s *session) refreshUpdates(org, query string) error {
+	// Use a client without --dry-run and --plan, because even a dry run needs a real refresh.
+	cl := s.cl.Direct()
+	var run spec.Run
+	err := cl.Call(s.ctx, client.Op{
+		Name:   "inventory.runs.create",
+		Params: map[string]string{"org": org},
+		Body:   spec.RunRequest{Command: model.DocumentUpdates, Q: query},
+	}, &run)
+
+	if code := model.CodeOf(err); code == model.Invalid || code == model.Forbidden || code == model.NotFound {
+		return nil // the caller's next request fails too, with a clearer error
+	} else if err != nil {
+		return fmt.Errorf("refresh the package indexes: %w", err)
+	}
+
+	ctx, cancel := context.WithTimeout(s.ctx, refreshWait)
+	defer cancel()
+
+	status := s.statusLine()
+	var last spec.RunProgress
+	err = cl.FollowRun(ctx, org, run.ID, false, func(p spec.RunProgress) (bool, error) {
+		last = p
+		status.set(fmt.Sprintf("refreshing the package index: %d of %d hosts", p.Answered, p.Hosts))
+
+		// Keep following while a connected host has yet to respond.
+		return p.State == model.RunOpen && p.Answered+p.Offline < p.Hosts, nil
+	})
+
+	status.clear()
+	if err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("refresh the package indexes: %w", err)
+	}
+
+	var stale []string
+	for _, h := range last.Waiting {
+		stale = append(stale, h.Environment+"/"+h.Host)
+	}
+
+	if len(stale) > 0 {
+		s.note("offline or slow, so the plan uses what they last reported: %s", someHosts(stale))
+	}
+
+	return nil
+}
+
+// listUpdates prints the pending updates, and names the hosts whose list may be incomplete.
+func listUpdates(s *session, op client.Op) error {
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
+		"OFFERED", "offered", "SECURITY", "security", "HELD", "held")
+	if err := (command{list: true, columns: cols}).print(s, op); err != nil {
+		return err
+	}
+
+	unknown, err := s.selectedHosts(bothSelectors(op.Query.Get("q"), "updates:unknown"))
+	var names []string
+	for _, h := range unknown.Items {
+		names = append(names, h.Environment+"/"+h.Name)
+	}
+
+	if len(names) > 0 {
+		s.note("the updates of these hosts are unknown: %s; muster inventory run updates -l updates:unknown refreshes "+
+			"them, or says why not", someHosts(names))
+	}
+
+	return err
+}
+
+// withPatching extends the list of a rollout's hosts with columns for package versions, reboots and health checks, if
+// any host has them. CSV gets all versions of a host in one cell, and a table gets the number of upgraded packages.
+func (s *session) withPatching(
+	items []json.RawMessage, cols []column,
+) ([]json.RawMessage, []column, error) {
+	flat := make([]json.RawMessage, len(items))
+	patched := false
+	checked := false
+	for i, item := range items {
+		var h struct {
+			model.RolloutHost
+			Before, After string
+			Upgraded      int
+		}
+
+		if err := json.Unmarshal(item, &h.RolloutHost); err != nil {
+			return nil, nil, fmt.Errorf("read a host of the rollout: %w", err)
+		}
+
+		h.Before, h.After, h.Upgraded = packageVersions(&h.RolloutHost)
+		flat[i] = model.ToJSON(h)
+		patched = patched || h.Reboot != "" || h.After != ""
+		checked = checked || h.Check != ""
+	}
+
+	switch {
+	case patched && s.form == "csv":
+		items = flat
+		cols = append(cols, columns("BEFORE", "Before", "AFTER", "After", "REBOOT", "reboot")...)
+	case patched && s.tabular():
+		items = flat
+		cols = append(cols, columns("UPGRADED", "Upgraded", "REBOOT", "reboot")...)
+	}
+
+	if checked {
+		cols = append(cols, columns("CHECK", "check")...)
+	}
+
+	return items, cols, nil
+}
+
+// packageVersions returns a host's packages before and after patching, as NAME=VERSION separated by spaces, and the
+// number of packages whose version changed.
+func packageVersions(h *model.RolloutHost) (before, after string, upgraded int) {
+	var oldVersions, newVersions []string
+	for _, p := range h.Packages {
+		newVersions = append(newVersions, p.Name+"="+p.After)
+		if p.Before != "" {
+			oldVersions = append(oldVersions, p.Name+"="+p.Before)
+		}
+
+		if p.Before != p.After {
+			upgraded++
+		}
+	}
+
+	return strings.Join(oldVersions, " "), strings.Join(newVersions, " "), upgraded
+}

@@ -1,0 +1,183 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func planCommand() command {
+	return command{
+		use:   "plan [DIR]",
+		short: "Show what muster apply would change",
+		run:   planDirectory,
+		forms: []string{formMarkdown},
+		long: `Compare a site with the server: what
+muster apply would create (+) and change (~), and what it would delete (-) with --prune. Missing fields, collections
+without a directory, and fields that only the server sets are ignored. Secrets are not shown.
+
+--detailed-exitcode also exits with 2 while one of its rollouts is unfinished or a host is failing it.
+
+-o markdown prints a comment for a pull request. It also has the plan for hosts, and fails if apply would
+be refused. Its last line has the id of the plan, for muster apply --prune --plan ID.`,
+		example: "  muster plan\n" +
+			"  muster plan ./site --detailed-exitcode || echo differs\n" +
+			"  muster plan -o markdown > comment.md",
+		aliases: []string{"diff"},
+		flags: func(f *pflag.FlagSet) {
+			onlyFlag(f)
+			f.Bool("take-over", false, "with -o markdown, plan as muster apply --take-over would")
+			f.IntSlice("override", nil, "with -o markdown, plan as muster apply --override `REVISION` would")
+			f.Bool("detailed-exitcode", false, "exit with 2 if there are differences, with 0 only if there are none")
+		},
+	}
+}
+
+// planDirectory implements "muster plan". With --detailed-exitcode, it returns errDifferences if anything differs.
+func planDirectory(s *session) error {
+	dir, err := s.siteDirectory()
+	if err != nil {
+		return err
+	}
+
+	c, err := s.compare(dir)
+	if err != nil {
+		return err
+	}
+
+	s.noteMissing(c.missing)
+	if s.form == formMarkdown {
+		err = s.printMarkdown(c)
+	} else {
+		err = s.printDifferences(c.all)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	differs := len(c.all) > 0 || len(c.site.Added) > 0 || c.site.Refusal != nil
+	if refusal := s.siteRefusal(c); refusal != nil {
+		s.note("warning: muster apply would be refused: %s", oneLine(refusal.Error()))
+	}
+
+	switch {
+	case !s.on("detailed-exitcode"):
+	case differs:
+		return errDifferences
+	default:
+		return s.checkSiteApplied(c.local)
+	}
+
+	return nil
+}
+
+// siteRefusal returns the reason why applying a site would be refused, or nil. Only the server knows whether the site
+// restores a canceled revision, so this takes a dry run. Its other errors, such as a lack of permission, are ignored.
+func (s *session) siteRefusal(c comparison) error {
+	if c.site.Refusal != nil || c.newOrganization || len(c.all) == 0 || s.form == formMarkdown {
+		return c.site.Refusal
+	}
+
+	doc, err := s.siteRequest(c)
+	if err == nil {
+		_, err = s.planSite(siteOp(c.local.Organization, doc))
+	}
+
+	if model.CodeOf(err) == model.Conflict {
+		return err
+	}
+
+	return nil
+}
+
+// formMarkdown is the output of muster plan for a pull request.
+const formMarkdown = "markdown"
+
+// printMarkdown prints the differences as a comment for a pull request. It adds the plan for the hosts. If
+// applying the site would be refused, the comment says so, and the refusal is returned.
+func (s *session) printMarkdown(c comparison) error {
+	var b strings.Builder
+	fmt.Fprintf(&b, "### Muster: objects that differ: %d\n", len(c.all))
+	if len(c.all) > 0 {
+		var objects strings.Builder
+		writeDifferences(&objects, c.all)
+		writeBlock(&b, objects.String())
+	}
+
+	var refusal error
+	if !c.newOrganization {
+		refusal = s.writeMarkdownPlan(&b, c)
+	}
+
+	if _, err := io.WriteString(s.w, b.String()); err != nil {
+		return err
+	}
+
+	return refusal
+}
+
+// writeMarkdownPlan requests a dry run of applying a site (a directory with a muster.yaml), and writes the effect on
+// hosts and the plan's ID to b, for a pull request comment. It returns the reason why applying the site would be
+// refused, or nil. A reviewer's lack of permission for the dry run is not such a reason.
+func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal error) {
+	var p *model.Plan
+	doc, err := s.siteRequest(c)
+	if c.site.Refusal != nil {
+		err = c.site.Refusal
+	}
+
+	if err == nil {
+		p, err = s.planSite(siteOp(c.local.Organization, doc))
+	}
+
+	var hosts strings.Builder
+	switch {
+	case model.CodeOf(err) == model.Forbidden:
+		hosts.WriteString("There is no plan for hosts, because it needs permission to apply: " + oneLine(err.Error()) + "\n")
+	case err != nil:
+		refusal = err
+	case firstFailure(p) != "":
+		refusal = model.Errorf(model.Invalid, "%s", firstFailure(p))
+	}
+
+	if refusal != nil {
+		hosts.WriteString("muster apply would be refused: " + oneLine(refusal.Error()) + "\n")
+	}
+
+	if p != nil {
+		writePlanHosts(&hosts, p)
+	}
+
+	if len(c.all) > 0 || refusal != nil {
+		b.WriteString("\n### Hosts\n")
+		writeBlock(b, hosts.String())
+	}
+
+	// Print the ID even if nothing differs, so that a merge does not apply differences that arise later.
+	if p != nil && refusal == nil {
+		writePlanID(b, p)
+	}
+
+	return refusal
+}
+
+// writeBlock writes text as a Markdown code block, with a fence that does not occur in the text. It truncates the text
+// so that two blocks fit in a GitHub comment.
+func writeBlock(b *strings.Builder, text string) {
+	const most = 30_000
+	if len(text) > most {
+		text = text[:strings.LastIndexByte(text[:most], '\n')+1] + "... the rest is omitted: see muster apply --dry-run\n"
+	}
+
+	fence := "```"
+	for strings.Contains(text, fence) {
+		fence += "`"
+	}
+
+	fmt.Fprintf(b, "\n%stext\n%s%s\n", fence, text, fence)
+}

@@ -1,0 +1,229 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func platformNoun() noun {
+	return noun{
+		Type:     typeNamed("platform"),
+		word:     "platform",
+		argument: "PLATFORM",
+		columns: columns("NAME", "name", "DRIVER", "driver", "SETTINGS", "settings", "FILES", "files",
+			"DESCRIPTION", "description"),
+		waits:  waitsForAll,
+		fields: []fieldFlag{descriptionField()},
+	}
+}
+
+func platformCommand() command {
+	platforms := platformNoun()
+	create := platforms.create().withFlags(func(f *pflag.FlagSet) {
+		f.String("driver", "", "libvirt, agent (libvirt through the agent of a host), ec2, pxe, free, program.NAME, "+
+			"or the full name of a driver's class; implies --default")
+		settingFlag(f)
+		f.Bool("default", false, "add the files, parameters and settings that the driver needs")
+		f.Bool("test", false, "check the settings with the driver")
+	})
+
+	dhcp := command{
+		when:  "dhcp",
+		short: "with the driver pxe: print the lines for your own DHCP server (dnsmasq, ISC dhcpd, Kea)",
+		route: "platforms.dhcp.show",
+		send:  printDHCP,
+	}
+
+	return command{
+		use:    "platform",
+		short:  "Define where machines are created, such as libvirt, EC2 or PXE",
+		plural: "platforms",
+		example: "  muster platform create cloud -f cloud.yaml\n" +
+			"  muster setting set zone=eu-1 --platform cloud\n" +
+			"  muster platform edit cloud --upload boot.ipxe=./boot.ipxe",
+		sub: []command{
+			platforms.list(),
+			platforms.show().or(dhcp, platforms.showContent()),
+			create.or(platforms.createFrom()),
+			platforms.edit().or(platforms.editContent()),
+			platforms.delete(),
+			{
+				use:   "machines PLATFORM",
+				short: "List the machines, disks and images on a platform, and whose they are",
+				route: "platforms.machines.list",
+				send:  listPlatformObjects,
+				long: "STATUS is used (by a host; an image by disks or a distribution), orphan (made by this cluster for this " +
+					"organization, and\n" +
+					"no longer used) or foreign (made by another cluster or a person). Nothing is deleted automatically.\n\n" +
+					"With the driver pxe, STATUS is used, or unknown for a machine that has booted from the network in the last " +
+					"7 days and\n" +
+					"belongs to no host. Its serial number, vendor and product are its own claims.",
+				example: "  muster platform machines lab\n  muster platform machines lab -o wide",
+			},
+			{
+				use:     "images PLATFORM",
+				short:   "List the images that a platform has",
+				route:   "platforms.images.show",
+				list:    true,
+				columns: columns("ID", "id", "NAME", "name", "BYTES", "size", "OVERLAYS", "overlays"),
+				variants: []command{{
+					when:    "parameters",
+					short:   "list the parameters for creating an image instead",
+					route:   "platforms.driver.image_parameters.show",
+					list:    true,
+					columns: columns("KEY", "key", "NAME", "name", "DEFAULT", "value"),
+				}},
+			},
+			{
+				use:   "clean PLATFORM",
+				short: "Delete the orphaned machines, disks and images of a platform",
+				route: "platforms.machines.list",
+				send:  cleanPlatform,
+				long: "Lists the orphans, asks, and deletes them with their data. Machines that were forgotten, " +
+					"or created after the backup\n" +
+					"that you restored, are orphans too: adopt those that you need first. Foreign objects are never deleted.",
+				example: "  muster platform clean lab --dry-run\n  muster platform clean lab --yes",
+				flags: func(f *pflag.FlagSet) {
+					f.BoolP("yes", "y", false, "do not ask")
+					f.Bool("dry-run", false, "only list the orphans")
+				},
+			},
+		},
+	}
+}
+
+// printPlatformObjects lists the machines, disks and images on a platform. The default table shortens the generated
+// names of volumes, which would crowd out the other columns. Machines that boot from the network get columns for their
+// hardware instead.
+func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
+	var rows []json.RawMessage
+	machines := map[string]string{} // names by instance; machines come first
+	for _, o := range objects {
+		if o.Kind == "machine" {
+			machines[o.Instance] = o.Name
+		} else if s.form == formTable {
+			o.ID = ""
+
+			// Name a volume after the machine that it belongs to.
+			if machines[o.Instance] != "" && o.Instance != "" {
+				o.Name = machines[o.Instance] + path.Ext(o.Name)
+			}
+
+			o.Name = withoutMiddle(o.Name)
+		}
+
+		row, err := json.Marshal(o)
+		if err != nil {
+			return err
+		}
+
+		rows = append(rows, row)
+	}
+
+	if i := slices.IndexFunc(objects, func(o model.PlatformObject) bool { return o.Boot != nil }); i >= 0 {
+		err := s.printList(rows,
+			columns("MAC", "name", "STATUS", "status", "HOST", "host", "SERIAL", "boot.serial", "VENDOR", "boot.vendor",
+				"PRODUCT", "boot.product", "FIRMWARE", "boot.firmware", "SEEN", "boot.seen"))
+		if s.tabular() {
+			s.note("to install an unknown machine: muster host create NAME --platform %s --distribution NAME --setting "+
+				"mac_address=%s", s.args[0], objects[i].ID)
+		}
+
+		return err
+	}
+
+	return s.printList(rows,
+		columns("NAME", "name", "KIND", "kind", "STATUS", "status", "HOST", "host", "BYTES", "size", "ID", "id"))
+}
+
+func withoutMiddle(name string) string {
+	const head, tail = 13, 6
+	if r := []rune(name); len(r) > head+1+tail {
+		return string(r[:head]) + "…" + string(r[len(r)-tail:])
+	}
+
+	return name
+}
+
+func listPlatformObjects(s *session, op client.Op) error {
+	all, err := client.List[model.PlatformObject](s.ctx, s.cl, op)
+	if err != nil {
+		return err
+	}
+
+	return s.printPlatformObjects(all)
+}
+
+func printDHCP(s *session, op client.Op) error {
+	var answer json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &answer); err != nil {
+		return err
+	}
+
+	if !s.tabular() {
+		return s.printOne(answer, platformNoun().columns)
+	}
+
+	var doc model.DHCPConfig
+	if err := json.Unmarshal(answer, &doc); err != nil {
+		return fmt.Errorf("reading the lines: %w", err)
+	}
+
+	var parts []string
+	for _, server := range doc.Servers {
+		parts = append(parts, fmt.Sprintf("# %s: %s\n%s", server.Name, server.Place, server.Lines))
+	}
+
+	_, err := fmt.Fprint(s.w, strings.Join(parts, "\n"))
+	if len(doc.Nodes) > 1 {
+		s.note("the lines name %s; you can also name %s", doc.Nodes[0], strings.Join(doc.Nodes[1:], " or "))
+	}
+
+	return err
+}
+
+// cleanPlatform lists a platform's orphans, which are objects that Muster created and no longer uses, and deletes them
+// after confirmation. It continues after a failure and returns all errors.
+func cleanPlatform(s *session, op client.Op) error {
+	all, err := client.List[model.PlatformObject](s.ctx, s.cl, op)
+	if err != nil {
+		return err
+	}
+
+	orphans := slices.DeleteFunc(all, func(o model.PlatformObject) bool { return o.Status != model.OwnedOrphan })
+	if len(orphans) == 0 && s.tabular() {
+		s.note("platform %s has no orphans", s.args[0])
+		return nil
+	}
+
+	if err := s.printPlatformObjects(orphans); err != nil || len(orphans) == 0 || s.on("dry-run") {
+		return err
+	}
+
+	if err := s.confirm("delete", "These objects and their data will be deleted from the platform."); err != nil {
+		return err
+	}
+
+	var failures []error
+	for _, o := range orphans {
+		op.Name = "platforms.machines.delete"
+		op.Params["id"] = o.ID
+
+		// A disk may be gone already, because it was deleted with its machine.
+		if err := s.cl.Call(s.ctx, op, nil); err != nil && model.CodeOf(err) != model.NotFound {
+			failures = append(failures, err)
+		}
+	}
+
+	s.note("deleted %d of %d orphans", len(orphans)-len(failures), len(orphans))
+	return errors.Join(failures...)
+}

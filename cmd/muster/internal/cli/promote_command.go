@@ -1,0 +1,251 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// promoteCommand declares "muster promote".
+func promoteCommand() command {
+	return command{
+		use:   "promote [ENVIRONMENT]",
+		short: "Promote released changes to an environment, or list what is waiting",
+		long: `Deliver the changes that another environment has released, such as Staging, to an environment whose
+promoteFrom names it. The command shows the plan and asks before it changes anything. The promotion is a revision, and
+passes the environment's gates and waves like any other change.
+
+It is refused if it would replace a hotfix, restore something that was canceled or reverted in the environment, or
+deliver a revision that is failing in the source. The error names the revision to pass to --override.
+
+Without an environment, list the revision and commit that each environment runs, and what is waiting.`,
+		example: "  muster promote\n  muster promote Prod --diff\n  muster promote Prod --canary web1\n" +
+			"  muster promote Prod --to 41 --yes",
+		run:    promote,
+		waits:  waitsForAll,
+		writes: true,
+		flags: func(f *pflag.FlagSet) {
+			f.Int("to", 0, "promote only the revisions up to this `NUMBER`")
+			f.IntSlice("override", nil, "promote despite the `REVISION` that an error has named; may be repeated")
+			f.Bool("diff", false, "show how applications, roles and settings would change, and promote nothing")
+			f.BoolP("yes", "y", false, "promote without asking for confirmation")
+		},
+	}
+}
+
+// promote implements "muster promote".
+func promote(s *session) error {
+	if len(s.args) == 0 {
+		return listTracks(s)
+	}
+
+	if s.on("diff") {
+		return showPromotionDiff(s)
+	}
+
+	op := client.Op{Name: "promotion.start"}
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	op.Query.Del("override")
+	overrides, _ := s.cmd.Flags().GetIntSlice("override") // the flag exists
+	for _, number := range overrides {
+		op.Query.Add("override", strconv.Itoa(number))
+	}
+
+	return s.sendReviewed(op, "This promotes to "+oneLine(s.args[0])+".", s.callTrackChange)
+}
+
+// callTrackChange sends a promotion or a return to an earlier time, and says what it has started.
+func (s *session) callTrackChange(op client.Op) error {
+	var change model.TrackChange
+	if err := s.cl.Call(s.ctx, op, &change); err != nil {
+		return err
+	}
+
+	s.namedRollout = true
+	s.release = &release{org: op.Params["org"], rollout: change.Rollout}
+	if !s.tabular() {
+		return s.printOne(model.ToJSON(change), columns("ROLLOUT", "rollout", "TITLE", "title"))
+	}
+
+	s.revisions.known.Title = change.Title
+	s.noteRevisions()
+	switch {
+	case change.Rollout == "":
+		s.note("no host needs a change")
+	case !s.isWaiting:
+		s.note("  to follow it: muster rollout show %s --follow", change.Rollout)
+	}
+
+	return nil
+}
+
+// deliveryFlags returns the flags that mean something only if the command promotes.
+func deliveryFlags() []string {
+	return []string{"override", "detach", "batch", "max-failures", "canary", "check", "soak"}
+}
+
+// firstPassed returns the first of some flags that the user has passed, or "".
+func (s *session) firstPassed(flags []string) string {
+	if i := slices.IndexFunc(flags, s.cmd.Flags().Changed); i >= 0 {
+		return flags[i]
+	}
+
+	return ""
+}
+
+func showPromotionDiff(s *session) error {
+	if name := s.firstPassed(deliveryFlags()); name != "" {
+		return usagef("--diff promotes nothing: omit --diff or --%s", name)
+	}
+
+	op := client.Op{Name: "promotion.diff.show"}
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	var diff model.PromotionDiff
+	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
+		return err
+	}
+
+	if s.whole() {
+		return s.printDocument(model.ToJSON(diff))
+	}
+
+	if len(diff.Objects)+diff.MoreObjects == 0 {
+		s.note("%s", oneLine("a promotion would change nothing in "+s.args[0]))
+	}
+
+	return s.printRevisionObjects(diff.Objects, diff.MoreObjects)
+}
+
+// listTracks prints what each environment runs, followed by the revisions that are waiting.
+func listTracks(s *session) error {
+	if name := s.firstPassed(append(deliveryFlags(), "to", "diff")); name != "" {
+		return usagef("--%s needs the environment to promote to, as in muster promote Prod --%[1]s", name)
+	}
+
+	params := map[string]string{}
+	if err := s.named("org", params); err != nil {
+		return err
+	}
+
+	tracks, err := s.cl.ListTracks(s.ctx, params["org"])
+	if err != nil {
+		return err
+	}
+
+	if len(tracks) == 0 && s.tabular() {
+		s.note("every environment receives changes directly: to promote them instead, " +
+			"run muster env edit Prod --promote-from Staging")
+		return nil
+	}
+
+	var waiting strings.Builder
+	items := make([]json.RawMessage, len(tracks))
+	for i, track := range tracks {
+		items[i] = model.ToJSON(track)
+		if s.tabular() {
+			items[i] = trackRow(track)
+			s.writeUnfinished(&waiting, params["org"], track)
+			writeWaiting(&waiting, track)
+		}
+	}
+
+	err = s.printList(items, columns("ENVIRONMENT", "environment", "FROM", "promoteFrom", "REVISION", "revision.number",
+		"COMMIT", "commit", "HOTFIXES", "hotfixes", "WAITING", "waiting"))
+	if err != nil {
+		return err
+	}
+
+	_, err = io.WriteString(s.w, waiting.String())
+	return err
+}
+
+// trackRow returns a track as a table shows it.
+func trackRow(track model.Track) json.RawMessage {
+	var hotfixes []int
+	for _, rev := range track.Hotfixes {
+		hotfixes = append(hotfixes, rev.Number)
+	}
+
+	row := map[string]any{
+		"environment": track.Environment,
+		"promoteFrom": track.PromoteFrom,
+		"revision":    track.Revision,
+		"commit":      abbreviated(model.Revision{Commit: track.Commit}).Commit,
+		"hotfixes":    joinNumbers(hotfixes),
+	}
+
+	if track.PromoteFrom != "" {
+		row["waiting"] = len(track.Waiting) + track.MoreWaiting
+	}
+
+	return model.ToJSON(row)
+}
+
+// writeUnfinished describes the rollout that keeps the hosts of an environment with promoteFrom from having what was
+// promoted, if there is one.
+func (s *session) writeUnfinished(b *strings.Builder, org string, track model.Track) {
+	id := track.Rollout
+	if id == "" && track.Revision != nil {
+		id = track.Revision.Rollout
+	}
+
+	if id == "" || track.PromoteFrom == "" {
+		return
+	}
+
+	// The rollout may have expired, or the user may read none of its hosts.
+	progress, err := s.cl.GetRollout(s.ctx, org, id)
+	ro := progress.Rollout
+	if err != nil || (ro.Released && ro.Counts.Succeeded+ro.Counts.Skipped == ro.Hosts) {
+		return
+	}
+
+	fmt.Fprintf(b, "\n%s\n", oneLine("Unfinished in "+track.Environment+": "+ro.Description))
+	fmt.Fprintf(b, "  %s\n", oneLine("rollout "+id+": "+progressText(ro)))
+	if track.Rollout == "" || len(ro.Revisions) == 0 {
+		return
+	}
+
+	// A hotfix must start from the commit of the open rollout, which the table does not show.
+	var rev model.Revision
+	op := client.Op{Name: "revisions.show", Params: map[string]string{"org": org}}
+	op.Params["revision"] = strconv.Itoa(slices.Max(ro.Revisions))
+	if err := s.cl.Call(s.ctx, op, &rev); err == nil && rev.Commit != "" {
+		fmt.Fprintf(b, "  %s\n", oneLine("commit "+abbreviated(rev).Commit))
+	}
+}
+
+func writeWaiting(b *strings.Builder, track model.Track) {
+	if len(track.Waiting) == 0 {
+		return
+	}
+
+	fmt.Fprintf(b, "\n%s\n", oneLine("Waiting for promotion to "+track.Environment+":"))
+	if track.MoreWaiting > 0 {
+		fmt.Fprintf(b, "  %d more\n", track.MoreWaiting)
+	}
+
+	for _, rev := range track.Waiting {
+		rev = abbreviated(rev)
+		line := strings.Join(strings.Fields(fmt.Sprint(rev.Number, " ", rev.Commit, " ", rev.Title)), " ")
+		if rev.State == model.RevisionOpen {
+			line += " (not released in " + track.PromoteFrom + " yet)"
+		}
+
+		fmt.Fprintf(b, "  %s\n", oneLine(line))
+	}
+}

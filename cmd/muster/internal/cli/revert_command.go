@@ -1,0 +1,162 @@
+package cli
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+)
+
+// revertCommand declares "muster revert".
+func revertCommand() command {
+	return command{
+		use:   "revert [REVISION]",
+		short: "Undo a revision or a rollout, or return to an earlier time",
+		long: `Undo a revision by restoring the earlier values as a new revision. The command shows the plan and asks
+before it changes anything. It fails if a later revision has edited the same objects. For a canceled
+revision, it returns the hosts that still have the revision to the released state.
+
+REVISION may also be the ID of a rollout. That undoes all its revisions, and the hosts that it has not reached get
+nothing.
+
+With --to, undo all revisions since a time, and cancel the open rollouts. Secrets keep their current values, and hosts
+that have enrolled since keep their own settings. With --env, only that environment returns, which must have
+promoteFrom. Without it, all environments without promoteFrom return.`,
+		example: "  muster revert 41 --dry-run\n  muster revert 41 --canary web1\n" +
+			"  muster revert --env Prod --to 'tue 09:00'",
+		run:    revert,
+		waits:  waitsForAll,
+		writes: true,
+		flags: func(f *pflag.FlagSet) {
+			f.String("to", "", "return to this `TIME`, such as \"tue 09:00\", 2026-01-31T12:00:00Z or 24h")
+			f.String("env", "", "with --to, return only this `ENVIRONMENT`")
+			f.BoolP("yes", "y", false, "revert without asking for confirmation")
+		},
+	}
+}
+
+// revert implements "muster revert".
+func revert(s *session) error {
+	switch hasTime := s.peek("to") != ""; {
+	case hasTime == (len(s.args) > 0):
+		return usagef("specify either the number of a revision or --to TIME: see muster revision list")
+	case hasTime:
+		return revertToTime(s)
+	case s.peek("env") != "":
+		return usagef("--env applies only to --to, because a revision is reverted wherever it was made: omit --env")
+	}
+
+	op := client.Op{Name: "revisions.revert"}
+	question := "This reverts revision "
+	if !isNumber(s.args[0]) {
+		op.Name = "rollouts.revert"
+		question = "This reverts rollout "
+	}
+
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+
+	return s.sendReviewed(op, question+oneLine(s.args[0])+".", s.callRollout)
+}
+
+// sendReviewed calls send with a request. Unless the command is a dry run or names a reviewed plan, it first shows the
+// plan and asks a question. The request is then bound to that plan, so that the server does what was shown or nothing.
+func (s *session) sendReviewed(op client.Op, question string, send func(client.Op) error) error {
+	if s.on("dry-run") || s.peek("plan") != "" {
+		return send(op)
+	}
+
+	// The client returns the plan as an error.
+	dryRun := &client.PlanError{}
+	if err := s.cl.DryRun().Call(s.ctx, op, nil); err != nil && !errors.As(err, &dryRun) {
+		return err
+	}
+
+	// With another output format, standard output is reserved for the rollout's document.
+	out := s.cmd.ErrOrStderr()
+	if s.tabular() {
+		out = s.w
+	}
+
+	var b strings.Builder
+	writePlan(&b, &dryRun.Plan)
+	if _, err := io.WriteString(out, strings.TrimPrefix(b.String(), nothingDone)); err != nil {
+		return err
+	}
+
+	if err := s.confirm("yes", question); err != nil {
+		return err
+	}
+
+	if dryRun.Plan.ID != "" {
+		op.Query.Set(spec.ParamPlan, dryRun.Plan.ID)
+	}
+
+	return send(op)
+}
+
+// revertToTime implements "muster revert --to".
+func revertToTime(s *session) error {
+	moment, err := parsePastTime(s.text("to"), time.Now())
+	if err != nil {
+		return err
+	}
+
+	op := client.Op{Name: "tracks.main.revert"}
+	subject := "all environments without promoteFrom"
+	var args []string
+	if env := s.text("env"); env != "" {
+		op.Name = "tracks.environment.revert"
+		subject = env
+		args = []string{env}
+	}
+
+	if err := s.fill(&op, args); err != nil {
+		return err
+	}
+
+	op.Query.Set("to", moment.UTC().Format(time.RFC3339Nano))
+	question := oneLine("This returns " + subject + " to the state of " + moment.Local().Format(readableLayout) + ".")
+	return s.sendReviewed(op, question, s.callTrackChange)
+}
+
+// parsePastTime parses what parseTime accepts, and also "HH:MM" and "DAY HH:MM", such as "tue 09:00". These mean the
+// last such time in the zone of now.
+func parsePastTime(text string, now time.Time) (time.Time, error) {
+	day, clock, hasDay := strings.Cut(strings.ToLower(text), " ")
+	if !hasDay {
+		clock = day
+	}
+
+	at, err := time.Parse("15:04", clock)
+	if err != nil {
+		if at, err = time.Parse(time.RFC3339Nano, text); err == nil {
+			return at, nil
+		}
+
+		return parseTime(text, now)
+	}
+
+	if date, err := time.ParseInLocation("2006-01-02 15:04", text, now.Location()); err == nil {
+		return date, nil
+	}
+
+	for daysAgo := range 8 {
+		moment := time.Date(now.Year(), now.Month(), now.Day()-daysAgo, at.Hour(), at.Minute(), 0, 0, now.Location())
+		weekday := strings.ToLower(moment.Weekday().String())
+		names := []string{weekday, weekday[:3], map[int]string{0: "today", 1: "yesterday"}[daysAgo]}
+		if !moment.After(now) && (!hasDay || slices.Contains(names, day)) {
+			return moment, nil
+		}
+	}
+
+	return time.Time{}, usagef("%q is not a time in the past: specify one like \"tue 09:00\", "+
+		"2026-01-31T12:00:00Z or 24h", text)
+}

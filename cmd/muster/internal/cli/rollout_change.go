@@ -1,0 +1,302 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// A change is the part of a rollout that concerns one host: a numbered list of tasks for its agent. With --host, the
+// subcommands of "muster rollout" act on a change. Their argument is then its number, or the ID of its rollout.
+
+func changeHostFlag(f *pflag.FlagSet, help string) {
+	f.String("host", "", help)
+	pathFlag(f, "host")
+	pathFlag(f, "env")
+}
+
+func listChangesVariant() command {
+	return command{
+		when: "host",
+		run:  listChanges,
+		flags: func(f *pflag.FlagSet) {
+			changeHostFlag(f, "list the numbered changes of this `HOST` instead")
+			f.String("state", "", "")
+			f.String("since", "", "")
+		},
+	}
+}
+
+func showChangeVariant() command {
+	return command{
+		when:  "host",
+		waits: waitsOnRequest,
+		flags: func(f *pflag.FlagSet) {
+			changeHostFlag(f, "show the tasks on this `HOST`; ID may then be the number of a change")
+		},
+		run: func(s *session) error {
+			if s.isWaiting {
+				return waitForChanges(s)
+			}
+
+			return s.callForChange(command{route: "host.changes.show", send: showChange}, "", nil)
+		},
+	}
+}
+
+func retryChangeVariant() command {
+	return command{
+		when:  "host",
+		route: "host.changes.retry",
+		waits: waitsForRollout,
+		run:   retryChange,
+		flags: func(f *pflag.FlagSet) {
+			changeHostFlag(f, "repeat only the failed tasks of this `HOST`; ID may then be the number of a change")
+			f.Bool("skip-interrupted", false, "with --host: skip the interrupted task, as if it was done")
+		},
+	}
+}
+
+func cancelChangeVariant() command {
+	return command{
+		when:  "host",
+		route: "host.changes.cancel",
+		flags: func(f *pflag.FlagSet) {
+			changeHostFlag(f, "end only the change of this `HOST`, before its next task; ID may then be its number")
+		},
+		run: func(s *session) error {
+			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), columns("DONE", "done")...)}
+			return s.callForChange(cancel, "pending ", model.ChangeView.Pending)
+		},
+	}
+}
+
+func dismissCommand() command {
+	return command{
+		use:   "dismiss [ID]",
+		short: "Delete a failed change of a host, so that the host no longer counts as failed",
+		long: "Delete a change of a host. ID is the number of the change or the ID of its rollout. Without it, this means\n" +
+			"the host's newest failed change.",
+		example: "  muster rollout dismiss 7 --host web1",
+		route:   "host.changes.delete",
+		run: func(s *session) error {
+			return s.callForChange(command{route: "host.changes.delete"}, "failed ", model.ChangeView.Failed)
+		},
+	}
+}
+
+func changeColumns() []column { return columns("NUMBER", "orderNum", "DESCRIPTION", "description") }
+
+// rolloutIDLength is the length of a rollout's ID, which may happen to consist of digits.
+const rolloutIDLength = 12
+
+// isNumber reports whether an argument is the number of a change or a revision, and not the ID of a rollout.
+func isNumber(argument string) bool {
+	_, err := strconv.Atoi(argument)
+	return err == nil && len(argument) < rolloutIDLength
+}
+
+// changeNumber returns the number of the change of --host that the argument names. Without an argument, it picks the
+// newest change that isCandidate accepts, which may be nil. adjective describes such changes in the error.
+func (s *session) changeNumber(adjective string, isCandidate func(model.ChangeView) bool) (string, error) {
+	id := strings.Join(s.args, "")
+	if isNumber(id) {
+		return id, nil
+	}
+
+	op := client.Op{Name: "host.changes.list"}
+	if err := s.fill(&op, nil); err != nil {
+		return "", err
+	}
+
+	op.Query.Set("show_processed", "true")
+	changes, err := client.List[model.ChangeView](s.ctx, s.cl.Direct(), op)
+	if err != nil {
+		return "", err
+	}
+
+	for _, change := range slices.Backward(changes) {
+		if (id == "" || change.Rollout == id) && (isCandidate == nil || isCandidate(change)) {
+			return strconv.Itoa(change.OrderNum), nil
+		}
+	}
+
+	if id != "" {
+		id = " in rollout " + id
+	}
+
+	return "", model.Errorf(model.NotFound, "host %s has no %schange%s: see muster rollout list --host %[1]s",
+		op.Params["host"], adjective, id)
+}
+
+// callForChange calls the route of c for the change that changeNumber finds.
+func (s *session) callForChange(c command, adjective string, isCandidate func(model.ChangeView) bool) error {
+	number, err := s.changeNumber(adjective, isCandidate)
+	if err != nil {
+		return err
+	}
+
+	s.args = []string{number}
+	return c.call(s)
+}
+
+// retryChange implements "muster rollout retry --host".
+func retryChange(s *session) error {
+	if (len(s.args) > 0 && isNumber(s.args[0])) || len(s.args) == 0 || s.peek("skip-interrupted") == "true" {
+		retry := command{route: "host.changes.retry", columns: changeColumns(), waits: waitsForHost}
+		return s.callForChange(retry, "failed ", model.ChangeView.Failed)
+	}
+
+	// The rollout itself can also repeat what is not a change, such as a command or a health check.
+	op, err := s.rolloutOp("rollouts.retry", "retry")
+	if err != nil {
+		return err
+	}
+
+	if env := s.text("env"); env != "" {
+		op.Query.Set("host", env+"/"+s.text("host"))
+	}
+
+	return s.callRollout(op)
+}
+
+// listChanges implements "muster rollout list --host". For tables and CSV, it adds a state of OK, PENDING or ERROR to
+// each change.
+func listChanges(s *session) error {
+	if state := s.text("state"); state != "" && state != "open" {
+		return usagef("with --host, --state can only be open")
+	}
+
+	op := client.Op{Name: "host.changes.list"}
+	if err := s.fill(&op, nil); err != nil {
+		return err
+	}
+
+	since, err := parseTime(s.text("since"), time.Now())
+	if err != nil {
+		return err
+	}
+
+	all := s.text("state") == ""
+
+	// The server cannot filter by time, so request all changes and drop the older ones here.
+	op.Query.Set("show_processed", fmt.Sprint(all))
+	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
+	items = slices.DeleteFunc(items, func(doc json.RawMessage) bool {
+		created, err := time.Parse(spec.TimeFormat, field(parse(doc), "created"))
+		return err == nil && created.Before(since)
+	})
+
+	for i := 0; i < len(items) && (s.tabular() || s.form == formCSV) && err == nil; i++ {
+		var change model.ChangeView
+		if err = json.Unmarshal(items[i], &change); err != nil {
+			return fmt.Errorf("reading a change: %w", err)
+		}
+
+		state := "OK"
+		if change.Pending() {
+			state = "PENDING"
+		} else if change.Failed() {
+			state = "ERROR"
+		}
+
+		doc, _ := parse(items[i]).(map[string]any) // it was decoded just now
+		doc["state"] = state
+		doc["tasks"] = len(change.Tasks)
+		items[i], err = json.Marshal(doc)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	cols := columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "STATE", "state",
+		"DESCRIPTION", "description", "CAUSE", "cause")
+	if !all || slices.ContainsFunc(items, func(doc json.RawMessage) bool { return field(parse(doc), "waiting") != "" }) {
+		cols = append(cols, columns("WAITS", "waiting")...)
+	}
+
+	return s.printList(items, cols)
+}
+
+// showChange prints a change. A table is followed by the change's tasks, each with its error or its reason for waiting.
+func showChange(s *session, op client.Op) error {
+	var whole json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
+		return err
+	}
+
+	err := s.printOne(whole,
+		columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause", "DESCRIPTION", "description"))
+	if err != nil || !s.tabular() {
+		return err
+	}
+
+	_, _ = fmt.Fprintln(s.w)
+	var doc struct {
+		Tasks []json.RawMessage `json:"tasks"`
+	}
+	if err := json.Unmarshal(whole, &doc); err != nil {
+		return fmt.Errorf("reading the change: %w", err)
+	}
+
+	// A task has either an error or a reason for waiting, so the two share the REASON column.
+	for i := range doc.Tasks {
+		task, _ := parse(doc.Tasks[i]).(map[string]any)
+		if why, ok := task["waiting"]; ok {
+			task["error"] = why
+			if doc.Tasks[i], err = json.Marshal(task); err != nil {
+				return err
+			}
+		}
+	}
+
+	return s.printList(doc.Tasks,
+		columns("TASK", "orderNum", "STATUS", "status", "DESCRIPTION", "description", "REASON", "error"))
+}
+
+// waitForChanges implements "muster rollout show --host --follow". It waits for the change in the argument and all
+// later ones. By default it starts at the first pending change, so that old failures don't fail the command.
+func waitForChanges(s *session) error {
+	op := client.Op{Name: "host.changes.list"}
+	err := s.fill(&op, nil)
+	if err == nil {
+		// Keep following the same host, even if it is renamed during the wait.
+		op.Params, err = s.cl.PinHost(s.ctx, op.Params)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	var after int
+	if len(s.args) > 0 {
+		var number string
+		number, err = s.changeNumber("", nil)
+		after, _ = strconv.Atoi(number) // it is a number unless err is set
+		after--
+	} else {
+		var pending []model.ChangeView
+		pending, err = client.List[model.ChangeView](s.ctx, s.cl, op)
+		if len(pending) > 0 {
+			after = pending[0].OrderNum - 1
+		} else if err == nil {
+			after, err = s.cl.LastChange(s.ctx, op.Params)
+		}
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return s.waitForHost(s.cl.WaitChanges, op.Params, after)
+}

@@ -1,0 +1,404 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// rolloutCommand declares "muster rollout". A rollout is the set of changes that one request causes on hosts.
+func rolloutCommand() command {
+	control := func(verb, short, long string) command {
+		return command{
+			use:   verb + " [ID]",
+			short: short,
+			long:  short + ".\n" + long,
+			route: "rollouts." + verb,
+			waits: waitsForRollout,
+			run:   func(s *session) error { return s.controlRollout(verb) },
+		}
+	}
+
+	pause := control("pause", "Send nothing more until it is resumed", "Hosts that have started finish their change.")
+	pause.waits = waitsNot
+	retry := control("retry", "Repeat it on the hosts on which it failed",
+		"Other hosts are not touched. A rollout that has stopped continues with muster rollout resume.")
+	cancel := control("cancel", "Skip the hosts that have not started",
+		"Its revisions are removed from the desired state. Hosts that already have them keep them until you run\n"+
+			"muster revert. A released revision can only be reverted.")
+	cancel.flags = func(f *pflag.FlagSet) { f.Bool("kill", false, "also kill the commands that are running") }
+	return command{
+		use:   "rollout",
+		short: "Follow and control changes on their way to hosts",
+		long: "A rollout is what one request does on all its hosts. With --batch, --max-failures or --canary, " +
+			"a change reaches them in\n" +
+			"waves: a wave begins when the one before has ended, and none begins after too many failures. " +
+			"Hosts that are offline or\n" +
+			"paused join a later wave. Without an ID, show and hosts mean the newest rollout, retry the newest with failed\n" +
+			"hosts, and pause, resume and cancel the only one for which they are possible.",
+		example: "  muster app install shop -l 'env:Prod label.tier:web' --batch 10% --max-failures 2\n" +
+			"  muster setting set port=8443 --env Prod --canary web1 --batch 5\n  muster rollout show\n" +
+			"  muster rollout retry",
+		plural: "rollouts",
+		sub: []command{
+			{
+				use:      "list",
+				short:    "List the requests that changed hosts, the newest first",
+				run:      listRollouts,
+				flags:    rolloutFilterFlags,
+				aliases:  []string{"history"},
+				variants: []command{listChangesVariant()},
+				example:  "  muster rollout list --since yesterday --until today\n  muster rollout list --state open --env Prod",
+			},
+			{
+				use:      "show [ID]",
+				short:    "Show its progress, its errors, and what it waits for",
+				run:      showRollout,
+				waits:    waitsOnRequest,
+				aliases:  []string{"status"},
+				variants: []command{showChangeVariant()},
+			},
+			{
+				use:   "hosts [ID]",
+				short: "List its hosts",
+				run:   listRolloutHosts,
+				flags: func(f *pflag.FlagSet) {
+					f.String("state", "", "only pending, running, succeeded, failed, canceled or skipped")
+				},
+			},
+			rolloutOutputCommand(),
+			pause,
+			retry.or(retryChangeVariant()),
+			cancel.or(cancelChangeVariant()),
+			dismissCommand(),
+			orchestrationCommand(),
+			pipelineCommand(),
+			control("resume", "Continue a paused or stopped rollout",
+				"After a stop, failures are counted from zero. If hosts would get something other than\n"+
+					"the plan of an action has shown, --dry-run shows the new plan, and --plan ID accepts it."),
+		},
+	}
+}
+
+func rolloutFilterFlags(f *pflag.FlagSet) {
+	f.String("since", "", "from this time on: yesterday, 2026-01-31, 24h, 7d")
+	f.String("until", "", "before this time")
+	f.String("env", "", "only rollouts that have a host in this environment")
+	pathFlag(f, "env")
+	f.String("actor", "", "only rollouts started by this user or key")
+	f.String("state", "", "only open, running, paused, stopped, succeeded, failed, canceled, reverted or replaced")
+	f.Int("limit", 100, "how many; 0 lists all")
+}
+
+// listRollouts implements "muster rollout list".
+func listRollouts(s *session) error {
+	op := client.Op{Name: "rollouts.list"}
+	if err := s.fill(&op, nil); err != nil {
+		return err
+	}
+
+	setPeriod(&op)
+	all, err := readNewest[model.Rollout](s, op)
+	if err != nil {
+		return err
+	}
+
+	// Add the values of the FAILED and REVISIONS columns.
+	items := make([]json.RawMessage, len(all))
+	for i, ro := range all {
+		item := struct {
+			model.Rollout
+			Failed  int    `json:"failed"`
+			Summary string `json:"revisionSummary,omitempty"`
+		}{Rollout: ro, Failed: ro.Counts.Failed}
+
+		if !s.whole() {
+			item.Summary = rolloutRevisionsText(ro)
+		}
+
+		items[i] = model.ToJSON(item)
+	}
+
+	return s.printList(items, columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts",
+		"FAILED", "failed", "STATE", "state", "REVISIONS", "revisionSummary", "DESCRIPTION", "description"))
+}
+
+// rolloutOp returns an operation on the rollout whose ID is the argument. Without an argument, it picks the newest
+// rollout that allows the action verb, or the newest of all if verb is "". If several rollouts allow an action other
+// than "retry", the user must choose.
+func (s *session) rolloutOp(route, verb string) (client.Op, error) {
+	op := client.Op{Name: route}
+	if len(s.args) > 0 {
+		err := s.fill(&op, s.args)
+		return op, err
+	}
+
+	list := client.Op{Name: "rollouts.list", Params: map[string]string{}}
+	if err := s.named("org", list.Params); err != nil {
+		return op, err
+	}
+
+	recent, err := client.List[model.Rollout](s.ctx, s.cl, list)
+	if err != nil {
+		return op, err
+	}
+
+	// Actions lists what the user can currently do with a rollout.
+	recent = slices.DeleteFunc(recent, func(ro model.Rollout) bool {
+		return verb != "" && !slices.Contains(ro.Actions, verb)
+	})
+	if len(recent) > 1 && verb != "" && verb != "retry" {
+		return op, usagef("which rollout? you can %s %d: specify an ID from muster rollout list --state open",
+			verb, len(recent))
+	}
+
+	if len(recent) == 0 {
+		return op, model.Errorf(model.Conflict, "there is no recent rollout that you can %s: see muster rollout list",
+			cmp.Or(verb, "see"))
+	}
+
+	err = s.fill(&op, []string{recent[0].ID})
+	return op, err
+}
+
+func (s *session) controlRollout(verb string) error {
+	op, err := s.rolloutOp("rollouts."+verb, verb)
+	if err != nil {
+		return err
+	}
+
+	return s.callRollout(op)
+}
+
+// callRollout calls an operation that returns a rollout, and prints the rollout.
+func (s *session) callRollout(op client.Op) error {
+	var ro model.Rollout
+	if err := s.cl.Call(s.ctx, op, &ro); err != nil {
+		return err
+	}
+
+	s.namedRollout = true
+	if op.Name == "revisions.revert" || op.Name == "rollouts.revert" {
+		s.release = &release{org: op.Params["org"], rollout: ro.ID}
+	}
+
+	if !s.tabular() {
+		return s.printOne(model.ToJSON(ro),
+			columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
+	}
+
+	heading := fmt.Sprintf("%s: rollout %s (%s): ", op.Params["org"], ro.ID, ro.Description)
+	if op.Name == "rollouts.cancel" {
+		// The rollout stays open until the leader has canceled each of its hosts.
+		s.note("%s", oneLine(heading+"canceled"))
+		s.noteAfterCancel(op.Params["org"], ro)
+		return nil
+	}
+
+	s.note("%s", oneLine(heading+progressText(ro)))
+	if ro.State == model.RolloutRunning && !s.isWaiting {
+		s.note("  to follow it: muster rollout show %s --follow", ro.ID)
+	}
+
+	return nil
+}
+
+// noteAfterCancel says which hosts keep the revisions of a canceled rollout, and how to take the revisions off them.
+func (s *session) noteAfterCancel(org string, ro model.Rollout) {
+	if ro.Counts.Running > 0 {
+		s.note("  hosts that have started finish first: muster rollout show %s --follow", ro.ID)
+	}
+
+	if len(ro.Revisions) == 0 {
+		return
+	}
+
+	// A host that has the oldest revision may lack the ones that joined it, but never the other way around.
+	number := ro.Revisions[0]
+	var rev model.RevisionDetails
+	op := client.Op{Name: "revisions.show", Params: map[string]string{"org": org, "revision": strconv.Itoa(number)}}
+	if err := s.cl.Call(s.ctx, op, &rev); err != nil {
+		s.note("  to see which hosts keep it: muster revision show %d", number)
+		return
+	}
+
+	if rev.State != model.RevisionCanceled || rev.Have.Count == 0 {
+		return
+	}
+
+	for _, line := range revisionHostLines(fmt.Sprintf("Hosts that keep the canceled revision %d", number), rev.Have) {
+		s.note("%s", oneLine(line))
+	}
+
+	s.note("  to return them to the released state: muster revert %d --org %s", number, oneLine(model.ShellWord(org)))
+	switch {
+	case rev.Kind == model.RevisionPromotion:
+		s.note("  its revisions are waiting again: correct them in the source environment, or the next promotion is refused")
+	case rev.Commit != "":
+		s.note("  revert the commit in Git too, or the next apply is refused")
+	}
+}
+
+// progressText returns the state of a rollout and of its hosts in one line.
+func progressText(ro model.Rollout) string {
+	text := string(ro.State)
+	if ro.Wave > 0 && ro.State.Open() {
+		text += fmt.Sprintf(" at wave %d", ro.Wave)
+	}
+
+	n := ro.Counts
+	text += fmt.Sprintf("; %d of %d hosts succeeded", n.Succeeded, ro.Hosts)
+	words := []string{"failed", "running", "pending", "canceled", "skipped"}
+	for i, count := range []int{n.Failed, n.Running, n.Pending, n.Canceled, n.Skipped} {
+		if count > 0 {
+			text += fmt.Sprintf(", %d %s", count, words[i])
+		}
+	}
+
+	return strings.TrimSuffix(text+"; "+ro.Reason, "; ")
+}
+
+// noteNextSteps says what can be done about a rollout that needs attention.
+func (s *session) noteNextSteps(ro model.Rollout) {
+	// A correction joins a rollout only until its revisions are released.
+	isCorrectable := len(ro.Revisions) > 0 && !ro.Released && slices.Contains(ro.Actions, "revert")
+	switch {
+	case ro.State == model.RolloutStopped && ro.Counts.Failed > 0 && isCorrectable:
+		s.note("  next: correct the mistake in the same setting or application; the failed hosts get the correction first")
+		s.note("  to undo it instead: muster revert %s", ro.ID)
+		s.note("  if the cause was on the hosts: muster rollout retry %s, and then muster rollout resume %[1]s", ro.ID)
+	case len(ro.Actions) > 0 && (ro.State.Open() || ro.Counts.Failed > 0):
+		verbs := slices.DeleteFunc(slices.Clone(ro.Actions), func(verb string) bool { return verb == "revert" })
+		if len(verbs) > 0 {
+			s.note("  next: muster rollout %s %s", strings.Join(verbs, "|"), ro.ID)
+		}
+
+		if len(verbs) < len(ro.Actions) {
+			s.note("  to undo it: muster revert %s", ro.ID)
+		}
+	}
+}
+
+// notePausedRollouts lists the rollouts in the response to a restore.
+func (s *session) notePausedRollouts(response []byte) error {
+	var restored spec.Restored
+	if err := json.Unmarshal(response, &restored); err != nil {
+		return fmt.Errorf("the snapshot was restored, but the list of its paused rollouts is unreadable: %w", err)
+	}
+
+	if len(restored.Paused) > 0 {
+		s.note("these rollouts were open in the snapshot, and are paused; later changes of their hosts wait behind them:")
+	}
+
+	for _, ro := range restored.Paused {
+		s.note("%s", oneLine(fmt.Sprintf("  muster rollout resume|cancel %s --org %s   # %s",
+			ro.ID, model.ShellWord(ro.Organization), ro.Description)))
+	}
+
+	return nil
+}
+
+// showRollout implements "muster rollout show". With --follow, it first waits for the rollout, prints it even if it
+// failed, and returns its outcome.
+func showRollout(s *session) error {
+	// The empty verb selects the newest rollout if there is no ID.
+	op, err := s.rolloutOp("rollouts.show", "")
+	if err != nil {
+		return err
+	}
+
+	var outcome error
+	if s.isWaiting {
+		s.rollout.Add(op.Params["org"], op.Params["rollout"])
+		outcome = s.waitForRollout()
+	}
+
+	var progress model.RolloutProgress
+	if err := s.cl.Call(s.ctx, op, &progress); err != nil {
+		if outcome != nil {
+			return outcome
+		}
+
+		return err
+	}
+
+	cols := columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description")
+	if err := s.printOne(model.ToJSON(progress), cols); err != nil {
+		return err
+	}
+
+	// The wait has already printed the progress and the failures.
+	if !s.tabular() || s.isWaiting {
+		return outcome
+	}
+
+	for _, line := range rolloutDetails(progress) {
+		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
+			return err
+		}
+	}
+
+	s.noteNextSteps(progress.Rollout)
+	return nil
+}
+
+// rolloutDetails returns the lines to print below a rollout's table: its progress, its waves (how many hosts are
+// changed together), each distinct error with its hosts, and what it is waiting for.
+func rolloutDetails(p model.RolloutProgress) []string {
+	lines := []string{"", progressText(p.Rollout)}
+	if len(p.Revisions) > 0 {
+		lines = append(lines, "revisions: "+rolloutRevisionsText(p.Rollout))
+	}
+
+	if p.Waves != (model.Waves{}) {
+		lines = append(lines, "waves: "+p.Waves.String())
+	}
+
+	for _, e := range p.Errors {
+		var hosts []string
+		for _, f := range p.Failures {
+			if f.Error == e.Error {
+				hosts = append(hosts, f.Environment+"/"+f.Host)
+			}
+		}
+
+		lines = append(lines, fmt.Sprintf("%d failed (%s): %s", e.Hosts, someHosts(hosts), e.Error))
+	}
+
+	if p.State == model.RolloutRunning {
+		for _, w := range p.Waiting {
+			lines = append(lines, planWait(w))
+		}
+	}
+
+	return lines
+}
+
+func listRolloutHosts(s *session) error {
+	op, err := s.rolloutOp("rollouts.hosts.list", "")
+	if err != nil {
+		return err
+	}
+
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE",
+		"wave", "REASON", "reason", "ERROR", "error")
+	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
+	if err == nil {
+		items, cols, err = s.withPatching(items, cols)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return s.printList(items, cols)
+}

@@ -1,0 +1,457 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Times of following output.
+const (
+	firstOutputPoll, lastOutputPoll = 20 * time.Millisecond, 250 * time.Millisecond
+	groupDelay                      = time.Second // for which a result waits for equal ones
+	outputOutage                    = time.Minute // for which requests may fail
+)
+
+// maxStreamedBytes is how much of a host's streamed output is compared with its stored output, in bytes.
+const maxStreamedBytes = 128 << 10
+
+func rolloutOutputCommand() command {
+	return command{
+		use:   "output [ID]",
+		short: "Show what its commands have printed, with equal results in one group",
+		run:   showRolloutOutput,
+		long: "Show what the commands of a rollout have printed: see muster run. Output is kept for 7 days, " +
+			"and needs the group users or admin.",
+		example: "  muster rollout output\n" +
+			"  muster rollout output 3f9a1c07b2e4 --host web1\n  muster rollout output --follow",
+		flags: func(f *pflag.FlagSet) {
+			f.String("host", "", "only this host, as HOST or ENVIRONMENT/HOST")
+			f.BoolP("follow", "f", false, "show lines as they are printed, until the rollout ends")
+		},
+	}
+}
+
+// showRolloutOutput implements "muster rollout output". It prints the stored output of a rollout's commands, grouped by
+// equal results, or with --follow streams the output until the rollout ends.
+func showRolloutOutput(s *session) error {
+	// The empty verb selects the newest rollout if there is no ID.
+	op, err := s.rolloutOp("rollouts.output.show", "")
+	if err != nil {
+		return err
+	}
+
+	follower := s.newOutputFollower(op.Params["org"], op.Params["rollout"])
+	follower.host = s.text("host")
+	if s.on("follow") {
+		follower.stream = true
+		follower.waitsForOffline = true
+		return follower.follow(s.ctx)
+	}
+
+	out, err := follower.fetch(s.ctx, 0)
+	if err != nil {
+		return err
+	}
+
+	if !s.tabular() {
+		return follower.printDocument(out)
+	}
+
+	if len(out.Groups) == 0 {
+		s.note("rollout %s has run no command there", op.Params["rollout"])
+	} else if out.Command != "" {
+		s.note("rollout %s: %s", op.Params["rollout"], oneLine(out.Command))
+	}
+
+	follower.allNames = true
+	for _, g := range out.Groups {
+		if err := follower.printGroup(g); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// outputFollower prints the output of a rollout's commands.
+type outputFollower struct {
+	s                                 *session
+	params                            map[string]string
+	host                              string // "" is all
+	stream, waitsForOffline, allNames bool
+
+	mu       sync.Mutex // of the terminal
+	status   statusLine
+	cursor   string
+	streamed map[string]string // the end of what was printed of each host
+	shown    map[string]string // the first host with which a group was printed, by its id
+	ended    map[string]bool   // the hosts and steps whose result was printed
+}
+
+func (s *session) newOutputFollower(org, id string) *outputFollower {
+	return &outputFollower{
+		s:        s,
+		params:   map[string]string{"org": org, "rollout": id},
+		status:   s.statusLine(),
+		streamed: map[string]string{},
+		shown:    map[string]string{},
+		ended:    map[string]bool{},
+	}
+}
+
+func (f *outputFollower) op(name string) client.Op {
+	return client.Op{Name: name, Params: f.params, Query: url.Values{}}
+}
+
+// fetch returns the rollout's output. If after is the Index of an earlier response, it asks only for newer results. 0
+// asks for all of them.
+func (f *outputFollower) fetch(ctx context.Context, after uint64) (out model.RolloutOutput, err error) {
+	op := f.op("rollouts.output.show")
+	if after > 0 {
+		op.Query.Set("after", strconv.FormatUint(after, 10))
+	}
+
+	if f.host != "" {
+		op.Query.Set("host", f.host)
+	}
+
+	err = f.s.cl.Call(ctx, op, &out)
+	return out, err
+}
+
+// follow polls the rollout and prints its results until it has ended or stopped. It returns the rollout's outcome as an
+// error. It tolerates an unreachable cluster for up to outputOutage.
+func (f *outputFollower) follow(ctx context.Context) error {
+	var index uint64
+	var batch resultBatch
+	lastResponse := time.Now()
+
+	// Poll quickly at first, so that short commands return promptly.
+	for pause := firstOutputPoll; ; pause = min(pause*3/2, lastOutputPoll) {
+		out, err := f.fetch(ctx, index)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err == nil:
+			index = out.Index
+			lastResponse = time.Now()
+			if stop, err := f.handleOutput(ctx, out, &batch); stop {
+				return err
+			}
+		case exitStatus(err) != exitUnreachable || time.Since(lastResponse) > outputOutage:
+			return fmt.Errorf("%w; rollout %s continues: see muster rollout output %[2]s", err, f.params["rollout"])
+		}
+
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause):
+		}
+	}
+}
+
+// resultBatch holds results back for groupDelay, so that hosts with equal results are printed as one group.
+type resultBatch struct {
+	groups  []model.OutputGroup
+	printAt time.Time
+}
+
+// handleOutput processes one poll of a command that runs on many hosts. The response groups the hosts that have the
+// same result. Finished groups are collected in batch for groupDelay before they are printed, so that hosts that finish
+// at about the same time with the same output are shown together. They are printed immediately when streaming, or when
+// the wait is over. Unfinished groups are shown as progress.
+//
+// If stop is true, following is over and err is its result.
+func (f *outputFollower) handleOutput(
+	ctx context.Context, out model.RolloutOutput, batch *resultBatch,
+) (stop bool, err error) {
+	if len(batch.groups) == 0 {
+		batch.printAt = time.Now().Add(groupDelay)
+	}
+
+	var open []model.OutputGroup
+	batch.groups, open = mergeGroups(batch.groups, out.Groups)
+	done := f.isDone(out.State, open)
+	if done || f.stream || time.Now().After(batch.printAt) {
+		if err := f.printResults(batch.groups); err != nil {
+			_ = f.finish(ctx, open) // the summary goes to standard error, which may still work
+			return true, err
+		}
+
+		batch.groups = nil
+	}
+
+	if done {
+		return true, f.finish(ctx, open)
+	}
+
+	err = f.showProgress(ctx, open)
+	return err != nil, err
+}
+
+// mergeGroups merges the finished groups into earlier, and returns the result along with the groups that have not
+// finished.
+func mergeGroups(earlier, groups []model.OutputGroup) (ended, open []model.OutputGroup) {
+	for _, g := range groups {
+		switch i := slices.IndexFunc(earlier, func(e model.OutputGroup) bool { return e.ID == g.ID }); {
+		case g.State.Open():
+			open = append(open, g)
+		case i >= 0:
+			earlier[i].Hosts = slices.Compact(slices.Sorted(slices.Values(append(earlier[i].Hosts, g.Hosts...))))
+		default:
+			earlier = append(earlier, g)
+		}
+	}
+
+	return earlier, open
+}
+
+// isDone reports whether following should stop. That is the case once the rollout and all its commands have stopped
+// running, or when only offline hosts remain and the user doesn't want to wait for them.
+func (f *outputFollower) isDone(state model.RolloutState, open []model.OutputGroup) bool {
+	if state != model.RolloutRunning {
+		return !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return g.State == model.RolloutRunning })
+	}
+
+	return !f.waitsForOffline && len(open) > 0 &&
+		!slices.ContainsFunc(open, func(g model.OutputGroup) bool { return !g.Offline })
+}
+
+// showProgress prints the new lines of running commands when streaming, and shows the unfinished hosts in the status
+// line. It remembers the streamed text, so that printRest does not repeat it.
+func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGroup) error {
+	var live model.LiveOutput
+	op := f.op("rollouts.live.show")
+	if f.stream && f.s.tabular() {
+		op.Query.Set("after", f.cursor)
+		_ = f.s.cl.Call(ctx, op, &live) // on error, the final results still include these lines
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	f.cursor = cmp.Or(live.Cursor, f.cursor)
+	f.status.clear()
+	for _, l := range live.Lines {
+		// Skip hosts that have finished, because their output is printed from their result.
+		if !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return slices.Contains(g.Hosts, l.Host) }) {
+			continue
+		}
+
+		all := f.streamed[l.Host] + l.Text
+		f.streamed[l.Host] = all[max(0, len(all)-maxStreamedBytes):]
+		if err := f.printLines(l.Host+": ", l.Text); err != nil {
+			return err
+		}
+	}
+
+	var parts []string
+	for _, g := range open {
+		parts = append(parts, someHosts(g.Hosts)+": "+g.Reason)
+	}
+
+	f.status.set(strings.Join(parts, "; "))
+	return nil
+}
+
+func (f *outputFollower) printLines(prefix, text string) error {
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		b.WriteString(prefix + strings.TrimSuffix(line, "\n") + "\n")
+	}
+
+	_, err := io.WriteString(f.s.w, b.String())
+	return err
+}
+
+// printResults prints the results of finished hosts, skipping hosts whose result was already printed. It returns the
+// first error. For formats other than tables it does nothing, because finish prints the whole output.
+func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
+	if !f.s.tabular() {
+		return nil
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	f.status.clear()
+	for _, g := range groups {
+		g.Hosts = slices.DeleteFunc(g.Hosts, func(host string) bool {
+			known := f.ended[host+" "+g.ID]
+			f.ended[host+" "+g.ID] = true
+			return known
+		})
+
+		if len(g.Hosts) == 0 {
+			continue
+		}
+
+		printResult := f.printGroup
+		if f.stream {
+			printResult = f.printRest
+		}
+
+		if printErr := printResult(g); err == nil {
+			err = printErr
+		}
+	}
+
+	return err
+}
+
+// printRest prints the lines of a result that were not streamed, and says why it failed.
+func (f *outputFollower) printRest(g model.OutputGroup) error {
+	for _, host := range g.Hosts {
+		rest, continues := notStreamed(f.streamed[host], g.Output)
+		delete(f.streamed, host)
+		if !continues {
+			f.s.note("%s: lines were skipped; this is its stored output", oneLine(host))
+		}
+
+		if err := f.printLines(host+": ", rest); err != nil {
+			return err
+		}
+	}
+
+	if g.State != model.RolloutSucceeded {
+		f.s.note("%s", f.heading(g))
+	}
+
+	return nil
+}
+
+// notStreamed returns the part of the stored output that follows the streamed one. If that is unknown, it returns all,
+// and false.
+func notStreamed(streamed, stored string) (string, bool) {
+	if rest, ok := strings.CutPrefix(stored, streamed); ok {
+		return rest, true
+	}
+
+	const overlap = 1 << 10
+	const gapMarker = " bytes left out]\n" // ends the line that replaces the middle of long output (words:allow)
+	if _, end, cut := strings.Cut(stored, gapMarker); cut && !strings.Contains(streamed, gapMarker) {
+		if _, rest, ok := strings.Cut(end, streamed[max(0, len(streamed)-overlap):]); ok {
+			return rest, true
+		}
+	}
+
+	return stored, false
+}
+
+// heading names the hosts of a group and their result. Only hosts that have succeeded may be abbreviated.
+func (f *outputFollower) heading(g model.OutputGroup) string {
+	hosts := strings.Join(g.Hosts, ", ")
+	if g.State == model.RolloutSucceeded && !f.allNames && f.s.form != formWide {
+		hosts = someHosts(g.Hosts)
+	}
+
+	result := string(g.State)
+	if g.Step != "" && g.Step != "command" {
+		result = g.Step + " " + result
+	}
+
+	return oneLine(strings.TrimSuffix(hosts+": "+result+": "+g.Reason, ": "))
+}
+
+func (f *outputFollower) printGroup(g model.OutputGroup) error {
+	head := f.heading(g)
+	if first, again := f.shown[g.ID]; again && g.Output != "" {
+		head = head + ", with the output of " + oneLine(first)
+		g.Output = ""
+	} else {
+		f.shown[g.ID] = g.Hosts[0]
+	}
+
+	if err := f.printLines("", head); err != nil {
+		return err
+	}
+
+	return f.printLines("    ", g.Output)
+}
+
+// printDocument prints the output for programs: the document, or a row for each host.
+func (f *outputFollower) printDocument(out model.RolloutOutput) error {
+	if f.s.whole() {
+		return f.s.printDocument(model.ToJSON(out))
+	}
+
+	type hostOutput struct {
+		model.OutputGroup
+		Host string `json:"host"`
+	}
+
+	var rows []hostOutput
+	for _, g := range out.Groups {
+		for _, host := range g.Hosts {
+			row := hostOutput{g, host}
+			row.Hosts = nil
+			rows = append(rows, row)
+		}
+	}
+
+	return printStructs(f.s, rows,
+		columns("HOST", "host", "STATE", "state", "EXIT", "exitStatus", "REASON", "reason", "OUTPUT", "output"))
+}
+
+// finish prints the hosts that have no result yet and a summary of the rollout. For formats other than tables, it
+// prints the whole output now. It returns nil only if the rollout succeeded and the command ran on at least one host.
+func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGroup) error {
+	var progress model.RolloutProgress
+	if err := f.s.cl.Call(ctx, f.op("rollouts.show"), &progress); err != nil {
+		return err
+	}
+
+	if !f.s.tabular() {
+		out, err := f.fetch(ctx, 0)
+		if err == nil {
+			err = f.printDocument(out)
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	f.status.clear()
+	for _, g := range unfinished {
+		f.s.note("%s", f.heading(g))
+	}
+
+	if progress.Hosts > 1 || progress.State != model.RolloutSucceeded {
+		f.s.note("%s", oneLine("rollout "+progress.ID+": "+progressText(progress.Rollout)))
+		f.s.noteNextSteps(progress.Rollout)
+	}
+
+	switch {
+	case progress.Counts.Failed > 0:
+		return failedError(progress.Counts.Failed, "host")
+		// Nothing has failed, but we stopped waiting for hosts that are offline.
+	case len(unfinished) > 0 && (progress.State == model.RolloutRunning || progress.State == model.RolloutSucceeded):
+		return &statusError{
+			status: exitWaitOver,
+			err:    fmt.Errorf("offline hosts run it if they return in time: see muster rollout output %s", progress.ID),
+		}
+	case progress.State != model.RolloutSucceeded:
+		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
+	case progress.Counts.Succeeded == 0:
+		return &statusError{status: exitTasksFailed, err: errors.New("it ran on no host")}
+	}
+
+	return nil
+}

@@ -1,0 +1,232 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/signal"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+)
+
+const hostCommandHelp = `Run a command or a script once on hosts, through their agents, and show what it prints.
+
+The words after -- are the program and its arguments. No shell runs, and the input is empty: for pipes and variables,
+write -- sh -c '...'. With --script, the words are the arguments of the script. Hosts with equal results are shown as
+one group. With one host or --stream, lines appear as they are printed.
+
+A command is never repeated automatically: if the agent dies while it runs, it is interrupted, and only
+muster rollout retry repeats it. It does not wait behind changes, and a failure does not change the status of the
+host. Paused hosts are skipped. Offline hosts are named, and run it if they return before --expires.
+
+The first Ctrl-C cancels the hosts that have not started. The second kills the running commands.
+The exit status is 3 if it failed, was canceled or ran nowhere, and 4 if offline hosts may still run it.
+muster rollout output shows the output again, for 7 days. You need the group users or admin at each host.`
+
+func runCommand() command {
+	return command{
+		use:   "run [HOST...] [flags] -- PROGRAM [ARGUMENT...]",
+		short: "Run a command or a script once on hosts",
+		long:  hostCommandHelp,
+		example: "  muster run -l env:prod -- df -h /\n" +
+			"  muster run web1 web2 --stream -- sh -c 'journalctl -u nginx | tail'\n" +
+			"  muster run -l app:web --script rotate.sh --as www-data --batch 10% -- --keep 5",
+		run:     runHostCommand,
+		writes:  true,
+		aliases: []string{"exec"},
+		flags: func(f *pflag.FlagSet) {
+			selectionFlags(f)
+			waveFlags(f)
+			f.String("script", "", "run this `FILE`, which begins with #!; - is standard input")
+			f.String("as", "", "run it as this `ACCOUNT`, instead of root")
+			f.String("max-runtime", "30m", "kill it with its process group after this `TIME`")
+			f.String("expires", "10m", "offline hosts may join for this `TIME` after the last wave, up to 7d")
+			f.Bool("stream", false, "show lines as they are printed, each with its host")
+			f.Bool("wait-offline", false, "also wait for hosts that are offline")
+		},
+	}
+}
+
+// runHostCommand implements "muster run". It starts a rollout that runs a command on the selected hosts, and prints the
+// output until the rollout ends. It handles Ctrl-C itself, in order to cancel the rollout: see cancelOn.
+func runHostCommand(s *session) error {
+	// Yes tells the server not to ask for confirmation, which selectCommandHosts handles.
+	req := &model.ActionRequest{HostAction: model.HostAction{Action: rollout.ActionCommand}, Yes: true}
+	op := client.Op{Name: "rollouts.start", Body: req}
+	hosts, err := s.readHostCommand(&req.HostCommand)
+	if err == nil {
+		err = s.fill(&op, nil)
+	}
+
+	if err == nil {
+		err = s.selectCommandHosts(req, hosts)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	interrupts := make(chan os.Signal, 2)
+	signal.Notify(interrupts, os.Interrupt)
+	defer signal.Stop(interrupts)
+
+	// Detach from the session's context. A request that Ctrl-C cut off could still start the rollout, and we would have no
+	// ID with which to cancel it.
+	ctx, stop := context.WithCancelCause(context.WithoutCancel(s.ctx))
+	defer stop(nil)
+
+	var started model.Rollout
+	if err := s.cl.Call(ctx, op, &started); err != nil {
+		return err
+	}
+
+	// The rollout's ID is reported below, so it need not be printed again when the command ends.
+	s.namedRollout = true
+	follower := s.newOutputFollower(op.Params["org"], started.ID)
+	follower.stream = s.on("stream") || started.Hosts == 1
+	follower.waitsForOffline = s.on("wait-offline")
+	if started.Hosts > 1 && s.tabular() {
+		s.note("rollout %s: %s on %d hosts", started.ID, oneLine(started.Description), started.Hosts)
+	}
+
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		stop(follower.cancelOn(ctx, interrupts))
+	}()
+	defer func() {
+		stop(nil)
+		<-ended
+	}()
+	return follower.follow(ctx)
+}
+
+// readHostCommand fills in and validates c from the flags and from the arguments after "--". It returns the arguments
+// before "--", which are host names.
+func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err error) {
+	hosts = s.args
+	c.As = s.text("as")
+	c.Limit = s.text("max-runtime")
+	c.Expires = s.text("expires")
+	if dash := s.cmd.ArgsLenAtDash(); dash >= 0 {
+		hosts = s.args[:dash]
+		c.Argv = s.args[dash:]
+	}
+
+	switch file := s.text("script"); {
+	case file != "":
+		script, err := s.readInput(file)
+		c.Script = string(script)
+		if err == nil && (len(script) == 0 || !utf8.Valid(script)) {
+			err = usagef("the script is empty or not UTF-8: it must be text that begins with #!")
+		}
+
+		if err != nil {
+			return nil, err
+		}
+	case len(c.Argv) == 0 && len(hosts) > 0 && s.cmd.ArgsLenAtDash() < 0:
+		return nil, usagef("write -- before the program, as in muster run web1 -- uptime; for an inventory command, "+
+			"use muster inventory run %s",
+			model.ShellWord(hosts[len(hosts)-1]))
+	case len(c.Argv) == 0:
+		return nil, usagef("which command? write it after --, as in muster run -l env:prod -- df -h, or pass --script FILE")
+	case len(c.Argv) == 1 && strings.ContainsAny(c.Argv[0], " |;") && !strings.HasPrefix(c.Argv[0], "/"):
+		return nil, usagef(
+			"no shell runs, so this would be the name of one program: omit the quotes, or write -- sh -c %s",
+			model.ShellWord(c.Argv[0]))
+	}
+
+	if !utf8.ValidString(strings.Join(c.Argv, " ")) {
+		return nil, usagef("an argument is not UTF-8: put the command into a script")
+	}
+
+	if err := c.Validate(); err != nil {
+		return nil, usageError(err)
+	}
+
+	return hosts, nil
+}
+
+// selectCommandHosts sets the hosts of a request from their names or from --selector.
+func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (err error) {
+	if selects := s.cmd.Flags().Changed("selector"); selects == (len(names) > 0) {
+		return usagef("which hosts? specify either their names before --, or -l SELECTOR; -l '*' selects all")
+	} else if selects {
+		req.Q, err = s.confirmedSelector("run "+req.Program(), false)
+		return err
+	}
+
+	for _, name := range names {
+		h, err := s.findHost(name)
+		if err != nil {
+			return err
+		}
+
+		req.Hosts = append(req.Hosts, h.Environment+"/"+h.Host)
+	}
+
+	return nil
+}
+
+// cancelOn reacts to Ctrl-C while a command runs on hosts. The first interrupt cancels the hosts that have not started,
+// the second kills the running commands, and the third makes it return an error, which stops the waiting. If the
+// session ends in another way, such as SIGTERM, it cancels the rollout and returns that error immediately. It returns
+// nil when ctx ends.
+func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Signal) error {
+	errInterrupted := errors.New(
+		"interrupted; commands that have started may continue: see muster rollout output " + f.params["rollout"])
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-interrupts:
+	case <-f.s.ctx.Done():
+		select {
+		case <-interrupts: // the same signal has ended the session
+		case <-time.After(100 * time.Millisecond):
+			f.cancel(ctx, false, "canceled the hosts that have not started")
+			return errInterrupted
+		}
+	}
+
+	f.cancel(ctx, false, "canceled the hosts that have not started; Ctrl-C again kills the running commands")
+
+	// Wait for the second and the third interrupt.
+	for _, last := range []bool{false, true} {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-interrupts:
+		}
+
+		if !last {
+			f.cancel(ctx, true, "killing the running commands; Ctrl-C again stops waiting")
+		}
+	}
+
+	return errInterrupted
+}
+
+func (f *outputFollower) cancel(ctx context.Context, kill bool, done string) {
+	op := f.op("rollouts.cancel")
+	if kill {
+		op.Query.Set("kill", "true")
+	}
+
+	var ro model.Rollout
+	err := f.s.cl.Call(ctx, op, &ro)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.status.clear()
+	if err == nil {
+		f.s.note("%s", done)
+	} else if ctx.Err() == nil {
+		f.s.note("not canceled: %s", oneLine(err.Error()))
+	}
+}

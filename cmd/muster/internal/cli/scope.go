@@ -1,0 +1,133 @@
+package cli
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// configuredOrganization returns the organization in --org, in the muster.yaml of the directory dir, in MUSTER_ORG or
+// in the context, in this order. It returns "" if none of them names one.
+func (s *session) configuredOrganization(dir string) (string, error) {
+	if org := s.text("org"); org != "" {
+		return org, nil
+	}
+
+	org, err := organizationOfSite(dir)
+	if err != nil || org != "" {
+		return org, err
+	}
+
+	return cmp.Or(s.env("MUSTER_ORG"), s.defaultsLogin().Organization), nil
+}
+
+// organizationOfSite returns the organization that the site in dir names, or "" if dir is not a site.
+func organizationOfSite(dir string) (string, error) {
+	path := filepath.Join(dir, sitedir.SiteFile)
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return "", nil //nolint:nilerr // most directories are not sites
+	}
+
+	var site struct {
+		Organization string `yaml:"organization"`
+	}
+
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = yaml.Unmarshal(text, &site)
+	}
+
+	// Falling back to the context could send the command to another organization than the user has in mind.
+	if err != nil {
+		return "", usagef("cannot read the organization in %s: correct the file, or pass --org: %w", path, err)
+	}
+
+	return site.Organization, nil
+}
+
+// organization returns the organization that the command acts on.
+func (s *session) organization() (string, error) { return s.organizationFor(".") }
+
+// organizationFor returns the configured organization for a directory, or else the user's only organization.
+func (s *session) organizationFor(dir string) (string, error) {
+	if s.org != "" {
+		return s.org, nil
+	}
+
+	org, err := s.configuredOrganization(dir)
+	if err == nil && org == "" {
+		org, err = s.onlyName(client.Op{Name: "organizations.list"}, "organization",
+			"pass --org, set MUSTER_ORG, or run muster context set --org NAME", "muster org create NAME")
+	}
+
+	s.org = org
+	return org, err
+}
+
+// environment returns the environment for a request that needs one: the environment in --env, or else the environment
+// of host unless that is "", or else the organization's only environment.
+//
+// It must never decide the level of a setting or a permission. Only flags do that: see flagLevel.
+func (s *session) environment(host string) (string, error) {
+	if env := s.text("env"); env != "" {
+		return env, nil
+	}
+
+	if host == "" {
+		return s.onlyEnvironment()
+	}
+
+	found, err := s.findHost(host)
+	if model.CodeOf(err) == model.NotFound {
+		// The history of a deleted host is still available.
+		if env, envErr := s.onlyEnvironment(); envErr == nil {
+			return env, nil
+		}
+	}
+
+	return found.Environment, err
+}
+
+func (s *session) onlyEnvironment() (string, error) {
+	org, err := s.organization()
+	if err != nil {
+		return "", err
+	}
+
+	op := client.Op{Name: "environments.list", Params: map[string]string{"org": org}}
+	return s.onlyName(op, "environment", "pass --env", "muster env create NAME")
+}
+
+// onlyName returns the name of the only object that op lists. If there are several, the error says how to choose one.
+// If there is none, it names the command that creates one.
+func (s *session) onlyName(op client.Op, kind, choose, create string) (string, error) {
+	names, err := s.listNames(op)
+	switch {
+	case err != nil:
+		return "", err
+	case len(names) == 0:
+		return "", usagef("there is no %s that you can list: %s, or create one with %s", kind, choose, create)
+	case len(names) > 1:
+		return "", usagef("there are several %ss (%s): %s", kind, someHosts(names), choose)
+	}
+
+	return names[0], nil
+}
+
+// listNames returns the names of the objects that op lists.
+func (s *session) listNames(op client.Op) (names []string, err error) {
+	// Reading secrets would be audited.
+	op.Query = withParam(op.Query, "obfuscate")
+	objects, err := client.List[struct{ Name string }](s.ctx, s.cl.Direct(), op)
+	for _, object := range objects {
+		names = append(names, object.Name)
+	}
+
+	return names, err
+}

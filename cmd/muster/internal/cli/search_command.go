@@ -1,0 +1,42 @@
+package cli
+
+import (
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/spec"
+)
+
+func searchCommand() command {
+	return command{
+		use:     "search WORD...",
+		short:   "Find hosts, applications, settings, files and other objects by name",
+		run:     searchObjects,
+		example: "  muster search nginx\n  muster search 10.57.189",
+		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "maximum number of results, best first") },
+	}
+}
+
+func searchObjects(s *session) error {
+	op, err := s.fleetOperation("fleet.search", strings.Join(s.args, " "))
+	if err != nil {
+		return err
+	}
+
+	var found spec.SearchResults
+	if err := s.cl.Call(s.ctx, op, &found); err != nil {
+		return err
+	}
+
+	if err := s.printList(documentsOf(found.Items),
+		columns("NAME", "name", "TYPE", "type", "IN", "detail", "PATH", "path")); err != nil {
+		return err
+	}
+
+	if found.Total > found.Count {
+		s.note("%d of %d results: specify more words, or --limit", found.Count, found.Total)
+	}
+
+	return nil
+}

@@ -1,0 +1,411 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/mattn/go-runewidth"
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+)
+
+func settingCommand() command {
+
+	return command{
+		use:    "setting",
+		short:  "Set the values that templates use, from the organization down to a host",
+		plural: "settings",
+		long:   "--env, --role or --host selects the level of a setting. Without them, the level is the organization.",
+		example: "  muster setting set domain=example.org\n" +
+			"  muster setting set port=8443 --role web\n" +
+			"  muster setting explain port --host web1 --app nginx",
+		sub: []command{
+			{
+				use:     "list",
+				short:   "List the settings of a level",
+				route:   "settings.list",
+				level:   settingLevel,
+				flags:   settingLevelFlags,
+				list:    true,
+				columns: settingColumns(),
+				variants: []command{
+					{
+						when:    "effective",
+						short:   "list the values that apply at the level, and where each comes from",
+						route:   "settings.explain.list",
+						level:   settingLevel,
+						flags:   settingLevelFlags,
+						list:    true,
+						columns: columns("KEY", "key", "VALUE", "value", "FROM", "from"),
+					},
+					{when: "all", short: "list the settings of all levels", route: "tree.settings.list", send: settingTree},
+				},
+			},
+			{
+				use:     "show KEY",
+				short:   "Show a setting of a level",
+				route:   "settings.show",
+				level:   settingLevel,
+				flags:   settingLevelFlags,
+				columns: settingColumns(),
+			},
+			setSettingCommand(),
+			{
+				use:     "delete KEY",
+				short:   "Delete a setting from a level",
+				aliases: []string{"unset"},
+				route:   "settings.delete",
+				level:   settingLevel,
+				flags:   settingWriteFlags,
+				waits:   waitsForAll,
+			},
+			{
+				use:   "explain KEY",
+				short: "Show why a setting has its value: all candidates, the one in use, and the targets of links",
+				route: "settings.explain.show",
+				level: settingLevel,
+				send:  explain,
+				flags: settingLevelFlags,
+			},
+		},
+	}
+}
+
+func settingColumns() []column {
+	return columns("KEY", "key", "VALUE", "value", "LINK", "link", "PROPERTY", "property", "HOSTS", "hosts",
+		"PROBLEM", "problem")
+}
+
+// settingWriteFlags adds the flags of the commands that change a setting.
+func settingWriteFlags(f *pflag.FlagSet) {
+	settingLevelFlags(f)
+	f.Bool("no-handlers", false, "only save: write no files and run no handlers; hosts are then not-applied")
+}
+
+func setSettingCommand() command {
+	return command{
+		use:     "set KEY[=VALUE] [VALUE]",
+		short:   "Set the value of a setting, or create it",
+		aliases: []string{"create", "update"},
+		route:   "settings.bulk",
+		level:   settingLevel,
+		extra:   2,
+		waits:   waitsForAll,
+		request: setSetting,
+		send:    sendSetting,
+		long: `Set the value of a setting, or create it. The value is a string, unless it is valid JSON that templates print
+as you typed it: 8080, true, lists and objects are JSON, but 3.10, 007 and 1e3 are strings. If the schema requires a
+string, the value is one.
+
+The value - is asked for, or read from standard input without its last line break. For a secret, use muster secret
+set.`,
+		example: `  muster setting set port=8443 --role web
+  muster setting set motd - --env Prod < motd.txt
+  muster setting set backends --hosts role:web --role proxy`,
+		flags: func(f *pflag.FlagSet) {
+			settingWriteFlags(f)
+			f.Bool("string", false, "use the value as a string, even if it is valid JSON")
+			f.Bool("json", false, "use the value as JSON, even a number that templates print differently")
+			f.String("hosts", "", "keep the value a list of the hosts that match this `SELECTOR`, each with name, "+
+				"environment and address")
+			f.StringP("file", "f", "", "read the whole setting, such as a link or a schema, from this JSON or YAML `FILE`")
+		},
+	}
+}
+
+// splitAssignment turns the argument KEY=VALUE into two arguments.
+func (s *session) splitAssignment() error {
+	key, value, isAssignment := strings.Cut(s.args[0], "=")
+	switch {
+	case !isAssignment:
+	case key == "":
+		return usagef("KEY is empty: write KEY=VALUE")
+	case len(s.args) > 1:
+		return usagef("%s sets one value: write KEY=VALUE, and quote a value that has spaces", s.cmd.CommandPath())
+	default:
+		s.args = []string{key, value}
+	}
+
+	return nil
+}
+
+// settingFromFile returns the setting in --file, with the key in the argument.
+func (s *session) settingFromFile() (model.Setting, error) {
+	if len(s.args) > 1 || s.on("string") || s.on("json") {
+		return model.Setting{}, usagef("with --file, the file has the value: omit the value, --string and --json")
+	}
+
+	doc, err := s.readDocument("settings.create")
+	if err != nil {
+		return model.Setting{}, err
+	}
+
+	doc["key"] = s.args[0]
+	return model.Decode[model.Setting](model.ToJSON(doc))
+}
+
+// maxTypedValue is the size of a value on standard input, in bytes.
+const maxTypedValue = 1 << 20
+
+// readValue returns the value of setting set: the argument, or for "-" what the user types or standard input contains.
+func (s *session) readValue() (string, error) {
+	if len(s.args) < 2 {
+		return "", usagef("the value is missing: specify it after the key, or - to read it from standard input")
+	}
+
+	if s.args[1] != "-" {
+		return s.args[1], nil
+	}
+
+	text, err := askText(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "Value of "+s.args[0], maxTypedValue+1)
+	if err == nil && len(text) > maxTypedValue {
+		err = usagef("the value on standard input is larger than %d bytes", maxTypedValue)
+	}
+
+	if err == nil && text == "" {
+		err = usagef("there is no value on standard input: type it, or send it there; --json '\"-\"' sets a dash")
+	}
+
+	// The newline after a single line is not part of the value. A file with several lines keeps it, as with !file in a
+	// site, because programs such as OpenSSH reject a key without it.
+	if line := strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r"); !strings.Contains(line, "\n") {
+		return line, err
+	}
+
+	return text, err
+}
+
+// typedValue returns the value of setting set, as text or as what its JSON means.
+func (s *session) typedValue() (value any, err error) {
+	text, err := s.readValue()
+	if err != nil {
+		return nil, err
+	}
+
+	s.args[1] = text
+	value = ordered.ParseValue(text)
+	switch {
+	case s.on("string") && s.on("json"):
+		return nil, usagef("pass --string or --json, not both")
+	case s.on("string"):
+		value = s.args[1]
+	case s.on("json"):
+		if value, err = ordered.Decode([]byte(s.args[1])); err != nil {
+			return nil, usagef("the value is not JSON: %s", err)
+		}
+	}
+
+	return value, nil
+}
+
+// setSetting builds the request of "muster setting set". The value is plain data from the command line, a secret, a
+// generated secret, or a list of hosts that the server maintains. The request uses the bulk route, with no_delete so
+// that the other settings stay.
+func setSetting(s *session, op *client.Op) error {
+	if err := s.splitAssignment(); err != nil {
+		return err
+	}
+
+	doc := model.Setting{Key: s.args[0]}
+	sources := s.valueSources()
+	switch {
+	case len(sources) > 1:
+		return usagef("pass --%s or --%s, not both", sources[0], sources[1])
+	case slices.Equal(sources, []string{"secret"}):
+		if err := s.fillSecret(&doc, *op); err != nil {
+			return err
+		}
+	case slices.Equal(sources, []string{"file"}):
+		var err error
+		if doc, err = s.settingFromFile(); err != nil {
+			return err
+		}
+
+		op.Strict = true
+	case len(sources) == 0:
+		value, err := s.typedValue()
+		if err != nil {
+			return err
+		}
+
+		doc.Value = model.ToJSON(value)
+	case len(s.args) > 1 || s.on("string") || s.on("json"):
+		return usagef("with --%s, Muster supplies the value: omit the value, --string and --json", sources[0])
+	case sources[0] == "hosts":
+		doc.Hosts = s.text("hosts")
+	default:
+		// --generate is the only source left. Atoi cannot fail, because --length is an integer flag.
+		doc.Generate, _ = strconv.Atoi(s.text("length"))
+		if s.on("generate") && doc.Generate == 0 {
+			return usagef("--length 0 would store nothing: specify a length")
+		}
+	}
+
+	op.Body = settingBody(doc)
+	op.Query.Set("no_delete", "true")
+	return nil
+}
+
+// valueSources returns the flags that supply a setting's value in another way than as plain data in an argument. For
+// "muster secret set" without such a flag, it returns "secret".
+func (s *session) valueSources() []string {
+	sources := slices.DeleteFunc([]string{"generate", "hosts", "file"}, func(name string) bool {
+		return !s.cmd.Flags().Changed(name) || s.peek(name) == "false"
+	})
+
+	if len(sources) == 0 && s.cmd.Parent().Name() == "secret" {
+		return []string{"secret"}
+	}
+
+	return sources
+}
+
+func settingBody(doc model.Setting) any { return model.SettingBulk{Settings: &[]model.Setting{doc}} }
+
+// sendSetting stores a setting, and for tables prints its old and new values. If the server rejects a value that was
+// guessed to be JSON, such as 8080, it retries with a string, because the schema may require one.
+func sendSetting(s *session, op client.Op) error {
+	before := s.shownSetting(op)
+	err := s.cl.Call(s.ctx, op, nil)
+	if model.CodeOf(err) == model.Invalid && !s.on("string") && !s.on("json") && len(s.valueSources()) == 0 {
+		op.Body = settingBody(model.Setting{Key: s.args[0], Value: model.ToJSON(s.args[1])})
+		if again := s.cl.Call(s.ctx, op, nil); model.CodeOf(again) != model.Invalid {
+			err = again
+		}
+	}
+
+	if err != nil {
+		return err
+	}
+
+	after := s.shownSetting(op)
+
+	// The value was already stored, so this request caused no changes on hosts that a wait could follow.
+	if before == after && !s.rollout.HasChanges() {
+		s.expectDesiredState(op) // make the wait check the hosts, where this value may have failed before
+	}
+
+	if !s.tabular() {
+		return nil
+	}
+
+	// Print a specific confirmation instead of the generic one.
+	s.reported = true
+	change := before + " -> " + after
+	if before == after || slices.Contains(s.valueSources(), "secret") { // masked values cannot be compared
+		change = after
+	}
+
+	org, place := objectOf(routeNamed(op.Name, op.Level), op.Params, "")
+	s.note("%s", oneLine(org+"setting "+s.args[0]+strings.TrimPrefix(place, "settings")+": "+change))
+
+	// The setting is new. If nothing uses it, its key may be misspelled.
+	if before == noSetting {
+		s.warnUnused(op)
+	}
+
+	return nil
+}
+
+// warnUnused prints a warning if nothing uses a new setting, because its key may be misspelled.
+func (s *session) warnUnused(bulk client.Op) {
+	op := client.Op{
+		Name:   "settings.explain.show",
+		Level:  bulk.Level,
+		Params: maps.Clone(bulk.Params),
+		Query:  url.Values{"check_use": {"true"}, "obfuscate": {"true"}},
+	}
+
+	op.Params["key"] = s.args[0]
+	var e model.Explanation
+	if s.cl.Call(s.ctx, op, &e) != nil || !e.Unused {
+		return // the setting was stored
+	}
+
+	hint := ""
+	if e.Similar != "" {
+		hint = fmt.Sprintf(": is %q meant?", e.Similar)
+	}
+
+	s.note("%s",
+		oneLine(fmt.Sprintf("warning: no template, parameter, handler or other setting names %q%s", s.args[0], hint)))
+}
+
+// noSetting is the text for a setting that does not exist.
+const noSetting = "(none)"
+
+// showOp returns the operation that reads the setting which a bulk operation writes.
+func (s *session) showOp(bulk client.Op) client.Op {
+	op := client.Op{
+		Name:   "settings.show",
+		Level:  bulk.Level,
+		Params: maps.Clone(bulk.Params),
+		Query:  url.Values{"obfuscate": bulk.Query["obfuscate"]},
+	}
+
+	op.Params["key"] = s.args[0]
+	return op
+}
+
+// shownSetting returns the value of the setting as text, masked if it is secret.
+func (s *session) shownSetting(bulk client.Op) string {
+	if !s.tabular() && !s.isWaiting {
+		return ""
+	}
+
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, s.showOp(bulk), &doc); err != nil {
+		return map[bool]string{true: noSetting, false: "(hidden)"}[model.CodeOf(err) == model.NotFound]
+	}
+
+	var list struct {
+		Hosts string
+		Value []model.ListedHost
+	}
+
+	if json.Unmarshal(doc, &list) == nil && list.Hosts != "" {
+		return fmt.Sprintf("%d host(s) of %s", len(list.Value), list.Hosts)
+	}
+
+	return runewidth.Truncate(field(parse(doc), "value"), 40, "…")
+}
+
+// explain implements "muster setting explain". It prints a setting's effective value. A table is followed by the
+// candidates: the values at each level, and why they do or don't apply.
+func explain(s *session, op client.Op) error {
+	var response json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &response); err != nil {
+		return err
+	}
+
+	if err := s.printOne(response,
+		columns("KEY", "key", "VALUE", "value", "FROM", "from", "LINKS TO", "way")); err != nil ||
+		!s.tabular() {
+		return err
+	}
+
+	var doc struct {
+		Candidates []json.RawMessage `json:"candidates"`
+		Problem    string            `json:"problem"`
+	}
+
+	if err := json.Unmarshal(response, &doc); err != nil {
+		return fmt.Errorf("reading the explanation: %w", err)
+	}
+
+	if doc.Problem != "" {
+		s.note("%s", oneLine("warning: "+doc.Problem))
+	}
+
+	_, _ = fmt.Fprintln(s.w)
+	return s.printList(doc.Candidates, columns("COUNTS", "counts", "VALUE", "value", "KIND", "kind",
+		"FINAL", "final", "WHY NOT", "why", "CANDIDATE", "from"))
+}

@@ -1,0 +1,223 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+)
+
+// sshCommand declares "muster ssh", which reaches a host's machine through its agent instead of an open port.
+func sshCommand() command {
+	return command{
+		use:   "ssh [DESTINATION] [flags] [-- ARGUMENT...]",
+		short: "Open a shell on a host, without an open port",
+		run:   runSSH,
+		raw:   true,
+		in:    []string{"env"},
+		long: `Run OpenSSH's ssh with a connection through the host's agent. The machine needs no sshd and no open
+port. DESTINATION is ACCOUNT@HOST or ACCOUNT@ENVIRONMENT/HOST. Words after -- go to ssh: its options, then a
+command. The exit status comes from ssh.
+
+You need the group users or admin at the host. Sessions are audited and recorded: see muster session. One ends
+after 30 idle minutes, after 12 hours, or when you lose the permission.
+
+With the output of --config in ~/.ssh/config, ssh, scp, sftp, rsync and Ansible reach hosts as HOST.muster,
+ENVIRONMENT+HOST.muster or ORGANIZATION+ENVIRONMENT+HOST.muster. It needs OpenSSH 8.5 or later.`,
+		example: `  muster ssh root@web1
+  muster ssh deploy@Prod/web1 -- df -h /
+  muster ssh root@db1 -- -N -L 5432:localhost:5432
+  muster ssh --config >> ~/.ssh/config && rsync -a site/ deploy@Prod+web1.muster:/srv/`,
+		flags: func(f *pflag.FlagSet) {
+			f.Bool("config", false, "print the lines for ~/.ssh/config, with the flags given here")
+			f.Bool("stdio", false, "for ProxyCommand: connect standard input and output to the SSH server of DESTINATION")
+			f.Bool("known-hosts", false, "for KnownHostsCommand: print the host key of DESTINATION")
+		},
+	}
+}
+
+// runSSH implements "muster ssh". By default it runs OpenSSH, which calls this program back with --stdio to reach the
+// host and with --known-hosts to get the host key. --config prints the same options for ~/.ssh/config.
+func runSSH(s *session) error {
+	config := s.on("config")
+	stdio := s.on("stdio")
+	knownHosts := s.on("known-hosts")
+	switch {
+	case config && (stdio || knownHosts || len(s.args) > 0), stdio && knownHosts, (stdio || knownHosts) && len(s.args) > 1:
+		return usagef(
+			"pass --config alone, or one of --stdio and --known-hosts with a DESTINATION only: see muster ssh --help")
+	case config:
+		return s.printSSHConfig()
+	case len(s.args) == 0:
+		return usagef("muster ssh needs a DESTINATION, like root@web1: see muster ssh --help")
+	}
+
+	account, params, err := s.destination(s.args[0])
+	switch {
+	case err != nil:
+		return err
+	case stdio:
+		return s.relaySSH(account, params)
+	case knownHosts:
+		key, err := s.hostKey(params)
+		if err == nil {
+			_, err = fmt.Fprintln(s.w, "*", key) // ssh has asked for this host only
+		}
+
+		return err
+	}
+
+	return s.suggestHost(params["host"], s.execSSH(account, params, s.args[1:]))
+}
+
+// destination parses an SSH destination, and returns the account, which may be "", and the host's path parameters. It
+// accepts [ACCOUNT@][ENVIRONMENT/]HOST, and names for OpenSSH such as Prod+web1.muster. Flags and defaults supply a
+// missing organization or environment.
+func (s *session) destination(text string) (account string, params map[string]string, err error) {
+	if index := strings.LastIndexByte(text, '@'); index >= 0 {
+		account = text[:index]
+		text = text[index+1:]
+	}
+
+	names := strings.SplitN(text, "/", 2)
+	if name, ok := strings.CutSuffix(text, spec.SSHSuffix); ok && len(names) == 1 {
+		names = strings.Split(name, "+")
+		for i := range names {
+			if names[i], err = url.PathUnescape(names[i]); err != nil || len(names) > 3 {
+				return "", nil, usagef("%q is not a valid host name: write it like Prod+web1.muster", text)
+			}
+		}
+	} else if env := s.text("env"); len(names) == 2 && env != "" && env != names[0] {
+		return "", nil, usagef("%s is not in environment %q: omit --env", text, env)
+	}
+
+	// Mark both flags as used. They are only defaults here, so a name that overrides them needs no warning.
+	_ = s.text("org")
+	_ = s.text("env")
+	params = map[string]string{}
+
+	err = s.fillPath(params, []string{"org", "env", "host"}, names)
+	return account, params, err
+}
+
+// sshName returns the name of a host for OpenSSH. It is safe in a shell's command line.
+func sshName(params map[string]string) string {
+	return spec.JoinSSHName(params["org"], params["env"], params["host"]) + spec.SSHSuffix
+}
+
+var hostKeyLine = regexp.MustCompile(`^ssh-ed25519 [A-Za-z0-9+/=]+$`)
+
+func (s *session) hostKey(params map[string]string) (string, error) {
+	var key spec.SSHHostKey
+	err := s.cl.Call(s.ctx, client.Op{Name: "host.ssh.key.show", Params: params}, &key)
+	if err == nil && !hostKeyLine.MatchString(key.Key) {
+		err = errors.New("the response has no host key: is this the API of Muster?")
+	}
+
+	return key.Key, err
+}
+
+func (s *session) relaySSH(account string, params map[string]string) error {
+	if account == "" {
+		return usagef("--stdio needs the account: specify ACCOUNT@HOST")
+	}
+
+	reason, err := s.cl.RelaySSH(s.ctx, params, account, s.cmd.InOrStdin(), s.w)
+	if reason != "" {
+		return errors.New("the session has ended: " + reason)
+	}
+
+	return err
+}
+
+var shellWord = regexp.MustCompile(`^[A-Za-z0-9_./:=,+@-]+$`)
+
+// quoteWord quotes a word for a shell, and for OpenSSH's configuration.
+func quoteWord(word string) string {
+	if shellWord.MatchString(word) {
+		return word
+	}
+
+	return "'" + strings.ReplaceAll(word, "'", `'"'"'`) + "'"
+}
+
+// sshOptions returns the options with which OpenSSH connects through this program, with the flags that it was given.
+func (s *session) sshOptions() ([]string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("finding this program: %w", err)
+	}
+
+	line := quoteWord(self) + " ssh"
+	for _, flag := range s.given("server", "context", "user", "password-file", "api-key-file", "org", "env") {
+		value := s.text(flag)
+		if strings.HasSuffix(flag, "-file") {
+			if value, err = filepath.Abs(value); err != nil {
+				return nil, fmt.Errorf("--%s: %w", flag, err)
+			}
+		}
+
+		line += " " + quoteWord("--"+flag+"="+strings.ReplaceAll(value, "%", "%%"))
+	}
+
+	return []string{ // %n is the name as it was typed; %h is in lower case
+		"ProxyCommand " + line + " --stdio -- '%r@%n'", "KnownHostsCommand " + line + " --known-hosts -- %n",
+		"StrictHostKeyChecking yes", "HostKeyAlgorithms ssh-ed25519", "ServerAliveInterval 20",
+	}, nil
+}
+
+func (s *session) printSSHConfig() error {
+	options, err := s.sshOptions()
+	if err == nil {
+		_, err = fmt.Fprintf(s.w, "\nHost *%s\n  %s\n", spec.SSHSuffix, strings.Join(options, "\n  "))
+	}
+
+	return err
+}
+
+// execSSH runs OpenSSH's client for a host, with arguments after the host's name. If ssh fails, the returned error
+// carries its exit status and is not printed again.
+func (s *session) execSSH(account string, params map[string]string, arguments []string) error {
+	if _, err := s.hostKey(params); err != nil { // fail here, because ssh would hide the API's error
+		return err
+	}
+
+	options, err := s.sshOptions()
+	if err != nil {
+		return err
+	}
+
+	var argv []string
+	for _, option := range options {
+		argv = append(argv, "-o", option)
+	}
+
+	if account != "" {
+		argv = append(argv, "-l", account)
+	}
+
+	cmd := exec.CommandContext(s.ctx, "ssh", append(append(argv, sshName(params)), arguments...)...)
+	cmd.Stdin = s.cmd.InOrStdin()
+	cmd.Stdout = s.w
+	cmd.Stderr = s.cmd.ErrOrStderr()
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that it restores the terminal
+	err = cmd.Run()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		// ExitCode is -1 if a signal killed ssh.
+		return &statusError{status: max(exit.ExitCode(), exitFailed), err: err, printed: true}
+	} else if errors.Is(err, exec.ErrNotFound) {
+		return errors.New("the program ssh is missing: install OpenSSH's client")
+	}
+
+	return err
+}

@@ -1,0 +1,87 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// offboardCommands returns the commands that end or suspend a person's access.
+func offboardCommands() []command {
+	setDisabled := func(disabled bool) func(*session, *client.Op) error {
+		return func(_ *session, op *client.Op) error {
+			op.Body = map[string]bool{"disabled": disabled}
+			return nil
+		}
+	}
+
+	return []command{
+		{
+			use:   "offboard NAME",
+			short: "Remove a person from an organization, with their keys, tokens and jobs",
+			long: `Remove a person from every group of an organization, end their sessions, and revoke everything that acts
+in their name. The report also lists what you should follow up: their unreleased edits, the secrets that they read or
+set, and the hosts on which they had root. You must be an administrator of the organization.`,
+			example: "  muster user offboard bob --transfer-to alice --dry-run\n  muster user offboard bob",
+			flags: func(f *pflag.FlagSet) {
+				f.String("transfer-to", "", "`USER` who takes over their jobs, webhooks and API keys; the keys get new secrets")
+			},
+			route: "members.offboard",
+			send:  offboard,
+		},
+		{
+			use:     "disable NAME",
+			short:   "Block an account, and stop its sessions, API keys, tokens and jobs",
+			route:   "users.update",
+			request: setDisabled(true),
+		},
+		{use: "enable NAME", short: "Unblock a disabled account", route: "users.update", request: setDisabled(false)},
+	}
+}
+
+// offboard calls the route, and prints the report with the new secrets of transferred keys.
+func offboard(s *session, op client.Op) error {
+	var report model.Offboarding
+	if err := s.cl.Call(s.ctx, op, &report); err != nil {
+		return err
+	}
+
+	if s.whole() {
+		return s.printOne(model.ToJSON(report), nil)
+	}
+
+	if err := printStructs(s, report.Items, offboardingColumns()); err != nil || len(report.Keys) == 0 {
+		return err
+	}
+
+	s.note("\nThese API keys have new secrets, which are shown only now:")
+	return printStructs(s, report.Keys,
+		columns("KEY", "name", "TOKEN", "token", "ACCESS KEY", "accessKey", "SECRET KEY", "secretKey"))
+}
+
+func offboardingColumns() []column {
+	return columns("KIND", "kind", "NAME", "name", "RESULT", "result")
+}
+
+// writeOffboarding formats the reports in the plan of a dry run.
+func writeOffboarding(b *strings.Builder, reports []model.Offboarding) {
+	for _, report := range reports {
+		if len(report.Items) == 0 {
+			continue
+		}
+
+		fmt.Fprintf(b, "\nWhat %s has in %s, and what would happen to it:\n", oneLine(report.Username),
+			oneLine(report.Organization))
+		table := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
+		for _, item := range report.Items {
+			_, _ = fmt.Fprintf(table, "  %s\t%s\t%s\n", item.Kind, oneLine(item.Name), oneLine(item.Result))
+		}
+
+		_ = table.Flush() // a Builder never fails
+	}
+}

@@ -1,0 +1,91 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func validateCommand() command {
+	return command{
+		use:    "validate [DIR]",
+		short:  "Check a site, without a server",
+		run:    validateSite,
+		access: offline,
+		long: `Check a site without a server and without its secrets: the YAML, keys and types, selectors,
+applications and their templates. Each mistake is printed with file and line, and the exit status is 2. What depends
+on hosts is checked by muster apply --dry-run.`,
+		example: "  muster validate site\n  muster validate --schema site > site/.schema/site.json",
+		flags: func(f *pflag.FlagSet) {
+			f.String("schema", "", "print a JSON Schema instead: site for muster.yaml, application, or a key like roles")
+		},
+	}
+}
+
+func validateSite(s *session) error {
+	if of := s.text("schema"); of != "" {
+		if len(s.args) > 0 {
+			return usagef("--schema does not check a directory: omit --schema or the directory")
+		}
+
+		schema, err := sitedir.Schema(of)
+		if err != nil {
+			return usageError(err)
+		}
+
+		_, err = s.w.Write(schema)
+		return err
+	}
+
+	tree, err := s.readSite(cmp.Or(append(s.args, ".")...), nil)
+	if err != nil {
+		return err
+	}
+
+	s.noteWarnings(tree.UnusedParts())
+	s.note("%s", oneLine(fmt.Sprintf("site %s is valid: %d objects", tree.Site, len(tree.Objects))))
+	return nil
+}
+
+// readSite reads a site, and prints each mistake on a line of its own. Without getenv it reads no secrets.
+func (s *session) readSite(dir string, getenv func(string) string) (*sitedir.Tree, error) {
+	tree, err := sitedir.ReadSite(dir, sitedir.SiteOptions{Getenv: getenv, CheckTemplates: checkTemplates})
+	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
+		for _, text := range all.Messages {
+			s.note("%s", oneLine(text))
+		}
+
+		return nil, usagef("the site has these %d mistakes; nothing was done", len(all.Messages))
+	}
+
+	if err != nil {
+		return nil, usageError(err)
+	}
+
+	return tree, nil
+}
+
+// checkTemplates parses the templates of an application.
+func checkTemplates(app *model.Application, contents map[string][]byte) error {
+	rows := state.NewStatic()
+	if err := plan.CheckApplication(rows, &model.ApplicationRow{Document: *app}); err != nil {
+		return err
+	}
+
+	for i := range app.Files {
+		if f := &app.Files[i]; f.Content == nil {
+			if err := plan.CheckTemplate(rows, "", f, contents[f.Name]); err != nil {
+				return model.Errorf(model.Invalid, "files[%d]: %v", i, err)
+			}
+		}
+	}
+
+	return nil
+}

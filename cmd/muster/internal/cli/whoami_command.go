@@ -1,0 +1,23 @@
+package cli
+
+import "github.com/muster-hq/muster/fsm/model"
+
+func whoamiCommand() command {
+	return command{
+		use:     "whoami",
+		short:   "Show your user, server and organization",
+		example: "  muster whoami",
+		run:     whoami,
+	}
+}
+
+func whoami(s *session) error {
+	account, err := s.cl.GetAccount(s.ctx)
+	if err != nil {
+		return err
+	}
+
+	org, _ := s.organization() // the user may have none, or several
+	doc := map[string]any{"user": account.Username, "server": serverOf(s.cl.URL()), "organization": org}
+	return s.printOne(model.ToJSON(doc), columns("USER", "user", "SERVER", "server", "ORGANIZATION", "organization"))
+}
