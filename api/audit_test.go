@@ -66,7 +66,7 @@ func longSequence(t *testing.T) {
 // writes reports whether a route writes when it succeeds.
 func writes(r spec.Route) bool {
 	switch r.Name {
-	case "host.preview", "account.identities.link": // these write nothing
+	case "host.preview", "applications.convert", "account.identities.link": // these write nothing
 		return false
 	case "host.applications.files.link.show", "host.platform.files.link.show",
 		"host.distribution.files.link.show", "links.show", "cluster.debug.bundle":

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"mime/multipart"
+	"slices"
 	"strings"
 	"testing"
 
@@ -106,7 +107,7 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 	seeded["member"] = "leaver"
 	s.user("leaver", "users", "acme")
 	for _, r := range spec.Routes() {
-		if !r.Built() || r.Name == "host.preview" || r.Name == "organizations.export" ||
+		if !r.Built() || slices.Contains([]string{"host.preview", "applications.convert", "organizations.export"}, r.Name) ||
 			(r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show") {
 			continue
 		}

@@ -17,7 +17,8 @@ func FuzzRoutes(f *testing.F) {
 		switch r.Name {
 		case "events.list", "organizations.events.list", "cluster.snapshot.save", "cluster.snapshot.restore":
 			continue // these are streams
-		case "host.preview", "account.sessions.create", "account.register", "organizations.export", "webhooks.run":
+		case "host.preview", "account.sessions.create", "account.register", "organizations.export", "webhooks.run",
+			"applications.convert":
 			continue // these have no dry run; templates have their own fuzz targets
 		}
 

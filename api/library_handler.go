@@ -145,24 +145,30 @@ func isOnlyInLibrary(r state.Reader, at scope, name string) bool {
 	return err != nil && slices.Contains(library.Names(), name)
 }
 
-// addIfMissing copies the named application from the library if the organization lacks it and the query has
+// addIfMissing copies each named application from the library if the organization lacks it and the query has
 // library=true.
-func addIfMissing(c *call, tx *state.Tx, at scope, name string) error {
-	if !c.flag("library", false) || !isOnlyInLibrary(tx, at, name) {
-		return nil
+func addIfMissing(c *call, tx *state.Tx, at scope, names ...string) error {
+	for _, name := range library.Names() {
+		if !c.flag("library", false) || !slices.Contains(names, name) || !isOnlyInLibrary(tx, at, name) {
+			continue
+		}
+
+		if !at.grants.At("", "").Has(model.PermEdit) {
+			return model.Errorf(model.Forbidden, "only the library has the application %q, and your groups do not allow "+
+				"adding it: ask for muster library add %[1]s", name)
+		}
+
+		app, err := library.Get(name)
+		if err != nil {
+			return err
+		}
+
+		if _, err := addFromLibrary(tx, at, app, name); err != nil {
+			return err
+		}
 	}
 
-	if !at.grants.At("", "").Has(model.PermEdit) {
-		return model.Errorf(model.Forbidden, "only the library has the application %q, and your groups do not allow "+
-			"adding it: ask for muster library add %[1]s", name)
-	}
-
-	app, err := library.Get(name)
-	if err == nil {
-		_, err = addFromLibrary(tx, at, app, name)
-	}
-
-	return err
+	return nil
 }
 
 // pullFromLibrary updates an organization's copy of a built-in library application to the library's version. The copy

@@ -93,3 +93,15 @@ func TestOnlyDesignersOfTheOrganizationAddFromTheLibrary(t *testing.T) {
 		t.Errorf("another organization reached the copy by its id: %v", err)
 	}
 }
+
+func TestRoleCopiesTheLibraryApplicationsThatItNames(t *testing.T) {
+	t.Parallel()
+	const role = `{"name": "cache", "q": "label.tier:cache", "applications": ["redis"]}`
+	newSite(t).seed().play([]exchange{
+		{"POST", inAcme + "/roles/", role, 400, "redis"},
+		{"POST", inAcme + "/roles/?library=true", role, 201, `"redis"`},
+		{"PUT", inAcme + "/roles/cache?library=true", `{"applications": ["redis", "base"]}`, 200, `"base"`},
+		{"GET", copies + "redis", "", 200, `"edited":false`},
+		{"GET", copies + "base", "", 200, `"edited":false`},
+	})
+}

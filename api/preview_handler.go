@@ -3,6 +3,8 @@ package api
 import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -10,13 +12,61 @@ import (
 )
 
 func previewEndpoints() map[string]endpoint {
-	return map[string]endpoint{"host.preview": {
-		need:    model.PermView,
-		body:    objectBody,
-		secrets: marksSecrets,
-		audit:   changesNothing,
-		run:     previewTemplate,
-	}}
+	return map[string]endpoint{
+		"host.preview": {
+			need:    model.PermView,
+			body:    objectBody,
+			secrets: marksSecrets,
+			audit:   changesNothing,
+			run:     previewTemplate,
+		},
+		"applications.convert": {
+			need:    model.PermView,
+			body:    largeBody,
+			secrets: noSecrets, // the response has only what the caller has sent
+			audit:   changesNothing,
+			run:     convertApplication,
+		},
+	}
+}
+
+// convertApplication converts between an application's YAML and its document, for the web interface.
+func convertApplication(c *call, view *state.View, _ scope) (any, error) {
+	c.endpoint.read = withBody(func(_ *call, r state.Reader, at scope, request spec.ApplicationYAML) (any, error) {
+		// Large input takes a while, so it counts toward the organization's share of expensive work.
+		state.Admit(r, at.org.ID)
+		if request.Document == nil {
+			return expandYAML(request)
+		}
+
+		return printYAML(request)
+	})
+
+	return readWithBody(c, view)
+}
+
+func printYAML(request spec.ApplicationYAML) (any, error) {
+	if request.YAML != "" || request.Name != "" {
+		return nil, model.Errorf(model.Invalid, "specify either yaml and name, or document")
+	}
+
+	doc, err := ordered.DecodeObject(model.ToJSON(request.Document))
+	if err != nil {
+		return nil, err
+	}
+
+	text, err := appyaml.Print(doc)
+	return spec.ApplicationYAML{YAML: string(text)}, err
+}
+
+func expandYAML(request spec.ApplicationYAML) (any, error) {
+	app, err := appyaml.Read("", []byte(request.YAML), appyaml.Options{Name: request.Name})
+	if err != nil {
+		return nil, err
+	}
+
+	doc, err := model.Decode[model.Application](model.ToJSON(app.Document))
+	return spec.ApplicationYAML{Document: &doc, Lines: app.Lines()}, err
 }
 
 // previewTemplate renders a template for a host and stores nothing. Secrets that the caller may not see are replaced by
@@ -41,6 +91,11 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 		return raw(b), err
 	})
 
+	return readWithBody(c, view)
+}
+
+// readWithBody responds with c.endpoint.read, for a route that has a body but otherwise works like a read.
+func readWithBody(c *call, view *state.View) (any, error) {
 	if err := authorizeInView(c, view); err != nil {
 		return nil, err
 	}

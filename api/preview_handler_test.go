@@ -159,3 +159,18 @@ func TestPreviewStopsWhenItsClientDisconnects(t *testing.T) {
 		t.Errorf("the work went on until %d %s", w.Code, w.Body)
 	}
 }
+
+func TestApplicationYAMLIsConvertedInBothDirections(t *testing.T) {
+	t.Parallel()
+	const convert = inAcme + "/_yaml"
+	const text = `{"name": "a", "yaml": "description: d\nservices: [cron]"}`
+	const document = `{"format": 2, "services": [{"name": "cron", "enabled": true}]}`
+	newSite(t).seed().play([]exchange{
+		{"POST", convert, text, 200, `"services":[{"enabled":true,"name":"cron"}]`},
+		{"POST", convert, text, 200, `"services.0":2`},
+		{"POST", convert, `{"document": ` + document + `}`, 200, `{"yaml":"services: [cron]\n"}`},
+		{"POST", convert, `{"yaml": "x", "document": {}}`, 400, "either"},
+		{"POST", convert, `{"yaml": "users: []\ncrons: []"}`, 400, "line 2: crons: unknown key"},
+		{"POST", convert, `{"yaml": "files: [{path: /a, source: go.mod}]"}`, 400, "not read from a directory"},
+	})
+}

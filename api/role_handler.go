@@ -21,9 +21,22 @@ func roleEndpoints() map[string]endpoint {
 			return document.Role(r, row, c.showOptions(at.permissions))
 		},
 		create: func(c *call, tx *state.Tx, at scope, doc model.Role) (*model.RoleRow, error) {
+			if err := addIfMissing(c, tx, at, doc.Applications...); err != nil {
+				return nil, err
+			}
+
 			return orchestrate.CreateRole(tx, at.org.ID, doc)
 		},
 		update: func(c *call, tx *state.Tx, at scope, id string) (*model.RoleRow, error) {
+			patch, err := model.Decode[model.Role](c.body)
+			if err != nil {
+				return nil, err
+			}
+
+			if err := addIfMissing(c, tx, at, patch.Applications...); err != nil {
+				return nil, err
+			}
+
 			return orchestrate.UpdateRole(tx, at.org.ID, id, c.body)
 		},
 		remove: orchestrate.DeleteRole,

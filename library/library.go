@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -64,12 +64,12 @@ func (a Application) ID() string {
 // Document returns a copy for an organization: the document with its contents and with CopyOf. The caller may change
 // it.
 func (a Application) Document() (model.Application, error) {
-	v, err := ordered.DecodeYAML([]byte(a.Source))
+	app, err := appyaml.Read(a.Name+".yaml", []byte(a.Source), appyaml.Options{Name: a.Name})
 	if err != nil {
 		return model.Application{}, fmt.Errorf("application %s of the library: %w", a.Name, err)
 	}
 
-	doc, err := model.Decode[model.Application](model.ToJSON(v))
+	doc, err := model.Decode[model.Application](model.ToJSON(app.Document))
 	doc.CopyOf = a.Name + "@" + digest(&doc)
 	return doc, err
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -107,25 +108,52 @@ func TestEveryApplicationExpandsWithItsDefaultsAndItsExample(t *testing.T) {
 	}
 }
 
-// The settings of a host are shared by its applications, so a key must mean one thing.
-func TestEveryApplicationIsDescribedAndHasItsOwnKeys(t *testing.T) {
-	owners := map[string]string{}
+// A host's applications share its settings, so each key must say which application it belongs to.
+func TestEveryApplicationIsDescribedAndPrefixesItsKeys(t *testing.T) {
 	for _, name := range library.Names() {
 		_, doc := get(t, name)
 		if doc.Name != name || doc.Format != model.Format2 || doc.Description == "" || len(doc.Compatibility) == 0 {
-			t.Errorf("%s needs that name, format 2, a description and the tested systems", name)
+			t.Errorf("%s needs a description and the tested systems, and must not set a name or a format", name)
 		}
 
+		prefix := strings.ReplaceAll(name, "-", "_") + "_"
 		for _, p := range doc.Parameters {
 			if p.Description == "" || len(p.Schema) == 0 {
 				t.Errorf("%s: parameter %s needs a description and a schema", name, p.Key)
 			}
 
-			if other, ok := owners[p.Key]; ok {
-				t.Errorf("%s and %s both have the parameter %s: begin it with the name of the application", other, name, p.Key)
+			if !strings.HasPrefix(p.Key, prefix) {
+				t.Errorf("%s: the key %s must start with %s", name, p.Key, prefix)
 			}
+		}
+	}
+}
 
-			owners[p.Key] = name
+func TestCopyIsNotEditedAfterItIsPrintedAndReadAgain(t *testing.T) {
+	for _, name := range library.Names() {
+		_, doc := get(t, name)
+		stored, err := ordered.DecodeObject(model.ToJSON(doc))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		text, err := appyaml.Print(stored)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		read, err := appyaml.Read(name, text, appyaml.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		again, err := model.Decode[model.Application](model.ToJSON(read.Document))
+		if err != nil || library.IsEdited(&again) {
+			t.Errorf("%s has changed: %v\n%s", name, err, library.Diff(again, doc))
+		}
+
+		if strings.Contains(string(text), "\nhandlers:") {
+			t.Errorf("%s is printed without notify:\n%s", name, text)
 		}
 	}
 }

@@ -18,12 +18,12 @@ func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
 		{"base", "base_admins", `[{"name": "a ALL=(ALL) NOPASSWD: ALL #"}]`},
 		{"base", "base_removed_users", `["root"]`},
 		{"base", "base_time_servers", `["a\nallow all"]`},
-		{"ssh-hardening", "ssh_allow_users", `["a\nPermitRootLogin yes"]`},
-		{"ssh-hardening", "ssh_allow_users", `["********\nPermitRootLogin yes"]`},
-		{"ssh-hardening", "ssh_options", `{"Match": "User a"}`},
-		{"ssh-hardening", "ssh_matches", `[{"criteria": "all", "options": {"Banner": "none\nPermitRootLogin yes"}}]`},
-		{"automatic-updates", "updates_excluded", `["a\";};DPkg::Pre-Invoke{\"id"]`},
-		{"automatic-updates", "updates_calendar", `"daily\nUnit=reboot.target"`},
+		{"ssh-hardening", "ssh_hardening_allow_users", `["a\nPermitRootLogin yes"]`},
+		{"ssh-hardening", "ssh_hardening_allow_users", `["********\nPermitRootLogin yes"]`},
+		{"ssh-hardening", "ssh_hardening_options", `{"Match": "User a"}`},
+		{"ssh-hardening", "ssh_hardening_matches", `[{"criteria": "all", "options": {"Banner": "none\nPermitRootLogin yes"}}]`},
+		{"automatic-updates", "automatic_updates_excluded", `["a\";};DPkg::Pre-Invoke{\"id"]`},
+		{"automatic-updates", "automatic_updates_calendar", `"daily\nUnit=reboot.target"`},
 		{"firewall", "firewall_ssh_sources", `[]`},
 		{"firewall", "firewall_blocked_sources", `["0.0.0.0/0"]`},
 		{"firewall", "firewall_rules", `[{"port": 80}]`},
@@ -79,10 +79,10 @@ func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
 		}
 	}
 
-	none := set(model.Setting{Key: "backends", Hosts: "label.role:web"})
+	none := set(model.Setting{Key: "haproxy_backends", Hosts: "label.role:web"})
 	w.Do(none)
 	expect("before the first backend", "", w.Install(host, "haproxy"))
-	expect("with a backend", "", set(rulestest.PlainSetting("backends", `[{"name": "web1", "address": "192.0.2.1"}]`)))
+	expect("with a backend", "", set(rulestest.PlainSetting("haproxy_backends", `[{"name": "web1", "address": "192.0.2.1"}]`)))
 	w.Finish(host)
 	expect("without the last backend", "is empty", none)
 }

@@ -1,8 +1,6 @@
 package standalone
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,8 +13,8 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/filetree"
-	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
@@ -48,9 +46,14 @@ func load(path string, stdin io.Reader) (*description, error) {
 		return nil, err
 	}
 
-	doc, err := parseApplication(text)
+	input, err := appyaml.ReadFile(file, text, "")
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
+		return nil, err
+	}
+
+	doc, err := parseApplication(model.ToJSON(input.Document))
+	if err != nil {
+		return nil, input.Locate(err)
 	}
 
 	hostname, err := os.Hostname()
@@ -70,7 +73,7 @@ func load(path string, stdin io.Reader) (*description, error) {
 	d.rows.Add(org, env, host, d.app, d.context)
 	if doc.IsTemplate() { // the planner finds the mistakes of other documents
 		if err := plan.CheckApplication(d.rows, d.app); err != nil {
-			return nil, fmt.Errorf("%s: %w", file, err)
+			return nil, input.Locate(err)
 		}
 	}
 
@@ -109,49 +112,29 @@ func readInput(file string, stdin io.Reader) ([]byte, error) {
 	return os.ReadFile(file)
 }
 
-// toJSON converts an object in JSON or YAML to JSON.
-func toJSON(text []byte) ([]byte, error) {
-	if json.Valid(text) && bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
-		return text, nil
-	}
-
-	v, err := ordered.DecodeText(text)
-	if err != nil {
-		return nil, err
-	}
-
-	if _, ok := v.(*ordered.Object); !ok {
-		return nil, errors.New("it is neither JSON nor YAML of one object: begin with a field")
-	}
-
-	return json.Marshal(v)
-}
-
-// parseApplication decodes and validates an application in JSON or YAML. It rejects fields that would be ignored, and
+// parseApplication decodes and validates an application's JSON document. It rejects fields that would be ignored, and
 // passwords that an export has masked, because the mask would otherwise be applied as the password.
 func parseApplication(text []byte) (doc model.Application, err error) {
-	if text, err = toJSON(text); err != nil {
-		return doc, err
-	}
-
 	if doc, err = model.Decode[model.Application](text); err != nil {
 		return doc, err
 	}
 
 	if unused := model.UnusedParts(reflect.TypeOf(doc), text); unused != nil {
-		return doc, errors.New(strings.Join(unused, "; "))
+		return doc, &model.Error{Code: model.Invalid, Messages: unused}
 	}
 
 	for _, u := range doc.Users {
 		if u.Password == archive.Mask {
-			return doc, fmt.Errorf("the export has masked the password of user %q: write its hash there, or remove the field",
+			return doc, model.Errorf(model.Invalid,
+				"the export has masked the password of user %q: write its hash there, or remove the field",
 				u.Name)
 		}
 	}
 
 	for _, r := range doc.Repositories {
 		if strings.Contains(r.Location, archive.Mask) {
-			return doc, fmt.Errorf("the export has masked the password of repository %q: write it there", r.Name)
+			return doc, model.Errorf(model.Invalid,
+				"the export has masked the password of repository %q: write it there", r.Name)
 		}
 	}
 

@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 )
 
 func TestFolderMustHaveOneApplication(t *testing.T) {
@@ -33,7 +36,12 @@ func FuzzParseApplication(f *testing.F) {
 	f.Add([]byte(`{"name":"a","files":[{"name":"f","path":"/f"}]}`))
 	f.Add([]byte("name: a\nfiles: [{name: ../f, path: /f}]"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		doc, err := parseApplication(text)
+		input, err := appyaml.ReadFile("-", text, "")
+		if err != nil {
+			return
+		}
+
+		doc, err := parseApplication(model.ToJSON(input.Document))
 		if err != nil {
 			return
 		}

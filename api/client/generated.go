@@ -1088,7 +1088,7 @@ func (c *Client) ListApplicationContexts(ctx context.Context, org string, env st
 //	POST /organizations/{org}/environments/{env}/hosts/{host}/applications
 //
 // Options:
-//   - [WithLibrary]: If only the library has the application to install, add it to the organization.
+//   - [WithLibrary]: Copy an application that only the library has into the organization.
 func (c *Client) InstallApplication(ctx context.Context, org string, env string, host string, body model.ApplicationContext, opts ...Option) (model.ApplicationContext, error) {
 	return result[model.ApplicationContext](ctx, c.request("host.applications.create", "", opts, org, env, host).json(body))
 }
@@ -3467,6 +3467,13 @@ func (c *Client) PreviewTemplate(ctx context.Context, org string, env string, ho
 	return result[[]byte](ctx, c.request("host.preview", "", opts, org, env, host).json(body))
 }
 
+// ConvertApplication expands an application's YAML into its document, or prints a document as YAML with short forms. It reads and changes nothing.
+//
+//	POST /organizations/{org}/_yaml
+func (c *Client) ConvertApplication(ctx context.Context, org string, body spec.ApplicationYAML, opts ...Option) (spec.ApplicationYAML, error) {
+	return result[spec.ApplicationYAML](ctx, c.request("applications.convert", "", opts, org).json(body))
+}
+
 // ExplainOrganizationSettings returns an explanation for each key that applies to the organization.
 //
 //	GET /organizations/{org}/explanations
@@ -4362,6 +4369,9 @@ func (c *Client) ListRoles(ctx context.Context, org string, opts ...Option) ([]m
 // CreateRole creates the role in the body.
 //
 //	POST /organizations/{org}/roles
+//
+// Options:
+//   - [WithLibrary]: Copy an application that only the library has into the organization.
 func (c *Client) CreateRole(ctx context.Context, org string, body model.Role, opts ...Option) (model.Role, error) {
 	return result[model.Role](ctx, c.request("roles.create", "", opts, org).json(body))
 }
@@ -4385,6 +4395,7 @@ func (c *Client) GetRole(ctx context.Context, org string, role string, opts ...O
 //
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
+//   - [WithLibrary]: Copy an application that only the library has into the organization.
 func (c *Client) UpdateRole(ctx context.Context, org string, role string, body model.Role, opts ...Option) (model.Role, error) {
 	return result[model.Role](ctx, c.request("roles.update", "", opts, org, role).json(body))
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/collection"
 )
@@ -128,4 +129,20 @@ func typeInWords(schema *ordered.Object) string {
 	}
 
 	return "any"
+}
+
+// YAML returns the part of an application that has the example, with short forms.
+func (c Collection) YAML() ([]byte, error) {
+	// Try without a name first, because most types don't need one.
+	unnamed := strings.Replace(string(c.Application()), `"name": "example", `, "", 1)
+	app, err := appyaml.Read("", []byte(unnamed), appyaml.Options{})
+	if err != nil {
+		app, err = appyaml.Read("", c.Application(), appyaml.Options{})
+	}
+
+	if err != nil {
+		return nil, fmt.Errorf("the example of %s: %w", c.Name, err)
+	}
+
+	return appyaml.Print(app.Document)
 }

@@ -227,7 +227,7 @@ func TestCollectionsAreInSync(t *testing.T) {
 	page.WriteString("# Collections: attributes\n\nThis page is generated from the Go types (`go generate ./api/spec`). " +
 		"[Collections](collections/README.md) explains how to use them.\n" +
 		"`muster app schema NAME --json-schema` prints a JSON schema. " +
-		"Attributes marked *id* identify a resource, and can be templates only in format 2.\n")
+		"Attributes marked *id* identify a resource, and cannot be templates in ComodIT's format.\n")
 	escape := strings.NewReplacer("|", `\|`).Replace
 	for _, c := range generateCollections(t) {
 		lines = append(lines, string(model.ToJSON(c)))
@@ -236,7 +236,12 @@ func TestCollectionsAreInSync(t *testing.T) {
 			fmt.Fprintf(&page, "The default place is `%s`.\n", c.Place)
 		}
 
-		fmt.Fprintf(&page, "\n```json\n%s\n```\n\n| attribute | type | meaning |\n|---|---|---|\n", c.Application())
+		example, err := c.YAML()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		fmt.Fprintf(&page, "\n```yaml\n%s```\n\n| attribute | type | meaning |\n|---|---|---|\n", example)
 		rows, err := c.Attributes()
 		if err != nil {
 			t.Fatal(err)

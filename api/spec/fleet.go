@@ -80,7 +80,7 @@ func fleet() []Section {
 				Doc:      "returns the objects of an organization that match a search, best match first.",
 			},
 		}},
-		{Own, "Roles", typeRows("role", objects{})},
+		{Own, "Roles", typeRows("role", objects{create: []Param{libraryParam()}, update: []Param{libraryParam()}})},
 	}
 }
 

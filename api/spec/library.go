@@ -35,7 +35,7 @@ type Pull struct {
 }
 
 func libraryParam() Param {
-	return param[bool]("library", "If only the library has the application to install, add it to the organization.")
+	return param[bool]("library", "Copy an application that only the library has into the organization.")
 }
 
 // extendedStore returns the routes for ComodIT's application store, which Muster serves from its built-in library.

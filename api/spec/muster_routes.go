@@ -397,6 +397,18 @@ func own() []Section {
 				Doc: "renders a template, or expands an application, for a host, and changes nothing. " +
 					"Secrets are masked unless the caller may see them.",
 			},
+			{
+				Name:          "applications.convert",
+				Method:        POST,
+				Path:          "{O}/_yaml",
+				Status:        200,
+				NoTransaction: true,
+				Body:          jsonOf[ApplicationYAML](),
+				Response:      jsonOf[ApplicationYAML](),
+				Func:          "ConvertApplication",
+				Doc: "expands an application's YAML into its document, or prints a document as YAML with short forms. " +
+					"It reads and changes nothing.",
+			},
 		}},
 		{Own, "Settings", []Row{
 			{

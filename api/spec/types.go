@@ -209,6 +209,16 @@ type Preview struct {
 	Document *model.Application `json:"document,omitempty"` // expand this document in place of the stored application
 }
 
+// ApplicationYAML is an application both as YAML and as a document. A request has one of them, and the response has the
+// other.
+type ApplicationYAML struct {
+	Name     string             `json:"name,omitempty"`     // the application's name, unless the YAML has one
+	YAML     string             `json:"yaml,omitempty"`     // the application as people write it, with short forms
+	Document *model.Application `json:"document,omitempty"` // the application as the other routes accept it
+	// Lines is the line in the YAML for each path in the document, such as `files.0.mode`
+	Lines map[string]int `json:"lines,omitempty" readonly:"true"`
+}
+
 // ConsoleOutput is output of a machine's serial console.
 type ConsoleOutput struct {
 	Text   string `json:"text"`   // without escape sequences and known secrets

@@ -19,6 +19,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/pages"
 )
@@ -100,17 +101,19 @@ func validateDocument(dir, text string) error {
 		return err
 	}
 
-	document := map[string]any{}
-	if err := yaml.Unmarshal([]byte(text), &document); err != nil {
+	input, err := appyaml.ReadFile("-", []byte(text), "")
+	if err != nil {
 		return err
 	}
 
-	if document["name"] == nil {
-		document["name"] = "example"
-		document["format"] = model.Format2
-	} else if err := os.WriteFile(filepath.Join(dir, "applications", fmt.Sprint(document["name"], ".yaml")),
-		[]byte(text), 0o600); err != nil {
-		return err
+	document := input.Document
+	if name, ok := document.Get("name").(string); ok {
+		if err := os.WriteFile(filepath.Join(dir, "applications", name+".yaml"), []byte(text), 0o600); err != nil {
+			return err
+		}
+	} else {
+		document.SetValueForKey("name", "example")
+		document.SetValueForKey("format", model.Format2)
 	}
 
 	var app model.Application

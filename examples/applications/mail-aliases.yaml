@@ -1,5 +1,3 @@
-format: 2
-name: mail-aliases
 description: Forwards the mail of root; needs examples/plugins/alias on the machine
 parameters:
   - {key: operator, value: ops@example.org, schema: {type: string}}

@@ -7,25 +7,24 @@
 #   muster rollout orchestration run upgrade --org acme
 site: rolling-upgrade
 organization: acme
-library: [nginx, haproxy]
 
 environments:
   Prod: {}
 
 applications:
-  curl: {format: 2, packages: [{name: curl}]}
+  curl: {packages: [curl]}
 
 roles:
   web:
     hosts: label.role:web
     applications: [nginx, curl]
     settings:
-      sites: [{name: shop, port: 8080}]
+      nginx_sites: [{name: shop, port: 8080}]
   balancer:
     hosts: label.role:lb
     applications: [haproxy, lbctl]
     settings:
-      backends: !hosts "role:web env:Prod"
+      haproxy_backends: !hosts "role:web env:Prod"
 
 orchestrations:
   upgrade:

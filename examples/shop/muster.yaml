@@ -6,7 +6,6 @@
 #   muster token create --org acme --env Prod --label role=web                 # and this one on the other web servers
 site: shop
 organization: acme
-library: [base, nginx, haproxy]
 
 settings:
   base_admins:
@@ -25,13 +24,13 @@ roles:
     hosts: label.role:web
     applications: [nginx]
     settings:
-      sites: [{name: shop, domains: [shop.example.org], port: 8080}]
+      nginx_sites: [{name: shop, domains: [shop.example.org], port: 8080}]
   balancer:
     hosts: label.role:lb
     applications: [haproxy]
     settings:
-      backends: !hosts "role:web env:Prod"
+      haproxy_backends: !hosts "role:web env:Prod"
 
 # Only hosts that need something of their own. A machine needs a token with --host to become such a host.
 hosts:
-  Prod/web1: {settings: {workers: 8}}
+  Prod/web1: {settings: {nginx_workers: 8}}

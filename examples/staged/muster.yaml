@@ -12,7 +12,6 @@
 # .github/workflows/site.yml does the same from a repository that has this directory as its root.
 site: staged
 organization: acme
-library: [postgresql, nginx, haproxy]
 
 settings:
   release: "1.0"
@@ -23,14 +22,14 @@ environments:
     settings:
       postgresql_password: !setting {generate: 32}
       databases: !hosts "role:db env:Staging"
-      backends: !hosts "role:web env:Staging"
+      haproxy_backends: !hosts "role:web env:Staging"
   Prod:
     promoteFrom: Staging
     waves: {batch: 1}
     settings:
       postgresql_password: !setting {generate: 32}
       databases: !hosts "role:db env:Prod"
-      backends: !hosts "role:web env:Prod"
+      haproxy_backends: !hosts "role:web env:Prod"
 
 roles:
   db:
@@ -46,7 +45,7 @@ roles:
     after: [db]
     applications: [nginx, shop]
     settings:
-      sites: [{name: shop, port: 8080, root: /srv/shop}]
+      nginx_sites: [{name: shop, port: 8080, root: /srv/shop}]
   balancer:
     hosts: label.role:lb
     applications: [haproxy]

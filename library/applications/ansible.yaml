@@ -28,8 +28,6 @@
 # * Modules that need Ansible's controller fail: use Muster's `files` for `template` and `copy`, and `packages` for `package`.
 # * Uninstalling, or taking a task off the list, leaves what the module did. To remove it, give the module `state: absent`.
 # * Who may set `ansible_tasks` can do anything on the machine.
-format: 2
-name: ansible
 description: Makes any installed module of Ansible a resource that is watched for drift
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -57,12 +55,12 @@ parameters:
     value: 600
     schema: {type: integer, minimum: 5}
 packages:
-  - {name: ansible-core}
+  - ansible-core
   - {name: "${item}", each: "${ansible_packages}"}
 files:
   - name: plugin
     path: /etc/muster-agent/collections/ansible
-    mode: "755"
+    mode: 755
     content: |
       #!/usr/bin/python3 -I
       # Managed by Muster. It runs modules as programs, and imports nothing of Ansible.

@@ -1,72 +1,70 @@
 # ```yaml
 # settings:
-#   updates_calendar: "Tue..Thu 03:00"
-#   updates_excluded: ["postgresql-"]
-#   updates_reboot: true
-#   updates_reboot_time: "04:30"
+#   automatic_updates_calendar: "Tue..Thu 03:00"
+#   automatic_updates_excluded: ["postgresql-"]
+#   automatic_updates_reboot: true
+#   automatic_updates_reboot_time: "04:30"
 # ```
 #
 # Without settings, Debian's security updates are installed every morning, and the machine never reboots by itself. Updated services
 # restart. `unattended-upgrade --dry-run -v` on the machine shows what would happen, and `/var/log/unattended-upgrades` what did.
 # The test does not reboot and sends no mail: it shows only that apt has these options.
-format: 2
-name: automatic-updates
 description: Installs security updates every day, with unattended-upgrades
 compatibility: [{type: debian, version: "12"}]
 parameters:
-  - key: updates_scope
+  - key: automatic_updates_scope
     description: "`security` updates, also the `stable` updates of this release, or those of `all` sources"
     value: security
     schema: {enum: [security, stable, all]}
-  - key: updates_origins
+  - key: automatic_updates_origins
     description: further sources, as patterns such as `origin=Docker` or `site=packages.example.org`; `apt-cache policy` shows the values
     value: []
     schema: {type: array, items: {type: string, pattern: '^[a-z]+=[^"\x00-\x1f]+$'}}
-  - key: updates_excluded
+  - key: automatic_updates_excluded
     description: packages that are not updated, as regular expressions for the beginning of their names
     value: []
     schema: {type: array, items: {type: string, pattern: '^[^"\x00-\x20]+$'}}
-  - key: updates_calendar
+  - key: automatic_updates_calendar
     description: when to update, as in systemd.time(7)
     value: "06:00"
     schema: {type: string, pattern: '^[\w*][\w *:,./~+-]*$'}
-  - key: updates_random_delay
+  - key: automatic_updates_random_delay
     description: most minutes that a machine waits, so that not all update at once
     value: 60
     schema: {type: integer, minimum: 0}
-  - key: updates_reboot
+  - key: automatic_updates_reboot
     description: reboot if an update needs it
     value: false
     schema: {type: boolean}
-  - key: updates_reboot_time
+  - key: automatic_updates_reboot_time
     description: time of that reboot, or `now`
     value: "02:00"
     schema: {type: string, pattern: '^(now|([01]\d|2[0-3]):[0-5]\d)$'}
-  - key: updates_reboot_with_users
+  - key: automatic_updates_reboot_with_users
     description: also reboot while users are logged in
     value: false
     schema: {type: boolean}
-  - key: updates_mail
+  - key: automatic_updates_mail
     description: address for reports, which need a mail server on the machine; empty for none
     value: ""
     schema: {type: string, pattern: '^(\w[\w.+@,-]*)?$'}
-  - key: updates_mail_report
+  - key: automatic_updates_mail_report
     description: when to send one
     value: only-on-error
     schema: {enum: [always, on-change, only-on-error]}
-  - key: updates_remove_unused
+  - key: automatic_updates_remove_unused
     description: remove all packages that nothing needs, as `apt autoremove` does
     value: false
     schema: {type: boolean}
-  - key: updates_remove_old_kernels
+  - key: automatic_updates_remove_old_kernels
     description: remove kernels that are no longer needed
     value: true
     schema: {type: boolean}
-  - key: updates_clean_days
+  - key: automatic_updates_clean_days
     description: days between removals of obsolete downloads; 0 for never
     value: 7
     schema: {type: integer, minimum: 0}
-packages: [{name: unattended-upgrades}]
+packages: [unattended-upgrades]
 files:
   - name: options
     path: /etc/apt/apt.conf.d/52muster-updates
@@ -77,35 +75,35 @@ files:
       // The timers decide when.
       APT::Periodic::Update-Package-Lists "always";
       APT::Periodic::Unattended-Upgrade "always";
-      APT::Periodic::AutocleanInterval "${updates_clean_days}";
+      APT::Periodic::AutocleanInterval "${automatic_updates_clean_days}";
       #clear Unattended-Upgrade::Allowed-Origins;
       #clear Unattended-Upgrade::Origins-Pattern;
       Unattended-Upgrade::Origins-Pattern {
       <#noparse>
         "origin=Debian,codename=${distro_codename}-security,label=Debian-Security";
       </#noparse>
-      <#if updates_scope != 'security'>
+      <#if automatic_updates_scope != 'security'>
       <#noparse>
         "origin=Debian,codename=${distro_codename},label=Debian";
         "origin=Debian,codename=${distro_codename}-updates";
       </#noparse>
       </#if>
-      <#list updates_origins + (updates_scope == 'all')?then(['origin=*'], []) as pattern>
+      <#list automatic_updates_origins + (automatic_updates_scope == 'all')?then(['origin=*'], []) as pattern>
         "${pattern}";
       </#list>
       };
       Unattended-Upgrade::Package-Blacklist {
-      <#list updates_excluded as pattern>
+      <#list automatic_updates_excluded as pattern>
         "${pattern}";
       </#list>
       };
-      Unattended-Upgrade::Automatic-Reboot "${updates_reboot?c}";
-      Unattended-Upgrade::Automatic-Reboot-Time "${updates_reboot_time}";
-      Unattended-Upgrade::Automatic-Reboot-WithUsers "${updates_reboot_with_users?c}";
-      Unattended-Upgrade::Mail "${updates_mail}";
-      Unattended-Upgrade::MailReport "${updates_mail_report}";
-      Unattended-Upgrade::Remove-Unused-Dependencies "${updates_remove_unused?c}";
-      Unattended-Upgrade::Remove-Unused-Kernel-Packages "${updates_remove_old_kernels?c}";
+      Unattended-Upgrade::Automatic-Reboot "${automatic_updates_reboot?c}";
+      Unattended-Upgrade::Automatic-Reboot-Time "${automatic_updates_reboot_time}";
+      Unattended-Upgrade::Automatic-Reboot-WithUsers "${automatic_updates_reboot_with_users?c}";
+      Unattended-Upgrade::Mail "${automatic_updates_mail}";
+      Unattended-Upgrade::MailReport "${automatic_updates_mail_report}";
+      Unattended-Upgrade::Remove-Unused-Dependencies "${automatic_updates_remove_unused?c}";
+      Unattended-Upgrade::Remove-Unused-Kernel-Packages "${automatic_updates_remove_old_kernels?c}";
   - name: schedule
     path: /etc/systemd/system/apt-daily-upgrade.timer.d/muster.conf
     validate: [sh, -c, 'exec systemd-analyze calendar "$(sed -n "s/^OnCalendar=//p" "$1" | tail -n 1)"', sh, "%s"]
@@ -113,8 +111,6 @@ files:
       # Managed by Muster.
       [Timer]
       OnCalendar=
-      OnCalendar=${updates_calendar}
-      RandomizedDelaySec=${updates_random_delay}m
-services:
-  - {name: apt-daily.timer, enabled: true}
-  - {name: apt-daily-upgrade.timer, enabled: true}
+      OnCalendar=${automatic_updates_calendar}
+      RandomizedDelaySec=${automatic_updates_random_delay}m
+services: [apt-daily.timer, apt-daily-upgrade.timer]

@@ -15,8 +15,6 @@
 # * **Uninstalling takes these keys and sudo rules away**, and brings removed users back. Keep another way in.
 # * chrony replaces systemd-timesyncd. With another time service, set `base_time_sync` to false.
 # * The test's guest may not set the clock, so the test shows only that chrony runs and asks the stated servers.
-format: 2
-name: base
 description: Administrators with SSH keys and sudo, removed accounts, time zone, time synchronization and packages
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -136,28 +134,28 @@ files:
       makestep 1 3
       rtcsync
 services:
-  - {name: chrony, when: "${base_time_sync}", enabled: true}
-resources:
-  - collection: sshkeys
-    name: keys
+  - {name: chrony, when: "${base_time_sync}"}
+sshkeys:
+  - name: keys
     each: "${base_admins}"
     when: "${item.keys?has_content}"
-    attributes: {user: "${item.name}", keys: "${item.keys}", exclusive: "${base_exclusive_keys}"}
-  - collection: sudoers
-    name: base-admin
+    user: "${item.name}"
+    keys: "${item.keys}"
+    exclusive: "${base_exclusive_keys}"
+sudoers:
+  - name: base-admin
     each: "${base_admins}"
     when: "${(item.sudo!'nopasswd') != 'none'}"
-    attributes:
-      content: "${item.name} ALL=(ALL:ALL) ${(item.sudo!'nopasswd')?switch('nopasswd', 'NOPASSWD', 'PASSWD')}: ALL"
-  - collection: sudoers
-    name: base-rule
+    content: "${item.name} ALL=(ALL:ALL) ${(item.sudo!'nopasswd')?switch('nopasswd', 'NOPASSWD', 'PASSWD')}: ALL"
+  - name: base-rule
     each: "${base_sudo_rules}"
-    attributes: {content: "${item.value}"}
-  - collection: timezone
-    name: zone
+    content: "${item.value}"
+timezone:
+  - name: zone
     when: "${base_timezone != ''}"
-    attributes: {zone: "${base_timezone}"}
-  - collection: sysctl
-    name: kernel
+    zone: "${base_timezone}"
+sysctl:
+  - name: kernel
     each: "${base_sysctl}"
-    attributes: {key: "${item.key}", value: "${item.value}"}
+    key: "${item.key}"
+    value: "${item.value}"

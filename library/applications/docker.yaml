@@ -14,8 +14,6 @@
 #   the daemon, and is [undone](../../explanation/risky-changes.md) if it does not start or the agent is cut off.
 # * Uninstalling keeps images, containers and volumes. Stop the containers first, or they run on.
 # * The test's guest has no control groups to give away, so the test creates images, networks and containers, but starts no container.
-format: 2
-name: docker
 description: The Docker engine, with rotated logs and containers that survive its restarts
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -87,9 +85,9 @@ parameters:
     value: ""
     schema: {type: string}
 packages:
-  - {name: ca-certificates}
-  - {name: apparmor} # without it, no container starts on a kernel with AppArmor
-  - {name: docker.io}
+  - ca-certificates
+  - apparmor # without it, no container starts on a kernel with AppArmor
+  - docker.io
   - {name: docker-compose, when: "${docker_compose}"}
 files:
   - name: daemon
@@ -131,7 +129,7 @@ files:
       EnvironmentFile=-/etc/docker/proxy.env
   - name: proxy
     path: /etc/docker/proxy.env
-    mode: "600"
+    mode: 600
     place: before-packages
     content: |
       # Managed by Muster.
@@ -140,20 +138,17 @@ files:
       HTTPS_PROXY="${docker_proxy?j_string}"
       NO_PROXY="${docker_no_proxy?join(',')}"
       </#if>
-services: [{name: docker, enabled: true}]
-resources:
-  - collection: commands
-    name: docker-users
+services: [docker]
+commands:
+  - name: docker-users
     when: "${docker_users??}"
-    attributes:
-      environment: {MEMBERS: "${docker_users?join(',')}"}
-      check: |
-        found=$(getent group docker | cut -d: -f4)
-        [ "$(echo "$found" | tr , '\n' | sort -u)" = "$(echo "$MEMBERS" | tr , '\n' | sort -u)" ] || { echo "the group docker has: $found"; exit 1; }
-      run: gpasswd --members "$MEMBERS" docker
-  - collection: timers
-    name: docker-prune
+    environment: {MEMBERS: "${docker_users?join(',')}"}
+    check: |
+      found=$(getent group docker | cut -d: -f4)
+      [ "$(echo "$found" | tr , '\n' | sort -u)" = "$(echo "$MEMBERS" | tr , '\n' | sort -u)" ] || { echo "the group docker has: $found"; exit 1; }
+    run: gpasswd --members "$MEMBERS" docker
+timers:
+  - name: docker-prune
     when: "${docker_prune_calendar != ''}"
-    attributes:
-      calendar: "${docker_prune_calendar}"
-      command: [/usr/bin/docker, image, prune, --all, --force, --filter, until=168h]
+    calendar: "${docker_prune_calendar}"
+    command: [/usr/bin/docker, image, prune, --all, --force, --filter, until=168h]

@@ -14,14 +14,12 @@
 # * **Ports that Docker publishes are not closed by this application.** Publish them on one address, or see `docker_publish_address`.
 # * A change that cuts the agent off is [undone](../../explanation/risky-changes.md). One that would close all ports of sshd is refused.
 # * A list of sources may be a setting that selects hosts.
-format: 2
-name: firewall
 description: Closes all incoming ports but SSH and those that you list, with nftables
 compatibility: [{type: debian, version: "12"}]
 parameters:
   - key: firewall_ssh_ports
-    description: ports of sshd; those of the setting `ssh_ports`, or 22. An empty list closes SSH
-    value: "${ssh_ports?has_content?then(ssh_ports, [22])}"
+    description: ports of sshd; those of the setting `ssh_hardening_ports`, or 22. An empty list closes SSH
+    value: "${ssh_hardening_ports?has_content?then(ssh_hardening_ports, [22])}"
     schema: {type: array, items: {type: integer, minimum: 1, maximum: 65535}}
   - key: firewall_ssh_sources
     description: addresses and networks that may reach sshd
@@ -76,39 +74,36 @@ parameters:
     description: what happens to other connections that the machine routes; containers and virtual machines need `accept` or rules
     value: accept
     schema: {enum: [accept, drop, reject]}
-packages: [{name: nftables}]
-resources:
+packages: [nftables]
+commands:
   # This command only checks. It stops the change before the rules are loaded.
-  - collection: commands
-    name: firewall-keeps-ssh
+  - name: firewall-keeps-ssh
     when: "${firewall_ssh_ports?has_content}"
-    attributes:
-      environment: {OPEN: "${firewall_ssh_ports?join(' ')}"}
-      check: |
-        command -v sshd >/dev/null && [ -d /run/sshd ] || exit 0
-        ports=$(sshd -T | sed -n 's/^listenaddress .*://p' | sort -u)
-        for port in $ports; do
-          case " $OPEN " in *" $port "*) exit 0;; esac
-        done
-        echo "sshd has the ports" $ports "but the firewall opens $OPEN"
-        exit 1
-      run: |
-        echo 'the firewall would close SSH: add the port of sshd to firewall_ssh_ports' >&2
-        exit 1
-  - collection: firewall
-    name: firewall
-    attributes:
-      order: 100
-      policy: {input: "${firewall_input_policy}", forward: "${firewall_forward_policy}"}
-      # A rule with an empty list is left out.
-      rules: >-
-        ${([
-          {'action': 'drop', 'sources': firewall_blocked_sources?map(s -> s?is_hash?then(s.address, s))},
-          {'action': 'accept', 'ports': firewall_ssh_ports, 'sources': firewall_ssh_sources?map(s -> s?is_hash?then(s.address, s))}
-        ] + firewall_rules?map(rule -> {'action': 'accept'} + rule) + [
-          {'action': 'accept', 'sources': firewall_trusted_sources?map(s -> s?is_hash?then(s.address, s))},
-          {'action': 'accept', 'protocol': 'tcp', 'ports': firewall_tcp_ports},
-          {'action': 'accept', 'protocol': 'udp', 'ports': firewall_udp_ports}
-        ] + firewall_trusted_interfaces?map(name -> {'action': 'accept', 'interface': name})
-          + firewall_ping?then([{'action': 'accept', 'protocol': 'icmp'}], [])
-        )?filter(rule -> (rule.ports![0])?has_content && (rule.sources![0])?has_content)}
+    environment: {OPEN: "${firewall_ssh_ports?join(' ')}"}
+    check: |
+      command -v sshd >/dev/null && [ -d /run/sshd ] || exit 0
+      ports=$(sshd -T | sed -n 's/^listenaddress .*://p' | sort -u)
+      for port in $ports; do
+        case " $OPEN " in *" $port "*) exit 0;; esac
+      done
+      echo "sshd has the ports" $ports "but the firewall opens $OPEN"
+      exit 1
+    run: |
+      echo 'the firewall would close SSH: add the port of sshd to firewall_ssh_ports' >&2
+      exit 1
+firewall:
+  - name: firewall
+    order: 100
+    policy: {input: "${firewall_input_policy}", forward: "${firewall_forward_policy}"}
+    # A rule with an empty list is left out.
+    rules: >-
+      ${([
+        {'action': 'drop', 'sources': firewall_blocked_sources?map(s -> s?is_hash?then(s.address, s))},
+        {'action': 'accept', 'ports': firewall_ssh_ports, 'sources': firewall_ssh_sources?map(s -> s?is_hash?then(s.address, s))}
+      ] + firewall_rules?map(rule -> {'action': 'accept'} + rule) + [
+        {'action': 'accept', 'sources': firewall_trusted_sources?map(s -> s?is_hash?then(s.address, s))},
+        {'action': 'accept', 'protocol': 'tcp', 'ports': firewall_tcp_ports},
+        {'action': 'accept', 'protocol': 'udp', 'ports': firewall_udp_ports}
+      ] + firewall_trusted_interfaces?map(name -> {'action': 'accept', 'interface': name})
+        + firewall_ping?then([{'action': 'accept', 'protocol': 'icmp'}], [])
+      )?filter(rule -> (rule.ports![0])?has_content && (rule.sources![0])?has_content)}

@@ -1,6 +1,6 @@
 # ```yaml
 # settings:
-#   backends:
+#   haproxy_backends:
 #     - {name: web1, address: 10.0.0.11}
 #     - {name: web2, address: 10.0.0.12, weight: 2}
 #   haproxy_backend_port: 8080
@@ -8,7 +8,7 @@
 #   haproxy_extra_frontend: ["http-request deny if { path_beg /admin }"]
 # ```
 #
-# Let Muster keep the list: `muster setting set backends --hosts 'role:web env:Prod'`, or `backends: !hosts "role:web env:Prod"` in a site.
+# Let Muster keep the list: `muster setting set haproxy_backends --hosts 'role:web env:Prod'`, or `haproxy_backends: !hosts "role:web env:Prod"` in a site.
 # Until there is a backend, HAProxy answers 503. If such a list loses its last host, the change fails, and HAProxy keeps the backends that it
 # has. To remove them all, set the value `[]`.
 #
@@ -16,12 +16,10 @@
 # HAProxy takes it. The statistics are at `/stats`, and the metrics for Prometheus at `/metrics`; both are read-only and have no password.
 #
 # The settings with `extra` in their names are copied as they are. Who may set them can do anything on the machine.
-format: 2
-name: haproxy
 description: Balances HTTP or TCP over backends, with health checks, TLS and statistics
 compatibility: [{type: debian, version: "12"}]
 parameters:
-  - key: backends
+  - key: haproxy_backends
     description: the servers
     schema:
       type: array
@@ -116,12 +114,13 @@ parameters:
     description: further lines at the end, for other sections
     value: []
     schema: *lines
-packages: [{name: haproxy}]
+packages: [haproxy]
 files:
   - name: certificate
     when: "${haproxy_certificate != ''}"
     path: /etc/haproxy/certificate.pem
-    mode: "600"
+    notify: run reload
+    mode: 600
     validate:
       - sh
       - -ec
@@ -137,14 +136,16 @@ files:
       ${haproxy_key}
   # An empty list of hosts may not remove a resource, so this file also keeps such a list from emptying a balancer that has backends.
   - name: backends
-    when: "${backends?has_content}"
+    when: "${haproxy_backends?has_content}"
     path: /etc/haproxy/backends.txt
+    notify: run reload
     content: |
-      <#list backends as server>
+      <#list haproxy_backends as server>
       ${server.address}
       </#list>
   - name: main
     path: /etc/haproxy/haproxy.cfg
+    notify: run reload
     validate: [haproxy, -c, -f, "%s"]
     content: |
       <#macro lines all indent="    ">
@@ -205,7 +206,7 @@ files:
       </#if>
           default-server check inter ${haproxy_check_interval}s fall 3 rise 2
       <@lines haproxy_extra_backend/>
-      <#list backends![] as server>
+      <#list haproxy_backends![] as server>
       <#assign name = ((server.environment??)?then(server.environment + ":", "") + server.name)?replace("[^A-Za-z0-9_.:-]", "_", "r")>
           server ${name} ${server.address}:${server.port!haproxy_backend_port} weight ${server.weight!1}<#if server.backup!false> backup</#if><#if haproxy_cookie != ""> cookie ${name}</#if>
       </#list>
@@ -221,25 +222,20 @@ files:
       </#if>
 
       <@lines haproxy_extra ""/>
-services: [{name: haproxy, enabled: true}]
-resources:
-  - collection: commands
-    name: reload
-    attributes:
-      # A reload reports success even if HAProxy cannot open a port. A new worker shows that it took the configuration.
-      run: |
-        master=$(systemctl show -p MainPID --value haproxy)
-        [ "$master" != 0 ] || exit 0
-        workers() { grep -ls "^PPid:.$master\$" /proc/[0-9]*/status || true; }
-        old=$(workers)
-        systemctl reload haproxy
-        for _ in $(seq 200); do
-          if workers | grep -qvxF "${old:-none}"; then exit 0; fi
-          sleep 0.1
-        done
-        echo "HAProxy still runs with its earlier configuration:" >&2
-        journalctl -o cat -n 8 -u haproxy >&2
-        exit 1
-handlers:
-  - "on": ["file://main", "file://certificate", "file://backends"]
-    do: [{action: execute, resource: "resource://commands/reload"}]
+services: [haproxy]
+commands:
+  - name: reload
+    # A reload reports success even if HAProxy cannot open a port. A new worker shows that it took the configuration.
+    run: |
+      master=$(systemctl show -p MainPID --value haproxy)
+      [ "$master" != 0 ] || exit 0
+      workers() { grep -ls "^PPid:.$master\$" /proc/[0-9]*/status || true; }
+      old=$(workers)
+      systemctl reload haproxy
+      for _ in $(seq 200); do
+        if workers | grep -qvxF "${old:-none}"; then exit 0; fi
+        sleep 0.1
+      done
+      echo "HAProxy still runs with its earlier configuration:" >&2
+      journalctl -o cat -n 8 -u haproxy >&2
+      exit 1

@@ -13,8 +13,6 @@
 # * **No database is ever dropped**, neither when you take it off the list nor when you uninstall.
 # * An account has exactly the stated privileges. One that you take off the list is locked; the empty role `muster` marks these accounts.
 # * A changed option restarts the server. If it does not start, the old options [return](../../explanation/risky-changes.md).
-format: 2
-name: mariadb
 description: A MariaDB server with databases, accounts and their privileges
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -102,7 +100,7 @@ parameters:
     description: password of the one user whom `mariadb_passwords` lacks; two such users are refused
     generate: 32
     schema: {type: string, secret: true, minLength: 1}
-packages: [{name: mariadb-server}]
+packages: [mariadb-server]
 files:
   - name: options
     path: /etc/mysql/mariadb.conf.d/90-muster.cnf
@@ -139,93 +137,85 @@ files:
       <#list mariadb_options as name, value>
       ${name} = <#if value?is_boolean>${value?then('ON', 'OFF')}<#else>"${value?string?replace('\\', '\\\\')?replace('"', '\\"')}"</#if>
       </#list>
-services: [{name: mariadb, enabled: true}]
+services: [mariadb]
 # Statements go to the client's standard input. The schemas keep quotes out of the names in them, and a password is hashed first.
-resources:
-  - collection: commands
-    name: mariadb-database
+commands:
+  - name: mariadb-database
     each: "${mariadb_databases}"
     place: after-services
-    attributes:
-      environment: {DB: "${item.name}", COLLATION: "${item.collation!''}"}
-      check: |
-        echo "select 1 from information_schema.schemata
-          where binary schema_name = '$DB' and '$COLLATION' in ('', default_collation_name)" | mariadb -N | grep -q 1 ||
-          { echo "the database $DB is missing or has another collation"; exit 1; }
-      run: |
-        {
-          echo "create database if not exists \`$DB\`;"
-          [ -z "$COLLATION" ] || echo "alter database \`$DB\` collate $COLLATION;"
-        } | mariadb
-  - collection: commands
-    name: mariadb-account
+    environment: {DB: "${item.name}", COLLATION: "${item.collation!''}"}
+    check: |
+      echo "select 1 from information_schema.schemata
+        where binary schema_name = '$DB' and '$COLLATION' in ('', default_collation_name)" | mariadb -N | grep -q 1 ||
+        { echo "the database $DB is missing or has another collation"; exit 1; }
+    run: |
+      {
+        echo "create database if not exists \`$DB\`;"
+        [ -z "$COLLATION" ] || echo "alter database \`$DB\` collate $COLLATION;"
+      } | mariadb
+  - name: mariadb-account
     each: &accounts "${mariadb_users?map(user -> user + {'name': user.name + '@' + (user.host!'localhost'), 'user': user.name, 'host': user.host!'localhost'})}"
     place: after-services
-    attributes:
-      environment:
-        NAME: "${item.user}"
-        HOST: "${item.host}"
-        PASSWORD: >-
-          <#if (item.authentication!'password') == 'password'><#if !mariadb_passwords[item.user]?? && mariadb_users?filter(other ->
-          other.name != item.user && (other.authentication!'password') == 'password' && !mariadb_passwords[other.name]??)?has_content><#stop
-          'two users would share mariadb_password: add theirs to mariadb_passwords'></#if>${mariadb_passwords[item.user]!mariadb_password}</#if>
-        PLUGIN: "${(item.authentication!'password')?switch('password', 'mysql_native_password', 'unix_socket')}"
-      check: |
-        hash=
-        [ $PLUGIN = unix_socket ] || hash=*$(printf %s "$PASSWORD" | sha1sum | cut -c-40 | tr a-f A-F | basenc -d --base16 | sha1sum | cut -c-40 | tr a-f A-F)
-        found=$(echo "select concat_ws(' ', json_value(priv, '$.plugin'), ifnull(json_value(priv, '$.authentication_string'), ''),
-            json_extract(priv, '$.auth_or'), nullif(json_extract(priv, '$.account_locked') = 'true', 0))
-          from mysql.global_priv where user = '$NAME' and host = '$HOST'" | mariadb -N)
-        [ "$found" = "$PLUGIN $hash" ] || { echo "the account $NAME@$HOST is missing, is locked or has another password"; exit 1; }
-      run: |
-        hash=
-        [ $PLUGIN = unix_socket ] || hash=*$(printf %s "$PASSWORD" | sha1sum | cut -c-40 | tr a-f A-F | basenc -d --base16 | sha1sum | cut -c-40 | tr a-f A-F)
-        login="identified via $PLUGIN ${hash:+using '$hash'}"
-        echo "create user if not exists '$NAME'@'$HOST' $login; alter user '$NAME'@'$HOST' $login account unlock" | mariadb
-  - collection: commands
-    name: mariadb-grants
+    environment:
+      NAME: "${item.user}"
+      HOST: "${item.host}"
+      PASSWORD: >-
+        <#if (item.authentication!'password') == 'password'><#if !mariadb_passwords[item.user]?? && mariadb_users?filter(other ->
+        other.name != item.user && (other.authentication!'password') == 'password' && !mariadb_passwords[other.name]??)?has_content><#stop
+        'two users would share mariadb_password: add theirs to mariadb_passwords'></#if>${mariadb_passwords[item.user]!mariadb_password}</#if>
+      PLUGIN: "${(item.authentication!'password')?switch('password', 'mysql_native_password', 'unix_socket')}"
+    check: |
+      hash=
+      [ $PLUGIN = unix_socket ] || hash=*$(printf %s "$PASSWORD" | sha1sum | cut -c-40 | tr a-f A-F | basenc -d --base16 | sha1sum | cut -c-40 | tr a-f A-F)
+      found=$(echo "select concat_ws(' ', json_value(priv, '$.plugin'), ifnull(json_value(priv, '$.authentication_string'), ''),
+          json_extract(priv, '$.auth_or'), nullif(json_extract(priv, '$.account_locked') = 'true', 0))
+        from mysql.global_priv where user = '$NAME' and host = '$HOST'" | mariadb -N)
+      [ "$found" = "$PLUGIN $hash" ] || { echo "the account $NAME@$HOST is missing, is locked or has another password"; exit 1; }
+    run: |
+      hash=
+      [ $PLUGIN = unix_socket ] || hash=*$(printf %s "$PASSWORD" | sha1sum | cut -c-40 | tr a-f A-F | basenc -d --base16 | sha1sum | cut -c-40 | tr a-f A-F)
+      login="identified via $PLUGIN ${hash:+using '$hash'}"
+      echo "create user if not exists '$NAME'@'$HOST' $login; alter user '$NAME'@'$HOST' $login account unlock" | mariadb
+  - name: mariadb-grants
     each: *accounts
     place: after-services
-    attributes:
-      environment:
-        ACCOUNT: "`${item.user}`@`${item.host}`"
-        # One line for each privilege, as SHOW GRANTS spells it. In the name of a whole database, _ would match any character.
-        GRANTS: |
-          `muster`
-          <#list item.grants!{} as on, privileges><#list privileges as privilege>
-          ${(privilege == 'ALL')?then('ALL PRIVILEGES', privilege)} ON <#if on == '*'>*.*<#elseif on?contains('.')>`${on?replace('.', '`.`')}`<#else>`${on?replace('_', '\\_')}`.*</#if>
-          </#list></#list>
-      check: |
-        found=$(echo "show grants for $ACCOUNT" | mariadb -Nr | awk '/^GRANT / {
-          option = / WITH (GRANT|ADMIN) OPTION/
-          sub(/^GRANT /, ""); sub(/ TO [`\047].*/, "")
-          at = index($0, " ON ")
-          if (!at) { print; next }
-          on = substr($0, at)
-          if (option) print "GRANT OPTION" on
-          for (n = split(substr($0, 1, at - 1), privileges, ", "); n; n--) if (privileges[n] != "USAGE") print privileges[n] on
-        }' | sort -u)
-        [ "$found" = "$(printf %s "$GRANTS" | grep . | sort -u)" ] || { printf '%s has:\n%s\n' "$ACCOUNT" "$found"; exit 1; }
-      # The first pass fails on a wrong privilege before any is revoked.
-      run: |
-        grants() { printf %s "$GRANTS" | grep . | while read -r grant; do printf 'grant %s to %s;\n' "$grant" "$ACCOUNT"; done; }
-        {
-          echo "set sql_mode = 'NO_AUTO_CREATE_USER'; create role if not exists muster;"
-          grants
-          echo "revoke all privileges, grant option from $ACCOUNT;"
-          grants
-        } | mariadb
-  - collection: commands
-    name: mariadb-former-accounts
+    environment:
+      ACCOUNT: "`${item.user}`@`${item.host}`"
+      # One line for each privilege, as SHOW GRANTS spells it. In the name of a whole database, _ would match any character.
+      GRANTS: |
+        `muster`
+        <#list item.grants!{} as on, privileges><#list privileges as privilege>
+        ${(privilege == 'ALL')?then('ALL PRIVILEGES', privilege)} ON <#if on == '*'>*.*<#elseif on?contains('.')>`${on?replace('.', '`.`')}`<#else>`${on?replace('_', '\\_')}`.*</#if>
+        </#list></#list>
+    check: |
+      found=$(echo "show grants for $ACCOUNT" | mariadb -Nr | awk '/^GRANT / {
+        option = / WITH (GRANT|ADMIN) OPTION/
+        sub(/^GRANT /, ""); sub(/ TO [`\047].*/, "")
+        at = index($0, " ON ")
+        if (!at) { print; next }
+        on = substr($0, at)
+        if (option) print "GRANT OPTION" on
+        for (n = split(substr($0, 1, at - 1), privileges, ", "); n; n--) if (privileges[n] != "USAGE") print privileges[n] on
+      }' | sort -u)
+      [ "$found" = "$(printf %s "$GRANTS" | grep . | sort -u)" ] || { printf '%s has:\n%s\n' "$ACCOUNT" "$found"; exit 1; }
+    # The first pass fails on a wrong privilege before any is revoked.
+    run: |
+      grants() { printf %s "$GRANTS" | grep . | while read -r grant; do printf 'grant %s to %s;\n' "$grant" "$ACCOUNT"; done; }
+      {
+        echo "set sql_mode = 'NO_AUTO_CREATE_USER'; create role if not exists muster;"
+        grants
+        echo "revoke all privileges, grant option from $ACCOUNT;"
+        grants
+      } | mariadb
+  - name: mariadb-former-accounts
     place: after-services
-    attributes:
-      environment:
-        FORMER: >-
-          from mysql.roles_mapping join mysql.global_priv using (user, host)
-          where role = 'muster' and admin_option = 'N' and not json_extract(priv, '$.account_locked') <=> 'true'
-          and concat(user, '@', host) not in (''<#list mariadb_users as user>, '${user.name}@${user.host!'localhost'}'</#list>)
-      check: |
-        found=$(echo "select concat(user, '@', host) $FORMER" | mariadb -N)
-        [ -z "$found" ] || { echo "not on the list, and not locked:" $found; exit 1; }
-      run: |
-        echo "select concat('alter user ', quote(user), '@', quote(host), ' account lock;') $FORMER" | mariadb -Nr | mariadb
+    environment:
+      FORMER: >-
+        from mysql.roles_mapping join mysql.global_priv using (user, host)
+        where role = 'muster' and admin_option = 'N' and not json_extract(priv, '$.account_locked') <=> 'true'
+        and concat(user, '@', host) not in (''<#list mariadb_users as user>, '${user.name}@${user.host!'localhost'}'</#list>)
+    check: |
+      found=$(echo "select concat(user, '@', host) $FORMER" | mariadb -N)
+      [ -z "$found" ] || { echo "not on the list, and not locked:" $found; exit 1; }
+    run: |
+      echo "select concat('alter user ', quote(user), '@', quote(host), ' account lock;') $FORMER" | mariadb -Nr | mariadb

@@ -1,7 +1,7 @@
 # ```yaml
 # settings:
 #   nginx_upstreams: {shop: ["10.0.0.11:8080", "10.0.0.12:8080"]}
-#   sites:
+#   nginx_sites:
 #     - name: shop
 #       domains: [shop.example.org]
 #       certificate_file: /etc/letsencrypt/live/shop/fullchain.pem
@@ -20,12 +20,10 @@
 # it listens on: restart it with `muster host service restart`.
 #
 # The settings with `extra` in their names are copied as they are. Who may set them can do anything on the machine.
-format: 2
-name: nginx
 description: Serves static sites, redirects and reverse proxies, with TLS
 compatibility: [{type: debian, version: "12"}]
 parameters:
-  - key: sites
+  - key: nginx_sites
     description: the sites
     value: [{name: default}]
     schema:
@@ -70,7 +68,7 @@ parameters:
                 password_file: *passwords
                 extra: &extra {type: array, items: {type: string}, description: further lines of its block}
           extra: *extra
-  - key: workers
+  - key: nginx_workers
     description: number of worker processes, or `auto` for one on each processor
     value: auto
     schema: {anyOf: [{type: integer, minimum: 1}, {enum: [auto]}]}
@@ -118,13 +116,14 @@ parameters:
     value: []
     schema: {type: array, items: {type: string}}
 packages:
-  - {name: nginx}
+  - nginx
   - {name: "${item}", each: "${nginx_modules}"}
 files:
   - name: certificate
     when: "${nginx_certificate != ''}"
     path: /etc/nginx/certificate.pem
-    mode: "600"
+    notify: run reload
+    mode: 600
     validate:
       - sh
       - -ec
@@ -140,6 +139,7 @@ files:
       ${nginx_key}
   - name: main
     path: /etc/nginx/nginx.conf
+    notify: run reload
     validate: [nginx, -qt, -c, "%s"]
     content: |
       <#macro lines all indent>
@@ -171,7 +171,7 @@ files:
       </#if>
       </#macro>
       <#macro target of>
-      <#if of.redirect?? && of.proxy??><#stop "sites: state proxy or redirect, not both"></#if>
+      <#if of.redirect?? && of.proxy??><#stop "nginx_sites: state proxy or redirect, not both"></#if>
       <#if of.redirect??>
                   return 301 ${of.redirect};
       <#elseif of.proxy??>
@@ -182,7 +182,7 @@ files:
       user www-data;
       pid /run/nginx.pid;
       error_log /var/log/nginx/error.log;
-      worker_processes ${workers};
+      worker_processes ${nginx_workers};
       worker_rlimit_nofile ${nginx_connections * 2};
       include /etc/nginx/modules-enabled/*.conf;
       <@lines nginx_extra ""/>
@@ -224,10 +224,10 @@ files:
       </#list>
           }
       </#list>
-      <#list sites as site>
+      <#list nginx_sites as site>
       <#assign tls = site.tls!(site.certificate_file??) names = (site.domains![site.name])?join(" ") secure = site.tls_port!443>
       <#assign redirects = tls && (site.https_only!true)>
-      <#if tls && !site.certificate_file?? && nginx_certificate == ""><#stop "sites: a site with tls needs nginx_certificate or certificate_file"></#if>
+      <#if tls && !site.certificate_file?? && nginx_certificate == ""><#stop "nginx_sites: a site with tls needs nginx_certificate or certificate_file"></#if>
       <#if redirects>
 
           server {
@@ -277,32 +277,27 @@ files:
           include /etc/nginx/conf.d/*.conf;
       }
   - name: page
-    each: "${sites}"
+    each: "${nginx_sites}"
     when: "${item.content?? || !(item.root?? || item.proxy?? || item.redirect??)}"
     path: "${item.root!('/var/www/' + item.name)}/index.html"
     place: after-services
     keepContent: "${!item.content??}"
     content: |
       <#if item.content??>${item.content}<#else>${item.name} on ${_host.hostname}</#if>
-services: [{name: nginx, enabled: true}]
-resources:
-  - collection: commands
-    name: reload
-    attributes:
-      # A reload reports success even if nginx cannot open a port. New workers show that it took the configuration.
-      run: |
-        master=$(systemctl show -p MainPID --value nginx)
-        [ "$master" != 0 ] || exit 0
-        workers() { grep -ls "^PPid:.$master\$" /proc/[0-9]*/status || true; }
-        old=$(workers)
-        systemctl reload nginx
-        for _ in $(seq 200); do
-          if workers | grep -qvxF "${old:-none}"; then exit 0; fi
-          sleep 0.1
-        done
-        echo "nginx still runs with its earlier configuration:" >&2
-        tail -n 3 /var/log/nginx/error.log >&2
-        exit 1
-handlers:
-  - "on": ["file://main", "file://certificate"]
-    do: [{action: execute, resource: "resource://commands/reload"}]
+services: [nginx]
+commands:
+  - name: reload
+    # A reload reports success even if nginx cannot open a port. New workers show that it took the configuration.
+    run: |
+      master=$(systemctl show -p MainPID --value nginx)
+      [ "$master" != 0 ] || exit 0
+      workers() { grep -ls "^PPid:.$master\$" /proc/[0-9]*/status || true; }
+      old=$(workers)
+      systemctl reload nginx
+      for _ in $(seq 200); do
+        if workers | grep -qvxF "${old:-none}"; then exit 0; fi
+        sleep 0.1
+      done
+      echo "nginx still runs with its earlier configuration:" >&2
+      tail -n 3 /var/log/nginx/error.log >&2
+      exit 1

@@ -7,8 +7,6 @@
 #
 # Without settings, everybody who reaches port 9100 can read the metrics. Limit that with an address, a firewall, or TLS and users.
 # A change restarts the exporter.
-format: 2
-name: node-exporter
 description: Serves the metrics of the machine to Prometheus
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -51,7 +49,7 @@ parameters:
     description: users who may read the metrics, with the bcrypt hashes of their passwords; everybody may if it is empty
     value: {}
     schema: {type: object, secret: true, additionalProperties: {type: string, pattern: '^\$2[aby]\$'}}
-packages: [{name: prometheus-node-exporter}]
+packages: [prometheus-node-exporter]
 directories:
   - {name: textfiles, path: "${node_exporter_textfile_directory}"}
 files:
@@ -59,7 +57,7 @@ files:
     when: "${node_exporter_certificate != ''}"
     path: /etc/prometheus/node-exporter.pem
     group: prometheus
-    mode: "640"
+    mode: 640
     validate: [grep, -q, PRIVATE KEY, "%s"]
     content: |
       ${node_exporter_certificate}
@@ -67,7 +65,7 @@ files:
   - name: web
     path: /etc/prometheus/node-exporter.yml
     group: prometheus
-    mode: "640"
+    mode: 640
     content: |
       # Managed by Muster.
       <#if node_exporter_certificate != ''>
@@ -96,4 +94,4 @@ files:
     content: |
       # Managed by Muster.
       ARGS=@/etc/prometheus/node-exporter.flags
-services: [{name: prometheus-node-exporter, enabled: true}]
+services: [prometheus-node-exporter]

@@ -17,8 +17,6 @@
 # * Users and databases are checked every ten minutes.
 # * Another `postgresql_version` creates a new, empty cluster, and removes the old server but not its data. Upgrade with
 #   `pg_upgradecluster` first.
-format: 2
-name: postgresql
 description: A PostgreSQL server with users, databases and rules of access
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -114,14 +112,15 @@ parameters:
     value: []
     schema: {type: array, items: {type: string, pattern: '^[a-z0-9][a-z0-9.+-]+$'}}
 packages:
-  - {name: "postgresql-${postgresql_version}"}
+  - "postgresql-${postgresql_version}"
   - {name: "${item}", each: "${postgresql_packages}"}
 files:
   - name: certificate
     when: "${postgresql_certificate != ''}"
     path: /etc/postgresql/${postgresql_version}/main/certificate.pem
+    notify: run postgresql-reload
     owner: postgres
-    mode: "600"
+    mode: 600
     validate:
       - sh
       - -c
@@ -131,7 +130,7 @@ files:
     content: |
       ${postgresql_certificate}
       ${postgresql_key}
-  # No handler names this file, so the server restarts before the commands connect to it.
+  # This file has no notify, so the server restarts before the commands connect to it.
   - name: listen
     path: /etc/postgresql/${postgresql_version}/main/conf.d/muster-listen.conf
     content: |
@@ -140,8 +139,9 @@ files:
       port = ${postgresql_port}
   - name: options
     path: /etc/postgresql/${postgresql_version}/main/conf.d/muster-options.conf
+    notify: run postgresql-reload
     owner: postgres
-    mode: "600"
+    mode: 600
     validate: ["/usr/lib/postgresql/${postgresql_version}/bin/postgres", -C, port, -D, /, -c, "config_file=%s"]
     content: |
       # Managed by Muster.
@@ -155,9 +155,10 @@ files:
       </#list>
   - name: access
     path: /etc/postgresql/${postgresql_version}/main/pg_hba.conf
+    notify: run postgresql-reload
     owner: postgres
     group: postgres
-    mode: "640"
+    mode: 640
     content: |
       # Managed by Muster.
       local all,replication all peer
@@ -170,112 +171,101 @@ files:
       <#list postgresql_extra_access as line>
       ${line}
       </#list>
-services: [{name: "postgresql@${postgresql_version}-main", enabled: true}]
-resources:
-  - collection: commands
-    name: postgresql-user
+services: ["postgresql@${postgresql_version}-main"]
+commands:
+  - name: postgresql-user
     each: "${postgresql_users}"
     place: after-services
-    attributes:
-      user: postgres
-      environment:
-        PGCLUSTER: ${postgresql_version}/main
-        PGPORT: "${postgresql_port?c}"
-        NAME: "${item.name}"
-        ATTRIBUTES: "${((item.attributes![]) + (item.login!true)?then(['login'], []))?join(' ')}"
-        ROLES: "${(item.roles![])?join(' ')}"
-        PASSWORD: >-
-          <#function needs user><#return (user.login!true) && (user.authentication!'password') == 'password'></#function><#if needs(item)><#if
-          !postgresql_passwords[item.name]?? && postgresql_users?filter(other -> needs(other) && !postgresql_passwords[other.name]??)?size gt 1><#stop
-          'two users would share postgresql_password: add theirs to postgresql_passwords'></#if>${postgresql_passwords[item.name]!postgresql_password}</#if>
-      check: |
-        found=$(psql -XAt -v ON_ERROR_STOP=1 -v name="$NAME" -v attributes="$ATTRIBUTES" -v roles="$ROLES" -v password="${PASSWORD:+t}" <<'END'
-        select (rolsuper, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls, rolcanlogin) =
-          ('superuser' = any(a), 'createdb' = any(a), 'createrole' = any(a), 'replication' = any(a), 'bypassrls' = any(a), 'login' = any(a))
-          and m @> wanted and m <@ wanted and (rolpassword is null) = (:'password' = '') and shobj_description(r.oid, 'pg_authid') = 'Managed by Muster'
-        from pg_authid r, string_to_array(:'attributes', ' ') a, string_to_array(:'roles', ' ') wanted,
-          lateral (select array(select pg_get_userbyid(roleid)::text from pg_auth_members where member = r.oid) m) members
-        where rolname = :'name'
-        END
-        )
-        [ "$found" = t ] || { echo "the role is missing, or has other attributes or memberships"; exit 1; }
-        [ -z "$PASSWORD" ] || PGPASSWORD=$PASSWORD psql -Xwq -h localhost -U "$NAME" -d postgres -c ''
-      run: |
-        # The statement with the password must not be logged.
-        export PGOPTIONS='-c log_statement=none -c log_min_error_statement=panic -c log_min_duration_statement=-1 -c log_min_duration_sample=-1
-          -c log_transaction_sample_rate=0 -c pg_stat_statements.track_utility=off'
-        psql -Xq1 -f - -v ON_ERROR_STOP=1 -v name="$NAME" -v attributes="$ATTRIBUTES" -v roles="$ROLES" <<'END'
-        \getenv password PASSWORD
-        select format('create role %I', :'name') where not exists (select from pg_roles where rolname = :'name') \gexec
-        select format('alter role %I %s%s', :'name', case when a <> all(string_to_array(:'attributes', ' ')) then 'no' end, a)
-          from unnest('{superuser,createdb,createrole,replication,bypassrls,login}'::text[]) a \gexec
-        select format('alter role %I password %L', :'name', nullif(:'password', '')) \gexec
-        select format('revoke %s from %I', roleid::regrole, :'name') from pg_auth_members where pg_get_userbyid(member) = :'name' \gexec
-        select format('grant %I to %I', r, :'name') from unnest(string_to_array(:'roles', ' ')) r \gexec
-        comment on role :"name" is 'Managed by Muster';
-        END
-  - collection: commands
-    name: postgresql-former-users
+    user: postgres
+    environment:
+      PGCLUSTER: ${postgresql_version}/main
+      PGPORT: "${postgresql_port?c}"
+      NAME: "${item.name}"
+      ATTRIBUTES: "${((item.attributes![]) + (item.login!true)?then(['login'], []))?join(' ')}"
+      ROLES: "${(item.roles![])?join(' ')}"
+      PASSWORD: >-
+        <#function needs user><#return (user.login!true) && (user.authentication!'password') == 'password'></#function><#if needs(item)><#if
+        !postgresql_passwords[item.name]?? && postgresql_users?filter(other -> needs(other) && !postgresql_passwords[other.name]??)?size gt 1><#stop
+        'two users would share postgresql_password: add theirs to postgresql_passwords'></#if>${postgresql_passwords[item.name]!postgresql_password}</#if>
+    check: |
+      found=$(psql -XAt -v ON_ERROR_STOP=1 -v name="$NAME" -v attributes="$ATTRIBUTES" -v roles="$ROLES" -v password="${PASSWORD:+t}" <<'END'
+      select (rolsuper, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls, rolcanlogin) =
+        ('superuser' = any(a), 'createdb' = any(a), 'createrole' = any(a), 'replication' = any(a), 'bypassrls' = any(a), 'login' = any(a))
+        and m @> wanted and m <@ wanted and (rolpassword is null) = (:'password' = '') and shobj_description(r.oid, 'pg_authid') = 'Managed by Muster'
+      from pg_authid r, string_to_array(:'attributes', ' ') a, string_to_array(:'roles', ' ') wanted,
+        lateral (select array(select pg_get_userbyid(roleid)::text from pg_auth_members where member = r.oid) m) members
+      where rolname = :'name'
+      END
+      )
+      [ "$found" = t ] || { echo "the role is missing, or has other attributes or memberships"; exit 1; }
+      [ -z "$PASSWORD" ] || PGPASSWORD=$PASSWORD psql -Xwq -h localhost -U "$NAME" -d postgres -c ''
+    run: |
+      # The statement with the password must not be logged.
+      export PGOPTIONS='-c log_statement=none -c log_min_error_statement=panic -c log_min_duration_statement=-1 -c log_min_duration_sample=-1
+        -c log_transaction_sample_rate=0 -c pg_stat_statements.track_utility=off'
+      psql -Xq1 -f - -v ON_ERROR_STOP=1 -v name="$NAME" -v attributes="$ATTRIBUTES" -v roles="$ROLES" <<'END'
+      \getenv password PASSWORD
+      select format('create role %I', :'name') where not exists (select from pg_roles where rolname = :'name') \gexec
+      select format('alter role %I %s%s', :'name', case when a <> all(string_to_array(:'attributes', ' ')) then 'no' end, a)
+        from unnest('{superuser,createdb,createrole,replication,bypassrls,login}'::text[]) a \gexec
+      select format('alter role %I password %L', :'name', nullif(:'password', '')) \gexec
+      select format('revoke %s from %I', roleid::regrole, :'name') from pg_auth_members where pg_get_userbyid(member) = :'name' \gexec
+      select format('grant %I to %I', r, :'name') from unnest(string_to_array(:'roles', ' ')) r \gexec
+      comment on role :"name" is 'Managed by Muster';
+      END
+  - name: postgresql-former-users
     place: after-services
-    attributes:
-      user: postgres
-      environment:
-        PGCLUSTER: ${postgresql_version}/main
-        NAMES: "${postgresql_users?map(user -> user.name)?sort?join(' ')}"
-        FORMER: from pg_roles where rolcanlogin and shobj_description(oid, 'pg_authid') = 'Managed by Muster' and rolname <> all(string_to_array(:'names', ' '))
-      check: |
-        found=$(echo "select rolname $FORMER" | psql -XAt -v ON_ERROR_STOP=1 -v names="$NAMES")
-        [ -z "$found" ] || { echo "these can still log in:" $found; exit 1; }
-      run: |
-        printf '%s\n' "select format('alter role %I nologin', rolname) $FORMER \\gexec" | psql -Xq -v ON_ERROR_STOP=1 -v names="$NAMES"
-  - collection: commands
-    name: postgresql-database
+    user: postgres
+    environment:
+      PGCLUSTER: ${postgresql_version}/main
+      NAMES: "${postgresql_users?map(user -> user.name)?sort?join(' ')}"
+      FORMER: from pg_roles where rolcanlogin and shobj_description(oid, 'pg_authid') = 'Managed by Muster' and rolname <> all(string_to_array(:'names', ' '))
+    check: |
+      found=$(echo "select rolname $FORMER" | psql -XAt -v ON_ERROR_STOP=1 -v names="$NAMES")
+      [ -z "$found" ] || { echo "these can still log in:" $found; exit 1; }
+    run: |
+      printf '%s\n' "select format('alter role %I nologin', rolname) $FORMER \\gexec" | psql -Xq -v ON_ERROR_STOP=1 -v names="$NAMES"
+  - name: postgresql-database
     each: "${postgresql_databases}"
     place: after-services
-    attributes:
-      user: postgres
-      environment:
-        PGCLUSTER: ${postgresql_version}/main
-        PGDATABASE: "${item.name}"
-        OWNER: "${item.owner!'postgres'}"
-        ENCODING: "${item.encoding!'UTF8'}"
-        LOCALE: "${item.locale!'C.UTF-8'}"
-        EXTENSIONS: "${(item.extensions![])?join(' ')}"
-      check: |
-        found=$(psql -XAt -v ON_ERROR_STOP=1 -v owner="$OWNER" -v extensions="$EXTENSIONS" <<'END'
-        select pg_get_userbyid(datdba) = :'owner' and string_to_array(:'extensions', ' ') <@ array(select extname::text from pg_extension)
-        from pg_database where datname = current_database()
-        END
-        )
-        [ "$found" = t ] || { echo "it has another owner, or lacks an extension"; exit 1; }
-      run: |
-        psql -Xq -d postgres -v ON_ERROR_STOP=1 -v name="$PGDATABASE" -v owner="$OWNER" -v encoding="$ENCODING" -v locale="$LOCALE" <<'END'
-        select format('create database %I template template0 owner %I encoding %L locale %L', :'name', :'owner', :'encoding', :'locale')
-          where not exists (select from pg_database where datname = :'name') \gexec
-        alter database :"name" owner to :"owner";
-        END
-        psql -Xq -v ON_ERROR_STOP=1 -v extensions="$EXTENSIONS" <<'END'
-        select format('create extension if not exists %I cascade', e) from unnest(string_to_array(:'extensions', ' ')) e \gexec
-        END
-  - collection: commands
-    name: postgresql-reload
-    attributes:
-      environment:
-        PGCLUSTER: ${postgresql_version}/main
-        UNIT: postgresql@${postgresql_version}-main
-      run: |
-        systemctl -q is-active "$UNIT" || exit 0
-        ask() { runuser -u postgres -- psql -XAt -c "$1"; }
-        wrong=$(ask "select 'pg_hba.conf, line ' || line_number || ': ' || error from pg_hba_file_rules where error is not null")
-        [ -z "$wrong" ] || { echo "$wrong" >&2; exit 1; }
-        # An option that needs a restart counts as an error of a reload.
-        pending=$(ask 'select count(*) from pg_file_settings where error is not null')
-        if [ "$pending" = 0 ]; then
-          systemctl reload "$UNIT"
-        else
-          systemctl restart "$UNIT"
-          ask ''
-        fi
-handlers:
-  - "on": ["file://options", "file://access", "file://certificate"]
-    do: [{action: execute, resource: "resource://commands/postgresql-reload"}]
+    user: postgres
+    environment:
+      PGCLUSTER: ${postgresql_version}/main
+      PGDATABASE: "${item.name}"
+      OWNER: "${item.owner!'postgres'}"
+      ENCODING: "${item.encoding!'UTF8'}"
+      LOCALE: "${item.locale!'C.UTF-8'}"
+      EXTENSIONS: "${(item.extensions![])?join(' ')}"
+    check: |
+      found=$(psql -XAt -v ON_ERROR_STOP=1 -v owner="$OWNER" -v extensions="$EXTENSIONS" <<'END'
+      select pg_get_userbyid(datdba) = :'owner' and string_to_array(:'extensions', ' ') <@ array(select extname::text from pg_extension)
+      from pg_database where datname = current_database()
+      END
+      )
+      [ "$found" = t ] || { echo "it has another owner, or lacks an extension"; exit 1; }
+    run: |
+      psql -Xq -d postgres -v ON_ERROR_STOP=1 -v name="$PGDATABASE" -v owner="$OWNER" -v encoding="$ENCODING" -v locale="$LOCALE" <<'END'
+      select format('create database %I template template0 owner %I encoding %L locale %L', :'name', :'owner', :'encoding', :'locale')
+        where not exists (select from pg_database where datname = :'name') \gexec
+      alter database :"name" owner to :"owner";
+      END
+      psql -Xq -v ON_ERROR_STOP=1 -v extensions="$EXTENSIONS" <<'END'
+      select format('create extension if not exists %I cascade', e) from unnest(string_to_array(:'extensions', ' ')) e \gexec
+      END
+  - name: postgresql-reload
+    environment:
+      PGCLUSTER: ${postgresql_version}/main
+      UNIT: postgresql@${postgresql_version}-main
+    run: |
+      systemctl -q is-active "$UNIT" || exit 0
+      ask() { runuser -u postgres -- psql -XAt -c "$1"; }
+      wrong=$(ask "select 'pg_hba.conf, line ' || line_number || ': ' || error from pg_hba_file_rules where error is not null")
+      [ -z "$wrong" ] || { echo "$wrong" >&2; exit 1; }
+      # An option that needs a restart counts as an error of a reload.
+      pending=$(ask 'select count(*) from pg_file_settings where error is not null')
+      if [ "$pending" = 0 ]; then
+        systemctl reload "$UNIT"
+      else
+        systemctl restart "$UNIT"
+        ask ''
+      fi

@@ -14,8 +14,6 @@
 # * You can switch `redis_appendonly` on a server with data: the running server writes the new files first.
 # * Uninstalling keeps `/var/lib/redis`. **With `--purge`, Debian's package deletes it.**
 # * Redis recommends `vm.overcommit_memory: 1`, which you can put into `base_sysctl` of [base](base.md).
-format: 2
-name: redis
 description: A Redis server with a password, as a store, a cache or a replica
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -78,7 +76,7 @@ parameters:
       type: object
       propertyNames: {pattern: '^[a-z][a-z0-9-]*$', not: {enum: [appendonly, save, requirepass, unixsocket]}}
       additionalProperties: {type: [string, integer, boolean, array], pattern: '^[^\x00-\x1f]+$', items: {type: string, pattern: '^[^\x00-\x1f]+$'}}
-packages: [{name: redis-server}]
+packages: [redis-server]
 files:
   - name: prepare
     path: /usr/local/lib/muster/redis-prepare
@@ -112,7 +110,7 @@ files:
     path: /etc/redis/redis.conf
     owner: redis
     group: redis
-    mode: "640"
+    mode: 640
     validate: [sh, -e, /usr/local/lib/muster/redis-prepare, "%s"]
     risky: {timeout: 900}
     content: |
@@ -148,4 +146,4 @@ files:
       ${name} ${value?is_boolean?then(value?then('yes', 'no'), value)}
       </#list>
       </#list>
-services: [{name: redis-server, enabled: true}]
+services: [redis-server]

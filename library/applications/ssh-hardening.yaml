@@ -1,8 +1,8 @@
 # ```yaml
 # settings:
-#   ssh_permit_root_login: "no"
-#   ssh_allow_groups: [admins, upload]
-#   ssh_matches:
+#   ssh_hardening_permit_root_login: "no"
+#   ssh_hardening_allow_groups: [admins, upload]
+#   ssh_hardening_matches:
 #     - {criteria: Group upload, options: {ForceCommand: internal-sftp, DisableForwarding: true}}
 # ```
 #
@@ -16,93 +16,91 @@
 # * An earlier line of the configuration overrides one of these options, or `sshd_config` does not include the file.
 # * sshd does not answer on its addresses afterwards.
 #
-# To move the port behind a [firewall](firewall.md), set `ssh_ports` to the old and the new port first, and then to the new one.
+# To move the port behind a [firewall](firewall.md), set `ssh_hardening_ports` to the old and the new port first, and then to the new one.
 # Uninstalling removes the server only if this application had installed it.
-format: 2
-name: ssh-hardening
 description: An OpenSSH server that accepts only keys, and refuses changes that would lock everybody out
 compatibility: [{type: debian, version: "12"}]
 parameters:
-  - key: ssh_ports
+  - key: ssh_hardening_ports
     description: ports, besides those that `sshd_config` states; 22 if there are none
     value: []
     schema: {type: array, uniqueItems: true, items: {type: integer, minimum: 1, maximum: 65535}}
-  - key: ssh_listen_addresses
+  - key: ssh_hardening_listen_addresses
     description: addresses to listen on; empty for all
     value: []
     schema: {type: array, items: {type: string, pattern: '^[0-9a-fA-F:.]+$'}}
-  - key: ssh_permit_root_login
+  - key: ssh_hardening_permit_root_login
     description: how root may log in
     value: prohibit-password
     schema: {enum: ["no", prohibit-password, forced-commands-only, "yes"]}
-  - key: ssh_password_authentication
+  - key: ssh_hardening_password_authentication
     description: accept passwords
     value: false
     schema: {type: boolean}
-  - key: ssh_allow_users
+  - key: ssh_hardening_allow_users
     description: only these users may log in, as patterns such as `ops` or `ops@192.0.2.0/24`; empty for all
     value: []
     schema: {type: array, items: {type: string, pattern: '^[\w.*?@:/-]+$'}}
-  - key: ssh_allow_groups
+  - key: ssh_hardening_allow_groups
     description: only members of these groups may log in; empty for all
     value: []
     schema: {type: array, items: {type: string, pattern: '^[\w.*?-]+$'}}
-  - key: ssh_deny_users
+  - key: ssh_hardening_deny_users
     description: users who may not log in
     value: []
     schema: {type: array, items: {type: string, pattern: '^[\w.*?@:/-]+$'}}
-  - key: ssh_deny_groups
+  - key: ssh_hardening_deny_groups
     description: groups whose members may not log in
     value: []
     schema: {type: array, items: {type: string, pattern: '^[\w.*?-]+$'}}
-  - key: ssh_max_auth_tries
+  - key: ssh_hardening_max_auth_tries
     description: attempts in one connection; each key that a client offers counts
     value: 6
     schema: {type: integer, minimum: 2}
-  - key: ssh_login_grace_time
+  - key: ssh_hardening_login_grace_time
     description: seconds to log in
     value: 30
     schema: {type: integer, minimum: 5}
-  - key: ssh_client_alive_interval
+  - key: ssh_hardening_client_alive_interval
     description: seconds between probes of a silent client, which is disconnected after three without a response; 0 for none
     value: 300
     schema: {type: integer, minimum: 0}
-  - key: ssh_tcp_forwarding
+  - key: ssh_hardening_tcp_forwarding
     description: which ports and sockets clients may forward; a jump host needs `local`
     value: local
     schema: {enum: ["no", local, remote, "yes"]}
-  - key: ssh_agent_forwarding
+  - key: ssh_hardening_agent_forwarding
     description: let clients forward their SSH agent
     value: false
     schema: {type: boolean}
-  - key: ssh_x11_forwarding
+  - key: ssh_hardening_x11_forwarding
     description: let clients forward X11
     value: false
     schema: {type: boolean}
-  - key: ssh_ciphers
+  - key: ssh_hardening_ciphers
     description: ciphers; empty for those of OpenSSH
     value: []
     schema: {type: array, items: {type: string, pattern: '^\w[\w@.-]+$'}}
-  - key: ssh_kex_algorithms
+  - key: ssh_hardening_kex_algorithms
     description: methods of key exchange; empty for those of OpenSSH
     value: []
     schema: {type: array, items: {type: string, pattern: '^\w[\w@.-]+$'}}
-  - key: ssh_macs
+  - key: ssh_hardening_macs
     description: message authentication codes; empty for those of OpenSSH, which include SHA-1
     value: [hmac-sha2-256-etm@openssh.com, hmac-sha2-512-etm@openssh.com, umac-128-etm@openssh.com, hmac-sha2-256, hmac-sha2-512]
     schema: {type: array, items: {type: string, pattern: '^\w[\w@.-]+$'}}
-  - key: ssh_banner
+  - key: ssh_hardening_banner
     description: text that clients see before they log in
     value: ""
     schema: {type: string, multiline: true}
-  - key: ssh_options
+  - key: ssh_hardening_options
     description: 'further keywords of sshd_config(5), which override those above, such as `{MaxSessions: 4}`'
     value: {}
     schema:
       type: object
       propertyNames: {pattern: '^[A-Za-z0-9]+$', not: {pattern: '^(?i:match|include)$'}}
       additionalProperties: {type: [string, integer, boolean], pattern: '^[^\x00-\x1f]+$'}
-  - key: ssh_matches
+  - key: ssh_hardening_matches
     description: options for some connections only
     value: []
     schema:
@@ -118,19 +116,21 @@ parameters:
             description: keywords and their values
             propertyNames: {pattern: '^[A-Za-z0-9]+$'}
             additionalProperties: {type: [string, integer, boolean], pattern: '^[^\x00-\x1f]+$'}
-  - key: ssh_require_login
+  - key: ssh_hardening_require_login
     description: refuse a configuration with which no local account can log in; turn it off if yours are in a directory service
     value: true
     schema: {type: boolean}
-packages: [{name: openssh-server}]
+packages: [openssh-server]
 files:
   - name: banner
-    when: "${ssh_banner != ''}"
+    when: "${ssh_hardening_banner != ''}"
     path: /etc/ssh/banner
+    notify: &check-and-reload [run ssh-options-count, run ssh-login-remains, reload ssh]
     content: |
-      ${ssh_banner?remove_ending('\n')}
+      ${ssh_hardening_banner?remove_ending('\n')}
   - name: options
     path: /etc/ssh/sshd_config.d/00-muster.conf
+    notify: *check-and-reload
     # sshd needs this directory even for a test, and it is missing while the service is stopped.
     validate: [sh, -ec, 'mkdir -p /run/sshd; exec sshd -t -f "$1"', sh, "%s"]
     risky:
@@ -148,26 +148,26 @@ files:
       <#macro option keyword value><#if value?is_boolean>${keyword} ${value?then('yes', 'no')}
       <#elseif value?has_content>${keyword} ${value}
       </#if></#macro>
-      <#list ssh_options as keyword, value><@option keyword value/></#list>
-      <#list ssh_ports as port><@option 'Port' port/></#list>
-      <#list ssh_listen_addresses as address><@option 'ListenAddress' address/></#list>
-      <@option 'PermitRootLogin' ssh_permit_root_login/>
-      <@option 'PasswordAuthentication' ssh_password_authentication/>
-      <@option 'AllowUsers' ssh_allow_users?join(' ')/>
-      <@option 'AllowGroups' ssh_allow_groups?join(' ')/>
-      <@option 'DenyUsers' ssh_deny_users?join(' ')/>
-      <@option 'DenyGroups' ssh_deny_groups?join(' ')/>
-      <@option 'MaxAuthTries' ssh_max_auth_tries/>
-      <@option 'LoginGraceTime' ssh_login_grace_time/>
-      <@option 'ClientAliveInterval' ssh_client_alive_interval/>
-      <@option 'AllowTcpForwarding' ssh_tcp_forwarding/>
-      <@option 'AllowStreamLocalForwarding' ssh_tcp_forwarding/>
-      <@option 'AllowAgentForwarding' ssh_agent_forwarding/>
-      <@option 'X11Forwarding' ssh_x11_forwarding/>
-      <@option 'Ciphers' ssh_ciphers?join(',')/>
-      <@option 'KexAlgorithms' ssh_kex_algorithms?join(',')/>
-      <@option 'MACs' ssh_macs?join(',')/>
-      <@option 'Banner' ssh_banner?has_content?then('/etc/ssh/banner', '')/>
+      <#list ssh_hardening_options as keyword, value><@option keyword value/></#list>
+      <#list ssh_hardening_ports as port><@option 'Port' port/></#list>
+      <#list ssh_hardening_listen_addresses as address><@option 'ListenAddress' address/></#list>
+      <@option 'PermitRootLogin' ssh_hardening_permit_root_login/>
+      <@option 'PasswordAuthentication' ssh_hardening_password_authentication/>
+      <@option 'AllowUsers' ssh_hardening_allow_users?join(' ')/>
+      <@option 'AllowGroups' ssh_hardening_allow_groups?join(' ')/>
+      <@option 'DenyUsers' ssh_hardening_deny_users?join(' ')/>
+      <@option 'DenyGroups' ssh_hardening_deny_groups?join(' ')/>
+      <@option 'MaxAuthTries' ssh_hardening_max_auth_tries/>
+      <@option 'LoginGraceTime' ssh_hardening_login_grace_time/>
+      <@option 'ClientAliveInterval' ssh_hardening_client_alive_interval/>
+      <@option 'AllowTcpForwarding' ssh_hardening_tcp_forwarding/>
+      <@option 'AllowStreamLocalForwarding' ssh_hardening_tcp_forwarding/>
+      <@option 'AllowAgentForwarding' ssh_hardening_agent_forwarding/>
+      <@option 'X11Forwarding' ssh_hardening_x11_forwarding/>
+      <@option 'Ciphers' ssh_hardening_ciphers?join(',')/>
+      <@option 'KexAlgorithms' ssh_hardening_kex_algorithms?join(',')/>
+      <@option 'MACs' ssh_hardening_macs?join(',')/>
+      <@option 'Banner' ssh_hardening_banner?has_content?then('/etc/ssh/banner', '')/>
       KbdInteractiveAuthentication no
       PermitEmptyPasswords no
       HostbasedAuthentication no
@@ -176,77 +176,67 @@ files:
       GatewayPorts no
       StrictModes yes
       LogLevel VERBOSE
-      <#list ssh_matches as match>
+      <#list ssh_hardening_matches as match>
       Match ${match.criteria}
       <#list match.options as keyword, value><@option keyword value/></#list>
       </#list>
-services: [{name: ssh, enabled: true}]
-resources:
-  # Both commands only check. The handler runs them before the reload, so a refused configuration is never in force.
-  - collection: commands
-    name: ssh-options-count
+services: [ssh]
+commands:
+  # Both commands only check. The files notify them before the reload, so a refused configuration is never in force.
+  - name: ssh-options-count
     place: after-services
-    attributes:
-      check: &count |
-        file=/etc/ssh/sshd_config.d/00-muster.conf
-        [ -e $file ] && [ -d /run/sshd ] || exit 0 # uninstalled or stopped
-        effective=$(sshd -T)
-        ignored=$(sshd -T -f $file | grep -iE "^($(awk '/^Match / { exit } /^[A-Za-z]/ { print $1 }' $file | paste -sd'|')) " |
-          grep -v '^listenaddress ' | grep -vxF "$effective") || exit 0
-        echo "sshd ignores options: $ignored"
-        echo 'begin /etc/ssh/sshd_config with the line: Include /etc/ssh/sshd_config.d/*.conf'
-        exit 1
-      run: *count
-  - collection: commands
-    name: ssh-login-remains
-    when: "${ssh_require_login}"
+    check: &count |
+      file=/etc/ssh/sshd_config.d/00-muster.conf
+      [ -e $file ] && [ -d /run/sshd ] || exit 0 # uninstalled or stopped
+      effective=$(sshd -T)
+      ignored=$(sshd -T -f $file | grep -iE "^($(awk '/^Match / { exit } /^[A-Za-z]/ { print $1 }' $file | paste -sd'|')) " |
+        grep -v '^listenaddress ' | grep -vxF "$effective") || exit 0
+      echo "sshd ignores options: $ignored"
+      echo 'begin /etc/ssh/sshd_config with the line: Include /etc/ssh/sshd_config.d/*.conf'
+      exit 1
+    run: *count
+  - name: ssh-login-remains
+    when: "${ssh_hardening_require_login}"
     place: after-services
-    attributes:
-      check: &remains |
-        [ -e /etc/ssh/sshd_config.d/00-muster.conf ] && [ -d /run/sshd ] || exit 0 # uninstalled or stopped
-        set -f
-        value() { printf '%s\n' "$config" | sed -n "s/^$1 //p"; }
-        # listed KEYWORD NAME...: a pattern of the keyword matches a name.
-        listed() {
-          patterns=$(value "$1"); shift
-          for pattern in $patterns; do
-            for name; do case $name in ${pattern%%@*}) return 0;; esac; done
-          done
-          return 1
-        }
-        has_key() {
-          [ "$(value authorizedkeyscommand) $(value trustedusercakeys)" = "none none" ] || return 0
-          for file in $(value authorizedkeysfile | sed "s|%h|$home|g; s|%u|$user|g; s|%U|$uid|g"); do
-            case $file in /*) ;; *) file=$home/$file;; esac
-            [ -f "$file" ] && grep -qE '^[^#]*(ssh|ecdsa)-[^ ]+ AAAA' "$file" && return 0
-          done
-          return 1
-        }
-        locked=
-        while IFS=: read -r user _ uid _ _ home shell; do
-          case $shell in */nologin|*/false|*/sync) continue;; esac
-          config=$(sshd -T -C "user=$user,host=client,addr=192.0.2.1")
-          key=no password=no
-          if has_key; then key=yes; fi
-          case $(getent shadow "$user" | cut -d: -f2) in \$*) password=yes;; esac
-          [ $key$password != nono ] || continue
-          locked="$locked $user"
-          [ "$(value pubkeyauthentication)" = yes ] || key=no
-          [ "$(value passwordauthentication)$(value kbdinteractiveauthentication)" != nono ] || password=no
-          [ "$uid" != 0 ] || case $(value permitrootlogin) in yes) ;; *-password) password=no;; *) continue;; esac
-          [ $key$password != nono ] || continue
-          if listed denyusers "$user" || listed denygroups $(id -Gn "$user"); then continue; fi
-          [ -z "$(value allowusers)" ] || listed allowusers "$user" || continue
-          [ -z "$(value allowgroups)" ] || listed allowgroups $(id -Gn "$user") || continue
-          exit 0
-        done < /etc/passwd
-        [ -n "$locked" ] || exit 0
-        echo "nobody could log in with SSH (tried:$locked): give a key to a user who is allowed, or set ssh_require_login to false"
-        exit 1
-      run: *remains
-handlers:
-  - "on": ["file://options", "file://banner"]
-    do:
-      - {action: execute, resource: "resource://commands/ssh-options-count"}
-      - {action: execute, resource: "resource://commands/ssh-login-remains"}
-      - {action: reload, resource: "service://ssh"}
+    check: &remains |
+      [ -e /etc/ssh/sshd_config.d/00-muster.conf ] && [ -d /run/sshd ] || exit 0 # uninstalled or stopped
+      set -f
+      value() { printf '%s\n' "$config" | sed -n "s/^$1 //p"; }
+      # listed KEYWORD NAME...: a pattern of the keyword matches a name.
+      listed() {
+        patterns=$(value "$1"); shift
+        for pattern in $patterns; do
+          for name; do case $name in ${pattern%%@*}) return 0;; esac; done
+        done
+        return 1
+      }
+      has_key() {
+        [ "$(value authorizedkeyscommand) $(value trustedusercakeys)" = "none none" ] || return 0
+        for file in $(value authorizedkeysfile | sed "s|%h|$home|g; s|%u|$user|g; s|%U|$uid|g"); do
+          case $file in /*) ;; *) file=$home/$file;; esac
+          [ -f "$file" ] && grep -qE '^[^#]*(ssh|ecdsa)-[^ ]+ AAAA' "$file" && return 0
+        done
+        return 1
+      }
+      locked=
+      while IFS=: read -r user _ uid _ _ home shell; do
+        case $shell in */nologin|*/false|*/sync) continue;; esac
+        config=$(sshd -T -C "user=$user,host=client,addr=192.0.2.1")
+        key=no password=no
+        if has_key; then key=yes; fi
+        case $(getent shadow "$user" | cut -d: -f2) in \$*) password=yes;; esac
+        [ $key$password != nono ] || continue
+        locked="$locked $user"
+        [ "$(value pubkeyauthentication)" = yes ] || key=no
+        [ "$(value passwordauthentication)$(value kbdinteractiveauthentication)" != nono ] || password=no
+        [ "$uid" != 0 ] || case $(value permitrootlogin) in yes) ;; *-password) password=no;; *) continue;; esac
+        [ $key$password != nono ] || continue
+        if listed denyusers "$user" || listed denygroups $(id -Gn "$user"); then continue; fi
+        [ -z "$(value allowusers)" ] || listed allowusers "$user" || continue
+        [ -z "$(value allowgroups)" ] || listed allowgroups $(id -Gn "$user") || continue
+        exit 0
+      done < /etc/passwd
+      [ -n "$locked" ] || exit 0
+      echo "nobody could log in with SSH (tried:$locked): give a key to a user who is allowed, or set ssh_hardening_require_login to false"
+      exit 1
+    run: *remains

@@ -40,7 +40,7 @@ func TestFormat2IsEditedAsOneDocumentBesideItsResult(t *testing.T) {
 	s := newProxy(t, "Document")
 	p := s.Open("{O}/applications/proxy/definition")
 	p.Resize(1440, 2400) // the editor has only the visible lines in the page
-	p.See("Result on web-01", "name: site[blog]", "listen 8081;", "listen ${item.port};")
+	p.See("Result on web-01", "name: site[blog]", "listen 8081;", "listen ${item.port};", "commands:")
 	wantAbsent(t, "the page", p.Text(), "default-secret")
 	text := p.Eval(
 		`[...probe.field("Definition").querySelectorAll(".cm-line")].map((line) => line.textContent).join("\n")`)

@@ -11,7 +11,7 @@ func TestLibraryIsOfferedForOrganizationHostAndRole(t *testing.T) {
 	p := s.Open("{O}/applications")
 	p.Click("Add application")
 	p.Click("nginx")
-	p.See("sites", "workers", "Plan:")
+	p.See("nginx_sites", "nginx_workers", "Plan:")
 	inspect(p, "library")
 	p.Fill("Name", "front")
 	submitDialog(p)

@@ -216,6 +216,12 @@ func diffKey(local, server *Object, key string) []Field {
 		return []Field{newField(Field{Name: key}, current, desired)}
 	}
 
+	// ComodIT's format is either 1 or not specified.
+	isComodIT := func(format any) bool { return format != json.Number("2") }
+	if key == "format" && local.Type.Name == "application" && isComodIT(current) && isComodIT(desired) {
+		return nil
+	}
+
 	// Fields that the server sets or computes cannot be applied, so they never differ.
 	if !local.isOwnField(key) {
 		return nil

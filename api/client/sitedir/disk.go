@@ -79,6 +79,9 @@ type reader struct {
 	seen    map[string]bool // paths of objects
 	bytes   int64
 	entries int
+
+	// sources has the files that a site's applications have read with "source", and the directories above them.
+	sources map[string]bool
 }
 
 func (r *reader) errorf(at, format string, args ...any) error {
@@ -351,6 +354,10 @@ func (r *reader) readFileContents(o *Object, dir string) error {
 
 	for _, e := range entries {
 		file := path.Join(dir, e.Name())
+		if r.sources[file] {
+			continue
+		}
+
 		if name, ok := declared[e.Name()]; ok {
 			if err := r.readOptional(o, path.Join(archive.FilesDir, name), file); err != nil {
 				return err

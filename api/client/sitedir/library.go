@@ -6,62 +6,91 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/library"
 )
 
-// addLibrary adds the built-in applications listed under the site's "library" key. Errors in them are reported at the
-// line that lists them.
-func (r *siteReader) addLibrary(top *node) {
-	for _, item := range cmp.Or(top.get("library"), &node{}).items {
-		if item.kind != "string" { // check reports it
-			continue
+// addLibrary adds the library applications that the site lists under "library", and the ones that its roles and hosts
+// name without the site describing them.
+func (r *siteReader) addLibrary(top *yamldoc.Node) {
+	for _, item := range top.List("library") {
+		if item.Kind == "string" { // Check reports other kinds
+			r.addFromLibrary(top, item)
 		}
-
-		app, err := library.Get(item.text())
-		if err != nil {
-			r.add(item, "%v", err)
-			continue
-		}
-
-		n := r.parse(item.file, []byte(app.Source))
-		doc, _ := app.Document() // parse has already reported any error
-		n.set("copyOf", &node{kind: "string", scalar: doc.CopyOf})
-		n.moveTo(item)
-		n.fromLibrary = true
-		r.addObject(top, "applications", app.Name, n)
 	}
+
+	inLibrary := library.Names()
+	for _, item := range assignedApplications(top) {
+		isDescribed := cmp.Or(top.Get("applications"), &yamldoc.Node{}).Fields[item.Text()] != nil
+		if !isDescribed && slices.Contains(inLibrary, item.Text()) {
+			r.addFromLibrary(top, item)
+		}
+	}
+}
+
+// assignedApplications returns the names of the applications that the site's roles and hosts have.
+func assignedApplications(top *yamldoc.Node) (names []*yamldoc.Node) {
+	for _, key := range []string{"roles", "hosts"} {
+		owners := cmp.Or(top.Get(key), &yamldoc.Node{})
+		for _, owner := range owners.Keys {
+			// A host's applications are either a list of names, or an object by name.
+			apps := cmp.Or(owners.Get(owner).Get("applications"), &yamldoc.Node{})
+			names = append(names, apps.Items...)
+			for _, name := range apps.Keys {
+				names = append(names, apps.Fields[name].NewScalar(name))
+			}
+		}
+	}
+
+	return names
+}
+
+// addFromLibrary adds the library application that item names. Errors in it are reported at the item's line.
+func (r *siteReader) addFromLibrary(top, item *yamldoc.Node) {
+	app, err := library.Get(item.Text())
+	if err != nil {
+		r.Add(item, "%v", err)
+		return
+	}
+
+	n := r.Parse(item.File, []byte(app.Source))
+	doc, _ := app.Document() // a test reads them all
+	n.Set("copyOf", n.NewScalar(doc.CopyOf))
+	moveTo(n, item)
+	r.origins[n] = origin{fromLibrary: true}
+	r.addObject(top, "applications", app.Name, n)
 }
 
 // moveTo gives n and all within it the position of another node.
-func (n *node) moveTo(other *node) {
-	n.file = other.file
-	n.line = other.line
-	for _, item := range n.items {
-		item.moveTo(other)
+func moveTo(n, other *yamldoc.Node) {
+	n.File = other.File
+	n.Line = other.Line
+	n.Block = false
+	for _, item := range n.Items {
+		moveTo(item, other)
 	}
 
-	for _, field := range n.fields {
-		field.moveTo(other)
+	for _, field := range n.Fields {
+		moveTo(field, other)
 	}
 }
 
-// missingApplication says what to do about an application that the site lacks.
-func missingApplication(name string, known []string) string {
-	if slices.Contains(library.Names(), name) {
-		return "add it to the key library, or describe your own in applications/"
-	}
-
-	return chooseOrAdd(name, known, "applications/")
-}
-
-// nameInLibrary lists the unmodified library applications under top's "library" key, and returns the other objects.
+// nameInLibrary returns the objects that are not unmodified library applications. It lists the others under top's
+// "library" key, unless a role names them.
 func nameInLibrary(top *ordered.Object, objects []*Object, docs map[*Object]*ordered.Object) (others []*Object) {
+	var inRoles []any
+	for o, doc := range docs {
+		if apps, ok := doc.Get("applications").([]any); ok && o.Type.Name == "role" {
+			inRoles = append(inRoles, apps...)
+		}
+	}
+
 	var names []any
 	for _, o := range objects {
-		if o.isAsInLibrary(docs[o]) {
-			names = append(names, o.name)
-		} else {
+		if !o.isAsInLibrary(docs[o]) {
 			others = append(others, o)
+		} else if !slices.Contains(inRoles, any(o.name)) {
+			names = append(names, o.name)
 		}
 	}
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
 // isProcedure reports whether t is the orchestration or pipeline type. In a site, their lists have no position numbers,
@@ -18,19 +19,19 @@ func isGroupList(key string) bool { return key == "orderedHostGroup" || key == "
 func isRank(key string) bool { return key == "position" || key == "order" }
 
 // simplifyProcedure changes the shape of an orchestration or a pipeline to what a site writes.
-func (s *shape) simplifyProcedure() {
-	if s.item != nil {
-		s.item.simplifyProcedure()
+func simplifyProcedure(s *yamldoc.Shape) {
+	if s.Item != nil {
+		simplifyProcedure(s.Item)
 	}
 
-	for _, key := range slices.Clone(s.keys) {
+	for _, key := range slices.Clone(s.Keys) {
 		switch {
 		case isRank(key):
-			s.remove(key)
+			s.Remove(key)
 		case isGroupList(key):
-			s.fields[key].item = &shape{kind: "string", doc: "The name of a host group."}
+			s.Fields[key].Item = &yamldoc.Shape{Kind: "string", Doc: "The name of a host group."}
 		default:
-			s.fields[key].simplifyProcedure()
+			simplifyProcedure(s.Fields[key])
 		}
 	}
 }
@@ -101,28 +102,28 @@ func withoutRanks(key string, v any) any {
 
 // checkProcedure walks n, which is part of an orchestration or pipeline in a site's YAML. It reports invalid selectors,
 // and references to objects that the site does not define. top is the site's whole document.
-func (r *siteReader) checkProcedure(top, n *node) {
-	for _, item := range n.items {
+func (r *siteReader) checkProcedure(top, n *yamldoc.Node) {
+	for _, item := range n.Items {
 		r.checkProcedure(top, item)
 	}
 
-	for _, key := range n.keys {
-		switch value := n.fields[key]; {
+	for _, key := range n.Keys {
+		switch value := n.Fields[key]; {
 		// Handlers and empty values are not checked.
-		case key == "handlers", value.kind == "null", value.kind == "string" && value.text() == "":
+		case key == "handlers", value.Kind == "null", value.Kind == "string" && value.Text() == "":
 		case key == "query":
-			r.checkSelector(value, value.text())
+			r.checkSelector(value, value.Text())
 		case key == "application", key == "orchestration", key == "webhook":
-			r.checkNamed(top, value, key, value.text())
+			r.checkNamed(top, value, key, value.Text())
 		case key == "host":
-			if env, _, ok := strings.Cut(value.text(), "/"); ok {
+			if env, _, ok := strings.Cut(value.Text(), "/"); ok {
 				r.checkNamed(top, value, "environment", env)
 			} else {
-				r.add(value, "host: write %.80q as ENVIRONMENT/HOST", value.text())
+				r.Add(value, "host: write %.80q as ENVIRONMENT/HOST", value.Text())
 			}
 		case isGroupList(key):
-			for _, group := range value.items {
-				r.checkNamed(top, group, "hostgroup", group.text())
+			for _, group := range value.Items {
+				r.checkNamed(top, group, "hostgroup", group.Text())
 			}
 		default:
 			r.checkProcedure(top, value)
@@ -131,9 +132,9 @@ func (r *siteReader) checkProcedure(top, n *node) {
 }
 
 // checkNamed reports if the site has no object of a type with a name.
-func (r *siteReader) checkNamed(top, at *node, typeName, name string) {
+func (r *siteReader) checkNamed(top, at *yamldoc.Node, typeName, name string) {
 	t, _ := model.TypeNamed(typeName)
-	if all := cmp.Or(top.get(t.Path), &node{}); all.fields[name] == nil {
-		r.add(at, "the site has no %s %.80q: %s", t.Title, name, chooseOrAdd(name, all.keys, t.Path))
+	if all := cmp.Or(top.Get(t.Path), &yamldoc.Node{}); all.Fields[name] == nil {
+		r.Add(at, "the site has no %s %.80q: %s", t.Title, name, chooseOrAdd(name, all.Keys, t.Path))
 	}
 }

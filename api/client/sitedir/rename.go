@@ -35,7 +35,7 @@ func (r *siteReader) checkRenames() {
 
 		old := typedName{o.Type.Name, o.renamedFrom}
 		if other, taken := newNames[old]; taken {
-			r.add(r.nodes[o].get(keyRenamedFrom), "%s %q is also renamed from %.80q: keep one", o.Type.Title, other, old.name)
+			r.Add(r.nodes[o].Get(keyRenamedFrom), "%s %q is also renamed from %.80q: keep one", o.Type.Title, other, old.name)
 		}
 
 		newNames[old] = o.name
@@ -48,7 +48,7 @@ func (r *siteReader) checkRenames() {
 	for _, o := range r.tree.Objects {
 		for _, used := range o.usedNames() {
 			if newName, renamed := newNames[used]; renamed {
-				r.add(r.nodes[o], "%s still uses the name %q of the %s that is renamed to %q: "+
+				r.Add(r.nodes[o], "%s still uses the name %q of the %s that is renamed to %q: "+
 					"use the new name, or remove %s if the rename has been applied",
 					o.Title(), used.name, used.typeName, newName, keyRenamedFrom)
 			}

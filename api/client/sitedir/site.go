@@ -2,6 +2,7 @@ package sitedir
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -44,11 +46,19 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 	defer func() { _ = root.Close() }()
 
 	r := &siteReader{
-		how:    how,
-		nodes:  map[*Object]*node{},
-		reader: reader{root: root, dir: dir, layout: archive.NewLayout(), tree: &Tree{Dir: dir, complete: map[string]bool{}}},
+		how:     how,
+		nodes:   map[*Object]*yamldoc.Node{},
+		origins: map[*yamldoc.Node]origin{},
+		reader: reader{
+			root:    root,
+			dir:     dir,
+			layout:  archive.NewLayout(),
+			tree:    &Tree{Dir: dir, complete: map[string]bool{}},
+			sources: map[string]bool{},
+		},
 	}
 
+	r.CheckTag = r.checkTag
 	top, err := r.assemble()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, model.Errorf(model.Invalid, "%s is not a site, because it has no %s: create one with muster init",
@@ -60,20 +70,22 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 	}
 
 	// Each stage relies on the previous one, so stop at the first stage that finds mistakes.
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return nil, err
 	}
 
-	r.check(top, siteShape(), "")
-	if r.err() != nil {
-		return nil, r.err()
+	r.Check(top, siteShape(), "")
+	r.expandApplications(top)
+	r.reportStrays()
+	if r.Err() != nil {
+		return nil, r.Err()
 	}
 
 	if err := r.translate(top); err != nil {
 		return nil, err
 	}
 
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return nil, err
 	}
 
@@ -83,27 +95,84 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 // siteReader reads a site.
 type siteReader struct {
 	reader
-	mistakes
+	yamldoc.Mistakes
 	how   SiteOptions
-	nodes map[*Object]*node // where each translated object is described
+	nodes map[*Object]*yamldoc.Node // where each translated object is described
+
+	origins map[*yamldoc.Node]origin // by the node that describes an object
+	strays  []stray
+}
+
+// origin says where the description of an object comes from.
+type origin struct {
+	dir         string // the object's own directory, with its files and trees, or ""
+	sourceDir   string // the directory of its YAML file; "" for the top of the site
+	fromLibrary bool   // it is a library application that the site only names
+	hasNoFormat bool   // it is an application whose YAML has no "format"
+}
+
+// stray is an entry of a directory such as applications/ that does not describe an object of that type.
+type stray struct {
+	path     string
+	expected model.Type
+}
+
+// reportStrays reports the stray entries, except for the templates that applications have read.
+func (r *siteReader) reportStrays() {
+	for _, s := range r.strays {
+		if !r.sources[s.path] {
+			r.Add(&yamldoc.Node{File: path.Join(r.dir, s.path), Line: 1},
+				"each %s is a file NAME.yaml, or a directory with %s.yaml: rename or remove this",
+				s.expected.Title, s.expected.Name)
+		}
+	}
+}
+
+// addError adds the messages of an error about the object that n describes.
+func (r *siteReader) addError(n *yamldoc.Node, title string, err error) {
+	r.addLocatedError(n, title, err, locate)
+}
+
+// addLocatedError is like addError, and calls find for the position of each message.
+func (r *siteReader) addLocatedError(
+	n *yamldoc.Node, title string, err error, find func(n *yamldoc.Node, message string) *yamldoc.Node,
+) {
+	if invalid, ok := errors.AsType[*model.Error](err); ok {
+		for _, message := range invalid.Messages {
+			r.Add(find(n, message), "%s: %s", title, message)
+		}
+	} else if err != nil {
+		r.Add(n, "%s: %v", title, err)
+	}
+}
+
+// locate returns the node within n that a validation message refers to.
+func locate(n *yamldoc.Node, message string) *yamldoc.Node {
+	// Messages about an orchestration count its operations from 1, so translate that into a path.
+	number := 0
+	if _, err := fmt.Sscanf(message, "operation %d:", &number); err == nil {
+		message = fmt.Sprintf("applicationsOperations[%d]", number-1)
+	}
+
+	return n.Locate(message)
 }
 
 // document reads a YAML file.
-func (r *siteReader) document(name string) (*node, error) {
+func (r *siteReader) document(name string) (*yamldoc.Node, error) {
 	text, err := r.file(name, maxDocument)
 	if err != nil {
 		return nil, err
 	}
 
-	return r.parse(path.Join(r.dir, name), text), nil
+	return r.Parse(path.Join(r.dir, name), text), nil
 }
 
 // assemble reads all YAML files of the site and merges them into one document, as if everything were written in
 // muster.yaml. Mistakes in the files are recorded in r. The error is for files that cannot be read.
-func (r *siteReader) assemble() (*node, error) {
+func (r *siteReader) assemble() (*yamldoc.Node, error) {
 	// If muster.yaml is not a mapping, nothing can be merged into it. The later check of its shape reports that.
 	top, err := r.document(SiteFile)
-	if err != nil || (top.kind != "object" && top.kind != "null") {
+	if err != nil || (top.Kind != "object" && top.Kind != "null") {
 		return top, err
 	}
 
@@ -112,7 +181,7 @@ func (r *siteReader) assemble() (*node, error) {
 		return nil, err
 	}
 
-	keys := siteShape().keys
+	keys := siteShape().Keys
 	types := r.layout.Children(r.layout.Organization())
 	for _, e := range entries {
 		if slices.ContainsFunc(types, func(t model.Type) bool { return t.Path == e.Name() }) {
@@ -130,37 +199,36 @@ func (r *siteReader) assemble() (*node, error) {
 		}
 	}
 
-	// Add the built-in applications that the site lists by name.
 	r.addLibrary(top)
 	return top, nil
 }
 
 // addTopLevelFile handles an entry next to muster.yaml. A file KEY.yaml provides the value for one of the top-level
 // keys. A name that resembles a key is reported as a mistake, because ignoring it would silently drop part of the site.
-func (r *siteReader) addTopLevelFile(top *node, e fs.DirEntry, keys []string) error {
+func (r *siteReader) addTopLevelFile(top *yamldoc.Node, e fs.DirEntry, keys []string) error {
 	key, isYAML := cutYAML(e.Name())
 	if e.Name() == SiteFile || key == "" || key[0] == '.' {
 		return nil
 	}
 
 	// This node only provides the position for errors.
-	at := &node{file: path.Join(r.dir, e.Name()), line: 1}
+	at := &yamldoc.Node{File: path.Join(r.dir, e.Name()), Line: 1}
 	nearest := typo.Nearest(key, keys)
 	isKey := nearest == key
 	switch {
-	case isKey && isYAML && top.get(key) != nil:
-		r.add(at, "%q is also in %s: keep one", key, top.get(key).at())
+	case isKey && isYAML && top.Get(key) != nil:
+		r.Add(at, "%q is also in %s: keep one", key, top.Get(key).At())
 	case isKey && isYAML:
 		part, err := r.document(e.Name())
 		if err != nil {
 			return err
 		}
 
-		top.set(key, part)
+		top.Set(key, part)
 	case isKey:
-		r.add(at, "%q cannot be split off in this way: write it in %s, or in %s.yaml", key, SiteFile, key)
+		r.Add(at, "%q cannot be split off in this way: write it in %s, or in %s.yaml", key, SiteFile, key)
 	case (isYAML || e.IsDir()) && nearest != "":
-		r.add(at, "a site has no such file or directory: did you mean %q?", nearest+strings.TrimPrefix(e.Name(), key))
+		r.Add(at, "a site has no such file or directory: did you mean %q?", nearest+strings.TrimPrefix(e.Name(), key))
 	case isYAML || e.Name() == archive.Definition:
 		r.tree.ignored = append(r.tree.ignored, e.Name())
 	}
@@ -178,7 +246,7 @@ func cutYAML(name string) (base string, ok bool) {
 
 // addCollectionDir adds the objects in the directory for type t, such as applications/, to top. Each object is either a
 // file NAME.yaml, or a directory NAME that holds TYPE.yaml and the object's files and trees. The directory is optional.
-func (r *siteReader) addCollectionDir(top *node, t model.Type) error {
+func (r *siteReader) addCollectionDir(top *yamldoc.Node, t model.Type) error {
 	entries, err := r.list(t.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -200,8 +268,7 @@ func (r *siteReader) addCollectionDir(top *node, t model.Type) error {
 		}
 
 		if _, err := r.root.Lstat(file); err != nil || (!isYAML && !e.IsDir()) {
-			r.add(&node{file: path.Join(r.dir, t.Path, e.Name()), line: 1},
-				"each %s is a file NAME.yaml, or a directory with %s.yaml: rename or remove this", t.Title, t.Name)
+			r.strays = append(r.strays, stray{path.Join(t.Path, e.Name()), t})
 			continue
 		}
 
@@ -210,7 +277,7 @@ func (r *siteReader) addCollectionDir(top *node, t model.Type) error {
 			return err
 		}
 
-		n.dir = dir
+		r.origins[n] = origin{dir: dir, sourceDir: path.Dir(file)}
 		r.addObject(top, t.Path, name, n)
 	}
 
@@ -218,16 +285,16 @@ func (r *siteReader) addCollectionDir(top *node, t model.Type) error {
 }
 
 // addObject adds an object to a collection of muster.yaml.
-func (r *siteReader) addObject(top *node, key, name string, n *node) {
-	if top.get(key) == nil {
-		top.set(key, &node{file: n.file, line: 1, kind: "object"})
+func (r *siteReader) addObject(top *yamldoc.Node, key, name string, n *yamldoc.Node) {
+	if top.Get(key) == nil {
+		top.Set(key, &yamldoc.Node{File: n.File, Line: 1, Kind: "object"})
 	}
 
-	switch all := top.get(key); {
-	case all.kind != "object": // check reports it
-	case all.fields[name] != nil:
-		r.add(n, "%q is also described in %s: keep one", name, all.fields[name].at())
+	switch all := top.Get(key); {
+	case all.Kind != "object": // check reports it
+	case all.Fields[name] != nil:
+		r.Add(n, "%q is also described in %s: keep one", name, all.Fields[name].At())
 	default:
-		all.set(name, n)
+		all.Set(name, n)
 	}
 }

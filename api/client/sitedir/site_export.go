@@ -1,27 +1,16 @@
 package sitedir
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"path"
 	"slices"
-	"strings"
-
-	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/api/archive"
-	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
-
-// tagged is a value with a tag of YAML.
-type tagged struct {
-	tag   string
-	value any
-}
 
 // WriteSite writes the tree to dir as a site with the given name. The tree must have been fetched without secrets.
 // Secrets that are not sealed are omitted, and so are hosts with a machine that have nothing but labels. If dir is not
@@ -143,7 +132,7 @@ func (o *Object) siteDocument() *ordered.Object {
 		source = rewrite("", source, groupsAsNames).(*ordered.Object)
 	}
 
-	doc := trimToShape(source, objectShape(o.Type)).(*ordered.Object)
+	doc := trimToShape(source, documentShape(o.Type)).(*ordered.Object)
 	settings := ordered.New()
 	for _, key := range o.Type.Secrets {
 		doc.RemoveValueForKey(key)
@@ -166,11 +155,11 @@ func (o *Object) siteDocument() *ordered.Object {
 		case archive.MaskedFields("", setting) != nil:
 			// The value is unknown, so the setting is omitted.
 		case len(keys) == 1 && (keys[0] == "hosts" || keys[0] == "sealed"):
-			settings.SetValueForKey(key, tagged{"!" + keys[0], setting.Get(keys[0])})
+			settings.SetValueForKey(key, yamldoc.Tagged{Tag: "!" + keys[0], Value: setting.Get(keys[0])})
 		case !slices.ContainsFunc(setting.Keys(), func(k string) bool { return k != "value" }):
 			settings.SetValueForKey(key, setting.Get("value"))
 		default:
-			settings.SetValueForKey(key, tagged{tagSetting, setting})
+			settings.SetValueForKey(key, yamldoc.Tagged{Tag: tagSetting, Value: setting})
 		}
 	}
 
@@ -183,29 +172,29 @@ func (o *Object) siteDocument() *ordered.Object {
 
 // trimToShape returns v with only the fields that s allows, in the order of s. It also drops empty fields, except where
 // an empty value means something different from no value.
-func trimToShape(v any, s *shape) any {
-	if list, ok := v.([]any); ok && s.item != nil {
+func trimToShape(v any, s *yamldoc.Shape) any {
+	if list, ok := v.([]any); ok && s.Item != nil {
 		out := make([]any, len(list))
 		for i := range list {
-			out[i] = trimToShape(list[i], s.item)
+			out[i] = trimToShape(list[i], s.Item)
 		}
 
 		return out
 	}
 
 	object, ok := v.(*ordered.Object)
-	if !ok || s.fields == nil {
+	if !ok || s.Fields == nil {
 		return v
 	}
 
 	out := ordered.New()
-	for _, key := range s.keys {
-		value := trimToShape(object.Get(key), s.fields[key])
-		fieldShape := s.fields[key]
+	for _, key := range s.Keys {
+		value := trimToShape(object.Get(key), s.Fields[key])
+		fieldShape := s.Fields[key]
 
 		// An empty value is kept if the field accepts any type or a second form, is a boolean, or is one of the optional
 		// fields for which empty differs from unset.
-		meaningful := fieldShape.kind == "" || fieldShape.or != nil || fieldShape.kind == "boolean" || optionalFields()[key]
+		meaningful := fieldShape.Kind == "" || fieldShape.Or != nil || fieldShape.Kind == "boolean" || optionalFields()[key]
 
 		// An object with a "collection" is an entry of an application's resources, in which every value counts.
 		if value != nil && (meaningful || !isEmpty(value) || object.Has("collection")) {
@@ -225,6 +214,10 @@ func (o *Object) writeSeparately(
 	whole.whole = true
 	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Contents)), whole.isInline)
 	doc = whole.withInlineContents(doc)
+	if o.Type.Name == "application" {
+		doc = shortenApplication(o.Type, doc)
+	}
+
 	if len(rest)+len(o.trees) == 0 {
 		return writeYAML(o.home+".yaml", doc, file)
 	}
@@ -241,44 +234,10 @@ func (o *Object) writeSeparately(
 }
 
 func writeYAML(name string, doc any, file func(string, []byte) error) error {
-	var b bytes.Buffer
-	out := yaml.NewEncoder(&b)
-	out.SetIndent(2)
-	if err := out.Encode(toYAML(doc)); err != nil {
+	text, err := yamldoc.Encode(doc)
+	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 
-	return file(name, b.Bytes())
-}
-
-// toYAML converts a decoded JSON value, which may contain tagged values, to a YAML node. It keeps the order of keys.
-func toYAML(v any) *yaml.Node {
-	n := &yaml.Node{Kind: yaml.ScalarNode}
-	switch v := v.(type) {
-	case tagged:
-		n = toYAML(v.value)
-		n.Tag = v.tag
-	case []any:
-		n.Kind = yaml.SequenceNode
-		for _, item := range v {
-			n.Content = append(n.Content, toYAML(item))
-		}
-	case *ordered.Object:
-		n.Kind = yaml.MappingNode
-		for _, key := range v.Keys() {
-			n.Content = append(n.Content, toYAML(key), toYAML(v.Get(key)))
-		}
-	case string:
-		n.Tag = "!!str"
-		n.Value = v
-		if v == "<<" || strings.TrimLeft(v, " \t\n") != v { // the encoder indents such blocks wrongly
-			n.Style = yaml.DoubleQuotedStyle
-		}
-	case json.Number:
-		n = ordered.NumberToYAML(v)
-	default:
-		n.Value = string(model.ToJSON(v))
-	}
-
-	return n
+	return file(name, text)
 }

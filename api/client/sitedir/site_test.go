@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 func TestSchemaAcceptsTheExampleAndRefusesAMisspeltKey(t *testing.T) {
@@ -39,17 +40,69 @@ func TestSchemaAcceptsTheExampleAndRefusesAMisspeltKey(t *testing.T) {
 	}
 }
 
-func TestMistakeInAResourceNamesItsLine(t *testing.T) {
+func TestSchemaAcceptsTheLibraryAndAllExampleApplications(t *testing.T) {
 	t.Parallel()
-	var m mistakes
-	doc := m.parse("a.yaml",
-		[]byte("format: 2\nresources:\n  - {collection: links, name: x}\n  - {collection: lines, name: x}\n"))
-	if got := doc.locate(`resource "lines/x": path is missing`).at(); got != "a.yaml:4" {
-		t.Errorf("the mistake is at %s", got)
+	schema := compileSchema(t, "application")
+	var files []string
+	for _, pattern := range []string{"library/applications", "examples/applications", "examples/*/applications"} {
+		found, _ := filepath.Glob(filepath.Join("..", "..", "..", pattern, "*.yaml"))
+		if len(found) == 0 {
+			t.Fatalf("there are no applications in %s", pattern)
+		}
+
+		files = append(files, found...)
+	}
+
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if err := schema.Validate(asEditorReads(t, text)); err != nil {
+			t.Errorf("%s: %v", file, err)
+		}
+
+		longForm := regexp.MustCompile(`(?m)^(format|name|handlers):|collection: [a-z]+$|enabled: true`)
+		if found := longForm.Find(text); found != nil {
+			t.Errorf("%s has %q: use the short form", file, found)
+		}
+	}
+
+	for text, isValid := range map[string]bool{
+		"defaults: {a: 1}\nfiles: [{path: /a, mode: 0644, notify: [reload a]}]\netcHosts: [{name: a}]": true,
+		"cron: [{name: a, shedule: x}]":     false,
+		"links: [{path: /a, type: soft}]":   false,
+		"users: [{name: a, notify: run x}]": false,
+	} {
+		if err := schema.Validate(asEditorReads(t, []byte(text))); (err == nil) != isValid {
+			t.Errorf("%s: %v", text, err)
+		}
 	}
 }
 
+// asEditorReads decodes YAML without Muster's rules for numbers.
+func asEditorReads(t *testing.T, text []byte) any {
+	t.Helper()
+	var doc any
+	if err := yaml.Unmarshal(text, &doc); err != nil {
+		t.Fatal(err)
+	}
+
+	value, err := jsonschema.UnmarshalJSON(bytes.NewReader(model.ToJSON(doc)))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return value
+}
+
 func validateWithSchema(t *testing.T, of string, text []byte) error {
+	t.Helper()
+	return compileSchema(t, of).Validate(asEditorReads(t, text))
+}
+
+func compileSchema(t *testing.T, of string) *jsonschema.Schema {
 	t.Helper()
 	must := func(v any, err error) any {
 		if err != nil {
@@ -61,8 +114,7 @@ func validateWithSchema(t *testing.T, of string, text []byte) error {
 
 	c := jsonschema.NewCompiler()
 	must(nil, c.AddResource("schema.json", must(jsonschema.UnmarshalJSON(bytes.NewReader(must(Schema(of)).([]byte))))))
-	doc := must(jsonschema.UnmarshalJSON(bytes.NewReader(model.ToJSON(must(ordered.DecodeYAML(text))))))
-	return must(c.Compile("schema.json")).(*jsonschema.Schema).Validate(doc)
+	return must(c.Compile("schema.json")).(*jsonschema.Schema)
 }
 
 // FuzzReadSite reads a site with a random muster.yaml.
@@ -74,6 +126,7 @@ func FuzzReadSite(f *testing.F) {
 		"roles: {r: {hosts: '('}}", "hosts: {/: }", "---\nb: *c",
 		"webhooks: {w: {token: !file x, headers: [{name: a, value: !env B}]}}",
 		"applications: {a: {format: 2, files: '${x}', services: ['${x}']}}",
+		"applications: {a: {defaults: {b: 1}, links: [{path: /a, target: b, notify: run c}], files: [{source: d}]}}",
 	} {
 		f.Add([]byte("site: s\n" + rest))
 	}

@@ -15,8 +15,11 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/selector"
+	"github.com/muster-hq/muster/library"
 )
 
 // maxSecret is the largest file of !file, in bytes.
@@ -24,32 +27,32 @@ const maxSecret = 1 << 20
 
 // translate converts a site's merged YAML document, whose keys and types have been checked, into API objects in r.tree.
 // Mistakes in the site are recorded in r. The error is only for files that cannot be read.
-func (r *siteReader) translate(top *node) error {
-	r.tree.Site = top.get("site").text()
-	r.tree.Organization = top.get("organization").text()
+func (r *siteReader) translate(top *yamldoc.Node) error {
+	r.tree.Site = top.Get("site").Text()
+	r.tree.Organization = top.Get("organization").Text()
 	if r.tree.Site == "" {
-		r.add(top, `"site" is missing: name the site, like site: shop`)
+		r.Add(top, `"site" is missing: name the site, like site: shop`)
 	} else {
-		r.addError(top.get("site"), "site", model.CheckName("site", r.tree.Site))
+		r.addError(top.Get("site"), "site", model.CheckName("site", r.tree.Site))
 	}
 
 	// A site lists hosts at the top as ENVIRONMENT/HOST. Move them into their environments, where the API has them.
-	environments := cmp.Or(top.get("environments"), &node{})
-	for _, key := range cmp.Or(top.get("hosts"), &node{}).keys {
-		n := top.get("hosts").fields[key]
+	environments := cmp.Or(top.Get("environments"), &yamldoc.Node{})
+	for _, key := range cmp.Or(top.Get("hosts"), &yamldoc.Node{}).Keys {
+		n := top.Get("hosts").Fields[key]
 		switch env, name, ok := strings.Cut(key, "/"); {
 		case !ok:
-			r.add(n, "hosts: write %.80q as ENVIRONMENT/HOST", key)
-		case environments.fields[env] == nil:
-			r.add(n, "hosts: the site has no environment %.80q: %s", env, chooseOrAdd(env, environments.keys, "environments"))
+			r.Add(n, "hosts: write %.80q as ENVIRONMENT/HOST", key)
+		case environments.Fields[env] == nil:
+			r.Add(n, "hosts: the site has no environment %.80q: %s", env, chooseOrAdd(env, environments.Keys, "environments"))
 		default:
-			r.addObject(environments.fields[env], "hosts", name, n)
+			r.addObject(environments.Fields[env], "hosts", name, n)
 		}
 	}
 
 	// The remaining top-level keys describe the organization itself.
 	organization := *top
-	organization.keys = slices.DeleteFunc(slices.Clone(top.keys), func(key string) bool {
+	organization.Keys = slices.DeleteFunc(slices.Clone(top.Keys), func(key string) bool {
 		return slices.Contains([]string{"site", "organization", "library", "hosts"}, key)
 	})
 	if err := r.addTranslated(top, nil, r.layout.Organization(), r.tree.Organization, &organization); err != nil {
@@ -62,7 +65,7 @@ func (r *siteReader) translate(top *node) error {
 
 // chooseOrAdd proposes the object that was meant, or to add one.
 func chooseOrAdd(name string, known []string, where string) string {
-	if text := choose(name, known); strings.HasSuffix(text, "?") {
+	if text := yamldoc.Choose(name, known); strings.HasSuffix(text, "?") {
 		return text
 	}
 
@@ -72,20 +75,20 @@ func chooseOrAdd(name string, known []string, where string) string {
 // addTranslated converts n into an object of type t, validates it, and adds it to the tree, followed by its children.
 // top is the whole site, for checking references. owner is nil for the organization, whose name may be empty. Mistakes
 // are recorded in r, and the error is only for files that cannot be read.
-func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name string, n *node) error {
+func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Type, name string, n *yamldoc.Node) error {
 	if err := model.CheckName(t.Title, name); err != nil && (owner != nil || name != "") {
-		r.add(n, "%v", err)
+		r.Add(n, "%v", err)
 		return nil
 	}
 
 	o := newObject(t, owner, name)
-	o.source = n.at()
+	o.source = n.At()
 
 	// A site describes these types completely, so a field that it omits is cleared on the server.
 	o.whole = isProcedure(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
 	o.Doc = r.ownFields(t, name, n)
-	o.onlyNamed = n.fromLibrary || len(o.Doc.Keys()) == 1
-	o.renamedFrom = n.get(keyRenamedFrom).text()
+	o.onlyNamed = r.isOnlyNamed(o, n)
+	o.renamedFrom = n.Get(keyRenamedFrom).Text()
 	r.nodes[o] = n
 	if isProcedure(t) {
 		r.checkProcedure(top, n)
@@ -99,7 +102,7 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 	numberAsString(o.Doc.Get("waves"), "batch")
 	numberAsString(o.Doc.Get("gates"), "maxHosts")
 	if t.Settings {
-		o.Doc.SetValueForKey("settings", r.settings(n.get("settings")))
+		o.Doc.SetValueForKey("settings", r.settings(n.Get("settings")))
 	}
 
 	if err := r.addContents(o, n); err != nil {
@@ -111,9 +114,9 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 	for _, childType := range r.layout.Children(t) {
 		// Marking the collection as complete allows pruning what the site no longer lists.
 		r.tree.complete[collection(o, childType)] = true
-		children := r.members(childType, n.get(childType.Path))
-		for _, key := range children.keys {
-			if err := r.addTranslated(top, o, childType, key, children.fields[key]); err != nil {
+		children := r.members(childType, n.Get(childType.Path))
+		for _, key := range children.Keys {
+			if err := r.addTranslated(top, o, childType, key, children.Fields[key]); err != nil {
 				return err
 			}
 		}
@@ -122,21 +125,31 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 	return nil
 }
 
+// isOnlyNamed reports whether the site declares none of the fields of o, which n describes.
+func (r *siteReader) isOnlyNamed(o *Object, n *yamldoc.Node) bool {
+	implied := 1 // the name
+	if r.origins[n].hasNoFormat {
+		implied++
+	}
+
+	return r.origins[n].fromLibrary || len(o.Doc.Keys()) == implied
+}
+
 // ownFields returns the API document for the object that n describes, without its settings and children.
-func (r *siteReader) ownFields(t model.Type, name string, n *node) *ordered.Object {
+func (r *siteReader) ownFields(t model.Type, name string, n *yamldoc.Node) *ordered.Object {
 	doc := ordered.New()
 	doc.SetValueForKey(t.NameField, name)
-	for _, key := range n.keys {
-		value := n.get(key)
+	for _, key := range n.Keys {
+		value := n.Get(key)
 		isChild := slices.ContainsFunc(r.layout.Children(t), func(child model.Type) bool { return child.Path == key })
 		switch {
 		case value == nil, isChild, key == keyRenamedFrom, key == "settings" && t.Settings, t.Single && key == "name":
 			continue
-		case key == t.NameField && value.text() != name:
-			r.add(value, "%s is %.80q, but its key or file says %q: remove it, or make them agree", key, value.text(), name)
+		case key == t.NameField && value.Text() != name:
+			r.Add(value, "%s is %.80q, but its key or file says %q: remove it, or make them agree", key, value.Text(), name)
 		case key == "hosts" && t.Name == "role": // the API calls a role's selector "q"
-			r.checkSelector(value, value.text())
-			doc.SetValueForKey("q", value.text())
+			r.checkSelector(value, value.Text())
+			doc.SetValueForKey("q", value.Text())
 		default:
 			doc.SetValueForKey(key, r.value(value))
 		}
@@ -147,15 +160,15 @@ func (r *siteReader) ownFields(t model.Type, name string, n *node) *ordered.Obje
 
 // members returns a collection as an object by names. It may be written as a list of names, and a single object as its
 // name.
-func (r *siteReader) members(t model.Type, n *node) *node {
-	all := &node{}
+func (r *siteReader) members(t model.Type, n *yamldoc.Node) *yamldoc.Node {
+	all := &yamldoc.Node{}
 	switch {
 	case n == nil:
 	case t.Single:
-		all.set(cmp.Or(n.text(), n.get("name").text()), n)
-	case n.kind == "array":
-		for _, item := range n.items {
-			all.set(item.text(), item)
+		all.Set(cmp.Or(n.Text(), n.Get("name").Text()), n)
+	case n.Kind == "array":
+		for _, item := range n.Items {
+			all.Set(item.Text(), item)
 		}
 	default:
 		return n
@@ -172,53 +185,53 @@ func numberAsString(v any, key string) {
 }
 
 // value converts a node to a JSON value, replacing !env and !file with the secrets that they refer to.
-func (r *siteReader) value(n *node) any {
+func (r *siteReader) value(n *yamldoc.Node) any {
 	switch {
-	case n.tag == tagFile || n.tag == tagEnv:
+	case n.Tag == tagFile || n.Tag == tagEnv:
 		return r.secret(n)
-	case n.tag == tagText:
+	case n.Tag == tagText:
 		return r.publicText(n)
-	case n.kind == "array":
+	case n.Kind == "array":
 		list := []any{}
-		for _, item := range n.items {
+		for _, item := range n.Items {
 			list = append(list, r.value(item))
 		}
 
 		return list
-	case n.kind == "object":
+	case n.Kind == "object":
 		out := ordered.New()
-		for _, key := range n.keys {
-			out.SetValueForKey(key, r.value(n.fields[key]))
+		for _, key := range n.Keys {
+			out.SetValueForKey(key, r.value(n.Fields[key]))
 		}
 
 		// Outside of settings, only a webhook's header or parameter can have a tagged value. Mark it as secret.
-		if tag := cmp.Or(n.get("value"), &node{}).tag; tag != "" && n.tag != tagSetting {
+		if tag := cmp.Or(n.Get("value"), &yamldoc.Node{}).Tag; tag != "" && n.Tag != tagSetting {
 			out.SetValueForKey("secret", true)
 		}
 
 		return out
 	}
 
-	return n.scalar
+	return n.Scalar
 }
 
 // secret returns the secret that an !env or !file node refers to, and records a mistake if it is missing or invalid.
 // The trailing newline of a single-line file is removed. Without SiteOptions.Getenv, secret reads nothing and returns a
 // mask.
-func (r *siteReader) secret(n *node) string {
+func (r *siteReader) secret(n *yamldoc.Node) string {
 	if r.how.Getenv == nil {
 		return archive.Mask
 	}
 
-	if n.tag == tagEnv {
-		if r.how.Getenv(n.text()) == "" {
-			r.add(n, "!env: the variable %s is not set, or empty: set it to the secret", n.text())
+	if n.Tag == tagEnv {
+		if r.how.Getenv(n.Text()) == "" {
+			r.Add(n, "!env: the variable %s is not set, or empty: set it to the secret", n.Text())
 		}
 
-		return r.how.Getenv(n.text())
+		return r.how.Getenv(n.Text())
 	}
 
-	name := n.text()
+	name := n.Text()
 	if !filepath.IsAbs(name) {
 		name = filepath.Join(r.dir, name)
 	}
@@ -232,9 +245,9 @@ func (r *siteReader) secret(n *node) string {
 
 	text := trimSingleLine(string(b))
 	if err != nil {
-		r.add(n, "!file: %v: put the secret there", err)
+		r.Add(n, "!file: %v: put the secret there", err)
 	} else if text == "" || len(b) > maxSecret || !utf8.Valid(b) {
-		r.add(n, "!file: %s must have UTF-8 text of 1 to %d bytes: encode binary secrets with base64", name, maxSecret)
+		r.Add(n, "!file: %s must have UTF-8 text of 1 to %d bytes: encode binary secrets with base64", name, maxSecret)
 	}
 
 	return text
@@ -242,18 +255,18 @@ func (r *siteReader) secret(n *node) string {
 
 // publicText returns the content of the file that a !text node refers to, and records a mistake if it can't be read.
 // Everyone who may read the setting sees that content, so unlike a secret, the file must be inside the site.
-func (r *siteReader) publicText(n *node) string {
-	name := path.Clean(n.text())
+func (r *siteReader) publicText(n *yamldoc.Node) string {
+	name := path.Clean(n.Text())
 	if !filepath.IsLocal(name) {
-		r.add(n, "!text: %s is outside the site: move the file into the site, or use !file if it is a secret", name)
+		r.Add(n, "!text: %s is outside the site: move the file into the site, or use !file if it is a secret", name)
 		return ""
 	}
 
 	content, err := r.file(name, maxSecret)
 	if err != nil {
-		r.add(n, "!text: %v", err)
+		r.Add(n, "!text: %v", err)
 	} else if !utf8.Valid(content) {
-		r.add(n, "!text: %s is not UTF-8 text: encode it with base64", name)
+		r.Add(n, "!text: %s is not UTF-8 text: encode it with base64", name)
 	}
 
 	return trimSingleLine(string(content))
@@ -270,21 +283,21 @@ func trimSingleLine(text string) string {
 
 // settings converts a site's map of settings, which may be nil, to the list that the API expects, and validates each
 // setting. A value that comes from !env or !file is marked as secret.
-func (r *siteReader) settings(all *node) []any {
+func (r *siteReader) settings(all *yamldoc.Node) []any {
 	list := []any{}
-	for _, key := range cmp.Or(all, &node{}).keys {
-		n := all.fields[key]
+	for _, key := range cmp.Or(all, &yamldoc.Node{}).Keys {
+		n := all.Fields[key]
 		doc := ordered.New()
-		valueTag := n.tag
+		valueTag := n.Tag
 		switch {
-		case n.tag == tagSetting && n.kind == "object":
+		case n.Tag == tagSetting && n.Kind == "object":
 			doc = r.value(n).(*ordered.Object)
-			valueTag = cmp.Or(n.get("value"), &node{}).tag
+			valueTag = cmp.Or(n.Get("value"), &yamldoc.Node{}).Tag
 		// The tag's name without its "!" is the name of the API's field.
-		case n.tag == tagHosts || n.tag == tagSealed:
-			doc.SetValueForKey(n.tag[1:], n.text())
-		case n.blank || n.tag == tagSetting:
-			r.add(n, "setting %q has no value: write one, or check the indentation of the next line", key)
+		case n.Tag == tagHosts || n.Tag == tagSealed:
+			doc.SetValueForKey(n.Tag[1:], n.Text())
+		case n.Blank || n.Tag == tagSetting:
+			r.Add(n, "setting %q has no value: write one, or check the indentation of the next line", key)
 		default:
 			doc.SetValueForKey("value", r.value(n))
 		}
@@ -301,7 +314,7 @@ func (r *siteReader) settings(all *node) []any {
 		}
 
 		if err := validateSetting(doc); err != nil {
-			r.add(n, "setting %.80q: %v", key, err)
+			r.Add(n, "setting %.80q: %v", key, err)
 		}
 
 		r.checkValueSource(n, doc)
@@ -312,28 +325,29 @@ func (r *siteReader) settings(all *node) []any {
 }
 
 // checkValueSource checks the selector or the sealed text of a setting.
-func (r *siteReader) checkValueSource(n *node, doc *ordered.Object) {
+func (r *siteReader) checkValueSource(n *yamldoc.Node, doc *ordered.Object) {
 	hosts, _ := doc.Get("hosts").(string)
 	sealed, _ := doc.Get("sealed").(string)
 	switch {
 	case hosts+sealed != "" && doc.Has("value"):
-		r.add(n, "a setting with hosts or sealed has no value: remove one")
+		r.Add(n, "a setting with hosts or sealed has no value: remove one")
 	case hosts != "":
 		r.checkSelector(n, hosts)
 	}
 }
 
-func (r *siteReader) checkSelector(n *node, text string) {
+func (r *siteReader) checkSelector(n *yamldoc.Node, text string) {
 	if _, err := selector.Parse(text); err != nil {
-		r.add(n, "this is not a selector: %v; see muster help selectors", err)
+		r.Add(n, "this is not a selector: %v; see muster help selectors", err)
 	}
 }
 
 // addContents fills o.Contents from the object's directory, if it has one, and from the contents that are written
 // inline in its document, which it removes there. It also names each unnamed parameter after its key.
-func (r *siteReader) addContents(o *Object, n *node) error {
-	if n.dir != "" {
-		if err := r.readObjectDir(o, n.dir); err != nil {
+func (r *siteReader) addContents(o *Object, n *yamldoc.Node) error {
+	dir := r.origins[n].dir
+	if dir != "" {
+		if err := r.readObjectDir(o, dir); err != nil {
 			return err
 		}
 	}
@@ -357,8 +371,8 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 		}
 
 		if o.Contents[archive.FilesDir+"/"+name] != nil {
-			r.add(cmp.Or(n.get("files").find(name), n), "file %q has a content here, and one in %s/%s: keep one",
-				name, n.dir, archive.FilesDir)
+			r.Add(cmp.Or(n.Get("files").Find(name), n), "file %q has a content here, and one in %s/%s: keep one",
+				name, dir, archive.FilesDir)
 		}
 
 		o.Contents[archive.FilesDir+"/"+name] = []byte(content)
@@ -380,8 +394,9 @@ func (r *siteReader) readObjectDir(o *Object, dir string) error {
 
 	known := []string{o.Type.Name + ".yaml", archive.FilesDir, archive.TreesDir, archive.PictureFile}
 	for _, e := range entries {
-		if !slices.Contains(known, e.Name()) && !isHiddenOrDoc(e.Name()) {
-			r.tree.ignored = append(r.tree.ignored, path.Join(dir, e.Name()))
+		entry := path.Join(dir, e.Name())
+		if !slices.Contains(known, e.Name()) && !isHiddenOrDoc(e.Name()) && !r.sources[entry] {
+			r.tree.ignored = append(r.tree.ignored, entry)
 		}
 	}
 
@@ -390,24 +405,25 @@ func (r *siteReader) readObjectDir(o *Object, dir string) error {
 
 // validate records the mistakes in o, which was translated from n. It checks that the site defines the applications
 // that a role or host refers to, and runs the server's checks that need no other objects.
-func (r *siteReader) validate(top *node, o *Object, n *node) {
-	var appRefs []*node
+func (r *siteReader) validate(top *yamldoc.Node, o *Object, n *yamldoc.Node) {
+	var appRefs []*yamldoc.Node
 	switch {
 	// A context is an application on a host, and has the application's name.
 	case o.Type.Name == "context":
-		appRefs = []*node{{file: n.file, line: n.line, scalar: o.name}}
+		appRefs = []*yamldoc.Node{{File: n.File, Line: n.Line, Scalar: o.name}}
 	case o.Type.Name != "role":
-	case n.get("hosts") == nil:
-		r.add(n, `%s: "hosts" is missing: specify a selector like label.role:web, or "*" for all hosts`, o.Title())
+	case n.Get("hosts") == nil:
+		r.Add(n, `%s: "hosts" is missing: specify a selector like label.role:web, or "*" for all hosts`, o.Title())
 		return
-	case n.get("applications") != nil:
-		appRefs = n.get("applications").items
+	case n.Get("applications") != nil:
+		appRefs = n.Get("applications").Items
 	}
 
-	apps := cmp.Or(top.get("applications"), &node{})
+	apps := cmp.Or(top.Get("applications"), &yamldoc.Node{})
 	for _, item := range appRefs {
-		if name := item.text(); apps.fields[name] == nil {
-			r.add(item, "the site has no application %.80q: %s", name, missingApplication(name, apps.keys))
+		if name := item.Text(); apps.Fields[name] == nil {
+			r.Add(item, "the site has no application %.80q: %s", name,
+				chooseOrAdd(name, slices.Concat(library.Names(), apps.Keys), "applications/"))
 		}
 	}
 
@@ -419,7 +435,11 @@ func (r *siteReader) validate(top *node, o *Object, n *node) {
 		return
 	}
 
-	r.addError(n, o.Title(), o.validate(r.how))
+	if o.Type.Name == "application" {
+		r.addLocatedError(n, o.Title(), o.validate(r.how), appyaml.Locate)
+	} else {
+		r.addError(n, o.Title(), o.validate(r.how))
+	}
 }
 
 // validate runs the checks that the server would run on the object's document in isolation, and returns the first

@@ -85,7 +85,7 @@ export async function send(request) {
   const { method = "GET", path, anonymous } = request;
   // The browser would resolve these, and send a request for the environment ".." to its organization.
   if (/\/\.\.?(\/|$)/.test(path.split("?")[0])) throw new ApiError(400, ['"." and ".." are not names']);
-  const isWrite = method !== "GET" && !request.query?.dry_run && !path.endsWith("/_preview") && !anonymous;
+  const isWrite = method !== "GET" && !request.query?.dry_run && !/\/_(preview|yaml)$/.test(path) && !anonymous;
   let key = isWrite && !path.startsWith("/cluster") ? (request.key ?? randomKey()) : "";
   for (let attempt = 1; ; attempt++) {
     try {

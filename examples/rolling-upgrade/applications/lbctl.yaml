@@ -1,10 +1,8 @@
-format: 2
 description: Takes a server out of the HAProxy of the library, and puts it back
-packages: [{name: socat}]
+packages: [socat]
 files:
-  - name: lbctl
-    path: /usr/local/bin/lbctl
-    mode: "755"
+  - path: /usr/local/bin/lbctl
+    mode: 755
     content: |
       #!/bin/sh -eu
       # Usage: lbctl drain|ready ENVIRONMENT:HOST

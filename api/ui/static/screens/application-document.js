@@ -1,11 +1,10 @@
 // The tab Definition of an application. In format 2 it edits the whole application with its contents, beside the result on a host.
-import { html, useMemo, useState } from "../vendor/preact.js";
-import { STRICT, withQuery } from "../api.js";
+import { html, useEffect, useMemo, useRef, useState } from "../vendor/preact.js";
+import { orgPath, send, STRICT, withQuery } from "../api.js";
 import { useEdit } from "../draft.js";
 import { isFormat2, placeOf, written } from "../format2.js";
-import { typeOf } from "../schema.js";
 import { command } from "../text.js";
-import { fromYAML, lineOf, toYAML } from "../yaml.js";
+import { fromYAML, toYAML } from "../yaml.js";
 import { CopyButton } from "../parts/copy.js";
 import { useDocument } from "../parts/edit-form.js";
 import { Editor } from "../parts/editor.js";
@@ -13,18 +12,52 @@ import { ErrorMessage } from "../parts/error.js";
 import { Card } from "../parts/page.js";
 import { ResultPane, useHostChoice, usePreview } from "../parts/preview.js";
 import { SaveText } from "../parts/text-edit.js";
-import DefinitionYAML, { maySpill } from "./definition-yaml.js";
+import DefinitionYAML from "./definition-yaml.js";
+
+const typingMs = 300;
+
+/**
+ * Asks the server to convert between an application's YAML and its document, because only the server knows the short forms. It returns
+ * {data, error, current}. While a request is under way, `current` is false and the rest is the previous result.
+ */
+function useConversion(org, body, delayMs = 0) {
+  const [result, setResult] = useState({ data: undefined, error: undefined, key: "" });
+  const key = body ? JSON.stringify(body) : "";
+  useEffect(() => {
+    if (!key) return;
+    const abort = new AbortController();
+    const convert = () =>
+      send({ method: "POST", path: orgPath(org, "_yaml"), body, signal: abort.signal }).then(
+        ({ data }) => setResult({ data, error: undefined, key }),
+        (error) => abort.signal.aborted || setResult({ data: undefined, error, key }),
+      );
+    const timer = setTimeout(convert, delayMs);
+    return () => {
+      clearTimeout(timer);
+      abort.abort();
+    };
+  }, [key]);
+  return key ? { ...result, current: result.key === key } : { data: undefined, error: undefined, current: false };
+}
 
 function faultOf(edited, name) {
-  if (!edited || typeOf(edited) !== "object") return "Write the document as key: value.";
-  if (!isFormat2(edited)) return "Keep the line format: 2.";
-  return edited.name !== name && `Keep the line name: ${name}. Change the name in the menu of this page.`;
+  if (!isFormat2(edited)) return "Remove the line format: 1. This page cannot convert an application to ComodIT's format.";
+  return edited.name !== name && `Keep the name ${name}. Change the name in the menu of this page.`;
 }
 
 /** Returns the line of the text that a message of the server is about, or 0. A line of a content counts from its beginning. */
-function errorLine(message, text, doc) {
-  const place = placeOf(message, doc);
-  return lineOf(text, place, place.at(-1) === "content" ? Number(message.match(/line (\d+)/)?.[1] ?? 0) : 0);
+function errorLine(message, text, { document, lines }) {
+  const place = placeOf(message, document);
+  const line = [3, 2, 1].map((length) => lines[place.slice(0, length).join(".")]).find(Boolean) ?? 0;
+  const isInBlock = place.at(-1) === "content" && /:\s*\|/.test(text.split("\n")[line - 1] ?? "");
+  return line + (isInBlock ? Number(message.match(/line (\d+)/)?.[1] ?? 0) : 0);
+}
+
+/** Reports whether a text may hold a secret: a password, or a change of the parameters. */
+function maySpill(text, stored) {
+  const { value, error } = fromYAML(text);
+  const parameters = (doc) => JSON.stringify([doc?.defaults, doc?.parameters]);
+  return Boolean(error) || /password: (?!true|["']?\*{8}|""|["']?\$\{)/.test(text) || parameters(value) !== parameters(fromYAML(stored).value);
 }
 
 /** Returns an expanded application, with only the values of its parameters. */
@@ -33,15 +66,14 @@ function resultText(doc) {
   return toYAML({ ...written(doc), format: undefined, name: undefined, description: undefined, compatibility: undefined, parameters });
 }
 
-function Document({ definition, source }) {
+function Document({ definition, source, stored }) {
   const { org, name, path, writable } = definition;
-  const shown = useMemo(() => written(source.data), [source.data]);
-  const current = useMemo(() => toYAML(shown), [shown]);
-  const edit = useEdit(`${path} document`, current, { schemaOf: (text) => ({ secret: maySpill(text, shown) }) });
-  const parsed = useMemo(() => fromYAML(edit.value), [edit.value]);
-  const fault = parsed.error ?? faultOf(parsed.value, name);
+  const edit = useEdit(`${path} document`, stored, { schemaOf: (text) => ({ secret: maySpill(text, stored) }) });
+  const expansion = useConversion(org, edit.dirty && { name, yaml: edit.value }, typingMs);
+  const edited = expansion.data?.document;
+  const fault = expansion.error?.message ?? (edited && faultOf(edited, name));
   const choice = useHostChoice(definition, true);
-  const body = edit.dirty ? { application: name, document: parsed.value } : { application: name, expand: true };
+  const body = edit.dirty ? edited && { application: name, document: edited } : { application: name, expand: true };
   const preview = usePreview(choice.host?.path, !fault && body, source.etag);
   const result = useMemo(() => (preview.data ? resultText(preview.data) : ""), [preview.data]);
 
@@ -51,9 +83,10 @@ function Document({ definition, source }) {
     source.reload();
   };
   const refused = ((refusal.text === edit.value && refusal.error) || (preview.current && preview.error))?.messages?.[0];
-  const line = fault || !refused ? undefined : errorLine(refused, edit.value, parsed.value);
+  const faultLine = Number(expansion.error?.messages?.[0]?.match(/^line (\d+)/i)?.[1] ?? 0);
+  const line = refused && edited && !fault ? errorLine(refused, edit.value, expansion.data) : faultLine || undefined;
   const repeated = refusal.text === edit.value && refusal.error?.status === 400; // the plan says it
-  const request = fault ? null : { method: "PUT", path, query: { parts: true }, headers: STRICT, body: parsed.value };
+  const request = fault || !expansion.current ? null : { method: "PUT", path, query: { parts: true }, headers: STRICT, body: edited };
   return html`
     <${Card} class="workbench" title="${name}.yaml" actions=${html`<${CopyButton} text=${edit.value} />`}>
       <div class="panes">
@@ -86,6 +119,12 @@ function Document({ definition, source }) {
 export default function ApplicationDocument(definition) {
   const whole = isFormat2(definition.doc);
   const source = useDocument(whole && withQuery(definition.path, { contents: true }), { on: ["application"] });
+  const printed = useConversion(definition.org, whole && source.data && { document: source.data });
+
+  // A save must carry the ETag of the version that the editor shows, so keep the previous pair until the new text has arrived.
+  const shown = useRef(undefined);
+  if (printed.current && printed.data) shown.current = { source, stored: printed.data.yaml };
   if (!whole) return html`<${DefinitionYAML} ...${definition} />`;
-  return source.data ? html`<${Document} definition=${definition} source=${source} />` : html`<${ErrorMessage} error=${source.error} />`;
+  if (!shown.current || printed.error) return html`<${ErrorMessage} error=${source.error ?? printed.error} />`;
+  return html`<${Document} definition=${definition} ...${shown.current} />`;
 }

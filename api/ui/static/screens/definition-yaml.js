@@ -14,8 +14,10 @@ import { SaveText } from "../parts/text-edit.js";
 
 const COLLECTIONS = ["files", "parameters", "settings"]; // an update of the document ignores them
 
-function shownOf(doc) {
-  const shown = authored({ name: doc.name, description: doc.description, ...doc });
+function shownOf(kind, doc) {
+  // Without this line, a copy of the text would be read in Muster's own format.
+  const format = kind === "application" ? { format: 1 } : {};
+  const shown = authored({ ...format, name: doc.name, description: doc.description, ...doc, ...format });
   for (const key of COLLECTIONS) shown[key] &&= shown[key].map(authored);
   return shown;
 }
@@ -36,13 +38,13 @@ function bodyOf(edited, shown) {
 }
 
 /** Reports whether a text may hold a secret: a password, or a change of the settings or parameters. */
-export function maySpill(text, shown) {
+function maySpill(text, shown) {
   const kept = (key) => !shown[key] || text.includes(toYAML({ [key]: shown[key] }));
   return /password: (?!true|""|"\*{8}")/.test(text) || !kept("settings") || !kept("parameters");
 }
 
 export default function DefinitionYAML({ org, kind, name, path, doc, source, writable }) {
-  const shown = shownOf(doc);
+  const shown = shownOf(kind, doc);
   const current = useMemo(() => toYAML(shown), [doc]);
   const edit = useEdit(`${path} yaml`, current, { schemaOf: (text) => ({ secret: maySpill(text, shown) }) });
   const parsed = fromYAML(edit.value);

@@ -17,7 +17,7 @@ prepare: |
   source point Debian Debian bookworm
   source vendor Vendor Vendor any
   apt-get -q update
-settings: {updates_calendar: "2099-01-01 03:00"}
+settings: {automatic_updates_calendar: "2099-01-01 03:00"}
 answers: |
   unattended-upgrade --dry-run -v 2>&1 | grep 'will be upgraded: fix$'
   systemctl is-active apt-daily-upgrade.timer
@@ -25,14 +25,14 @@ answers: |
 steps:
   - drift: systemctl disable --now apt-daily-upgrade.timer
     check: systemctl is-active apt-daily-upgrade.timer
-  - set: {updates_calendar: at teatime}
+  - set: {automatic_updates_calendar: at teatime}
     fails: Failed to parse calendar
-  - set: {updates_calendar: "2098-01-01", updates_reboot: true, updates_mail: root}
+  - set: {automatic_updates_calendar: "2098-01-01", automatic_updates_reboot: true, automatic_updates_mail: root}
     check: |
       systemctl show -P NextElapseUSecRealtime apt-daily-upgrade.timer | grep 2098-01-01
       apt-config dump | grep 'Automatic-Reboot "true"'
       apt-config dump | grep '::Mail "root"'
-  - set: {updates_reboot: false, updates_mail: "", updates_scope: stable, updates_origins: [origin=Vendor], updates_excluded: [fi]}
+  - set: {automatic_updates_reboot: false, automatic_updates_mail: "", automatic_updates_scope: stable, automatic_updates_origins: [origin=Vendor], automatic_updates_excluded: [fi]}
     check: "unattended-upgrade --dry-run -v 2>&1 | grep 'will be upgraded: point vendor$'"
   - run: systemctl start apt-daily-upgrade.service
     check: test "$(dpkg-query -Wf '${Version}' fix point vendor)" = 122

@@ -9,13 +9,13 @@ steps:
   - set:
       haproxy_extra_global: []
       haproxy_extra: [frontend web, " bind :::8080", " http-request return status 200 content-type text/plain string hello"]
-      backends: [{name: web 1, environment: Prod, address: "::1"}, {name: down, address: 127.0.0.1, port: 1}]
+      haproxy_backends: [{name: web 1, environment: Prod, address: "::1"}, {name: down, address: 127.0.0.1, port: 1}]
     check: |
       curl -fsS localhost | grep -x hello
       curl -fsS 'localhost:8404/stats;csv' | grep '^servers,down,.*,DOWN'
-  - set: {backends: []}
+  - set: {haproxy_backends: []}
     check: curl -s localhost | grep 503
-  - set: {backends: [{name: web1, address: 127.0.0.1}], haproxy_cookie: server, haproxy_key: $KEY, haproxy_certificate: $CERTIFICATE}
+  - set: {haproxy_backends: [{name: web1, address: 127.0.0.1}], haproxy_cookie: server, haproxy_key: $KEY, haproxy_certificate: $CERTIFICATE}
     check: |
       curl -fsSLi --cacert /root/certificate.pem localhost:80/a?b | grep -c '^location: https://localhost/a?b\|server=web1\|^hello' | grep -x 3
       systemctl show -p MainPID haproxy | cmp - /root/pid

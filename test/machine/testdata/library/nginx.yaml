@@ -6,14 +6,14 @@ steps:
     drift: echo '# edited' >>/etc/nginx/nginx.conf
   - set: {nginx_extra_http: [nonsense;]}
     fails: unknown directive "nonsense"
-  - set: {nginx_extra_http: [], sites: [{name: "a; include /etc/shadow"}]}
+  - set: {nginx_extra_http: [], nginx_sites: [{name: "a; include /etc/shadow"}]}
     fails: match
   - set: {nginx_key: no key, nginx_certificate: $CERTIFICATE}
     fails: certificate key
   - set:
       nginx_key: $KEY
       nginx_upstreams: {shop: ["127.0.0.1:8080 weight=2"]}
-      sites:
+      nginx_sites:
         - {name: shop, port: 8080}
         - {name: docs, port: 8081, content: read me, allow: [127.0.0.2]}
         - {name: front, domains: [localhost], tls: true, hsts: 60, proxy: "http://shop", locations: [{path: = /old, redirect: /new}]}

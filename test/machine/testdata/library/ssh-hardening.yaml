@@ -20,28 +20,28 @@ answers: |
   test $(systemctl show -P MainPID ssh) = $(cat /root/pid)
 steps:
   - drift: echo 'PasswordAuthentication yes' >/etc/ssh/sshd_config.d/00-muster.conf; systemctl reload ssh
-  - set: {ssh_options: {Nonsense: 1}}
+  - set: {ssh_hardening_options: {Nonsense: 1}}
     fails: Bad configuration option
-  - set: {ssh_options: {MaxSessions: 4}, ssh_allow_users: [nobody-has-this-name]}
+  - set: {ssh_hardening_options: {MaxSessions: 4}, ssh_hardening_allow_users: [nobody-has-this-name]}
     fails: nobody could log in
-  - set: {ssh_allow_users: [ops], ssh_banner: Authorized use only}
+  - set: {ssh_hardening_allow_users: [ops], ssh_hardening_banner: Authorized use only}
     check: |
       ssh -i /root/key ops@localhost true 2>&1 | grep 'Authorized use only'
       ssh -i /root/key guest@localhost true 2>&1 | grep denied
       sshd -T | grep -x 'maxsessions 4'
   - run: mv /home/ops/.ssh /home/ops/away # only the password is left
-    set: {ssh_login_grace_time: 40}
+    set: {ssh_hardening_login_grace_time: 40}
     fails: nobody could log in
     check: "true"
   - run: mv /home/ops/away /home/ops/.ssh; sed -i '1i X11Forwarding yes' /etc/ssh/sshd_config
-    set: {ssh_login_grace_time: 50}
+    set: {ssh_hardening_login_grace_time: 50}
     fails: sshd ignores options
   - run: sed -i 1d /etc/ssh/sshd_config
-    set: {ssh_matches: [{criteria: User ops, options: {PasswordAuthentication: true}}], ssh_ports: [2222]}
+    set: {ssh_hardening_matches: [{criteria: User ops, options: {PasswordAuthentication: true}}], ssh_hardening_ports: [2222]}
     check: sshpass -p secret ssh -p 2222 ops@localhost true; ssh ops@localhost true 2>&1 | grep refused
-  - set: {ssh_listen_addresses: [192.0.2.99]} # the machine lacks it, so sshd ends
+  - set: {ssh_hardening_listen_addresses: [192.0.2.99]} # the machine lacks it, so sshd ends
     fails: undone
-  - set: {ssh_listen_addresses: [127.0.0.1]}
+  - set: {ssh_hardening_listen_addresses: [127.0.0.1]}
 uninstalled: |
   test ! -e /etc/ssh/sshd_config.d/00-muster.conf
   sshpass -p secret ssh guest@localhost true

@@ -1,0 +1,80 @@
+package appyaml
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Locate returns the position in the user's YAML that a validation message refers to. app is the result of Expand. The
+// server's messages only name things, so this is a heuristic. If nothing matches, it returns app.
+func Locate(app *yamldoc.Node, message string) *yamldoc.Node {
+	// Messages start either with a path such as files[1].when, or with a resource such as file "motd".
+	found := app.Locate(message)
+	resource, rest := namedResource(app, message)
+	if path := regexp.MustCompile(`^[a-z]+\[\d+\]`).FindString(message); path != "" {
+		resource = app.Follow(path)
+		rest = message
+	}
+
+	if resource != nil {
+		found = cmp.Or(mentionedField(resource, rest), resource)
+	}
+
+	// An error in a file's template has a line number that counts from the start of the content.
+	content := resource.Get("content")
+	inner := regexp.MustCompile(`template: .*?line (\d+)`).FindStringSubmatch(message)
+	if content == nil || inner == nil {
+		return found
+	}
+
+	at := content.NewObject()
+	if line, err := strconv.Atoi(inner[1]); err == nil && content.Block {
+		at.Line += line
+	}
+
+	return at
+}
+
+// namedResource returns the resource or parameter whose name is the first string that a message quotes, and the rest of
+// the message. It returns nil if there is none.
+func namedResource(app *yamldoc.Node, message string) (resource *yamldoc.Node, rest string) {
+	before, quoted, _ := strings.Cut(message, `"`)
+	name, rest, ok := strings.Cut(quoted, `"`)
+	if !ok {
+		return nil, ""
+	}
+
+	// A package and a service often share a name, so the message must also mention the right type.
+	for _, list := range app.Keys {
+		if !strings.Contains(before, collection.Noun(strings.Replace(list, "repositories", "repos", 1))) {
+			continue
+		}
+
+		for _, item := range app.List(list) {
+			label := strings.TrimPrefix(item.Get("collection").Text()+"/"+item.Get("name").Text(), "/")
+			if label == name {
+				return item, rest
+			}
+		}
+	}
+
+	return nil, ""
+}
+
+// mentionedField returns the first field or attribute of a resource that a message mentions, or nil.
+func mentionedField(resource *yamldoc.Node, message string) *yamldoc.Node {
+	for _, word := range regexp.MustCompile(`[A-Za-z]+`).FindAllString(message, -1) {
+		field := cmp.Or(resource.Get("attributes").Get(word), resource.Get(word))
+		if field != nil && !slices.Contains([]string{"attributes", "collection"}, word) {
+			return field
+		}
+	}
+
+	return nil
+}

@@ -1,0 +1,253 @@
+package appyaml
+
+import (
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// KeyOf returns the top-level key for a resource type that the API lists under "resources".
+func KeyOf(resourceType string) string {
+	// In a site, "hosts" would read as the hosts that get the application.
+	if resourceType == "hosts" {
+		return "etcHosts"
+	}
+
+	return resourceType
+}
+
+// typesByKey returns the resource types that the API lists under "resources", by their top-level keys.
+func typesByKey() map[string]collection.Definition {
+	all := map[string]collection.Definition{}
+	for _, definition := range collection.List() {
+		all[KeyOf(definition.Name)] = definition
+	}
+
+	return all
+}
+
+// Shape returns the keys and values that an application's YAML may have. The caller may change the result.
+func Shape() *yamldoc.Shape {
+	s := documentShape()
+	s.Synonyms = topLevelSynonyms()
+	s.Fields["format"].Doc = "Write 1 for an application in ComodIT's format. Otherwise, omit it."
+	s.Set("defaults", &yamldoc.Shape{
+		Kind: "object",
+		Item: &yamldoc.Shape{},
+		Doc:  "The default value of each setting that the application reads.",
+	})
+
+	for list, field := range stringForms() {
+		s.Fields[list].Item.Or = &yamldoc.Shape{Kind: "string", Unquoted: true, Doc: "The " + field + "."}
+	}
+
+	for _, list := range notifyingLists() {
+		s.Fields[list].Item.Set("notify", notifyShape())
+	}
+
+	file := s.Fields["files"].Item
+	file.Set("source", &yamldoc.Shape{
+		Kind:     "string",
+		Unquoted: true,
+		Doc:      "The file with the template, relative to the application's directory.",
+	})
+	file.Fields["template"].Advice = "to read the template from a file, write source: FILE"
+
+	for _, definition := range collection.List() {
+		s.Set(KeyOf(definition.Name), &yamldoc.Shape{Kind: "array", Item: inlineShape(definition)})
+	}
+
+	for _, field := range s.Fields {
+		if field.Kind == "array" {
+			addSynonyms(field.Item)
+		}
+	}
+
+	return s
+}
+
+// documentShape returns the shape of the API's document, which has no short forms.
+func documentShape() *yamldoc.Shape {
+	s := shapeOf(reflect.TypeFor[model.Application]())
+
+	// A template may replace a resource's fields, but not a resource, a list of resources or the application.
+	s.Template = false
+	for key, field := range s.Fields {
+		field.Template = key == "risky"
+		if field.Item != nil {
+			field.Item.Template = false
+		}
+	}
+
+	// Muster stores these fields of ComodIT without using them. They are not in Keys, so errors don't suggest them.
+	for _, key := range comodITFields() {
+		s.Fields[key] = &yamldoc.Shape{}
+	}
+
+	s.Fields["files"].Item.Fields["parameters"] = &yamldoc.Shape{}
+	return s
+}
+
+func comodITFields() []string { return []string{"url", "documentation", "license", "price"} }
+
+// stringForms maps each list whose items may be plain strings to the field that such a string sets.
+func stringForms() map[string]string {
+	return map[string]string{
+		"packages":    "name",
+		"services":    "name",
+		"users":       "name",
+		"groups":      "name",
+		"directories": "path",
+	}
+}
+
+// inlineShape returns the shape of a resource under its type's own key, where its attributes are next to the fields
+// that all resources have. If the type has an attribute called "name", the attribute takes precedence.
+func inlineShape(definition collection.Definition) *yamldoc.Shape {
+	s := attributeShape(definition)
+	common := shapeOf(reflect.TypeFor[model.Entry]())
+	for _, key := range common.Keys {
+		if s.Fields[key] == nil && key != "collection" && key != "attributes" {
+			s.Set(key, common.Fields[key])
+		}
+	}
+
+	s.Set("notify", notifyShape())
+	return s
+}
+
+func attributeShape(definition collection.Definition) *yamldoc.Shape {
+	s := shapeOf(reflect.TypeOf(definition.New()))
+	s.Template = false
+	return s
+}
+
+func notifyShape() *yamldoc.Shape {
+	return &yamldoc.Shape{
+		Kind: "array",
+		Item: &yamldoc.Shape{Kind: "string"},
+		Or:   &yamldoc.Shape{Kind: "string"},
+		Doc:  "What to do when the resource changes: reload SERVICE, restart SERVICE or run COMMAND, or a list of these.",
+
+		Advice: `write "reload SERVICE", "restart SERVICE" or "run COMMAND", and quote a command that contains ": "`,
+	}
+}
+
+// shapeOf derives a shape from the fields of a Go type that users may set.
+func shapeOf(t reflect.Type) *yamldoc.Shape {
+	s := &yamldoc.Shape{Template: true}
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+		s.Optional = true
+	}
+
+	switch kind := t.Kind(); {
+	case t == reflect.TypeFor[json.RawMessage](), kind == reflect.Interface:
+		s.Optional = true
+	case kind == reflect.String:
+		s.Kind = "string"
+		s.Unquoted = true
+	case kind == reflect.Bool:
+		s.Kind = "boolean"
+	case kind == reflect.Slice:
+		s.Kind = "array"
+		s.Item = shapeOf(t.Elem())
+	case kind == reflect.Map:
+		s.Kind = "object"
+		s.Item = shapeOf(t.Elem())
+	case kind == reflect.Struct:
+		s.Kind = "object"
+		addFields(s, t)
+	default:
+		s.Kind = "integer"
+	}
+
+	if t == reflect.TypeFor[model.Risky]() {
+		s.Or = &yamldoc.Shape{Kind: "boolean"}
+	}
+
+	return s
+}
+
+func addFields(s *yamldoc.Shape, t reflect.Type) {
+	s.Fields = map[string]*yamldoc.Shape{}
+	for _, field := range reflect.VisibleFields(t) {
+		key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+
+		// A numeric version counts an object's changes. A package's version is a string.
+		isCounter := key == "version" && field.Type.Kind() != reflect.String
+		if isCounter || field.Tag.Get("readonly") != "" || slices.Contains([]string{"", "-", "uuid", "organization"}, key) {
+			continue
+		}
+
+		s.Set(key, shapeOf(field.Type))
+		if values := field.Tag.Get("enum"); values != "" && field.Type.Kind() == reflect.String {
+			s.Fields[key].Enum = strings.Split(values, ",")
+		}
+	}
+}
+
+// topLevelSynonyms maps the words of Ansible, Puppet and Salt, and other likely guesses, to Muster's keys.
+func topLevelSynonyms() map[string]string {
+	all := map[string]string{}
+	for key, guesses := range map[string]string{
+		"defaults":     "vars variables settings values",
+		"files":        "template templates copy",
+		"directories":  "dirs",
+		"packages":     "apt yum dnf pkg pkgs",
+		"services":     "systemd units",
+		"repositories": "repo repos",
+		"etcHosts":     "hosts host",
+		"lines":        "lineinfile file_line",
+		"blocks":       "blockinfile",
+		"ini":          "ini_file ini_setting",
+		"links":        "symlink symlinks",
+		"archives":     "unarchive",
+		"commands":     "exec shell script scripts cmd run",
+		"cron":         "crontab cronjobs jobs",
+		"sshkeys":      "authorized_key authorized_keys",
+		"resources":    "plugin plugins",
+	} {
+		for guess := range strings.FieldsSeq(guesses) {
+			all[guess] = key
+		}
+	}
+
+	return all
+}
+
+// addSynonyms does the same as topLevelSynonyms for the fields of a resource. Each guess maps to the first of its
+// candidates that the resource has.
+func addSynonyms(s *yamldoc.Shape) {
+	s.Synonyms = map[string]string{}
+	for guess, candidates := range map[string]string{
+		"dest":        "path",
+		"src":         "source target device",
+		"state":       "ensure running",
+		"ensure":      "running",
+		"user":        "owner",
+		"permissions": "mode",
+		"regexp":      "match",
+		"job":         "command",
+		"cmd":         "run command",
+		"command":     "run",
+		"unless":      "check",
+		"env":         "environment",
+		"repo":        "url",
+		"default":     "value",
+		"loop":        "each",
+		"with_items":  "each",
+		"if":          "when",
+	} {
+		for key := range strings.FieldsSeq(candidates) {
+			if s.Fields[key] != nil && s.Synonyms[guess] == "" {
+				s.Synonyms[guess] = key
+			}
+		}
+	}
+}

@@ -1,0 +1,221 @@
+package yamldoc
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"sort"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+)
+
+// Limits of the input, which aliases can make much larger than its text.
+const (
+	defaultMaxNodes = 1_000_000
+	bytesPerNode    = 64 // a long string counts as several nodes
+	maxDepth        = 100
+	maxMistakes     = 20
+)
+
+// Mistakes collects the errors in one or more files, so that the user sees several at a time. The zero value is ready
+// to use.
+type Mistakes struct {
+	// MaxNodes limits the total size of the parsed files. The default is one million.
+	MaxNodes int
+	// CheckTag checks a value that has a tag such as !env. If it is nil, Check refuses all tags.
+	CheckTag func(n *Node, s *Shape, place string)
+
+	messages []string
+	count    int
+	nodes    int // read so far
+}
+
+// Add records a mistake at the position of n.
+func (m *Mistakes) Add(n *Node, format string, args ...any) {
+	m.count++
+	if len(m.messages) == maxMistakes {
+		return
+	}
+
+	if text := n.At() + ": " + fmt.Sprintf(format, args...); !slices.Contains(m.messages, text) {
+		m.messages = append(m.messages, text)
+	}
+}
+
+// Count returns how many mistakes were added, including the ones that Err omits.
+func (m *Mistakes) Count() int { return m.count }
+
+// Err returns an Invalid error with the first mistakes, or nil if there are none.
+func (m *Mistakes) Err() error {
+	if m.messages == nil {
+		return nil
+	}
+
+	return &model.Error{Code: model.Invalid, Messages: m.messages}
+}
+
+// Parse returns the document of a file. After a syntax error it is null.
+func (m *Mistakes) Parse(file string, text []byte) *Node {
+	empty := &Node{File: file, Line: 1, Kind: "null"}
+	docs, err := decodeYAML(text)
+	switch {
+	case err != nil:
+		line, problem := syntaxError(text, err)
+		m.Add(&Node{File: file, Line: line},
+			"this is not YAML (%s): indent with spaces, align the keys of each object, "+
+				`and quote strings that begin with * or { or contain ": "`, problem)
+	case len(docs) > 1:
+		m.Add(&Node{File: file, Line: docs[1].Line}, "there is a second document: put each document in its own file")
+	case len(docs) == 1:
+		return m.convert(file, docs[0], 0)
+	}
+
+	return empty
+}
+
+// decodeYAML returns the nonempty YAML documents in text.
+func decodeYAML(text []byte) (docs []*yaml.Node, err error) {
+	in := yaml.NewDecoder(bytes.NewReader(text))
+	for {
+		var doc yaml.Node
+		if err := in.Decode(&doc); errors.Is(err, io.EOF) {
+			return docs, nil
+		} else if err != nil {
+			return nil, err
+		}
+
+		if top := doc.Content[0]; top.Kind != yaml.ScalarNode || top.Value != "" {
+			docs = append(docs, top)
+		}
+	}
+}
+
+// syntaxError returns the line that causes the parse error err, and the error's message without a position. The parser
+// only reports where the enclosing object starts, so syntaxError searches for the shortest prefix of text that fails
+// with the same message.
+func syntaxError(text []byte, err error) (line int, problem string) {
+	prefix := regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
+	problem = prefix.ReplaceAllString(err.Error(), "")
+	from := 1
+	if found := prefix.FindStringSubmatch(err.Error()); found != nil && found[1] != "" {
+		from, _ = strconv.Atoi(found[1]) // it has only digits
+	}
+
+	lines := bytes.SplitAfter(text, []byte("\n"))
+	from = min(from, len(lines))
+	return from + sort.Search(len(lines)-from, func(i int) bool {
+		_, err := decodeYAML(bytes.Join(lines[:from+i], nil))
+		return err != nil && prefix.ReplaceAllString(err.Error(), "") == problem
+	}), problem
+}
+
+// convert turns a parsed YAML value into a node, expanding aliases. Aliases can make a small file expand exponentially,
+// so the number of nodes and the depth are limited. Problems are recorded in m, and the result is never nil.
+func (m *Mistakes) convert(file string, source *yaml.Node, depth int) *Node {
+	n := &Node{File: file, Line: source.Line, Kind: "null"}
+	maxNodes := cmp.Or(m.MaxNodes, defaultMaxNodes)
+	m.nodes += 1 + len(source.Value)/bytesPerNode
+	if m.nodes > maxNodes || depth > maxDepth {
+		m.nodes = maxNodes // ends all further work
+		m.Add(n, "the YAML is too large, or too deep: use fewer aliases")
+		return n
+	}
+
+	if source.Kind == yaml.AliasNode {
+		return m.convert(file, source.Alias, depth+1)
+	}
+
+	n.Tag = ordered.UnknownTag(source)
+	switch source.Kind {
+	case yaml.SequenceNode:
+		n.Kind = "array"
+		for _, item := range source.Content {
+			n.Items = append(n.Items, m.convert(file, item, depth+1))
+		}
+	case yaml.MappingNode:
+		m.convertFields(n, source, depth)
+	default:
+		n.Scalar, n.problem = ordered.ScalarFromYAML(source)
+		n.spelling = source.Value
+		n.Kind = kindOf(n.Scalar)
+		if n.problem != nil {
+			n.Kind = "number"
+		}
+
+		n.Block = source.Style&yaml.LiteralStyle != 0
+		n.Blank = n.Kind == "null" && source.Value == ""
+	}
+
+	return n
+}
+
+// convertFields fills n with the keys of the YAML mapping y, and reports duplicate keys. It resolves merge keys ("<<")
+// last, so that explicit keys take precedence wherever they appear.
+func (m *Mistakes) convertFields(n *Node, y *yaml.Node, depth int) {
+	n.Kind = "object"
+	n.Fields = map[string]*Node{}
+	var merged []*Node
+	for pair := range slices.Chunk(y.Content, 2) {
+		key := pair[0]
+		m.nodes += len(key.Value) / bytesPerNode
+		value := m.convert(n.File, pair[1], depth+1)
+
+		// Errors point to the key, because a nested value starts on a later line.
+		value.Line = key.Line
+		switch first := n.Fields[key.Value]; {
+		case key.ShortTag() == "!!merge" && value.Kind == "array":
+			merged = append(merged, value.Items...)
+		case key.ShortTag() == "!!merge":
+			merged = append(merged, value)
+		case key.Kind != yaml.ScalarNode:
+			m.Add(value, "a key must be a string: quote a value that begins with {")
+		case first != nil:
+			m.Add(value, "the key %q is already in line %d: keep one", key.Value, first.Line)
+		default:
+			n.Set(key.Value, value)
+		}
+	}
+
+	for _, from := range merged { // "<<" adds the keys that are missing
+		if from.Kind != "object" {
+			m.Add(from, "<< must refer to an object")
+		}
+
+		for _, key := range from.Keys {
+			if n.Fields[key] == nil {
+				n.Set(key, from.Fields[key])
+			}
+		}
+	}
+}
+
+// kindOf returns the type of a decoded JSON value, as JSON Schema names it.
+func kindOf(v any) string {
+	switch v.(type) {
+	case nil:
+		return "null"
+	case string:
+		return "string"
+	case bool:
+		return "boolean"
+	case []any:
+		return "array"
+	case *ordered.Object:
+		return "object"
+	}
+
+	if strings.ContainsAny(fmt.Sprint(v), ".eE") {
+		return "number"
+	}
+
+	return "integer"
+}
