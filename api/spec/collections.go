@@ -44,7 +44,7 @@ func GetCollection(name string) (Collection, error) {
 
 	var names []string
 	for _, c := range all {
-		if c.Name == name || c.List == model.ListOf(name) {
+		if c.Name == name || appyaml.KeyOf(c.Name) == name || c.List == model.ListOf(name) {
 			return c, nil
 		}
 

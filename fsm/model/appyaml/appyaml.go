@@ -137,15 +137,23 @@ func (a *Application) Locate(err error) error {
 
 	located := &model.Error{Code: model.Invalid}
 	for _, message := range invalid.Messages {
-		at := a.file
-		if a.node != nil {
-			at = Locate(a.node, message).At()
-		}
-
-		located.Messages = append(located.Messages, at+": "+message)
+		located.Messages = append(located.Messages, strings.TrimPrefix(a.positionOf(message)+": "+message, ": "))
 	}
 
 	return located
+}
+
+// positionOf returns the file and line that a message refers to, or only the file if the line is unknown.
+func (a *Application) positionOf(message string) string {
+	if a.node == nil {
+		return a.file
+	}
+
+	if found := Locate(a.node, message); found != a.node {
+		return found.At()
+	}
+
+	return a.file
 }
 
 // Lines returns the line in the YAML for each field of the document, each item of its lists, and each field of those

@@ -21,8 +21,9 @@ func appNoun() noun {
 func appCommand() command {
 	apps := appNoun()
 	show := apps.show().withFlags(func(f *pflag.FlagSet) {
-		f.Bool("contents", false, "add the contents of the files (not for applications in ComodIT's format)")
+		f.Bool("contents", false, "include the contents of the files in JSON output; YAML always has them")
 	})
+	show.send = showApplication
 
 	return command{
 		use:     "app",

@@ -9,15 +9,14 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-const collectionHelp = `A collection is a kind of resource that an application can describe. Packages, files and a
-few others have lists of their own in the application. All others, and plugins, are entries of its list "resources":
+const collectionHelp = `List the types of resources that an application can have, or show the attributes of one type.
+Each type is a top-level key in the application's YAML:
 
-  resources:
-    - collection: links
-      name: current
-      attributes: {path: /srv/shop/current, target: "releases/${release}"}
+  packages: [nginx]
+  links:
+    - {path: /srv/shop/current, target: "releases/${release}"}
 
-Entries are applied in this order. Strings in attributes are templates, unless the entry has "verbatim: true".`
+The key for the type hosts is etcHosts. Strings are templates, unless the resource has "verbatim: true".`
 
 func appSchemaCommand() command {
 	return command{
@@ -31,7 +30,7 @@ func appSchemaCommand() command {
 				return command{route: "collections.show", send: showCollection}.call(s)
 			}
 
-			cols := columns("NAME", "name", "LIST", "list", "DESCRIPTION", "description")
+			cols := columns("NAME", "name", "DESCRIPTION", "description")
 			return command{route: "collections.list", list: true, columns: cols}.call(s)
 		},
 	}
@@ -71,7 +70,11 @@ func showCollection(s *session, op client.Op) error {
 		fmt.Fprintf(out, "  %s (%s)\n      %s\n", oneLine(row[0]), oneLine(row[1]), oneLine(row[2]))
 	}
 
-	fmt.Fprint(out, "\nIn an application:\n\n")
-	p.form = "yaml"
-	return p.printDocument(c.Application())
+	example, err := c.YAML()
+	if err != nil {
+		return err
+	}
+
+	_, err = fmt.Fprintf(out, "\nIn an application:\n\n%s", example)
+	return err
 }

@@ -332,6 +332,7 @@ func (c command) call(s *session) error {
 // confirms on standard error what was done.
 func (c command) print(s *session, op client.Op) error {
 	answer, err := c.printResponse(s, op)
+	err = s.withApplicationLines(err)
 	if op.Name == "platforms.create" || op.Name == "distributions.create" {
 		s.noteWarnings(misspelledSettings(answer))
 	}

@@ -95,14 +95,14 @@ func (n noun) editInEditor(s *session) error {
 
 // send sends the text as the new document, and prints the response.
 func (n noun) send(s *session, op client.Op, text []byte) error {
-	v, err := ordered.DecodeYAML(text)
-	if err != nil {
-		return usageError(err)
+	decode := decodeEdited
+	if n.Name == "application" {
+		decode = s.decodeEditedApplication
 	}
 
-	doc, ok := v.(*ordered.Object)
-	if !ok {
-		return usagef("the text must be one object, with a line for each field")
+	doc, err := decode(text)
+	if err != nil {
+		return err
 	}
 
 	fields := doc.Map()
@@ -115,6 +115,23 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 	return command{columns: n.columns}.print(s, op)
 }
 
+func decodeEdited(text []byte) (*ordered.Object, error) {
+	value, err := ordered.DecodeYAML(text)
+	if err != nil {
+		return nil, usageError(err)
+	}
+
+	doc, ok := value.(*ordered.Object)
+	if !ok {
+		return nil, usagef("the text must be one object, with a line for each field")
+	}
+
+	return doc, nil
+}
+
+// refusalLines is the number of lines in the comment that editor writes above a text that was not accepted.
+const refusalLines = 6
+
 // editor writes text to path, opens it in the user's editor, and returns the edited text without its leading comments.
 // lastErr is the error of the previous attempt, if any, and is shown in those comments.
 func (n noun) editor(s *session, path string, text []byte, lastErr error) ([]byte, error) {
@@ -124,7 +141,7 @@ func (n noun) editor(s *session, path string, text []byte, lastErr error) ([]byt
 			"\n# Correct it, or leave it unchanged to cancel.\n"
 	} else {
 		// An update merges into an application in ComodIT's format.
-		if n.Name == "application" && !bytes.Contains(append([]byte("\n"), text...), []byte("\nformat: 2\n")) {
+		if n.Name == "application" && bytes.HasPrefix(text, []byte("format: 1\n")) {
 			head += "# Fields that you remove keep their values. "
 		} else {
 			head += "# This is the whole " + n.word + ". "
@@ -187,6 +204,10 @@ func (n noun) elsewhere() []string {
 // editable converts an object's JSON document to the YAML that the user edits. It omits the fields that the server
 // sets, and those that an update ignores.
 func (n noun) editable(doc json.RawMessage) ([]byte, error) {
+	if n.Name == "application" {
+		return applicationYAML(doc)
+	}
+
 	o, err := ordered.DecodeObject(withGroupLabels(doc))
 	if err != nil {
 		return nil, fmt.Errorf("reading the document: %w", err)
@@ -194,16 +215,6 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 
 	for _, f := range n.uneditable() {
 		o.RemoveValueForKey(f)
-	}
-
-	for _, list := range []string{"files", "parameters"} {
-		parts, _ := o.Map()[list].([]any)
-		for _, part := range parts {
-			if fields, ok := part.(*ordered.Object); ok {
-				fields.RemoveValueForKey("uuid")
-				fields.RemoveValueForKey("version")
-			}
-		}
 	}
 
 	b, err := json.Marshal(o)

@@ -43,9 +43,6 @@ settings:
 #     drift: enforce
 #     waves: {batch: 25%%, maxFailures: 1}
 
-# Applications that come with Muster: see muster library list. Your own are in applications/.
-library: [nginx]
-
 # A host has the applications and settings of its roles, now and later.
 # To try it: muster host label HOST role=example
 roles:
@@ -54,25 +51,22 @@ roles:
     applications: [motd]
   web:
     hosts: label.role:web
-    applications: [nginx]
+    applications: [nginx] # not in applications/, so it comes from the library: see muster library list
     settings:
-      sites: [{name: www}] # see muster library show nginx
+      nginx_sites: [{name: www}] # see muster library show nginx
 
 # Only hosts that need something of their own.
 # hosts:
 #   Prod/web1: {settings: {greeting: Hello}}
 `
 
-const formatLine = "format: 2" // words:allow
-
 const applicationTemplate = `# yaml-language-server: $schema=../.schema/application.json
-` + formatLine + `
 description: The message of the day
-parameters:
-  - {key: greeting, value: Hello}
+defaults: {greeting: Hello}
+# packages: [cron]
+# services: [cron]
 files:
-  - name: motd
-    path: /etc/motd
+  - path: /etc/motd
     content: |
       ${greeting} to ${_host.name}. Muster manages this machine.
 `

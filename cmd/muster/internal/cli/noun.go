@@ -390,14 +390,14 @@ func (s *session) readDocument(route string) (map[string]any, error) {
 		return nil, err
 	}
 
-	value, err := ordered.DecodeText(text)
-	if err != nil {
-		return nil, usagef("%s: %s", path, err)
+	decode := decodeDocument
+	if strings.HasPrefix(route, "applications.") {
+		decode = s.decodeApplication
 	}
 
-	doc, ok := value.(*ordered.Object)
-	if !ok {
-		return nil, usagef("%s is neither JSON nor YAML of one object: begin with a field", path)
+	doc, err := decode(path, text)
+	if err != nil {
+		return nil, err
 	}
 
 	target := routeNamed(route, "")
@@ -412,4 +412,19 @@ func (s *session) readDocument(route string) (map[string]any, error) {
 	}
 
 	return doc.Map(), nil
+}
+
+// decodeDocument decodes the JSON or YAML object in a file.
+func decodeDocument(path string, text []byte) (*ordered.Object, error) {
+	value, err := ordered.DecodeText(text)
+	if err != nil {
+		return nil, usagef("%s: %s", path, err)
+	}
+
+	doc, ok := value.(*ordered.Object)
+	if !ok {
+		return nil, usagef("%s is neither JSON nor YAML of one object: begin with a field", path)
+	}
+
+	return doc, nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 )
 
 // session holds the state of one invocation of a client command. It is unrelated to login sessions and SSH sessions.
@@ -32,6 +33,8 @@ type session struct {
 
 	isWaiting bool         // the command waits for the work that it starts or shows
 	expected  *expectation // what the wait checks besides these changes; may be nil
+
+	application *appyaml.Application // the application that the command has read from text, or nil
 
 	revisions createdRevisions
 	release   *release // nil unless the command has applied a site, promoted or reverted
