@@ -36,8 +36,8 @@ const applyUsage = `Usage:
   muster-agent check FILE|DIR [flags]   show what apply would do; the same as --dry-run
 
 No orchestrator is needed. FILE is an application in JSON or YAML, as for "muster
-application create -f"; - is standard input. DIR is its export directory, with
-definition.json. The template of each file is files/NAME beside the document.
+app create -f"; - is standard input. DIR is a directory with application.yaml or
+definition.json. A file without content or source is read from files/NAME there.
 The _install handlers run the first time, others when their settings have changed.
 
 Examples:

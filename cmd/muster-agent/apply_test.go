@@ -187,7 +187,8 @@ func TestKilledApplyReportsItsActionAsInterrupted(t *testing.T) {
 
 func TestApplyShowsAndStoresNoSecret(t *testing.T) {
 	t.Parallel()
-	r := newTrial(t, `name: db
+	r := newTrial(t, `format: 1
+name: db
 files: [{name: conf, path: /conf}, {name: show, path: /show, mode: "700"}]
 handlers: [{"on": [_install, pw], do: [{action: execute, resource: "file://show"}]}]
 `, "files/conf", "user=anna\npassword=${pw}\nloud=${pw?upper_case}\n", "files/show", "#!/bin/sh\necho 'it is ${pw}'\n")

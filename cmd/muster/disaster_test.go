@@ -148,6 +148,7 @@ func (d *disaster) describe(first *node) {
 	d.write("password", mustRead(d.t, first.passwordFile()))
 	d.write("conf.ftl", "${key} ${round}\n")
 	d.write("web.yaml", `name: web
+format: 1
 files: [{name: conf, path: /conf, mode: "600", template: {name: conf}}]
 parameters:
   - {name: Key, key: key, schema: {type: string, secret: true}, value: s3cret}

@@ -62,6 +62,7 @@ func TestCASigningKeysAndJoinSecretRotateUnderWrites(t *testing.T) {
 
 	d.write("conf.ftl", "${round}\n")
 	d.write("web.yaml", `name: web
+format: 1
 files: [{name: conf, path: /conf, template: {name: conf}}]
 parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 	admin(`muster org create acme; muster env create Prod; muster env create Writes

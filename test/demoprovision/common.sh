@@ -20,6 +20,7 @@ await() {
 }
 
 cat >welcome.yaml <<'END'
+format: 1
 name: welcome
 files: [{name: motd, path: /etc/motd, mode: "644"}]
 END

@@ -194,7 +194,7 @@ func TestApplyChangesVersionsSchemasAndFalseValues(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	e := sh.export("setting set word planted --env Dev --detach",
-		"app edit web -f "+sh.file("p.yaml", `packages: [{name: a, version: "1.1"}, {name: b}]`)+" --detach")
+		"app edit web -f "+sh.file("p.yaml", `{format: 1, packages: [{name: a, version: "1.1"}, {name: b}]}`)+" --detach")
 	e.edit("environments/Dev/definition.json", `"key"`, `"schema": {"secret": true}, "key"`)
 	for _, change := range [][2]string{{`"1.1"`, `"1.2"`}, {`"name": "b"`, `"name": "b", "hold": false`}} {
 		e.edit("applications/web/definition.json", change[0], change[1])

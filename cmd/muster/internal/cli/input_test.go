@@ -76,7 +76,7 @@ func TestUpdateRefusesChangesThatItWouldDrop(t *testing.T) {
 	sh := newShell(t).seed()
 	shown := sh.ok("app show web -o yaml")
 	sh.expect("app edit -f "+
-		sh.file("same.yaml", strings.Replace(shown, `description: ""`, "description: new", 1))+" --detach",
+		sh.file("same.yaml", shown+"description: new\n")+" --detach",
 		exitDone, "updated")
 	sh.expect("app edit -f "+sh.file("mode.yaml", strings.Replace(shown, "644", "600", 1))+" --detach", exitDone,
 		"updated")
@@ -88,7 +88,7 @@ func TestUpdateRefusesChangesThatItWouldDrop(t *testing.T) {
 	sh.expect("distribution edit other -f "+sh.file("p.yaml", "parameters: [{name: p, key: p}]"),
 		exitFailed, "use muster parameter")
 	sh.expect("host edit web1 --env Dev --app web", exitFailed, "use muster app install")
-	sh.expect("app edit web -f "+sh.file("lock.yaml", "locked: true")+" --detach",
+	sh.expect("app edit web -f "+sh.file("lock.json", `{"locked": true}`)+" --detach",
 		exitDone, `warning: only the server sets "locked"`)
 }
 
@@ -96,7 +96,7 @@ func TestUnknownFieldIsRefusedOrWarnedOf(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.expect("app edit web -f "+sh.file("u.yaml", "users: [{name: u, state: absent}]")+" --detach",
-		exitUsage, `users[0]: there is no field "state"`)
+		exitUsage, `u.yaml:1: users[0].state: unknown key: did you mean "ensure"?`)
 	sh.expect("app edit web -f "+sh.file("h.yaml", "handlers: [{on: [backend_*]}]")+" --detach",
 		exitUsage, "is not expanded as a pattern")
 	var warnings []string

@@ -22,7 +22,7 @@ func (sh *shell) prints(line string, status int, parts ...string) {
 
 func TestLibraryUpdateShowsADiffAndKeepsEdits(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.prints("library show node-exporter", 0, "# settings:", "format: 2")
+	sh.prints("library show node-exporter", 0, "# settings:", "packages: [prometheus-node-exporter]")
 	sh.prints("library add node-exporter --name metrics", 0, "added application metrics")
 	sh.prints("library upgrade metrics --detach", 0, "nothing differs")
 	sh.ok("app edit metrics --upload defaults=" + sh.file("defaults", "ARGS=mine\n") + " --detach")

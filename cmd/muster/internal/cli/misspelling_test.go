@@ -30,9 +30,9 @@ func TestMisspelledFieldIsRefused(t *testing.T) {
 		"host create slip --env Dev -f " + sh.file("slip.yaml",
 			"descriptoin: a host"): `slip.yaml: there is no field "descriptoin": is "description" meant?`,
 		"app create slip -f " +
-			sh.file("app.yaml", "files: [{name: a, path: /a, tmplate: {}}]"): `is "template" meant?`,
+			sh.file("app.yaml", "files: [{name: a, path: /a, tmplate: {}}]"): `did you mean "template"?`,
 		"app edit web -f " +
-			sh.file("more.yaml", "handlres: []") + " --detach": `is "handlers" meant?`,
+			sh.file("more.yaml", "handlres: []") + " --detach": `did you mean "handlers"?`,
 		"apply " + dir + " --detach": `application slip in ` + dir + `: there is no field "packges": is "packages" meant?`,
 	} {
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, want) {

@@ -137,8 +137,8 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 func TestOutputCanBeCreated(t *testing.T) {
 	sh := newShell(t).seed()
 	var fromJSON, fromYAML any
-	j := sh.ok("app show web -o json")
-	y := sh.ok("app show web -o yaml")
+	j := sh.ok("env show Dev -o json")
+	y := sh.ok("env show Dev -o yaml")
 	if err := json.Unmarshal([]byte(j), &fromJSON); err != nil {
 		t.Fatalf("JSON: %v\n%s", err, j)
 	}
@@ -153,7 +153,8 @@ func TestOutputCanBeCreated(t *testing.T) {
 		t.Errorf("YAML says %s, JSON says %s", b, a)
 	}
 
-	for form, text := range map[string]string{"yaml": y, "json": j} {
+	for _, form := range []string{"yaml", "json"} {
+		text := sh.ok("app show web -o " + form)
 		sh.ok("app create copy-" + form + " -f " + sh.file("copy."+form, text))
 		if got := sh.ok("app show copy-" + form + " -o json"); !strings.Contains(got, `"644"`) {
 			t.Errorf("the copy from %s: %s", form, got)

@@ -134,6 +134,7 @@ func (sh *shell) seed() *shell {
 	sh.ok("org create acme")
 	sh.ok("env create Dev --description x")
 	sh.ok("app create -f " + sh.file("web.yaml", `
+format: 1
 name: web
 files: [{name: motd, path: /etc/motd, owner: root, group: root, mode: "644", template: {name: motd}}]
 services: [{name: nginx, enabled: true}]

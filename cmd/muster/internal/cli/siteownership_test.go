@@ -176,7 +176,7 @@ func TestListAndShowNameTheOwningSite(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0, "roles.yaml", "all: {hosts: '*'}")
 	for _, line := range []string{
-		"app list", "app show web", "env list", "role list", "role show all",
+		"app list", "app show web -o table", "env list", "role list", "role show all",
 		"setting list", "setting show port --env Dev",
 	} {
 		if got := e.ok(line); !strings.Contains(got, "SITE") || !strings.Contains(got, "shop") {

@@ -62,10 +62,9 @@ files:
 	expands("-f "+v2, "b on web1", "fresh")
 	sh.ok("app edit -f " + v2 + " --detach")
 	expands("--app motd", "b on web1", `mode: "600"`, "fresh")
-	shown := sh.ok("app show motd --contents -o yaml")
-	if !strings.Contains(shown, "content: ${item} on ${_host.name}") ||
-		strings.Contains(sh.ok("app show motd -o yaml"), "content:") {
-		t.Errorf("show --contents prints\n%s", shown)
+	shown := sh.ok("app show motd")
+	if !strings.Contains(shown, "content: ${item} on ${_host.name}") {
+		t.Errorf("show prints\n%s", shown)
 	}
 
 	sh.ok("app edit -f " + sh.file("shown.yaml", shown) + " --detach")
