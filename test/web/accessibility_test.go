@@ -40,13 +40,13 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 		{host + "updates", "The updates are unknown"},
 		{host + "facts", "osVersion"},
 		{host + "files", "listen 80;"},
-		{host + "log", "content differs"},
+		{host + "timeline", "content differs"},
 		{host + "drift", "512m"},
 	} {
 		p.Visit("{O}" + screen[0])
 		p.See(screen[1])
 		p.Axe()
-		p.Click("Command")
+		p.Click("Show as command")
 		runShownCommand(p, "")
 		p.Press(kb.Escape)
 		checkReflow(p)

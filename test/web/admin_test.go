@@ -297,8 +297,8 @@ func deliverTests(p *Page) {
 	p.See("status 418", "Failed")
 	inspect(p, "webhook")
 
-	p.Visit("{O}/channels")
-	p.Click("Add channel")
+	p.Visit("{O}/notifications")
+	p.Click("Add notification")
 	p.Fill("Name", "operators")
 	p.Fill("Or the URL", receiver.URL+"/chat")
 	submit(p)
@@ -308,7 +308,7 @@ func deliverTests(p *Page) {
 	p.Click("Send test")
 	submit(p)
 	p.See("Repaired drift", "Succeeded")
-	p.Visit("{O}/channels")
+	p.Visit("{O}/notifications")
 	inspect(p, "channels")
 }
 

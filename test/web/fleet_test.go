@@ -342,7 +342,7 @@ func TestHostTabsReadFilesRunCommandsAndRetry(t *testing.T) {
 	submit(p)
 	waitText(p, ".head .status", "In sync")
 
-	p.Click("Log")
+	p.Click("Timeline")
 	p.See("A machine enrolled")
 	p.Fill("Filter events", "result:failed")
 	p.Eval(`addEventListener("copy", () => (window.copied = getSelection().anchorNode.textContent))`)

@@ -137,6 +137,8 @@ func TestUpdatesOfFakeMachinesAreListedAndInstalled(t *testing.T) {
 	p.Click("All updates")
 	p.See("curl 8.14.1-1 8.14.1-2 Other web1")
 	inspect(p, "inventory-updates")
+	p.Screenshots("inventory-updates")
+	p.Wait(`!document.querySelector("main :is(.query, .facets)")`) // the fields above the list are the only filter
 	p.Click("Packages")
 	p.Fill("Package", "open*")
 	p.Fill("Older than", "3.0.15")
@@ -165,6 +167,12 @@ func TestUpdatesOfFakeMachinesAreListedAndInstalled(t *testing.T) {
 	submit(p)
 	p.See("2 succeeded", "1 package, needs a reboot", "openssl 3.0.11-1 3.5.4-1")
 	inspect(p, "patch")
+
+	p.Visit("{O}/inventory/updates?hosts=web2")
+	p.Click("Install updates")
+	p.See("Install updates on web2", "Plan: 1 host will change", "8.14.1-2")
+	runShownCommand(p, " --dry-run")
+	p.Click("Cancel")
 
 	p.Visit("{O}/hosts/Production/web1/updates")
 	p.See("Needs a reboot: a newer kernel is installed")

@@ -33,10 +33,23 @@ func TestLibraryIsOfferedForOrganizationHostAndRole(t *testing.T) {
 	p.Click("Add application from the library")
 	p.Click("nginx")
 	p.Click("css:.library .primary")
-	p.Wait(`!document.querySelector(".library") && probe.field("Applications")?.value === "nginx"`)
-	p.Screenshot("library-role")
+	p.Wait(`!document.querySelector(".library") && probe.field("nginx")?.checked`)
+	p.Click("front")
+	p.See("front 2", "nginx 1")
+	p.Screenshots("library-role")
 	submit(p)
-	s.WaitFor("{O}/roles/web", `"applications":["nginx"]`)
+	s.WaitFor("{O}/roles/web", `"applications":["nginx","front"]`)
+
+	p.Visit("{O}/applications")
+	p.Click("css:.tabs a[href$=library]")
+	p.See("front, nginx")
+	p.Axe()
+	p.Screenshots("library-tab")
+	p.Fill("Filter applications", "name:postgresql")
+	waitText(p, "tbody td:first-child", "postgresql")
+	p.Click("Add")
+	submitDialog(p)
+	p.See("postgresql Library: postgresql")
 }
 
 func TestUpdateFromLibraryShowsItsDifferenceAndAsksBeforeItOverwrites(t *testing.T) {

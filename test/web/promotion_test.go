@@ -12,7 +12,7 @@ func TestWaitingRevisionIsFoundFromTheOverviewAndPromoted(t *testing.T) {
 	m := startMachines(lab.Organization(t, "Staged"), "web1", "web2")
 	m.Do("POST", "{O}/environments/", `{"name": "Canary"}`)
 	p := m.Open("{O}/revisions")
-	p.See("Requests")
+	p.See("Revisions")
 	p.Wait(`!document.querySelector(".tabs a[href$='/promotion']")`)
 
 	p.Visit("{O}/settings?env=Production")

@@ -17,14 +17,16 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 	p.Click("Add role")
 	p.Fill("Name", "front")
 	p.Fill("Selector", "label.role:web")
-	p.Fill("Applications", "web")
+	p.Click("web")
 	submit(p)
 	m.WaitFor("{O}/roles/front", `"applications":["web"]`)
 	m.Do("POST", "{O}/roles/front/settings/", `{"key": "port", "value": 8080}`)
 	p.See("1 setting")
-	inspect(p, "roles")
+	waitText(p, "tbody td:nth-child(-n+2)", "front|0 hosts")
 
 	m.enrollWith(`{"labels": {"role": "web"}}`, "Production", "web5")
+	waitText(p, "tbody td:nth-child(-n+2)", "front|1 host")
+	inspect(p, "roles")
 	if text := m.read("web5"); !strings.Contains(text, "listen 8080;") {
 		t.Errorf("the file is %s", text)
 	}
@@ -35,6 +37,9 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 	p.Visit("{O}/hosts/Production/web5/settings?of=applications:web&key=port")
 	p.See("Role front", "set on role front")
 	waitText(p, ".levels .effective", "8080")
+	p.Fill("Value", "8081")
+	p.See("Plan: 1 host will change")
+	p.Wait(`document.querySelector(".setting-form .command code").textContent.includes("--host web5")`)
 	m.Do("POST", "{O}/roles/", `{"name": "all", "q": "*", "settings": [{"key": "zone", "value": "UTC"}]}`)
 	p.See("port 80 8080 front", "zone UTC all")
 	p.Screenshot("role-setting")

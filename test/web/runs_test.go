@@ -41,13 +41,13 @@ func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 	p.Click("css:.head .btn.primary")
 	p.See("This will wait")
 	submit(p)
-	p.See("Waits for approval", "Nothing has changed yet", "Withdraw")
+	p.See("Waits for approval", "Nothing has changed yet", "Cancel request")
 	if p.Eval(`[...document.querySelectorAll(".head .btn")].some((button) => button.innerText === "Approve")`) != "false" {
 		t.Error("the author can approve")
 	}
 
-	second := s.NewUser("run-approver", "{O}/groups/users").Open("{O}/requests")
-	second.See("1 waiting")
+	second := s.NewUser("run-approver", "{O}/groups/users").Open("{O}/approvals")
+	second.See("Approvals 1")
 	second.Click("css:td a.name")
 	second.See("all, roll: Turn of web1")
 	inspect(second, "request")

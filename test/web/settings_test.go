@@ -43,6 +43,7 @@ func TestSettingShowsItsOriginAndIsCheckedBeforeItsPlan(t *testing.T) {
 	p.Gone("Set at level")
 
 	p.Click("tls_key")
+	p.Click("Environment")
 	p.See("Replaces ••••••")
 	wantAbsent(t, "the page", p.Eval("document.body.outerHTML"), shopSecret)
 	p.Click("Reveal")
@@ -52,6 +53,29 @@ func TestSettingShowsItsOriginAndIsCheckedBeforeItsPlan(t *testing.T) {
 	p.See("Plan: 2 hosts will change")
 	wantAbsent(t, "storage or page",
 		p.Eval("[localStorage, sessionStorage, location.href, document.body.textContent]"), "typed-secret")
+}
+
+func TestHostShowsSetValuesFirstAndTheLevelAboveTheValue(t *testing.T) {
+	t.Parallel()
+	const longKey = "nginx_connections_per_worker"
+	s := lab.Organization(t, "Set first")
+	s.Do("POST", "{O}/applications/", `{"name": "web", "parameters": [{"name": "a", "key": "a", "value": 1},
+		{"name": "b", "key": "b", "value": 1}, {"name": "c", "key": "c", "value": 1}, {"name": "d", "key": "d", "value": 1},
+		{"name": "e", "key": "e", "value": 1}, {"name": "f", "key": "f", "value": 1},
+		{"name": "g", "key": "`+longKey+`", "value": 512}]}`)
+	s.Do("POST", "{E}/hosts/", `{"name": "web-01", "applications": ["web"]}`)
+	s.Do("POST", "{E}/settings/", `{"key": "`+longKey+`", "value": 1024}`)
+	p := s.Open(shopHost + "/settings")
+	waitText(p, ".levels :is(th, td:first-child)", "Key|Default|Environment|"+longKey)
+	p.Click("Show 6 defaults")
+	waitText(p, ".levels td:first-child", longKey+"|a|b|c|d|e|f")
+
+	p.Click(longKey)
+	p.See("The effective value is set on environment Production")
+	p.Wait(`probe.field("Host").checked && document.activeElement === probe.field("Value")`)
+	p.Wait(`probe.field("Host").getBoundingClientRect().y < probe.field("Value").getBoundingClientRect().y`)
+	p.Wait(`[...document.querySelectorAll(".levels td:first-child")].every((td) => td.scrollWidth <= td.clientWidth)`)
+	p.Screenshots("settings-defaults")
 }
 
 func TestSaveOnlyLeavesHostsNotApplied(t *testing.T) {
@@ -127,6 +151,19 @@ func TestErrorOfAStepIsShownOnAHostWithSecrets(t *testing.T) {
 	s := newShop(t, "Failing")
 	s.Do("PUT", "{O}/applications/web", `{"packages": [{"name": "no-such-package"}]}`)
 	s.WaitFor("{O}/hosts/?q=state:failed", `"total":2`)
+
+	const cause = "Package no-such-package of application web failed"
+	p := s.Open("{O}")
+	p.See("1 cause on 2 hosts", cause)
+	p.Wait(`document.querySelector(".cause p")?.innerText`)
+	failure := p.Eval(`document.querySelector(".cause p").innerText`)
+	p.Axe()
+	p.Screenshots("overview-failure")
+	for name, address := range map[string]string{"hosts": "{O}/hosts", "host": shopHost + "/applications"} {
+		p.Visit(address)
+		p.See(cause + ": " + failure)
+		p.Screenshots(name + "-failure")
+	}
 
 	// As the pages ask.
 	const changes, hidden = "{E}/hosts/web-01/changes/?show_processed=true&obfuscate=true", "may contain secrets"

@@ -51,5 +51,19 @@ export function useFleet(org) {
 /** useOpenRollouts reads the rollouts that are running, paused or stopped. */
 export const useOpenRollouts = (org) => useData(org && withQuery(orgPath(org, "rollouts", ""), { state: "open" }), onChanges);
 
+/** The options of useData for approvals. */
+export const onApprovals = { on: ["storedrequest"] };
+
+/** useWaitingApprovals returns the requests that wait for someone to approve them. */
+export const useWaitingApprovals = (org) =>
+  useData(org && withQuery(orgPath(org, "requests", ""), { state: "waiting" }), onApprovals).data?.items ?? [];
+
+/** failureText says what failed on a host, without the error. @param {import("../types.js").Failure} failure */
+export const failureText = (failure) => `${sentence(failure.summary)} failed`;
+
+/** reasonText explains the status of a host in a list. For a failure, it includes the error. */
+export const reasonText = ({ failure, reason }) =>
+  failure ? [failureText(failure), failure.error].filter(Boolean).join(": ") : sentence(reason);
+
 /** finished returns the number of hosts on which a rollout has ended. */
 export const finished = ({ hosts, counts }) => hosts - (counts.pending ?? 0) - (counts.running ?? 0);

@@ -19,12 +19,13 @@ const routes = [
   ["/o/:org/revisions", "revisions", "Rollouts"],
   ["/o/:org/revisions/:revision", "revision", "Rollouts"],
   ["/o/:org/promotion", "promotion", "Rollouts"],
-  ["/o/:org/requests/:id?", "requests", "Rollouts"],
   ["/o/:org/orchestrations/:name?/:run?", "orchestrations", "Rollouts"],
   ["/o/:org/pipelines/:name?/:run?", "pipelines", "Rollouts"],
+  ["/o/:org/approvals/:id?", "approvals", "Approvals"],
   ["/o/:org/inventory/:tab?", "inventory", "Inventory"],
   ["/o/:org/applications", "applications", "Applications"],
   ["/o/:org/applications/:app/:tab?", "application", "Applications"],
+  ["/o/:org/library", "library", "Applications"],
   ["/o/:org/roles", "roles", "Roles"],
   ["/o/:org/settings", "settings", "Settings"],
   ["/o/:org/platforms", "platforms", "Platforms"],
@@ -41,7 +42,7 @@ const routes = [
   ["/o/:org/people", "people", "Organization"],
   ["/o/:org/keys", "keys", "Organization"],
   ["/o/:org/webhooks/:name?", "webhooks", "Organization"],
-  ["/o/:org/channels/:name?", "channels", "Organization"],
+  ["/o/:org/notifications/:name?", "notifications", "Organization"],
   ["/account/cli", "account-cli"],
   ["/account/enroll", "account-enroll"],
   ["/account/:tab?", "account"],
@@ -69,7 +70,7 @@ export const organization = computed(() => {
   return [route.value.params.org, preferences.value.organization, names[0]].find((name) => names.includes(name));
 });
 
-/** sections returns the entries of the navigation that the user has access to. */
+/** sections returns the entries of the navigation that the user has access to, with daily work first. */
 export function sections(org) {
   const reads = may("view", org);
   const entry = (group, label, shown, href = orgURL(org, label.toLowerCase())) => shown && { group, label, href };
@@ -78,18 +79,19 @@ export function sections(org) {
     entry("Fleet", "Hosts", org),
     entry("Fleet", "Drift", org),
     entry("Fleet", "Rollouts", org),
-    entry("Fleet", "Inventory", org),
-    entry("Configuration", "Applications", reads),
-    entry("Configuration", "Roles", reads),
-    entry("Configuration", "Settings", org),
-    entry("Configuration", "Platforms", reads),
-    entry("Configuration", "Distributions", reads),
-    entry("Operations", "Jobs", reads),
-    entry("Operations", "Sessions", maySomewhere("shell", org)),
-    entry("Operations", "Audit", reads),
-    entry("Operations", "Reports", org),
-    entry("Site", "Organization", reads, orgURL(org, "quota")),
-    entry("Site", "Users", account.value.admin, "/users"),
-    entry("Site", "Cluster", account.value.admin, "/cluster"),
+    entry("Fleet", "Approvals", org),
+    entry("Configure", "Roles", reads),
+    entry("Configure", "Applications", reads),
+    entry("Configure", "Settings", org),
+    entry("Configure", "Jobs", reads),
+    entry("Operate", "Inventory", org),
+    entry("Operate", "Sessions", maySomewhere("shell", org)),
+    entry("Operate", "Reports", org),
+    entry("Operate", "Audit", reads),
+    entry("Provision", "Platforms", reads),
+    entry("Provision", "Distributions", reads),
+    entry("Administer", "Organization", reads, orgURL(org, "quota")),
+    entry("Administer", "Users", account.value.admin, "/users"),
+    entry("Administer", "Cluster", account.value.admin, "/cluster"),
   ].filter(Boolean);
 }

@@ -14,11 +14,12 @@ import { confirmWrite, WriteDialog } from "./write.js";
 export const showFailure = (error) => notify(error.message);
 
 function PlannedDialog({ fields, initial = {}, request, command, note, onClose, ...form }) {
+  const fieldsFor = typeof fields === "function" ? fields : () => fields;
   // The draft has only the edited fields, so that an old one does not undo what others have changed since.
-  const [edited, setEdited, discard] = useDraft(`${location.pathname} ${form.title}`, {}, formOf(fields));
+  const [edited, setEdited, discard] = useDraft(`${location.pathname} ${form.title}`, {}, formOf(fieldsFor(initial)));
   const value = { ...initial, ...edited };
   const setValue = (next) => setEdited(changedFields(initial, next));
-  const schema = formOf(Object.fromEntries(Object.entries(fields).filter(([, field]) => field.when?.(value) ?? true)));
+  const schema = formOf(Object.fromEntries(Object.entries(fieldsFor(value)).filter(([, field]) => field.when?.(value) ?? true)));
   const [newerTag, setNewerTag] = useState("");
   const built = validate(schema, value).length ? null : request(value);
   const close = () => {
@@ -35,7 +36,10 @@ function PlannedDialog({ fields, initial = {}, request, command, note, onClose, 
   `;
 }
 
-/** openForm asks for fields, which are JSON Schemas by name. request, command, note and a field's when are functions of their values; note also gets their setter. */
+/**
+ * openForm asks for fields, which are JSON Schemas by name. request, command, note and a field's when are functions of their values, and
+ * fields may be one. note also receives their setter.
+ */
 export const openForm = (props) => openDialog(PlannedDialog, props);
 
 /** editDocument edits the document at a path, and sends the fields that changed. toForm and toDocument convert between both forms. */

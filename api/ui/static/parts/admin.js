@@ -7,7 +7,7 @@ import { Card, Page, Tabs } from "./page.js";
 import { Table } from "./table.js";
 import { Time } from "./time.js";
 
-const tabTitles = { quota: "General", people: "People", keys: "Keys and tokens", webhooks: "Webhooks", channels: "Channels" };
+const tabTitles = { quota: "General", people: "People", keys: "API keys and tokens", notifications: "Notifications", webhooks: "Webhooks" };
 
 /** OrganizationPage is the header of a tab of the organization. */
 export function OrganizationPage({ org, tab, ...page }) {

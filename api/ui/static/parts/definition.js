@@ -20,8 +20,8 @@ import { confirmWrite } from "./write.js";
 /** Returns the URL of the hosts that have an application, platform, environment or the like. */
 export const usageURL = (org, key, name, screen = "hosts") => withQuery(orgURL(org, screen), { q: term(key, name) });
 
-/** Lists the definitions of a kind. `adding` overrides the form that adds one, and `onAdd` replaces it. */
-export function DefinitionList({ org, kind, purpose, columns, adding, onAdd }) {
+/** Lists the definitions of a kind. `adding` overrides the form that adds one, and `onAdd` replaces it. `tabs` follows the heading. */
+export function DefinitionList({ org, kind, purpose, columns, adding, onAdd, tabs }) {
   const source = useData(orgPath(org, `${kind}s`, ""), { on: [kind] });
   const usage = useData(withQuery(orgPath(org, "hosts", ""), { group: kind, limit: 1 }), { on: ["host"] });
   const hosts = (row) => usage.data?.groups?.find((group) => group.value === row.name)?.count ?? 0;
@@ -53,6 +53,7 @@ export function DefinitionList({ org, kind, purpose, columns, adding, onAdd }) {
   const empty = html`<${EmptyState} title="No ${kind}s yet" text=${purpose} command=${command(kind, "create", { f: `${kind}.yaml`, org })}>${add}<//>`;
   return html`
     <${Page} title=${sentence(`${kind}s`)} command=${command(kind, "list", { org })}>${source.data?.items.length > 0 && add}<//>
+    ${tabs}
     <${List} source=${source} noun=${kind} columns=${all} empty=${empty} />
   `;
 }

@@ -67,8 +67,8 @@ export function Diff({ text, label = "Difference", split }) {
   `;
 }
 
-/** DiffBox is a Diff with the names of both versions, counts, and a choice of layout. */
-export function DiffBox({ text, label, from = "expected", to = "actual" }) {
+/** DiffBox is a Diff with the names of both versions, counts, and a choice of layout. Its children are additional buttons. */
+export function DiffBox({ text, label, from = "expected", to = "actual", children }) {
   const [split, setSplit] = useState(false);
   const lines = parseDiff(text);
   const total = (kind) => lines.filter((line) => line.kind === kind).length;
@@ -77,6 +77,7 @@ export function DiffBox({ text, label, from = "expected", to = "actual" }) {
       <header>
         <span class="removed">− ${from}</span><span class="added grow">+ ${to}</span>
         <span>${count(total("add"), "line")} added, ${number(total("del"))} removed</span>
+        ${children}
         <button type="button" class="link" onClick=${() => setSplit(!split)}>${split ? "Unified" : "Side by side"}</button>
       </header>
       <${Diff} text=${text} label=${label} split=${split} />

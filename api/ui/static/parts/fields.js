@@ -72,9 +72,12 @@ function Choice({ schema, value, onChange, attributes, label }) {
 function Checks({ schema, value, onChange, label }) {
   const chosen = value ?? [];
   const toggle = (item) => onChange(chosen.includes(item) ? chosen.filter((other) => other !== item) : [...chosen, item]);
+  const position = (item) =>
+    schema.numbered && chosen.length > 1 && chosen.includes(item) && html` <span class="tag on">${chosen.indexOf(item) + 1}</span>`;
   const box = (item, i) => html`
     <label class="check">
-      <input type="checkbox" checked=${chosen.includes(item)} onChange=${() => toggle(item)} />${toText(schema.items.enumNames?.[i] ?? item)}
+      <input type="checkbox" checked=${chosen.includes(item)} onChange=${() => toggle(item)} />
+      <span>${toText(schema.items.enumNames?.[i] ?? item)}${position(item)}</span>
     </label>
   `;
   return html`<div class="checks" role="group" aria-label=${label}>${schema.items.enum.map(box)}</div>`;

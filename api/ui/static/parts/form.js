@@ -7,7 +7,7 @@ const HINTS = { lines: "One per line.", json: "As JSON." };
 /**
  * The fields for a value with a JSON Schema. Parts of the value that the schema does not name are kept.
  * Our own words of a schema: `code` for a fixed-width font, `half` for half the width, `select` and `enumNames` for choices,
- * `clear` for the label of a button that removes an object.
+ * `numbered` to show the order of checked items, `clear` for the label of a button that removes an object.
  * Each message of the server in `errors` appears at the field that it names, else below the form.
  * @param {{schema: any, value: any, onChange: (value: any) => void, label?: string, errors?: string[]}} props
  */

@@ -8,6 +8,7 @@ const paths = {
   hosts: "M2.5 2.5h11V7h-11zM2.5 9h11v4.5h-11zM5 4.75h.01M5 11.25h.01",
   drift: "M8 2 14 8 8 14 2 8zM8 5.6v2.8M8 10.4h.01",
   rollouts: "M2 8h3l2-5 3 10 2-5h2",
+  approvals: circle(8, 8, 5.8) + "M5.5 8.2l1.8 1.8 3.2-3.8",
   inventory: "M2.5 3h11v3h-11zM3.5 6v7.5h9V6M6.5 8.8h3",
   applications: "M8 2 13.5 5v6L8 14l-5.5-3V5zM2.7 5.1 8 8l5.3-2.9M8 8v6",
   roles: "M2.5 2.5h5l6 6-5 5-6-6zM5.5 5.5h.01",

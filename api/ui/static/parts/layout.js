@@ -1,6 +1,6 @@
 import { html, useEffect, useRef } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
-import { useFleet, useOpenRollouts } from "../fleet.js";
+import { useFleet, useOpenRollouts, useWaitingApprovals } from "../fleet.js";
 import { connection, useData } from "../live.js";
 import { orgURL } from "../router.js";
 import { organization, route, sections } from "../routes.js";
@@ -29,20 +29,26 @@ function Sidebar({ onClose }) {
   const org = organization.value;
   const fleet = useFleet(org);
   const drift = useData(org && orgPath(org, "drift", "") + "?limit=1", { on: ["drift", "group"] }).data;
-  const counts = { Hosts: fleet.total, Drift: drift?.hosts, Rollouts: useOpenRollouts(org).data?.count };
+  const counts = {
+    Hosts: fleet.total,
+    Drift: drift?.hosts,
+    Rollouts: useOpenRollouts(org).data?.count,
+    Approvals: useWaitingApprovals(org).length,
+  };
+  const needsAttention = (label) => label === "Drift" || label === "Approvals";
   const groups = Object.groupBy(sections(org), (section) => section.group);
   useStateAnnouncement(fleet);
   const link = ({ label, href }) => html`
     <a key=${label} href=${href} aria-current=${label === route.value.section ? "page" : undefined} onClick=${onClose}>
       <${Icon} name=${label.toLowerCase()} />${label}
-      ${counts[label] > 0 && html`<span class="count ${label === "Drift" ? "drift" : ""}">${number(counts[label])}</span>`}
+      ${counts[label] > 0 && html`<span class="count ${needsAttention(label) ? "drift" : ""}">${number(counts[label])}</span>`}
     </a>
   `;
   return html`
     <nav class="sidebar" aria-label="Main">
       <${Brand} />${groups.Fleet?.map(link)}
-      ${["Configuration", "Operations"].map((name) => groups[name] && html`<h2>${name}</h2>${groups[name].map(link)}`)}
-      ${groups.Site && html`<div class="foot">${groups.Site.map(link)}</div>`}
+      ${["Configure", "Operate", "Provision"].map((name) => groups[name] && html`<h2>${name}</h2>${groups[name].map(link)}`)}
+      ${groups.Administer && html`<div class="foot">${groups.Administer.map(link)}</div>`}
     </nav>
   `;
 }
@@ -87,8 +93,8 @@ function Topbar() {
       ${
         command &&
         html`
-        <${Popover} class="btn quiet" label=${html`<${Icon} name="terminal" />Command`}>
-          <p class="small muted">The same on the command line</p>
+        <${Popover} class="btn quiet" label="Show as command">
+          <p class="small muted">To get this page in a terminal, run:</p>
           <${CommandLine} text=${command} />
         <//>
       `

@@ -1,7 +1,9 @@
-// What forms share of the library.
+// The parts of the library that several screens share.
 import { html } from "../vendor/preact.js";
+import { orgURL } from "../router.js";
 import { brief } from "../schema.js";
 import { may } from "../session.js";
+import { Tabs } from "./page.js";
 import { openScreenDialog } from "./screen.js";
 
 /** Says what a parameter has without a setting. */
@@ -11,4 +13,13 @@ export const defaultText = ({ generate, value }) => (generate ? `generated, ${ge
 export function AddFromLibrary({ org, onDone }) {
   const open = () => openScreenDialog("application-add", { org, onDone });
   return may("edit", org) && html`<p><button type="button" class="link" onClick=${open}>Add application from the library</button></p>`;
+}
+
+/** The tabs above the organization's applications and the library. */
+export function ApplicationTabs({ org, current }) {
+  const tabs = [
+    { id: "applications", label: "Applications", href: orgURL(org, "applications") },
+    { id: "library", label: "Library", href: orgURL(org, "library") },
+  ];
+  return html`<${Tabs} tabs=${tabs} current=${current} />`;
 }

@@ -44,9 +44,10 @@ export function useSteadyOrder(rows, rowKey, view) {
 
 /**
  * List filters and sorts rows in the page, by the parameters q and sort of the URL. source is the result of useData; rows default to its
- * items. With actions, a function that returns buttons for the selected rows, rows can be selected. body replaces the table.
+ * items. With actions, a function that returns buttons for the selected rows, rows can be selected. body replaces the table. filters replaces the query
+ * field, for a list that the server filters.
  */
-export function List({ source, rows = source.data?.items, columns, noun = "item", empty, rowKey = defaultKey, actions, body, children }) {
+export function List({ source, rows = source.data?.items, columns, noun = "item", empty, rowKey = defaultKey, actions, body, filters, children }) {
   const [limit, setLimit] = useState(pageSize);
   const [keys, setKeys] = useState([]);
   const [query, sort] = [param("q"), param("sort")];
@@ -64,13 +65,15 @@ export function List({ source, rows = source.data?.items, columns, noun = "item"
   body ??= (shown) => html`<${Table} rows=${shown} columns=${withBoxes} rowKey=${rowKey} sort=${sort} isCurrent=${isSelected} />`;
 
   const error = html`<${ErrorMessage} error=${source?.error} />`;
-  if (rows?.length === 0 && !query && empty) return html`${error}<section class="card">${empty}</section>`;
-  return html`
-    <div class="toolbar">
-      <${QueryField} label="Filter ${noun}s" value=${query} onChange=${(q) => setParams({ q })} suggestions=${facetTerms(facets)} />
+  const toolbar = html`
+    <div class="toolbar ${filters ? "with-fields" : ""}">
+      ${filters ?? html`<${QueryField} label="Filter ${noun}s" value=${query} onChange=${(q) => setParams({ q })} suggestions=${facetTerms(facets)} />`}
       <${CopyButton} label="Copy as CSV" text=${() => toCSV(found, columns)} />
     </div>
-    ${error}
+  `;
+  if (rows?.length === 0 && !query && empty) return html`${filters && toolbar}${error}<section class="card">${empty}</section>`;
+  return html`
+    ${toolbar}${error}
     <div class=${facets.length ? "with-facets" : ""}>
       ${facets.length > 0 && html`<${Facets} facets=${facets} />`}
       <section class="card list" onPointerEnter=${() => setHover(true)} onPointerLeave=${() => setHover(false)}>

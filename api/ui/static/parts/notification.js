@@ -45,7 +45,7 @@ export async function write(request, title = "") {
   const answer = await send({ ...request, headers: { ...request.headers, Prefer } });
   const org = decodeURIComponent(request.path.split(/[/?]/)[2]);
   if (answer.status === 202 && answer.data?.reasons) {
-    navigate(orgURL(org, "requests", answer.data.id));
+    navigate(orgURL(org, "approvals", answer.data.id));
     throw new ApiError(202, ["nothing has changed yet"]);
   }
   const rollout = answer.headers.get("X-Muster-Rollout");

@@ -53,13 +53,16 @@ function hostNames(hosts, most = namedHosts) {
   return names.join(", ") + (hosts.length > most ? ` and ${number(hosts.length - most)} more` : "");
 }
 
+/** ApplicationOf names the application that a step belongs to. */
+export const ApplicationOf = ({ task }) => task.application && html` <span class="muted application-of">in ${task.application}</span>`;
+
 function Step(task, i) {
   const diff = task.diff && html`<${Diff} text=${task.diff} label="Difference of ${task.resource}" />`;
   const folded = diff && task.action === "render"; // whole files for a platform would push the button off the screen
   const remarks = [task.drift && `Now: ${task.drift}`, [task.effect, task.detail].filter(Boolean).join(": "), task.note];
   return html`
     <li>
-      <p><span class="position">${i + 1}</span>${sentence(task.description)}</p>
+      <p><span class="position">${i + 1}</span>${sentence(task.description)}<${ApplicationOf} task=${task} /></p>
       ${remarks.filter(Boolean).map((remark) => html`<p class="remark">${sentence(remark)}</p>`)}
       ${task.error && html`<p class="remark removed">Would fail: ${task.error}</p>`}
       ${folded ? html`<details><summary class="remark">Show the file</summary>${diff}</details>` : diff}

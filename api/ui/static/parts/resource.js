@@ -1,9 +1,11 @@
-import { html, useLayoutEffect } from "../vendor/preact.js";
-import { hostPath } from "../api.js";
+import { html, useLayoutEffect, useState } from "../vendor/preact.js";
+import { hostPath, send } from "../api.js";
 import { useData } from "../live.js";
+import { MASK } from "../schema.js";
 import { may } from "../session.js";
 import { sentence } from "../text.js";
 import { DiffBox } from "./diff.js";
+import { ErrorMessage } from "./error.js";
 
 const nouns = { directories: "directory", repos: "repository", hosts: "hosts entry", sshkeys: "SSH key", sudoers: "sudo rule" };
 
@@ -22,8 +24,15 @@ export function FileDiff({ org, env, host, resource, version }) {
   const { application, name } = parseResource(resource);
   const allowed = may("shell", org, env, host);
   const path = hostPath(org, env, host, "applications", application, "files", name, "diff");
-  const { data, error, reload } = useData(allowed && path, { on: [], reveal: true }); // the server masks every diff
-  useLayoutEffect(() => reload, [version]);
+  const masked = useData(allowed && path, { on: [], reveal: true }); // the server masks a diff unless the query says reveal
+  const [revealed, setRevealed] = useState({ of: "", data: undefined, error: undefined });
+  useLayoutEffect(() => masked.reload, [version]);
+  const isRevealed = revealed.of === path + version;
+  const { data, error } = isRevealed && revealed.data ? revealed : masked;
+  const reveal = () =>
+    send({ path, query: { reveal: true }, reveal: true })
+      .catch((refusal) => ({ data: undefined, error: refusal }))
+      .then((answer) => setRevealed({ of: path + version, data: answer.data, error: answer.error }));
   if (!allowed) return html`<p class="muted">Only the groups users and admin see the lines, since a file may contain secrets.</p>`;
   if (error) return html`<p class="muted">The lines cannot be shown: ${error.message}</p>`;
   if (!data) return html`<p class="muted">Asking the agent for the file</p>`;
@@ -31,5 +40,11 @@ export function FileDiff({ org, env, host, resource, version }) {
   const [first, second] = data.diff.split("\n");
   const fromMachine = first.endsWith("(on the machine)") || (first.endsWith("/dev/null") && !second.endsWith("(on the machine)"));
   const [from, to] = fromMachine ? ["actual", "expected"] : ["expected", "actual"];
-  return html`<${DiffBox} text=${data.diff} label="Difference of ${data.path}" from=${from} to=${to} />`;
+  const mayReveal = data === masked.data && data.diff.includes(MASK) && may("secrets", org, env, host);
+  return html`
+    <${DiffBox} text=${data.diff} label="Difference of ${data.path}" from=${from} to=${to}>
+      ${mayReveal && html`<button type="button" class="link" onClick=${reveal}>Show secrets</button>`}
+    <//>
+    <${ErrorMessage} error=${isRevealed && revealed.error} />
+  `;
 }

@@ -1,7 +1,7 @@
 import { html, useState } from "../vendor/preact.js";
 import { apiPath, hostPath, orgPath, send, withQuery } from "../api.js";
 import { useData } from "../live.js";
-import { setParams } from "../router.js";
+import { param, setParams } from "../router.js";
 import { brief, hasSecrets, parseExact, toText } from "../schema.js";
 import { may } from "../session.js";
 import { ErrorMessage } from "./error.js";
@@ -17,6 +17,13 @@ export const onSettings = { on: ["setting", "application"] };
 
 /** Returns the path of a setting in the API. */
 export const settingPath = (level, key) => level.path + apiPath("settings", key);
+
+/** Names a level in a sentence: "role web". */
+export const levelText = (level) => `${level.label.split(" (")[0].toLowerCase()} ${level.name}`;
+
+/** Returns the level that the URL names, or else the preferred one. */
+export const chosenLevel = (levels, preferred = levels.at(-1)) =>
+  levels.find(({ kind, name }) => param("level") === `${kind}:${name}`) ?? preferred;
 
 /** Says who wrote a setting last, if the audit log still knows. */
 function Author({ level, name }) {
@@ -49,12 +56,12 @@ export function Origin({ level, setting, verb }) {
   return html`
     <p class="origin">
       ${verb} ${setting.link || setting.property || brief(setting.value)}, set on${" "}
-      <a href=${withQuery(level.url, { key: setting.key })}>${level.label.split(" (")[0].toLowerCase()} ${level.name}</a>
+      <a href=${withQuery(level.url, { key: setting.key })}>${levelText(level)}</a>
       <${Author} level=${level} name=${setting.key} />. ${mayReveal && html`<button type="button" class="link" onClick=${reveal}>Reveal</button>`}
       ${mayShare && html` <button type="button" class="link" onClick=${() => shareSecret(level, setting.key)}>Share</button>`}
     </p>
     ${setting.site && html`<p class="origin">Site ${setting.site} owns this setting, and its next apply undoes edits that you make here.</p>`}
-    ${setting.sealed && html`<p class="origin">It is sealed in a site folder. A new value ends that, and <code>muster apply</code> puts the sealed one back.</p>`}
+    ${setting.sealed && html`<p class="origin">This secret is sealed in a site. If you change it here, the next <code>muster apply</code> restores the sealed value.</p>`}
     ${setting.generated && html`<p class="origin">Muster generated it for this host.</p>`}
     ${setting.hosts && setting.value?.length > 0 && html`<pre class="code boxed">${hostLines(setting.value)}</pre>`}
     <${ErrorMessage} error=${setting.problem} />

@@ -5,6 +5,7 @@ import { count, duration, sentence } from "../text.js";
 import { Diff } from "./diff.js";
 import { ErrorMessage } from "./error.js";
 import { Icon } from "./icon.js";
+import { ApplicationOf } from "./plan.js";
 
 const shortList = 50;
 
@@ -22,7 +23,7 @@ function Step(task) {
   return html`
     <li class=${state}>
       <span role="img" aria-label=${sentence(state)}><${Icon} name=${{ succeeded: "check", failed: "close" }[state] ?? "pending"} /></span>
-      <b>${sentence(task.title ?? task.description)}</b>
+      <b>${sentence(task.description)}<${ApplicationOf} task=${task} /></b>
       <span class="muted num">${task.changed === false && state === "succeeded" ? "unchanged" : took(task)}</span>
       ${task.waiting && !task.waiting.startsWith("behind task") && html`<small>${sentence(task.waiting)}</small>`}
       ${[task.error, task.output].filter(Boolean).map((text) => html`<small class="mono" tabindex="0">${text}</small>`)}

@@ -37,14 +37,15 @@ function writeOf(org, entry, { name, description }) {
   return { request, line: command("application", "library", "add", entry.name, { name: name !== entry.name && name, org }) };
 }
 
-/** AddApplication calls onDone with the name of the new application. */
-export default function AddApplication({ org, onDone, onClose }) {
+/** AddApplication calls onDone with the name of the new application. initial names the library's application to start with. */
+export default function AddApplication({ org, initial = "", onDone, onClose }) {
   const library = useDocument("/store/applications/", { on: [] });
-  const [entry, setEntry] = useState(undefined);
-  const [value, setValue] = useState({ name: "", description: undefined });
+  const [chosen, setChosen] = useState(initial);
+  const entry = library.data?.items.find(({ name }) => name === chosen);
+  const [value, setValue] = useState({ name: initial, description: undefined });
   const { request, line } = writeOf(org, entry, value);
   const choose = (other) => {
-    setEntry(other);
+    setChosen(other?.name ?? "");
     if (value.name === (entry?.name ?? "")) setValue({ ...value, name: other?.name ?? "" });
   };
   const choice = (other, title, text) => html`
@@ -69,7 +70,7 @@ export default function AddApplication({ org, onDone, onClose }) {
           <${ErrorMessage} error=${library.error} />
           ${library.data?.items.map((other) => choice(other, other.name, other.description))}
         </div>
-        <${WriteForm} request=${value.name ? request : null} verb="Add" command=${line} fields=${fields} onDone=${done} onCancel=${onClose} />
+        <${WriteForm} request=${value.name && (entry || !chosen) ? request : null} verb="Add" command=${line} fields=${fields} onDone=${done} onCancel=${onClose} />
       </div>
     <//>
   `;

@@ -5,6 +5,7 @@ import { useData } from "../live.js";
 import { navigate, orgURL } from "../router.js";
 import { count } from "../text.js";
 import { DefinitionList, usageURL } from "../parts/definition.js";
+import { ApplicationTabs } from "../parts/library.js";
 import { openScreenDialog } from "../parts/screen.js";
 import { Status } from "../parts/status.js";
 
@@ -38,5 +39,6 @@ export default function Applications({ org }) {
   const add = () => openScreenDialog("application-add", { org, onDone: (name) => navigate(orgURL(org, "applications", name)) });
   const purpose =
     "An application describes packages, files and services, and Muster keeps hosts that way. Take one from the library, or write your own.";
-  return html`<${DefinitionList} org=${org} kind="application" purpose=${purpose} columns=${columns} onAdd=${add} />`;
+  const tabs = html`<${ApplicationTabs} org=${org} current="applications" />`;
+  return html`<${DefinitionList} org=${org} kind="application" purpose=${purpose} columns=${columns} onAdd=${add} tabs=${tabs} />`;
 }

@@ -80,7 +80,7 @@ const actions = {
   ask: {
     verb: "Ask",
     title: "Ask about drift",
-    text: "Notifies the channels for drift every day until somebody reapplies, adopts or waives. It is not enforced meanwhile.",
+    text: "Sends a drift notification every day until someone reapplies, adopts or waives. The resource is not enforced in the meantime.",
     fields: () => [
       { name: "message", label: "Question", placeholder: "Reapply, adopt or waive?", optional: true },
       { name: "to", label: "For", help: "A user or a team. The notice names them.", optional: true },

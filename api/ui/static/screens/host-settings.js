@@ -1,6 +1,6 @@
 // The tab Settings of a host: which value is effective, and where it was set.
 import { html, useLayoutEffect, useState } from "../vendor/preact.js";
-import { orgPath } from "../api.js";
+import { orgPath, withQuery } from "../api.js";
 import { levelAt, levelOf } from "../levels.js";
 import { useData } from "../live.js";
 import { orgURL, param, urlWith } from "../router.js";
@@ -12,10 +12,12 @@ import { ErrorMessage } from "../parts/error.js";
 import { Marks, SettingButtons, settingText } from "../parts/level-settings.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { Screen } from "../parts/screen.js";
-import { closed } from "../parts/setting-origin.js";
+import { chosenLevel, closed, levelText } from "../parts/setting-origin.js";
 
 const onValues = { on: ["setting", "application", "platform", "distribution", "hostgroup", "role", "membership", "machine"] };
 const useExplanations = (section) => useDocument(`${section.level.path}/explanations/`, onValues);
+const isSet = (explanation) => explanation.candidates.some(({ kind }) => kind !== "default");
+const maxOpenDefaults = 5; // more defaults than this would bury the values that someone has set
 const winner = (explanation) => explanation?.candidates.find((candidate) => candidate.counts);
 
 /** Returns the tables of a host: one for each application, its platform and its distribution, and one for the other keys. */
@@ -39,8 +41,9 @@ function sectionsOf(org, env, host, doc) {
     .map((section) => ({ ...section, roles: doc.roles ?? [] }));
 }
 
-/** Returns the kinds of levels and their headings, from the default to the most specific. */
-function columnsOf({ noun, level, roles }) {
+/** Returns the kinds and headings of the levels that have a value in some row, from the default to the most specific. */
+function columnsOf({ noun, level, roles }, rows) {
+  const used = new Set(rows.flatMap((row) => row.candidates.map((candidate) => levelOf(candidate).kind)));
   const ofMachine = noun && noun !== "Application";
   return Object.entries({
     default: "Default",
@@ -51,10 +54,10 @@ function columnsOf({ noun, level, roles }) {
     hostgroup: !ofMachine && "Host group",
     host: "Host",
     context: noun ? level.label : "Host (app)",
-  }).filter(([, label]) => label);
+  }).filter(([kind, label]) => label && used.has(kind));
 }
 
-function Row({ section, explanation, selected }) {
+function Row({ section, columns, explanation, selected }) {
   const { key, candidates } = explanation;
   const effective = winner(explanation);
   const select = (level) => urlWith({ ...closed, of: section.id, key, level: level && `${level.kind}:${level.name}` });
@@ -75,11 +78,11 @@ function Row({ section, explanation, selected }) {
   };
   return html`
     <tr data-row tabindex="-1" class=${selected ? "selected" : ""}>
-      <td class="truncate" title=${key}>
+      <td class="anywhere">
         <a class="name" href=${select()} aria-current=${selected || undefined}>${key}</a>
         <${Marks} secret=${explanation.secret} linked=${effective?.link || effective?.property} />
       </td>
-      ${columnsOf(section).map(cell)}
+      ${columns.map(cell)}
     </tr>
   `;
 }
@@ -88,19 +91,24 @@ function Section({ org, section, first, selected, shows, onKeys }) {
   const { data, error, loading } = useExplanations(section);
   useLayoutEffect(() => void (loading || onKeys(data?.items.map(({ key }) => key) ?? [])), [data, loading]);
   const rows = data?.items.filter(shows) ?? [];
-  const [all, setAll] = useState(!section.quiet);
-  const shown = rows.filter((item) => all || item.key === selected || item.candidates.some(({ kind }) => kind !== "default"));
-  const row = (item) => html`<${Row} key=${item.key} section=${section} explanation=${item} selected=${item.key === selected} />`;
+  const [all, setAll] = useState(false);
+  const defaults = rows.filter((item) => !isSet(item));
+  const showsDefaults = all || (!section.quiet && defaults.length <= maxOpenDefaults);
+  const shown = [...rows.filter(isSet), ...defaults.filter((item) => showsDefaults || item.key === selected)];
+  const columns = columnsOf(section, shown);
+  const keyWidth = `${Math.min(Math.max(...rows.map(({ key }) => key.length), 12), 36) + 8}ch`;
+  const row = (item) =>
+    html`<${Row} key=${item.key} section=${section} columns=${columns} explanation=${item} selected=${item.key === selected} />`;
   const { noun, name, owner } = section;
   const link = owner && may("view", org) ? html`<a href=${orgURL(org, ...owner, "parameters")}>${name}</a>` : name;
   const title = noun ? html`${noun} ${link}` : first ? "Settings" : "Other settings";
   if (error && !data) return html`<${ErrorMessage} error=${error} />`;
   if (rows.length === 0) return null;
   return html`
-    <${Card} title=${title} actions=${first && html`<span class="optional">the rightmost value is effective</span>`}>
+    <${Card} title=${title} actions=${first && html`<span class="optional">The highlighted value is effective</span>`}>
       <div class="scrolls" tabindex="0" hidden=${shown.length === 0}>
         <table class="levels">
-          <thead><tr><th>Key</th>${columnsOf(section).map(([, label]) => html`<th class="truncate" title=${label}>${label}</th>`)}</tr></thead>
+          <thead><tr><th style=${{ width: keyWidth }}>Key</th>${columns.map(([, label]) => html`<th class="truncate" title=${label}>${label}</th>`)}</tr></thead>
           <tbody>${shown.map(row)}</tbody>
         </table>
       </div>
@@ -128,9 +136,14 @@ function Form({ org, env, host, section, name }) {
   ].filter((level) => level && may("view", org, level.flags.env, level.flags.host));
   const effective = explanations.data.items.find(({ key }) => key === name);
   const origin = winner(effective) && levelOf(winner(effective));
-  const preferred = levels.find(({ path }) => path === origin?.path) ?? levels.find(({ kind }) => kind === "host");
+  // On a host's page, a change should reach only that host, unless a value set on the host would have no effect.
+  const overridesHost = origin?.kind === "context" || winner(effective)?.final;
+  const preferred = (overridesHost && levels.find(({ path }) => path === origin.path)) || levels.find(({ kind }) => kind === "host");
+  const edited = chosenLevel(levels, preferred);
+  const isInherited = origin && origin.kind !== "default" && origin.path !== edited.path;
   const children = html`
     ${origin?.kind === "default" && html`<p class="origin">Not set: the <a href=${origin.url}>default of ${origin.name}</a> is effective.</p>`}
+    ${isInherited && html`<p class="origin">The effective value is set on <a href=${withQuery(origin.url, { key: name })}>${levelText(origin)}</a>.</p>`}
     ${effective?.way.length > 0 && html`<p class="origin">Links to ${effective.way.join(", then to ")}.</p>`}
   `;
   return html`<${Screen} file="setting-form" props=${{ name, levels, preferred, parameters, effective, children }} />`;

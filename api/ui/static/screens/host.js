@@ -1,6 +1,6 @@
 import { html, useLayoutEffect } from "../vendor/preact.js";
 import { hostPath, withQuery } from "../api.js";
-import { fleetPath, hostStates, hostsURL, onHosts, updatesText, useFleet } from "../fleet.js";
+import { fleetPath, hostStates, hostsURL, onHosts, reasonText, updatesText, useFleet } from "../fleet.js";
 import { roleURL } from "../levels.js";
 import { useData } from "../live.js";
 import { preferences } from "../preferences.js";
@@ -30,7 +30,7 @@ const tabCommands = {
   facts: (host) => ["inventory", "fact", "show", host],
   files: (host) => ["machine", "fetch", host, "PATH"],
   machine: (host) => ["machine", "show", host],
-  log: (host) => ["host", "timeline", host],
+  timeline: (host) => ["host", "timeline", host],
 };
 
 function OtherEnvironments({ org, env }) {
@@ -162,7 +162,7 @@ function Notices({ org, doc, summary, enforcement, tab, tabURL, act }) {
     ${enforcement?.localPause && html`<p class="notice">${sentence(enforcement.localPause)}</p>`}
     ${provisions && html`<p class="notice">This host has no machine yet. <a href=${tabURL("machine")}>Provision one</a></p>`}
     ${guided && html`<p class="notice">Your first machine is connected. <a href=${orgURL(org)}>Continue the guide</a></p>`}
-    ${explains && html`<p class="notice error">${sentence(summary.reason)}. <a href=${tabURL(details)}>View details</a></p>`}
+    ${explains && html`<p class="notice error anywhere">${reasonText(summary).replace(/\.?$/, ".")} <a href=${tabURL(details)}>View details</a></p>`}
   `;
 }
 

@@ -1,6 +1,6 @@
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
-import { hostStates, inWords, updatesText } from "../fleet.js";
+import { hostStates, inWords, reasonText, updatesText } from "../fleet.js";
 import { useData } from "../live.js";
 import { term, valuesOf } from "../query.js";
 import { hostURL, orgURL, param, remember, setParams, urlWith } from "../router.js";
@@ -29,7 +29,7 @@ function columnsOf(org) {
   return [
     { title: "Name", class: "host-name truncate", value: (row) => row.name, href: (row) => hostURL(org, row.environment, row.name) },
     { title: "Status", key: "state", class: "host-state", value: (row) => hostStates[row.status].word, cell: HostStatus },
-    { title: "Reason", class: "host-reason muted truncate", value: (row) => sentence(row.reason) },
+    { title: "Reason", class: "host-reason muted truncate", value: reasonText },
     { title: "Updates", unsorted: true, class: "host-updates truncate", value: (row) => updatesText(row.updates), cell: updates },
     { title: "Environment", class: "host-environment muted truncate", value: (row) => row.environment },
     { title: "Address", class: "host-address mono muted truncate", value: (row) => row.address },
@@ -208,7 +208,9 @@ export default function Hosts({ org }) {
     `;
   }
   const oneEnvironment = answer?.facets.environment?.length === 1 || valuesOf(q, "environment").length === 1;
-  const shown = columns.filter((column) => column.title !== "Environment" || !oneEnvironment);
+  const hasFailures = answer?.facets.state?.some(({ value }) => value === "failed"); // their reasons need the space
+  const hidden = [oneEnvironment && "Environment", hasFailures && "Last change"];
+  const shown = columns.filter((column) => !hidden.includes(column.title));
   nameLength.current = Math.max(nameLength.current, ...order.rows.map((row) => row.name.length));
   const table = html`
     <${VirtualTable} label="Hosts" columns=${shown} rows=${order.rows} offset=${order.offset} total=${list.total ?? 0} sort=${sort || "state"}

@@ -5,10 +5,12 @@ import { useFleet } from "../fleet.js";
 import { useData } from "../live.js";
 import { hostURL, orgURL, param, setParams } from "../router.js";
 import { toText } from "../schema.js";
+import { maySomewhere } from "../session.js";
 import { command, sentence } from "../text.js";
 import { Field } from "../parts/field.js";
 import { List } from "../parts/list.js";
-import { Card, EmptyState, Page, Tabs } from "../parts/page.js";
+import { EmptyState, Page, Tabs } from "../parts/page.js";
+import { openScreenDialog } from "../parts/screen.js";
 import { Time } from "../parts/time.js";
 import { UpdateCounts, updateColumns } from "../parts/updates.js";
 import { flatten } from "./host-facts.js";
@@ -31,12 +33,12 @@ function ParamField({ name, ...field }) {
 }
 
 const Question = ({ children }) => html`
-  <div class="fields question">${children}<${ParamField} name="hosts" label="Hosts" placeholder="All, or a selector like env:Production" /></div>
+  <div class="fields grow">${children}<${ParamField} name="hosts" label="Hosts" placeholder="All, or a selector like env:Production" /></div>
 `;
 
 const hostColumns = (org, tab, query) => [
   { title: "Host", value: (row) => row.host, href: (row) => withQuery(hostURL(org, row.environment, row.host, tab), query) },
-  { title: "Environment", class: "muted optional", value: (row) => row.environment, facet: true },
+  { title: "Environment", class: "muted optional", value: (row) => row.environment },
 ];
 
 const rowKey = (row) => JSON.stringify([row.environment, row.host, row.package, row.version]);
@@ -46,7 +48,7 @@ function Updates({ org }) {
   const source = useData(withQuery(orgPath(org, "inventory", "packages", ""), query), polled);
   const columns = [
     { title: "Package", class: "name", value: (row) => row.package },
-    ...updateColumns("version"),
+    ...updateColumns("version").map((column) => ({ ...column, facet: false })),
     ...hostColumns(org, "updates"),
   ];
   const kinds = [
@@ -54,13 +56,15 @@ function Updates({ org }) {
     { value: "true", label: "Security updates" },
   ];
   const empty = html`<${EmptyState} title="No pending updates" text="No host has reported such an update." />`;
-  return html`
-    <div class="question"><${UpdateCounts} org=${org} q=${query.q} /></div>
+  const filters = html`
     <${Question}>
       <${ParamField} name="name" label="Package" placeholder="All, or a pattern like libssl*" />
       <${Field} label="Show" options=${kinds} value=${query.security} onInput=${(security) => setParams({ security })} />
     <//>
-    <${List} source=${source} columns=${columns} rowKey=${rowKey} noun="update" empty=${empty} />
+  `;
+  return html`
+    <div class="question"><${UpdateCounts} org=${org} q=${query.q} /></div>
+    <${List} source=${source} columns=${columns} rowKey=${rowKey} filters=${filters} empty=${empty} />
   `;
 }
 
@@ -77,15 +81,17 @@ function Packages({ org }) {
     ...hostColumns(org, "facts", { document: "packages" }),
     { title: "Since", class: "muted nowrap optional", value: (row) => row.since, cell: since },
   ];
-  const empty = html`<${EmptyState} title="No packages" text="No host has reported such a package. A pattern like *ssl* finds similar names." />`;
-  return html`
+  const empty = asks
+    ? html`<${EmptyState} title="No packages" text="No host has reported such a package. A pattern like *ssl* finds similar names." />`
+    : html`<${EmptyState} text="Name a package to see which hosts have it, and in which version." />`;
+  const filters = html`
     <${Question}>
       <${ParamField} name="name" label="Package" placeholder="openssl, or a pattern like libssl*" />
       <${ParamField} name="older" label="Older than" placeholder="3.0.15" />
     <//>
-    ${asks && html`<${List} source=${source} columns=${columns} rowKey=${rowKey} noun="package" empty=${empty} />`}
-    ${!asks && total && html`<${Card}><${EmptyState} text="Name a package to see which hosts have it, and in which version." /><//>`}
   `;
+  const rows = asks ? source.data?.items : total && [];
+  return html`<${List} source=${source} rows=${rows} columns=${columns} rowKey=${rowKey} filters=${filters} empty=${empty} />`;
 }
 
 const chosenFact = () => param("fact") || "osName";
@@ -107,12 +113,21 @@ function Facts({ org }) {
     { title: "Value", class: "mono anywhere", value: (row) => toText(row.value), facet: true },
   ];
   const empty = html`<${EmptyState} title="No facts" text="No host has reported this fact." />`;
-  return html`
+  const filters = html`
     <${Question}>
       <${Field} label="Fact" options=${[...names].sort()} value=${chosenFact()} onInput=${(fact) => setParams({ fact, q: "" })} />
     <//>
-    <${List} source=${source} columns=${columns} rowKey=${rowKey} noun="value" empty=${empty} />
   `;
+  return html`<${List} source=${source} columns=${columns} rowKey=${rowKey} filters=${filters} empty=${empty} />`;
+}
+
+/** InstallUpdates patches the hosts that match the filter and have updates. The dialog's plan lists every package. */
+function InstallUpdates({ org }) {
+  const security = Boolean(param("security"));
+  const hosts = param("hosts");
+  const q = `${hosts && `(${hosts}) `}updates:${security ? "security" : "any"}`;
+  const open = () => openScreenDialog("host-action", { org, action: "patch", q, preset: { security } });
+  return maySomewhere("operate", org) && html`<button class="btn primary" onClick=${open}>Install updates</button>`;
 }
 
 /** Each tab has its component, and the words of its command. */
@@ -129,7 +144,9 @@ export default function Inventory({ org, tab }) {
   const hosts = param("hosts");
   const links = Object.keys(tabs).map((id) => ({ id, label: sentence(id), href: withQuery(orgURL(org, "inventory", id), { hosts }) }));
   return html`
-    <${Page} title="Inventory" command=${command("inventory", ...words(), { q: hosts, org })} />
+    <${Page} title="Inventory" command=${command("inventory", ...words(), { q: hosts, org })}>
+      ${current === "updates" && html`<${InstallUpdates} org=${org} />`}
+    <//>
     <${Tabs} tabs=${links} current=${current} />
     <${Tab} org=${org} />
   `;

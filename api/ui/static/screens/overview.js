@@ -1,6 +1,6 @@
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
-import { finished, fleetPath, hostStates, hostsURL, inWords, onHosts, useFleet, useOpenRollouts } from "../fleet.js";
+import { failureText, finished, fleetPath, hostStates, hostsURL, inWords, onHosts, useFleet, useOpenRollouts, useWaitingApprovals } from "../fleet.js";
 import { useData } from "../live.js";
 import { preferences } from "../preferences.js";
 import { hostURL, orgURL } from "../router.js";
@@ -12,13 +12,14 @@ import { Card, usePage } from "../parts/page.js";
 import { parseResource } from "../parts/resource.js";
 import { useTracks, waitingCount } from "../parts/revisions.js";
 import { Screen } from "../parts/screen.js";
-import { HostStatus, ProgressBar } from "../parts/status.js";
+import { HostStatus, ProgressBar, Status } from "../parts/status.js";
 import { Table } from "../parts/table.js";
 import { Time } from "../parts/time.js";
 import { TrendChart } from "../parts/trend-chart.js";
 import { UpdateCounts } from "../parts/updates.js";
 
 const maxCauses = 8;
+const maxApprovals = 3;
 const exceptions = ["drifted", "failed", "updating", "offline", "not-applied", "no-agent", "not-provisioned"];
 
 const link = (href, text) => html`<a class="link" href=${href}>${text}</a>`;
@@ -78,7 +79,8 @@ function useCauses(org) {
     const q = `state:${Object.keys(group.states)} ${group.q}`;
     const review =
       group.count === 1 ? hostURL(org, group.environments[0], group.hosts[0], status === "failed" && "changes") : hostsURL(org, q);
-    return { ...group, id: group.value, status, q, review, cause: sentence(group.value), hosts: group.count, firstHost: group.hosts[0] };
+    const cause = group.failure ? failureText(group.failure) : sentence(group.value);
+    return { ...group, id: group.value, status, q, review, cause, error: group.failure?.error, hosts: group.count, firstHost: group.hosts[0] };
   });
   const rank = (cause) => Object.keys(hostStates).indexOf(cause.status);
   return {
@@ -88,15 +90,38 @@ function useCauses(org) {
   };
 }
 
+/** approvalRow describes a request that waits for approval like a cause. */
+const approvalRow = (org, request) => ({
+  id: `approval ${request.id}`,
+  cause: inWords(request.description),
+  origin: `by ${request.actor}`,
+  hosts: request.hosts,
+  environments: request.environments ?? [],
+  since: request.created,
+  review: orgURL(org, "approvals", request.id),
+});
+
 function Attention({ org, states }) {
-  const { causes, total, waiting = 0 } = useCauses(org);
+  const { causes = [], total, waiting = 0 } = useCauses(org);
+  const approvals = useWaitingApprovals(org);
+  const rows = [...approvals.slice(0, maxApprovals).map((request) => approvalRow(org, request)), ...causes.slice(0, maxCauses)];
   const needy = ["failed", "drifted", "offline", "not-applied"];
   const hosts = needy.reduce((sum, state) => sum + (states[state] ?? 0), waiting);
-  const hostsLink = (row) => html`<a href=${hostsURL(org, row.q)}>${row.hosts === 1 ? row.firstHost : count(row.hosts, "host")}</a>`;
-  const cause = (row) =>
-    html`<a class="name" href=${row.review} title=${row.cause}>${row.cause}</a><span class="muted">${row.origin}</span>`;
+  const note = [
+    approvals.length > 0 && count(approvals.length, "approval"),
+    total > 0 && `${count(total, "cause")} on ${count(hosts, "host")}`,
+  ];
+  const status = (row) => (row.status ? HostStatus(row) : html`<${Status} kind="drift">Approval<//>`);
+  const hostsLink = (row) => {
+    if (!row.q) return count(row.hosts, "host");
+    return html`<a href=${hostsURL(org, row.q)}>${row.hosts === 1 ? row.firstHost : count(row.hosts, "host")}</a>`;
+  };
+  const cause = (row) => html`
+    <a class="name" href=${row.review} title=${row.cause}>${row.cause}</a><span class="muted">${row.origin}</span>
+    ${row.error && html`<p class="mono muted" title=${row.error}>${row.error}</p>`}
+  `;
   const columns = [
-    { title: "Status", width: 92, cell: HostStatus },
+    { title: "Status", width: 100, cell: status },
     { title: "Cause", class: "cause truncate", cell: cause },
     { title: "Hosts", class: "truncate optional", width: 128, cell: hostsLink },
     {
@@ -109,11 +134,12 @@ function Attention({ org, states }) {
     { title: "", class: "num optional", width: 76, cell: (row) => link(row.review, "Review") },
   ];
   return html`
-    <${Card} title="Needs attention" note=${total > 0 && `${count(total, "cause")} on ${count(hosts, "host")}`}
+    <${Card} title="Needs attention" note=${note.filter(Boolean).join(", ")}
       actions=${link(orgURL(org, "drift"), "All drift")}>
-      ${total > 0 && html`<${Table} label="Causes" rows=${causes.slice(0, maxCauses)} columns=${columns} />`}
+      ${rows.length > 0 && html`<${Table} label="Causes" rows=${rows} columns=${columns} />`}
+      ${approvals.length > maxApprovals && html`<a class="more" href=${orgURL(org, "approvals")}>View all ${count(approvals.length, "approval")}</a>`}
       ${total > maxCauses && html`<a class="more" href=${hostsURL(org, `state:${needy} or agent:offline`)}>View all ${count(hosts, "host")}</a>`}
-      ${total === 0 && html`<p class="padded muted">Nothing needs attention.</p>`}
+      ${total === 0 && rows.length === 0 && html`<p class="padded muted">Nothing needs attention.</p>`}
     <//>
   `;
 }

@@ -31,7 +31,7 @@ export function resultURL({ type, name, path }) {
     case "file":
       return withQuery(orgURL(org, collection, owner, "files"), { file: name });
     case "notification":
-      return orgURL(org, "channels", name);
+      return orgURL(org, "notifications", name);
     default:
       return orgURL(org, collection, owner, below);
   }

@@ -11,7 +11,7 @@ import { List } from "../parts/list.js";
 import { toCSV } from "../parts/list-controls.js";
 import { EmptyState, Page, Tabs } from "../parts/page.js";
 import { Time } from "../parts/time.js";
-import HostLog from "./host-log.js";
+import HostTimeline from "./host-timeline.js";
 
 const dayMs = 24 * 60 * 60 * 1000;
 const once = { on: [], keep: true }; // a report is too expensive to reload after every event
@@ -77,6 +77,6 @@ export default function Reports({ org, tab, env, host }) {
   const id = param("id");
   return html`
     <${Page} title="Timeline of ${host}" note=${env} command=${command("host", "timeline", host, { id, org, env })} />
-    <${HostLog} org=${org} env=${env} host=${host} path=${hostPath(org, env, host)} id=${id} historyOnly />
+    <${HostTimeline} org=${org} env=${env} host=${host} path=${hostPath(org, env, host)} id=${id} historyOnly />
   `;
 }

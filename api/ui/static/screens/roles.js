@@ -1,6 +1,6 @@
 import { html } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
-import { hostsURL } from "../fleet.js";
+import { fleetPath, hostsURL, onHosts } from "../fleet.js";
 import { levelAt } from "../levels.js";
 import { useData } from "../live.js";
 import { term } from "../query.js";
@@ -15,14 +15,29 @@ import { EmptyState, Page } from "../parts/page.js";
 import { siteColumn } from "../parts/site.js";
 
 const lines = (pretty, description, items = {}) => ({ type: "array", items: { type: "string", ...items }, pretty, description });
-const fields = {
+const choices = (pretty, description, known, chosen = []) => ({
+  type: "array",
+  uniqueItems: true,
+  items: { type: "string", enum: [...new Set([...known, ...chosen])].sort() },
+  pretty,
+  description,
+});
+
+/** Returns the fields of a role's form for its current values. `known` has the names of the applications and the other roles. */
+const fieldsOf = (known) => (value) => ({
   name: textField("Name", { required: true }),
   description: textField("Description"),
-  q: textField("Selector", { required: true, code: true, description: "Which hosts, now and later: label.role:web env:Prod." }),
-  labels: lines("Labels", "That the hosts get. One per line, as KEY=VALUE.", { pattern: "^[^=]+=" }),
-  applications: lines("Applications", "One per line, in the order of installation."),
-  after: lines("After", "Roles whose hosts receive changes first. One per line."),
-};
+  q: textField("Selector", { required: true, code: true, description: "The hosts that have this role, such as tier=web env:Prod." }),
+  applications: {
+    ...choices("Applications", "They are installed in the order in which you select them.", known.applications, value.applications),
+    numbered: true,
+  },
+  after: {
+    ...choices("After", "Roles whose hosts receive changes first.", known.roles, value.after),
+    when: ({ after = [] }) => known.roles.length + after.length > 0,
+  },
+  labels: lines("Labels", "Labels to add to the hosts. One per line, as KEY=VALUE.", { pattern: "^[^=]+=" }),
+});
 
 const labelsOf = (role) => Object.entries(role.labels ?? {}).map((pair) => pair.join("="));
 const toForm = ({ name, description, q, applications, after = [], ...role }) => ({
@@ -48,11 +63,11 @@ const addingApplication = (org) => (value, setValue) => {
 
 const repeated = (flag, values) => values.map((value) => ({ [flag]: value }));
 
-function addRole(org) {
+function addRole(org, known) {
   openForm({
     title: "Add role",
     verb: "Add role",
-    fields,
+    fields: fieldsOf(known),
     note: addingApplication(org),
     request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), body: toDocument(value) }),
     command: ({ name, q, applications = [], after = [], labels = [], description }) => {
@@ -62,7 +77,7 @@ function addRole(org) {
   });
 }
 
-function actionsOf(org, { name }) {
+function actionsOf(org, { name }, known) {
   const path = orgPath(org, "roles", name);
   const line = (verb) => command("host", "role", verb, name, { org });
   return [
@@ -72,23 +87,30 @@ function actionsOf(org, { name }) {
         editDocument({
           title: `Edit ${name}`,
           path,
-          fields,
+          fields: fieldsOf({ ...known, roles: known.roles.filter((other) => other !== name) }),
           note: addingApplication(org),
           toForm,
           toDocument,
           command: () => line("edit"),
         }),
     },
-    deletion({ what: `role ${name}`, text: "Its hosts lose the applications that only this role gives.", path, command: line("delete") }),
+    deletion({ what: `role ${name}`, text: "Its hosts lose the applications that no other role assigns to them.", path, command: line("delete") }),
   ];
 }
 
 /** Roles shows what the hosts that match a selector get. */
 export default function Roles({ org }) {
   const roles = useData(orgPath(org, "roles", ""), { on: ["role", "setting", "application"] });
-  const add = may("edit", org) && { label: "Add role", run: () => addRole(org) };
+  const applications = useData(orgPath(org, "applications", ""), { on: ["application"] });
+  const usage = useData(fleetPath(org, { group: "role", limit: 1 }), onHosts).data;
+  const hosts = (role) => usage?.groups?.find((group) => group.value === role.name)?.count ?? 0;
+  const namesOf = (source) => source.data?.items.map(({ name }) => name) ?? [];
+  const known = { applications: namesOf(applications), roles: namesOf(roles) };
+  const add = may("edit", org) && roles.data && applications.data && { label: "Add role", run: () => addRole(org, known) };
+  const hostsOf = (role) => hostsURL(org, term("role", role.name));
   const columns = [
-    textColumn("Role", "name", { class: "name", href: (role) => hostsURL(org, term("role", role.name)) }),
+    textColumn("Role", "name", { class: "name", href: hostsOf }),
+    { title: "Hosts", value: hosts, cell: (role) => usage && count(hosts(role), "host"), href: hostsOf, class: "nowrap", width: 110 },
     textColumn("Selector", "q", { class: "mono truncate" }),
     { title: "Applications", value: (role) => role.applications.join(", "), class: "truncate" },
     roles.data?.items.some((role) => role.after) && { title: "After", value: (role) => (role.after ?? []).join(", "), class: "truncate" },
@@ -96,10 +118,10 @@ export default function Roles({ org }) {
     { title: "Labels", value: (role) => labelsOf(role).join(", "), class: "truncate" },
     textColumn("Description", "description", { class: "muted truncate" }),
     siteColumn(roles.data?.items),
-    add && menuColumn((role) => actionsOf(org, role)),
+    add && menuColumn((role) => actionsOf(org, role, known)),
   ];
   const example = command("host", "role", "create", "web", { q: "label.role:web", install: "nginx", org });
-  const text = "A role gives applications and settings to all hosts that match, now and later.";
+  const text = "A role assigns applications and settings to every host that matches its selector, including hosts that you add later.";
   const empty = html`<${EmptyState} text=${text} command=${example}>${button(add)}<//>`;
   return html`
     <${Page} title="Roles" command=${command("host", "role", "list", { org })}>${button(add, "primary")}<//>

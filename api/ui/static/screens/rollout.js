@@ -1,6 +1,6 @@
 import { html, useState } from "../vendor/preact.js";
 import { hostPath, orgPath, withQuery } from "../api.js";
-import { changeKind, finished, hostsURL, inWords, onChanges } from "../fleet.js";
+import { changeKind, failureText, finished, hostsURL, inWords, onChanges } from "../fleet.js";
 import { useData } from "../live.js";
 import { hostURL, navigate, orgURL, param, setParams, urlWith } from "../router.js";
 import { may } from "../session.js";
@@ -149,13 +149,13 @@ function HostTable({ title, rows, current, retry }) {
   `;
 }
 
-/** Failures groups failed hosts by the text of their error, the most frequent first. */
+/** Failures groups failed hosts by their resource and error, the most frequent first. */
 function Failures({ rows, ...table }) {
   const [limit, setLimit] = useState(10);
-  const groups = [...Map.groupBy(rows, (row) => row.error)].sort(([, a], [, b]) => b.length - a.length);
-  const group = ([error, same]) => html`
-    <div key=${error}>
-      <p class="err">${error}</p>
+  const groups = [...Map.groupBy(rows, (row) => `${row.failure?.summary}\n${row.error}`)].sort(([, a], [, b]) => b.length - a.length);
+  const group = ([key, same]) => html`
+    <div key=${key}>
+      <p class="err">${same[0].failure && `${failureText(same[0].failure)}:\n`}${same[0].error}</p>
       <${HostTable} title="${count(same.length, "host")} with this error" rows=${same} ...${table} />
     </div>
   `;

@@ -2,7 +2,7 @@ import { html, useLayoutEffect, useRef } from "../vendor/preact.js";
 import { withQuery } from "../api.js";
 import { useEdit } from "../draft.js";
 import { useData } from "../live.js";
-import { param, setParams } from "../router.js";
+import { setParams } from "../router.js";
 import { describe, hasSecrets, toText, validate, withoutSecrets } from "../schema.js";
 import { formSchema, fromForm, settingArguments, toForm } from "../setting.js";
 import { command } from "../text.js";
@@ -12,15 +12,15 @@ import { SchemaForm } from "../parts/form.js";
 import { notify } from "../parts/notification.js";
 import { Card } from "../parts/page.js";
 import { Screen } from "../parts/screen.js";
-import { closed, LevelChoice, onSettings, Origin, settingPath } from "../parts/setting-origin.js";
+import { chosenLevel, closed, LevelChoice, onSettings, Origin, settingPath } from "../parts/setting-origin.js";
 import { WriteForm } from "../parts/write.js";
 
 /**
  * The card that edits the setting `name`, or adds one, at one of `levels`; the URL says at which, else it is `preferred`.
  * `parameters` are those that may declare it, and `effective` is its explanation, if any.
  */
-export default function SettingForm({ name, levels, preferred = levels.at(-1), parameters, effective, children }) {
-  const level = levels.find(({ kind, name }) => param("level") === `${kind}:${name}`) ?? preferred;
+export default function SettingForm({ name, levels, preferred, parameters, effective, children }) {
+  const level = chosenLevel(levels, preferred);
   const list = useDocument(name && withQuery(`${level.path}/settings/`, { key: name }), { ...onSettings, keep: true });
   const existing = list.data?.items[0];
   const version = useData(existing && !list.loading && settingPath(level, name), onSettings);
@@ -33,7 +33,7 @@ export default function SettingForm({ name, levels, preferred = levels.at(-1), p
   const current = name && !list.data ? undefined : toForm(existing, schemaFor(name), effective?.value);
   const edit = useEdit(settingPath(levels.at(-1), name), current, { schemaOf, place: list.loading ? "" : level.path });
   const card = useRef(null);
-  useLayoutEffect(() => card.current?.querySelector("input:not([type=radio]), textarea, select")?.focus(), [!current]);
+  useLayoutEffect(() => card.current?.querySelector(".setting-value :is(input:not([type=radio]), textarea, select)")?.focus(), [!current]);
   if (!current) return html`<${ErrorMessage} error=${list.error} />`;
 
   const form = edit.value;
@@ -69,13 +69,13 @@ export default function SettingForm({ name, levels, preferred = levels.at(-1), p
     ${children}
   `;
   const fields = (errors) => html`
-    <${SchemaForm} schema=${schemaOf(form)} value=${form} onChange=${edit.set} errors=${errors} />
-    ${edit.conflict && html`<${Screen} file="conflict" props=${{ edit, hide: (other) => withoutSecrets(schemaOf(other), other) }} />`}
     ${place}
+    <div class="setting-value"><${SchemaForm} schema=${schemaOf(form)} value=${form} onChange=${edit.set} errors=${errors} /></div>
+    ${edit.conflict && html`<${Screen} file="conflict" props=${{ edit, hide: (other) => withoutSecrets(schemaOf(other), other) }} />`}
   `;
   const writing = html`<${WriteForm} request=${ready ? request : null} verb="Save and apply" fields=${fields} buttons=${buttons}
     command=${command("setting", ...settingArguments(body, schema, existing), level.flags)} onDone=${done} onError=${version.reload} />`;
-  const reading = html`<div class="form"><pre class="code boxed">${toText(form.value) || "No value"}</pre>${place}</div>`;
+  const reading = html`<div class="form">${place}<pre class="code boxed">${toText(form.value) || "No value"}</pre></div>`;
   return html`
     <div class="setting-form" ref=${card}>
       <${Card} title=${name || "New setting"} note=${describe(schema)} actions=${html`<${CloseButton} onClick=${close} />`}>

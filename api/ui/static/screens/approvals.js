@@ -1,7 +1,7 @@
-// The writes that wait for approval or for their time.
+// The requests that wait for approval or for their scheduled time.
 import { html } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
-import { inWords } from "../fleet.js";
+import { inWords, onApprovals } from "../fleet.js";
 import { useData } from "../live.js";
 import { orgURL } from "../router.js";
 import { command, number, sentence, shellWord } from "../text.js";
@@ -13,12 +13,11 @@ import { write } from "../parts/notification.js";
 import { Card, EmptyState, Facts, Page } from "../parts/page.js";
 import { Plan } from "../parts/plan.js";
 import { ChangedObjects } from "../parts/revisions.js";
-import { onRequests, RolloutsPage } from "../parts/rollout-tabs.js";
 import { Status, StatusTag } from "../parts/status.js";
 import { Time } from "../parts/time.js";
 
 const stateKind = ({ state }) => ({ waiting: "drift", scheduled: "pending", done: "ok", failed: "error" })[state] ?? "none";
-const stateText = ({ state }) => ({ waiting: "Waits for approval", done: "Carried out" })[state] ?? sentence(state);
+const stateText = ({ state }) => ({ waiting: "Waits for approval", done: "Carried out", withdrawn: "Canceled" })[state] ?? sentence(state);
 const isOpen = ({ state }) => state === "waiting" || state === "scheduled";
 
 const columnsOf = (org) => [
@@ -29,7 +28,7 @@ const columnsOf = (org) => [
     value: stateText,
     cell: (row) => html`<${Status} kind=${stateKind(row)}>${stateText(row)}<//>`,
   },
-  { title: "Request", class: "truncate wide", value: (row) => inWords(row.description), href: (row) => orgURL(org, "requests", row.id) },
+  { title: "Request", class: "truncate wide", value: (row) => inWords(row.description), href: (row) => orgURL(org, "approvals", row.id) },
   textColumn("Hosts", "hosts", { class: "num muted optional", width: 76 }),
   textColumn("Environment", "environments", { class: "muted truncate optional", width: 120, facet: true }),
   textColumn("By", "actor", { class: "muted truncate optional", width: 120, facet: true }),
@@ -37,11 +36,11 @@ const columnsOf = (org) => [
 ];
 
 function All({ org }) {
-  const source = useData(orgPath(org, "requests", ""), onRequests);
+  const source = useData(orgPath(org, "requests", ""), onApprovals);
   const rows = source.data?.items.toSorted((a, b) => Number(isOpen(b)) - Number(isOpen(a)));
-  const empty = html`<${EmptyState} text="A change waits here if it needs approval or is scheduled for later." />`;
+  const empty = html`<${EmptyState} title="Nothing waits for approval" text="A change waits here if it needs approval or is scheduled for later." />`;
   return html`
-    <${RolloutsPage} org=${org} tab="requests" command=${command("rollout", "requests", { org })} />
+    <${Page} title="Approvals" command=${command("approval", "list", { org })} />
     <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="request" empty=${empty} />
   `;
 }
@@ -54,21 +53,21 @@ const decisions = {
   reject: {
     label: "Reject",
     danger: true,
-    text: "Nothing of it is carried out.",
+    text: "The request ends without changing anything.",
     fields: { reason: { type: "string", pretty: "Reason" } },
   },
-  withdraw: { label: "Withdraw", danger: true, text: "Nothing of it is carried out." },
+  withdraw: { label: "Cancel request", verb: "cancel", danger: true, text: "The request ends without changing anything." },
 };
 
 /** decide needs no dry run, since the page shows the plan. */
 function decide(org, request, action) {
-  const { label, text, fields } = decisions[action];
+  const { label, text, fields, verb = action } = decisions[action];
   openDirectForm({
     title: `${label}: ${inWords(request.description)}`,
     verb: label,
     fields,
     children: html`<p>${text}</p>`,
-    command: command("rollout", action, request.id, { org }),
+    command: command("approval", verb, request.id, { org }),
     submit: (query) => write({ method: "PUT", path: orgPath(org, "requests", request.id, `_${action}`), query }),
   });
 }
@@ -86,8 +85,8 @@ function One({ org, id }) {
   const time = (value) => value && html`<${Time} value=${value} />`;
   const actions = (request?.actions ?? []).map((action) => ({ ...decisions[action], run: () => decide(org, request, action) }));
   const header = html`
-    <${Page} title=${inWords(request?.description) || "Request"} crumbs=${[{ label: "Requests", href: orgURL(org, "requests") }]}
-      note=${request && html`<${StatusTag} kind=${stateKind(request)}>${stateText(request)}<//>`} command=${command("rollout", "requests", id, { org })}>
+    <${Page} title=${inWords(request?.description) || "Request"}
+      note=${request && html`<${StatusTag} kind=${stateKind(request)}>${stateText(request)}<//>`} command=${command("approval", "show", id, { org })}>
       ${actions.map((action) => button(action, action.danger ? "" : "primary"))}
     <//>
     <${ErrorMessage} error=${error} />
@@ -122,7 +121,7 @@ function One({ org, id }) {
   `;
 }
 
-/** Requests lists the stored writes, or shows one with its plan. */
-export default function Requests(props) {
+/** Approvals lists the stored requests, or shows one with its plan. */
+export default function Approvals(props) {
   return html`<${props.id ? One : All} ...${props} />`;
 }

@@ -20,10 +20,10 @@ function Result({ result }) {
 }
 
 /**
- * HostLog shows the timeline of a host and the messages of agent and server, newest first. With historyOnly it shows only what outlives the
+ * HostTimeline shows the timeline of a host and the messages of agent and server, newest first. With historyOnly it shows only what outlives the
  * host, and id can identify a host that no longer has its name.
  */
-export default function HostLog({ org, env, host, path, id = "", historyOnly = false }) {
+export default function HostTimeline({ org, env, host, path, id = "", historyOnly = false }) {
   const source = useData(withQuery(`${path}/timeline`, { limit, until: param("until"), host_id: id }), { keep: true });
   const entries = source.data?.items;
   const since = entries?.length === limit ? new Date(entries[0].time).toISOString() : "";

@@ -35,7 +35,7 @@ const form = {
     },
     url: textField("Or the URL of a chat", {
       secret: true,
-      description: "When you edit a channel, leave both empty to keep its destination.",
+      description: "When you edit a notification, leave both empty to keep its destination.",
     }),
     notices: { ...formOf(switches), pretty: "Notices about" },
     paused: { type: "boolean", pretty: "Paused" },
@@ -54,17 +54,17 @@ const form = {
 const activeTopics = (doc) => doc.notifiableViews.filter((view) => view.active).map((view) => topics[view.actionType] ?? view.actionType);
 
 const kind = {
-  noun: "channel",
+  noun: "notification",
   type: "notification",
-  purpose: "A channel tells people of drift and failures, by mail or in a chat.",
+  purpose: "A notification tells people about drift and failures, by email or in a chat.",
   form,
-  run: { label: "Send test", word: "test", text: "The channel gets a test message within seconds." },
+  run: { label: "Send test", word: "test", text: "Muster sends a test message within seconds." },
   columns: [pausedColumn, { title: "Notices", value: activeTopics, facet: true }, ownerColumn],
   Header: OrganizationPage,
   Details: Deliveries,
 };
 
-/** Channels shows who is notified of what. */
-export default function Channels(props) {
+/** Notifications shows who is notified of what. */
+export default function Notifications(props) {
   return html`<${Collection} kind=${kind} ...${props} />`;
 }
